@@ -397,7 +397,8 @@ mod tests {
         let dashboard = include_str!("../../scripts/packages/dashboard.json");
         serde_json::from_str::<serde_json::Value>(dashboard).unwrap();
         assert!((1..=12).contains(&alerts.matches("- alert: ").count()), "nobody heeds more");
-        let there_are = Metrics::new().text();
+        // Families that have no member yet are not in the text.
+        let there_are = include_str!("metrics.rs");
         let metric = regex::Regex::new("(grapevine|loki)_[a-z_]+").unwrap();
         let asked = alerts.lines().filter(|line| line.contains("expr: ")).chain(dashboard.lines());
         let names: Vec<&str> =
@@ -405,7 +406,11 @@ mod tests {
         assert!(names.len() > 25, "both were read: {names:?}");
         for name in names {
             let own = name.trim_end_matches("_total").trim_end_matches("_bucket");
-            assert!(there_are.contains(&format!("# TYPE {own} ")), "{name}");
+            assert!(
+                there_are.contains(&format!(", \"{own}\";\n"))
+                    || there_are.contains(&format!("(), \"{own}\";")),
+                "{name}"
+            );
         }
     }
 }

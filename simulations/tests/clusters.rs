@@ -124,7 +124,7 @@ fn seeds_of_clusters_of_other_sizes_that_once_broke_a_promise_hold() {
 const SEEDS: u64 = 8;
 
 /// Each breaks one rule; see [`grapevine::planted`]. Beside it, faults under which the rule matters.
-const PLANTED: [(&str, &[&str]); 14] = [
+const PLANTED: [(&str, &[&str]); 13] = [
     ("answers-unsynced", &["all-power-lost", "--minutes", "0.5"]),
     ("answers-unheld", &["three-nodes", "--faults", "power,pause", "--events", "30", "--minutes", "1"]),
     ("forgets-repairs", &["three-nodes"]),
@@ -134,7 +134,6 @@ const PLANTED: [(&str, &[&str]); 14] = [
     ("doubts-nothing", &["three-nodes"]),
     ("keeps-silent", &["partition-and-heal", "--minutes", "1"]),
     ("reads-twice", &["three-nodes", "--minutes", "0.2", "--events", "0"]),
-    ("learns-from-strangers", &["young-cluster"]),
     ("waits-for-the-dead", &["one-of-three-goes-and-comes"]),
     ("tells-what-was-told", &["one-of-three-goes-and-comes", "--minutes", "0.2", "--events", "0"]),
     ("alerts-with-others", &["alerts-as-members-die", "--minutes", "1", "--events", "0"]),
@@ -149,4 +148,17 @@ fn bugs_planted_in_the_nodes_of_a_cluster_are_found() {
         let broken = |(_, verdict): &(u64, Verdict)| matches!(verdict, Verdict::Broken(_));
         assert!(found.iter().any(broken), "{canary}: {found:?}");
     }
+}
+
+/// Only where members hear of each other late does one ask a stranger first.
+#[test]
+fn a_member_that_learns_from_one_who_knows_nothing_yet_is_found_on_a_bad_network() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("bad-network.toml");
+    let link = "\n[[link]]\nbetween = [\"\", \"\"]\nlatency = \"8ms\"\nloss = 0.4\n";
+    std::fs::write(&path, text_of("young-cluster").unwrap() + link).unwrap();
+    let path = path.to_str().unwrap();
+    let found = hunt(&[path, "--canary", "learns-from-strangers"], false).run(0..SEEDS, false, &|_, _| ());
+    assert!(found.unwrap().iter().any(|(_, verdict)| matches!(verdict, Verdict::Broken(_))));
+    assert_eq!(hunt(&[path], false).run(0..SEEDS, false, &|_, _| ()).unwrap(), []);
 }

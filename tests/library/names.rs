@@ -172,7 +172,9 @@ use grapevine::metrics::{
     RuleGroupLabel as _, Tenant as _,
 };
 use grapevine::node::{Node as _, open_store as _};
-use grapevine::planted::{Bug as _, plant as _};
+use grapevine::planted::Bug as _;
+#[cfg(feature = "planted-bugs")]
+use grapevine::planted::plant as _;
 use grapevine::push::admit::{admit as _, admit_streams as _, drop_expired as _, drop_late as _};
 use grapevine::push::batch::{
     ADDED_BYTES_MAX as _, BatchBuilder as _, DayRun as _, ENTRIES_MAX as _, METADATA_MAX as _,

@@ -143,17 +143,22 @@ async fn a_spool_that_is_full_makes_senders_wait() {
     let (lane, (_end, ending)) = (Arc::new(lane.keeping(outbox, found)), watch::channel(false));
     let running = tokio::spawn(lane.clone().run(ending));
     let line = || vec![Entry { line: "xx".into(), ..Entry::default() }];
-    while lane.outbox().unwrap().bytes() < 10 * 4096 {
-        lane.add(line()).await;
-        tokio::task::yield_now().await;
-    }
-    // A few more find room in memory; it would go on for ever if nothing held it.
-    let more = async {
-        for _ in 0..100 {
+    let mut adding = pin!(async {
+        for _ in 0..1000 {
             lane.add(line()).await;
         }
+    });
+    let filling = async {
+        while lane.outbox().unwrap().bytes() < 10 * 4096 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
     };
-    tokio::time::timeout(Duration::from_millis(500), more).await.unwrap_err();
+    tokio::select! {
+        () = &mut adding => panic!("nothing held them"),
+        () = filling => {}
+    }
+    // A few more find room in memory; it would go on for ever if nothing held it.
+    tokio::time::timeout(Duration::from_millis(500), adding).await.unwrap_err();
     running.abort();
     assert!(lane.outbox().unwrap().bytes() <= 11 * 4096);
 }

@@ -15,7 +15,7 @@ const PIECE_BYTES: u64 = 8 << 20;
 
 /// What came of copying a pack.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::cli) enum Copied {
+pub(crate) enum Copied {
     /// Every checksum is right, and its bytes have the hash of its name. So many lines are in it.
     Whole(u64),
     /// It was merged or has expired meanwhile.
@@ -26,17 +26,17 @@ pub(in crate::cli) enum Copied {
 
 /// Copies by way of a file beside the node's own, of which no second name stays: who owns it may change.
 #[derive(Debug)]
-pub(in crate::cli) struct Copier {
+pub(crate) struct Copier {
     scratch: PathBuf,
 }
 
 impl Copier {
-    pub(in crate::cli) fn new(dir: &Path) -> Self {
+    pub(crate) fn new(dir: &Path) -> Self {
         Copier { scratch: dir.join("copied.tmp") }
     }
 
     /// Copies a pack of so many bytes, if it is whole.
-    pub(in crate::cli) async fn pack(
+    pub(crate) async fn pack(
         &self,
         from: (&ChunkStore, &str),
         to: (&ChunkStore, &str),
@@ -66,7 +66,7 @@ impl Copier {
     }
 
     /// Puts a small object.
-    pub(in crate::cli) async fn text(&self, to: &ChunkStore, key: &str, bytes: &[u8]) -> Result<()> {
+    pub(crate) async fn text(&self, to: &ChunkStore, key: &str, bytes: &[u8]) -> Result<()> {
         self.fresh()?.write_all(bytes).with_context(|| self.wrong())?;
         Ok(to.put_file(key, &self.scratch).await?)
     }
