@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 use crate::check;
 use crate::clock::{Clock, SystemClock};
 use crate::config::{self, Config};
+use crate::exec::Exec;
 use crate::expand::expand;
 use crate::files::disk::SystemDisk;
 use crate::flags::{self, Flags};
@@ -130,7 +131,7 @@ pub async fn run(config: Config, flags: &Flags) -> Result<()> {
     if flags.stdin {
         return stdin::run(&config, clock, flags.dry_run).await;
     }
-    let env = Env { clock, disk: Arc::new(SystemDisk), stores: Arc::new(Network) };
+    let env = Env { clock, disk: Arc::new(SystemDisk), stores: Arc::new(Network), exec: Exec::Threads };
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
         .context("wait for the signal to end")?;
     let end = async move {

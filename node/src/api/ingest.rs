@@ -22,9 +22,10 @@ use crate::tenant::tenant;
 /// What a body that does not say its length is reckoned at.
 const UNDECLARED_BYTES: usize = 4 << 20;
 
-/// `POST /loki/api/v1/push`
+/// `POST /loki/api/v1/push`. The answer tells who cares that it may compress harder (RFC 7694).
 pub async fn push(State(service): State<Service>, request: Request) -> Response {
-    take(&service, Endpoint::Loki, ErrorShape::Text, request).await
+    let answer = take(&service, Endpoint::Loki, ErrorShape::Text, request).await;
+    ([(header::ACCEPT_ENCODING, "gzip, snappy")], answer).into_response()
 }
 
 /// `POST /api/prom/push`

@@ -10,6 +10,7 @@ use grapevine_agent::clock::Clock;
 use grapevine_agent::command;
 use grapevine_agent::config::{self as agent_config, Client, Config as AgentConfig};
 use grapevine_agent::discovery::host_name;
+use grapevine_agent::exec::Exec;
 use grapevine_agent::files::disk::SystemDisk;
 use grapevine_agent::flags::Flags;
 use grapevine_agent::metrics::Metrics;
@@ -68,6 +69,7 @@ impl Sources {
                 clock: Arc::new(NodeClock(node.env.clock.clone())),
                 disk: Arc::new(SystemDisk),
                 stores: Arc::new(Within::new(node)),
+                exec: Exec::Threads,
             };
             let (end, ends) = oneshot::channel();
             let running = async move {

@@ -214,8 +214,8 @@ impl Daemon {
                 self.shared.metrics.add(&DOCKER_ERRORS, &[], 1.0);
             }
             let labels = &streams[usize::from(line.is_error)];
-            // What a daemon sends again from before the place where reading ended was sent already.
-            if let Some(labels) = labels.as_ref().filter(|_| line.timestamp == 0 || line.timestamp >= since) {
+            // What a daemon sends again up to the place where reading ended was sent already.
+            if let Some(labels) = labels.as_ref().filter(|_| line.timestamp == 0 || line.timestamp > since) {
                 let timestamp = match line.timestamp {
                     0 => self.shared.stamps.take(self.shared.clock.now(), 1),
                     time => time,

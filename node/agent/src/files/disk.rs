@@ -48,6 +48,9 @@ pub trait Disk: Debug + Send + Sync {
     /// Whether there is a directory itself, not a link to one.
     fn is_own_dir(&self, path: &str) -> bool;
 
+    /// Where a path leads in the end, if it is a link.
+    fn link(&self, path: &str) -> Option<String>;
+
     /// Opens a file to read it.
     fn open(&self, path: &str) -> io::Result<Box<dyn OpenFile>>;
 }
@@ -115,6 +118,11 @@ impl Disk for SystemDisk {
 
     fn is_own_dir(&self, path: &str) -> bool {
         std::fs::symlink_metadata(path).is_ok_and(|metadata| metadata.is_dir())
+    }
+
+    fn link(&self, path: &str) -> Option<String> {
+        let led_to = std::fs::read_link(path).and_then(|_| std::fs::canonicalize(path));
+        led_to.ok()?.into_os_string().into_string().ok()
     }
 
     fn open(&self, path: &str) -> io::Result<Box<dyn OpenFile>> {

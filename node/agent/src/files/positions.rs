@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::{self, File};
+use std::io::ErrorKind::{CrossesDevices, PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
@@ -20,12 +21,18 @@ use crate::yaml::{self, Content};
 const VERSION: u32 = 1;
 
 /// A file that has been read.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// The job that reads it.
     pub job: String,
-    /// Its name when it was read.
+    /// Its name when it was seen last.
     pub path: String,
+    /// The name under which it was written, and which its lines bear.
+    pub log: String,
+    /// Where that led, if it was a link.
+    pub link: Option<String>,
+    /// Rotated files of that name which were not written after this are not read, ns since the Unix epoch.
+    pub since: i64,
     /// Its number.
     pub id: FileId,
     /// How it begins.
@@ -138,7 +145,7 @@ impl Positions {
         let own = serde_json::to_vec(&Written { version: VERSION, clients: self.clients.clone() })?;
         if let Some(directory) = path.parent() {
             // Where it cannot be made, writing says so.
-            let _ = fs::create_dir_all(directory);
+            let _ = create_directory(directory);
         }
         replace(&beside(path), &own)?;
         replace(path, known.as_bytes())
@@ -167,6 +174,16 @@ pub fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(if path.as_os_str().is_empty() { Path::new(".") } else { path })?.sync_all()
 }
 
+/// Makes a directory and those above it, so that a power cut does not take them back.
+///
+/// # Errors
+/// Those of the disk.
+pub fn create_directory(path: &Path) -> io::Result<()> {
+    let new = path.ancestors().take_while(|above| !above.as_os_str().is_empty() && !above.is_dir()).count();
+    fs::create_dir_all(path)?;
+    path.ancestors().skip(1).take(new).try_for_each(sync_directory)
+}
+
 /// Puts a file in the place of another; where that cannot be, as of a single file mounted into a container, writes into it.
 fn replace(path: &Path, bytes: &[u8]) -> Result<()> {
     let mut name = path.as_os_str().to_owned();
@@ -179,12 +196,16 @@ fn replace(path: &Path, bytes: &[u8]) -> Result<()> {
     };
     let replaced = write(&new).and_then(|()| fs::rename(&new, path));
     let replaced = replaced.and_then(|()| path.parent().map_or(Ok(()), sync_directory));
-    if replaced.is_err() {
+    let written = replaced.or_else(|error| {
         // It may not have been made at all.
         let _ = fs::remove_file(&new);
-        write(path).with_context(|| format!("write `{}`", path.display()))?;
-    }
-    Ok(())
+        match error.kind() {
+            PermissionDenied | ReadOnlyFilesystem | ResourceBusy | CrossesDevices => write(path),
+            // On a disk that is full or fails, that would leave nothing of what it says now.
+            _ => Err(error),
+        }
+    });
+    written.with_context(|| format!("write `{}`", path.display()))
 }
 
 #[cfg(test)]
@@ -200,6 +221,9 @@ mod tests {
         let path = dir.path().join("positions.yaml");
         assert_eq!(Positions::load(&path, false).unwrap(), Positions::default());
         let record = Record {
+            log: "/a".into(),
+            link: None,
+            since: 3,
             job: "a".into(),
             path: "/var/log/a \"b\": c.log".into(),
             id: FileId { device: u64::MAX, inode: 2, born: 3 },

@@ -1,5 +1,8 @@
 //! Which names a rotated file gets: `app.log` becomes `app.log.1`, `app.log-20240101.gz`, `app-2024-01-01.log`.
 
+const SEPARATORS: [char; 3] = ['.', '-', '_'];
+const COMPRESSED: [&str; 4] = ["gz", "bz2", "zst", "xz"];
+
 /// Whether a name is one that rotation gives to a file of another name.
 pub fn is_rotated_name(name: &str, original: &str) -> bool {
     if name == original {
@@ -20,16 +23,47 @@ pub fn is_rotated_name(name: &str, original: &str) -> bool {
     })
 }
 
-/// Numbers, dates and endings of compressed files, each behind a dot, a dash or an underscore.
+/// The same of whole paths.
+pub(super) fn is_rotated_path(path: &str, original: &str) -> bool {
+    path.len() > original.len() && {
+        let ((directory, name), (home, original)) = (split(path), split(original));
+        directory == home && is_rotated_name(name, original)
+    }
+}
+
+/// Directory and name.
+pub(super) fn split(path: &str) -> (&str, &str) {
+    path.rsplit_once('/').unwrap_or(("", path))
+}
+
+/// A path without the ending of a compressed file, if it has one.
+pub(super) fn uncompressed(path: &str) -> Option<&str> {
+    path.rsplit_once('.').filter(|(_, ending)| COMPRESSED.contains(ending)).map(|(rest, _)| rest)
+}
+
+/// What no rotation changes of a path.
+pub(super) fn stem(path: &str) -> String {
+    let (directory, name) = split(path);
+    [directory, "/"].into_iter().chain(name.split(SEPARATORS).filter(|part| !is_mark(part))).collect()
+}
+
+/// Whether two paths differ in nothing but numbers and compression.
+pub(super) fn is_alike(one: &str, other: &str) -> bool {
+    let shape = |path| uncompressed(path).unwrap_or(path).bytes().filter(|byte| !byte.is_ascii_digit());
+    shape(one).eq(shape(other))
+}
+
+/// Marks, each behind a separator.
 fn is_added(text: &str) -> bool {
-    let mut parts = text.split(['.', '-', '_']);
-    let begins = parts.next() == Some("");
-    begins
-        && parts.all(|part| {
-            let is_number = !part.is_empty()
-                && part.bytes().all(|b| b.is_ascii_digit() || matches!(b, b'T' | b':' | b'Z'));
-            is_number || matches!(part, "gz" | "bz2" | "zst" | "xz" | "old" | "bak" | "prev")
-        })
+    let mut parts = text.split(SEPARATORS);
+    parts.next() == Some("") && parts.all(is_mark)
+}
+
+/// A number, a part of a date, or an ending that rotation gives.
+fn is_mark(part: &str) -> bool {
+    let is_number =
+        !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit() || matches!(b, b'T' | b':' | b'Z'));
+    is_number || COMPRESSED.contains(&part) || matches!(part, "old" | "bak" | "prev")
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
@@ -14,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::disk::{OpenFile, Stat, read_full};
 use crate::limits::{LINE_BYTES_MAX, READ_BYTES};
+use crate::planted::{self, Bug};
 use crate::receipt::{Ledger, Origin, Receipts};
 
 /// Bytes at its beginning that a file is known by.
@@ -39,12 +41,17 @@ impl Print {
         }
     }
 
-    /// Whether the file has these bytes before an offset.
-    fn stands_before(self, file: &mut dyn OpenFile, offset: u64) -> io::Result<bool> {
-        let Some(start) = offset.checked_sub(self.length) else { return Ok(false) };
-        let mut bytes = vec![0; usize::try_from(self.length).unwrap_or(0).min(HEAD_BYTES)];
-        let read = read_full(file, &mut bytes, start)?;
-        Ok(Print::of(&bytes[..read]) == self)
+    /// Of what a file has at an offset, so many bytes at most.
+    fn at(file: &mut dyn OpenFile, offset: u64, length: u64) -> io::Result<Print> {
+        let mut bytes = vec![0; usize::try_from(length).unwrap_or(0).min(HEAD_BYTES)];
+        let read = read_full(file, &mut bytes, offset)?;
+        Ok(Print::of(&bytes[..read]))
+    }
+
+    /// Whether it is of as much of a file's beginning as any is.
+    pub fn is_whole(self) -> bool {
+        // A character of UTF-16 may end in a zero, which is left out.
+        self.length + 1 >= HEAD_BYTES as u64
     }
 }
 
@@ -59,12 +66,42 @@ pub struct Position {
     pub before: Print,
 }
 
-/// What a file is known by besides its number: how it begins, and what stands before a position in it.
+/// What a file has in common with one that was read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Likeness {
+    /// It holds what was read.
+    Same,
+    /// It begins alike, and ends before the position.
+    Shorter,
+    /// It holds something else.
+    Other,
+}
+
+/// Holds a file against what one is known by besides its number: how it begins, and what stands before a position in it.
 ///
 /// # Errors
 /// Those of the disk.
-pub fn is_same(file: &mut dyn OpenFile, head: Print, position: Position) -> io::Result<bool> {
-    Ok(head.stands_before(file, head.length)? && position.before.stands_before(file, position.offset)?)
+pub fn compare(file: &mut dyn OpenFile, head: Print, position: Position) -> io::Result<Likeness> {
+    if Print::at(file, 0, head.length)? != head {
+        return Ok(Likeness::Other);
+    }
+    let length = position.before.length;
+    Ok(match Print::at(file, position.offset.saturating_sub(length), length)? {
+        before if before == position.before => Likeness::Same,
+        before if before.length < length && head.is_whole() => Likeness::Shorter,
+        _ => Likeness::Other,
+    })
+}
+
+/// Whether a file begins with all that another holds, by the same signs.
+///
+/// # Errors
+/// Those of the disk.
+pub fn begins_with(whole: &mut dyn OpenFile, part: &mut dyn OpenFile) -> io::Result<bool> {
+    let offset = part.stat()?.size;
+    let length = offset.min(HEAD_BYTES as u64);
+    let (head, before) = (Print::at(part, 0, length)?, Print::at(part, offset - length, length)?);
+    Ok(compare(whole, head, Position { offset, lines: 0, before })? == Likeness::Same)
 }
 
 /// Lines that were read at once.
@@ -161,17 +198,39 @@ impl Tail {
         if let Some(position) = self.ledger.settled() {
             self.settled = position;
         }
-        self.settled
+        if planted::is(Bug::MovesPositionsEarly) { self.next } else { self.settled }
     }
 
-    /// What its lines are known by.
-    pub fn origin(&self) -> &Arc<Origin> {
-        self.ledger.origin()
+    /// Size and time of the file, if it was read to its very end.
+    pub fn end(&self) -> Option<(u64, i64)> {
+        self.seen.filter(|(size, _)| self.is_compressed || *size == self.next.offset)
     }
 
-    /// Goes on with the same file, opened anew after an error.
-    pub fn reopen(&mut self, file: Box<dyn OpenFile>) {
-        (self.file, self.seen) = (file, None);
+    /// Whether the file still holds what was read of it.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn is_intact(&mut self) -> io::Result<bool> {
+        Ok(self.is_compressed
+            || compare(&mut *self.file, Print::default(), self.next)? == Likeness::Same
+                && self.begins_as_before()?)
+    }
+
+    /// Whether the file begins as it did; learns what more there is of its beginning. Further on the position says enough.
+    fn begins_as_before(&mut self) -> io::Result<bool> {
+        if self.is_compressed || self.next.offset >= HEAD_BYTES as u64 {
+            return Ok(true);
+        }
+        let head = read_head(&mut *self.file)?;
+        if head.get(..self.head.length as usize).map(Print::of) != Some(self.head) {
+            return Ok(false);
+        }
+        if head.len() as u64 > self.head.length {
+            self.head = Print::of(&head);
+            // What positions on disk know of it may be no more than other files begin with, too.
+            self.ledger.origin().is_written.store(false, Ordering::Relaxed);
+        }
+        Ok(true)
     }
 
     /// Whether all that was read is done with.
@@ -184,6 +243,7 @@ impl Tail {
     pub fn continue_for(&mut self, original: Tail) {
         self.ledger = original.ledger;
         self.settled = original.settled;
+        self.ledger.origin().is_written.store(false, Ordering::Relaxed);
     }
 
     /// Reads what has been written since. With `ends` nothing more will be, and what stands behind the last line end is a line.
@@ -199,10 +259,6 @@ impl Tail {
         if !ends && self.seen == Some(now) {
             return Ok(Read::Nothing);
         }
-        if self.head.length < HEAD_BYTES as u64 && self.next.offset > self.head.length && !self.is_compressed
-        {
-            self.head = Print::of(&read_head(&mut *self.file)?);
-        }
         // One more than there is shows that there is no more.
         let left = usize::try_from(stat.size.saturating_sub(self.next.offset)).unwrap_or(READ_BYTES);
         let mut wanted = if self.is_compressed { READ_BYTES } else { READ_BYTES.min(left + 1) };
@@ -212,7 +268,7 @@ impl Tail {
             let read = read_full(&mut *self.file, &mut buffer, self.next.offset - back as u64)?;
             let is_full = read == buffer.len();
             buffer.truncate(read);
-            if read < back || buffer[..back] != self.overlap {
+            if read < back || buffer[..back] != self.overlap || !self.begins_as_before()? {
                 return Ok(Read::Emptied);
             }
             if let Some(skip) = buffer[back..].iter().position(|byte| *byte != 0).filter(|skip| *skip > 0)
@@ -236,7 +292,7 @@ impl Tail {
                 None if (is_full || ends) && read > back && !is_hole => read,
                 None => {
                     // Reserved space can be written without a change of the size, and within a tick of the file's clock.
-                    self.seen = (!is_hole).then_some(now);
+                    self.seen = (!is_hole || self.is_compressed).then_some(now);
                     return Ok(Read::Nothing);
                 }
             };
@@ -276,9 +332,6 @@ impl Tail {
 
     fn take(&mut self, buffer: Vec<u8>, start: usize, end: usize) -> Lines {
         let is_first = self.next.offset == 0;
-        if is_first {
-            self.head = Print::of(&buffer[start..end.min(start + HEAD_BYTES)]);
-        }
         let (before, first) = (self.next.offset, self.next.lines + 1);
         let texts = {
             let whole = Bytes::from(buffer);
@@ -342,6 +395,8 @@ impl Tail {
         if line.ends_with(b"\n") {
             end -= 1;
             end -= usize::from(line[..end].ends_with(b"\r"));
+        } else {
+            end -= line.iter().rev().take_while(|byte| **byte == 0).count();
         }
         // What a power cut left of a line that was never written.
         let start = if line.first() == Some(&0) {
@@ -353,10 +408,11 @@ impl Tail {
     }
 }
 
+/// Without zeros at its end, where text may be written yet.
 fn read_head(file: &mut dyn OpenFile) -> io::Result<Vec<u8>> {
     let mut head = vec![0; HEAD_BYTES];
     let read = read_full(file, &mut head, 0)?;
-    head.truncate(read);
+    head.truncate(head[..read].iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
     Ok(head)
 }
 
@@ -368,7 +424,7 @@ mod tests {
 
     use encoding_rs::{Encoding, UTF_8, UTF_16LE, WINDOWS_1252};
 
-    use super::{Position, Read, Tail, is_same};
+    use super::{Likeness, Position, Read, Tail, compare};
     use crate::limits::LINE_BYTES_MAX;
 
     struct Written {
@@ -474,7 +530,7 @@ mod tests {
         let other = |text: &[u8]| {
             let mut file = tempfile::tempfile().unwrap();
             file.write_all(text).unwrap();
-            is_same(&mut file, head, position).unwrap()
+            compare(&mut file, head, position).unwrap() == Likeness::Same
         };
         assert!(other(b"first\nsecond\nthird\n"));
         assert!(!other(b"first\nsecunda\nthird\n") && !other(b"first\n"));

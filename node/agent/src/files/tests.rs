@@ -39,13 +39,19 @@ impl Site {
         fs::rename(self.path(from), self.path(to)).unwrap();
     }
 
+    /// Says that a file was written so many seconds after 1970 began.
+    fn date(&self, name: &str, seconds: u64) {
+        let written = std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
+        fs::File::open(self.path(name)).unwrap().set_modified(written).unwrap();
+    }
+
     /// Looks, and reads all there is; `name: line` each.
     #[track_caller]
     fn check(&mut self, expected: &[&str]) {
         self.now += 1_000_000_000;
         self.tracker.look(self.now, &SystemDisk);
         let mut found = Vec::new();
-        while let Some(chunk) = self.tracker.read(self.now, &SystemDisk) {
+        while let Some(chunk) = self.tracker.read(self.now) {
             let name = chunk.labels["filename"].rsplit_once('/').unwrap().1.to_owned();
             found.extend(
                 chunk.lines.texts.iter().map(|text| format!("{name}: {}", String::from_utf8_lossy(text))),
@@ -216,7 +222,7 @@ fn what_is_not_done_with_is_read_again() {
     site.append("a.log", "1\n");
     site.check(&["a.log: 1"]);
     site.append("a.log", "2\n");
-    let lost = site.tracker.read(site.now, &SystemDisk).unwrap();
+    let lost = site.tracker.read(site.now).unwrap();
     assert_eq!(lost.lines.texts.len(), 1);
     site.restart("*.log", |_| {});
     site.check(&["a.log: 2"]);
@@ -255,7 +261,7 @@ fn lines_keep_their_numbers_and_their_file_its_name_over_a_restart() {
     site.append("a.log", "3\n");
     let read = |site: &mut Site| {
         site.tracker.look(site.now, &SystemDisk);
-        let chunk = site.tracker.read(site.now, &SystemDisk).unwrap();
+        let chunk = site.tracker.read(site.now).unwrap();
         let line = chunk.lines.receipts.line(chunk.lines.first);
         let known = line.lines().map(|(origin, first, _)| (origin.name.clone(), first)).next();
         known.unwrap()
@@ -264,4 +270,100 @@ fn lines_keep_their_numbers_and_their_file_its_name_over_a_restart() {
     site.restart("*.log", |site| site.rename("a.log", "a.log.1"));
     assert_eq!(read(&mut site), before);
     assert_eq!(before.1, 3);
+}
+
+#[test]
+fn rotations_between_two_looks_are_made_up_for_and_older_ones_are_not() {
+    let mut site = Site::new("*.log");
+    site.append("a.log.9", "before the agent\n");
+    site.date("a.log.9", 1);
+    site.append("a.log", "");
+    site.check(&[]);
+    for n in 1..=3 {
+        site.append("a.log", &format!("{n}\n"));
+        site.rename("a.log", &format!("a.log.{n}"));
+    }
+    site.check(&["a.log: 1", "a.log: 2", "a.log: 3"]);
+    site.restart("*.log", |_| {});
+    site.check(&[]);
+}
+
+#[test]
+fn another_programs_file_with_a_number_in_its_name_is_left_alone() {
+    let mut site = Site::new("app.log");
+    site.append("app.log", "1\n");
+    site.check(&["app.log: 1"]);
+    site.append("app-2.log", "not ours\n");
+    site.rename("app.log", "app.log.1");
+    site.append("app.log", "2\n");
+    site.check(&["app.log: 2"]);
+}
+
+#[test]
+fn lines_that_were_read_between_copying_and_emptying_do_not_make_the_copy_a_new_file() {
+    let mut site = Site::new("*.log");
+    let long = "x".repeat(2000);
+    site.append("a.log", &format!("{long}\n"));
+    site.check(&[&format!("a.log: {long}")]);
+    fs::copy(site.path("a.log"), site.path("a.log.1")).unwrap();
+    site.append("a.log", "between\n");
+    site.check(&["a.log: between"]);
+    fs::write(site.path("a.log"), "after\n").unwrap();
+    site.check(&[]);
+    site.check(&["a.log: after"]);
+    site.restart("*.log", |_| {});
+    site.check(&[]);
+}
+
+#[test]
+fn a_link_that_was_turned_while_nobody_watched_is_read_to_its_end() {
+    let mut site = Site::new("current");
+    let turn = |site: &Site, to: &str| {
+        std::os::unix::fs::symlink(to, site.path("next")).unwrap();
+        site.rename("next", "current");
+    };
+    site.append("monday", "1\n");
+    turn(&site, "monday");
+    site.check(&["current: 1"]);
+    site.restart("current", |site| {
+        site.append("monday", "2\n");
+        site.append("tuesday", "3\n");
+        turn(site, "tuesday");
+    });
+    site.check(&["current: 2", "current: 3"]);
+}
+
+#[test]
+fn positions_of_promtail_wait_for_targets_that_are_discovered_later() {
+    let mut site = Site::new("none");
+    site.append("a.log", "1\n2\n");
+    site.known = [(site.path("a.log"), "2".into())].into();
+    site.restart("none", |_| {});
+    site.check(&[]);
+    let target = |pod: &str| Target {
+        path: "*.log".into(),
+        exclude: String::new(),
+        labels: [("pod".to_owned(), pod.to_owned())].into(),
+    };
+    site.tracker.set_targets(vec![target("a")]).unwrap();
+    site.check(&["a.log: 2"]);
+    // Other labels do not make it another file.
+    site.tracker.set_targets(vec![target("b")]).unwrap();
+    site.append("a.log", "3\n");
+    site.check(&["a.log: 3"]);
+}
+
+#[test]
+fn what_is_remembered_does_not_grow_with_the_rotated_files_that_are_kept() {
+    let mut site = Site::new("*.log");
+    for n in 1..100 {
+        site.append("a.log", &format!("{n}\n"));
+        site.date("a.log", n);
+        site.check(&[&format!("a.log: {n}")]);
+        site.rename("a.log", &format!("a.log.{n}"));
+        site.now += super::AWAY_WAIT;
+    }
+    assert!(site.tracker.progress().len() <= super::ROTATED_KEPT + 3);
+    site.restart("*.log", |_| {});
+    site.check(&[]);
 }

@@ -86,7 +86,7 @@ impl FileReader {
     }
 
     fn read(&self) -> Option<Chunk> {
-        lock(&self.tracker).read(self.worker.shared.clock.now(), &*self.disk)
+        lock(&self.tracker).read(self.worker.shared.clock.now())
     }
 
     /// Looks for files; when to do so again.

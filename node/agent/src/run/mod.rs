@@ -27,6 +27,7 @@ use crate::config::{Config, Job, Source};
 use crate::discovery;
 use crate::docker::Daemon;
 use crate::entry::Entry;
+use crate::exec::Exec;
 use crate::files::Tracker;
 use crate::files::disk::Disk;
 use crate::files::positions::Record;
@@ -49,6 +50,8 @@ pub struct Env {
     pub disk: Arc<dyn Disk>,
     /// The ways to stores.
     pub stores: Arc<dyn Stores>,
+    /// Threads.
+    pub exec: Exec,
 }
 
 /// An agent with all its parts.
@@ -79,7 +82,7 @@ pub async fn run(config: Config, env: Env, prints: bool, end: impl Future<Output
     let (clock, stamps, metrics) = (env.clock.clone(), Arc::new(Stamps::default()), Metrics::default());
     let shared = Shared { clock, stamps, metrics };
     shared.metrics.set(&BUILD_INFO, &[("version", env!("CARGO_PKG_VERSION"))], 1.0);
-    let positions = &config.positions;
+    let (positions, exec) = (&config.positions, env.exec);
     let book = Arc::new(Book::open(positions.path.clone(), positions.ignores_damage)?);
     let (mut lanes, mut spools) = (Vec::new(), Vec::new());
     let receives = config.jobs.iter().any(|job| matches!(job.source, Source::Syslog(_)));
@@ -87,10 +90,11 @@ pub async fn run(config: Config, env: Env, prints: bool, end: impl Future<Output
         let store = env.stores.open(client, &shared.metrics);
         let store = store.with_context(|| format!("client `{}`", client.name))?;
         if receives {
-            let spool = Lane::new(client, store.clone(), shared.metrics.clone()).spooling(SPOOL_BYTES_MAX);
+            let spool =
+                Lane::new(client, store.clone(), shared.metrics.clone()).on(exec).spooling(SPOOL_BYTES_MAX);
             spools.push(Arc::new(keeping(spool, &format!("{} spool", client.name), &book)));
         }
-        let lane = Lane::new(client, store, shared.metrics.clone());
+        let lane = Lane::new(client, store, shared.metrics.clone()).on(exec);
         lanes.push(Arc::new(keeping(lane, &client.name, &book)));
     }
     let sinks = |lanes: &[Arc<Lane>]| match prints {
@@ -133,7 +137,7 @@ pub async fn run(config: Config, env: Env, prints: bool, end: impl Future<Output
     loop {
         tokio::select! {
             () = &mut end => break,
-            _ = writing.tick() => if !prints { save(&book, &lanes).await },
+            _ = writing.tick() => if !prints { save(exec, &book, &lanes).await },
         }
     }
     tracing::info!("ends: what could not be sent by now is read again after the next start");
@@ -150,7 +154,7 @@ pub async fn run(config: Config, env: Env, prints: bool, end: impl Future<Output
         tracing::warn!("a destination did not answer in time");
     }
     if !prints {
-        save(&book, &lanes).await;
+        save(exec, &book, &lanes).await;
     }
     Ok(())
 }
@@ -167,15 +171,14 @@ fn keeping(lane: Lane, name: &str, book: &Arc<Book>) -> Lane {
     }
 }
 
-async fn save(book: &Arc<Book>, lanes: &[Arc<Lane>]) {
+async fn save(exec: Exec, book: &Arc<Book>, lanes: &[Arc<Lane>]) {
     let (book, lanes) = (book.clone(), lanes.to_vec());
     let save = move || {
         let positions = book.save()?;
         lanes.iter().filter_map(|lane| lane.outbox()).try_for_each(|outbox| outbox.let_go(&positions))?;
         anyhow::Ok(())
     };
-    let saved = tokio::task::spawn_blocking(save).await;
-    if let Ok(Err(error)) = saved {
+    if let Err(error) = exec.run(save).await {
         tracing::error!("positions are not kept: {error:#}; after a restart lines are sent again");
     }
 }
@@ -202,7 +205,7 @@ impl Agent {
                 let targets = discovery::start(job, files, &self.env.disk, &mut self.finders);
                 for (at, sink) in self.sinks.clone().into_iter().enumerate() {
                     let reader = self.file_reader(job, sink, encoding, targets.clone(), at == 0)?;
-                    on_own_thread(&job.name, reader.run())?;
+                    self.env.exec.spawn(&job.name, reader.run()).context("start a thread")?;
                 }
             }
             Source::Journal(journal) => {
@@ -220,7 +223,7 @@ impl Agent {
                         worker: self.worker(job, sink)?,
                         end: self.end.clone(),
                     };
-                    on_own_thread(&job.name, reader.run())?;
+                    self.env.exec.spawn(&job.name, reader.run()).context("start a thread")?;
                 }
             }
             Source::Docker(daemons) => {
@@ -307,12 +310,4 @@ impl Agent {
             end: self.end.clone(),
         })
     }
-}
-
-/// Runs what blocks on the disk beside the runtime, with the runtime's timers.
-fn on_own_thread(name: &str, work: impl Future<Output = ()> + Send + 'static) -> Result<()> {
-    let runtime = tokio::runtime::Handle::current();
-    let builder = std::thread::Builder::new().name(name.chars().filter(|c| *c != '\0').take(15).collect());
-    builder.spawn(move || runtime.block_on(work)).context("start a thread")?;
-    Ok(())
 }

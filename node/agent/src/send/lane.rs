@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use snap::raw::{Decoder, Encoder};
 use tokio::sync::{Notify, watch};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant, sleep, sleep_until};
 
 use super::batch::{Batch, halves};
@@ -20,6 +20,7 @@ use super::returning::Returning;
 use super::{Answer, Retry, Store};
 use crate::config::{Backoff, Client};
 use crate::entry::Entry;
+use crate::exec::Exec;
 use crate::limits::{BATCH_BYTES_MAX, BATCHES_SENT_AT_ONCE};
 use crate::metrics::{
     BATCH_RETRIES, DROPPED_BYTES, DROPPED_ENTRIES, ENCODED_BYTES, Metrics, SENT_BYTES, SENT_ENTRIES,
@@ -54,6 +55,7 @@ pub struct Lane {
     batch_bytes: usize,
     /// Bytes that may wait on disk, if it is a spool.
     spool: Option<u64>,
+    exec: Exec,
 }
 
 /// A batch that is ready to be sent.
@@ -106,7 +108,14 @@ impl Lane {
             parcels: AtomicU64::new(0),
             batch_bytes: client.batch_bytes.min(BATCH_BYTES_MAX),
             spool: None,
+            exec: Exec::Threads,
         }
+    }
+
+    /// With other threads than the runtime's.
+    #[must_use]
+    pub fn on(self, exec: Exec) -> Lane {
+        Lane { exec, ..self }
     }
 
     /// For lines that are kept nowhere else: so many bytes of them may wait on disk.
@@ -236,7 +245,7 @@ impl Lane {
 
     /// Packs a batch and writes it down, together with `last` if that can be read.
     async fn make_ready(self: Arc<Self>, batch: Batch, last: Option<Parcel>) -> Vec<Parcel> {
-        let keeps = self.outbox.is_some();
+        let exec = if self.outbox.is_some() { self.exec } else { Exec::Inline };
         let work = move || {
             let mut body = batch.body();
             let (mut manifest, receipts) = batch.into_parts();
@@ -265,14 +274,7 @@ impl Lane {
             parcels.push(Parcel { number, manifest, packed, kept, is_found: false, receipts });
             parcels
         };
-        if !keeps {
-            return work();
-        }
-        match spawn_blocking(work).await {
-            Ok(parcels) => parcels,
-            // It is given up only when the process ends.
-            Err(_) => std::future::pending().await,
-        }
+        exec.run(work).await
     }
 
     /// Writes a batch down. Where that cannot be it is sent all the same: late lines are worse than ones that come twice after
@@ -301,8 +303,7 @@ impl Lane {
         if parcel.kept.is_none() {
             return self.forget(parcel);
         }
-        // An error means that the process ends; then it is sent again.
-        let _ = spawn_blocking(move || self.forget(parcel)).await;
+        self.exec.run(move || self.forget(parcel)).await;
     }
 
     /// A parcel is done with.
@@ -326,7 +327,7 @@ impl Lane {
             return Some(packed.clone());
         }
         let (lane, kept) = (self.clone(), parcel.kept?);
-        match spawn_blocking(move || lane.outbox.as_ref().map(|outbox| outbox.load(kept))).await.ok()?? {
+        match self.exec.run(move || lane.outbox.as_ref().map(|outbox| outbox.load(kept))).await? {
             Ok(packed) => Some(packed.into()),
             Err(error) => {
                 let reason = error.to_string();

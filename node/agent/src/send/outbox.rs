@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::files::positions::{Positions, sync_directory};
+use crate::files::positions::{Positions, create_directory, sync_directory};
 use crate::receipt::Receipts;
 use crate::run::book::Book;
 
@@ -92,7 +92,7 @@ impl Outbox {
         let mut directory = book.path().as_os_str().to_owned();
         directory.push(format!(".unsent/{:016x}", xxh3_64(client.as_bytes())));
         let directory = PathBuf::from(directory);
-        fs::create_dir_all(&directory)?;
+        create_directory(&directory)?;
         let (mut state, mut found) = (State::default(), Found::default());
         for entry in fs::read_dir(&directory)? {
             let path = entry?.path();
@@ -140,10 +140,13 @@ impl Outbox {
     /// Keeps a batch; returns its number when no power cut can take it away.
     pub fn keep(&self, manifest: &Manifest, receipts: &Receipts, packed: &[u8]) -> anyhow::Result<u64> {
         // After a restart a line is known again by where it stands in its file, and the file by its position on disk.
-        let is_new = |origin: &crate::receipt::Origin| !origin.is_written.load(Ordering::Relaxed);
-        if receipts.lines().any(|(origin, ..)| is_new(origin)) {
-            self.book.save()?;
-            receipts.lines().for_each(|(origin, ..)| origin.is_written.store(true, Ordering::Relaxed));
+        // Noted before it is so: what its reader learns of it meanwhile must not count as written.
+        let origins = receipts.lines().map(|(origin, ..)| &origin.is_written);
+        let new: Vec<_> = origins.filter(|is_written| !is_written.swap(true, Ordering::Relaxed)).collect();
+        if !new.is_empty() {
+            self.book.save().inspect_err(|_| {
+                new.iter().for_each(|is_written| is_written.store(false, Ordering::Relaxed))
+            })?;
         }
         let number = {
             let mut state = self.lock();
@@ -193,6 +196,8 @@ impl Outbox {
         let sent = self.path(number, SENT);
         fs::rename(path, &sent)?;
         self.lock().sent.insert(number, last_lines(manifest));
+        // Cut short under its old name, it would be taken for one that was never sent.
+        sync_directory(&self.directory)?;
         let file = File::options().read(true).write(true).open(sent)?;
         let head = BufReader::new(&file).skip_until(b'\n')?;
         file.set_len(head as u64)

@@ -2,22 +2,29 @@
 
 use std::error::Error;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use anyhow::{Context, Result};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use libdeflater::{CompressionLvl, Compressor};
+use reqwest::header::{
+    ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
+};
 use reqwest::{Certificate, ClientBuilder, Identity, Proxy, StatusCode};
 use url::Url;
 
 use super::{Answer, Store, Stores};
 use crate::config::{Client, Login, Tls};
+use crate::exec::Exec;
 use crate::metrics::{Metrics, REQUEST_DURATION};
 
 /// Bytes of an answer that are told in messages.
 const REASON_BYTES_MAX: usize = 1024;
+
+/// Of libdeflate: higher levels save a tenth of the bytes, for twice the time.
+const GZIP_LEVEL: i32 = 1;
 
 /// What the agent calls itself.
 pub const USER_AGENT: &str = concat!("grapevine-agent/", env!("CARGO_PKG_VERSION"));
@@ -60,6 +67,8 @@ pub struct Http {
     urls: Vec<Url>,
     /// The address that answered last; any of them will do.
     current: AtomicUsize,
+    /// Whether its last answer said that it takes gzip (RFC 7694), which is smaller than snappy.
+    takes_gzip: AtomicBool,
     login: Login,
     metrics: Metrics,
 }
@@ -85,6 +94,7 @@ impl Http {
             client: builder.build().context("set up the HTTP client")?,
             urls: client.urls.clone(),
             current: AtomicUsize::new(0),
+            takes_gzip: AtomicBool::new(false),
             login: client.login.clone(),
             metrics,
         })
@@ -119,6 +129,16 @@ impl Answer {
     }
 }
 
+/// What a block of snappy holds, in gzip.
+fn as_gzip(snappy: &[u8]) -> Option<Vec<u8>> {
+    let body = snap::raw::Decoder::new().decompress_vec(snappy).ok()?;
+    let mut compressor = Compressor::new(CompressionLvl::new(GZIP_LEVEL).ok()?);
+    let mut gzip = vec![0; compressor.gzip_compress_bound(body.len())];
+    let length = compressor.gzip_compress(&body, &mut gzip).ok()?;
+    gzip.truncate(length);
+    Some(gzip)
+}
+
 /// Stores that are reached over the network.
 #[derive(Debug)]
 pub struct Network;
@@ -134,8 +154,16 @@ impl Store for Http {
     async fn push(&self, tenant: Option<&str>, body: Bytes) -> Answer {
         let at = self.current.load(Ordering::Relaxed);
         let url = &self.urls[at % self.urls.len()];
-        let mut request =
-            self.client.post(url.clone()).header(CONTENT_TYPE, "application/x-protobuf").body(body);
+        let request = self.client.post(url.clone()).header(CONTENT_TYPE, "application/x-protobuf");
+        let gzipped = match self.takes_gzip.load(Ordering::Relaxed).then(|| body.clone()) {
+            Some(snappy) => Exec::Threads.run(move || as_gzip(&snappy)).await,
+            None => None,
+        };
+        let is_gzip = gzipped.is_some();
+        let mut request = match gzipped {
+            Some(body) => request.header(CONTENT_ENCODING, "gzip").body(body),
+            None => request.body(body),
+        };
         match self.authorization() {
             Ok(Some(login)) => request = request.header(AUTHORIZATION, login),
             Ok(None) => {}
@@ -153,6 +181,12 @@ impl Store for Http {
         let answer = match sent {
             Ok(sent) => {
                 let status = sent.status();
+                let accepted = sent.headers().get(ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
+                let takes_gzip = accepted.is_some_and(|all| all.split(',').any(|one| one.trim() == "gzip"));
+                self.takes_gzip.store(takes_gzip, Ordering::Relaxed);
+                if is_gzip && !takes_gzip && !status.is_success() {
+                    return Answer::Later(format!("{status}, from a server that may not take gzip"));
+                }
                 Answer::of(
                     status,
                     &if status.is_success() { String::new() } else { sent.text().await.unwrap_or_default() },

@@ -143,7 +143,7 @@ async fn a_spool_that_is_full_makes_senders_wait() {
     let (lane, (_end, ending)) = (Arc::new(lane.keeping(outbox, found)), watch::channel(false));
     let running = tokio::spawn(lane.clone().run(ending));
     let line = || vec![Entry { line: "xx".into(), ..Entry::default() }];
-    let mut adding = pin!(async {
+    let mut adding = std::pin::pin!(async {
         for _ in 0..1000 {
             lane.add(line()).await;
         }

@@ -33,7 +33,9 @@ impl Frames {
             }
             self.buffer.advance(start);
             let length = length.min(self.buffer.len());
-            return Some(self.buffer.split_to(length).freeze());
+            let message = self.buffer.split_to(length).freeze();
+            // rsyslog counts the line end of its template along.
+            return Some(message.slice(..length - usize::from(message.ends_with(b"\n"))));
         }
         let has_priority = self.buffer.first() == Some(&b'<');
         let mut from = 0;

@@ -1,0 +1,165 @@
+//! Which files there are: those that targets name, and those that rotation has made of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use super::disk::{Disk, FileId, OpenFile, Stat};
+use super::inflate;
+use super::pattern::Pattern;
+use super::rotation::{is_rotated_name, split};
+use crate::labels::Labels;
+
+/// Files to be read, and their labels.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Target {
+    /// A pattern of paths.
+    pub path: String,
+    /// A pattern of those to leave out; none if empty.
+    pub exclude: String,
+    /// Labels of all lines.
+    pub labels: Labels,
+}
+
+/// A target that is looked at.
+#[derive(Debug)]
+pub(super) struct Watched {
+    /// No other of the job has had it.
+    pub(super) number: u64,
+    pub(super) target: Target,
+    pub(super) pattern: Pattern,
+    pub(super) exclude: Option<Pattern>,
+    /// When it was looked at last, ns since the Unix epoch.
+    pub(super) looked: Option<i64>,
+}
+
+impl Watched {
+    fn excludes(&self, path: &str) -> bool {
+        self.exclude.as_ref().is_some_and(|exclude| exclude.matches(path))
+    }
+}
+
+/// What is known of the files that have stood at one path.
+#[derive(Debug, Default)]
+pub(super) struct Log<'a> {
+    /// As [`Record::since`](super::positions::Record::since).
+    pub(super) since: i64,
+    /// Where the path has led, if it is a link.
+    pub(super) links: BTreeSet<&'a str>,
+    pub(super) ids: BTreeSet<FileId>,
+    /// Whether any of them was there lately.
+    pub(super) is_recent: bool,
+}
+
+/// A file that is there.
+#[derive(Debug)]
+pub(super) struct Found<'a> {
+    pub(super) target: &'a Watched,
+    pub(super) path: String,
+    pub(super) stat: Stat,
+    /// The path that it was rotated away from; its own if the target names it.
+    pub(super) log: String,
+    /// As [`Log::since`]; none of a log that is new.
+    pub(super) since: Option<i64>,
+}
+
+impl Found<'_> {
+    /// Whether the target names it.
+    pub(super) fn is_named(&self) -> bool {
+        self.path == self.log
+    }
+
+    /// Opens its text; says whether it is compressed.
+    pub(super) fn open(&self, disk: &dyn Disk) -> io::Result<(Box<dyn OpenFile>, bool)> {
+        let file = disk.open(&self.path)?;
+        match file.stat()?.id == self.stat.id {
+            true => inflate::open(file),
+            false => Err(io::ErrorKind::NotFound.into()), // Rotation is at work.
+        }
+    }
+}
+
+/// One look at a disk. Each directory is listed once.
+pub(super) struct Survey<'a> {
+    disk: &'a dyn Disk,
+    listed: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl<'a> Survey<'a> {
+    pub(super) fn of(disk: &'a dyn Disk) -> Self {
+        Survey { disk, listed: BTreeMap::new() }
+    }
+
+    /// All files of the targets, each once for each, the oldest first; but for those whose paths begin with `own`.
+    pub(super) fn files<'t>(
+        &mut self,
+        targets: &'t [Watched],
+        logs: &BTreeMap<&str, Log<'_>>,
+        own: Option<&str>,
+    ) -> Vec<Found<'t>> {
+        let mut all = Vec::new();
+        let mut named: BTreeMap<&str, Vec<&Watched>> = BTreeMap::new();
+        for target in targets {
+            let is_wanted =
+                |path: &String| !target.excludes(path) && !own.is_some_and(|own| path.starts_with(own));
+            let paths = target.pattern.find(self.disk).into_iter().filter(is_wanted);
+            for (path, stat) in paths.filter_map(|path| file(self.disk, path)) {
+                let known = logs.get_key_value(path.as_str());
+                known.inspect(|(path, _)| named.entry(path).or_default().push(target));
+                all.push(Found {
+                    target,
+                    log: path.clone(),
+                    path,
+                    stat,
+                    since: known.map(|(_, log)| log.since),
+                });
+            }
+        }
+        for (path, log) in logs {
+            let would_name =
+                |target: &&Watched| log.is_recent && target.pattern.matches(path) && !target.excludes(path);
+            for target in named.remove(path).unwrap_or_else(|| targets.iter().filter(would_name).collect()) {
+                let mut files = self.rotated(path);
+                for link in &log.links {
+                    files.extend(file(self.disk, (*link).to_owned()));
+                    files.extend(self.rotated(link));
+                }
+                files.retain(|(_, stat)| stat.modified > log.since || log.ids.contains(&stat.id));
+                let found = |(rotated, stat)| Found {
+                    target,
+                    path: rotated,
+                    stat,
+                    log: (*path).to_owned(),
+                    since: Some(log.since),
+                };
+                all.extend(files.into_iter().map(found));
+            }
+        }
+        let mut seen = BTreeSet::new();
+        all.retain(|found| seen.insert((found.target.number, found.stat.id)));
+        all.sort_by_key(|found| (found.stat.modified, found.is_named()));
+        all
+    }
+
+    /// Up to when the rotated files of a log that is new were written before anybody read it.
+    pub(super) fn since(&mut self, found: &Found<'_>, link: Option<&str>) -> i64 {
+        let rotated = link.into_iter().chain([found.log.as_str()]).flat_map(|path| self.rotated(path));
+        let latest = rotated.map(|(_, stat)| stat.modified).max().unwrap_or(0);
+        latest.min(found.target.looked.unwrap_or(i64::MAX))
+    }
+
+    /// Files whose names say that they were rotated away from this one.
+    fn rotated(&mut self, path: &str) -> Vec<(String, Stat)> {
+        let ((directory, name), disk) = (split(path), self.disk);
+        let list = || disk.list(&format!("{directory}/")).unwrap_or_default().into_iter().collect();
+        let names = self.listed.entry(directory.to_owned()).or_insert_with(list);
+        let stem = name.rsplit_once('.').map_or(name, |(stem, _)| stem);
+        let near = names.range(stem.to_owned()..).take_while(|other| other.starts_with(stem));
+        let rotated = near.filter(|other| is_rotated_name(other, name));
+        rotated.filter_map(|other| file(disk, format!("{directory}/{other}"))).collect()
+    }
+}
+
+/// The regular file at a path. What cannot be looked at now may be at the next look.
+fn file(disk: &dyn Disk, path: String) -> Option<(String, Stat)> {
+    disk.stat(&path).ok().filter(|stat| stat.is_file).map(|stat| (path, stat))
+}
