@@ -1,9 +1,14 @@
 //! Clusters of real processes on networks that break: nodes are killed, paused and cut off under load. What was
 //! acknowledged is there afterwards, once and in order; answers meanwhile are complete or say that they are not.
 
+use std::process::{Command, Stdio};
+
+use crate::harness::cluster::{Site, agreed};
 use crate::harness::fleet::Fleet;
 use crate::harness::load::Load;
+use crate::harness::log::Log;
 use crate::harness::net::Line;
+use crate::harness::node::{GRAPEVINE, Serve};
 use crate::harness::until;
 
 /// Lines by which every stream goes on between two events.
@@ -84,16 +89,26 @@ fn both_sides_of_a_cut_go_on_and_become_one_when_it_heals() {
     let fleet = Fleet::started(3);
     let (load, clients) = (Load::new(34, STREAMS), fleet.clients(1..=3));
     let (one, two) = (fleet.clients([1]), fleet.clients(2..=3));
+    let mut tail = {
+        let _there = fleet.net().node(2).enter();
+        let mut tail = Command::new(GRAPEVINE);
+        tail.args(["tail", r#"{stream="0"}"#]).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+    let warnings = Log::read(tail.stderr.take().unwrap());
     load.during_apart(&[&one, &two], || {
         load.go_on(SOME);
         fleet.net().part(&[1]);
         missed(&fleet, 1, 2);
         missed(&fleet, 2, 1);
         load.go_on(2 * SOME);
+        warnings.line_with("member `n1` is not heard").unwrap();
         fleet.net().heal();
         fleet.agree();
         load.go_on(SOME);
     });
+    warnings.line_with("member `n1` is heard again").unwrap();
+    tail.kill().unwrap();
+    tail.wait().unwrap();
     load.check_all(&clients);
 }
 
@@ -183,15 +198,33 @@ fn a_kill_loses_nothing_where_packs_are_in_s3() {
     load.check_all(&clients);
 }
 
+/// A node whose wall clock is so far off.
+fn with_clock(serve: Serve, off: &str) -> Serve {
+    serve
+        .variable("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1")
+        .variable("FAKETIME", off)
+        .variable("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+}
+
+#[test]
+fn a_cluster_that_was_switched_off_for_two_years_starts_by_itself_and_lets_no_stranger_in() {
+    let (site, load) = (Site::new(), Load::new(41, STREAMS));
+    let nodes = site.three();
+    load.during(&[nodes[0].client().clone()], || load.go_on(SOME));
+    nodes.into_iter().for_each(|node| node.kill());
+    let later = |serve| with_clock(serve, "+731d").listing("").start_listening();
+    let nodes = [1, 2, 3].map(|number| later(site.serve(number)));
+    let other = Site::new();
+    let token = format!("{}@{}", other.token().split('@').next().unwrap(), site.address(1));
+    let stranger = later(other.serve(2).variable("GRAPEVINE_CLUSTER_JOIN", &token));
+    until("a refusal", || stranger.get("/ready").text().contains("another cluster").then_some(()));
+    agreed(&nodes);
+    load.check_all(&nodes.each_ref().map(|node| node.client().clone()));
+}
+
 #[test]
 fn a_node_whose_clock_is_an_hour_off_takes_part() {
-    let fleet = Fleet::new(3).with(2, |serve| {
-        serve
-            .variable("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1")
-            .variable("FAKETIME", "+1h")
-            .variable("FAKETIME_DONT_FAKE_MONOTONIC", "1")
-    });
-    let fleet = fleet.start_all();
+    let fleet = Fleet::new(3).with(2, |serve| with_clock(serve, "+1h")).start_all();
     let (load, clients) = (Load::new(40, STREAMS), fleet.clients(1..=3));
     load.during(&clients, || {
         load.go_on(SOME);

@@ -31,6 +31,8 @@ pub enum Bug {
     WaitsForTheDead,
     /// A tail tells what each owner tells it.
     TellsWhatWasTold,
+    /// A tail does not say that it cannot hear a member.
+    HidesGaps,
     /// Each member evaluates every rule group and tells people, whoever else does.
     AlertsWithOthers,
     /// Who takes a rule group over knows nothing of its alerts.
@@ -39,7 +41,7 @@ pub enum Bug {
 
 impl Bug {
     /// All there are.
-    pub const ALL: [Bug; 14] = [
+    pub const ALL: [Bug; 15] = [
         Bug::AnswersUnsynced,
         Bug::AnswersUnheld,
         Bug::ForgetsRepairs,
@@ -52,6 +54,7 @@ impl Bug {
         Bug::LearnsFromStrangers,
         Bug::WaitsForTheDead,
         Bug::TellsWhatWasTold,
+        Bug::HidesGaps,
         Bug::AlertsWithOthers,
         Bug::BeginsAlertsAnew,
     ];

@@ -19,6 +19,7 @@ export interface Heard {
 interface Frame {
   streams?: { stream: Record<string, string>; values: [string, string][] }[] | null;
   dropped_entries?: { timestamp: string }[] | null;
+  warnings?: string[];
 }
 
 /** What is remembered to know a line again that comes twice. */
@@ -30,6 +31,8 @@ const PAGE = 1000;
 const PAGES_MAX = 20;
 /** Lines are shown so often while they come: nobody reads faster, and each time costs the same. */
 const BATCH_MS = 200;
+/** A node notices within this time that it does not hear a member. */
+const UNNOTICED = 15_000;
 /** Lines may arrive a little after their own time. */
 const LATE = 5_000;
 
@@ -38,7 +41,11 @@ export class Live {
   private retry = RETRY_MIN;
   private timer = 0;
   private lostAt = 0;
-  private seen = new Set<string>();
+  /** Since when a member may have taken in lines unheard. */
+  private gapAt = 0;
+  /** Lines that were shown, with their times: all of those after `knownFrom`. */
+  private seen = new Map<string, number>();
+  private knownFrom: number;
   private ended = false;
   private isFilling = false;
   /** Some proxies let no WebSocket through: then the node is asked again and again. */
@@ -49,7 +56,8 @@ export class Live {
 
   /** `since`: the moment up to which lines are known. */
   constructor(private readonly query: string, private since: number, known: readonly Line[], private readonly heard: Heard) {
-    known.slice(0, REMEMBERED / 2).forEach((one) => this.seen.add(key(one)));
+    this.knownFrom = since;
+    known.slice(0, REMEMBERED / 2).forEach((one) => this.seen.set(key(one), one.ms));
     this.connect();
   }
 
@@ -97,7 +105,7 @@ export class Live {
   /** Fetches what came since the last line, while what comes now is held back. */
   private async fill(): Promise<void> {
     this.isFilling = true;
-    const [from, lostAt] = [this.since - LATE, this.lostAt];
+    const [from, lostAt] = [Math.min(this.since - LATE, Math.max(this.gapAt || Infinity, this.knownFrom)), this.lostAt];
     const found: Line[] = [];
     try {
       let cursor = "start";
@@ -136,17 +144,22 @@ export class Live {
       this.batch = 0;
       if (!this.isFilling && !this.ended) this.take(this.held.splice(0));
     }, BATCH_MS);
-    if (frame.dropped_entries?.length && !this.isFilling) void this.fill();
+    if (frame.warnings) this.gapAt ||= Date.now() - UNNOTICED;
+    if ((frame.dropped_entries?.length || frame.warnings) && !this.isFilling) void this.fill();
   }
 
   private take(lines: Line[]): number {
     const news = lines.filter((one) => {
       const known = key(one);
       if (this.seen.has(known)) return false;
-      this.seen.add(known);
+      this.seen.set(known, one.ms);
       return true;
     });
-    if (this.seen.size > REMEMBERED) this.seen = new Set([...this.seen].slice(-REMEMBERED / 2));
+    if (this.seen.size > REMEMBERED) {
+      const forgotten = [...this.seen];
+      this.seen = new Map(forgotten.splice(-REMEMBERED / 2));
+      this.knownFrom = forgotten.reduce((from, [, ms]) => Math.max(from, ms + 1), this.knownFrom);
+    }
     if (!news.length) return 0;
     const found = sorted(news);
     this.since = Math.max(this.since, found[0]?.ms ?? 0);

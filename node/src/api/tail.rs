@@ -1,7 +1,8 @@
 //! `tail`: lines over a WebSocket as they arrive, in Loki's frames.
 //!
 //! The driver of [`Tailer`]: it waits for pushes, for the delay, for the client and for the clock, and sends. A
-//! client that reads too slowly holds up nothing but itself: what it misses is listed in `dropped_entries`.
+//! client that reads too slowly holds up nothing but itself: what it misses is listed in `dropped_entries`. What may be
+//! missing and cannot be listed is said in `warnings`, in a frame without lines.
 
 use std::time::Duration;
 
@@ -170,25 +171,26 @@ async fn prepare(service: &QueryService, tenants: &Tenants, asked: &Asked) -> Re
     Ok(Tail { log: log.clone(), tailer, following })
 }
 
-/// The lines of the past, the oldest first.
+/// The lines of the past, the oldest first, and what may be missing of them.
 async fn past(
     service: &QueryService,
     tenants: &Tenants,
     asked: &Asked,
     log: LogExpr,
-) -> Result<Vec<LogLine>, Ended> {
+) -> Result<(Vec<LogLine>, Vec<String>), Ended> {
     let now = service.env.clock.now();
     let bounds = super::params::Bounds { start: asked.start, end: i64::MAX };
     let start = guard::look_back(&strictest(service, tenants), bounds, now).start;
     let limit = asked.limit as usize;
     let query = LogQuery { log, start, end: i64::MAX, limit, forward: false, interval: 0 };
     let answer = service.querier.lines(&asker(service, tenants), query).await;
-    match answer.map_err(|error| Ended::Said(error.to_string()))?.value {
+    let answer = answer.map_err(|error| Ended::Said(error.to_string()))?;
+    match answer.value {
         Value::Lines(mut lines) => {
             lines.reverse();
-            Ok(lines)
+            Ok((lines, answer.warnings))
         }
-        Value::Numbers(_) => Ok(Vec::new()),
+        Value::Numbers(_) => Ok(Default::default()),
     }
 }
 
@@ -201,9 +203,10 @@ async fn follow(
 ) -> Result<(), Ended> {
     let Tail { log, mut tailer, mut following } = tail;
     let began = Instant::now();
-    let lines = past(service, tenants, asked, log).await?;
+    let (lines, warnings) = past(service, tenants, asked, log).await?;
     tailer.note_past(&lines);
     send_lines(socket, asked.shape, &lines, &[]).await?;
+    warn(socket, warnings).await?;
     let mut ping = interval(PING_INTERVAL);
     ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut missed_elsewhere = Vec::new();
@@ -232,14 +235,26 @@ async fn follow(
         let (mut missed, untold) = following.take_missed();
         missed.append(&mut missed_elsewhere);
         missed.extend(tailer.take_missed());
+        let mut warnings = following.take_warnings();
         if untold > 0 {
+            warnings.push(format!(
+                "{untold} more lines were dropped than are listed: read faster, or ask for fewer"
+            ));
             tracing::warn!(untold, "a tail is too slow by more lines than it can be told of");
         }
         let now = began.elapsed();
         let is_due = tailer.next_due().is_some_and(|first| first + gather <= now);
         let lines = if is_due { tailer.due(now) } else { Vec::new() };
         send_lines(socket, asked.shape, &lines, &missed).await?;
+        warn(socket, warnings).await?;
     }
+}
+
+async fn warn(socket: &mut WebSocket, warnings: Vec<String>) -> Result<(), Ended> {
+    if warnings.is_empty() {
+        return Ok(());
+    }
+    send(socket, Message::Text(json!({"streams": [], "warnings": warnings}).to_string().into())).await
 }
 
 async fn send(socket: &mut WebSocket, message: Message) -> Result<(), Ended> {

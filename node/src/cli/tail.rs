@@ -55,6 +55,8 @@ struct Frame {
     streams: Vec<Stream>,
     #[serde(default)]
     dropped_entries: Option<Vec<serde_json::Value>>,
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -155,6 +157,7 @@ impl Tail {
             }
         }
         out.flush().context("write to standard output")?;
+        frame.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
         let dropped = frame.dropped_entries.map_or(0, |entries| entries.len());
         if dropped > 0 {
             eprintln!("warning: the node dropped {dropped} lines: this reader is too slow for them");

@@ -45,6 +45,8 @@ struct Beat {
     /// Held by who asks: others wait for what comes of it.
     asking: tokio::sync::Mutex<()>,
     last: Mutex<Option<Sign>>,
+    /// Since when a sign of life is waited for.
+    asked: Mutex<Option<Instant>>,
     spared_since: Mutex<Option<Instant>>,
 }
 
@@ -112,6 +114,13 @@ impl Pulse {
         at.elapsed() < SILENT_MAX
     }
 
+    /// Whether a sign of life is overdue, though not for so long that the member counts as silent.
+    pub fn is_doubtful(&self, peer: SocketAddr) -> bool {
+        let beat = self.beat(peer);
+        let is_overdue = lock(&beat.asked).is_some_and(|asked| asked.elapsed() >= SIGN_FRESH);
+        is_overdue && beat.asking.try_lock().is_err() && !planted::is(Bug::WaitsForTheDead)
+    }
+
     /// Asks a member for a sign of life, unless that was done just now; says why it counts as silent, if it does.
     async fn ask(&self, peer: SocketAddr) -> Option<String> {
         let beat = self.beat(peer);
@@ -121,6 +130,7 @@ impl Pulse {
             return silence;
         }
         let before = self.peers.heard(peer);
+        *lock(&beat.asked) = Some(Instant::now());
         let answer = self.peers.call(peer, ALIVE, Bytes::new(), Instant::now() + SIGN_MAX).await;
         let after = self.peers.heard(peer);
         let silence = match answer {

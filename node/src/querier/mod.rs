@@ -12,6 +12,7 @@ pub mod explain;
 pub mod fields;
 pub mod follow;
 pub mod freshness;
+mod gaps;
 mod known;
 pub mod lacks;
 pub mod lines;

@@ -3,11 +3,11 @@
 //! Every member that lives is listened to: it puts what it takes in through the query's stages and sends what is left. A push
 //! that was answered has reached several owners, so whoever goes, another has told of it, and no share changes hands. What
 //! several tell is told once, by the names of the entries ([`known`](super::known)). What an owner gets later than others
-//! (repair, a query that catches up) is no news, and nobody tells of it.
+//! (repair, a query that catches up) is no news, and nobody tells of it. While a member cannot be listened to, the tail says so.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
@@ -28,6 +28,7 @@ use super::Querier;
 use super::answer::{LogLine, Pairs};
 use super::error::QueryError;
 use super::follow::Sieve;
+use super::gaps::Gaps;
 use super::known::Known;
 use super::lines::{FoundLines, in_items};
 use super::scatter::Neighbours;
@@ -37,6 +38,7 @@ use super::wire::SentLevels;
 use crate::cluster::message::{decode, encode};
 use crate::cluster::methods;
 use crate::cluster::share::Share;
+use crate::exec::lock;
 use crate::ingester::followers::{Missed, Subscription, TooMany};
 use crate::push::batch::PushBatch;
 
@@ -74,6 +76,7 @@ pub enum Following {
 pub struct Ears {
     heard: mpsc::Receiver<Batch>,
     known: Known,
+    gaps: Arc<Mutex<Gaps>>,
     keeper: AbortHandle,
 }
 
@@ -111,6 +114,14 @@ impl Following {
         match self {
             Following::Alone(subscription) => subscription.next().await.map(Heard::Push),
             Following::Shared(ears) => ears.next().await,
+        }
+    }
+
+    /// Which members are not heard since the last time, and which are again, in words.
+    pub fn take_warnings(&self) -> Vec<String> {
+        match self {
+            Following::Alone(_) => Vec::new(),
+            Following::Shared(ears) => lock(&ears.gaps).take_warnings(),
         }
     }
 
@@ -190,19 +201,20 @@ impl Querier {
         let (sender, heard) = mpsc::channel(HEARD_MAX);
         let sieve = Sieve::new(log, options)?;
         let here = Here { tenant: tenant.clone(), sieve, subscription, share: Share::all() };
-        let (views, known) = (neighbours.changes(), Known::default());
+        let (views, known, gaps) = (neighbours.changes(), Known::default(), Arc::default());
         let keeper = Keeper {
             neighbours,
             wanted,
             sender,
             views,
             by_looks: known.by_looks(),
+            gaps: Arc::clone(&gaps),
             ears: BTreeMap::new(),
             calls: JoinSet::new(),
         };
         let (ready, listening) = oneshot::channel();
         let keeper = tokio::spawn(keeper.run(here, ready)).abort_handle();
-        let ears = Ears { heard, known, keeper };
+        let ears = Ears { heard, known, gaps, keeper };
         let _ = timeout(READY_MAX, listening).await;
         Ok(Ok(Following::Shared(ears)))
     }
@@ -277,6 +289,7 @@ struct Keeper {
     views: watch::Receiver<Arc<View>>,
     /// Set once a member is listened to that does not name entries.
     by_looks: Arc<AtomicBool>,
+    gaps: Arc<Mutex<Gaps>>,
     /// Who is listened to.
     ears: BTreeMap<NodeId, AbortHandle>,
     /// The calls; each gives back whom it has called when that ends.
@@ -310,6 +323,9 @@ impl Keeper {
                         if self.ears.get(&node).is_some_and(|ear| ear.id() == call) {
                             tracing::info!(%node, "a member no longer tells of new lines; it is asked again");
                             self.ears.remove(&node);
+                            if self.neighbours.view().peer(&node).is_some_and(|peer| peer.profile.state != State::Left) {
+                                lock(&self.gaps).on_lost(&node);
+                            }
                         }
                         // At the next tick: it may refuse at once, again and again.
                         continue;
@@ -332,17 +348,22 @@ impl Keeper {
         let (view, me) = (self.neighbours.view(), self.neighbours.me());
         self.ears.retain(|node, _| view.peer(node).is_some());
         let mut listening = Vec::new();
-        for peer in view.peers().values().filter(|peer| peer.live && peer.id != me) {
+        self.neighbours.unheard().iter().for_each(|member| lock(&self.gaps).on_lost(member));
+        for peer in view.peers().values().filter(|peer| peer.id != me) {
             if self.ears.contains_key(&peer.id) || peer.profile.state == State::Left {
+                continue;
+            }
+            if !peer.live {
+                lock(&self.gaps).on_lost(&peer.id);
                 continue;
             }
             let Ok(body) = encode(&self.wanted) else { continue };
             let (ready, listens) = oneshot::channel();
             let (neighbours, sender) = (self.neighbours.clone(), self.sender.clone());
-            let ear = Ear { neighbours, sender, by_looks: self.by_looks.clone() };
+            let ear = Ear { neighbours, sender, by_looks: self.by_looks.clone(), gaps: self.gaps.clone() };
             let (address, called) = (peer.address, peer.id.clone());
             let call = self.calls.spawn(async move {
-                if let Err(why) = ear.listen(address, body, ready).await {
+                if let Err(why) = ear.listen(&called, address, body, ready).await {
                     tracing::debug!(node = %called, why, "a call that follows has ended");
                 }
                 called
@@ -359,11 +380,13 @@ struct Ear {
     neighbours: Arc<dyn Neighbours>,
     sender: mpsc::Sender<Batch>,
     by_looks: Arc<AtomicBool>,
+    gaps: Arc<Mutex<Gaps>>,
 }
 
 impl Ear {
     async fn listen(
         self,
+        member: &NodeId,
         address: std::net::SocketAddr,
         body: Bytes,
         ready: oneshot::Sender<()>,
@@ -376,6 +399,7 @@ impl Ear {
             let told = decode::<Told>(&bytes).map_err(|error| error.to_string())?;
             if let Some(ready) = ready.take() {
                 self.by_looks.fetch_or(!told.names_entries(), Ordering::Relaxed);
+                lock(&self.gaps).on_heard(member);
                 let _ = ready.send(());
                 continue;
             }

@@ -316,13 +316,19 @@ impl Delivery {
         }
     }
 
-    /// Tries those that failed again, and counts with the members that there are now.
+    /// Tries those that failed again, and others beside those that may be gone; counts with the members that there are now.
     async fn again(&mut self) {
         let placement = self.deliverer.owners.placement();
         self.ring = self.ring.filter(|ring| *ring == placement.ring().hash());
         self.quorum.on_candidates(candidates(&placement));
         self.quorum.on_members(self.deliverer.members());
         self.quorum.retry();
+        let pulse = self.deliverer.owners.cluster.pulse();
+        for (member, _) in self.turns.iter().filter(|(_, turn)| turn.open > 0) {
+            if placement.view().peer(member).is_some_and(|peer| pulse.is_doubtful(peer.address)) {
+                self.quorum.on_doubtful(member);
+            }
+        }
         self.begin(None).await;
     }
 

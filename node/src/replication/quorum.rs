@@ -87,6 +87,11 @@ impl Quorum {
         }
     }
 
+    /// A member may be gone: the next is asked as well, and whichever answers counts.
+    pub fn on_doubtful(&mut self, member: &NodeId) {
+        self.failed.insert(member.clone());
+    }
+
     /// Other members live now: those that failed may be tried again, and those that are gone are not waited for.
     pub fn on_candidates(&mut self, candidates: impl Fn(StreamId) -> Vec<NodeId>) {
         for group in &mut self.groups {
