@@ -98,6 +98,9 @@ table! {
         /// Bytes of packs that may wait on this node's disk for a chunk store that does not answer; beyond
         /// it pushes are refused.
         spool_size_max: ByteSize = ByteSize::gib(16),
+        /// Percent of the disk for a copy of the packs' filters that makes searches in much text fast; that of the newest
+        /// packs comes first. It takes a tenth of their size, and gives way when the disk fills up. 0 keeps none.
+        sliced_filters_percent: u8 = 10,
     }
 }
 

@@ -6,6 +6,7 @@
 //! disk_space keeps the disk from filling up
 //! expire     drops what is past its retention, deletes what was given up (judge: what has expired of a pack)
 //! compact    makes one pack of many small ones (doubled: which hold the same)
+//! slice      lays out the filters of packs for needles
 //! erase      carries out delete requests
 //! rebuild    makes the index whole again
 //! reconcile  holds what is stored against the index (missing: what is gone; restored: what can be made anew)
@@ -31,6 +32,7 @@ pub mod progress;
 pub mod rebuild;
 mod reconcile;
 pub mod restored;
+mod slice;
 pub mod storage;
 pub mod tails;
 #[cfg(test)]
@@ -65,6 +67,7 @@ use self::rebuild::{Found, Rebuilder};
 use self::reconcile::Reconciler;
 use self::restored::Restorer;
 use self::retention::Retention;
+use self::slice::Slicer;
 use self::storage::Storage;
 use crate::config::Config;
 use crate::config::latest::TooOften;
@@ -96,6 +99,7 @@ pub struct Housekeeper {
     expiry: Arc<Expiry>,
     merger: Arc<Merger>,
     deleter: Deleter,
+    slicer: Slicer,
     rebuilder: Arc<Rebuilder>,
     reconciler: Reconciler,
     background: Background,
@@ -110,6 +114,7 @@ struct Background {
     retention: Arc<Worker>,
     delete: Arc<Worker>,
     merge: Arc<Worker>,
+    slice: Arc<Worker>,
     reconcile: Arc<Worker>,
     missing: Arc<Worker>,
 }
@@ -124,6 +129,7 @@ impl Background {
                 .add("retention", "drops what is past its retention, deletes what was given up"),
             delete: workers.add("delete", "carries out requests to delete lines"),
             merge: workers.add("merge", "makes one pack of many small ones"),
+            slice: workers.add("slice", "lays out the filters of packs so that a search asks all at once"),
             reconcile: workers.add("reconcile", "looks for stored packs that the index does not know"),
             missing: workers.add("missing", "looks whether packs that were gone are stored again"),
         }
@@ -144,6 +150,7 @@ impl Housekeeper {
     ) -> Self {
         let (storage, background) = (Arc::new(storage), Background::among(workers));
         background.merge.set_rate(Some(config.housekeeping.merge_rate_max.0));
+        background.slice.set_rate(Some(config.housekeeping.merge_rate_max.0));
         if !storage.ownership.sees_all() {
             // Of a member that joins, most of what it has to learn.
             background.reconcile.set_rate(Some(config.cluster.transfer_rate_max.0));
@@ -199,6 +206,11 @@ impl Housekeeper {
                 metrics: metrics.clone(),
                 worker: background.delete.clone(),
             },
+            slicer: Slicer {
+                storage: storage.clone(),
+                unreadable: Default::default(),
+                worker: background.slice.clone(),
+            },
             reconciler: Reconciler {
                 storage: storage.clone(),
                 rebuilder: rebuilder.clone(),
@@ -227,6 +239,7 @@ impl Housekeeper {
         // An operator may have set another one since, for as long as the node runs.
         if rate != old.housekeeping.merge_rate_max {
             self.background.merge.set_rate(Some(rate.0));
+            self.background.slice.set_rate(Some(rate.0));
         }
         self.disk_space.limits.replace(new.disk.clone())
     }
@@ -249,6 +262,7 @@ impl Housekeeper {
                 ingester.wake_shipper();
                 merged
             }),
+            background.slice.keep(Rhythm::every(TIDY_INTERVAL), || self.slice(slice::FILTER_BYTES_MIN)),
             background.reconcile.keep(RECONCILE, || async {
                 let reconciled = self.reconcile().await;
                 ingester.wake_shipper();
@@ -308,6 +322,10 @@ impl Housekeeper {
     /// The chunk store does not answer.
     pub async fn damage_of(&self, object_key: &str, bytes: u64) -> anyhow::Result<Option<String>> {
         self.rebuilder.damage_of(object_key, bytes).await
+    }
+
+    pub(crate) async fn slice(&self, filter_bytes_min: u64) -> anyhow::Result<()> {
+        self.slicer.slice(&self.disk_space.limits, filter_bytes_min).await
     }
 
     async fn relieve(&self) -> anyhow::Result<()> {

@@ -10,7 +10,7 @@ use grapevine_storage::pack::{PackReader, PackSummary, SharedFilter, shared_filt
 use super::spool::Spool;
 
 /// A pack with fewer chunks that have no filter of their own is searched as fast without.
-const QUIET_CHUNKS_MIN: usize = 1024;
+pub(crate) const QUIET_CHUNKS_MIN: usize = 1024;
 
 /// The filters that chunks of a pack in the spool share.
 pub fn filters(spool: &Spool, object_key: &str, summary: &PackSummary) -> Vec<SharedFilter> {

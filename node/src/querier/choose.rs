@@ -2,7 +2,7 @@
 
 use grapevine_logql::ast::{MatchOp, Matcher as AstMatcher};
 use grapevine_ruler::recorded::LABEL as RECORDED;
-use grapevine_storage::index::TimeRange;
+use grapevine_storage::index::{Day, TimeRange};
 use grapevine_storage::scan::LineFilter;
 
 use super::Querier;
@@ -28,7 +28,36 @@ fn without_recorded(selector: &[AstMatcher]) -> Vec<AstMatcher> {
     selector
 }
 
+/// Cuts a span at midnights, which no chunk crosses: a day that has packs, then two, four and so on, in the span's order.
+fn stretches(mut days: Vec<Day>, span: Span) -> Vec<Span> {
+    days.retain(|day| (Day::of(span.first)..=Day::of(span.last)).contains(day));
+    if !span.forward {
+        days.reverse();
+    }
+    let (mut parts, mut rest, mut taken) = (Vec::new(), span, 1);
+    while taken < days.len() {
+        let (mut part, (first, last)) = (rest, days[taken - 1].timestamps().into_inner());
+        match span.forward {
+            true => (part.last, rest.first) = (last, last + 1),
+            false => (part.first, rest.last) = (first, first - 1),
+        }
+        parts.push(part);
+        taken = 2 * taken + 1;
+    }
+    parts.push(rest);
+    parts
+}
+
 impl Querier {
+    /// A span in parts, for who may have enough before the last: the index is not even asked about those.
+    pub(super) async fn stretches(&self, span: Span) -> Result<Vec<Span>, QueryError> {
+        if Day::of(span.first) == Day::of(span.last) {
+            return Ok(vec![span]);
+        }
+        let index = self.index.clone();
+        Ok(stretches(self.env.exec.run(Lane::Disk, move || index.days()).await?, span))
+    }
+
     /// The pieces of what a selector chooses, of all tenants asked, that may hold lines which are sought.
     pub(super) async fn works(
         &self,

@@ -367,14 +367,27 @@ impl Question for LineQuestion {
         let options = OptionsOf::of_piece(piece);
         let (parsed_labels, best) = (pushdown::parsed_labels(&log.stages)?, Mutex::default());
         let job = Arc::new(LineJob { pipeline, filter, parsed_labels, span, limit, options, best });
-        let mut works = querier.works(piece, &log.selector, span, &job.filter, notes).await?;
-        match span.forward {
-            true => works.sort_by_key(|work| work.first),
-            false => works.sort_by_key(|work| std::cmp::Reverse(work.last)),
+        let mut scanners = querier.workers(Scanner::new);
+        let (streams_before, mut streams) = (notes.stats.streams, Vec::new());
+        for part in querier.stretches(span).await? {
+            let mut works = querier.works(piece, &log.selector, part, &job.filter, notes).await?;
+            if part != span {
+                // A stream counts once, in however many it has lines.
+                streams.extend(works.iter().map(|work| work.stream.id));
+                streams.sort();
+                streams.dedup();
+                notes.stats.streams = streams_before + streams.len() as u64;
+            }
+            match span.forward {
+                true => works.sort_by_key(|work| work.first),
+                false => works.sort_by_key(|work| std::cmp::Reverse(work.last)),
+            }
+            scanners =
+                drive(&querier.env.exec, &querier.packs, &job, works, scanners, &mut notes.warnings).await?;
+            if job.best().bound(limit, span.forward).is_some() {
+                break;
+            }
         }
-        let scanners = querier.workers(Scanner::new);
-        let packs = &querier.packs;
-        let scanners = drive(&querier.env.exec, packs, &job, works, scanners, &mut notes.warnings).await?;
         notes.stats.merge(&stats_of(scanners));
         let (pushed, _) = split_leading(&log.stages);
         querier.explain(piece, &log.selector, &pushed, span, notes).await?;

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use grapevine_logql::ast::Expr;
+use grapevine_storage::index::Day;
 use grapevine_storage::testdata::Random;
 
 use super::answer::{Answer, LogLine, Value};
@@ -12,6 +13,7 @@ use super::{LogQuery, Querier};
 use crate::testbed::{Entry, SECOND, Testbed};
 
 const NOW: i64 = 1_700_000_000 * SECOND;
+const DAY: i64 = 86_400 * SECOND;
 const START: i64 = NOW - 7200 * SECOND;
 /// Streams of one line: enough for a pack to share filters among them.
 const QUIET: usize = 1_100;
@@ -37,10 +39,10 @@ fn line(n: usize, random: &mut Random) -> String {
 }
 
 /// Pushes lines in two packs whose times overlap; gives back all of them.
-async fn fill(bed: &Testbed) -> BTreeSet<(i64, String)> {
+async fn fill(bed: &Testbed, quiet: usize) -> BTreeSet<(i64, String)> {
     let mut random = Random(11);
     let mut all = BTreeSet::new();
-    let pods: Vec<String> = (0..QUIET).map(|n| n.to_string()).collect();
+    let pods: Vec<String> = (0..quiet).map(|n| n.to_string()).collect();
     for pack in 0..2 {
         let busy = [("app", "busy")];
         let labels: Vec<[(&str, &str); 2]> =
@@ -94,15 +96,12 @@ fn upper(text: &str) -> String {
         .collect()
 }
 
-#[tokio::test]
-async fn needles_of_every_shape_are_found_wherever_they_are() {
-    let bed = Testbed::new(NOW, &[]).await;
-    let all = fill(&bed).await;
+async fn find_needles(bed: &Testbed, all: &BTreeSet<(i64, String)>) {
     let lines: Vec<&(i64, String)> = all.iter().collect();
     let mut random = Random(12);
     let check = async |stage: String, forward: bool, holds: &dyn Fn(&str) -> bool| {
         let expected = all.iter().filter(|(_, line)| holds(line)).cloned().collect::<BTreeSet<_>>();
-        assert_eq!(found(&bed, &stage, forward).await, expected, "{stage}");
+        assert_eq!(found(bed, &stage, forward).await, expected, "{stage}");
     };
     for n in 0..60 {
         let (one, other) = (needle(&lines, &mut random), needle(&lines, &mut random));
@@ -129,9 +128,69 @@ async fn needles_of_every_shape_are_found_wherever_they_are() {
     check(format!("|= ip({address:?})"), true, &holds).await;
     check(r#"|> "The <_> crossed the road <_> times""#.to_owned(), true, &|line| line.starts_with("The "))
         .await;
+}
+
+#[tokio::test]
+async fn needles_of_every_shape_are_found_wherever_they_are() {
+    let bed = Testbed::new(NOW, &[]).await;
+    find_needles(&bed, &fill(&bed, QUIET).await).await;
     // Filters that quiet streams share have ruled nearly all of them out before any was looked at.
     let absent = ask(&bed, r#"|= "certificate expired""#, true).await;
     assert!(absent.stats.streams < 100, "{} streams were looked at", absent.stats.streams);
+}
+
+#[tokio::test]
+async fn sliced_filters_spare_chunks_change_no_answer_and_follow_their_packs() {
+    let bed = Testbed::new(NOW, &[("disk.read_only_percent", "100"), ("disk.refuse_percent", "99")]).await;
+    let (all, housekeeper) = (fill(&bed, 40).await, &bed.node.housekeeper);
+    let looked_at = async || ask(&bed, r#"|= "certificate expired""#, true).await.stats.chunks;
+    let folder = bed.dir.path().join(format!("index/{}/sliced", Day::of(NOW)));
+    let files = || Vec::from_iter(std::fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path()));
+    housekeeper.slice(1 << 20).await.unwrap();
+    assert_eq!(looked_at().await, 42);
+    housekeeper.slice(0).await.unwrap();
+    assert_eq!(looked_at().await, 1, "that of the pack which is too small");
+    find_needles(&bed, &all).await;
+
+    let before = files();
+    std::fs::write(&before[0], "damaged").unwrap();
+    assert_eq!(looked_at().await, 42);
+    housekeeper.slice(0).await.unwrap();
+    assert_eq!(looked_at().await, 1);
+
+    bed.set_clock(NOW + DAY);
+    housekeeper.compact().await.unwrap();
+    bed.flush().await;
+    housekeeper.slice(0).await.unwrap();
+    assert!(files().len() == 1 && files() != before, "{:?}", files());
+    assert_eq!(looked_at().await, 0);
+    find_needles(&bed, &all).await;
+}
+
+#[tokio::test]
+async fn the_first_or_last_lines_of_many_days_ask_no_more_days_than_it_takes() {
+    let bed = Testbed::new(NOW, &[]).await;
+    let midnight = *Day::of(NOW).timestamps().start();
+    let times: Vec<i64> = (-8..=0).flat_map(|day| [midnight + day * DAY - 1, midnight + day * DAY]).collect();
+    for at in &times {
+        bed.push(&[(&[("app", &at.to_string())], *at, "line".into(), Vec::new())]).await;
+    }
+    bed.flush().await;
+    let Expr::Log(log) = Querier::parse(r#"{app=~".+"}"#).unwrap() else { panic!("it asks for lines") };
+    for (limit, forward) in (1..=times.len()).flat_map(|limit| [(limit, true), (limit, false)]) {
+        let asked =
+            LogQuery { log: log.clone(), start: NOW - 20 * DAY, end: NOW, limit, forward, interval: 0 };
+        let answer = bed.node.querier.lines(&asker(), asked).await.unwrap();
+        assert!(
+            answer.stats.streams < 3 * limit as u64,
+            "{} streams for {limit} lines",
+            answer.stats.streams
+        );
+        let Value::Lines(lines) = answer.value else { panic!("lines were asked for") };
+        let mut found: Vec<i64> = lines.iter().map(|line| line.timestamp).collect();
+        found.sort_unstable();
+        assert_eq!(found, if forward { &times[..limit] } else { &times[times.len() - limit..] });
+    }
 }
 
 /// More than 64 KiB of JSON, with one line of its own.

@@ -124,6 +124,7 @@ pub fn select_sought(
             Err(QueryError::Index(error @ IndexError::Corrupt { .. })) => {
                 index.set_aside(day, error.to_string())?;
             }
+            Err(QueryError::Index(IndexError::TooMany { .. })) => return Err(QueryError::TooManyStreams),
             selected => selected?,
         }
     }
@@ -141,19 +142,16 @@ fn select_day(
 ) -> Result<(), QueryError> {
     let Some(day) = index.day(day)? else { return Ok(()) };
     let found = day.read(|snapshot| {
-        let left = match sought.has_demands() {
-            true => snapshot.left(tenant, range, &|filter| sought.may_match(filter))?,
-            false => None,
-        };
+        let left = snapshot.left(tenant, range, sought)?;
         let mut streams = snapshot.select_left(tenant, matchers, range, left.as_ref(), STREAMS_MAX)?;
         streams.retain(|stream| share.holds(stream.id));
         let ids: Vec<StreamId> = streams.iter().map(|stream| stream.id).collect();
         let mut chunks = Vec::new();
-        snapshot.chunks_of_all(tenant, &ids, range, |stream, chunk| chunks.push((stream, chunk)))?;
+        snapshot
+            .chunks_left(tenant, &ids, range, left.as_ref(), |stream, chunk| chunks.push((stream, chunk)))?;
         let mut packs: BTreeMap<PackId, Arc<PackRecord>> = BTreeMap::new();
         let mut packed = vec![Vec::new(); streams.len()];
-        let is_left = |chunk: &ChunkRecord| left.as_ref().is_none_or(|left| left.holds(chunk));
-        for (stream, chunk) in chunks.into_iter().filter(|(_, chunk)| is_left(chunk)) {
+        for (stream, chunk) in chunks {
             let pack = chunk.pack;
             let record = match packs.get(&pack) {
                 Some(record) => record.clone(),

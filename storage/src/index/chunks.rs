@@ -123,17 +123,16 @@ pub(super) fn delete(
     Ok(())
 }
 
-/// Compressed bytes of a chunk's text; 0 if there is no such chunk.
-pub(super) fn text_length(
+/// The chunk at a place of a pack.
+pub(super) fn get(
     table: Table,
     txn: &RoTxn<'_>,
     tenant: &str,
     pack: PackId,
     place: &super::packs::Place,
-) -> Result<u64, IndexError> {
+) -> Result<Option<ChunkRecord>, IndexError> {
     let key = key(tenant, place.stream, place.first_ts, pack, place.number)?;
-    let Some(value) = table.get(txn, key.as_bytes())? else { return Ok(0) };
-    Ok(decode(key.as_bytes(), value)?.text.length)
+    table.get(txn, key.as_bytes())?.map(|value| decode(key.as_bytes(), value)).transpose()
 }
 
 /// Whether a stream has any chunk.

@@ -46,7 +46,8 @@ pub(super) fn note(tables: &Tables, txn: &mut RwTxn<'_>, id: PackId, by: PackId)
     if before.contains(&by) || by == nobody && !before.is_empty() {
         return Ok(());
     }
-    let mut successors: Vec<_> = before.into_iter().filter(|heir| *heir != nobody).chain([by]).collect();
+    let mut successors: Vec<_> =
+        before.into_iter().filter(|successor| *successor != nobody).chain([by]).collect();
     successors.drain(..successors.len().saturating_sub(HEIRS_MAX));
     Ok(tables.meta.put(txn, &id.key(GONE_PREFIX), successors.as_flattened())?)
 }

@@ -13,7 +13,7 @@ use crate::stream::StreamId;
 
 /// While there are more candidates than this, the next condition's postings are intersected with them; below,
 /// looking at each one's labels is cheaper.
-const NARROW_ABOVE: usize = 256;
+pub(super) const NARROW_ABOVE: usize = 256;
 
 /// A condition on one label. As in Prometheus, a label that a stream lacks counts as an empty value.
 #[derive(Clone, Debug)]

@@ -222,7 +222,7 @@ pub(super) fn contents(
     let mut streams: Vec<(StreamId, u64)> = Vec::new();
     for entry in tables.contents.get_duplicates(txn, key(id).as_bytes())?.into_iter().flatten() {
         let place = Place::decode(entry?.1)?;
-        let bytes = chunks::text_length(tables.chunks, txn, tenant, id, &place)?;
+        let bytes = chunks::get(tables.chunks, txn, tenant, id, &place)?.map_or(0, |chunk| chunk.text.length);
         match streams.last_mut().filter(|(stream, _)| *stream == place.stream) {
             Some((_, sum)) => *sum += bytes,
             None => streams.push((place.stream, bytes)),

@@ -7,12 +7,13 @@ use heed::RoTxn;
 use super::chunks::{self, ChunkRecord};
 use super::covers::{self, KnownCover};
 use super::env::Tables;
-use super::matcher::{Matcher, all_match, candidates, narrow};
+use super::left::{self, Left};
+use super::matcher::{Matcher, NARROW_ABOVE, all_match, candidates, narrow};
 use super::packs::{self, PackId, PackRecord};
-use super::shared::{self, Left};
+use super::sliced::SlicedFolder;
 use super::streams::{self, StreamRecord, StreamValue};
 use super::{IndexError, TimeRange, codec, flushed, postings};
-use crate::pack::Filter;
+use crate::scan::LineFilter;
 use crate::stream::StreamId;
 use crate::wal::{Mark, WalId};
 
@@ -20,6 +21,7 @@ use crate::wal::{Mark, WalId};
 pub struct Snapshot<'t> {
     pub(super) tables: Tables,
     pub(super) txn: &'t RoTxn<'t>,
+    pub(super) sliced: &'t SlicedFolder,
 }
 
 impl Snapshot<'_> {
@@ -37,7 +39,7 @@ impl Snapshot<'_> {
         self.select_left(tenant, matchers, range, None, limit)
     }
 
-    /// As [`Self::select`], of the streams that shared filters have left.
+    /// As [`Self::select`], of the streams that filters have left.
     ///
     /// # Errors
     /// [`IndexError::TooMany`] when there are more than `limit`.
@@ -60,7 +62,7 @@ impl Snapshot<'_> {
         Ok(selected)
     }
 
-    /// Asks the filters that chunks without one of their own share; none if they rule nothing out. What they leave may hold
+    /// Asks the filters that speak for many chunks at once; none if they rule little out. What they leave may hold
     /// what is sought.
     ///
     /// # Errors
@@ -69,9 +71,9 @@ impl Snapshot<'_> {
         &self,
         tenant: &str,
         range: TimeRange,
-        may_match: &dyn Fn(&Filter) -> bool,
+        sought: &LineFilter,
     ) -> Result<Option<Left>, IndexError> {
-        shared::left(&self.tables, self.txn, (tenant, range), may_match)
+        left::left(&self.tables, self.txn, self.sliced, (tenant, range), sought)
     }
 
     /// One stream, by id.
@@ -152,6 +154,30 @@ impl Snapshot<'_> {
         chunks::of_streams(self.tables.chunks, self.txn, tenant, streams, (range.first, range.last), on_chunk)
     }
 
+    /// As [`Self::chunks_of_all`], of the chunks that filters have left.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn chunks_left(
+        &self,
+        tenant: &str,
+        streams: &[StreamId],
+        range: TimeRange,
+        left: Option<&Left>,
+        mut on_chunk: impl FnMut(usize, ChunkRecord),
+    ) -> Result<(), IndexError> {
+        let Some(Left(left)) = left else { return self.chunks_of_all(tenant, streams, range, on_chunk) };
+        for (place, pack) in left {
+            if let Ok(at) = streams.binary_search(&place.stream)
+                && let Some(chunk) = chunks::get(self.tables.chunks, self.txn, tenant, *pack, place)?
+                && chunk.last_ts >= range.first
+            {
+                on_chunk(at, chunk);
+            }
+        }
+        Ok(())
+    }
+
     /// A pack, by id.
     pub fn pack(&self, id: PackId) -> Result<Option<PackRecord>, IndexError> {
         packs::get(self.tables.packs, self.txn, id)
@@ -226,9 +252,9 @@ impl Snapshot<'_> {
         left: Option<&Left>,
         mut on_stream: impl FnMut(StreamId, StreamValue<'_>) -> Result<(), IndexError>,
     ) -> Result<(), IndexError> {
-        let mut ids = Some(candidates(&self.tables, self.txn, tenant, matchers)?);
-        if let Some(left) = left {
-            narrow(&mut ids, left.streams.iter().copied());
+        let mut ids = left.map(Left::streams);
+        if ids.as_ref().is_none_or(|ids| ids.len() > NARROW_ABOVE) {
+            narrow(&mut ids, candidates(&self.tables, self.txn, tenant, matchers)?);
         }
         for id in ids.unwrap_or_default() {
             let stream = streams::get(self.tables.streams, self.txn, tenant, id)?;

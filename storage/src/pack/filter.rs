@@ -17,8 +17,10 @@
 use bytes::Bytes;
 
 use super::cursor::Cursor;
+use super::directory::ChunkEntry;
 use super::error::FormatError;
 use super::grams::{GRAM_BITS, GRAMS, GramSet, for_each_number, for_each_sampled};
+use super::sealed::{BlockReader, TextBuffer};
 
 const PART: &str = "filter";
 const HEAD_BYTES: usize = 4;
@@ -38,10 +40,10 @@ const SECOND_GENERATION: u8 = 1 << 7;
 /// The filter of a chunk, whole by its CRC. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter {
-    slots: u32,
-    bits: Bytes,
+    pub(super) slots: u32,
+    pub(super) bits: Bytes,
     /// Of the second generation.
-    holds_all: bool,
+    pub(super) holds_all: bool,
 }
 
 impl Filter {
@@ -66,6 +68,20 @@ impl Filter {
         Ok(Filter { slots, bits, holds_all: slots % 8 != 0 && is_marked })
     }
 
+    /// Makes one for a chunk that has none, of the gzip members of its blocks.
+    ///
+    /// # Errors
+    /// If they are damaged.
+    pub fn of_blocks(chunk: &ChunkEntry, members: &[u8]) -> Result<Self, FormatError> {
+        let (mut reader, mut text, mut grams) = (BlockReader::new(), TextBuffer::default(), GramSet::new());
+        let mut members = Cursor::new("chunk", members);
+        for block in &chunk.blocks {
+            reader.inflate(members.take(block.member_bytes as usize)?, &mut text)?;
+            grams.add(&text);
+        }
+        Filter::parse(&encode(&grams, GRAMS))
+    }
+
     /// Whether a line of the chunk may hold what the query asks for; `false` is certain.
     pub fn may_hold(&self, query: &FilterQuery) -> bool {
         let numbers = if self.holds_all { &query.numbers } else { &query.sampled };
@@ -76,7 +92,7 @@ impl Filter {
     }
 }
 
-fn slot(gram: u32, slots: u32) -> usize {
+pub(super) fn slot(gram: u32, slots: u32) -> usize {
     ((u64::from(gram) * u64::from(slots)) >> GRAM_BITS) as usize
 }
 
@@ -125,9 +141,9 @@ fn finished(mut bytes: Vec<u8>) -> Bytes {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FilterQuery {
     /// Of those of the first generation.
-    sampled: Box<[u32]>,
+    pub(super) sampled: Box<[u32]>,
     /// Of those of the second.
-    numbers: Box<[u32]>,
+    pub(super) numbers: Box<[u32]>,
 }
 
 /// Bytes of a literal beyond these rule out nothing that the others do not.

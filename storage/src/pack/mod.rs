@@ -10,7 +10,8 @@
 //!
 //! A block's life: [`text`] gathers entries, [`seal`] compresses them, [`mod@settle`] puts blocks that overlap in time
 //! in order, [`writer`] writes packs, [`reader`] and [`sealed`] read them, [`mod@merge`] makes large ones of small ones,
-//! [`mod@sift`] takes entries out of one, [`shared`] makes one filter for many quiet streams, [`mod@verify`] checks all of one, and [`salvage`] saves what it can of a damaged one.
+//! [`mod@sift`] takes entries out of one, [`shared`] makes one filter for many quiet streams, [`sliced`] asks many
+//! filters at once, [`mod@verify`] checks all of one, and [`salvage`] saves what it can of a damaged one.
 
 pub mod area;
 pub mod block;
@@ -32,6 +33,7 @@ pub mod sealed;
 pub mod settle;
 pub mod shared;
 pub mod sift;
+pub mod sliced;
 pub mod text;
 mod timestamps;
 pub mod verify;

@@ -225,7 +225,7 @@ impl<R: ReadAt> PackReader<R> {
     }
 }
 
-fn read(source: &impl ReadAt, range: Range<u64>) -> Result<Bytes, PackError> {
+pub(super) fn read(source: &impl ReadAt, range: Range<u64>) -> Result<Bytes, PackError> {
     let length = range.end - range.start;
     let failed = |source| PackError::Read { offset: range.start, length, source };
     let total = source.length().map_err(failed)?;

@@ -8,6 +8,8 @@
 use regex_syntax::hir::{Class, Hir, HirKind};
 
 use crate::pack::filter::{Filter, FilterQuery};
+use crate::pack::sliced::{SlicedChunk, SlicedFilters};
+use crate::pack::{PackError, ReadAt};
 
 /// Most strings that a piece of an expression is spelled out in.
 const STRINGS_MAX: usize = 16;
@@ -95,6 +97,30 @@ impl Demand {
             Demand::Grams(query) => filter.may_hold(query),
             Demand::All(demands) => demands.iter().all(|demand| demand.may_be_met(filter)),
             Demand::Any(demands) => demands.iter().any(|demand| demand.may_be_met(filter)),
+        }
+    }
+
+    /// The same for many chunks at once: keeps those that may hold a match, ascending.
+    pub(super) fn narrow<R: ReadAt>(
+        &self,
+        filters: &mut SlicedFilters<R>,
+        left: &mut Vec<SlicedChunk>,
+    ) -> Result<(), PackError> {
+        match self {
+            Demand::Nothing => Ok(()),
+            Demand::Grams(query) => filters.narrow(query, left),
+            Demand::All(demands) => demands.iter().try_for_each(|demand| demand.narrow(filters, left)),
+            Demand::Any(demands) => {
+                let all = std::mem::take(left);
+                for demand in demands {
+                    let mut met = all.clone();
+                    demand.narrow(filters, &mut met)?;
+                    left.extend(met);
+                    left.sort();
+                    left.dedup();
+                }
+                Ok(())
+            }
         }
     }
 }

@@ -20,6 +20,8 @@ pub use self::count::{LineNumbers, line_offsets, window_lines};
 use self::demand::Demand;
 use self::search::Conjunction;
 use crate::pack::filter::Filter;
+use crate::pack::sliced::SlicedFilters;
+use crate::pack::{PackError, ReadAt};
 
 /// What to look for in a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,6 +82,22 @@ impl LineFilter {
     /// Whether some line of the chunk may match; `false` is certain, so none of its blocks need be read.
     pub fn may_match(&self, filter: &Filter) -> bool {
         self.demands.iter().all(|demand| demand.may_be_met(filter))
+    }
+
+    /// The numbers of the chunks for whose filters [`Self::may_match`] is false, ascending.
+    ///
+    /// # Errors
+    /// The filters cannot be read, or are damaged.
+    pub fn rules_out<R: ReadAt>(&self, mut filters: SlicedFilters<R>) -> Result<Vec<u32>, PackError> {
+        let mut left = filters.chunks.clone();
+        self.demands.iter().try_for_each(|demand| demand.narrow(&mut filters, &mut left))?;
+        let mut left = left.iter().peekable();
+        Ok(filters
+            .chunks
+            .iter()
+            .filter(|chunk| left.next_if_eq(chunk).is_none())
+            .map(|chunk| chunk.number)
+            .collect())
     }
 
     /// Adds a demand on chunks and none on lines: what matches holds all literals of one of these lists, as whoever

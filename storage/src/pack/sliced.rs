@@ -1,0 +1,241 @@
+//! The filters of a pack's chunks, laid out so that one question goes to all of them at once.
+//!
+//! ```text
+//! "GVS" | version 1 u8 | chunks u32 | each: number u32, slots u32 (top bit: holds all grams) | CRC-32C u32 | band × 4,096
+//! band := of each chunk in turn the slots of the band's 64 numbers, as bits | CRC-32C begun with the band's number + 1 u32
+//! ```
+//!
+//! A [filter](super::filter)'s slots ascend with the numbers of grams, so filters of any size can be cut into the same bands.
+//! A needle reads a band for each of its numbers, until no chunk is left: a dozen of 4,096, mostly.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::io::{self, Write};
+
+use bytes::Bytes;
+
+use super::cursor::Cursor;
+use super::error::{FormatError, PackError};
+use super::filter::{Filter, FilterQuery, slot};
+use super::grams::GRAMS;
+use super::reader::{ReadAt, read};
+
+const PART: &str = "sliced filters";
+const MAGIC: &[u8; 4] = b"GVS\x01";
+const BAND_NUMBERS: u32 = 64;
+const BANDS: u32 = GRAMS as u32 / BAND_NUMBERS;
+const HOLDS_ALL: u32 = 1 << 31;
+const CRC_BYTES: u64 = 4;
+
+/// Bits that a filter of so many slots has in each band.
+fn width(slots: u32) -> usize {
+    (slot(BAND_NUMBERS - 1, slots) + 2).min(BAND_NUMBERS as usize)
+}
+
+/// Writes the filters of chunks, by the chunks' numbers in their pack.
+///
+/// # Errors
+/// Those of the output.
+pub fn write(filters: &BTreeMap<u32, Filter>, mut output: impl Write) -> io::Result<()> {
+    let mut bytes = [*MAGIC, (filters.len() as u32).to_le_bytes()].concat();
+    for (number, filter) in filters {
+        bytes.extend(number.to_le_bytes());
+        bytes.extend((filter.slots | if filter.holds_all { HOLDS_ALL } else { 0 }).to_le_bytes());
+    }
+    let mut finish = |bytes: &mut Vec<u8>, seed: u32| {
+        bytes.extend(crc32c::crc32c_append(seed, bytes).to_le_bytes());
+        output.write_all(bytes).map(|()| bytes.clear())
+    };
+    finish(&mut bytes, 0)?;
+    let filters: Vec<&Filter> = filters.values().collect();
+    for band in 0..BANDS {
+        let (mut held, mut count) = (0_u128, 0);
+        for filter in &filters {
+            let (first, width) = (slot(band * BAND_NUMBERS, filter.slots), width(filter.slots));
+            held |= (bits_from(&filter.bits, first) & ((1 << width) - 1)) << count;
+            count += width;
+            if count >= 64 {
+                bytes.extend((held as u64).to_le_bytes());
+                (held, count) = (held >> 64, count - 64);
+            }
+        }
+        bytes.extend(&held.to_le_bytes()[..count.div_ceil(8)]);
+        finish(&mut bytes, band + 1)?;
+    }
+    output.flush()
+}
+
+/// More than 64 bits from one on; zeros behind the last.
+fn bits_from(bits: &[u8], first: usize) -> u128 {
+    let rest = &bits[first / 8..];
+    let padded = || std::array::from_fn(|n| rest.get(n).copied().unwrap_or(0));
+    u128::from_le_bytes(rest.first_chunk().copied().unwrap_or_else(padded)) >> (first % 8)
+}
+
+/// A chunk that has a filter among the sliced ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SlicedChunk {
+    /// In its pack.
+    pub(crate) number: u32,
+    slots: u32,
+    holds_all: bool,
+    /// Its first bit in each band.
+    offset: usize,
+}
+
+/// Sliced filters, for one search: the bands that were read are kept.
+#[derive(Debug)]
+pub struct SlicedFilters<R> {
+    source: R,
+    pub(crate) chunks: Vec<SlicedChunk>,
+    head_bytes: u64,
+    band_bytes: u64,
+    bands: BTreeMap<u32, Bytes>,
+}
+
+impl<R: ReadAt> SlicedFilters<R> {
+    /// Reads which chunks there are.
+    ///
+    /// # Errors
+    /// They cannot be read, or are damaged.
+    pub fn open(source: R) -> Result<Self, PackError> {
+        let start = read(&source, 0..8)?;
+        let mut cursor = Cursor::new(PART, &start);
+        if cursor.take(MAGIC.len())? != MAGIC {
+            return Err(cursor.error("it is of another kind or version").into());
+        }
+        let count = cursor.u32()?;
+        let head_bytes = 8 + 8 * u64::from(count) + CRC_BYTES;
+        let head = checked(read(&source, 0..head_bytes)?, 0)?;
+        let mut cursor = Cursor::new(PART, &head[8..]);
+        let (mut chunks, mut offset) = (Vec::<SlicedChunk>::with_capacity(count as usize), 0);
+        for _ in 0..count {
+            let (number, slots) = (cursor.u32()?, cursor.u32()?);
+            let (holds_all, slots) = (slots & HOLDS_ALL != 0, slots & !HOLDS_ALL);
+            if slots as usize > GRAMS || chunks.last().is_some_and(|last| last.number >= number) {
+                return Err(cursor.error("a chunk is impossible").into());
+            }
+            chunks.push(SlicedChunk { number, slots, holds_all, offset });
+            offset += width(slots);
+        }
+        let band_bytes = offset.div_ceil(8) as u64 + CRC_BYTES;
+        Ok(SlicedFilters { source, chunks, head_bytes, band_bytes, bands: BTreeMap::new() })
+    }
+
+    /// Keeps those of some of its chunks that may hold what the query asks for.
+    pub(crate) fn narrow(
+        &mut self,
+        query: &FilterQuery,
+        left: &mut Vec<SlicedChunk>,
+    ) -> Result<(), PackError> {
+        for &number in &query.numbers {
+            if left.is_empty() {
+                break;
+            }
+            let (band, is_sampled) = (number / BAND_NUMBERS, query.sampled.binary_search(&number).is_ok());
+            let bits = self.band(band)?;
+            left.retain(|chunk| {
+                let at = chunk.offset + slot(number, chunk.slots) - slot(band * BAND_NUMBERS, chunk.slots);
+                bits[at / 8] & 1 << (at % 8) != 0 || !(chunk.holds_all || is_sampled)
+            });
+        }
+        Ok(())
+    }
+
+    fn band(&mut self, band: u32) -> Result<&[u8], PackError> {
+        let start = self.head_bytes + u64::from(band) * self.band_bytes;
+        Ok(match self.bands.entry(band) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => {
+                place.insert(checked(read(&self.source, start..start + self.band_bytes)?, band + 1)?)
+            }
+        })
+    }
+}
+
+/// Without the CRC at their end.
+fn checked(bytes: Bytes, seed: u32) -> Result<Bytes, FormatError> {
+    let is_whole = |(body, crc): &(&[u8], &[u8; 4])| crc32c::crc32c_append(seed, body).to_le_bytes() == **crc;
+    let whole = bytes.split_last_chunk().filter(is_whole).map(|(body, _)| bytes.slice(..body.len()));
+    whole.ok_or_else(|| FormatError::new(PART, 0, "a CRC does not match"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use bytes::Bytes;
+
+    use super::{GRAMS, SlicedFilters, write};
+    use crate::pack::{Filter, PackError};
+    use crate::scan::{LineFilter, Needle, Predicate};
+    use crate::testdata::Random;
+
+    /// Of all sizes and both generations, so full that long needles pass some.
+    fn filters(random: &mut Random) -> (BTreeMap<u32, Filter>, Vec<u8>) {
+        let mut sizes = vec![1, 7, 4095, 4096, 4097, GRAMS - 1, GRAMS];
+        sizes.extend((0..30).map(|_| 1 + random.below(GRAMS as u64) as usize));
+        let filter = |slots: usize| {
+            let bits = (0..slots.div_ceil(8))
+                .map(|_| (random.draw() | random.draw() | random.draw()) as u8)
+                .collect();
+            Filter { slots: slots as u32, bits, holds_all: random.below(2) == 0 }
+        };
+        let (filters, mut bytes) =
+            ((0..).step_by(3).zip(sizes.into_iter().map(filter)).collect(), Vec::new());
+        write(&filters, &mut bytes).unwrap();
+        (filters, bytes)
+    }
+
+    fn sought(random: &mut Random) -> LineFilter {
+        let (a, b) = (random.below(10_000_000), random.below(1 << 20));
+        let shapes = [
+            format!("{a}"),
+            format!("id={b:x}"),
+            format!("x{a}|blk_{b}"),
+            format!("(?i)größe{b}.*{a}"),
+            "ab".into(),
+        ];
+        let needle = Needle::Regex(shapes[random.below(5) as usize].clone());
+        LineFilter::new(&[Predicate { negated: false, any_of: vec![needle] }]).unwrap()
+    }
+
+    fn ruled_out(bytes: &Bytes, sought: &LineFilter) -> Result<Vec<u32>, PackError> {
+        sought.rules_out(SlicedFilters::open(bytes)?)
+    }
+
+    #[test]
+    fn they_rule_out_just_what_each_filter_does_by_itself() {
+        let mut random = Random(1);
+        let (filters, bytes) = filters(&mut random);
+        let (bytes, mut undecided) = (bytes.into(), 0);
+        for _ in 0..300 {
+            let sought = sought(&mut random);
+            let expected: Vec<u32> =
+                filters.keys().copied().filter(|n| !sought.may_match(&filters[n])).collect();
+            undecided += usize::from((1..filters.len()).contains(&expected.len()));
+            assert_eq!(ruled_out(&bytes, &sought).unwrap(), expected);
+        }
+        assert!(undecided > 150, "only {undecided} needles told filters apart");
+    }
+
+    #[test]
+    fn damage_is_noticed_or_changes_no_answer() {
+        let mut random = Random(2);
+        let (whole, mut noticed) = (Bytes::from(filters(&mut random).1), 0);
+        for round in 0..200 {
+            let (mut damaged, at) = (whole.to_vec(), random.below(whole.len() as u64) as usize);
+            match round % 3 {
+                0 => damaged.truncate(at),
+                1 => damaged[at..].fill(0),
+                _ => damaged[at % 320] ^= 1 << (at % 7),
+            }
+            let sought = sought(&mut random);
+            match ruled_out(&damaged.into(), &sought) {
+                Ok(answer) => assert_eq!(answer, ruled_out(&whole, &sought).unwrap()),
+                Err(_) => noticed += 1,
+            }
+        }
+        assert!(noticed > 100, "{noticed}");
+    }
+}
