@@ -7,6 +7,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use grapevine::planted::{self, Bug};
+use grapevine_agent::planted as of_agent;
 
 /// A bug to plant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,19 +20,23 @@ pub enum Canary {
     PutsLie,
     /// One of the nodes' own.
     InNodes(Bug),
+    /// One of the agent's.
+    InAgent(of_agent::Bug),
 }
 
 impl Canary {
     /// All there are.
     pub fn all() -> impl Iterator<Item = Self> {
         let ground = [Canary::SyncsLie, Canary::FolderSyncsLie, Canary::PutsLie];
-        ground.into_iter().chain(Bug::ALL.map(Canary::InNodes))
+        ground.into_iter().chain(Bug::ALL.map(Canary::InNodes)).chain(of_agent::Bug::ALL.map(Canary::InAgent))
     }
 
-    /// Plants it in the nodes of this process, if it is one of theirs.
+    /// Plants it in the nodes or the agent of this process, if it is one of theirs.
     pub fn plant(self) {
-        if let Canary::InNodes(bug) = self {
-            planted::plant(bug);
+        match self {
+            Canary::InNodes(bug) => planted::plant(bug),
+            Canary::InAgent(bug) => of_agent::plant(bug),
+            Canary::SyncsLie | Canary::FolderSyncsLie | Canary::PutsLie => {}
         }
     }
 }
@@ -41,6 +46,7 @@ impl fmt::Display for Canary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = match self {
             Canary::InNodes(bug) => format!("{bug:?}"),
+            Canary::InAgent(bug) => format!("{bug:?}"),
             ground => format!("{ground:?}"),
         };
         for (at, letter) in name.char_indices() {

@@ -14,6 +14,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
+use crate::agent;
 use crate::alerts::Alerts;
 use crate::check::Ledger;
 use crate::det;
@@ -52,6 +53,8 @@ pub struct Clients {
     scenario: Arc<Scenario>,
     lines: Workload,
     alerts: Alerts,
+    /// What the agent is to send, where the scenario has one.
+    pub(crate) collected: agent::ledger::Ledger,
     state: Arc<Mutex<State>>,
 }
 
@@ -112,7 +115,7 @@ impl Clients {
             trouble: vec![None; nodes.len() + 1],
             counts: Counts::default(),
         };
-        Clients { scenario, lines, alerts, state: Arc::new(Mutex::new(state)) }
+        Clients { scenario, lines, alerts, collected: Default::default(), state: Arc::new(Mutex::new(state)) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -171,23 +174,22 @@ impl Clients {
         self.state().ledger.times_sent(line)
     }
 
-    /// Holds the tails of nodes that nothing was wrong with since a time against what was acknowledged, if there are any.
+    /// Holds the tails that have lasted since a time against what was acknowledged, if there are any.
     pub fn hold_tails(&self, tails: &Tails, since: Duration) {
         if !self.scenario.expect.tails {
             return;
         }
         let mut state = self.state();
-        let nodes: Vec<usize> = (0..self.scenario.nodes.len())
-            .filter(|node| state.trouble[*node].is_none_or(|at| at <= since))
-            .collect();
+        let nodes = tails.begun_by(since);
         for stream in state.ledger.streams() {
-            let acknowledged = state.ledger.owed(stream);
-            for node in &nodes {
-                tails.verify(*node, stream, &acknowledged).iter().for_each(|wrong| state.tell(wrong));
+            for &node in &nodes {
+                let may_lack = tails.has_warned(node) && state.trouble[node].is_some_and(|at| at > since);
+                let owed = if may_lack { BTreeSet::new() } else { state.ledger.owed(stream) };
+                tails.verify(node, stream, &owed).iter().for_each(|wrong| state.tell(wrong));
             }
         }
         if nodes.is_empty() {
-            state.tell("something was wrong with every node: no tail was looked at");
+            state.tell("every node was started anew: no tail was looked at");
         }
     }
 
@@ -244,6 +246,9 @@ impl Clients {
     /// Of every stream, its lines and what they come to over time, each from another node, and from every node how many
     /// they are: whole streams are most of what a run costs.
     async fn look_at_all(&self, client: &Client) {
+        while self.scenario.expect.agent && !self.has_collected(client).await {
+            sleep(4 * AGAIN).await;
+        }
         let streams = self.state().ledger.streams();
         let members = self.members();
         let counted = if streams.len() * members.len() <= COUNTS_MAX { members.len() } else { 1 };
@@ -292,7 +297,7 @@ impl Clients {
 }
 
 /// Where a node answers.
-fn server(node: usize) -> SocketAddr {
+pub(crate) fn server(node: usize) -> SocketAddr {
     (address(node), HTTP_PORT).into()
 }
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::agent::Machine;
 use crate::alerts::Alerts;
 use crate::canary::Canary;
 use crate::client::{Clients, Phase};
@@ -89,7 +90,8 @@ fn run_here(scenario: Scenario, options: &Options, root: &Path) -> Result<Outcom
     }
     let simulated = cluster.now();
     drop(cluster);
-    let names = scenario.nodes.iter().map(|node| node.name.clone()).chain(["clients".into()]).collect();
+    let names = scenario.nodes.iter().map(|node| node.name.clone()).chain(["clients".into()]);
+    let names = names.chain(scenario.expect.agent.then(|| "agent".into())).collect();
     let (timeline, digest) = (timeline::end(), trace::end()?);
     Ok(Outcome { names, timeline, traffic, violations, digest, simulated, facts })
 }
@@ -107,6 +109,7 @@ struct Run {
     tails: Tails,
     alerts: Alerts,
     clients: Clients,
+    agent: Option<Machine>,
     stores: Vec<FaultyStore>,
     effects: Effects,
     /// Those to come, the next in the last place.
@@ -170,7 +173,16 @@ impl Run {
             programs.push(member::followed(store.clone(), config, onlookers));
         }
         programs.push(member::clients(clients.clone()));
-        let network = Network::of_links(seed, scenario.links.clone());
+        let mut links = scenario.links.clone();
+        let agent =
+            scenario.expect.agent.then(|| Machine::new(programs.len(), clients.collected.clone(), seed));
+        if let Some(agent) = &agent {
+            programs.push(agent.program(count));
+            // It stands beside the clients.
+            links.push(links[count].clone());
+            links.iter_mut().for_each(|from| from.push(from[count]));
+        }
+        let network = Network::of_links(seed, links);
         let cluster = Cluster::new(seed, root, network, programs)?;
         for node in 0..count {
             cluster.disk(node).set(|faults| {
@@ -194,6 +206,7 @@ impl Run {
             tails,
             alerts,
             clients,
+            agent,
             stores,
             effects,
             events,
@@ -215,6 +228,7 @@ impl Run {
         }
         self.began = self.cluster.now();
         self.cluster.start(self.scenario.clients())?;
+        self.agent.iter_mut().for_each(|agent| agent.begin(self.began));
         while self.cluster.now() < self.began + self.scenario.length {
             self.begin_faults()?;
             self.step()?;
@@ -302,7 +316,12 @@ impl Run {
             }
         }
         self.note_trouble();
+        self.agent.iter_mut().try_for_each(|agent| agent.step(&mut self.cluster))?;
         for (host, incident) in self.cluster.step()? {
+            if let Some(agent) = self.agent.as_mut().filter(|agent| agent.host() == host) {
+                agent.on_incident(&mut self.cluster, incident)?;
+                continue;
+            }
             match incident {
                 Incident::DiskDied => {
                     let (down, keep_permille) = self.members[host].dies;
@@ -425,6 +444,7 @@ impl Run {
     fn heal(&mut self) -> Result<()> {
         state(None, "all faults end");
         self.effects.end_all(&self.cluster);
+        self.agent.iter_mut().for_each(|agent| agent.heal(&self.cluster));
         for (node, member) in self.members.iter_mut().enumerate() {
             if member.leaving {
                 // Clients that must be answered ask those that stay.

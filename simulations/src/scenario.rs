@@ -53,7 +53,7 @@ macro_rules! shipped {
 }
 
 /// All that come along.
-pub const SCENARIOS: [Shipped; 16] = shipped![
+pub const SCENARIOS: [Shipped; 18] = shipped![
     "lone-node",
     "three-nodes",
     "five-nodes-two-zones",
@@ -69,7 +69,9 @@ pub const SCENARIOS: [Shipped; 16] = shipped![
     "little-memory",
     "young-cluster",
     "one-of-three-goes-and-comes",
+    "five-are-cut-in-two",
     "alerts-as-members-die",
+    "agent-through-rotations",
 ];
 
 /// A node of a scenario.

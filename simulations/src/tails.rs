@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use grapevine::node::Node;
 use grapevine::querier::Querier;
@@ -9,6 +10,7 @@ use grapevine::querier::tails::Heard;
 use grapevine_logql::ast::Expr;
 use grapevine_logql::pipeline::Options;
 
+use crate::det;
 use crate::workload::Workload;
 
 /// All that clients push.
@@ -16,8 +18,14 @@ const QUERY: &str = r#"{job="simulation"}"#;
 /// Whose lines they are where tenants are not told apart.
 const TENANT: &str = "fake";
 
-/// How often a tail told each line, by stream and sequence.
-type Told = BTreeMap<(u64, u64), u32>;
+/// What a tail has told.
+#[derive(Debug, Default)]
+struct Told {
+    began: Duration,
+    /// How often each line, by stream and sequence.
+    lines: BTreeMap<(u64, u64), u32>,
+    has_warned: bool,
+}
 
 /// What the tails have told, node by node. Outlives every crash.
 #[derive(Clone, Debug, Default)]
@@ -30,7 +38,7 @@ impl Tails {
 
     /// Follows all lines at a node, until that ends. What it told in an earlier life is forgotten.
     pub async fn follow(self, node: Arc<Node>, number: usize) {
-        self.state().remove(&number);
+        self.state().insert(number, Told { began: det::elapsed(), ..Told::default() });
         let Ok(Expr::Log(log)) = Querier::parse(QUERY) else { return };
         let options = Options { levels: None, now: node.env.clock.now() };
         let following = node.querier.follow(&TENANT.into(), &log, options, usize::MAX).await;
@@ -40,19 +48,30 @@ impl Tails {
             let Heard::Lines(lines, _) = heard else { return };
             let mut state = self.state();
             let told = state.entry(number).or_default();
+            told.has_warned |= !following.take_warnings().is_empty();
             for line in lines {
                 if let Some(place) = Workload::place_of(&String::from_utf8_lossy(&line.line)) {
-                    *told.entry(place).or_default() += 1;
+                    *told.lines.entry(place).or_default() += 1;
                 }
             }
         }
     }
 
+    /// The nodes whose tails began no later than this.
+    pub fn begun_by(&self, time: Duration) -> Vec<usize> {
+        self.state().iter().filter(|(_, told)| told.began <= time).map(|(node, _)| *node).collect()
+    }
+
+    /// Whether a node's tail has said that lines may be missing.
+    pub fn has_warned(&self, node: usize) -> bool {
+        self.state().get(&node).is_some_and(|told| told.has_warned)
+    }
+
     /// What is wrong with what a node's tail told of a stream, of which these lines were acknowledged.
     pub fn verify(&self, node: usize, stream: u64, acknowledged: &BTreeSet<u64>) -> Vec<String> {
         let state = self.state();
-        let nothing = Told::new();
-        let told = state.get(&node).unwrap_or(&nothing);
+        let nothing = Told::default();
+        let told = &state.get(&node).unwrap_or(&nothing).lines;
         let lost: Vec<&u64> =
             acknowledged.iter().filter(|sequence| !told.contains_key(&(stream, **sequence))).collect();
         let of_stream = told.range((stream, 0)..=(stream, u64::MAX));
@@ -82,7 +101,7 @@ mod tests {
     #[test]
     fn a_tail_that_loses_or_doubles_is_caught() {
         let tails = Tails::default();
-        tails.state().insert(0, [((1, 0), 1), ((1, 1), 2), ((2, 5), 2)].into());
+        tails.state().entry(0).or_default().lines = [((1, 0), 1), ((1, 1), 2), ((2, 5), 2)].into();
         assert_eq!(tails.verify(0, 1, &[0].into()).len(), 1, "line 1 came twice");
         assert_eq!(tails.verify(0, 1, &[0, 1, 2].into()).len(), 2, "and line 2 is lost");
         assert_eq!(tails.verify(0, 3, &[].into()), [""; 0]);

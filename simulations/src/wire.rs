@@ -24,6 +24,9 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// The status under which the harness reports an answer that was cut off.
 const STATUS_BROKEN: u16 = 599;
 
+/// In the place of a method: `POST` with a body that is no JSON.
+pub const POST_PROTOBUF: &str = "POST application/x-protobuf";
+
 /// Answers what comes in at a socket. Never ends.
 pub async fn serve(router: Router, socket: Arc<Socket>) {
     loop {
@@ -118,10 +121,11 @@ fn decode_request(mut bytes: Bytes) -> Option<(u64, Request<Body>)> {
         (length <= bytes.len()).then(|| String::from_utf8(bytes.split_to(length).to_vec()).ok())?
     };
     let (method, target) = (part()?, part()?);
+    let (method, kind) = method.split_once(' ').unwrap_or((&method, "application/json"));
     let request = Request::builder()
-        .method(method.as_str())
+        .method(method)
         .uri(target)
-        .header(header::CONTENT_TYPE, "application/json")
+        .header(header::CONTENT_TYPE, kind)
         .body(Body::from(bytes));
     Some((number, request.ok()?))
 }

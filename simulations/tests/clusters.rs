@@ -58,7 +58,9 @@ fn scenarios_that_come_along_hold_and_replay_event_by_event() {
         ("little-memory", 1),
         ("young-cluster", 4),
         ("one-of-three-goes-and-comes", 1),
+        ("five-are-cut-in-two", 1),
         ("alerts-as-members-die", 4),
+        ("agent-through-rotations", 16),
     ];
     for (scenario, seeds) in scenarios {
         let found = hunt(&[scenario], true).run(10..10 + seeds, true, &|_, _| ()).unwrap();
@@ -124,7 +126,7 @@ fn seeds_of_clusters_of_other_sizes_that_once_broke_a_promise_hold() {
 const SEEDS: u64 = 8;
 
 /// Each breaks one rule; see [`grapevine::planted`]. Beside it, faults under which the rule matters.
-const PLANTED: [(&str, &[&str]); 13] = [
+const PLANTED: [(&str, &[&str]); 17] = [
     ("answers-unsynced", &["all-power-lost", "--minutes", "0.5"]),
     ("answers-unheld", &["three-nodes", "--faults", "power,pause", "--events", "30", "--minutes", "1"]),
     ("forgets-repairs", &["three-nodes"]),
@@ -136,6 +138,10 @@ const PLANTED: [(&str, &[&str]); 13] = [
     ("reads-twice", &["three-nodes", "--minutes", "0.2", "--events", "0"]),
     ("waits-for-the-dead", &["one-of-three-goes-and-comes"]),
     ("tells-what-was-told", &["one-of-three-goes-and-comes", "--minutes", "0.2", "--events", "0"]),
+    ("waits-for-the-dead", &["five-are-cut-in-two"]),
+    ("hides-gaps", &["five-are-cut-in-two"]),
+    ("moves-positions-early", &["agent-through-rotations"]),
+    ("knows-files-by-inode", &["agent-through-rotations"]),
     ("alerts-with-others", &["alerts-as-members-die", "--minutes", "1", "--events", "0"]),
     ("begins-alerts-anew", &["alerts-as-members-die", "--faults", "crash", "--events", "8"]),
 ];

@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 use super::measure::MEASURES;
 use super::{AGAIN, Clients, Phase, State, server, told};
+use crate::agent::ledger::Wrong;
 use crate::det;
 use crate::random::Random;
 use crate::timeline::{self, Mark};
@@ -99,6 +100,27 @@ impl Clients {
             state.tell(&format!("{what}: `{}` is not of the time asked for, {time:?}", entry.timestamp));
         }
         complete.then_some(answer.result)
+    }
+
+    /// Asks for what the agent has sent. True if nothing more is to be waited for.
+    pub(super) async fn has_collected(&self, client: &Client) -> bool {
+        let Range { start, end } = Workload::ALL;
+        let target = format!(
+            "/loki/api/v1/query_range?query=%7Bjob%3D%22agent%22%7D&start={start}&end={end}&limit={QUERY_LIMIT}"
+        );
+        let response = client.call(server(self.members()[0]), "GET", &target, &[], self.patience()).await;
+        let Some(answer) = read(response.as_ref(), entries) else { return false };
+        match self.collected.verify(answer.result.iter().map(|entry| entry.line.as_str())) {
+            None => {}
+            Some(Wrong::Surplus(line)) => {
+                self.tell(&format!("the agent sent `{line}` more often than it was written"))
+            }
+            Some(Wrong::Missing(line)) => {
+                self.state().waits_for = format!("`{line}` from the agent");
+                return false;
+            }
+        }
+        true
     }
 
     /// Asks how many lines one stream has and holds the answer against the ledger. True if it was complete.

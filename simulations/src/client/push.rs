@@ -90,10 +90,14 @@ impl Clients {
         for (stream, sequences) in parts {
             self.state().ledger.send(*stream, sequences.start, node);
         }
+        let sent = det::elapsed();
         let answer = client.call(server(node), "POST", PUSH, &body, self.patience()).await;
         let status = answer.as_ref().map(|(status, _)| *status);
         let mut state = self.state();
         state.counts.pushes += 1;
+        if let Some(most) = self.scenario.expect.pushes_within.filter(|most| det::elapsed() - sent > most.0) {
+            state.tell(&format!("a push to node {node} took longer than {:?}", most.0));
+        }
         if status == Some(204) {
             parts.iter().for_each(|(stream, sequences)| state.ledger.acknowledge(*stream, sequences.start));
             state.waits_for = format!("a push to node {node} came last");

@@ -298,11 +298,16 @@ pub struct Expect {
     pub recovery: Period,
     /// How long a node may take to answer a question while nothing is wrong with itself, whatever is with others.
     pub answers_within: Option<Period>,
-    /// Whether a tail is kept on each node, and those of nodes that nothing was wrong with tell each line once.
+    /// How long a push may take until it is acknowledged, at any node.
+    pub pushes_within: Option<Period>,
+    /// Whether a tail is kept on each node. Those of nodes that nothing was wrong with tell each line once; others that lasted
+    /// may lack lines if they have warned.
     pub tails: bool,
     /// Whether there are alarms, of each of which people are told once that it fires and once that it is over. They last for
     /// two minutes: `quiet` must be longer.
     pub alerts: bool,
+    /// Whether there is a machine with an agent, each line of whose logs arrives once. Faults may last four minutes at most.
+    pub agent: bool,
     /// How strictly order is checked.
     pub ties: Ties,
     /// Time without pushes before the store is weighed; needed for `amplification`.
@@ -320,6 +325,8 @@ impl Default for Expect {
         Expect {
             recovery: Period::seconds(120),
             answers_within: None,
+            pushes_within: None,
+            agent: false,
             tails: false,
             alerts: false,
             ties: Ties::default(),

@@ -1,0 +1,147 @@
+//! The folder whose files the agent reads, as unhelpful as real ones can be: the number of a file that is gone is given to the
+//! next, nobody knows when a file was made, and reads come short. It lies in memory, and no power cut touches it.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::sync::{Arc, Mutex, Weak};
+
+use grapevine::exec::lock;
+use grapevine_agent::files::disk::{Disk, FileId, OpenFile, Stat};
+
+use crate::det;
+
+/// Where it is.
+pub const PATH: &str = "/logs/";
+/// Bytes that one read gives at most.
+const READ_BYTES_MAX: usize = 700;
+
+/// The folder. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Folder(Arc<Mutex<Names>>);
+
+#[derive(Debug, Default)]
+struct Names {
+    files: BTreeMap<String, File>,
+    /// By number; one is free once its file has no name and nobody has it open.
+    inodes: Vec<Weak<Mutex<Inode>>>,
+    is_forbidden: bool,
+}
+
+/// A file, whatever it is called.
+#[derive(Clone, Debug)]
+pub struct File(Arc<Mutex<Inode>>);
+
+#[derive(Debug)]
+struct Inode {
+    number: u64,
+    bytes: Vec<u8>,
+    modified: i64,
+}
+
+impl Folder {
+    /// Makes a file.
+    pub fn create(&self, name: &str, bytes: Vec<u8>) -> File {
+        let mut names = lock(&self.0);
+        let free = names.inodes.iter().position(|inode| inode.strong_count() == 0);
+        let number = free.unwrap_or(names.inodes.len());
+        let file = File(Arc::new(Mutex::new(Inode { number: number as u64, bytes, modified: now() })));
+        match free {
+            Some(free) => names.inodes[free] = Arc::downgrade(&file.0),
+            None => names.inodes.push(Arc::downgrade(&file.0)),
+        }
+        names.files.insert(name.to_owned(), file.clone());
+        file
+    }
+
+    /// The file of a name.
+    pub fn file(&self, name: &str) -> Option<File> {
+        lock(&self.0).files.get(name).cloned()
+    }
+
+    /// Gives a file another name, if it is there.
+    pub fn rename(&self, from: &str, to: &str) {
+        let files = &mut lock(&self.0).files;
+        if let Some(file) = files.remove(from) {
+            files.insert(to.to_owned(), file);
+        }
+    }
+
+    /// Takes a name away.
+    pub fn remove(&self, name: &str) {
+        lock(&self.0).files.remove(name);
+    }
+
+    /// Takes away the right to open files, or gives it back.
+    pub fn forbid(&self, is_forbidden: bool) {
+        lock(&self.0).is_forbidden = is_forbidden;
+    }
+
+    fn at(&self, path: &str) -> io::Result<File> {
+        path.strip_prefix(PATH).and_then(|name| self.file(name)).ok_or_else(|| ErrorKind::NotFound.into())
+    }
+}
+
+impl File {
+    /// What it holds.
+    pub fn bytes(&self) -> Vec<u8> {
+        lock(&self.0).bytes.clone()
+    }
+
+    /// Changes what it holds.
+    pub fn write(&self, change: impl FnOnce(&mut Vec<u8>)) {
+        let mut inode = lock(&self.0);
+        change(&mut inode.bytes);
+        inode.modified = now();
+    }
+}
+
+fn now() -> i64 {
+    det::wall_nanos(det::elapsed(), 0)
+}
+
+impl Disk for Folder {
+    fn list(&self, _: &str) -> io::Result<Vec<String>> {
+        Ok(lock(&self.0).files.keys().cloned().collect())
+    }
+
+    fn stat(&self, path: &str) -> io::Result<Stat> {
+        self.at(path)?.stat()
+    }
+
+    fn is_own_dir(&self, _: &str) -> bool {
+        false
+    }
+
+    fn link(&self, _: &str) -> Option<String> {
+        None
+    }
+
+    fn open(&self, path: &str) -> io::Result<Box<dyn OpenFile>> {
+        if lock(&self.0).is_forbidden {
+            return Err(ErrorKind::PermissionDenied.into());
+        }
+        Ok(Box::new(self.at(path)?))
+    }
+}
+
+impl OpenFile for File {
+    fn stat(&self) -> io::Result<Stat> {
+        let inode = lock(&self.0);
+        let id = FileId { inode: inode.number, ..FileId::default() };
+        Ok(Stat {
+            id,
+            size: inode.bytes.len() as u64,
+            modified: inode.modified,
+            is_file: true,
+            is_dir: false,
+        })
+    }
+
+    fn read_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let inode = lock(&self.0);
+        let rest = inode.bytes.get(offset as usize..).unwrap_or_default();
+        let length = rest.len().min(buffer.len()).min(READ_BYTES_MAX);
+        buffer[..length].copy_from_slice(&rest[..length]);
+        Ok(length)
+    }
+}

@@ -1,0 +1,160 @@
+//! A machine with an agent: programs write logs there, the logs are rotated, and things go wrong with it.
+
+pub mod folder;
+pub mod ledger;
+mod program;
+mod writer;
+
+use std::time::Duration;
+
+use anyhow::Result;
+
+use self::folder::Folder;
+use self::ledger::Ledger;
+use self::writer::Writer;
+use crate::host::{Cluster, Incident, Order, Program};
+use crate::random::Random;
+use crate::timeline::{self, Mark};
+
+/// From one step of the writers to the next.
+const STEP: Duration = Duration::from_millis(100);
+/// The agent answers for what is written once it has seen the logs and noted that, which it does every 10 s.
+const QUIET: Duration = Duration::from_secs(11);
+
+/// The machine.
+#[derive(Debug)]
+pub struct Machine {
+    host: usize,
+    folder: Folder,
+    ledger: Ledger,
+    writers: [Writer; 2],
+    random: Random,
+    /// Whether its disk is full at times, and whether it has been.
+    fills: bool,
+    was_full: bool,
+    next_step: Duration,
+    /// When the next fault begins, and the last ends.
+    next_fault: Duration,
+    start_at: Duration,
+}
+
+impl Machine {
+    /// The machine of a number, with its logs still empty.
+    pub fn new(host: usize, ledger: Ledger, seed: u64) -> Self {
+        let (folder, mut random) = (Folder::default(), Random::of_part(seed, "agent"));
+        let writers = ["a.log", "b.log"].map(|name| Writer::new(name, folder.clone(), ledger.clone(), seed));
+        let (fills, never) = (random.permille(250), Duration::MAX);
+        Machine {
+            host,
+            folder,
+            ledger,
+            writers,
+            random,
+            fills,
+            was_full: false,
+            next_step: never,
+            next_fault: never,
+            start_at: never,
+        }
+    }
+
+    /// Its number.
+    pub fn host(&self) -> usize {
+        self.host
+    }
+
+    /// What it runs, with so many nodes to send to.
+    pub fn program(&self, nodes: usize) -> Program {
+        program::program(self.folder.clone(), nodes)
+    }
+
+    /// Switches it on.
+    pub fn begin(&mut self, now: Duration) {
+        (self.start_at, self.next_step, self.next_fault) = (now, now + QUIET, now + QUIET);
+    }
+
+    /// Does what is due.
+    ///
+    /// # Errors
+    /// The harness's own.
+    pub fn step(&mut self, cluster: &mut Cluster) -> Result<()> {
+        let now = cluster.now();
+        if now >= self.start_at && !cluster.is_up(self.host) {
+            self.tell("starts");
+            cluster.start(self.host)?;
+        }
+        if now >= self.next_step {
+            self.next_step = now + STEP;
+            self.writers.iter_mut().for_each(Writer::step);
+        }
+        if now >= self.next_fault {
+            self.next_fault = now + Duration::from_millis(self.random.within(100..=15_000));
+            self.mend(cluster);
+            self.inflict(cluster)?;
+        }
+        Ok(())
+    }
+
+    fn inflict(&mut self, cluster: &mut Cluster) -> Result<()> {
+        let (host, amount) = (self.host, self.random.below(30));
+        match self.random.below(7) {
+            0 => return self.on_incident(cluster, Incident::Ended(Ok(()))),
+            1 => cluster.order(host, Order::Stop),
+            2 | 3 => cluster.disk(host).set(|faults| faults.dies_in = Some(amount)),
+            4 => {
+                self.tell("may not open files");
+                self.folder.forbid(true);
+            }
+            5 if self.fills => {
+                self.tell("has a full disk");
+                self.was_full = true;
+                cluster.disk(host).set(|faults| faults.room = Some(amount * 100));
+            }
+            _ => {
+                self.tell("reaches no node");
+                (0..host).for_each(|node| cluster.network().set_blocked(node, host, true));
+            }
+        }
+        Ok(())
+    }
+
+    fn mend(&self, cluster: &Cluster) {
+        self.folder.forbid(false);
+        cluster.disk(self.host).set(|faults| (faults.room, faults.dies_in) = (None, None));
+        (0..self.host).for_each(|node| cluster.network().set_blocked(node, self.host, false));
+    }
+
+    /// The agent has ended, or its power is gone: it is down for a while.
+    ///
+    /// # Errors
+    /// It has ended with one.
+    pub fn on_incident(&mut self, cluster: &mut Cluster, incident: Incident) -> Result<()> {
+        match incident {
+            Incident::DiskDied => {
+                self.tell("loses power");
+                cluster.lose_power(self.host, self.random.below(1000))?;
+            }
+            Incident::Ended(result) => {
+                self.tell("ends");
+                result?;
+                cluster.crash(self.host);
+            }
+        }
+        if self.was_full {
+            self.ledger.excuse_doubles();
+        }
+        self.start_at = cluster.now() + Duration::from_millis(self.random.below(8_000));
+        Ok(())
+    }
+
+    /// Nothing more is written, and nothing goes wrong.
+    pub fn heal(&mut self, cluster: &Cluster) {
+        self.writers.iter_mut().for_each(Writer::finish);
+        self.mend(cluster);
+        (self.next_step, self.next_fault) = (Duration::MAX, Duration::MAX);
+    }
+
+    fn tell(&self, text: &str) {
+        timeline::mark(Mark::State, Some(self.host), || text.to_owned());
+    }
+}
