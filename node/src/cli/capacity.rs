@@ -95,11 +95,6 @@ fn row(name: &str, growth: &Growth, shares: &[(String, f64)]) -> Row {
 }
 
 #[derive(Deserialize)]
-struct Stats {
-    bytes: f64,
-}
-
-#[derive(Deserialize)]
 struct Volumes {
     data: Data,
 }
@@ -125,8 +120,10 @@ async fn shares(client: &Client, args: &CapacityArgs) -> Result<Vec<(String, f64
         ("limit", "1000".to_owned()),
     ];
     let by = [range.as_slice(), &[("targetLabels", args.by.clone())]].concat();
-    let Stats { bytes } = client.get("/loki/api/v1/index/stats", &range[..3]).await?;
-    let all = bytes.max(1.0);
+    // Some label is on all streams, as `service_name` is unless that was turned off.
+    let names = [range.as_slice(), &[("aggregateBy", "labels".to_owned())]].concat();
+    let names: Volumes = client.get("/loki/api/v1/index/volume", &names).await?;
+    let all = names.data.result.iter().filter_map(|volume| volume.value.1.parse().ok()).fold(1.0, f64::max);
     let found: Volumes = client.get("/loki/api/v1/index/volume", &by).await?;
     let share = |volume: Volume| {
         let value = volume.metric.get(&args.by)?.clone();

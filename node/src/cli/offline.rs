@@ -10,6 +10,7 @@ use super::lock::lock;
 use super::owner::Owner;
 use super::sources::ConfigArgs;
 use crate::cluster::home;
+use crate::config::Config;
 use crate::deletes::Deletes;
 use crate::disk::DiskGate;
 use crate::env::Env;
@@ -41,7 +42,11 @@ pub(super) struct Stopped {
 /// # Errors
 /// A node runs on the directory, or something cannot be opened.
 pub(super) async fn open(args: &ConfigArgs) -> Result<Stopped> {
-    let config = args.load()?;
+    open_with(&args.load()?).await
+}
+
+/// The same with a configuration that has been read.
+pub(super) async fn open_with(config: &Config) -> Result<Stopped> {
     crate::tls::install_crypto();
     let dir = config.server.data_dir.clone();
     anyhow::ensure!(
@@ -51,7 +56,7 @@ pub(super) async fn open(args: &ConfigArgs) -> Result<Stopped> {
     );
     let (_owner, _lock) = (Owner::of(&dir), lock(&dir)?);
     let env = Env::system(dir.clone());
-    let store = open_store(&config, env.seed, |name| std::env::var(name).ok())?;
+    let store = open_store(config, env.seed, |name| std::env::var(name).ok())?;
     let index = Arc::new(Index::open(&dir.join("index"), IndexOptions::default())?);
     let spool = Spool::open(&dir.join("spool"))?;
     let limits = Arc::new(config.tenant_limits());
@@ -61,6 +66,6 @@ pub(super) async fn open(args: &ConfigArgs) -> Result<Stopped> {
     let metrics = Metrics::new();
     let packs = Storage::new(env, index.clone(), store.clone(), spool.clone(), Arc::new(Everything));
     let (disk, workers) = (Arc::new(DiskGate::default()), Workers::new(metrics.clone()));
-    let keeper = Housekeeper::over(packs, &config, retention, deletes, disk, &workers, metrics);
+    let keeper = Housekeeper::over(packs, config, retention, deletes, disk, &workers, metrics);
     Ok(Stopped { keeper, index, store, spool, is_member, _owner, _lock })
 }

@@ -8,9 +8,11 @@ use clap::Args;
 use super::backup::copy::{Copied, Copier};
 use super::backup::{FILES, LISTS, PACKS, Pack, node, read_list, store};
 use super::exit::Exit;
-use super::offline::open;
+use super::offline::open_with;
 use super::output::tell;
+use super::service::Place;
 use super::sources::ConfigArgs;
+use crate::config::Config;
 use crate::env::Env;
 
 /// Bytes of a small file: some times what one has.
@@ -28,17 +30,21 @@ pub struct RestoreArgs {
     config: ConfigArgs,
 }
 
-/// Brings back the packs that the node lacks, and indexes them. The node must be stopped; what it has stays. Ends with 5 if a
+/// Brings back the packs that the node lacks, and indexes them. A service is stopped meanwhile; what it has stays. Ends with 5 if a
 /// line that was backed up is not there.
 ///
 /// # Errors
 /// A node runs, there is no backup, or a place cannot be reached.
 pub async fn run(args: RestoreArgs) -> Result<Exit> {
-    let config = args.config.load()?;
+    let place = Place::of(&args.config, Vec::new())?;
+    place.await_stopped(Box::pin(restore(args, &place.config))).await
+}
+
+async fn restore(args: RestoreArgs, config: &Config) -> Result<Exit> {
     let dir = &config.server.data_dir;
     std::fs::create_dir_all(dir).with_context(|| format!("make the data directory `{}`", dir.display()))?;
-    let stopped = open(&args.config).await?;
-    let from = store(&config, &Env::system(dir.clone()), Some(&args.place))?;
+    let stopped = open_with(config).await?;
+    let from = store(config, &Env::system(dir.clone()), Some(&args.place))?;
     let mut packs: BTreeMap<String, Pack> = BTreeMap::new();
     for object in from.list(LISTS).await? {
         let list = read_list(&from, &object.key).await?;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use futures_util::FutureExt;
 
 use super::exit::{Exit, ExitError};
 use super::sources::{ConfigArgs, Sources};
@@ -74,8 +75,13 @@ impl Place {
     /// # Errors
     /// That of the work, or the service does not stop or start.
     pub(super) fn while_stopped<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.await_stopped(async { work() }).now_or_never().expect("nothing in it waits")
+    }
+
+    /// The same for work that waits.
+    pub(super) async fn await_stopped<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         if !self.is_service {
-            return work();
+            return work.await;
         }
         let state =
             systemctl(&["show", "--value", "--property=ActiveState", "grapevine"]).unwrap_or_default();
@@ -83,7 +89,7 @@ impl Place {
         if ran {
             systemctl(&["stop", "grapevine"])?;
         }
-        let done = work();
+        let done = work.await;
         match ran {
             true => {
                 systemctl(&["start", "grapevine"])?;
