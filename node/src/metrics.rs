@@ -406,11 +406,7 @@ mod tests {
         assert!(names.len() > 25, "both were read: {names:?}");
         for name in names {
             let own = name.trim_end_matches("_total").trim_end_matches("_bucket");
-            assert!(
-                there_are.contains(&format!(", \"{own}\";\n"))
-                    || there_are.contains(&format!("(), \"{own}\";")),
-                "{name}"
-            );
+            assert!(there_are.contains(&format!(", {own:?};")), "{name}");
         }
     }
 }

@@ -7,11 +7,17 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 
 use super::respond;
-use crate::capacity::members;
-use crate::node::Node;
+use crate::capacity::{Grows, members};
+use crate::cluster::Cluster;
+use crate::env::Env;
 
 /// What came each day, and what fits.
-pub async fn capacity(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response {
-    let members = members(&*node, node.cluster.as_deref()).await;
-    respond::json(&node.env.exec, &headers, &members).await
+pub async fn capacity(
+    State(own): State<Arc<dyn Grows>>,
+    State(cluster): State<Option<Arc<Cluster>>>,
+    State(env): State<Env>,
+    headers: HeaderMap,
+) -> Response {
+    let members = members(&*own, cluster.as_deref()).await;
+    respond::json(&env.exec, &headers, &members).await
 }

@@ -7,12 +7,19 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 
 use super::respond;
-use crate::node::Node;
+use crate::cluster::Cluster;
+use crate::doctor::Doctor;
+use crate::env::Env;
 
 /// Looks at all members of the cluster. It puts a small object into a shared chunk store, and deletes it.
-pub async fn examine(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response {
-    let found = node.doctor().examine(node.cluster.as_deref()).await;
-    respond::json(&node.env.exec, &headers, &found).await
+pub async fn examine(
+    State(doctor): State<Doctor>,
+    State(cluster): State<Option<Arc<Cluster>>>,
+    State(env): State<Env>,
+    headers: HeaderMap,
+) -> Response {
+    let found = doctor.examine(cluster.as_deref()).await;
+    respond::json(&env.exec, &headers, &found).await
 }
 
 #[cfg(test)]

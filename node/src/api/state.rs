@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use axum::extract::FromRef;
 
+use crate::capacity::Grows;
 use crate::cluster::Cluster;
 use crate::cluster::status::Holds;
 use crate::config::Config;
 use crate::config::server::Tenancy;
+use crate::doctor::Doctor;
 use crate::env::Env;
 use crate::ingester::Ingester;
 use crate::limits::TenantLimits;
@@ -33,6 +35,18 @@ impl FromRef<ApiState> for Arc<Node> {
 impl FromRef<ApiState> for Arc<dyn Holds> {
     fn from_ref(state: &ApiState) -> Self {
         state.0.clone()
+    }
+}
+
+impl FromRef<ApiState> for Arc<dyn Grows> {
+    fn from_ref(state: &ApiState) -> Self {
+        state.0.clone()
+    }
+}
+
+impl FromRef<ApiState> for Doctor {
+    fn from_ref(ApiState(node): &ApiState) -> Self {
+        node.doctor()
     }
 }
 
