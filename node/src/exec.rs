@@ -4,10 +4,11 @@
 //! hold up the write-ahead log. In production a place is a thread of the runtime's blocking pool; in a
 //! simulation the work runs where it is, which keeps one seed at one order of events.
 
+use std::any::Any;
 use std::panic;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 
 /// Locks what is never held across an await and what no panic leaves half done.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -90,25 +91,29 @@ impl Exec {
         F: FnOnce() -> R + Send + 'static,
     {
         let Some(places) = &self.places else { return work() };
-        let place = take_place(&places[lane as usize]).await;
-        let done = tokio::task::spawn_blocking(move || {
-            let result = work();
-            drop(place);
-            result
-        });
-        match done.await {
-            Ok(result) => result,
-            Err(error) => match error.try_into_panic() {
-                Ok(reason) => panic::resume_unwind(reason),
-                // The runtime is shutting down: the caller is about to be dropped as well.
-                Err(_) => std::future::pending().await,
-            },
-        }
+        let done = on_thread(&places[lane as usize], Box::new(move || Box::new(work()))).await;
+        *done.downcast().expect("it is what the work returned")
     }
 }
 
-async fn take_place(places: &Arc<Semaphore>) -> OwnedSemaphorePermit {
-    places.clone().acquire_owned().await.expect("the lanes' semaphores are never closed")
+/// Of one type for all work: for each of its own the runtime's code for a task would be compiled anew, hundreds of times.
+type Done = Box<dyn Any + Send>;
+
+async fn on_thread(places: &Arc<Semaphore>, work: Box<dyn FnOnce() -> Done + Send>) -> Done {
+    let place = places.clone().acquire_owned().await.expect("the lanes' semaphores are never closed");
+    let done = tokio::task::spawn_blocking(move || {
+        let result = work();
+        drop(place);
+        result
+    });
+    match done.await {
+        Ok(result) => result,
+        Err(error) => match error.try_into_panic() {
+            Ok(reason) => panic::resume_unwind(reason),
+            // The runtime is shutting down: the caller is about to be dropped as well.
+            Err(_) => std::future::pending().await,
+        },
+    }
 }
 
 #[cfg(test)]
