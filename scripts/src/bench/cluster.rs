@@ -110,12 +110,14 @@ pub(super) struct Cluster<'a> {
     replicas: usize,
     nodes: usize,
     token: Option<String>,
+    /// Where each node meets its peers.
+    pub(super) ports: Vec<u16>,
 }
 
 impl<'a> Cluster<'a> {
     /// Nobody yet.
     pub(super) fn new(folder: &'a Path, packs: &'a Path, replicas: usize) -> Self {
-        Cluster { folder, packs, replicas, nodes: 0, token: None }
+        Cluster { folder, packs, replicas, nodes: 0, token: None, ports: Vec::new() }
     }
 
     /// Where a node, counted from 1 on, keeps its things.
@@ -125,18 +127,24 @@ impl<'a> Cluster<'a> {
 
     /// Starts one more node, and waits until it is ready.
     pub(super) async fn start_next(&mut self, options: &Options) -> Result<Server> {
+        self.start_next_of(&options.binary(), options).await
+    }
+
+    /// The same of another release.
+    pub(super) async fn start_next_of(&mut self, binary: &str, options: &Options) -> Result<Server> {
         self.nodes += 1;
         let data_dir = self.data_dir(self.nodes);
-        let peer_listen = UdpSocket::bind("127.0.0.1:0")?.local_addr()?.to_string();
+        let peer_listen = UdpSocket::bind("127.0.0.1:0")?.local_addr()?;
+        self.ports.push(peer_listen.port());
         let mut extra = vec![store(self.packs), format!("--name=node-{}", self.nodes)];
         extra.push(format!("--peer-listen={peer_listen}"));
         extra.push(format!("--replication-factor={}", self.replicas));
         match &self.token {
             Some(token) => extra.push(format!("--join={token}")),
-            None => self.token = Some(token(options.binary().as_ref(), &data_dir, &peer_listen)?),
+            None => self.token = Some(token(binary.as_ref(), &data_dir, &peer_listen.to_string())?),
         }
         extra.extend_from_slice(&options.extra);
-        Server::start(&options.binary(), data_dir, &extra).await
+        Server::start(binary, data_dir, &extra).await
     }
 }
 

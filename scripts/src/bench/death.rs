@@ -1,9 +1,9 @@
-//! What clients notice when one of three members is killed, stands still, or stops in good order, and comes back.
+//! What clients notice when a member is killed, stands still, stops in good order, is cut off or has a full disk, and comes back.
 //!
-//! Lines are pushed through the two that stay, and counted there five times a second; a tail on each follows all of them. Each
+//! Lines are pushed through two that stay, and counted there five times a second; a tail on each follows all of them. Each
 //! line has a number, so every count, and in the end every tail, is held against what was acknowledged.
 
-use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,32 +11,45 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use futures_util::StreamExt;
 use rustix::process::Signal;
-use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep};
 use tokio_tungstenite::tungstenite::Message;
 
 use super::cluster::{Cluster, until_active};
+use super::faults::{self, SmallDisk};
 use super::server::{Server, Target};
 use super::{Options, wall_now_ns};
 
-/// Members, and copies of what is not in packs.
-const NODES: usize = 3;
+/// Copies of what is not in packs.
+const REPLICAS: usize = 3;
+/// Members that have clients.
+const USED: usize = 2;
 const STREAMS: u64 = 12;
 /// How often each of the two is pushed to and asked.
 const PUSH_EVERY: Duration = Duration::from_millis(100);
 const ASK_EVERY: Duration = Duration::from_millis(200);
 /// How long all is well before each death, and how long is watched after the return.
-const CALM: Duration = Duration::from_secs(10);
+const CALM: Duration = Duration::from_secs(2);
 const AFTER: Duration = Duration::from_secs(30);
 /// How long a push that failed waits.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// What happens to the member, for how long, and how that is called.
-const CASES: [(Signal, u64, &str); 3] = [
-    (Signal::KILL, 30, "killed, 30 s"),
-    (Signal::STOP, 60, "stands still, 60 s"),
-    (Signal::TERM, 30, "stopped, 30 s"),
+/// What happens to the last member.
+#[derive(Clone, Copy)]
+enum Fault {
+    Signal(Signal),
+    /// With as many others as are still fewer than half.
+    Cut,
+    DiskFull,
+}
+
+/// Each with its seconds, and how it is called.
+const CASES: [(Fault, u64, &str); 5] = [
+    (Fault::Signal(Signal::KILL), 30, "killed, 30 s"),
+    (Fault::Signal(Signal::STOP), 60, "stands still, 60 s"),
+    (Fault::Signal(Signal::TERM), 30, "stopped, 30 s"),
+    (Fault::Cut, 30, "cut in two, 30 s"),
+    (Fault::DiskFull, 30, "full disk, 30 s"),
 ];
 
 /// What clients have seen since the last look.
@@ -52,10 +65,10 @@ struct Seen {
 #[derive(Default)]
 struct State {
     next: u64,
-    acknowledged: Vec<u64>,
+    acknowledged: Vec<Range<u64>>,
     seen: Seen,
-    /// Of each tail, how often it told each line.
-    told: [BTreeMap<u64, u32>; NODES - 1],
+    /// Of each tail, how often it told each line, by number.
+    told: [Vec<u8>; USED],
 }
 
 #[derive(Clone, Default)]
@@ -88,41 +101,52 @@ const ROWS: [(&str, f64); 6] = [
 ];
 
 /// Lets a member go and come back in each way and prints the table.
-pub(super) async fn measure(options: &Options, rate: u64) -> Result<()> {
+pub(super) async fn measure(options: &Options) -> Result<()> {
+    let Options { members, rate, .. } = *options;
+    ensure!(members > USED, "it takes {} members at least", USED + 1);
     let folder = tempfile::tempdir().context("make a folder for the data")?;
     let packs: PathBuf = folder.path().join("packs");
-    let mut cluster = Cluster::new(folder.path(), &packs, NODES);
+    let mut cluster = Cluster::new(folder.path(), &packs, REPLICAS);
+    let disk = SmallDisk::at(&cluster.data_dir(members))?;
     let mut servers: Vec<Server> = Vec::new();
-    for _ in 0..NODES {
-        servers.push(cluster.start_next(options).await?);
+    for number in 0..members {
+        let binary = options.old.clone().filter(|_| number >= USED).unwrap_or_else(|| options.binary());
+        servers.push(cluster.start_next_of(&binary, options).await?);
     }
     until_active(&servers).await?;
     let shared = Shared::default();
     let mut clients = JoinSet::new();
-    for (at, server) in servers.iter().take(NODES - 1).enumerate() {
+    for (at, server) in servers.iter().take(USED).enumerate() {
         clients.spawn(follow(server.target.clone(), shared.clone(), at));
     }
     sleep(Duration::from_secs(1)).await; // Tails are to listen before there is anything to hear.
-    for server in servers.iter().take(NODES - 1) {
+    for server in servers.iter().take(USED) {
         clients.spawn(push(server.target.clone(), shared.clone(), rate));
         clients.spawn(ask(server.target.clone(), shared.clone()));
     }
     let mut columns = Vec::new();
-    for (signal, seconds, name) in CASES {
+    let (most, others) = cluster.ports.split_at(members / 2 + 1);
+    for (fault, seconds, name) in CASES {
         sleep(CALM).await;
-        let victim = &mut servers[NODES - 1];
+        let victim = &mut servers[members - 1];
         let first = shared.state().next;
         shared.take_seen();
-        victim.signal(signal)?;
+        match fault {
+            Fault::Signal(signal) => victim.signal(signal)?,
+            Fault::Cut => faults::cut(most, others)?,
+            Fault::DiskFull => disk.fill().await?,
+        }
         sleep(Duration::from_secs(seconds)).await;
         let down = shared.take_seen();
-        match signal {
-            Signal::STOP => victim.signal(Signal::CONT)?,
-            _ => victim.relaunch().await?,
+        match fault {
+            Fault::Signal(Signal::STOP) => victim.signal(Signal::CONT)?,
+            Fault::Signal(_) => victim.relaunch().await?,
+            Fault::Cut => faults::heal()?,
+            Fault::DiskFull => disk.relieve()?,
         }
         sleep(AFTER).await;
         let back = shared.take_seen();
-        let (lost, twice) = tails(&shared, first).await;
+        let (lost, twice) = tails(&shared, first).await?;
         println!("{name}: {} queries failed", down.failed_queries + back.failed_queries);
         let values = [
             down.longest_push.max(back.longest_push).as_secs_f64(),
@@ -135,14 +159,14 @@ pub(super) async fn measure(options: &Options, rate: u64) -> Result<()> {
         columns.push(Column { name, values });
     }
     clients.shutdown().await;
-    print(rate, &columns);
+    println!("\n## of {members} members one goes and comes back: {rate} lines a second\n");
+    print(&columns);
     let is_whole = columns.iter().all(|column| column.values[3..].iter().all(|count| *count == 0.0));
     ensure!(is_whole, "lines were missing or doubled");
     Ok(())
 }
 
-fn print(rate: u64, columns: &[Column]) {
-    println!("\n## a member of three goes and comes back: {rate} lines a second\n");
+fn print(columns: &[Column]) {
     let names: Vec<&str> = columns.iter().map(|column| column.name).collect();
     println!("| | goal | {} |\n| --- | --- |{}", names.join(" | "), " --- |".repeat(columns.len()));
     for (row, (what, goal)) in ROWS.iter().enumerate() {
@@ -154,17 +178,20 @@ fn print(rate: u64, columns: &[Column]) {
 
 /// What the worse of the tails lacks of the lines from a number on that were acknowledged, and how many it has told twice.
 /// What is on its way still comes.
-async fn tails(shared: &Shared, first: u64) -> (usize, usize) {
-    let wanted: Vec<u64> = {
-        let state = shared.state();
-        state.acknowledged.iter().copied().filter(|number| *number >= first).collect()
-    };
+async fn tails(shared: &Shared, first: u64) -> Result<(usize, usize)> {
+    let wanted = shared.state().acknowledged.clone();
     sleep(Duration::from_secs(5)).await;
-    let state = shared.state();
-    let lost = |told: &BTreeMap<u64, u32>| wanted.iter().filter(|number| !told.contains_key(number)).count();
-    let twice = |told: &BTreeMap<u64, u32>| told.range(first..).filter(|(_, times)| **times > 1).count();
-    let worst = |of: &dyn Fn(&BTreeMap<u64, u32>) -> usize| state.told.iter().map(of).max().unwrap_or(0);
-    (worst(&lost), worst(&twice))
+    let all = shared.state().told.clone();
+    // Beside the clients, whose waiting is measured.
+    let count = move || {
+        let wanted = || wanted.iter().filter(|numbers| numbers.start >= first).flat_map(Range::clone);
+        let lost = |told: &Vec<u8>| {
+            wanted().filter(|number| told.get(*number as usize).is_none_or(|times| *times == 0)).count()
+        };
+        let twice = |told: &Vec<u8>| told.iter().skip(first as usize).filter(|times| **times > 1).count();
+        (all.iter().map(lost).max().unwrap_or(0), all.iter().map(twice).max().unwrap_or(0))
+    };
+    Ok(tokio::task::spawn_blocking(count).await?)
 }
 
 /// Pushes half of the lines, each push until it is taken.
@@ -181,23 +208,21 @@ async fn push(target: Target, shared: Shared, rate: u64) {
         };
         let now = wall_now_ns();
         let stream = |stream: u64| {
-            let own = numbers.clone().filter(|number| number % STREAMS == stream);
-            let values: Vec<Value> = own
-                .map(|number| {
-                    json!([(now + number as i64 % 1_000_000).to_string(), format!("n={number} order packed")])
-                })
-                .collect();
-            json!({"stream": {"job": "death", "stream": stream.to_string()}, "values": values})
+            let own = (numbers.start + stream..numbers.end).step_by(STREAMS as usize);
+            let value = |number: u64| {
+                format!(r#"["{}","n={number} order packed"]"#, now + (number - numbers.start) as i64)
+            };
+            let values = own.map(value).collect::<Vec<_>>().join(",");
+            format!(r#"{{"stream":{{"job":"death","stream":"{stream}"}},"values":[{values}]}}"#)
         };
-        let streams: Vec<Value> = (0..STREAMS).map(stream).collect();
-        let body = json!({ "streams": streams }).to_string();
+        let body = format!(r#"{{"streams":[{}]}}"#, (0..STREAMS).map(stream).collect::<Vec<_>>().join(","));
         let began = Instant::now();
         while target.push_json(body.clone()).await.is_err() {
             sleep(AGAIN).await;
         }
         let mut state = shared.state();
         state.seen.longest_push = state.seen.longest_push.max(began.elapsed());
-        state.acknowledged.extend(numbers);
+        state.acknowledged.push(numbers);
     }
 }
 
@@ -206,7 +231,7 @@ async fn ask(target: Target, shared: Shared) {
     let mut ticks = interval(ASK_EVERY);
     loop {
         ticks.tick().await;
-        let least = shared.state().acknowledged.len() as u64;
+        let least = shared.state().acknowledged.iter().map(|numbers| numbers.end - numbers.start).sum();
         let query = ("query", r#"sum(count_over_time({job="death"}[1h]))"#.to_owned());
         let began = Instant::now();
         let answer = target.get("/loki/api/v1/query", &[query]).await;
@@ -232,10 +257,11 @@ async fn follow(target: Target, shared: Shared, at: usize) {
         if let Ok((mut socket, _)) = tokio_tungstenite::connect_async(url).await {
             while let Some(Ok(message)) = socket.next().await {
                 let Message::Text(text) = message else { continue };
-                let Ok(frame) = serde_json::from_str::<Value>(&text) else { continue };
-                let mut state = shared.state();
-                for number in numbers(&frame) {
-                    *state.told[at].entry(number).or_default() += 1;
+                let state = &mut *shared.state();
+                let told = &mut state.told[at];
+                told.resize(state.next as usize, 0);
+                for number in numbers(&text) {
+                    told[number] = told[number].saturating_add(1);
                 }
             }
         }
@@ -243,12 +269,9 @@ async fn follow(target: Target, shared: Shared, at: usize) {
     }
 }
 
-/// The numbers of a frame's lines.
-fn numbers(frame: &Value) -> Vec<u64> {
-    let streams = frame["streams"].as_array().into_iter().flatten();
-    let lines = streams.filter_map(|stream| stream["values"].as_array()).flatten();
-    let number = |line: &Value| line[1].as_str()?.strip_prefix("n=")?.split(' ').next()?.parse().ok();
-    lines.filter_map(number).collect()
+/// The numbers of a frame's lines. To parse it would take a good part of a core from the nodes.
+fn numbers(frame: &str) -> Vec<usize> {
+    frame.split('=').skip(1).filter_map(|rest| rest.split_once(' ')?.0.parse().ok()).collect()
 }
 
 #[cfg(test)]
@@ -260,7 +283,7 @@ mod tests {
         let frame = serde_json::json!({"streams": [
             {"stream": {}, "values": [["1", "n=7 order packed"], ["2", "else"]]}, {"values": [["3", "n=8 x"]]},
         ]});
-        assert_eq!(numbers(&frame), [7, 8]);
-        assert!(numbers(&serde_json::json!({"dropped_entries": []})).is_empty());
+        assert_eq!(numbers(&frame.to_string()), [7, 8]);
+        assert!(numbers(r#"{"dropped_entries": []}"#).is_empty());
     }
 }

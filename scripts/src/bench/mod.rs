@@ -1,24 +1,30 @@
 //! `cargo xtask bench`: makes the load, pushes it, asks six queries, prints a table.
 //!
 //! `--hard` makes the load hard on a store, `--s3` keeps the packs in a real S3 server, `--cold` asks once more with
-//! nothing in memory, `--peer URL` does the same to another Loki-compatible server. `--cluster` sets three nodes beside
+//! nothing in memory, `--peer URL` does the same to another Loki-compatible server, or to VictoriaLogs. `--cluster` sets three nodes beside
 //! one instead, `--needle` asks for needles of every shape and says what was read for each, `--streams` pushes so many
 //! streams of a few lines, `--join` weighs what moves when a node joins so many, `--rebuild` makes so many chunks and lets
 //! a node find them that has lost its disk, and `--death` shows what clients notice when a member goes and comes back.
+//! `--agent` and `--rules` measure the agent and alerts.
 //!
 //! Figures are CPU seconds of the server's process and its peak memory, which a noisy machine does not
 //! disturb as it disturbs wall time; wall times stand beside them.
 
+mod agent;
 mod cluster;
 mod cold;
 mod death;
+mod faults;
 mod join;
 mod load;
+mod multiply;
 mod needle;
 mod rebuild;
+mod rules;
 mod server;
 mod store;
 mod streams;
+mod victoria;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -68,6 +74,16 @@ struct Options {
     death: bool,
     /// Lines a second that they push meanwhile.
     rate: u64,
+    /// How many members there are.
+    members: usize,
+    /// The binary of those that have no clients, if it is another.
+    old: Option<String>,
+    /// Only measure the agent.
+    agent: bool,
+    /// Evaluate so many rules instead of the six queries.
+    rules: Option<usize>,
+    /// Ask for needles once more in so many times the load.
+    times: Option<u32>,
     /// Measure this binary instead of building one.
     binary: Option<String>,
     extra: Vec<String>,
@@ -78,6 +94,14 @@ impl Options {
     fn binary(&self) -> String {
         let built = || root().join("target/release/grapevine").to_string_lossy().into_owned();
         self.binary.clone().unwrap_or_else(built)
+    }
+
+    /// The server that is measured beside it.
+    async fn peer(&self) -> Option<Server> {
+        let mut peer = Server::attach(self.peer.as_ref()?, self.peer_pid);
+        peer.target.is_victoria =
+            peer.target.text(victoria::QUERY, &[("query", "* | limit 1".into())]).await.is_ok();
+        Some(peer)
     }
 }
 
@@ -97,13 +121,17 @@ pub(crate) fn bench(arguments: &[&str]) -> Result<()> {
     if options.binary.is_none() {
         run(&mut command("cargo", &["build", "--release", "--locked", "--package", "grapevine"]))?;
     }
+    if options.death || options.agent {
+        faults::go_apart(&options.binary())?;
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         if let Some(count) = options.streams {
             return streams::measure(&options, count).await;
         }
         match (options.rebuild, options.join) {
-            _ if options.death => death::measure(&options, options.rate).await,
+            _ if options.death => death::measure(&options).await,
+            _ if options.agent => agent::measure(&options).await,
             (Some(chunks), _) => rebuild::measure(&options, chunks).await,
             (None, Some(nodes)) => join::measure(&options, nodes).await,
             (None, None) if options.cluster => cluster::measure(&options).await,
@@ -128,6 +156,11 @@ fn read(arguments: &[&str]) -> Result<Options> {
         join: None,
         death: false,
         rate: RATE,
+        members: 3,
+        old: None,
+        agent: false,
+        rules: None,
+        times: None,
         binary: None,
         extra: Vec::new(),
     };
@@ -143,6 +176,11 @@ fn read(arguments: &[&str]) -> Result<Options> {
             "--cluster" => {}
             "--death" => options.death = true,
             "--rate" => options.rate = value()?.parse().context("--rate")?,
+            "--members" => options.members = value()?.parse().context("--members")?,
+            "--old" => options.old = Some((*value()?).to_owned()),
+            "--agent" => options.agent = true,
+            "--rules" => options.rules = Some(value()?.parse().context("--rules")?),
+            "--times" => options.times = Some(value()?.parse().context("--times")?),
             "--mb" => options.text_mb = value()?.parse().context("--mb")?,
             "--peer" => options.peer = Some((*value()?).to_owned()),
             "--rebuild" => options.rebuild = Some(value()?.parse().context("--rebuild")?),
@@ -151,12 +189,16 @@ fn read(arguments: &[&str]) -> Result<Options> {
             "--peer-pid" => options.peer_pid = Some(value()?.parse().context("--peer-pid")?),
             "--" => options.extra = words.by_ref().map(|w| (*w).to_owned()).collect(),
             _ => bail!(
-                "`{word}` is none of --hard, --s3, --cold, --cluster, --needle, --streams N, --mb N, --binary FILE, --peer URL, --peer-pid N, --rebuild CHUNKS, --join NODES, --death, --rate N, -- SERVE-OPTIONS"
+                "`{word}` is none of --hard, --s3, --cold, --cluster, --needle, --streams N, --mb N, --binary FILE, --peer URL, --peer-pid N, --rebuild CHUNKS, --join NODES, --death, --rate N, --members N, --old FILE, --agent, --rules N, --times N, -- SERVE-OPTIONS"
             ),
         }
     }
     let others = options.s3 || options.cold || options.peer.is_some();
     ensure!(!(cluster && others), "--cluster goes with --hard, --mb, --binary and -- SERVE-OPTIONS only");
+    ensure!(
+        options.times.is_none() || options.needle && !options.s3,
+        "--times goes with --needle, and not with --s3"
+    );
     Ok(options)
 }
 
@@ -171,7 +213,11 @@ async fn measure(options: &Options) -> Result<()> {
     // Whatever is stored lies somewhere in here.
     ours.data_dir = Some(folder.path().to_owned());
     let name = if options.s3 { "grapevine, packs in S3" } else { "grapevine" };
-    let (questions, range) = measure_server(name, &ours, options).await?;
+    let Asked { questions, range, rare } = measure_server(name, &ours, options).await?;
+    if let Some(times) = options.times {
+        multiply::multiply(&mut ours, &data_dir, times).await?;
+        needle::measure(&ours, rare, range).await?;
+    }
     if options.cold {
         let folders: Vec<&Path> = [Some(&data_dir), store.as_ref().map(Store::folder)]
             .into_iter()
@@ -181,28 +227,37 @@ async fn measure(options: &Options) -> Result<()> {
         cold::measure(&mut ours, &questions, range, &folders).await?;
     }
     drop(ours);
-    if let Some(url) = &options.peer {
-        measure_server(url, &Server::attach(url, options.peer_pid), options).await?;
+    if let Some(peer) = options.peer().await {
+        measure_server(peer.target.url(), &peer, options).await?;
     }
     Ok(())
 }
 
-/// Measures all but the cold figures; gives back what was asked, and of which time.
-async fn measure_server(
-    name: &str,
-    server: &Server,
-    options: &Options,
-) -> Result<([Question; 6], (i64, i64))> {
+/// What a server was asked, and of which time.
+struct Asked {
+    questions: [Question; 6],
+    range: (i64, i64),
+    /// Needles that no filter let pass.
+    rare: Vec<needle::Needle>,
+}
+
+/// Measures all but the cold figures.
+async fn measure_server(name: &str, server: &Server, options: &Options) -> Result<Asked> {
     let plan = Plan::new();
     let load = plan.load(options)?;
     let questions = questions(one_app(&load));
     println!("\n## {name}: {}", plan.title(options));
+    let apps: Vec<String> = load.apps().map(str::to_owned).collect();
     ingest(server, load).await?;
-    match options.needle {
-        true => needle::measure(server, r#"{site="bench"}"#, (plan.start_ns, plan.end_ns)).await?,
-        false => queries(server, &questions, plan.start_ns, plan.end_ns).await?,
+    server.target.slice_filters().await?;
+    let (range, mut rare) = ((plan.start_ns, plan.end_ns), Vec::new());
+    match options.rules {
+        _ if server.target.is_victoria => victoria::needles(server).await?,
+        Some(count) => rules::measure(server, &apps, count).await?,
+        None if options.needle => rare = needle::measure(server, needle::needles(), range).await?,
+        None => queries(server, &questions, plan.start_ns, plan.end_ns).await?,
     }
-    Ok((questions, (plan.start_ns, plan.end_ns)))
+    Ok(Asked { questions, range, rare })
 }
 
 /// What is pushed, and of which time.

@@ -4,41 +4,57 @@
 //! Unlike the six queries these ask for what is hardly there, so that filters alone decide how much is read.
 
 use anyhow::{Context, Result};
+use grapevine_storage::pack::limits::FILTER_TEXT_BYTES_MIN;
 use serde_json::Value;
 
 use super::load::{NEEDLE_SUBSTRING, NEEDLE_WORD};
 use super::server::Server;
 
 /// Times each is asked: enough for the process's clock, which counts 10 ms.
-const REPEATS: u32 = 20;
+pub(super) const REPEATS: u32 = 10;
 
 /// What is sought, and the stage that seeks it.
-fn needles() -> Vec<(&'static str, String)> {
-    let literal = |text: &str| format!("|= {text:?}");
-    vec![
-        ("id of a block, there", literal(NEEDLE_WORD)),
-        ("part of a word, there", literal(NEEDLE_SUBSTRING)),
-        ("6-digit number", literal("917283")),
-        ("IP address", literal("203.0.113.77")),
-        ("the same as `ip()`", r#"|= ip("203.0.113.77")"#.to_owned()),
-        ("UUID", literal("6f1d2c84-93ab-4e57-8d20-b1c5f7a9e031")),
-        ("class name", literal("com.acme.billing.InvoiceSender")),
-        ("short word", literal("zebra")),
-        ("short word, either case", r#"|~ "(?i)zebra""#.to_owned()),
-        ("one of two", r#"|= "zebra crossing" or "InvoiceSender""#.to_owned()),
-        ("32 hexadecimal digits", literal("9e107d9d372bb6826bd81d3542a419d6")),
-        ("word with an umlaut", literal("Größe")),
-        ("Cyrillic, either case", r#"|~ "(?i)ОШИБКА""#.to_owned()),
-    ]
+pub(super) type Needle = (&'static str, String);
+
+/// Those that are plain text.
+pub(super) const LITERALS: [(&str, &str); 9] = [
+    ("id of a block, there", NEEDLE_WORD),
+    ("part of a word, there", NEEDLE_SUBSTRING),
+    ("6-digit number", "917283"),
+    ("IP address", "203.0.113.77"),
+    ("UUID", "6f1d2c84-93ab-4e57-8d20-b1c5f7a9e031"),
+    ("class name", "com.acme.billing.InvoiceSender"),
+    ("short word", "zebra"),
+    ("32 hexadecimal digits", "9e107d9d372bb6826bd81d3542a419d6"),
+    ("word with an umlaut", "Größe"),
+];
+
+/// All of them.
+pub(super) fn needles() -> Vec<Needle> {
+    let others = [
+        ("IP address, as `ip()`", r#"|= ip("203.0.113.77")"#),
+        ("short word, either case", r#"|~ "(?i)zebra""#),
+        ("one of two", r#"|= "zebra crossing" or "InvoiceSender""#),
+        ("Cyrillic, either case", r#"|~ "(?i)ОШИБКА""#),
+    ];
+    let literals = LITERALS.map(|(name, text)| (name, format!("|= {text:?}")));
+    literals.into_iter().chain(others.map(|(name, stage)| (name, stage.to_owned()))).collect()
 }
 
-/// Asks for all needles in a range of time, in streams that a selector chooses.
-pub(super) async fn measure(server: &Server, selector: &str, (start_ns, end_ns): (i64, i64)) -> Result<()> {
-    println!("\n| needle | lines | chunks: all, not ruled out | blocks read | MB read | CPU ms | wall ms |");
+/// Asks for needles in a range of time; gives back those that no filter let pass.
+pub(super) async fn measure(
+    server: &Server,
+    needles: Vec<Needle>,
+    (start_ns, end_ns): (i64, i64),
+) -> Result<Vec<Needle>> {
+    let mut rare = Vec::new();
+    println!(
+        "\n| needle | lines | chunks: looked up, not ruled out | blocks read | MB read | CPU ms | wall ms |"
+    );
     println!("| --- | --- | --- | --- | --- | --- | --- |");
-    for (name, stage) in needles() {
+    for (name, stage) in needles {
         let mut parameters = vec![
-            ("query", format!("{selector} {stage}")),
+            ("query", format!(r#"{{site="bench"}} {stage}"#)),
             ("start", start_ns.to_string()),
             ("end", end_ns.to_string()),
             ("limit", "1000".to_owned()),
@@ -57,8 +73,14 @@ pub(super) async fn measure(server: &Server, selector: &str, (start_ns, end_ns):
             blocks_read(&answer).context("the answer does not say how many blocks were read")?,
             number(&store["chunk"]["compressedBytes"]) as f64 / 1e6,
         );
+        // Chunks of less text than this have no filter.
+        if number(&stats["summary"]["totalBytesProcessed"])
+            <= number(&store["totalChunksDownloaded"]) * FILTER_TEXT_BYTES_MIN as u64
+        {
+            rare.push((name, stage));
+        }
     }
-    Ok(())
+    Ok(rare)
 }
 
 /// The count in the line `blocks read: 12 (…)` of what an answer explains.

@@ -18,6 +18,8 @@ const READY_POLLS_MAX: u32 = 600;
 pub(crate) struct Target {
     url: String,
     client: Client,
+    /// Whether it is VictoriaLogs.
+    pub(crate) is_victoria: bool,
 }
 
 /// A Loki-compatible server.
@@ -47,7 +49,7 @@ impl Server {
         let mut arguments = vec![format!("--data-dir={}", data_dir.display())];
         arguments.extend_from_slice(extra);
         let launch = Launch { binary: binary.to_owned(), arguments, log: data_dir.with_extension("log") };
-        let target = Target { url: String::new(), client: Client::new() };
+        let target = Target { url: String::new(), client: Client::new(), is_victoria: false };
         let (pid, child) = (None, None);
         let mut server = Server { target, pid, child, data_dir: Some(data_dir), command: Some(launch) };
         server.launch().await?;
@@ -97,12 +99,19 @@ impl Server {
     pub(crate) fn attach(url: &str, pid: Option<u32>) -> Self {
         let url = url.trim_end_matches('/').to_owned();
         Server {
-            target: Target { url, client: Client::new() },
+            target: Target { url, client: Client::new(), is_victoria: false },
             pid,
             child: None,
             data_dir: None,
             command: None,
         }
+    }
+
+    /// A process that is measured and ended like a server, and asked nothing.
+    pub(crate) fn of_child(child: Child) -> Self {
+        let mut server = Server::attach("", Some(child.id()));
+        server.child = Some(child);
+        server
     }
 
     /// CPU seconds that the process has used, user and system.
@@ -117,11 +126,21 @@ impl Server {
     /// CPU and wall time of a query, ms, on the mean of so many after one that does not count. CPU is no number where the
     /// process is not known.
     pub(crate) async fn time(&self, parameters: &[(&str, String)], repeats: u32) -> Result<(f64, f64)> {
-        self.target.query(parameters).await?;
+        self.time_of("/loki/api/v1/query_range", parameters, repeats).await
+    }
+
+    /// The same of any request.
+    pub(crate) async fn time_of(
+        &self,
+        path: &str,
+        parameters: &[(&str, String)],
+        repeats: u32,
+    ) -> Result<(f64, f64)> {
+        self.target.text(path, parameters).await?;
         let before = self.cpu_s();
         let began = tokio::time::Instant::now();
         for _ in 0..repeats {
-            self.target.query(parameters).await?;
+            self.target.text(path, parameters).await?;
         }
         let wall = began.elapsed().as_secs_f64();
         let cpu = before.zip(self.cpu_s()).map_or(f64::NAN, |(before, after)| after - before);
@@ -154,36 +173,66 @@ impl Target {
         format!("{}{path}", self.url.replacen("http", "ws", 1))
     }
 
+    /// `http://HOST:PORT`
+    pub(crate) fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Posts a body of a content type, which must be taken.
+    pub(crate) async fn post(&self, path: &str, kind: &str, body: impl Into<reqwest::Body>) -> Result<()> {
+        let request = self.client.post(format!("{}{path}", self.url));
+        let answer = request.header("content-type", kind).body(body).send().await?;
+        let status = answer.status();
+        ensure!(status.is_success(), "{path}: {status}: {}", answer.text().await.unwrap_or_default());
+        Ok(())
+    }
+
+    fn push_path(&self) -> &'static str {
+        if self.is_victoria { "/insert/loki/api/v1/push" } else { "/loki/api/v1/push" }
+    }
+
     /// Pushes one body.
     pub(crate) async fn push(&self, body: Vec<u8>) -> Result<()> {
-        let request = self.client.post(format!("{}/loki/api/v1/push", self.url));
-        let answer = request.header("content-type", "application/x-protobuf").body(body).send().await?;
-        let status = answer.status();
-        ensure!(status.is_success(), "push: {status}: {}", answer.text().await.unwrap_or_default());
-        Ok(())
+        self.post(self.push_path(), "application/x-protobuf", body).await
     }
 
     /// Pushes streams written as JSON.
     pub(crate) async fn push_json(&self, body: String) -> Result<()> {
-        let request = self.client.post(format!("{}/loki/api/v1/push", self.url));
-        let answer = request.header("content-type", "application/json").body(body).send().await?;
-        let status = answer.status();
-        ensure!(status.is_success(), "push: {status}: {}", answer.text().await.unwrap_or_default());
-        Ok(())
+        self.post(self.push_path(), "application/json", body).await
     }
 
     /// Ships what is in memory.
     pub(crate) async fn flush(&self) -> Result<()> {
-        let answer = self.client.post(format!("{}/flush", self.url)).send().await?;
-        ensure!(answer.status().is_success(), "flush: {}", answer.status());
+        if self.is_victoria {
+            // It writes every five seconds, and merges then.
+            tokio::time::sleep(std::time::Duration::from_secs(15)).await;
+            return Ok(());
+        }
+        self.post("/flush", "text/plain", "").await
+    }
+
+    /// Has a node slice its filters now rather than within a minute, and merge nothing while it is measured. Other servers
+    /// are left as they are.
+    pub(crate) async fn slice_filters(&self) -> Result<()> {
+        let order = async |order: &str| self.post(&format!("/workers/{order}"), "text/plain", "").await;
+        if order("slice/rate?bytes_per_s=0").await.is_ok() {
+            order("merge/pause").await?;
+            order("slice/run").await?;
+        }
         Ok(())
     }
 
-    /// The value of a metric, labels included in its name.
+    /// The value of a metric: of the labels in its name, else the sum over all.
     pub(crate) async fn metric(&self, name: &str) -> Result<f64> {
         let text = self.client.get(format!("{}/metrics", self.url)).send().await?.text().await?;
-        let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-        Ok(value.with_context(|| format!("`{}` has no metric `{name}`", self.url))?.parse()?)
+        let series = text
+            .lines()
+            .filter_map(|line| line.strip_prefix(name))
+            .filter(|rest| rest.starts_with([' ', '{']));
+        let values = series.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok());
+        values
+            .reduce(|sum, value| sum + value)
+            .with_context(|| format!("`{}` has no metric `{name}`", self.url))
     }
 
     /// Runs a query and gives back its JSON.
@@ -193,11 +242,16 @@ impl Target {
 
     /// Asks for JSON.
     pub(crate) async fn get(&self, path: &str, parameters: &[(&str, String)]) -> Result<serde_json::Value> {
+        Ok(serde_json::from_str(&self.text(path, parameters).await?)?)
+    }
+
+    /// Asks for anything.
+    pub(crate) async fn text(&self, path: &str, parameters: &[(&str, String)]) -> Result<String> {
         let answer = self.client.get(format!("{}{path}", self.url)).query(parameters).send().await?;
         let status = answer.status();
         let text = answer.text().await?;
         ensure!(status.is_success(), "{path} {parameters:?}: {status}: {text}");
-        Ok(serde_json::from_str(&text)?)
+        Ok(text)
     }
 }
 

@@ -6,7 +6,7 @@ use std::fmt::Write;
 use anyhow::Result;
 
 use super::server::Server;
-use super::{Options, stored_bytes, summary, wall_now_ns};
+use super::{Options, stored_bytes, summary, victoria, wall_now_ns};
 
 const LINES: usize = 10;
 /// Streams of one push.
@@ -40,11 +40,19 @@ fn push(first: usize, count: usize, start_ns: i64) -> String {
     body
 }
 
-/// Measures a fresh node.
+/// Measures a fresh node, then the peer.
 pub(super) async fn measure(options: &Options, count: usize) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let data_dir = folder.path().join("grapevine");
-    let server = Server::start(&options.binary(), data_dir.clone(), &options.extra).await?;
+    let server = Server::start(&options.binary(), data_dir, &options.extra).await?;
+    measure_server(server, count).await?;
+    match options.peer().await {
+        Some(peer) => measure_server(peer, count).await,
+        None => Ok(()),
+    }
+}
+
+async fn measure_server(server: Server, count: usize) -> Result<()> {
     let end_ns = wall_now_ns();
     let start_ns = end_ns - SPAN_NS;
     println!(
@@ -63,9 +71,15 @@ pub(super) async fn measure(options: &Options, count: usize) -> Result<()> {
     report("push");
     server.target.flush().await?;
     report("flush");
-    println!("\nstored: {:.1} MB", stored_bytes(&data_dir)? as f64 / 1e6);
+    if let Some(folder) = &server.data_dir {
+        println!("\nstored: {:.1} MB", stored_bytes(folder)? as f64 / 1e6);
+    }
+    let needle = format!("id={} ", count / 24);
+    if server.target.is_victoria {
+        return victoria::streams(&server, &needle, REPEATS).await;
+    }
     println!("\n| query | CPU ms | wall ms | answer |\n| --- | --- | --- | --- |");
-    let sought = format!(r#"{{site="bench"}} |= "id={} ""#, count / 24);
+    let sought = format!(r#"{{site="bench"}} |= {needle:?}"#);
     let counted = r#"sum by (app) (count_over_time({site="bench"}[1m]))"#.to_owned();
     for (query, limit) in [(sought, 1000), (counted, 1000), (r#"{site="bench"}"#.to_owned(), 5)] {
         let parameters = [
@@ -75,6 +89,10 @@ pub(super) async fn measure(options: &Options, count: usize) -> Result<()> {
             ("step", "60".to_owned()),
             ("limit", limit.to_string()),
         ];
+        if let Err(refusal) = server.target.query(&parameters).await {
+            println!("| `{query}` | | | {refusal} |");
+            continue;
+        }
         let (cpu, wall) = server.time(&parameters, REPEATS).await?;
         let answer = summary(&server.target.query(&parameters).await?);
         println!("| `{query}` | {cpu:.0} | {wall:.0} | {answer} |");

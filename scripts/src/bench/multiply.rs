@@ -1,0 +1,65 @@
+//! `--needle --times N`: makes a node hold N times the load without storing it.
+//!
+//! Each pack gets further names, hard links, which the index knows under streams of their own. So the index, the sliced filters
+//! and all that a query does with them are real, and where a filter says yes real text is read.
+
+use std::fs::File;
+
+use anyhow::{Context, Result};
+use grapevine_storage::index::{Index, IndexOptions, NewPack, PackState};
+use grapevine_storage::pack::{PackReader, PackSummary};
+use grapevine_storage::stream::{Labels, StreamId};
+use tokio::time::Instant;
+
+use super::server::Server;
+
+/// What the figures do not show.
+const NOT_SIMULATED: &str = "Not simulated: the copies have the same filters and the same hour, and their text is in the page \
+    cache. So needles that the load holds, or that pass one of its filters, are left out: they would read N times as much.";
+
+/// Stops the server, multiplies what is in its folder, and has it slice the filters.
+pub(super) async fn multiply(server: &mut Server, data_dir: &std::path::Path, times: u32) -> Result<()> {
+    server.stop()?;
+    let (index, packs) =
+        (Index::open(&data_dir.join("index"), IndexOptions::default())?, data_dir.join("packs"));
+    let (mut chunks, mut text_bytes) = (0, 0);
+    for day in index.days()? {
+        let day = index.day_or_create(day)?;
+        for (id, record) in day.read(|snapshot| snapshot.packs())? {
+            let path = packs.join(&record.object_key);
+            let directory = PackReader::open(File::open(&path)?)?.directory()?;
+            for copy in 1..times {
+                let (mut directory, content_hash) = (directory.clone(), id.0 ^ u128::from(copy));
+                for stream in &mut directory.streams {
+                    let labels =
+                        stream.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+                    stream.labels = Labels::new(labels.chain([("copy".to_owned(), copy.to_string())]));
+                    stream.id = StreamId::of(&record.tenant, &stream.labels);
+                }
+                let key = record.object_key.replace(&id.to_string(), &format!("{content_hash:032x}"));
+                std::fs::hard_link(&path, packs.join(&key))?;
+                let summary =
+                    PackSummary { directory, footer: record.footer(), length: record.bytes, content_hash };
+                let mut pack =
+                    NewPack::of_summary(&record.tenant, &key, PackState::Shipped, &summary, Vec::new());
+                // Too large to be merged.
+                pack.record.bytes = pack.record.bytes.max(64 << 20);
+                day.add_pack(&pack)?;
+            }
+            chunks += record.chunks * times;
+            text_bytes += record.text_bytes * u64::from(times);
+        }
+    }
+    drop(index);
+    server.launch().await?;
+    let began = Instant::now();
+    server.target.slice_filters().await?;
+    let (cpu, wall) = (server.cpu_s().context("the node has ended")?, began.elapsed().as_secs_f64());
+    let index = super::stored_bytes(&data_dir.join("index"))? as f64 / 1e9;
+    println!(
+        "\n## the same {times} times: {:.0} GB in {chunks} chunks\n\n{NOT_SIMULATED}",
+        text_bytes as f64 / 1e9
+    );
+    println!("Start and slicing: {cpu:.0} CPU s, {wall:.0} s. Index with sliced filters: {index:.1} GB.");
+    Ok(())
+}
