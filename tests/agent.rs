@@ -1,5 +1,6 @@
 //! The agent beside a node: lines of files arrive once, whatever happens to either process.
 
+use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::net::TcpStream;
@@ -11,20 +12,30 @@ use tempfile::TempDir;
 
 use crate::harness::Random;
 use crate::harness::client::{Client, forward};
-use crate::harness::daemon::free_port;
+use crate::harness::cluster::printed;
+use crate::harness::daemon::{Daemon, free_port};
 use crate::harness::node::{GRAPEVINE, Serve};
+use crate::harness::tools::tool;
 use crate::harness::until;
 
 const LINES: &str = r#"sum(count_over_time({job="app"}[1h]))"#;
 
+/// An agent that reads the files of a folder.
 fn start(dir: &Path, node: &Client) -> Child {
+    let jobs = format!(
+        "- job_name: app\n  static_configs:\n  - labels: {{job: app, __path__: '{dir}/*.log'}}\n\
+         - job_name: traces\n  static_configs:\n  - labels: {{job: traces, __path__: '{dir}/*.trace'}}\n  \
+         pipeline_stages: [{{multiline: {{firstline: ^error, max_wait_time: 1s}}}}]\n",
+        dir = dir.display(),
+    );
+    start_with(dir, node, &jobs)
+}
+
+fn start_with(dir: &Path, node: &Client, jobs: &str) -> Child {
     let config = dir.join("promtail.yml");
     let text = format!(
         "server: {{disable: true}}\npositions: {{filename: {dir}/positions.yaml}}\nclients:\n- url: \
-         {url}/loki/api/v1/push\n  batchwait: 100ms\n  backoff_config: {{max_period: 200ms}}\nscrape_configs:\n\
-         - job_name: app\n  static_configs:\n  - labels: {{job: app, __path__: '{dir}/*.log'}}\n\
-         - job_name: traces\n  static_configs:\n  - labels: {{job: traces, __path__: '{dir}/*.trace'}}\n  \
-         pipeline_stages: [{{multiline: {{firstline: ^error, max_wait_time: 1s}}}}]\n",
+         {url}/loki/api/v1/push\n  batchwait: 100ms\n  backoff_config: {{max_period: 200ms}}\nscrape_configs:\n{jobs}",
         dir = dir.display(),
         url = node.url(),
     );
@@ -61,6 +72,88 @@ fn signal(agent: &Child, name: &str) {
     assert!(sent.success());
 }
 
+fn stop(agent: &mut Child) {
+    signal(agent, "-TERM");
+    assert!(agent.wait().unwrap().success());
+}
+
+#[test]
+fn logrotate_costs_no_line_whether_the_agent_runs_stands_still_or_is_down() {
+    let Some(logrotate) = tool("debian/usr/sbin/logrotate") else { return };
+    let (data, logs) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let (dir, node) = (logs.path(), Serve::on(data.path()).start());
+    let ways = [
+        ("a.log", "create"),
+        ("b.log", "copytruncate\ncompress"),
+        ("c.log", "nocreate\ncompress\ndelaycompress"),
+    ];
+    let config = ways.map(|(name, way)| format!("{}/{name} {{\nrotate 99\n{way}\n}}\n", dir.display()));
+    fs::write(dir.join("logrotate.conf"), config.concat()).unwrap();
+    let mut written = 0;
+    let mut write = |rotations| {
+        for round in 0..=rotations {
+            if round > 0 {
+                printed(
+                    &Command::new(&logrotate)
+                        .args(["--force", "--state=state", "logrotate.conf"])
+                        .current_dir(dir)
+                        .output()
+                        .unwrap(),
+                );
+            }
+            for (name, _) in ways {
+                append(dir, name, written..written + 200);
+                written += 200;
+            }
+        }
+        written
+    };
+    let mut agent = start(dir, &node);
+    [0, 1, 5].into_iter().for_each(|rotations| arrive(&node, write(rotations)));
+    signal(&agent, "-STOP");
+    let all = write(3);
+    signal(&agent, "-CONT");
+    arrive(&node, all);
+    stop(&mut agent);
+    let all = write(3);
+    let mut agent = start(dir, &node);
+    arrive(&node, all);
+    stop(&mut agent);
+    let found = node.lines(&forward(r#"{job="app"}"#, node.now_ns() - HOUR, node.now_ns())).all();
+    let distinct: BTreeSet<&String> = found.iter().map(|(_, text)| text).collect();
+    assert_eq!([found.len(), distinct.len()], [all as usize; 2]);
+}
+
+#[test]
+fn containers_and_pods_are_found_by_their_apis_and_read_on_after_a_restart() {
+    let (data, logs, port) = (TempDir::new().unwrap(), TempDir::new().unwrap(), free_port());
+    let (dir, node) = (logs.path(), Serve::on(data.path()).start());
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/clients/containers.py");
+    let _apis = Daemon::start(
+        Command::new("python3").args([script, &port.to_string()]).arg(dir.join("container")),
+        port,
+    );
+    let jobs = format!(
+        "- job_name: docker\n  docker_sd_configs: [{{host: 'tcp://127.0.0.1:{port}'}}]\n  relabel_configs:\n  \
+         - {{source_labels: [__meta_docker_container_name], regex: /web, target_label: job, replacement: app}}\n\
+         - job_name: pods\n  kubernetes_sd_configs: [{{role: pod, api_server: 'http://127.0.0.1:{port}'}}]\n  relabel_configs:\n  \
+         - {{source_labels: [__meta_kubernetes_namespace], regex: shop, target_label: job, replacement: app}}\n  \
+         - {{source_labels: [__meta_kubernetes_pod_name], target_label: __path__, replacement: '{}/$1'}}\n",
+        dir.display()
+    );
+    let first = node.now_ns() / 1_000_000_000 - 60;
+    for round in 1..=2 {
+        let of_container: String =
+            (0..round).map(|n| format!("{} line {n}\n", first + i64::from(n))).collect();
+        fs::write(dir.join("container"), of_container).unwrap();
+        append(dir, "till-0", round..round + 1);
+        let mut agent = start_with(dir, &node, &jobs);
+        arrive(&node, 2 * round);
+        stop(&mut agent);
+    }
+    assert_eq!(node.metric("loki_distributor_lines_received_total"), 4.0);
+}
+
 #[test]
 fn lines_arrive_once_through_rotations_an_outage_and_restarts() {
     let (data, logs) = (TempDir::new().unwrap(), TempDir::new().unwrap());
@@ -75,15 +168,13 @@ fn lines_arrive_once_through_rotations_an_outage_and_restarts() {
     append(dir, "a.log", 150..200);
     arrive(&node, 200);
 
-    signal(&agent, "-TERM");
-    assert!(agent.wait().unwrap().success());
+    stop(&mut agent);
     append(dir, "a.log", 200..250);
     fs::rename(dir.join("a.log"), dir.join("a.log.2")).unwrap();
     append(dir, "a.log", 250..300);
     let mut agent = start(dir, &node);
     arrive(&node, 300);
-    signal(&agent, "-TERM");
-    assert!(agent.wait().unwrap().success());
+    stop(&mut agent);
 }
 
 const KILLS: u64 = 40;
@@ -105,8 +196,14 @@ fn write_some(dir: &Path, written: u32, random: &mut Random) -> u32 {
 #[test]
 fn no_line_is_lost_or_doubled_however_often_the_agent_is_killed() {
     let (data, logs) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let (dir, mut random, mut written) = (logs.path(), Random(0x6167_656E), 0);
+    let (dir, mut random, mut written) = (logs.path(), Random(0x6167_656E), 1);
     let node = Serve::on(data.path()).start();
+    // What was rotated away before an agent has ever seen the log is not its to read.
+    append(dir, "a.log", 0..1);
+    fs::write(dir.join("a.trace"), "error 0\n  at line 0\n").unwrap();
+    let mut agent = start(dir, &node);
+    arrive(&node, 1);
+    stop(&mut agent);
     for _ in 0..KILLS {
         let mut agent = start(dir, &node);
         for _ in 0..random.below(8) {
@@ -138,8 +235,7 @@ fn no_line_is_lost_or_doubled_however_often_the_agent_is_killed() {
         assert!(doubled.is_empty(), "came twice: {doubled:?}");
         assert_eq!(found, expected);
     }
-    signal(&agent, "-TERM");
-    assert!(agent.wait().unwrap().success());
+    stop(&mut agent);
 }
 
 #[test]
@@ -170,8 +266,7 @@ fn what_came_by_syslog_while_the_store_was_out_arrives_in_its_order() {
         let files = folders.filter_map(|folder| fs::read_dir(folder.ok()?.path()).ok()).flatten();
         (files.count() > 0).then_some(())
     });
-    signal(&agent, "-TERM");
-    assert!(agent.wait().unwrap().success());
+    stop(&mut agent);
     let (mut agent, _) = start();
     agent.kill().unwrap();
     agent.wait().unwrap();
@@ -184,6 +279,5 @@ fn what_came_by_syslog_while_the_store_was_out_arrives_in_its_order() {
         (found.len() >= LINES).then_some(found)
     });
     assert_eq!(found, texts);
-    signal(&agent, "-TERM");
-    assert!(agent.wait().unwrap().success());
+    stop(&mut agent);
 }

@@ -1,4 +1,4 @@
-//! What comes in without an agent, from the senders that people have: `logger`, and systemd's own uploader.
+//! What comes in without an agent, from the senders that people have: `logger`, rsyslog, and systemd's own uploader.
 
 use std::fmt::Write as _;
 use std::process::Command;
@@ -6,7 +6,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use crate::harness::client::{Client, forward};
-use crate::harness::daemon::free_port;
+use crate::harness::daemon::{Daemon, free_port};
 use crate::harness::node::Serve;
 use crate::harness::tools::tool;
 use crate::harness::until;
@@ -49,6 +49,34 @@ fn logger_reaches_a_node_in_every_form_it_has() {
         forms.iter().map(|form| format!("sent with {}", form.join(" "))).collect();
     expected.sort_unstable();
     assert_eq!(texts(&node, r#"{job="syslog", app="till"} | level="error""#, forms.len()), expected);
+}
+
+#[test]
+fn rsyslog_forwards_to_a_node_as_it_does_by_default_and_as_rfc_5424_has_it() {
+    let Some(debian) = tool("debian") else { return };
+    let (data, port, relay) = (TempDir::new().unwrap(), free_port(), free_port());
+    let node = Serve::on(data.path()).set("syslog.listen_address", &format!("127.0.0.1:{port}")).start();
+    let config = format!(
+        "module(load=\"imtcp\")\ninput(type=\"imtcp\" address=\"127.0.0.1\" port=\"{relay}\")\nlocal0.* @127.0.0.1:{port}\n\
+         local1.* @@127.0.0.1:{port}\nlocal2.* @@(o)127.0.0.1:{port};RSYSLOG_SyslogProtocol23Format\n"
+    );
+    std::fs::write(data.path().join("rsyslog.conf"), config).unwrap();
+    let libraries = debian.join(format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH));
+    let mut rsyslog = Command::new(debian.join("usr/sbin/rsyslogd"));
+    rsyslog
+        .args(["-n", "-iNONE", "-f"])
+        .arg(data.path().join("rsyslog.conf"))
+        .arg("-M")
+        .arg(libraries.join("rsyslog"));
+    let _rsyslog = Daemon::start(rsyslog.env("LD_LIBRARY_PATH", libraries), relay);
+    let facilities = ["local0", "local1", "local2"];
+    for (facility, form) in facilities.into_iter().zip(["--rfc3164", "--rfc3164", "--rfc5424"]) {
+        let to = [form, "--tcp", "--server=127.0.0.1", &format!("--port={relay}"), "--tag=till"];
+        let sent =
+            Command::new("logger").args(to).args([&format!("--priority={facility}.info"), facility]).status();
+        assert!(sent.unwrap().success());
+    }
+    assert_eq!(texts(&node, r#"{job="syslog", app="till"}"#, facilities.len()), facilities);
 }
 
 #[test]

@@ -46,6 +46,8 @@ mod doors;
 mod exams;
 /// Clusters whose nodes are killed, paused and cut off.
 mod faults;
+/// Booted machines, from the first package to a restore.
+mod fleet;
 /// Clusters that grow, shrink and have nodes replaced under load.
 mod growth;
 /// Merges, retention, deleting and rebuilding, against a real S3 server.
@@ -82,3 +84,5 @@ mod systemd;
 mod tails;
 /// Tenants and what they must not see of each other.
 mod tenants;
+/// The alerts that are shipped for Prometheus.
+mod watching;

@@ -97,7 +97,12 @@ fn a_node_ends_with_the_terminal_in_which_it_was_started() {
         dir.path().join("data").display()
     );
     let mut terminal = std::process::Command::new("script");
-    terminal.args(["--quiet", "--command", &format!("echo $$ > {}/pid; exec {serve}", dir.path().display())]);
+    terminal.args([
+        "--quiet",
+        "--flush",
+        "--command",
+        &format!("echo $$ > {}/pid; exec {serve}", dir.path().display()),
+    ]);
     let mut terminal =
         terminal.arg(dir.path().join("log")).stdin(std::process::Stdio::piped()).spawn().unwrap();
     let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap_or_default();

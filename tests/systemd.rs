@@ -116,7 +116,10 @@ fn a_cluster_that_root_founds_is_the_units() {
     let init = ["grapevine", "cluster", "init", "--data-dir=/var/lib/grapevine", "--advertise=127.0.0.1"];
     machine.output_of(&init);
     machine.output_of(&["systemctl", "start", "grapevine"]);
-    assert!(machine.output_of(&["grapevine", "ring"]).contains("127.0.0.1"), "{}", machine.journal());
+    let ring = until("an active member", || {
+        Some(machine.says("grapevine ring")).filter(|ring| ring.contains(" active "))
+    });
+    assert!(ring.contains("127.0.0.1"), "{}", machine.journal());
     machine.output_of(&["sh", "-c", "echo one line | grapevine push --label app=boot"]);
     assert_eq!(lines(&machine), "one line\n");
 }

@@ -23,7 +23,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is {{ $value | humanizePercentage }} full; at 92 % pushes are refused"
       - alert: GrapevineDiskFull
-        expr: grapevine_disk_rung >= 2
+        expr: grapevine_disk_watermark >= 2
         annotations:
           summary: "{{ $labels.instance }} refuses pushes for want of disk"
       - alert: GrapevinePacksMissing

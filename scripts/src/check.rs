@@ -1,5 +1,7 @@
 //! `cargo xtask check`: everything that must hold before a change lands.
 
+use std::process::Command;
+
 use anyhow::{Result, ensure};
 
 use crate::run::{command, output, present, run, target_dir, tools_dir};
@@ -40,11 +42,20 @@ pub(crate) fn check() -> Result<()> {
     cargo(&["clippy", "--workspace", ALL_OF_XTASK, "--all-targets", "--locked", "--", "-D", "warnings"])?;
     docs()?;
     deny()?;
-    // Unit tests of clusters mostly wait for their nodes.
-    test(&["--lib", "--", "--test-threads=6"])?;
-    test(&["--test", "*"])?;
-    test(&["--doc"])?;
-    cargo_test(&["test", "--profile", SIMULATION, "--package", "grapevine-simulations", "--locked"])
+    run(&mut tests(&["--lib", "--bins", "--test", "*", "--no-run"]))?;
+    // Tests of clusters mostly wait for their nodes: the simulator is built in the time that they leave.
+    let simulations = ["test", "--profile", SIMULATION, "--package", "grapevine-simulations", "--locked"];
+    let mut building =
+        command("nice", &["-n", "19", "cargo"]).args(simulations).args(["--no-run", "--quiet"]).spawn()?;
+    let kinds: [&[&str]; 3] = [&["--lib", "--bins", "--", "--test-threads=6"], &["--test", "*"], &["--doc"]];
+    let tested = kinds.into_iter().try_for_each(|kind| run(&mut tests(kind)));
+    if tested.is_err() {
+        building.kill()?;
+    }
+    // What went wrong with it goes wrong again.
+    building.wait()?;
+    tested?;
+    run(&mut cargo_test(&simulations))
 }
 
 /// Simulates so many seeds of three nodes under every fault for two minutes each, twice, and compares all events. With the
@@ -54,6 +65,13 @@ pub(crate) fn simulate(seeds: &str) -> Result<()> {
     let seeds = format!("0..{seeds}");
     let hunt = ["hunt", "three-nodes", "--minutes", "2", "--twice", "--seeds", &seeds];
     run(&mut command(&simulator.to_string_lossy(), &hunt))
+}
+
+/// The test of booted machines, with more of them and another release to go back to.
+pub(crate) fn fleet(machines: &str, old: Option<&str>) -> Result<()> {
+    let mut test = tests(&["--test", "tests", "fleet::", "--", "--nocapture"]);
+    let old = old.map(std::path::absolute).transpose()?;
+    run(test.env("FLEET_MACHINES", machines).envs(old.map(|old| ("FLEET_OLD", old))))
 }
 
 /// The page that the binary holds is what its source makes, and its own tests hold.
@@ -66,13 +84,15 @@ fn cargo(arguments: &[&str]) -> Result<()> {
 }
 
 /// Some tests of all packages but the simulator: it turns on features that the users' binary must not have.
-fn test(which: &[&str]) -> Result<()> {
+fn tests(which: &[&str]) -> Command {
     let all = ["test", "--workspace", ALL_OF_XTASK, "--exclude", "grapevine-simulations", "--locked"];
     cargo_test(&[&all, which].concat())
 }
 
-fn cargo_test(arguments: &[&str]) -> Result<()> {
-    run(command("cargo", arguments).env("GRAPEVINE_TOOLS", tools_dir()))
+fn cargo_test(arguments: &[&str]) -> Command {
+    let mut cargo = command("cargo", arguments);
+    cargo.env("GRAPEVINE_TOOLS", tools_dir());
+    cargo
 }
 
 fn docs() -> Result<()> {

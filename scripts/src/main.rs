@@ -21,18 +21,27 @@ usage: cargo xtask COMMAND
                       format, lints, docs, tests, house rules; --install first fetches what the tests need, --seeds
                       then simulates as many seeds, twice each, built for speed
   bench [--hard] [--s3] [--cold] [--mb N] [--binary FILE] [--peer URL] [--peer-pid N] [-- SERVE-OPTIONS]
-                      push a gigabyte of logs, ask six queries, print what it took
+                      push a gigabyte of logs, ask six queries, print what it took; the peer is a Loki or a VictoriaLogs
   bench --cluster [--hard] [--mb N] [--binary FILE] [-- SERVE-OPTIONS]
                       a quarter of that to one node and to three that keep it thrice, side by side
-  bench --death [--rate N] [--binary FILE] [-- SERVE-OPTIONS]
-                      what clients of three nodes notice when one is killed, stands still or stops, and comes back
-  bench --needle [--hard] [--mb N] [--binary FILE] [--peer URL] [-- SERVE-OPTIONS]
-                      push the same, ask for needles of every shape, print what was read for each
-  bench --streams N [--binary FILE] [-- SERVE-OPTIONS]
+  bench --death [--members N] [--rate N] [--old FILE] [--binary FILE] [-- SERVE-OPTIONS]
+                      what clients of two members notice when others are killed, stand still, stop, are cut off or
+                      have a full disk, and come back; with --old the others are of that release
+  bench --agent [--binary FILE]
+                      what the agent costs at 10,000 lines a second, and how many it can send
+  bench --rules N [--mb N] [--binary FILE]
+                      push the gigabyte, and have N alerts evaluated each minute
+  bench --needle [--times N] [--hard] [--mb N] [--binary FILE] [--peer URL] [-- SERVE-OPTIONS]
+                      push the same, ask for needles of every shape, print what was read for each; then ask of N
+                      times as much, which takes 20 MB of disk for each gigabyte
+  bench --streams N [--binary FILE] [--peer URL] [-- SERVE-OPTIONS]
                       push N streams of ten lines, ask three queries
   cluster [--release] start three nodes on this machine, to try things with; Ctrl-C ends them
+  fleet MACHINES [OLD]
+                      boot so many machines; install, join, go back to the binary OLD and upgrade under load, replace
+                      one, back up, wipe, restore, and count every line
   package [--only amd64|arm64] [--binary FILE]
-                      make packages for apt, dnf and without either, into target/package
+                      make packages for apt and dnf, a tarball and an OCI image, into target/package
   tools               fetch what the tests need: Debian packages, client libraries, an S3 server
 ";
 
@@ -47,6 +56,7 @@ fn main() -> ExitCode {
             tools::install().and_then(|()| check::check()).and_then(|()| check::simulate(seeds))
         }
         ["bench" | "cluster" | "package", ..] => with_nodes(&words),
+        ["fleet", machines, old @ ..] if old.len() <= 1 => check::fleet(machines, old.first().copied()),
         ["tools"] => tools::install(),
         ["help" | "--help" | "-h"] => {
             print!("{HELP}");

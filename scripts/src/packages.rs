@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use xtask_package::contents::contents;
-use xtask_package::{About, GLIBC, Machine, deb, rpm, tarball};
+use xtask_package::{About, GLIBC, Machine, deb, image, rpm, tarball};
 
 use crate::run::{command, output, root, run, target_dir, tools_dir};
 
@@ -99,11 +99,16 @@ fn write_all(machine: Machine, program: &Path, printer: &Path, out: &Path) -> Re
     let about = About { version: version.clone(), machine, date: date()?, level: 9 };
     let files = contents(program, printer, &root().join("scripts"))?;
     let (debian, kernel) = (machine.debian(), machine.kernel());
-    for (name, bytes) in [
+    let mut packages = vec![
         (format!("grapevine_{version}_{debian}.deb"), deb::deb(&about, &files)?),
         (format!("grapevine-{version}-1.{kernel}.rpm"), rpm::rpm(&about, &files)?),
         (format!("grapevine-{version}-linux-{debian}.tar.gz"), tarball(&about, &files)?),
-    ] {
+    ];
+    // It holds this machine's C library.
+    if machine == machine_here()? {
+        packages.push((format!("grapevine-{version}-{debian}.oci.tar.gz"), image(&about, program)?));
+    }
+    for (name, bytes) in packages {
         let path = out.join(name);
         std::fs::write(&path, &bytes).with_context(|| format!("write `{}`", path.display()))?;
         println!("{:>6.1} MB  {}", bytes.len() as f64 / 1e6, path.display());

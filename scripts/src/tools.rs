@@ -7,7 +7,7 @@ use anyhow::Result;
 use crate::run::{command, present, run, tools_dir};
 
 /// A program that the tests start, and the Debian package that brings it.
-const PACKAGES: [(&str, &str); 17] = [
+const PACKAGES: [(&str, &str); 20] = [
     ("python3", "python3"),
     ("zgrep", "gzip"),
     ("curl", "curl"),
@@ -24,6 +24,9 @@ const PACKAGES: [(&str, &str); 17] = [
     ("logger", "bsdutils"),
     ("chromium", "chromium"),
     ("rpm", "rpm"),
+    ("gpg-agent", "gnupg"),
+    ("apt-ftparchive", "apt-utils"),
+    ("umoci", "umoci"),
     ("strip", "binutils"),
 ];
 /// Client libraries that push to a running node in the tests, and a mail server.
@@ -49,10 +52,14 @@ const NODE_PACKAGES: [&str; 9] = [
 const S3_SERVER: (&str, &str) = ("s3s-fs", "0.14.1");
 
 /// Debian packages whose programs the tests start by themselves. They are unpacked and not installed: that would start
-/// them as services, open to the network. Each with a program that it brings.
-const UNPACKED: [(&str, &str); 3] = [
+/// them as services, open to the network. Each with a file that it brings.
+const UNPACKED: [(&str, &str); 7] = [
     ("prometheus", "usr/bin/prometheus"),
     ("prometheus-alertmanager", "usr/bin/prometheus-alertmanager"),
+    ("logrotate", "usr/sbin/logrotate"),
+    ("rsyslog", "usr/sbin/rsyslogd"),
+    ("libestr0", "usr/share/doc/libestr0/copyright"),
+    ("libfastjson4", "usr/share/doc/libfastjson4/copyright"),
     ("systemd-journal-remote", "lib/systemd/systemd-journal-upload"),
 ];
 

@@ -32,6 +32,7 @@ const PAGE: &str = "700";
 #[derive(Debug)]
 pub struct Load {
     workload: Workload,
+    rest: Duration,
     streams: Vec<Stream>,
     /// Pushes that were acknowledged.
     pushes: AtomicU64,
@@ -92,12 +93,18 @@ impl Load {
         let [pushes, complete, warned] = Default::default();
         Load {
             workload: Workload { seed },
+            rest: REST,
             streams,
             pushes,
             complete,
             warned,
             is_over: AtomicBool::new(false),
         }
+    }
+
+    /// With longer rests, where the machine has much else to do.
+    pub fn resting(self, rest: Duration) -> Self {
+        Load { rest, ..self }
     }
 
     /// Pushes through all these nodes in turn and asks them, while something happens.
@@ -178,7 +185,7 @@ impl Load {
                 // The node is gone, or says nothing.
                 Err(_) => {}
             }
-            std::thread::park_timeout(REST);
+            std::thread::park_timeout(self.rest);
         }
     }
 
@@ -195,7 +202,7 @@ impl Load {
             } else {
                 self.read_recent(nodes, client, stream);
             }
-            std::thread::park_timeout(REST);
+            std::thread::park_timeout(self.rest);
         }
     }
 

@@ -1,11 +1,12 @@
 //! A machine booted by systemd: a container over this machine's own files, none of which it can change, without a
-//! network. Takes root, an overlay and `systemd-nspawn`.
+//! network or on one of the tests' own. Takes root, an overlay and `systemd-nspawn`.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
 use tempfile::TempDir;
 
+use super::net::Namespace;
 use super::node::GRAPEVINE;
 use super::tools::skipped;
 use super::until;
@@ -22,15 +23,20 @@ impl Machine {
     /// Boots with the binary under test in `/usr/local/bin` and the unit in place, not started. None where that is not
     /// permitted, which is said.
     pub fn boot(unit: &Path) -> Option<Self> {
-        Self::boot_with(Some(unit))
+        Self::boot_with(Some(unit), None)
     }
 
     /// Boots without either: for what brings its own.
     pub fn boot_bare() -> Option<Self> {
-        Self::boot_with(None)
+        Self::boot_with(None, None)
     }
 
-    fn boot_with(unit: Option<&Path>) -> Option<Self> {
+    /// The same on a network.
+    pub fn boot_within(place: &Namespace) -> Option<Self> {
+        Self::boot_with(None, Some(place))
+    }
+
+    fn boot_with(unit: Option<&Path>, place: Option<&Namespace>) -> Option<Self> {
         let mut machine = Machine { folder: TempDir::new().unwrap(), process: None, init: 0 };
         let root = machine.overlay()?;
         if let Some(unit) = unit {
@@ -39,14 +45,10 @@ impl Machine {
         // An empty name makes systemd choose one for this boot.
         std::fs::write(root.join("etc/machine-id"), "").unwrap();
         let mut nspawn = Command::new("systemd-nspawn");
-        nspawn.args([
-            "--quiet",
-            "--boot",
-            "--register=no",
-            "--keep-unit",
-            "--private-network",
-            "--console=pipe",
-        ]);
+        nspawn.args(["--quiet", "--boot", "--register=no", "--keep-unit", "--console=pipe"]);
+        nspawn.arg(place.map_or("--private-network".into(), |place| {
+            format!("--network-namespace-path={}", place.path().display())
+        }));
         if unit.is_some() {
             nspawn.arg(format!("--bind-ro={GRAPEVINE}:/usr/local/bin/grapevine"));
         }
@@ -123,6 +125,11 @@ impl Machine {
         let said = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         assert!(output.status.success(), "{command:?}: {}{}", said[0], said[1]);
         said[0].clone()
+    }
+
+    /// The same for lines of a shell, with their complaints.
+    pub fn says(&self, shell: &str) -> String {
+        self.output_of(&["sh", "-c", &format!("({shell}) 2>&1")])
     }
 
     /// A property of the unit, as systemd sees it.

@@ -15,6 +15,7 @@ pub mod log;
 pub mod machine;
 pub mod net;
 pub mod node;
+pub mod package;
 pub mod push;
 pub mod s3;
 pub mod tools;
@@ -27,7 +28,7 @@ use tokio::time::Instant;
 
 /// How long anything may take before a test gives up: far beyond what a busy machine needs.
 pub const DEADLINE: Duration = Duration::from_secs(120);
-/// How often a condition is looked at that nobody announces.
+/// How often a condition is looked at that nobody announces, at first. Later less often: looking takes time from the nodes.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// Waits until something is there.
@@ -41,6 +42,6 @@ pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
             return found;
         }
         assert!(began.elapsed() < DEADLINE, "never came: {what}");
-        std::thread::park_timeout(LOOK_EVERY);
+        std::thread::park_timeout((began.elapsed() / 20).clamp(LOOK_EVERY, 10 * LOOK_EVERY));
     }
 }

@@ -47,10 +47,15 @@ pub struct Net {
 }
 
 impl Namespace {
+    /// The file that stands for it.
+    pub fn path(&self) -> PathBuf {
+        PathBuf::from("/run/netns").join(&self.0)
+    }
+
     /// Takes the calling thread there.
     pub fn enter(&self) -> Stay {
         let home = File::open("/proc/thread-self/ns/net").unwrap();
-        let there = File::open(PathBuf::from("/run/netns").join(&self.0)).unwrap();
+        let there = File::open(self.path()).unwrap();
         go(&there);
         Stay(home)
     }
@@ -63,7 +68,7 @@ impl Namespace {
     }
 
     /// `ip …` inside.
-    fn ip(&self, arguments: &[&str]) {
+    pub fn ip(&self, arguments: &[&str]) {
         must(Command::new("ip").args(["-n", &self.0]).args(arguments));
     }
 

@@ -32,7 +32,7 @@ pub struct File {
 }
 
 /// The files that are read from the checkout, below `scripts/packages` unless they say otherwise.
-const TAKEN: [(&str, &str, Kind); 9] = [
+const TAKEN: [(&str, &str, Kind); 13] = [
     ("etc/grapevine/grapevine.toml", "packages/grapevine.toml", Kind::Configuration),
     ("etc/grapevine/environment", "packages/environment", Kind::Configuration),
     ("usr/share/doc/grapevine/copyright", "../LICENSE", Kind::Document),
@@ -44,6 +44,18 @@ const TAKEN: [(&str, &str, Kind); 9] = [
     ),
     ("usr/share/doc/grapevine/examples/alerts.yml", "packages/alerts.yml", Kind::Document),
     ("usr/share/doc/grapevine/examples/dashboard.json", "packages/dashboard.json", Kind::Document),
+    ("usr/share/doc/grapevine/examples/agent.conf", "systemd/grapevine.service.d/agent.conf", Kind::Document),
+    (
+        "usr/share/doc/grapevine/examples/directory.conf",
+        "systemd/grapevine.service.d/directory.conf",
+        Kind::Document,
+    ),
+    ("usr/share/doc/grapevine/examples/https.conf", "systemd/grapevine.service.d/https.conf", Kind::Document),
+    (
+        "usr/share/doc/grapevine/examples/journal-upload.conf",
+        "systemd/systemd-journal-upload.service.d/grapevine.conf",
+        Kind::Document,
+    ),
     ("usr/share/doc/grapevine/examples/s3.conf", "systemd/grapevine.service.d/s3.conf", Kind::Document),
     ("usr/share/doc/grapevine/examples/make-repository", "packages/make-repository", Kind::Document),
 ];
@@ -62,15 +74,8 @@ const PRINTED: [(&str, &[&str]); 3] = [
 /// A file that cannot be read, or a program that does not run.
 pub fn contents(program: &Path, printer: &Path, scripts: &Path) -> Result<Vec<File>> {
     let read = |path: &Path| std::fs::read(path).with_context(|| format!("read `{}`", path.display()));
-    let unit = String::from_utf8(read(&scripts.join("systemd/grapevine.service"))?)?;
     let mut files = vec![
         File { path: "usr/bin/grapevine", kind: Kind::Program, mode: 0o755, bytes: read(program)? },
-        File {
-            path: "usr/lib/systemd/system/grapevine.service",
-            kind: Kind::Program,
-            mode: 0o644,
-            bytes: unit.replace("/usr/local/bin/", "/usr/bin/").into_bytes(),
-        },
         File {
             path: "usr/share/man/man1/grapevine.1.gz",
             kind: Kind::Document,
@@ -78,6 +83,17 @@ pub fn contents(program: &Path, printer: &Path, scripts: &Path) -> Result<Vec<Fi
             bytes: compressed(&printed(printer, &["man"])?)?,
         },
     ];
+    for path in ["usr/lib/systemd/system/grapevine.service", "usr/lib/systemd/system/grapevine-agent.service"]
+    {
+        let unit =
+            String::from_utf8(read(&scripts.join(path.replace("usr/lib/systemd/system", "systemd")))?)?;
+        files.push(File {
+            path,
+            kind: Kind::Program,
+            mode: 0o644,
+            bytes: unit.replace("/usr/local/bin/", "/usr/bin/").into_bytes(),
+        });
+    }
     for (path, arguments) in PRINTED {
         files.push(File { path, kind: Kind::Program, mode: 0o644, bytes: printed(printer, arguments)? });
     }

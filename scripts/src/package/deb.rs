@@ -83,12 +83,14 @@ fn member(archive: &mut Vec<u8>, about: &About, name: &str, bytes: &[u8]) -> Res
 pub(crate) struct Tarball {
     tar: tar::Builder<flate2::write::GzEncoder<Vec<u8>>>,
     date: u32,
+    /// User and group of what is added from now on.
+    pub(crate) owner: u64,
 }
 
 impl Tarball {
     pub(crate) fn new(about: &About) -> Self {
         let gzip = GzBuilder::new().mtime(0).write(Vec::new(), Compression::new(about.level));
-        Tarball { tar: tar::Builder::new(gzip), date: about.date }
+        Tarball { tar: tar::Builder::new(gzip), date: about.date, owner: 0 }
     }
 
     pub(crate) fn folder(&mut self, path: &str) -> Result<()> {
@@ -105,10 +107,12 @@ impl Tarball {
         header.set_size(bytes.len() as u64);
         header.set_mode(mode);
         header.set_mtime(self.date.into());
-        header.set_uid(0);
-        header.set_gid(0);
-        header.set_username("root")?;
-        header.set_groupname("root")?;
+        header.set_uid(self.owner);
+        header.set_gid(self.owner);
+        if self.owner == 0 {
+            header.set_username("root")?;
+            header.set_groupname("root")?;
+        }
         Ok(self.tar.append_data(&mut header, path, bytes)?)
     }
 

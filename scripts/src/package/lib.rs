@@ -1,14 +1,16 @@
 //! Packages of the program for machines without a compiler: for `apt`, for `dnf`, and as a tarball.
 //!
 //! All three are made of the same [`contents`], on any machine, without the tools of any distribution. The same program,
-//! version and date give the same bytes.
+//! version and date give the same bytes. An [`image()`] has the program alone.
 #![cfg(feature = "package")]
 
 pub mod contents;
 pub mod deb;
+mod image;
 pub mod rpm;
 mod tarball;
 
+pub use self::image::image;
 pub use self::tarball::tarball;
 
 /// What a package says of itself.

@@ -1,0 +1,33 @@
+//! What packages of the program under test are made of.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use xtask_package::contents::{File, contents};
+use xtask_package::{About, Machine};
+
+use super::node::GRAPEVINE;
+
+/// Where units and the scripts of packages are.
+pub fn scripts() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts")
+}
+
+/// A copy of the program in a folder, without what it carries for a debugger.
+pub fn stripped(dir: &Path) -> PathBuf {
+    let program = dir.join("grapevine");
+    assert!(Command::new("strip").arg("-o").arg(&program).arg(GRAPEVINE).status().unwrap().success());
+    program
+}
+
+/// The files of a package of a program.
+pub fn files(program: &Path) -> Vec<File> {
+    contents(program, program, &scripts()).unwrap()
+}
+
+/// For this machine, and not compressed.
+pub fn about(version: &str) -> About {
+    let machine =
+        Machine::ALL.into_iter().find(|machine| machine.kernel() == std::env::consts::ARCH).unwrap();
+    About { version: version.to_owned(), machine, date: 1_700_000_000, level: 0 }
+}

@@ -1,0 +1,126 @@
+//! Each alert that is shipped, set off by its fault in a real Prometheus. Only the waiting (`for`) is left out.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use crate::harness::client::{Client, forward};
+use crate::harness::cluster::{Site, agreed};
+use crate::harness::daemon::{Daemon, free_port};
+use crate::harness::disk::SmallDisk;
+use crate::harness::files::packs;
+use crate::harness::http::Request;
+use crate::harness::node::Serve;
+use crate::harness::push::{Form, Push, request};
+use crate::harness::s3::S3;
+use crate::harness::tools::tool;
+use crate::harness::until;
+
+const ALERTS: &str = include_str!("../scripts/packages/alerts.yml");
+const RULE: &str = "name: g\ninterval: 1s\nrules:\n- {alert: A, expr: 'count_over_time({app=\"a\"} |= \"line\" [1h]) > 0'}\n";
+const HOUR: i64 = 3_600_000_000_000;
+
+struct Prometheus {
+    _daemon: Daemon,
+    client: Client,
+    proven: BTreeSet<String>,
+}
+
+impl Prometheus {
+    fn start(program: &Path, dir: &Path, nodes: &[String]) -> Self {
+        let rules: Vec<&str> = ALERTS.lines().filter(|line| !line.trim().starts_with("for:")).collect();
+        std::fs::write(dir.join("alerts.yml"), rules.join("\n")).unwrap();
+        let config = format!(
+            "global: {{scrape_interval: 1s, evaluation_interval: 500ms}}\nrule_files: [alerts.yml]\n\
+             scrape_configs: [{{job_name: grapevine, static_configs: [{{targets: {nodes:?}}}]}}]\n"
+        );
+        std::fs::write(dir.join("prometheus.yml"), config.replace("http://", "")).unwrap();
+        let (port, mut command) = (free_port(), Command::new(program));
+        command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb"]).current_dir(dir);
+        let _daemon = Daemon::start(command.arg(format!("--web.listen-address=127.0.0.1:{port}")), port);
+        Prometheus { _daemon, client: Client::new(&format!("127.0.0.1:{port}")), proven: BTreeSet::new() }
+    }
+
+    fn series(&self, query: &str) -> usize {
+        let answer = self.client.ask("/api/v1/query", &[("query", query)]);
+        if answer.status == 200 { answer.json()["data"]["result"].as_array().unwrap().len() } else { 0 }
+    }
+
+    /// Does something again and again, until these alerts have fired.
+    fn fires(&mut self, alerts: &[&str], mut fault: impl FnMut()) {
+        for alert in alerts {
+            until(alert, || {
+                fault();
+                std::thread::park_timeout(Duration::from_millis(200));
+                (self.series(&format!(r#"last_over_time(ALERTS{{alertname="Grapevine{alert}"}}[10m])"#)) > 0)
+                    .then_some(())
+            });
+            self.proven.insert(format!("Grapevine{alert}"));
+        }
+    }
+}
+
+fn push(node: &Client, ahead: i64) {
+    let line = Push::new([("app", "a")], vec![(node.now_ns() + ahead, "line".into())]);
+    node.send(request(Form::Json, &[line])).unwrap();
+}
+
+/// Whatever comes of it.
+fn post(node: &Client, path: &str, body: &str) {
+    drop(node.send(Request::post(path, body).patience(Duration::from_secs(1))));
+}
+
+#[test]
+fn every_alert_that_is_shipped_is_silent_until_its_fault_and_fires_then() {
+    let (Some(program), Some(mut s3), Some(disk)) =
+        (tool("debian/usr/bin/prometheus"), S3::start(), SmallDisk::mount(32))
+    else {
+        return;
+    };
+    let (dir, site, other_site) = (TempDir::new().unwrap(), Site::new(), Site::new());
+    let receivers = dir.path().join("receivers.toml");
+    std::fs::write(&receivers, format!("[receivers.gone]\nwebhook = 'http://127.0.0.1:{}/'\n", free_port()))
+        .unwrap();
+    let lone =
+        s3.store_of(Serve::on(&dir.path().join("lone"))).set("rules.receivers", receivers.to_str().unwrap());
+    let lone = lone.listing("").start();
+    std::os::unix::fs::symlink(disk.path(), site.data_dir(3)).unwrap();
+    let members =
+        [site.serve(1), site.joining(2), site.joining(3)].map(|serve| serve.listing("").start_listening());
+    agreed(&members);
+    let stray = other_site.address(1);
+    let nodes: Vec<String> =
+        members.iter().chain([&lone]).map(|node| node.url()).chain([stray.clone()]).collect();
+    let mut prometheus = Prometheus::start(&program, dir.path(), &nodes);
+    push(&lone, 0);
+    lone.flush();
+    until("three looks at each node", || {
+        (prometheus.series("sum_over_time(up[10m]) >= 3") == 4).then_some(())
+    });
+    // How full this machine's own disk is, is not the test's to say.
+    assert_eq!(prometheus.series(r#"ALERTS{alertname!="GrapevineDiskFillsUp"}"#), 0);
+
+    prometheus.fires(&["LinesRefused"], || push(&lone, HOUR));
+    lone.send(Request::post("/loki/api/v1/rules/n", RULE)).unwrap().expect(202);
+    prometheus.fires(&["AlertsUndelivered"], || ());
+    packs(&s3.bucket()).iter().for_each(|pack| std::fs::remove_file(pack).unwrap());
+    prometheus.fires(&["PacksMissing", "RulesFail"], || post(&lone, "/workers/reconcile/run", ""));
+    s3.take_away();
+    push(&lone, 0);
+    post(&lone, "/flush", "");
+    disk.fill();
+    let [first, _second, third] = members;
+    prometheus.fires(&["DiskFillsUp", "DiskFull", "CopiesMissing"], || push(&first, 0));
+    let _stray = other_site.serve(1).set("http_listen", &stray).start();
+    prometheus.fires(&["MembersDisagree"], || ());
+    third.kill();
+    let lines = forward(r#"{app="a"}"#, first.now_ns() - HOUR, first.now_ns());
+    prometheus.fires(&["MemberGone", "AnswersIncomplete"], || drop(first.lines(&lines)));
+    prometheus.fires(&["ChunkStoreSilent", "WorkerFails"], || post(&lone, "/workers/reconcile/run", ""));
+
+    let shipped = ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).map(str::to_owned);
+    assert_eq!(prometheus.proven, shipped.collect());
+}
