@@ -4,6 +4,7 @@
 //                                                            how many a second: 60000 and 1000
 //
 // PARTS=scrolling,following measures just these; PAGE=node/page/built this page on any node.
+// LARGE=http://127.0.0.1:3100/ also a search through the last 30 days of that node.
 // It needs Debian's chromium and the packages of `cargo xtask tools`.
 const { mkdtempSync, readFileSync, rmSync } = require("node:fs");
 const { tmpdir } = require("node:os");
@@ -43,6 +44,15 @@ async function opening(browser, site) {
   for (let at = 0; at < 5; at++) warm.push(await firstLines(page, url));
   say("first lines, warm, the median of 5", `${Math.round(warm.sort((one, other) => one - other)[2])} ms`);
   await context.close();
+}
+
+async function searching(browser, url) {
+  const page = await browser.newPage({ viewport: { width: 1440, height: 900 } });
+  say("a search through a large node: first lines", `${Math.round(await firstLines(page, `${url}#q=connection&t=30d`))} ms`);
+  const total = page.getByRole("status").filter({ hasText: /^[\d,]+ lines$/ });
+  await total.waitFor({ timeout: 0 });
+  say(`all ${await total.innerText()} counted`, `${Math.round(await page.evaluate(() => performance.now()))} ms`);
+  await page.close();
 }
 
 async function scrolling(browser, site) {
@@ -108,6 +118,7 @@ async function following(browser, site) {
     await new Promise((done) => setTimeout(done, 5000));
     const parts = { opening, scrolling, following };
     for (const name of process.env.PARTS?.split(",") ?? Object.keys(parts)) await parts[name](browser, site);
+    if (process.env.LARGE) await searching(browser, process.env.LARGE);
   } finally {
     await browser.close();
     site.close();

@@ -5,7 +5,7 @@ const { readFileSync, writeFileSync } = require("node:fs");
 const { join } = require("node:path");
 const { promisify } = require("node:util");
 const axe = readFileSync(require.resolve("axe-core/axe.min.js"), "utf8");
-const { startNode, openSite, push, openBrowser, PATIENCE_MS } = require("./site.cjs");
+const { startNode, startCluster, openSite, push, openBrowser, PATIENCE_MS } = require("./site.cjs");
 
 const [binary, dir] = process.argv.slice(2);
 const SETTINGS = ["limits.max_line_size=8MB"];
@@ -245,6 +245,42 @@ async function follow(page, site) {
   site.hasNoSockets = false;
 }
 
+async function memberDies(browser) {
+  step("following goes on when the member that is asked dies, with each line once");
+  const members = await startCluster(binary, join(dir, "cluster"), 3);
+  const site = await openSite(members[2]);
+  const hosts = ["a", "b", "c", "d"];
+  const say = (line, now = Date.now()) => push(site, hosts.map((host) => [{ app: "cron", host }, [[now, line]]]));
+  try {
+    const page = await browser.newPage();
+    page.setDefaultTimeout(PATIENCE_MS);
+    const rows = (line) => page.locator(".lines li[data-at]", { hasText: line });
+    const fromAll = (line) => rows(line).nth(hosts.length - 1).waitFor();
+    await page.goto(`${site.url}#live=1`);
+    await shows(page, "Following");
+    await say("all live");
+    await fromAll("all live");
+    site.node = members[0];
+    await members[2].stop("SIGKILL");
+    for (const line of ["one has died", "two go on"]) {
+      await say(line);
+      await fromAll(line);
+    }
+    for (const line of ["all live", "one has died", "two go on"]) assert.equal(await rows(line).count(), hosts.length, line);
+
+    step("the cluster's page names the dead member, and a host that lags");
+    await push(site, [[{ app: "cron", host: "slow" }, [[Date.now() - 3 * HOUR, "late"]]]]);
+    await page.goto(`${site.url}#view=cluster`);
+    await shows(page, "n2 cannot be reached");
+    await page.getByRole("row", { name: /slow.*3 hours ago/ }).waitFor();
+    await accessible(page, "a cluster with a dead member");
+    await page.close();
+  } finally {
+    site.close();
+    await Promise.all(members.map((member) => member.stop("SIGKILL")));
+  }
+}
+
 async function logIn(browser) {
   step("a node that has users asks in the page, and only the browser remembers the password");
   const hash = execFileSync(binary, ["hash", "password"], { input: "a long password\n", encoding: "utf8" }).trim();
@@ -309,6 +345,7 @@ async function phone(browser, site) {
     for (const part of [readLines, hostileLines, narrow, around, byMouse, waysOut, otherWays, saveAll, follow]) await part(page, site);
     await phone(browser, site);
     await foreignName(browser, site);
+    await memberDies(browser);
     await logIn(browser);
     assert.deepEqual(errors, []);
   } catch (error) {

@@ -1,6 +1,7 @@
 // What tests, pictures and measurements of the page have in common: a node, a proxy that keeps its address below a path while
 // the node comes and goes, lines, and a browser.
-const { spawn } = require("node:child_process");
+const { spawn, spawnSync } = require("node:child_process");
+const { createSocket } = require("node:dgram");
 const { existsSync, readFileSync } = require("node:fs");
 const http = require("node:http");
 const { join } = require("node:path");
@@ -14,8 +15,8 @@ const QUIET = ["--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-ru
   "--disable-component-update", "--disable-dev-shm-usage"];
 
 /** Starts `grapevine serve` on a free port; gives its address and its process. */
-function startNode(binary, dir, settings = []) {
-  const options = ["--data-dir", dir, "--http-listen", "127.0.0.1:0", ...settings.map((one) => `--set=${one}`)];
+function startNode(binary, dir, settings = [], flags = []) {
+  const options = ["--data-dir", dir, "--http-listen", "127.0.0.1:0", ...settings.map((one) => `--set=${one}`), ...flags];
   const node = spawn(binary, ["serve", ...options], { stdio: ["ignore", "ignore", "pipe"] });
   let said = "";
   return new Promise((resolve, reject) => {
@@ -23,16 +24,40 @@ function startNode(binary, dir, settings = []) {
     node.stderr.on("data", (data) => {
       said = (said + data).slice(-20_000);
       const address = /grapevine listens.*?address=(\S+)/.exec(said)?.[1];
-      if (address) resolve({ process: node, port: Number(address.split(":").at(-1)), stop: () => ended(node) });
+      if (address) resolve({ process: node, port: Number(address.split(":").at(-1)), stop: (signal = "SIGTERM") => ended(node, signal) });
     });
   });
 }
 
-function ended(node) {
+/** Starts a cluster of so many members, `n0` and so on. */
+async function startCluster(binary, dir, count) {
+  const { stdout, stderr } = spawnSync(binary, ["cluster", "init", "--data-dir", join(dir, "n0")], { encoding: "utf8" });
+  const [token] = /gv1-[0-9a-f]+/.exec(stdout + stderr);
+  const members = [];
+  let joining = [];
+  for (let at = 0; at < count; at++) {
+    const peer = `127.0.0.1:${await freeUdpPort()}`;
+    members.push(await startNode(binary, join(dir, `n${at}`), [], ["--name", `n${at}`, "--peer-listen", peer, ...joining]));
+    if (at === 0) joining = ["--join", `${token}@${peer}`];
+    while (!(await fetch(`http://127.0.0.1:${members[at].port}/ready`)).ok) await new Promise((done) => setTimeout(done, 200));
+  }
+  return members;
+}
+
+function freeUdpPort() {
+  const socket = createSocket("udp4");
+  return new Promise((resolve) => socket.bind(0, "127.0.0.1", () => {
+    const { port } = socket.address();
+    socket.close(() => resolve(port));
+  }));
+}
+
+function ended(node, signal) {
   return new Promise((resolve) => {
+    if (node.signalCode !== null || node.exitCode !== null) return resolve();
     node.removeAllListeners("exit");
     node.on("exit", resolve);
-    node.kill("SIGTERM");
+    node.kill(signal);
   });
 }
 
@@ -91,4 +116,4 @@ function openBrowser(more = []) {
   return chromium.launch({ executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium", args: [...QUIET, ...more], timeout: PATIENCE_MS });
 }
 
-module.exports = { startNode, openSite, push, openBrowser, PATIENCE_MS };
+module.exports = { startNode, startCluster, openSite, push, openBrowser, PATIENCE_MS };

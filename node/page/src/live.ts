@@ -2,7 +2,7 @@
 
 import { address, ask, fitsSocket, isAborted, type Labels, type StreamsAnswer } from "./api";
 import { toNs } from "./feed";
-import { line, linesOf, sorted, type Line } from "./line";
+import { hostLabel, line, linesOf, sorted, type Line } from "./line";
 import { LEVEL, SERVICE } from "./query";
 
 /** How the connection is. */
@@ -168,7 +168,10 @@ export class Live {
   }
 }
 
-const key = (one: Line): string => `${one.t} ${one.stream[SERVICE] ?? ""} ${one.text.length} ${one.text.slice(0, 200)}`;
+/** What a line is known by. Not by all of its labels: a tail gives more of them than a query does. */
+function key({ t, stream, text }: Line): string {
+  return [t, stream[SERVICE], stream[hostLabel(stream) ?? ""], text.length, text.slice(0, 200)].join(" ");
+}
 
 /** A tail mixes what the node knows of a line into the stream's labels. */
 function apart(labels: Record<string, string>): [Labels, Labels | undefined] {

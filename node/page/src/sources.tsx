@@ -1,16 +1,18 @@
-// Who sends lines, and who has fallen silent: an agent that died says nothing else.
+// Who sends lines, and how far behind. It is told by the lines themselves: so it holds for any agent, and for one that died.
 
 import { Component, type JSX } from "preact";
-import { ask, type NumbersAnswer } from "./api";
+import { ask, type NumbersAnswer, type StreamsAnswer } from "./api";
 import { labelNames } from "./complete";
-import { HOSTS } from "./line";
+import { HOSTS, linesOf } from "./line";
 import { quoted } from "./query";
-import { DAY, MINUTE } from "./when";
+import { DAY, lasted, MINUTE } from "./when";
 
 interface Source {
   readonly name: string;
   readonly inDay: number;
   readonly now: number;
+  /** The age of its newest line, ms. */
+  lag?: number;
 }
 
 interface Props {
@@ -26,8 +28,14 @@ const SHOWN_MAX = 50;
 const isSilent = ({ inDay, now }: Source): boolean => now === 0 && (inDay * RECENT) / DAY >= USUAL_MIN;
 
 export class Sources extends Component<Props, { label?: string; sources?: Source[] }> {
+  private readonly leaving = new AbortController();
+
   override componentDidMount(): void {
     void this.look().catch(() => undefined);
+  }
+
+  override componentWillUnmount(): void {
+    this.leaving.abort();
   }
 
   private async look(): Promise<void> {
@@ -36,13 +44,19 @@ export class Sources extends Component<Props, { label?: string; sources?: Source
     if (!label) return;
     const count = async (length: string): Promise<Map<string, number>> => {
       const query = `sum by (${label}) (count_over_time({${label}=~".+"} [${length}]))`;
-      const answer = await ask<NumbersAnswer>("loki/api/v1/query", { query, time: Date.now() / 1000 });
+      const answer = await ask<NumbersAnswer>("loki/api/v1/query", { query, time: Date.now() / 1000 }, this.leaving.signal);
       return new Map(answer.data.result.map(({ metric, value }) => [metric[label] ?? "", Number(value?.[1] ?? 0)]));
     };
     const [inDay, recent] = await Promise.all([count("1d"), count(`${RECENT / MINUTE}m`)]);
     const sources = [...inDay].map(([name, lines]): Source => ({ name, inDay: lines, now: recent.get(name) ?? 0 }));
     sources.sort((one, other) => Number(isSilent(other)) - Number(isSilent(one)) || other.inDay - one.inDay);
     this.setState({ label, sources });
+    for (const source of sources.slice(0, SHOWN_MAX)) {
+      const params = { query: `{${label}=${quoted(source.name)}}`, since: "1d", limit: 1, direction: "backward" };
+      const [newest] = linesOf(await ask<StreamsAnswer>("loki/api/v1/query_range", params, this.leaving.signal));
+      if (newest) source.lag = Math.max(0, Date.now() - newest.ms);
+      this.setState({ sources });
+    }
   }
 
   override render(): JSX.Element | null {
@@ -52,12 +66,13 @@ export class Sources extends Component<Props, { label?: string; sources?: Source
       <>
         <h2>Who writes</h2>
         <table>
-          <thead><tr><th scope="col">{label}</th><th scope="col" class="n">in the last 24 hours</th><th scope="col" class="n">in the last {RECENT / MINUTE} minutes</th><th scope="col" class="fill"><span class="unseen">state</span></th></tr></thead>
+          <thead><tr><th scope="col">{label}</th><th scope="col" class="n">in the last 24 hours</th><th scope="col" class="n">in the last {RECENT / MINUTE} minutes</th><th scope="col" class="n">newest line</th><th scope="col" class="fill"><span class="unseen">state</span></th></tr></thead>
           <tbody>{sources.slice(0, SHOWN_MAX).map((source) => (
             <tr key={source.name}>
               <td><button type="button" class="do" onClick={() => this.props.search(`{${label}=${quoted(source.name)}}`)}>{source.name}</button></td>
               <td class="n">{source.inDay.toLocaleString("en")}</td>
               <td class="n">{source.now.toLocaleString("en")}</td>
+              <td class="n">{source.lag !== undefined && `${lasted(source.lag)} ago`}</td>
               <td class="fill warn">{isSilent(source) && "has fallen silent"}</td>
             </tr>
           ))}</tbody>
