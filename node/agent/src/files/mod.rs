@@ -16,7 +16,7 @@ pub mod rotation;
 mod survey;
 pub mod tail;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use encoding_rs::Encoding;
@@ -26,8 +26,8 @@ pub use self::known::Chunk;
 use self::known::{AWAY_WAIT, Known, SECOND};
 use self::pattern::Pattern;
 use self::positions::Record;
-use self::recognize::{Recognition, unreadable};
-use self::rotation::{is_alike, is_rotated_path, uncompressed};
+use self::recognize::Recognition;
+use self::rotation::{is_alike, is_rotated_path, stem, uncompressed};
 pub use self::survey::Target;
 use self::survey::{Found, Log, Survey, Watched};
 
@@ -60,6 +60,8 @@ pub struct Tracker {
     newest: i64,
     /// How paths begin that are never read.
     own: Option<String>,
+    /// Paths that could not be read at the last look.
+    unreadable: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -81,9 +83,7 @@ impl Tracker {
     ) -> Tracker {
         let number = |record: &Record| record.origin.rsplit_once('/')?.1.parse().ok();
         let newest = records.iter().filter_map(number).max().unwrap_or(0);
-        for path in records.iter().flat_map(|record| [&record.path, &record.log]) {
-            of_promtail.remove(path);
-        }
+        leave_out_known(&mut of_promtail, &records);
         let files = records.into_iter().map(Known::closed).collect();
         let (targets, copies) = (Vec::new(), BTreeMap::new());
         Tracker {
@@ -98,6 +98,7 @@ impl Tracker {
             copies,
             newest,
             own: None,
+            unreadable: BTreeSet::new(),
         }
     }
 
@@ -155,26 +156,32 @@ impl Tracker {
         self.targets.iter().map(|watched| &watched.target)
     }
 
-    /// Looks which files there are; `now` is in ns since the Unix epoch.
-    pub fn look(&mut self, now: i64, disk: &dyn Disk) {
+    /// Looks which files there are; `now` is in ns since the Unix epoch. Gives the paths that have become unreadable, and why.
+    pub fn look(&mut self, now: i64, disk: &dyn Disk) -> BTreeMap<String, io::Error> {
         let mut targets = std::mem::take(&mut self.targets);
         let mut survey = Survey::of(disk);
         let found = survey.files(&targets, &self.logs(now), self.own.as_deref());
         let mut recognition = Recognition::of(&found, disk);
         recognition.recognize(&mut self.files, &self.job, self.encoding, now);
         let copies = std::mem::take(&mut self.copies);
+        let mut errors = std::mem::take(&mut recognition.errors);
         for file in recognition.unknown() {
             let copied = copies.get(&file.stat.id).filter(|copied| copied.stat == file.stat);
             let begun = self.is_new(file, copied, &recognition, now).and_then(|is_new| match is_new {
                 true => self.begin(file, &mut survey, now, disk),
                 false => Ok(()),
             });
-            begun.unwrap_or_else(|error| unreadable(&self.job, file, &error));
+            errors.extend(begun.err().map(|error| (file.path.clone(), error)));
         }
         targets.iter_mut().for_each(|target| target.looked = Some(now));
         self.targets = targets;
         self.files.sort_by(|one, other| one.record.log.cmp(&other.record.log));
         self.forget(now, disk);
+        // One that is not found has only been renamed just now.
+        errors.retain(|_, error| error.kind() != io::ErrorKind::NotFound);
+        let before = std::mem::replace(&mut self.unreadable, errors.keys().cloned().collect());
+        errors.retain(|path, _| !before.contains(path));
+        errors
     }
 
     fn logs(&self, now: i64) -> BTreeMap<&str, Log<'_>> {
@@ -312,6 +319,19 @@ impl Tracker {
         };
         self.own_files().filter(is_named).map(Known::progress).map(offset).collect()
     }
+}
+
+/// Takes out of Promtail's positions those of logs that the agent knows. It has written them itself, and a power cut may have
+/// left older ones, of paths where other files stand now.
+fn leave_out_known(of_promtail: &mut BTreeMap<String, String>, records: &[Record]) {
+    let mut logs: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
+    for record in records {
+        of_promtail.remove(&record.path);
+        of_promtail.remove(&record.log);
+        logs.entry(stem(&record.log)).or_default().insert(&record.log);
+    }
+    of_promtail
+        .retain(|path, _| !logs.get(&stem(path)).into_iter().flatten().any(|log| is_rotated_path(path, log)));
 }
 
 /// When a file was written last, if it is read to its end and no target names it.

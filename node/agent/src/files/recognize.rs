@@ -33,6 +33,8 @@ pub(super) struct Recognition<'a> {
     by_id: BTreeMap<FileId, Vec<usize>>,
     /// By what rotation leaves of their names; of those the shortest paths first.
     by_stem: BTreeMap<String, Vec<usize>>,
+    /// Why files could not be read, by path.
+    pub(super) errors: BTreeMap<String, io::Error>,
 }
 
 impl<'a> Recognition<'a> {
@@ -44,7 +46,14 @@ impl<'a> Recognition<'a> {
             by_stem.entry(stem(&file.log)).or_default().push(at);
         }
         by_stem.values_mut().for_each(|alike| alike.sort_by_key(|at| found[*at].path.len()));
-        Recognition { found, disk, claims: vec![Claim::Free; found.len()], by_id, by_stem }
+        Recognition {
+            found,
+            disk,
+            claims: vec![Claim::Free; found.len()],
+            by_id,
+            by_stem,
+            errors: BTreeMap::new(),
+        }
     }
 
     /// Finds again what was read, and goes on reading there. What another job has read becomes this one's if it is here.
@@ -121,7 +130,7 @@ impl<'a> Recognition<'a> {
                 }
                 Ok(Likeness::Shorter | Likeness::Other) => {}
                 Err(error) => {
-                    unreadable(&file.record.job, found, &error);
+                    self.errors.insert(found.path.clone(), error);
                     (self.claims[at], file.missing) = (Claim::Unreadable, None);
                 }
             }
@@ -180,11 +189,4 @@ fn may_have_become(file: &Known, found: &Found<'_>, now: i64) -> bool {
     let is_rotated = is_rotated_from(found, &file.record.log) || uncompressed(&found.path).is_some();
     let is_replaced = found.path == file.record.path && file.fingerprint().0.is_whole();
     before != id && (is_remounted || is_replaced || is_rotated && !file.is_missing_for(AWAY_WAIT, now))
-}
-
-/// Says that a file cannot be read, unless it has only been renamed just now.
-pub(super) fn unreadable(job: &str, found: &Found<'_>, error: &io::Error) {
-    if error.kind() != io::ErrorKind::NotFound {
-        tracing::warn!(job, path = found.path, %error, "this file cannot be read; it is tried again");
-    }
 }

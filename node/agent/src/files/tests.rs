@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
-use std::io::Write;
+use std::io::{self, Write};
 
 use encoding_rs::UTF_8;
 use tempfile::TempDir;
 
-use super::disk::SystemDisk;
+use super::disk::{Disk, OpenFile, Stat, SystemDisk};
 use super::positions::Record;
 use super::{COPY_WAIT, Target, Tracker};
 use crate::labels::Labels;
@@ -366,4 +366,49 @@ fn what_is_remembered_does_not_grow_with_the_rotated_files_that_are_kept() {
     assert!(site.tracker.progress().len() <= super::ROTATED_KEPT + 3);
     site.restart("*.log", |_| {});
     site.check(&[]);
+}
+
+/// Root may open anything, whatever its mode.
+#[derive(Debug)]
+struct Forbidden;
+
+impl Disk for Forbidden {
+    fn list(&self, directory: &str) -> io::Result<Vec<String>> {
+        SystemDisk.list(directory)
+    }
+
+    fn stat(&self, path: &str) -> io::Result<Stat> {
+        SystemDisk.stat(path)
+    }
+
+    fn is_own_dir(&self, path: &str) -> bool {
+        SystemDisk.is_own_dir(path)
+    }
+
+    fn link(&self, path: &str) -> Option<String> {
+        SystemDisk.link(path)
+    }
+
+    fn open(&self, _: &str) -> io::Result<Box<dyn OpenFile>> {
+        Err(io::ErrorKind::PermissionDenied.into())
+    }
+}
+
+#[test]
+fn a_file_that_may_not_be_read_is_named_once_and_read_when_it_may() {
+    let mut site = Site::new("*.log");
+    site.append("a.log", "one\n");
+    let named: Vec<String> = (0..3).flat_map(|_| site.tracker.look(0, &Forbidden).into_keys()).collect();
+    assert_eq!(named, [site.path("a.log")]);
+    site.check(&["a.log: one"]);
+}
+
+#[test]
+fn an_old_offset_for_promtail_does_not_cut_into_the_next_file_of_that_name() {
+    let mut site = Site::new("a.log*");
+    site.append("a.log", "one\n");
+    site.check(&["a.log: one"]);
+    site.known.insert(site.path("a.log.1"), "2".into());
+    site.restart("a.log*", |site| site.append("a.log.1", "another\n"));
+    site.check(&["a.log.1: another"]);
 }

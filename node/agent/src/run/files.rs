@@ -93,7 +93,9 @@ impl FileReader {
     fn look(&self) -> Instant {
         let start = Instant::now();
         let mut tracker = lock(&self.tracker);
-        tracker.look(self.worker.shared.clock.now(), &*self.disk);
+        for (path, error) in tracker.look(self.worker.shared.clock.now(), &*self.disk) {
+            tracing::warn!(job = tracker.job(), path, %error, "this file cannot be read; it is tried again");
+        }
         if self.counts {
             let metrics = &self.worker.shared.metrics;
             let job = [("job", tracker.job())];

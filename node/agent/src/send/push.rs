@@ -23,7 +23,7 @@ use crate::metrics::{Metrics, REQUEST_DURATION};
 /// Bytes of an answer that are told in messages.
 const REASON_BYTES_MAX: usize = 1024;
 
-/// Of libdeflate: higher levels save a tenth of the bytes, for twice the time.
+/// libdeflate's fastest: an agent shares its machine with the real work.
 const GZIP_LEVEL: i32 = 1;
 
 /// What the agent calls itself.
