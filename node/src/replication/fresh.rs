@@ -54,7 +54,7 @@ impl Freshness for Fresh {
             return Found::default();
         }
         let readers = spread.assign(&Share::all()).readers;
-        let is_alone = self.0.owners.placement().live_peers().next().is_none();
+        let is_alone = self.0.owners.placement().live_or_unplaced_peers().next().is_none();
         if is_alone && readers.iter().all(|(reader, _)| reader == self.0.owners.cluster.me()) {
             return Found::default();
         }
@@ -106,7 +106,7 @@ impl Confirmer {
         let Ok(body) = encode(&message) else { return found };
         let deadline = deadline.min(Instant::now() + ASK_MAX);
         let pulse = self.owners.cluster.pulse();
-        let asked = placement.live_peers().map(|peer| {
+        let asked = placement.live_or_unplaced_peers().map(|peer| {
             let call = self.owners.cluster.peers().call(peer.address, UNCONFIRMED, body.clone(), deadline);
             async move { (&peer.id, pulse.while_alive(peer.address, call).await) }
         });

@@ -145,6 +145,12 @@ impl Placement {
         self.others().filter(|peer| peer.live)
     }
 
+    /// Those who live, and those whose tokens were never seen: one that was cut off as it joined takes pushes, and no ring
+    /// here misses it.
+    pub(super) fn live_or_unplaced_peers(&self) -> impl Iterator<Item = &Peer> {
+        self.others().filter(|peer| peer.live || peer.profile.tokens.is_empty())
+    }
+
     /// Whether there are other members, and none of them is in sight.
     pub fn is_cut_off(&self) -> bool {
         self.others().next().is_some() && self.live_peers().next().is_none()
