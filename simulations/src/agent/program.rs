@@ -60,6 +60,8 @@ impl Stores for Nodes {
 #[async_trait::async_trait]
 impl Store for Nodes {
     async fn push(&self, _: Option<&str>, body: Bytes) -> Answer {
+        // A machine whose power goes in a disk operation runs on to the end of the tick; nothing may leave it meanwhile.
+        tokio::time::sleep(Duration::from_millis(5)).await;
         let node = server(self.current.fetch_add(1, Ordering::Relaxed) % self.count);
         let answer = self.client.call(node, wire::POST_PROTOBUF, "/loki/api/v1/push", &body, PATIENCE).await;
         let answer = answer.and_then(|(status, text)| Some((StatusCode::from_u16(status).ok()?, text)));

@@ -90,7 +90,7 @@ impl Clients {
         let mut state = self.state();
         let what = format!("lines of stream {stream} from node {node}");
         state.hold_to_time(node, asked, &what, self);
-        let answer = state.judge(answer, asked, &what, response.as_ref(), self)?;
+        let answer = state.judge(answer, node, asked, &what, response.as_ref(), self)?;
         let complete = answer.warnings.is_empty();
         let owed = if complete { owed } else { BTreeSet::new() };
         for violation in state.ledger.verify(stream, &owed, &answer.result) {
@@ -133,7 +133,9 @@ impl Clients {
         let mut state = self.state();
         let what = format!("a count of stream {stream} from node {node}");
         state.hold_to_time(node, asked, &what, self);
-        let Some(answer) = state.judge(answer, asked, &what, response.as_ref(), self) else { return false };
+        let Some(answer) = state.judge(answer, node, asked, &what, response.as_ref(), self) else {
+            return false;
+        };
         let complete = answer.warnings.is_empty();
         let least = if complete { owed } else { 0 };
         if let Some(violation) = state.ledger.verify_count(stream, least, answer.result) {
@@ -155,7 +157,7 @@ impl Clients {
             let answer = read(response.as_ref(), values);
             {
                 let mut state = self.state();
-                let answer = state.judge(answer, asked, &what, response.as_ref(), self);
+                let answer = state.judge(answer, node, asked, &what, response.as_ref(), self);
                 if let Some((lines, answer)) = lines.zip(answer.filter(|answer| answer.warnings.is_empty())) {
                     let expected = measure.of(stream, &lines);
                     if answer.result == expected {
@@ -186,13 +188,16 @@ impl Clients {
 }
 
 impl State {
+    fn was_well(&self, node: usize, asked: Duration) -> bool {
+        self.trouble[node].is_none_or(|at| at + UNWELL < asked)
+    }
+
     /// An answer that comes late, or not at all, breaks a promise where the scenario makes one and nothing was wrong with the
     /// node that was asked.
     fn hold_to_time(&mut self, node: usize, asked: Duration, what: &str, clients: &Clients) {
         let Some(within) = clients.scenario.expect.answers_within else { return };
         let took = det::elapsed().saturating_sub(asked);
-        let was_well = self.trouble[node].is_none_or(|at| at + UNWELL < asked);
-        if was_well && took > within.0 {
+        if self.was_well(node, asked) && took > within.0 {
             self.tell(&format!("{what} took {took:.1?}, of {:.1?} at most", within.0));
         }
     }
@@ -201,6 +206,7 @@ impl State {
     fn judge<T>(
         &mut self,
         answer: Option<Answer<T>>,
+        node: usize,
         asked: Duration,
         what: &str,
         response: Option<&(u16, Bytes)>,
@@ -222,7 +228,8 @@ impl State {
             None => self.waits_for = format!("{what} came last"),
         }
         for warning in &answer.warnings {
-            if !clients.is_true(self, warning, asked) {
+            // One that has just started has reached nobody yet.
+            if self.was_well(node, asked) && !clients.is_true(self, warning, asked) {
                 self.tell(&format!("{what} came with a warning that is not true: {warning}"));
             }
         }

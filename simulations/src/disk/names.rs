@@ -152,7 +152,7 @@ fn absent_is_fine(done: io::Result<()>) -> io::Result<()> {
 }
 
 fn folder_of(path: &Path) -> io::Result<FileId> {
-    path.parent().and_then(FileId::of_path).ok_or_else(|| io::ErrorKind::NotFound.into())
+    path.parent().and_then(FileId::of_path).ok_or_else(|| rustix::io::Errno::NOENT.into())
 }
 
 #[cfg(test)]
