@@ -25,8 +25,6 @@ pub enum Bug {
     KeepsSilent,
     /// A range is read by two of its owners, and both count.
     ReadsTwice,
-    /// Who joins learns from members that do not see yet what it owns.
-    LearnsFromStrangers,
     /// Whoever does not answer is waited for until gossip or the connection gives it up.
     WaitsForTheDead,
     /// A tail tells what each owner tells it.
@@ -41,7 +39,7 @@ pub enum Bug {
 
 impl Bug {
     /// All there are.
-    pub const ALL: [Bug; 15] = [
+    pub const ALL: [Bug; 14] = [
         Bug::AnswersUnsynced,
         Bug::AnswersUnheld,
         Bug::ForgetsRepairs,
@@ -51,7 +49,6 @@ impl Bug {
         Bug::DoubtsNothing,
         Bug::KeepsSilent,
         Bug::ReadsTwice,
-        Bug::LearnsFromStrangers,
         Bug::WaitsForTheDead,
         Bug::TellsWhatWasTold,
         Bug::HidesGaps,

@@ -53,7 +53,7 @@ macro_rules! shipped {
 }
 
 /// All that come along.
-pub const SCENARIOS: [Shipped; 18] = shipped![
+pub const SCENARIOS: [Shipped; 19] = shipped![
     "lone-node",
     "three-nodes",
     "five-nodes-two-zones",
@@ -68,6 +68,7 @@ pub const SCENARIOS: [Shipped; 18] = shipped![
     "leaves-as-a-switch-breaks",
     "little-memory",
     "young-cluster",
+    "cut-off-while-joining",
     "one-of-three-goes-and-comes",
     "five-are-cut-in-two",
     "alerts-as-members-die",

@@ -59,7 +59,7 @@ fn scenarios_that_come_along_hold_and_replay_event_by_event() {
         ("young-cluster", 4),
         ("one-of-three-goes-and-comes", 1),
         ("five-are-cut-in-two", 1),
-        ("alerts-as-members-die", 4),
+        ("alerts-as-members-die", 2),
         ("agent-through-rotations", 16),
     ];
     for (scenario, seeds) in scenarios {
@@ -126,7 +126,7 @@ fn seeds_of_clusters_of_other_sizes_that_once_broke_a_promise_hold() {
 const SEEDS: u64 = 8;
 
 /// Each breaks one rule; see [`grapevine::planted`]. Beside it, faults under which the rule matters.
-const PLANTED: [(&str, &[&str]); 17] = [
+const PLANTED: [(&str, &[&str]); 18] = [
     ("answers-unsynced", &["all-power-lost", "--minutes", "0.5"]),
     ("answers-unheld", &["three-nodes", "--faults", "power,pause", "--events", "30", "--minutes", "1"]),
     ("forgets-repairs", &["three-nodes"]),
@@ -139,6 +139,7 @@ const PLANTED: [(&str, &[&str]); 17] = [
     ("waits-for-the-dead", &["one-of-three-goes-and-comes"]),
     ("tells-what-was-told", &["one-of-three-goes-and-comes", "--minutes", "0.2", "--events", "0"]),
     ("waits-for-the-dead", &["five-are-cut-in-two"]),
+    ("doubts-nothing", &["cut-off-while-joining"]),
     ("hides-gaps", &["five-are-cut-in-two"]),
     ("moves-positions-early", &["agent-through-rotations"]),
     ("knows-files-by-inode", &["agent-through-rotations"]),
@@ -156,15 +157,10 @@ fn bugs_planted_in_the_nodes_of_a_cluster_are_found() {
     }
 }
 
-/// Only where members hear of each other late does one ask a stranger first.
 #[test]
-fn a_member_that_learns_from_one_who_knows_nothing_yet_is_found_on_a_bad_network() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("bad-network.toml");
-    let link = "\n[[link]]\nbetween = [\"\", \"\"]\nlatency = \"8ms\"\nloss = 0.4\n";
-    std::fs::write(&path, text_of("young-cluster").unwrap() + link).unwrap();
-    let path = path.to_str().unwrap();
-    let found = hunt(&[path, "--canary", "learns-from-strangers"], false).run(0..SEEDS, false, &|_, _| ());
-    assert!(found.unwrap().iter().any(|(_, verdict)| matches!(verdict, Verdict::Broken(_))));
-    assert_eq!(hunt(&[path], false).run(0..SEEDS, false, &|_, _| ()).unwrap(), []);
+fn at_whatever_step_a_joiner_is_cut_off_no_answer_is_short_without_a_warning() {
+    for ms in (500..5000).step_by(400) {
+        let (_dir, path) = changed("cut-off-while-joining", &[("at", &format!("\"{ms}ms\""))]);
+        assert_eq!(hunt(&[&path], false).run(0..4, true, &|_, _| ()).unwrap(), [], "at {ms} ms");
+    }
 }

@@ -200,10 +200,8 @@ impl Learner {
         self.exchange.swap_all(peer).await?;
         // Before its days: one that does not see this node's tokens yet would announce to it nothing that it packs, and one
         // that has packed nothing so far has no days of which it would be asked.
-        if !planted::is(Bug::LearnsFromStrangers) {
-            let alike = self.learn_packs(peer, NO_DAY).await;
-            alike.with_context(|| format!("find out whether `{}` knows what this node owns", peer.id))?;
-        }
+        let alike = self.learn_packs(peer, NO_DAY).await;
+        alike.with_context(|| format!("find out whether `{}` knows what this node owns", peer.id))?;
         let theirs = self.days_of(peer).await.with_context(|| format!("ask `{}` for its days", peer.id))?;
         let forgotten = usize::from(planted::is(Bug::ForgetsADay));
         let latest = theirs.into_iter().rev().enumerate().skip(forgotten);
