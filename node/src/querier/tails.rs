@@ -2,7 +2,7 @@
 //!
 //! Every member that lives is listened to: it puts what it takes in through the query's stages and sends what is left. A push
 //! that was answered has reached several owners, so whoever goes, another has told of it, and no share changes hands. What
-//! several tell is told once, by the names of the entries ([`known`](super::known)). What an owner gets later than others
+//! several tell is told once, by the names of the entries (`known`). What an owner gets later than others
 //! (repair, a query that catches up) is no news, and nobody tells of it. While a member cannot be listened to, the tail says so.
 
 use std::collections::BTreeMap;

@@ -8,7 +8,7 @@
 //! Number `g` of 18 bits has the slot `g × slots >> 18`. Slots: 2 per distinct number (39 % come out set), at most
 //! a sixth of the blocks' bytes, less than 2¹⁸. A chunk of less than 64 KiB of text has no filter.
 //!
-//! There are two generations. The first held [sampled](super::grams) grams alone. The second holds two numbers of every
+//! There are two generations. The first held sampled grams (`grams`) alone. The second holds two numbers of every
 //! gram, among them all that the first did, so that readers who know but the first find nothing missing; the number of
 //! slots is odd, and of the bits that the last byte has beyond them, which those readers pass over, the highest is set.
 //! Where ids crowd a chunk so much that two numbers a gram would say less than one, its filter is still of the first: 2.8

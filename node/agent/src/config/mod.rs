@@ -1,6 +1,6 @@
 //! What a configuration of Promtail means: destinations, jobs, where positions are kept.
 //!
-//! The text becomes a tree ([`yaml`](crate::yaml)), the tree this. Old forms are read as what they meant. What Promtail
+//! The text becomes a tree ([`yaml`]), the tree this. Old forms are read as what they meant. What Promtail
 //! passed over is passed over with a remark; what would lose lines is refused, with what to write instead.
 
 mod client;
