@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use crate::run::{command, run};
 
 /// Set in the process that has namespaces of its own.
-const APART: &str = "GRAPEVINE_BENCH_APART";
+const APART: &str = "XTASK_BENCH_APART";
 
 /// Goes on as the same command in namespaces of its own, unless this is that one.
 pub(super) fn go_apart(binary: &str) -> Result<()> {
