@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -48,6 +49,7 @@ struct Beat {
     /// Since when a sign of life is waited for.
     asked: Mutex<Option<Instant>>,
     spared_since: Mutex<Option<Instant>>,
+    lags: AtomicBool,
 }
 
 /// What came of asking last.
@@ -149,9 +151,16 @@ impl Pulse {
         *lock(&self.beat(peer).spared_since) = Some(Instant::now());
     }
 
+    /// Whether a member lacks much that repair has yet to bring it: for so long it is spared.
+    pub fn note_lag(&self, peer: SocketAddr, lags: bool) {
+        self.beat(peer).lags.store(lags, Ordering::Relaxed);
+    }
+
     /// Whether a member is spared.
     pub fn is_spared(&self, peer: SocketAddr) -> bool {
-        lock(&self.beat(peer).spared_since).is_some_and(|since| since.elapsed() < SPARED)
+        let beat = self.beat(peer);
+        beat.lags.load(Ordering::Relaxed)
+            || lock(&beat.spared_since).is_some_and(|since| since.elapsed() < SPARED)
     }
 
     /// Tells members that this node stops; who does not listen finds out by itself.

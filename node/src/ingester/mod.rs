@@ -40,7 +40,7 @@ use self::duty::Duty;
 use self::flush::Flusher;
 use self::followers::Followers;
 use self::heads::{HeadKey, Heads};
-use self::log::{AppendError, GROUP_MAX, Log, LogSize, Pending};
+use self::log::{AppendError, GROUP_MAX, Kept, Log, LogSize, Pending};
 use self::policy::{Extent, FlushLimits, HeadStats, decide};
 use self::seal::SealQueue;
 use self::ship::Shipper;
@@ -83,6 +83,7 @@ pub struct Ingester {
     heads: Arc<Heads>,
     followers: Arc<Followers>,
     log: Arc<Mutex<Log>>,
+    contents: wal::Contents,
     seals: SealQueue,
     flusher: Flusher,
     shipper: Arc<Shipper>,
@@ -129,6 +130,7 @@ impl Ingester {
         let followers = Arc::new(Followers::default());
         let seals = SealQueue::new(env.exec.clone(), options.level, metrics.clone());
         let wal_dir = env.data_dir.join(WAL_DIR);
+        let contents = wal::Contents::new(wal_dir.clone(), |record| Some(Kept::decode(record).ok()?.push));
         let id = WalId(rand::random());
         let fed = (heads.clone(), followers.clone());
         let told = (metrics.clone(), duty.clone());
@@ -161,6 +163,7 @@ impl Ingester {
             heads,
             followers,
             log,
+            contents,
             seals,
             flusher,
             shipper,
@@ -233,6 +236,11 @@ impl Ingester {
     /// Where the log lies.
     pub fn wal_dir(&self) -> PathBuf {
         self.env.data_dir.join(WAL_DIR)
+    }
+
+    /// Where pushes lie in it.
+    pub fn wal_contents(&self) -> &wal::Contents {
+        &self.contents
     }
 
     /// Those who follow streams as they grow.

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use bytes::Bytes;
+use futures_util::stream::try_unfold;
+use futures_util::{StreamExt, TryStreamExt};
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
@@ -27,6 +28,7 @@ use super::take::Taker;
 use crate::cluster::Cluster;
 use crate::cluster::message::{decode, encode};
 use crate::cluster::methods::CATCH_UP;
+use crate::disk::Gate;
 use crate::env::Env;
 use crate::exec::{Lane, lock};
 use crate::ingester::Ingester;
@@ -55,7 +57,7 @@ pub(super) struct CatchUp {
 }
 
 impl CatchUp {
-    /// Why this node had better not answer now: it lacks more than a query can wait for.
+    /// Why this node had better not answer now: it lacks more than a query can wait for, or than its disk takes.
     pub(super) fn behind(&self, unconfirmed: &[Unconfirmed]) -> Option<String> {
         let me = self.owners.cluster.me();
         let (caught_up, taken) = (lock(&self.owners.caught_up), lock(&self.taker.taken));
@@ -67,13 +69,14 @@ impl CatchUp {
             _ => None,
         };
         let lacking: BTreeSet<PushId> = unconfirmed.iter().filter_map(lacks).collect();
-        (lacking.len() > FETCHED_MAX).then(|| format!("it has yet to get `{}` pushes", lacking.len()))
+        let most = if self.taker.disk.closed().is_some() { 0 } else { FETCHED_MAX };
+        (lacking.len() > most).then(|| format!("it has yet to get `{}` pushes", lacking.len()))
     }
 
     /// Takes in what this node lacks of these pushes; says what could not be had.
     pub(super) async fn catch_up(&self, unconfirmed: &[Unconfirmed], deadline: Instant) -> Vec<String> {
-        let mut warnings = Vec::new();
-        if let Err(error) = in_time(deadline, self.learner.learn_from_newcomers(unconfirmed)).await {
+        let (mut warnings, learnt_by) = (Vec::new(), deadline.min(Instant::now() + LEARN_MAX));
+        if let Err(error) = in_time(learnt_by, self.learner.learn_from_newcomers(unconfirmed)).await {
             warnings.push(format!("lines of a member that came back may be missing: {error:#}"));
         }
         let others = unconfirmed.iter().filter(|one| one.holder != *self.owners.cluster.me());
@@ -86,7 +89,7 @@ impl CatchUp {
                 // What it told in an earlier life was learnt above.
                 Doubt::Before(moment) => drop(moments.insert(&one.holder, moment)),
                 Doubt::Packs(day) => {
-                    if let Err(error) = in_time(deadline, self.learn_day_from(&one.holder, day)).await {
+                    if let Err(error) = in_time(learnt_by, self.learn_day_from(&one.holder, day)).await {
                         let holder = &one.holder;
                         warnings
                             .push(format!("packs of {day} that `{holder}` wrote may be missing: {error:#}"));
@@ -163,20 +166,20 @@ impl CatchUp {
     /// Takes in what a member sends of some pushes.
     async fn fetch_pushes(&self, peer: &Peer, wanted: PushesOf, deadline: Instant) -> Result<Supplied> {
         let body = encode(&wanted)?;
-        let mut items = self.owners.cluster.peers().stream(peer.address, CATCH_UP, body, deadline).await?;
-        let mut taking = FuturesUnordered::new();
-        let mut last = None;
-        while let Some(item) = items.next().await? {
-            if let Some(push) = last.replace(item) {
-                taking.push(async move { self.taker.take(&push).await });
+        let items = self.owners.cluster.peers().stream(peer.address, CATCH_UP, body, deadline).await?;
+        let mut last: Option<Bytes> = None;
+        // Taking goes on while more is waited for: a push that is half taken holds up whoever else brings it.
+        let pushes = try_unfold(items, |mut items| async move {
+            anyhow::Ok(items.next().await?.map(|item| (item, items)))
+        });
+        let take = |item| {
+            let push = last.replace(item);
+            async move {
+                let Some(push) = push else { return Ok(()) };
+                Ok(self.taker.take(&push).await?)
             }
-            if taking.len() >= TAKEN_AT_ONCE {
-                taking.next().await.transpose()?;
-            }
-        }
-        while let Some(taken) = taking.next().await {
-            taken?;
-        }
+        };
+        pushes.boxed().try_for_each_concurrent(TAKEN_AT_ONCE, take).await?;
         Ok(decode(&last.context("it sent nothing")?)?)
     }
 }
@@ -203,7 +206,7 @@ impl Handler for Supplies {
                 return Err(Refusal::new(RefusalCode::Unavailable, text));
             }
             let wanted: BTreeSet<PushId> = pushes.into_iter().collect();
-            let (ingester, cache, dir) = (self.ingester.clone(), self.cache.clone(), self.ingester.wal_dir());
+            let (ingester, cache) = (self.ingester.clone(), self.cache.clone());
             let look = move || {
                 let mut places: BTreeMap<PushId, BTreeSet<HeadKey>> = BTreeMap::new();
                 // All streams of them: this node may not have heard yet what the asker owns. What it does not own it
@@ -213,7 +216,11 @@ impl Handler for Supplies {
                         places.entry(*push).or_default().insert(key.clone());
                     }
                 }
-                if places.is_empty() { Ok(OfLog::default()) } else { of_log(&dir, &places, &cache) }
+                if places.is_empty() {
+                    Ok(OfLog::default())
+                } else {
+                    of_log(ingester.wal_contents(), &places, &cache)
+                }
             };
             let found = self.env.exec.run(Lane::Disk, look).await;
             let OfLog { pushes, is_cut } =

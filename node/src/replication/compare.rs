@@ -6,7 +6,6 @@
 //! own a stream does the same with all its owners, and lets go of what all of them hold.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -55,11 +54,18 @@ const SENDS_MAX: usize = 16;
 /// Bytes of pushes sent to one member in one round; the rest follows in the next.
 const REPAIR_BYTES_MAX: usize = 64 << 20;
 
+/// Pushes that a member may still lack after a round before queries are read elsewhere.
+const LAG_MAX: usize = 8;
+
 /// An atom that a member may lack.
 type Atom = (PushId, HeadKey);
 
 /// What was in doubt a round ago, by member. Only that is asked for: news of the rest is on its way.
 type InDoubt = BTreeMap<NodeId, BTreeSet<PushId>>;
+
+fn in_doubt(doubts: &BTreeMap<NodeId, Doubts>) -> InDoubt {
+    doubts.iter().map(|(member, doubts)| (member.clone(), doubts.pushes().collect())).collect()
+}
 
 /// Where what this node lets go of is safe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,12 +153,11 @@ impl Comparer {
     async fn compare_once(&self, before: &Mutex<InDoubt>) -> anyhow::Result<()> {
         let placement = self.owners.placement();
         let mut doubts = self.doubts(&placement).await;
-        let now: InDoubt =
-            doubts.iter().map(|(member, doubts)| (member.clone(), doubts.pushes().collect())).collect();
-        let before = std::mem::replace(&mut *lock(before), now);
+        let before = std::mem::replace(&mut *lock(before), in_doubt(&doubts));
         for (member, doubts) in &mut doubts {
             doubts.keep(before.get(member).unwrap_or(&BTreeSet::new()));
         }
+        let asked = in_doubt(&doubts);
         let deficit: usize = doubts.values().map(|doubts| doubts.atoms.len()).sum();
         self.metrics.replica_deficit.set(deficit as i64);
         let (mut outcome, mut done) = (Ok(()), 0);
@@ -165,8 +170,19 @@ impl Comparer {
             }
         }
         self.worker.progress(done as u64, deficit as u64);
+        self.note_lag(&placement, &asked);
         self.let_go_of_others(&placement).await;
         outcome
+    }
+
+    /// Has queries spare who was not brought what it lacked: it is away, or has no room.
+    fn note_lag(&self, placement: &Placement, asked: &InDoubt) {
+        let confirmed = lock(&self.owners.confirmed);
+        for peer in placement.view().peers().values() {
+            let pushes = asked.get(&peer.id).into_iter().flatten();
+            let lags = pushes.filter(|push| !confirmed.has(&peer.id, **push)).nth(LAG_MAX).is_some();
+            self.owners.cluster.pulse().note_lag(peer.address, lags);
+        }
     }
 
     /// What each owner may lack of what this node holds.
@@ -269,9 +285,10 @@ impl Comparer {
         peer: &Peer,
         missing: BTreeMap<PushId, BTreeSet<HeadKey>>,
     ) -> anyhow::Result<()> {
-        let (dir, cache) = (self.ingester.wal_dir(), self.cache.clone());
+        let (ingester, cache) = (self.ingester.clone(), self.cache.clone());
         let count = missing.len();
-        let found = self.env.exec.run(Lane::Disk, move || of_log(&dir, &missing, &cache)).await;
+        let found =
+            self.env.exec.run(Lane::Disk, move || of_log(ingester.wal_contents(), &missing, &cache)).await;
         let found = found.inspect_err(|error| {
             tracing::warn!(%error, "the log cannot be read to bring other owners what they lack");
         })?;
@@ -377,13 +394,13 @@ impl OfLog {
 
 /// The pushes of the log that are wanted, cut to the places wanted, as messages; so many as one round may send.
 pub(super) fn of_log(
-    dir: &Path,
+    log: &wal::Contents,
     wanted: &BTreeMap<PushId, BTreeSet<HeadKey>>,
     cache: &StreamCache,
 ) -> Result<OfLog, wal::WalError> {
     let mut found = OfLog::default();
     let mut bytes = 0;
-    wal::scan(dir, |record| {
+    log.scan(&wanted.keys().copied().collect(), |record| {
         let Ok(kept) = Kept::decode(&record) else { return true };
         let Some(places) = wanted.get(&kept.push) else { return true };
         let streams: BTreeSet<StreamId> =

@@ -19,6 +19,7 @@
 //! restarts, a log that had lost its tail (or all of its files) would hand out sequences a second time, and a
 //! flush mark of the first use would hide records of the second.
 
+mod contents;
 mod record;
 mod replay;
 mod segment;
@@ -31,6 +32,7 @@ use std::path::{Path, PathBuf};
 
 use crate::durable;
 
+pub use self::contents::Contents;
 pub use self::record::MAX_RECORD_BYTES;
 pub use self::replay::{Damage, MAX_DAMAGES, Record, Replayed, replay, scan};
 pub use self::segment::{SegmentNumber, SegmentRef};

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::fs::OpenOptions;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use super::record::{self, Header, HeaderError};
@@ -105,21 +106,36 @@ pub fn replay<E: From<WalError>>(
 /// # Errors
 /// A file that cannot be read, or one that a newer release wrote.
 pub fn scan(dir: &Path, mut on_record: impl FnMut(Record<'_>) -> bool) -> Result<(), WalError> {
-    let mut payload = Vec::new();
     for number in segment::list(dir)? {
-        let mut reader = match SegmentReader::open(dir, number) {
-            Err(WalError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => continue,
-            opened => opened?,
-        };
-        let guard = SegmentRef::new(number);
-        while let Some(Found { damage: None, record: Some(header) }) = reader.next(&mut payload)? {
-            let Header { kind, sequence, wal_id, .. } = header;
-            if !on_record(Record { wal_id, sequence, kind, payload: &payload, segment: &guard }) {
-                return Ok(());
-            }
+        if !scan_segment(dir, number, 0..u64::MAX, &mut |record, _| on_record(record))? {
+            break;
         }
     }
     Ok(())
+}
+
+/// The same for the records that begin in some bytes of a segment, each with where it ends. Says whether more are wanted.
+pub(super) fn scan_segment(
+    dir: &Path,
+    number: SegmentNumber,
+    bytes: Range<u64>,
+    on_record: &mut dyn FnMut(Record<'_>, u64) -> bool,
+) -> Result<bool, WalError> {
+    let mut reader = match SegmentReader::open(dir, number) {
+        Err(WalError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => return Ok(true),
+        opened => opened?,
+    };
+    reader.offset = reader.offset.max(bytes.start);
+    let (guard, mut payload) = (SegmentRef::new(number), Vec::new());
+    while reader.offset < bytes.end
+        && let Some(Found { damage: None, record: Some(header) }) = reader.next(&mut payload)?
+    {
+        let Header { kind, sequence, wal_id, .. } = header;
+        if !on_record(Record { wal_id, sequence, kind, payload: &payload, segment: &guard }, reader.offset) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 impl Replayed {
