@@ -9,6 +9,7 @@ use std::panic;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 
 /// Locks what is never held across an await and what no panic leaves half done.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -100,13 +101,25 @@ impl Exec {
 type Done = Box<dyn Any + Send>;
 
 async fn on_thread(places: &Arc<Semaphore>, work: Box<dyn FnOnce() -> Done + Send>) -> Done {
-    let place = places.clone().acquire_owned().await.expect("the lanes' semaphores are never closed");
-    let done = tokio::task::spawn_blocking(move || {
-        let result = work();
-        drop(place);
-        result
-    });
-    match done.await {
+    let start = move |place| {
+        tokio::task::spawn_blocking(move || {
+            let result = work();
+            drop(place);
+            result
+        })
+    };
+    let done = match places.clone().try_acquire_owned() {
+        Ok(place) => start(place).await,
+        // In a task of its own: a place that falls to a caller who is busy with something else would be lost to all meanwhile.
+        Err(_) => {
+            let (mut waiting, place) = (JoinSet::new(), places.clone().acquire_owned());
+            waiting.spawn(async move {
+                start(place.await.expect("the lanes' semaphores are never closed")).await
+            });
+            waiting.join_next().await.expect("one task was begun").flatten()
+        }
+    };
+    match done {
         Ok(result) => result,
         Err(error) => match error.try_into_panic() {
             Ok(reason) => panic::resume_unwind(reason),
@@ -120,6 +133,8 @@ async fn on_thread(places: &Arc<Semaphore>, work: Box<dyn FnOnce() -> Done + Sen
 mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use futures_util::FutureExt;
 
     use super::{Exec, Lane};
 
@@ -143,5 +158,15 @@ mod tests {
     async fn inline_work_runs_on_the_callers_thread() {
         let here = std::thread::current().id();
         assert_eq!(Exec::inline().run(Lane::Scan, || std::thread::current().id()).await, here);
+    }
+
+    #[tokio::test]
+    async fn a_caller_that_is_not_polled_keeps_no_place_from_others() {
+        let (exec, (end, ended)) = (Exec::threads(), std::sync::mpsc::channel());
+        let mut first = Box::pin(exec.run(Lane::Log, move || ended.recv().unwrap()));
+        let mut neglected = Box::pin(exec.run(Lane::Log, || ()));
+        assert_eq!([(&mut first).now_or_never(), (&mut neglected).now_or_never()], [None, None]);
+        end.send(()).unwrap();
+        tokio::time::timeout(std::time::Duration::from_secs(60), exec.run(Lane::Log, || ())).await.unwrap();
     }
 }

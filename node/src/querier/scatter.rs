@@ -4,9 +4,9 @@
 //! once it is whole, so a reader that fails half-way, or gives no sign of life, is as if it had not been asked, and its share
 //! goes to the next owners. Dropping the query drops the calls, and with that what the readers do for it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -168,6 +168,7 @@ impl<'q> Scatter<'q> {
         let me = neighbours.me();
         let mut reading: FuturesUnordered<Reading<'_, Q::Found>> = FuturesUnordered::new();
         let mut assigned = spread.assign(&Share::all());
+        let mut read = VecDeque::new();
         loop {
             let Assigned { readers, orphaned } = assigned;
             if !orphaned.is_empty() {
@@ -186,7 +187,10 @@ impl<'q> Scatter<'q> {
                 let reader = Reader { node, address, peers, pulse, deadline: self.deadline };
                 reading.push(Box::pin(reader.read(self.querier, question, piece, &receiving)));
             }
-            let Some(Read { node, share, outcome }) = reading.next().await else { break };
+            if read.is_empty() {
+                read.extend(reading.next().await);
+            }
+            let Some(Read { node, share, outcome }) = read.pop_front() else { break };
             assigned = Assigned { readers: Vec::new(), orphaned: Share::of([]) };
             let fault = match outcome {
                 Ok((part, notes)) => {
@@ -224,7 +228,15 @@ impl<'q> Scatter<'q> {
             };
             // What those may lack who read in its place nobody was asked yet.
             let anew = (&*spread, self.deadline);
-            self.unconfirmed = doubts(self.querier, &self.asker, self.range, anew, &mut self.notes).await;
+            let mut doubting = pin!(doubts(self.querier, &self.asker, self.range, anew, &mut self.notes));
+            // The other readers go on meanwhile: they may hold a turn that this waits for.
+            self.unconfirmed = loop {
+                tokio::select! {
+                    biased;
+                    unconfirmed = &mut doubting => break unconfirmed,
+                    Some(one) = reading.next() => read.push_back(one),
+                }
+            };
             piece.unconfirmed = self.unconfirmed.clone();
         }
         Ok(found)
