@@ -3,7 +3,7 @@
 //! Entries are known by their names, never by their looks, for stages may make two alike. Only where a member of an earlier
 //! release is listened to, which does not name them, lines that look the same are one.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -20,8 +20,8 @@ const KNOWN_MIN: usize = 400_000;
 /// The lines that were told last.
 #[derive(Debug, Default)]
 pub(super) struct Known {
-    latest: BTreeSet<u64>,
-    before: BTreeSet<u64>,
+    latest: HashSet<u64>,
+    before: HashSet<u64>,
     by_looks: Arc<AtomicBool>,
 }
 

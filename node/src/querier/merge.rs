@@ -27,7 +27,7 @@ pub enum MergeBlock {
 
 impl MergeBlock {
     /// The first and last timestamp.
-    fn range(&self) -> (i64, i64) {
+    pub(super) fn range(&self) -> (i64, i64) {
         match self {
             MergeBlock::Packed(block) | MergeBlock::Sealed(block) => {
                 (block.header().first, block.header().last)
@@ -136,11 +136,23 @@ pub fn merge_matching<B>(
             },
             State::Open(cursor) => cursor,
         };
-        if let ControlFlow::Break(reason) = cursor.give((span, filter), &mut seen, stats, visit) {
-            return Ok(ControlFlow::Break(reason));
-        }
-        if cursor.advance(forward) {
-            heap.push(cursor.into_item(order, forward));
+        // What lies before the next of all other blocks is in this one alone: it needs neither the heap nor a hash.
+        let next = heap.peek().map(|next| next.timestamp);
+        let is_ahead =
+            |timestamp| next.is_none_or(|next| if forward { timestamp < next } else { timestamp > next });
+        loop {
+            let is_alone = is_ahead(cursor.timestamp()) && cursor.timestamp() != seen.timestamp;
+            let seen = (!is_alone).then_some(&mut seen);
+            if let ControlFlow::Break(reason) = cursor.give((span, filter), seen, stats, visit) {
+                return Ok(ControlFlow::Break(reason));
+            }
+            if !cursor.advance(forward) {
+                break;
+            }
+            if !is_ahead(cursor.timestamp()) {
+                heap.push(cursor.into_item(order, forward));
+                break;
+            }
         }
     }
     Ok(ControlFlow::Continue(()))
@@ -220,7 +232,7 @@ impl Cursor {
     fn give<B>(
         &self,
         (span, filter): (Span, &LineFilter),
-        seen: &mut Seen,
+        seen: Option<&mut Seen>,
         stats: &mut Stats,
         visit: &mut dyn FnMut(StoredLine<'_>) -> ControlFlow<B>,
     ) -> ControlFlow<B> {
@@ -233,8 +245,8 @@ impl Cursor {
             return ControlFlow::Continue(());
         }
         let metadata: Vec<(&str, &str)> = self.block.metadata().pairs(self.at).collect();
-        let hash = EntryRef { timestamp, line, metadata: &metadata }.hash();
-        if !seen.is_new(timestamp, hash) {
+        let hash = || EntryRef { timestamp, line, metadata: &metadata }.hash();
+        if seen.is_some_and(|seen| !seen.is_new(timestamp, hash())) {
             stats.duplicates += 1;
             return ControlFlow::Continue(());
         }
@@ -243,7 +255,7 @@ impl Cursor {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::ops::ControlFlow;
 
     use grapevine_storage::entry::EntryRef;
@@ -256,7 +268,7 @@ mod tests {
     use crate::querier::answer::Stats;
     use crate::querier::scan::Span;
 
-    fn block(entries: &[(i64, String)], sealed: bool) -> MergeBlock {
+    pub(in crate::querier) fn block(entries: &[(i64, String)], sealed: bool) -> MergeBlock {
         let mut block = BlockText::new();
         for (timestamp, line) in entries {
             let entry = EntryRef { timestamp: *timestamp, line: line.as_bytes(), metadata: &[] };

@@ -20,6 +20,7 @@ pub mod merge;
 pub mod neighbours;
 pub mod notes;
 pub mod numbers;
+mod overlap;
 pub mod packs;
 pub mod patterns;
 pub mod question;

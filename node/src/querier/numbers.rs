@@ -111,7 +111,7 @@ impl Job for LeafJob {
         sums.set_origin(work.stream.id.token());
         match self.scan.settle(&labels, &options, sums)? {
             Fate::Dropped => Ok(Ok(())),
-            Fate::Series(series) if !self.reads_text && work.is_run() => {
+            Fate::Series(series) if !self.reads_text && !work.has_deletions() => {
                 self.count(sums, series, scanner, |scanner, edges, add| {
                     work.count_entries(packs, fetched, scanner, edges, add)
                 })

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use grapevine_storage::index::{BlockRecord, PackId};
 use grapevine_storage::pack::block::{BlockHeader, Unit as TimeUnit};
-use grapevine_storage::pack::{BlockText, SealedBlock};
+use grapevine_storage::pack::{BlockText, FormatError, SealedBlock};
 use grapevine_storage::scan::LineFilter;
 use grapevine_storage::stream::{Labels, StreamId};
 
 use super::merge::{MergeBlock, merge_matching};
+use super::overlap;
 use super::packs::{ChunkSource, Packs, Wanted, blocks, columns};
 use super::scan::{Edges, Scanner, Span, StoredLine};
 use super::select::{PackedChunk, Selection, StreamParts};
@@ -122,6 +123,10 @@ pub(super) fn unreadable(chunk: &PackedChunk, why: impl std::fmt::Display) -> Un
         "chunk {} of pack `{}` cannot be read, its lines are missing: {why}",
         chunk.chunk.number, chunk.record.object_key
     ))
+}
+
+fn unmerged(error: FormatError) -> Unreadable {
+    Unreadable(format!("blocks that overlap in time cannot be merged: {error}"))
 }
 
 fn with_causes(error: &dyn std::error::Error) -> String {
@@ -274,19 +279,13 @@ impl Work {
                 }
                 Ok(ControlFlow::Continue(()))
             }
-            _ => self.merged(packs, fetched, scanner, filter, span, visit),
+            _ => merge_matching(self.blocks(packs, fetched)?, span, filter, &mut scanner.stats, visit)
+                .map_err(unmerged),
         }
     }
 
-    fn merged<B>(
-        &self,
-        packs: &Packs,
-        fetched: &Fetched,
-        scanner: &mut Scanner,
-        filter: &LineFilter,
-        span: Span,
-        visit: &mut dyn FnMut(StoredLine<'_>) -> ControlFlow<B>,
-    ) -> Result<ControlFlow<B>, Unreadable> {
+    /// The blocks of all its parts.
+    fn blocks(&self, packs: &Packs, fetched: &Fetched) -> Result<Vec<MergeBlock>, Unreadable> {
         let mut merging = Vec::new();
         for (n, (source, range)) in self.parts.iter().enumerate() {
             match source {
@@ -298,8 +297,7 @@ impl Work {
                 }
             }
         }
-        let visited = merge_matching(merging, span, filter, &mut scanner.stats, visit);
-        visited.map_err(|error| Unreadable(format!("blocks that overlap in time cannot be merged: {error}")))
+        Ok(merging)
     }
 
     fn note_head(&self, scanner: &mut Scanner, block: &SealedBlock) {
@@ -326,7 +324,7 @@ impl Work {
         self.parts.len() == 1 && !self.has_deletions()
     }
 
-    /// Counts the entries of a run between edges, by timestamps alone.
+    /// Counts its entries between edges, deleted ones too; those of a run by timestamps alone.
     ///
     /// # Errors
     /// The columns cannot be read.
@@ -375,7 +373,7 @@ impl Work {
                     counted.map_err(|error| unreadable(chunk, error))?;
                 }
             }
-            _ => unreachable!("only runs are counted by timestamps"),
+            _ => overlap::count(self.blocks(packs, fetched)?, scanner, edges, add).map_err(unmerged)?,
         }
         Ok(())
     }

@@ -333,9 +333,14 @@ impl Head {
         }
         let blocks = state.kept().flat_map(|kept| &kept.chunk.blocks).chain(&state.building_blocks);
         let sealed = blocks.filter(|b| overlaps(b.header().first, b.header().last)).cloned().collect();
-        let texts = state.texts();
-        let open = texts.filter(|text| text.time_range().is_some_and(|(first, last)| overlaps(first, last)));
-        Snapshot { sealed, open: open.map(BlockText::to_settled).collect() }
+        let full: Vec<Arc<FullBlock>> = state.leaving.blocks.iter().chain(&state.full).cloned().collect();
+        let is_wanted =
+            |text: &&BlockText| text.time_range().is_some_and(|(first, last)| overlaps(first, last));
+        let last = Some(&state.open.text).filter(is_wanted).map(BlockText::to_settled);
+        // Pushes do not wait while the others are copied.
+        drop(state);
+        let full = full.iter().map(|block| &block.text).filter(is_wanted);
+        Snapshot { sealed, open: full.map(BlockText::to_settled).chain(last).collect() }
     }
 
     /// The blocks of each chunk, what is not yet in a complete chunk last: how much it holds and when, without

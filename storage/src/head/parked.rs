@@ -80,7 +80,15 @@ impl Parked {
     }
 }
 
-/// The entries of parcels in blocks, in order of arrival.
+/// A block in order of time, which each query that reads it would else bring about anew.
+fn sorted(mut block: FullBlock) -> Arc<FullBlock> {
+    if block.text.out_of_order {
+        block.text = block.text.to_settled();
+    }
+    Arc::new(block)
+}
+
+/// The entries of parcels in blocks, the blocks in order of arrival.
 pub(super) fn unpack<'a>(parked: impl IntoIterator<Item = &'a Arc<Parked>>) -> Vec<Arc<FullBlock>> {
     let mut full = Vec::new();
     let mut open = FullBlock::default();
@@ -102,7 +110,7 @@ pub(super) fn unpack<'a>(parked: impl IntoIterator<Item = &'a Arc<Parked>>) -> V
                         }
                         let text = open.text.next_like(SPARE.take());
                         let next = FullBlock { text, origin: Origin::default() };
-                        full.push(Arc::new(std::mem::replace(&mut open, next)));
+                        full.push(sorted(std::mem::replace(&mut open, next)));
                     }
                 }
             }
@@ -112,7 +120,7 @@ pub(super) fn unpack<'a>(parked: impl IntoIterator<Item = &'a Arc<Parked>>) -> V
         }
     }
     if !open.text.is_empty() {
-        full.push(Arc::new(open));
+        full.push(sorted(open));
     }
     full
 }

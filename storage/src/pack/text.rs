@@ -223,6 +223,9 @@ impl BlockText {
 
     /// A copy in order of time and without duplicates: what a query of the open block reads.
     pub fn to_settled(&self) -> BlockText {
+        if self.timestamps.is_sorted_by(|one, next| one < next) {
+            return self.clone();
+        }
         let mut hashes = Vec::new();
         self.hashes(&mut hashes);
         self.settled(&hashes).map_or_else(|| self.clone(), |(settled, _)| settled)
