@@ -16,16 +16,20 @@ const { startNode, openSite, push, openBrowser } = require(join(root, "tests/bro
 const { sample } = require("./sample.cjs");
 
 const LINES = 120_000;
+/** The browser is left alone for so long around what is timed: to look for an element takes the thread that draws it. */
+const QUIET_MS = 1000;
 const SCROLLED = 100_000;
 const [binary = join(root, "target/release/grapevine"), followed = "60000", rate = "1000"] = process.argv.slice(2);
 const say = (what, value) => console.log(`${what.padEnd(88)}${value}`);
 
-/** Opens the page and waits for its first line; how long that took, by the browser's own clock. */
+/** Opens the page, or reloads it, and waits for its first line; how long that took, by the browser's own clock. */
 async function firstLines(page, url) {
-  await page.goto("about:blank");
-  await page.goto(url);
+  if (url) await page.goto("about:blank");
+  await page.waitForTimeout(QUIET_MS);
+  await (url ? page.goto(url) : page.reload());
+  await page.waitForTimeout(QUIET_MS);
   await page.locator(".lines li[data-at]").first().waitFor();
-  return page.evaluate(() => performance.getEntriesByName("first lines")[0]?.startTime ?? performance.now());
+  return page.evaluate(() => performance.getEntriesByName("first lines")[0].startTime);
 }
 
 async function opening(browser, site) {
@@ -40,9 +44,11 @@ async function opening(browser, site) {
   wire.on("Network.loadingFinished", ({ requestId, encodedDataLength }) => files.has(requestId) && (bytes += encodedDataLength));
   say("first lines, a browser that was never here", `${Math.round(await firstLines(page, url))} ms`);
   say("its files over the wire", `${Math.round(bytes / 1000)} KB`);
-  const warm = [];
-  for (let at = 0; at < 5; at++) warm.push(await firstLines(page, url));
-  say("first lines, warm, the median of 5", `${Math.round(warm.sort((one, other) => one - other)[2])} ms`);
+  for (const [how, to] of [["coming from elsewhere", url], ["reloaded", undefined]]) {
+    const warm = [];
+    for (let at = 0; at < 5; at++) warm.push(await firstLines(page, to));
+    say(`first lines, warm, ${how}, the median of 5`, `${Math.round(warm.sort((one, other) => one - other)[2])} ms`);
+  }
   await context.close();
 }
 
@@ -57,15 +63,14 @@ async function searching(browser, url) {
 
 async function scrolling(browser, site) {
   const page = await browser.newPage({ viewport: { width: 1440, height: 900 } });
-  await page.goto(`${site.url}#t=2h`);
-  await page.locator(".lines li[data-at]").first().waitFor();
+  await firstLines(page, `${site.url}#t=2h`);
   const found = await page.evaluate(async (wanted) => {
     const box = document.querySelector(".scroll");
     const frames = [];
     let [last, at] = [performance.now(), 0];
     while (at < wanted) {
       const now = await new Promise(requestAnimationFrame);
-      frames.push(now - last);
+      frames.push(Math.round(now - last));
       last = now;
       box.scrollTop += 4000;
       at = Number([...document.querySelectorAll(".lines li[data-at]")].at(-1)?.dataset.at ?? 0);

@@ -39,7 +39,8 @@ async function startCluster(binary, dir, count) {
     const peer = `127.0.0.1:${await freeUdpPort()}`;
     members.push(await startNode(binary, join(dir, `n${at}`), [], ["--name", `n${at}`, "--peer-listen", peer, ...joining]));
     if (at === 0) joining = ["--join", `${token}@${peer}`];
-    while (!(await fetch(`http://127.0.0.1:${members[at].port}/ready`)).ok) await new Promise((done) => setTimeout(done, 200));
+    const signal = AbortSignal.timeout(PATIENCE_MS);
+    while (!(await fetch(`http://127.0.0.1:${members[at].port}/ready`, { signal })).ok) await new Promise((done) => setTimeout(done, 200));
   }
   return members;
 }
@@ -66,6 +67,7 @@ function own(answer, file, version) {
   const kinds = { html: "text/html; charset=utf-8", js: "text/javascript; charset=utf-8", css: "text/css; charset=utf-8", svg: "image/svg+xml" };
   const packed = join(PAGE, `${file}.gz`);
   const isPacked = existsSync(packed);
+  answer.setHeader("Cross-Origin-Opener-Policy", "same-origin");
   answer.writeHead(200, { "Content-Type": kinds[file.split(".")[1]], "Cache-Control": version ? "max-age=31536000, immutable" : "no-cache", ...(isPacked && { "Content-Encoding": "gzip" }) });
   answer.end(readFileSync(isPacked ? packed : join(PAGE, file)));
 }

@@ -81,12 +81,10 @@ export function write(search: Search, isSaved = false): string {
   }
   add("by", search.by);
   add("page", search.page);
-  add("zone", zone.name !== ownZone && zone.name);
+  add("zone", zone.name);
   add("tenant", tenant.name);
   return new URLSearchParams(pairs).toString();
 }
-
-const ownZone = zone.name;
 
 function readColumns(text: string): Column[] {
   const columns = text.split(",").map((part) => part.split("~"));
@@ -98,7 +96,7 @@ function readColumns(text: string): Column[] {
 export function read(hash: string, isFresh: boolean): Search {
   const given = new URLSearchParams(hash.replace(/^#/, ""));
   const get = (name: string): string => given.get(name) ?? "";
-  zone.name = isZone(get("zone")) ? get("zone") : ownZone;
+  zone.name = isZone(get("zone")) ? get("zone") : "";
   tenant.name = get("tenant");
   const words = get("t");
   const [from, to] = [Date.parse(get("from")), Date.parse(get("to"))];

@@ -2,6 +2,7 @@
 
 import { Component, type JSX } from "preact";
 import type { Counts } from "./counts";
+import { grouped } from "./number";
 import { brief, DAY, dayShort, HOUR, lasted, MINUTE, minutes, clock, offset, SECOND, zone } from "./when";
 
 interface Props {
@@ -107,7 +108,7 @@ export class Bars extends Component<Props, State> {
     const pointed = bars[over];
     const count = pointed ? pointed.error + pointed.warn + pointed.other : 0;
     const bad = pointed ? [pointed.error && `${pointed.error} errors`, pointed.warn && `${pointed.warn} warnings`].filter(Boolean).join(", ") : "";
-    const says = pointed ? `${brief(pointed.at)}: ${count.toLocaleString("en")}${bad && `, ${bad}`}` : counts.total ? `up to ${most.toLocaleString("en")} in ${lasted(step)}` : "";
+    const says = pointed ? `${brief(pointed.at)}: ${grouped(count)}${bad && `, ${bad}`}` : counts.total ? `up to ${grouped(most)} in ${lasted(step)}` : "";
     const height = (lines: number): number => (lines ? Math.max(1, (lines / most) * HEIGHT) : 0);
     const stack = bars.map((bar, at) => {
       const [error, warn, other] = [height(bar.error), height(bar.warn), height(bar.other)];

@@ -4,7 +4,7 @@ import { Component, type JSX } from "preact";
 import { mistake, offers, spoken, type Offer, type Offers } from "./complete";
 import type { Facet } from "./counts";
 import { isLogQL, type Kept } from "./query";
-import { dayName, last, readRange, shown, zone, type Range } from "./when";
+import { ownZone, dayName, last, readRange, shown, zone, type Range } from "./when";
 
 interface Props {
   own(box: Box): void;
@@ -217,7 +217,7 @@ export class Box extends Component<Props, State> {
           {!time && <li><button type="button" onClick={() => this.chooseTime(readRange("today")[0]?.range ?? last("24h"))}>Today</button><small>{dayName(Date.now())}</small></li>}
           {!time && <li><button type="button" onClick={() => this.chooseTime(last("all"))}>Everything</button><small>or type all</small></li>}
         </ul>
-        <label>Times are those of <select value={zone.name} onChange={(event) => this.props.chooseZone(event.currentTarget.value)}>
+        <label>Times are those of <select value={zone.name || ownZone()} onChange={(event) => this.props.chooseZone(event.currentTarget.value)}>
           {zones().map((name) => <option key={name} value={name}>{name}</option>)}
         </select></label>
       </div>
@@ -227,7 +227,7 @@ export class Box extends Component<Props, State> {
 
 function zones(): string[] {
   const all = Intl.supportedValuesOf?.("timeZone") ?? [];
-  return [...new Set([zone.name, Intl.DateTimeFormat().resolvedOptions().timeZone, "UTC", ...all])];
+  return [...new Set([zone.name || ownZone(), ownZone(), "UTC", ...all])];
 }
 
 /** What the node says of a mistake, without the place, which is underlined. */

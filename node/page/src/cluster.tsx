@@ -3,6 +3,7 @@
 import { Component, type JSX } from "preact";
 import { ask, needsLogin, Refused, text } from "./api";
 import { Login } from "./login";
+import { grouped } from "./number";
 import { SERVICE } from "./query";
 import { Rules } from "./rules";
 import { Sources } from "./sources";
@@ -127,7 +128,7 @@ export class Cluster extends Component<{ search(query: string): void }, State> {
         {alone && <><h1>This node stands alone</h1>
           <p>It keeps every line once. Three nodes keep each line three times, and go on when one fails: see <code>grapevine cluster --help</code>.{disk !== undefined && ` Its disk is ${Math.round(100 * disk)} % full.`}</p></>}
         {ring && this.members(ring, linesADay)}
-        {linesADay > 0 && <><h2>Lines</h2><p>{linesADay.toLocaleString("en")} came in the last 24 hours, {(linesADay / 86_400).toLocaleString("en", { maximumSignificantDigits: 2 })} a second.</p></>}
+        {linesADay > 0 && <><h2>Lines</h2><p>{grouped(linesADay)} came in the last 24 hours, {(linesADay / 86_400).toLocaleString("en", { maximumSignificantDigits: 2 })} a second.</p></>}
         <Rules search={this.props.search} />
         <Sources search={this.props.search} />
         {workers && <><h2>Background work</h2><p>{busy.length ? busy.map(({ name, about, state }) => `${name} is ${state}: it ${about}`).join("; ") : "Nothing runs, and nothing is paused."}</p></>}

@@ -2,6 +2,7 @@
 
 import { ask } from "./api";
 import type { Facet } from "./counts";
+import { grouped } from "./number";
 import { isLogQL, LEVEL, SERVICE, type Kept } from "./query";
 
 export interface Offer {
@@ -101,7 +102,7 @@ function ofWord(text: string, facets: readonly Facet[]): Offers {
   if (word.length < 2) return NONE;
   const items = facets.flatMap(({ name, values }) => values.filter(([value]) => value.toLowerCase().includes(word.toLowerCase())).slice(0, 3).map(([value, count]) => ({
     text: `${spoken(name)} is ${value}`,
-    says: `${count.toLocaleString("en")} lines`,
+    says: `${grouped(count)} lines`,
     keep: { name, value, not: false, source: name === LEVEL ? "line" : "label" } as const,
   })));
   return { from: text.length - word.length, items: items.slice(0, 5) };

@@ -4,6 +4,7 @@ import { Component, type JSX } from "preact";
 import { ask, base, type StreamsAnswer } from "./api";
 import { labelNames, near, spoken } from "./complete";
 import { clean, hostOf, linesOf, serviceOf, type Line } from "./line";
+import { grouped } from "./number";
 import { countOf, page } from "./page";
 import type { Search } from "./address";
 import { isLogQL, logql, type Kept } from "./query";
@@ -110,7 +111,7 @@ export class Nothing extends Component<{ readonly search: Search }, State> {
             {ways.map(({ says, changes, count, newest }) => (
               <tr key={says}>
                 <td><button type="button" class="do" onClick={() => page.go(changes)}>{says}</button></td>
-                <td class="n">{count.toLocaleString("en")}</td>
+                <td class="n">{grouped(count)}</td>
                 <td class="fill"><code>{newest && [newest.ms < Date.now() - DAY ? new Date(newest.ms).toISOString().slice(0, 10) : minutes(newest.ms), hostOf(newest), serviceOf(newest), clean(newest.text).slice(0, 160)].filter(Boolean).join(" ")}</code></td>
               </tr>
             ))}

@@ -5,9 +5,9 @@ import { linesOf, sorted, type Line } from "./line";
 import { DAY, HOUR, MINUTE } from "./when";
 
 const PATH = "loki/api/v1/query_range";
-/** The first page fills a screen; those after it are read ahead. */
+/** The first page fills a screen; those after it are read ahead, and are taken in within a frame. */
 const FIRST = 200;
-const PAGE = 1000;
+const PAGE = 500;
 /** Lines and characters that are kept; beyond, those farthest from the reader go, and come back when scrolled to. */
 const LINES_MAX = 200_000;
 const CHARACTERS_MAX = 40_000_000;

@@ -2,6 +2,7 @@
 
 import type { JSX } from "preact";
 import type { Around, Search, View } from "./address";
+import { grouped } from "./number";
 import { Download } from "./save";
 import { hostLabel } from "./line";
 import { AROUND_MS, page } from "./page";
@@ -9,7 +10,7 @@ import { clock, brief, lasted, SECOND } from "./when";
 
 const WAYS: readonly (readonly [View, string])[] = [["lines", "Lines"], ["patterns", "Patterns"], ["values", "Top values"], ["chart", "Chart"]];
 
-const many = (count: number, one: string): string => `${count.toLocaleString("en")} ${one}${count === 1 ? "" : "s"}`;
+const many = (count: number, one: string): string => `${grouped(count)} ${one}${count === 1 ? "" : "s"}`;
 
 /** What is missing, once and in few words. */
 export function missing(): string {

@@ -20,9 +20,13 @@ let made = 0;
 
 const nanoseconds = (t: string): string => t.padStart(19, "0");
 
+/** Of most lines the node knows nothing but one of a few levels: they share what says so. */
+const LEVELS = new Map(["unknown", "debug", "info", "warn", "error"].map((level) => [level, { [LEVEL]: level }]));
+const shared = (more: Labels): Labels => (Object.keys(more).length === 1 && LEVELS.get(more[LEVEL] ?? "")) || more;
+
 export function line(t: string, text: string, stream: Labels, more?: Labels): Line {
   const padded = nanoseconds(t);
-  return { id: ++made, t: padded, ms: Number(padded.slice(0, -6)), text, stream, more };
+  return { id: ++made, t: padded, ms: Number(padded.slice(0, -6)), text, stream, more: more && shared(more) };
 }
 
 /** The lines of an answer, newest first. */

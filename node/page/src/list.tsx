@@ -5,6 +5,7 @@ import { Component, type JSX } from "preact";
 import type { Column } from "./address";
 import { Columns } from "./columns";
 import { BREAK, breaks, clean, coloured, cut, fieldOf, folded, hostOf, inked, levelShown, pieces, rowsOf, serviceOf, SHOWN_MAX, tone, type Line, type Piece } from "./line";
+import { grouped } from "./number";
 import { isTold, type Row } from "./rows";
 import { clock } from "./when";
 
@@ -51,7 +52,6 @@ export interface Shown {
 }
 
 interface Place {
-  top: number;
   height: number;
   width: number;
   character: number;
@@ -66,11 +66,12 @@ interface Widths {
 }
 
 export class List extends Component<Shown, Place> {
-  override state: Place = { top: 0, height: 0, width: 1000, character: 7.5, isNarrow: false };
+  override state: Place = { height: 0, width: 1000, character: 7.5, isNarrow: false };
   private box: HTMLDivElement | null = null;
   private readonly resized = new ResizeObserver(() => this.measure());
   private offsets = new Float64Array(1);
   private laidOut = "";
+  private hasOnlyGrown = false;
   private rows: readonly Row[] = [];
   private heights = new WeakMap<Line, number>();
   private widths: Widths = { host: 0, service: 0, level: 0 };
@@ -79,12 +80,15 @@ export class List extends Component<Shown, Place> {
   private hasScrolled = false;
   /** Elements that are used again for other rows: to change a text is cheaper than to make an element. */
   private pool = 1;
+  /** How far it is scrolled. */
+  private top = 0;
+  /** For where rows are drawn, which, and one that had the first element. */
+  private drawn = { top: 0, ahead: 0, first: 0, last: 0, origin: 0 };
 
   override componentDidMount(): void {
     this.props.own(this);
     if (this.box) this.resized.observe(this.box);
     this.measure();
-    void document.fonts.ready.then(() => this.measure());
   }
 
   override componentWillUnmount(): void {
@@ -134,7 +138,7 @@ export class List extends Component<Shown, Place> {
 
   private wholeText(line: Line): string {
     const left = line.text.length - SHOWN_MAX;
-    return clean(line.text) + (left > 0 ? ` … and ${left.toLocaleString("en")} characters more: copy or download the line` : "");
+    return clean(line.text) + (left > 0 ? ` … and ${grouped(left)} characters more: copy or download the line` : "");
   }
 
   /** Where each row begins. */
@@ -147,11 +151,11 @@ export class List extends Component<Shown, Place> {
     const isSame = key === this.laidOut;
     if (!isSame) this.heights = new WeakMap();
     const characters = this.characters;
-    const offsets = new Float64Array(rows.length + 1);
+    const offsets = rows.length < this.offsets.length ? this.offsets : new Float64Array(2 * rows.length + 1);
     // Rows that were added at the end move none of those before them.
     const known = this.rows.length;
     const isLonger = isSame && known > 0 && rows.length > known && rows[0] === this.rows[0] && rows[known - 1] === this.rows[known - 1];
-    if (isLonger) offsets.set(this.offsets);
+    if (isLonger && offsets !== this.offsets) offsets.set(this.offsets);
     let at = isLonger ? (this.offsets[known] ?? 0) : 0;
     for (let place = isLonger ? known : 0; place < rows.length; place++) {
       offsets[place] = at;
@@ -159,7 +163,7 @@ export class List extends Component<Shown, Place> {
       if (row) at += this.heightOf(row, characters);
     }
     offsets[rows.length] = at;
-    [this.rows, this.laidOut, this.offsets] = [rows, key, offsets];
+    [this.rows, this.laidOut, this.offsets, this.hasOnlyGrown] = [rows, key, offsets, isLonger];
   }
 
   /** Columns are as wide as what stands in them, and never become narrower while one reads. */
@@ -186,25 +190,24 @@ export class List extends Component<Shown, Place> {
     return Math.min(low, Math.max(0, this.rows.length - 1));
   }
 
-  override getSnapshotBeforeUpdate(): null {
-    return null;
-  }
-
   override componentDidUpdate(before: Readonly<Shown>): void {
     const { box } = this;
     if (!box) return;
     const { rows, centre, selected, isTop } = this.props;
+    // Rows that come below those in sight change nothing there.
+    const isBelow = this.hasOnlyGrown && this.drawn.last <= before.rows.length;
+    const hasMoved = rows !== before.rows && !isBelow;
     if (centre && !this.hasScrolled) {
       const at = rows.indexOf(centre);
       if (at >= 0) this.scrollTo((this.offsets[at] ?? 0) - (box.clientHeight - this.heightOf(centre, this.characters)) / 2);
-    } else if (rows !== before.rows && this.anchor && !(isTop && box.scrollTop < 2)) {
+    } else if (hasMoved && this.anchor && !(isTop && box.scrollTop < 2)) {
       // What one reads stays where it is, whatever comes above it.
       const at = rows.indexOf(this.anchor.row);
       if (at >= 0) this.scrollTo((this.offsets[at] ?? 0) + this.anchor.below);
     }
     if (selected && selected !== before.selected) this.reveal(selected);
-    if (before.rows !== rows) this.remember();
-    if (!before.rows.length && rows.length && !performance.getEntriesByName("first lines").length) performance.mark("first lines");
+    if (hasMoved || !this.anchor) this.remember();
+    if (rows.length && !performance.getEntriesByName("first lines").length) performance.mark("first lines");
   }
 
   private scrollTo(top: number): void {
@@ -212,7 +215,8 @@ export class List extends Component<Shown, Place> {
     const wanted = Math.max(0, Math.round(top));
     if (!box || Math.abs(box.scrollTop - wanted) < 1) return;
     box.scrollTop = wanted;
-    this.setState({ top: box.scrollTop });
+    this.top = box.scrollTop;
+    this.forceUpdate();
   }
 
   private reveal(line: Line): void {
@@ -238,12 +242,16 @@ export class List extends Component<Shown, Place> {
   private readonly onScroll = (): void => {
     const { box } = this;
     if (!box) return;
-    const isMoved = Math.abs(box.scrollTop - this.state.top) > 1;
-    this.setState({ top: box.scrollTop });
+    // Before anything is changed: afterwards each question would have the page laid out.
+    const { scrollTop, scrollHeight, clientHeight } = box;
+    const isMoved = Math.abs(scrollTop - this.top) > 1;
+    this.top = scrollTop;
     this.remember();
-    if (isMoved) this.props.scrolled(box.scrollTop < 2);
-    if (box.scrollHeight - box.scrollTop - box.clientHeight < NEAR && box.scrollTop > 0) this.props.older();
-    if (box.scrollTop < NEAR && this.props.centre) this.props.newer();
+    if (isMoved) this.props.scrolled(scrollTop < 2);
+    if (scrollHeight - scrollTop - clientHeight < NEAR && scrollTop > 0) this.props.older();
+    if (scrollTop < NEAR && this.props.centre) this.props.newer();
+    // Still in this frame, unless the whole page is drawn in it.
+    requestAnimationFrame(() => this.drawn.top !== this.top && this.forceUpdate());
   };
 
   private readonly onWheel = (event: WheelEvent): void => {
@@ -305,9 +313,13 @@ export class List extends Component<Shown, Place> {
   override render(): JSX.Element {
     this.layOut();
     const { rows, label, end, centre, columns } = this.props;
-    const { top, height } = this.state;
-    const first = Math.max(0, this.indexAt(top) - AHEAD);
-    const last = Math.min(rows.length, this.indexAt(top + height) + 1 + AHEAD);
+    const { top, state: { height } } = this;
+    const [upper, lower] = [this.indexAt(top), this.indexAt(top + height) + 1];
+    // After a leap no row stays: the elements keep their order, and nobody is about to see what lies beyond the edges.
+    const isLeap = upper >= this.drawn.last || lower <= this.drawn.first;
+    const ahead = isLeap ? 0 : top === this.drawn.top ? this.drawn.ahead : AHEAD;
+    const [first, last] = [Math.max(0, upper - ahead), Math.min(rows.length, lower + ahead)];
+    this.drawn = { top, ahead, first, last, origin: isLeap ? first : this.drawn.origin };
     const all = this.offsets[rows.length] ?? 0;
     this.pool = Math.max(this.pool, last - first);
     const kinds = `lines${centre ? " around" : ""}${this.props.whole ? " whole" : ""}${columns.length ? " fields" : ""}`;
@@ -347,7 +359,7 @@ export class List extends Component<Shown, Place> {
     // Most rows are one run of text, padded to its columns: to lay out a grid for each takes several times as long.
     const fit = isPlain ? padded : (text: string): string => text;
     return (
-      <li key={at % this.pool} data-at={at} class={`${isHere ? "here " : ""}${isPlain ? "plain " : ""}${centre ? this.props.near(row) : ""}`}
+      <li key={(at + this.pool - (this.drawn.origin % this.pool)) % this.pool} data-at={at} class={`${isHere ? "here " : ""}${isPlain ? "plain " : ""}${centre ? this.props.near(row) : ""}`}
         aria-current={isHere ? "true" : undefined} style={{ height: `${(this.offsets[at + 1] ?? 0) - (this.offsets[at] ?? 0) - (row === centre ? 6 : 0)}px` }}>
         <a href={this.props.link(row)} title="What was around it">{clock(row.ms)}</a>
         {isPlain && SPACE}

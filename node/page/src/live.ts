@@ -43,6 +43,8 @@ export class Live {
   private lostAt = 0;
   /** Since when a member may have taken in lines unheard. */
   private gapAt = 0;
+  /** How often the tail has said so. */
+  private warned = 0;
   /** Lines that were shown, with their times: all of those after `knownFrom`. */
   private seen = new Map<string, number>();
   private knownFrom: number;
@@ -105,8 +107,10 @@ export class Live {
   /** Fetches what came since the last line, while what comes now is held back. */
   private async fill(): Promise<void> {
     this.isFilling = true;
+    const { warned } = this;
     const [from, lostAt] = [Math.min(this.since - LATE, Math.max(this.gapAt || Infinity, this.knownFrom)), this.lostAt];
     const found: Line[] = [];
+    let isWhole = true;
     try {
       let cursor = "start";
       const end = toNs(Date.now() + LATE).toString();
@@ -114,6 +118,7 @@ export class Live {
         const params = { query: this.query, start: toNs(from).toString(), end, limit: PAGE, direction: "backward", cursor };
         const answer = await ask<StreamsAnswer>("loki/api/v1/query_range", params, this.stopping.signal);
         found.push(...linesOf(answer));
+        isWhole &&= !answer.warnings?.length;
         cursor = answer.data.next ?? "";
       }
     } catch (error) {
@@ -127,6 +132,7 @@ export class Live {
     }
     this.isFilling = false;
     this.lostAt = 0;
+    if (isWhole && warned === this.warned) this.gapAt = 0;
     this.retry = RETRY_MIN;
     this.heard.state("following", "");
     const count = this.take(found);
@@ -144,7 +150,7 @@ export class Live {
       this.batch = 0;
       if (!this.isFilling && !this.ended) this.take(this.held.splice(0));
     }, BATCH_MS);
-    if (frame.warnings) this.gapAt ||= Date.now() - UNNOTICED;
+    if (frame.warnings) [this.gapAt, this.warned] = [this.gapAt || Date.now() - UNNOTICED, this.warned + 1];
     if ((frame.dropped_entries?.length || frame.warnings) && !this.isFilling) void this.fill();
   }
 

@@ -193,12 +193,14 @@ function App(): JSX.Element {
   );
 }
 
-let isDrawing = false;
+let [isDrawing, isOpening] = [false, true];
 function draw(): void {
   if (isDrawing) return;
   isDrawing = true;
-  requestAnimationFrame(() => {
+  // The first lines do not wait for a frame.
+  (isOpening ? queueMicrotask : requestAnimationFrame)(() => {
     isDrawing = false;
+    isOpening &&= Boolean(page.feed?.isReading && !page.feed.lines.length);
     const { search } = page;
     document.title = `${search.text || (search.kept[0]?.value ?? "All lines")}, ${search.live ? "live" : shown(search.range).toLowerCase()}: Grapevine`;
     render(<App />, root);

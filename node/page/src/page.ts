@@ -21,6 +21,9 @@ const FIRST_LINE_MS = 1500;
 /** How long the lines of the last search stay while those of the next one are looked for. */
 const STAY_MS = 1000;
 
+/** How long counting leaves the machine to the lines that were just found. */
+const COUNT_AFTER_MS = 50;
+
 /** What is known of a line's surroundings. */
 export interface Surroundings {
   readonly line: Line;
@@ -183,7 +186,9 @@ class Page {
     }
     if (!feed.lines.length && this.isEmpty !== false) void this.lookForFirst(turn);
     else this.isEmpty = false;
-    await counts.count();
+    // The lines are drawn first.
+    await new Promise((done) => setTimeout(done, COUNT_AFTER_MS));
+    if (turn === this.turn) await counts.count();
   }
 
   /** Whether there is any line; if not, it is waited for. */

@@ -6,6 +6,7 @@ import type { Column } from "./address";
 import { spoken } from "./complete";
 import type { Facet, Valued } from "./counts";
 import { patternOf, tone, type Line } from "./line";
+import { grouped } from "./number";
 import { countOf, page } from "./page";
 import { LEVEL, quoted, SERVICE, type Kept, type Source } from "./query";
 import { HOUR } from "./when";
@@ -35,7 +36,7 @@ export function Values(props: { name: string; source: Source; values: readonly V
           <li key={value}>
             <button type="button" class="value" onClick={() => keep(kept(value, false))}>{name === LEVEL && <i class={tone(value)} />}{isPath(value) ? <span class="path"><bdi>{value}</bdi></span> : value}</button>
             <button type="button" class="not" onClick={() => keep(kept(value, true))}>not<span class="unseen"> {value}</span></button>
-            <small>{count.toLocaleString("en")}</small>
+            <small>{grouped(count)}</small>
           </li>
         ))}
       </ul>

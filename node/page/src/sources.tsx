@@ -4,6 +4,7 @@ import { Component, type JSX } from "preact";
 import { ask, type NumbersAnswer, type StreamsAnswer } from "./api";
 import { labelNames } from "./complete";
 import { HOSTS, linesOf } from "./line";
+import { grouped } from "./number";
 import { quoted } from "./query";
 import { DAY, lasted, MINUTE } from "./when";
 
@@ -70,8 +71,8 @@ export class Sources extends Component<Props, { label?: string; sources?: Source
           <tbody>{sources.slice(0, SHOWN_MAX).map((source) => (
             <tr key={source.name}>
               <td><button type="button" class="do" onClick={() => this.props.search(`{${label}=${quoted(source.name)}}`)}>{source.name}</button></td>
-              <td class="n">{source.inDay.toLocaleString("en")}</td>
-              <td class="n">{source.now.toLocaleString("en")}</td>
+              <td class="n">{grouped(source.inDay)}</td>
+              <td class="n">{grouped(source.now)}</td>
               <td class="n">{source.lag !== undefined && `${lasted(source.lag)} ago`}</td>
               <td class="fill warn">{isSilent(source) && "has fallen silent"}</td>
             </tr>

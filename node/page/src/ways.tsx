@@ -6,6 +6,7 @@ import { ask, Refused, type Labels, type NumbersAnswer, type Series } from "./ap
 import { spoken, labelNames } from "./complete";
 import { inBars, type Valued } from "./counts";
 import { tone } from "./line";
+import { grouped } from "./number";
 import { LEVEL, quoted, SERVICE, words, type Kept } from "./query";
 import type { Range } from "./when";
 import { brief, minutes, SECOND, zone } from "./when";
@@ -97,7 +98,7 @@ export class Patterns extends Asking<Asked & { readonly text: string; search(que
           <thead><tr><th scope="col" class="n">lines</th><th scope="col">since</th><th scope="col">level</th><th scope="col">lines like this</th></tr></thead>
           <tbody>{answer.patterns.map((one) => (
             <tr key={`${one.level} ${one.text}`}>
-              <td class="n">{one.count.toLocaleString("en")}</td>
+              <td class="n">{grouped(one.count)}</td>
               <td>{one.isNew ? <b class="new">new, {brief(one.first)}</b> : "before"}</td>
               <td class={tone(one.level)}>{one.level === "unknown" ? "" : one.level}</td>
               <td class="fill"><button type="button" class="code" onClick={() => this.props.search(`{${SERVICE}=~".+"} |> ${quoted(`<_>${one.text}<_>`.replaceAll("<_><_>", "<_>"))}`)}>{one.text}</button></td>
@@ -152,7 +153,7 @@ export class TopValues extends Asking<ByProps & { keep(kept: Kept): void }, Valu
           <tbody>{answer.map(([value, count]) => (
             <tr key={value}>
               <td>{value ? <button type="button" class="do" onClick={() => keep({ name: by, value, not: false, source: by === LEVEL ? "line" : "label" })}>{value}</button> : <small>none</small>}</td>
-              <td class="n">{count.toLocaleString("en")}</td>
+              <td class="n">{grouped(count)}</td>
               <td class="n">{((100 * count) / all).toFixed(1)} %</td>
               <td class="fill"><svg class="share" viewBox="0 0 100 1" preserveAspectRatio="none" aria-hidden="true"><rect width={(100 * count) / most} height="1" /></svg></td>
             </tr>
@@ -232,7 +233,7 @@ export class Chart extends Asking<ChartProps, Series[]> {
     });
     const axis = { stroke: colour("--low"), grid: { stroke: colour("--rule"), width: 1 }, ticks: { show: false }, font: "11px Inter, system-ui, sans-serif" };
     this.plot = new drawer({
-      width: box.clientWidth, height: 320, legend: { show: false }, tzDate: (at) => drawer.tzDate(new Date(at * SECOND), zone.name),
+      width: box.clientWidth, height: 320, legend: { show: false }, tzDate: (at) => (zone.name ? drawer.tzDate(new Date(at * SECOND), zone.name) : new Date(at * SECOND)),
       cursor: { drag: { x: true, y: false, setScale: false }, points: { size: 6 } },
       axes: [{ ...axis, values: (_, splits) => splits.map((at) => (splits.length && (splits.at(-1) ?? 0) - (splits[0] ?? 0) > 86_400 ? brief(at * SECOND, 0) : minutes(at * SECOND))) }, { ...axis, size: 56 }],
       series: [{}, ...shown.map((_, at) => ({ stroke: colour(COLOURS[at] ?? "--low"), width: 1.5, points: { show: times.length < 3 } }))],

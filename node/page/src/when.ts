@@ -12,14 +12,17 @@ export interface Range {
   readonly to: number;
 }
 
-export const zone = { name: Intl.DateTimeFormat().resolvedOptions().timeZone || "UTC" };
+/** Empty for the browser's own, which needs no `Intl`: its first use holds up the first lines. */
+export const zone = { name: "" };
+/** What the browser's own zone is called. */
+export const ownZone = (): string => Intl.DateTimeFormat().resolvedOptions().timeZone || "UTC";
 
 const formats = new Map<string, Intl.DateTimeFormat>();
 
 function format(options: Intl.DateTimeFormatOptions): Intl.DateTimeFormat {
   const key = zone.name + JSON.stringify(options);
   let found = formats.get(key);
-  if (!found) formats.set(key, (found = new Intl.DateTimeFormat("en-GB", { ...options, timeZone: zone.name })));
+  if (!found) formats.set(key, (found = new Intl.DateTimeFormat("en-GB", { ...options, timeZone: zone.name || undefined })));
   return found;
 }
 
@@ -35,12 +38,13 @@ export function offset(at: number): number {
 }
 
 function lookUp(quarter: number): number {
+  const moment = quarter * 15 * MINUTE;
+  if (!zone.name) return -new Date(moment).getTimezoneOffset() * MINUTE;
   const key = `${zone.name} ${quarter}`;
   const known = offsets.get(key);
   if (known !== undefined) return known;
   if (offsets.size > 10_000) offsets.clear();
   const part: Record<string, number> = {};
-  const moment = quarter * 15 * MINUTE;
   const fields = { year: "numeric", month: "numeric", day: "numeric", hour: "numeric", minute: "numeric", second: "numeric", hourCycle: "h23" } as const;
   for (const { type, value } of format(fields).formatToParts(moment)) part[type] = Number(value);
   const shown = Date.UTC(part.year ?? 0, (part.month ?? 1) - 1, part.day, part.hour, part.minute, part.second);

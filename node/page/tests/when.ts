@@ -72,3 +72,11 @@ test("a moment says its day only where it is not today's", () => {
   assert.equal(brief(NOW - 60_000, NOW), "15:09:44");
   assert.equal(brief(Date.parse("2026-12-17T14:00:00Z"), NOW), "17 Dec 15:00");
 });
+
+test("the browser's own zone is the same with its name and without, in summer and in winter", () => {
+  const read = (name: string): unknown[] => {
+    zone.name = name;
+    return ["2026-07-01 12:00", "2026-12-01 12:00"].map((text) => readMoment(text));
+  };
+  assert.deepEqual(read(""), read("Europe/Berlin"));
+});
