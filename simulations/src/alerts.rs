@@ -2,7 +2,7 @@
 //!
 //! Each alarm is a line of its own, and so an alert of its own. Once all faults are over, people were told once that it
 //! fires and once that it does not any more, whoever died meanwhile. A message may come twice only where something was wrong,
-//! at that moment, with a member that sent it: it may have sent it and told nobody.
+//! at that moment, with the member that sent it first: it may have sent it and told nobody.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,7 +26,7 @@ pub const RULES: &str = "name: alarms\ninterval: 5s\nrules:\n- alert: Alarm\n  e
 pub const RECEIVERS: &str =
     "group_by = ['alarm']\ngroup_interval = '1s'\n\n[receivers.people]\nwebhook = 'http://people.invalid/'\n";
 /// So long before and after something was wrong with a member others may not know what it did.
-const UNHEARD: Duration = Duration::from_secs(10);
+const UNHEARD: Duration = Duration::from_secs(1);
 /// So long after something was wrong with a member it may still be told how alerts were before.
 const UNTOLD: Duration = Duration::from_secs(90);
 
@@ -70,8 +70,7 @@ impl Known {
         if all.is_empty() && !self.told.get(&alarm).into_iter().flatten().any(is_late) {
             return Some(format!("nobody was told that alarm {alarm} {what}"));
         }
-        let is_excused = |telling: &Telling| self.was_unwell(telling.node, telling.at, UNHEARD);
-        let twice = all.windows(2).find(|pair| !pair.iter().any(|telling| is_excused(telling)))?;
+        let twice = all.windows(2).find(|pair| !self.was_unwell(pair[0].node, pair[0].at, UNHEARD))?;
         let [first, second] =
             [twice[0], twice[1]].map(|telling| format!("node {} at {:.1?}", telling.node, telling.at));
         Some(format!("people were told twice that alarm {alarm} {what}: by {first}, and by {second}"))

@@ -12,10 +12,12 @@ use grapevine_logql::template::{Data, Template};
 
 use crate::group::{Group, Rule};
 use crate::recorded::LABEL;
-use crate::{Labels, SECOND, cut, fingerprint, late};
+use crate::{Labels, SECOND, cut, fingerprint};
 
 /// How long a resolved alert is remembered, ns.
 pub const RESOLVED_FOR: i64 = 15 * 60 * SECOND;
+/// How long a late alert fires, ns: until receivers have been told that gather what they are told.
+pub const LATE_FIRES_FOR: i64 = 30 * 60 * SECOND;
 /// Alerts of one rule, unless its group says less: more are a mistake in the rule, and nobody could read them.
 pub const ALERTS_MAX: usize = 10_000;
 /// Bytes of a label or an annotation that a template gives.
@@ -138,7 +140,7 @@ pub fn evaluate(
             Phase::Resolved => !seen && at.saturating_sub(alert.resolved_at) <= RESOLVED_FOR,
             // Its samples are of the past.
             Phase::Firing if alert.late_at != 0 => {
-                if at.saturating_sub(alert.late_at) >= late::FIRES_FOR {
+                if at.saturating_sub(alert.late_at) >= LATE_FIRES_FOR {
                     (alert.phase, alert.resolved_at) = (Phase::Resolved, at);
                 }
                 true

@@ -223,6 +223,9 @@ impl Facts {
 
     /// Notes what is so from now on.
     pub fn put(&mut self, key: Key, what: What, now: i64, by: u64) {
+        // Who could not tell may be cut off: what it repeats must not count for more than what others found out meanwhile.
+        let is_unsure = matches!(&what, What::Group(state) if state.is_unsure());
+        let now = if is_unsure { now.saturating_sub(KEPT_FOR / 2) } else { now };
         let after = self.0.get(&key).map_or(i64::MIN, |known| known.at.saturating_add(1));
         self.0.insert(key, Fact { at: now.max(after), by, what });
     }
@@ -274,6 +277,7 @@ mod tests {
 
     use super::{Fact, Facts, Key, SILENCE_KEPT_FOR, Told, What};
     use crate::silence::Silence;
+    use crate::state::{GroupState, Health, RuleState};
 
     /// Who writes twice at once writes the same.
     fn facts() -> impl Strategy<Value = Facts> {
@@ -320,5 +324,18 @@ mod tests {
         assert_eq!(facts.silences("t").count(), 1);
         facts.forget(7 + SILENCE_KEPT_FOR);
         assert!(facts.is_empty());
+    }
+
+    #[test]
+    fn who_could_not_tell_does_not_undo_what_another_found_out_before() {
+        let key = Key::Group { tenant: "t".into(), namespace: "n".into(), group: "g".into() };
+        let put = |facts: &Facts, health, now| {
+            let (mut facts, rules) = (facts.clone(), vec![RuleState { health, ..RuleState::default() }]);
+            facts.put(key.clone(), What::Group(GroupState { rules, ..GroupState::default() }), now, 1);
+            facts
+        };
+        let common = put(&Facts::default(), Health::Good, 100);
+        let (sure, unsure) = (put(&common, Health::Good, 200), put(&common, Health::Unsure, 300));
+        assert_eq!((both(&sure, &unsure), both(&common, &unsure)), (sure, unsure));
     }
 }

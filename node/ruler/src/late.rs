@@ -8,15 +8,15 @@ use bincode::{Decode, Encode};
 use grapevine_logql::ast::{BinaryOp, Expr, RangeAggregation, RangeOp, SampleExpr};
 use grapevine_logql::selector::Selector;
 
+pub use crate::evaluate::LATE_FIRES_FOR as FIRES_FOR;
 use crate::evaluate::{ALERTS_MAX, Alert, Phase};
 use crate::rehearse::Rehearsal;
+pub use crate::state::Fired;
 use crate::state::RuleState;
 use crate::{Labels, SECOND, rfc3339};
 
 /// The label that marks an alert as late: its value is when it would have begun to fire.
 pub const LABEL: &str = "late";
-/// How long a late alert fires, ns: until receivers have been told that gather what they are told.
-pub const FIRES_FOR: i64 = 30 * 60 * SECOND;
 /// How long it is known that lines came late, ns: by then each group was looked at.
 pub const KNOWN_FOR: i64 = 2 * 3600 * SECOND;
 /// The most that lines can be late, ns: for so long it is remembered when alerts fired.
@@ -35,17 +35,6 @@ pub struct Late {
     pub to: i64,
     /// When they came, ns.
     pub came_at: i64,
-}
-
-/// A time for which an alert fired.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Fired {
-    /// Which.
-    pub alert: u64,
-    /// Since when there were samples, ns.
-    pub from: i64,
-    /// Until when it fired, ns; 0 if it still does.
-    pub to: i64,
 }
 
 /// The first and the last moment at which an alert is to be looked at again, because some before `at` missed lines that
@@ -130,10 +119,12 @@ impl RuleState {
         if last == at {
             // What still goes on has gone on for longer than was known.
             for (labels, alert) in past.last.iter().filter(|(_, alert)| alert.phase != Phase::Resolved) {
-                let Some(known) = self.alerts.get_mut(labels).filter(|known| known.phase == Phase::Pending)
-                else {
+                // Its lines may have come since the present was looked at.
+                let pending = || Alert { phase: Phase::Pending, ..alert.clone() };
+                let known = self.alerts.entry(labels.clone()).or_insert_with(pending);
+                if known.phase != Phase::Pending {
                     continue;
-                };
+                }
                 known.active_at = known.active_at.min(alert.active_at);
                 if at.saturating_sub(known.active_at) >= hold {
                     (known.phase, known.fired_at) = (Phase::Firing, at);
@@ -148,7 +139,7 @@ impl RuleState {
             let was_told = |fired: &Fired| {
                 fired.alert == id && fired.from <= end && (fired.to == 0 || fired.to >= alert.active_at)
             };
-            let goes_on = !is_over && last == at && self.alerts.contains_key(&alert.labels);
+            let goes_on = !is_over && last == at;
             if goes_on || self.fired.iter().any(was_told) || self.alerts.len() >= ALERTS_MAX {
                 continue;
             }
@@ -261,5 +252,12 @@ mod tests {
         let alert = state.alerts.values().next().unwrap();
         assert!(late.is_empty(), "{late:?}");
         assert_eq!((alert.phase, alert.active_at / MINUTE, state.alerts.len()), (Phase::Firing, 40, 1));
+    }
+
+    #[test]
+    fn what_goes_on_and_came_after_the_last_look_is_one_alert() {
+        let (state, late) = caught_up(5, &[], &(40..=50).collect::<Vec<_>>(), 50);
+        let phases: Vec<Phase> = state.alerts.values().map(|alert| alert.phase).collect();
+        assert_eq!((phases, late), (vec![Phase::Firing], Vec::new()));
     }
 }

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use bincode::{Decode, Encode};
 
 use crate::evaluate::{Alert, Alerts, Phase, Proof, RESOLVED_FOR};
-use crate::late::Fired;
 use crate::{Labels, SECOND};
 
 /// How a rule is.
@@ -21,6 +20,17 @@ pub enum Health {
     Bad,
     /// The answer was incomplete: nothing follows from it.
     Unsure,
+}
+
+/// A time for which an alert fired.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Fired {
+    /// Which.
+    pub alert: u64,
+    /// Since when there were samples, ns.
+    pub from: i64,
+    /// Until when it fired, ns; 0 if it still does.
+    pub to: i64,
 }
 
 /// What is known of a rule.
@@ -121,7 +131,29 @@ pub struct CaughtUp {
     pub took: i64,
 }
 
+/// In [`CaughtUp::until`], no member: moments that went by unseen are made up for like lines that came late.
+const UNSEEN: u64 = 0;
+/// Nor is this one: how often that was tried in vain.
+const TRIES: u64 = 1;
+/// What is still missing after so many tries, while the present is whole, is missing for good.
+const TRIES_MAX: i64 = 10;
+
 impl CaughtUp {
+    /// The last moment before some that nobody evaluated or could tell of, ns; none if all were made up for.
+    pub fn missed_since(&self) -> Option<i64> {
+        self.until.get(&UNSEEN).copied()
+    }
+
+    /// It was tried to make up for them.
+    pub fn make_up(&mut self, could_tell: bool) {
+        let tries = self.until.remove(&TRIES).unwrap_or(0).saturating_add(1);
+        if could_tell || tries >= TRIES_MAX {
+            self.until.remove(&UNSEEN);
+        } else {
+            self.until.insert(TRIES, tries);
+        }
+    }
+
     /// Whether the past may be looked at again: nine tenths of the time belong to the present, however much comes late.
     pub fn has_rested(&self, at: i64) -> bool {
         at.saturating_sub(self.at) >= self.took.saturating_mul(10)
@@ -146,6 +178,21 @@ pub struct GroupState {
 }
 
 impl GroupState {
+    /// Whether answers were incomplete, and no rule could tell: its alerts are only what its writer knew before.
+    pub fn is_unsure(&self) -> bool {
+        let mut evaluated = self.rules.iter().filter(|rule| rule.evaluated_at >= self.evaluated_at);
+        evaluated.clone().any(|rule| rule.health == Health::Unsure)
+            && evaluated.all(|rule| rule.health != Health::Good)
+    }
+
+    /// Notes whether this moment, or some since the one that was evaluated `last`, are to be made up for; all is in ns.
+    pub fn note_missed(&mut self, last: i64, interval: i64) {
+        let has_gap = last != 0 && self.evaluated_at.saturating_sub(last) >= interval.saturating_mul(2);
+        if has_gap || self.rules.iter().any(|rule| rule.health == Health::Unsure) {
+            self.caught_up.until.entry(UNSEEN).or_insert(if last == 0 { self.evaluated_at } else { last });
+        }
+    }
+
     /// What is known of a rule; of a new one nothing.
     pub fn rule(&self, identity: u64) -> Option<&RuleState> {
         self.rules.iter().find(|rule| rule.identity == identity)

@@ -5,8 +5,6 @@
 use axum::extract::{Path, Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use grapevine_logql::quantity::parse_prometheus_duration;
-use grapevine_ruler::evaluate::{Alert, Phase};
 use grapevine_ruler::facts::{Key, What};
 use grapevine_ruler::message::Message;
 use grapevine_ruler::rfc3339;
@@ -17,8 +15,8 @@ use serde_json::{Value as Json, json};
 use super::body::read_body;
 use super::error::ApiError;
 use super::request::{Tenants, UrlParams};
-use super::rules::lines_json;
 use super::state::RuleService;
+use super::trial::{since, tried};
 use crate::rules::read;
 
 /// Bytes of a silence, and of a rule file.
@@ -193,42 +191,6 @@ pub async fn try_rules(
     let text = str::from_utf8(&body).map_err(|_| ApiError::bad("this is no text\n"))?;
     let groups =
         read::file(text).map_err(|error| ApiError::bad(format!("this is no rule file: {error}\n")))?;
-    let back = match params.get("since") {
-        None => TRIED_BACK,
-        Some(since) => parse_prometheus_duration(since)
-            .map_err(|_| ApiError::bad(format!("`{since}` is no duration; write it as 90s, 15m or 7d\n")))?,
-    };
-    let now = service.env.clock.now();
-    let records = groups.iter().flat_map(|group| &group.rules).filter(|rule| !rule.record.is_empty());
-    let recorded = records.map(|rule| (rule.record.clone(), rule.expr.clone())).collect();
-    let mut tried = Vec::new();
-    for group in &groups {
-        for rule in &group.rules {
-            let range = (now.saturating_sub(back), now);
-            let trial = service.ruler.try_rule(tenant, (group, rule), &recorded, range).await;
-            let fired: Vec<Json> = trial.rehearsal.alerts.iter().map(fired).collect();
-            tried.push(json!({
-                "group": group.name,
-                "alert": rule.alert,
-                "record": rule.record,
-                "error": trial.problem,
-                "doubts": trial.doubts,
-                "times": trial.rehearsal.times,
-                "incomplete": trial.is_incomplete,
-                "fired": fired,
-            }));
-        }
-    }
+    let tried = tried(&service, tenant, &groups, since(&params)?.unwrap_or(TRIED_BACK)).await;
     Ok(answer(&json!({"rules": tried, "complaints": read::strangers(text)})))
-}
-
-fn fired(alert: &Alert) -> Json {
-    let until = (alert.phase == Phase::Firing && alert.resolved_at != 0).then(|| rfc3339(alert.resolved_at));
-    json!({
-        "at": rfc3339(alert.fired_at),
-        "until": until,
-        "labels": alert.labels,
-        "annotations": alert.annotations,
-        "lines": lines_json(alert),
-    })
 }

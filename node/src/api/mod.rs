@@ -40,6 +40,7 @@ pub mod tail;
 mod target;
 pub mod time;
 pub mod tls;
+mod trial;
 pub mod upload;
 pub mod volume;
 pub mod workers;

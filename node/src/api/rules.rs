@@ -22,8 +22,10 @@ use serde_json::{Value as Json, json};
 use super::body::read_body;
 use super::error::ApiError;
 use super::params::Params;
-use super::request::Tenants;
+use super::request::{Tenants, UrlParams};
 use super::state::{ApiState, RuleService};
+pub use super::trial::lines_json;
+use super::trial::{since, tried};
 use crate::ruler::identity::identified;
 use crate::rules::group::{Group, Rule};
 use crate::rules::kept::Name;
@@ -130,23 +132,30 @@ pub async fn group(
     }
 }
 
-/// `POST` of a group into a namespace.
+/// `POST` of a group into a namespace. With `since` the answer says when it would have fired.
 pub async fn create(
     State(service): State<RuleService>,
     Owner(tenant): Owner,
     Path(namespace): Path<String>,
     request: Request,
 ) -> Result<Response> {
-    let body = read_body(request, BODY_BYTES_MAX).await?;
+    let (mut parts, body) = request.into_parts();
+    let params = UrlParams::from_request_parts(&mut parts, &()).await;
+    let back = params.map_or(Ok(None), |UrlParams(params)| since(&params))?;
+    let body = read_body(Request::from_parts(parts, body), BODY_BYTES_MAX).await?;
     let text = str::from_utf8(&body).ok();
     let group = text.map(read::group).and_then(|read| {
         read.inspect_err(|error| tracing::info!(namespace, %error, "a rule group cannot be read")).ok()
     });
     // Loki's words to the letter.
     let group = group.ok_or_else(|| ApiError::bad("unable to decoded rule group\n"))?;
-    let name = service.rules.set(&tenant, &namespace, group).await?;
+    let name = service.rules.set(&tenant, &namespace, group.clone()).await?;
     tell_members(&service, &[name]).await;
-    Ok(success(StatusCode::ACCEPTED, &Json::Null))
+    let data = match back {
+        Some(back) => json!({"rules": tried(&service, &tenant, &[group], back).await}),
+        None => Json::Null,
+    };
+    Ok(success(StatusCode::ACCEPTED, &data))
 }
 
 /// `DELETE` of a namespace.
@@ -348,11 +357,6 @@ fn exponential(value: f64) -> String {
     let (mantissa, power) = text.split_once('e').unwrap_or((&text, "0"));
     let (sign, digits) = power.strip_prefix('-').map_or(('+', power), |digits| ('-', digits));
     format!("{mantissa}e{sign}{digits:0>2}")
-}
-
-/// The lines behind an alert.
-pub fn lines_json(alert: &Alert) -> Json {
-    alert.proof.lines.iter().map(|line| json!({"at": rfc3339(line.at), "line": line.text})).collect()
 }
 
 /// Whole where they are.

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::Method;
 use grapevine_ruler::facts::{Fact, Key};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::common::{Common, Exchange};
 use crate::cluster::methods::ALERTS;
@@ -49,14 +49,20 @@ impl Common for KnownAlerts {
 
 impl Exchange {
     /// As [`super::Replication::swap_alerts`].
-    pub(super) async fn swap_alerts(&self) {
-        let placement = self.owners.placement();
+    pub(super) async fn swap_alerts(&self) -> bool {
+        let (placement, cluster, began) = (self.owners.placement(), &self.owners.cluster, Instant::now());
         let swaps = placement.live_peers().map(|peer| async move {
-            if !matches!(timeout(ANSWER_MAX, self.swap(&*self.alerts, peer)).await, Ok(Ok(()))) {
-                tracing::info!(peer = %peer.id, "a member does not say how alerts are");
+            let swap = timeout(ANSWER_MAX, self.swap(&*self.alerts, peer));
+            let has_answered =
+                matches!(cluster.pulse().while_alive(peer.address, swap).await, Ok(Ok(Ok(()))));
+            if !has_answered {
+                tracing::debug!(peer = %peer.id, "a member does not say how alerts are");
             }
+            usize::from(has_answered)
         });
-        join_all(swaps).await;
+        let others: usize = join_all(swaps).await.into_iter().sum();
+        // What was said before a standstill is old.
+        self.owners.placements.are_half(others + 1) && began.elapsed() <= cluster.awake_for()
     }
 
     /// As [`super::Replication::tell_alerts`].

@@ -202,9 +202,10 @@ impl Replication {
         self.exchange.tell_search(name).await;
     }
 
-    /// Makes what this node and all members that live know of alerts the same, as far as they answer soon.
-    pub async fn swap_alerts(&self) {
-        self.exchange.swap_alerts().await;
+    /// Makes what this node and all members that live know of alerts the same, as far as they answer soon. Says whether
+    /// half of all members took part.
+    pub async fn swap_alerts(&self) -> bool {
+        self.exchange.swap_alerts().await
     }
 
     /// Tells all members that live how alerts are now.

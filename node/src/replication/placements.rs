@@ -48,6 +48,11 @@ impl Placements {
         placement.is_active(placement.me()) && placement.live_peers().all(|peer| learnt.from(peer))
     }
 
+    /// Whether so many members are half of all, or more; those that were not heard of since the start count.
+    pub fn are_half(&self, members: usize) -> bool {
+        members * 2 >= self.cluster.size()
+    }
+
     /// As of now.
     pub fn now(&self) -> Arc<Placement> {
         let view = self.cluster.view();

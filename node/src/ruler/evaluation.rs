@@ -62,8 +62,7 @@ impl Ruler {
             return;
         };
         let began = Instant::now();
-        let by =
-            self.parts.placements.as_ref().map(|all| all.now().me().as_str().to_owned()).unwrap_or_default();
+        let by = self.me();
         let before = self.parts.alerts.look(|facts| facts.group(&key_of(name)).cloned());
         let is_known = |state: &GroupState| !planted::is(Bug::BeginsAlertsAnew) || state.by == by;
         let before = before.filter(is_known).unwrap_or_default();
@@ -110,11 +109,12 @@ impl Ruler {
         let took = nanos(began.elapsed());
         self.count(&name.label(), group, at, took);
         let mut state = state(at, took);
+        state.note_missed(before.evaluated_at, self.interval(group));
         self.record_alerts(name, &before, &state, at).await;
         let recorded = std::mem::take(&mut *lock(&round.recorded));
         self.end_series(name, &present, recorded, at).await;
         self.note(vec![(key_of(name), What::Group(state.clone()))]).await;
-        if self.catch_up(name, kept, &mut state, (before.evaluated_at, at)).await {
+        if self.catch_up(name, kept, &mut state, at).await {
             self.note(vec![(key_of(name), What::Group(state))]).await;
         }
     }

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_ruler::SECOND;
 use grapevine_ruler::evaluate::Alert;
 use grapevine_ruler::facts::{Key, What};
 use grapevine_ruler::group::{Group, Rule};
 use grapevine_ruler::late::{KNOWN_FOR, Late, missed};
 use grapevine_ruler::rehearse::rehearse;
-use grapevine_ruler::state::{GroupState, RuleState};
+use grapevine_ruler::state::{GroupState, Health, RuleState};
 use tokio::time::{Instant, sleep};
 
 use super::Ruler;
@@ -22,8 +21,6 @@ use crate::rules::kept::{Kept, Name};
 const TELL_EVERY: Duration = Duration::from_secs(2);
 /// Streams of which a member tells; of more it says that any may have late lines.
 const LATE_MAX: usize = 10_000;
-/// Lines so much younger than the last look count where nobody evaluated, ns: a node that was off for longer took none.
-const GAP_MAX: i64 = 600 * SECOND;
 /// Alerts of one rule whose lines are looked for.
 const PROOFS_MAX: usize = 20;
 
@@ -62,16 +59,11 @@ impl Ruler {
     }
 
     /// Looks at a group's alerts again, if lines came late that they ask for; says whether anything is different. What cannot
-    /// be told now is tried again the next time. `last` is when they were looked at before: what was missed since, because
-    /// nobody evaluated, is made up for as well.
-    pub(super) async fn catch_up(
-        &self,
-        name: &Name,
-        kept: &Kept,
-        state: &mut GroupState,
-        (last, at): (i64, i64),
-    ) -> bool {
-        let Some(group) = kept.group.as_ref().filter(|_| state.caught_up.has_rested(at)) else {
+    /// be told now is tried again the next time. Moments at which nobody evaluated, or nobody could tell, are made up for as well.
+    pub(super) async fn catch_up(&self, name: &Name, kept: &Kept, state: &mut GroupState, at: i64) -> bool {
+        let Some(group) =
+            kept.group.as_ref().filter(|_| !state.is_unsure() && state.caught_up.has_rested(at))
+        else {
             return false;
         };
         let (mut late, mut until) = (Vec::new(), state.caught_up.until.clone());
@@ -84,9 +76,11 @@ impl Ruler {
                 until.insert(member, seen.max(last.unwrap_or(seen)));
             }
         });
-        let has_gap = last != 0 && at.saturating_sub(last) >= self.interval(group).saturating_mul(2);
-        if has_gap && self.parts.config.late_lines.nanos() > 0 {
-            let (from, to) = (last.saturating_add(1), at.min(last.saturating_add(GAP_MAX)));
+        let back = self.parts.config.late_lines.nanos();
+        let is_sure = state.rules.iter().all(|rule| rule.health != Health::Unsure);
+        let unseen = state.caught_up.missed_since().filter(|_| back > 0 && is_sure);
+        if let Some(since) = unseen {
+            let (from, to) = (since.saturating_add(1), at.min(since.saturating_add(back)));
             late.push(Late { labels: None, from, to, came_at: at });
         }
         if late.is_empty() {
@@ -97,17 +91,21 @@ impl Ruler {
             let Some(state) = state.rules.iter_mut().find(|state| state.identity == identity) else {
                 continue;
             };
-            if let Err(problem) = self.catch_up_rule(name, (group, rule), state, &late, at).await {
-                tracing::warn!(
-                    rule = rule.alert,
-                    problem,
-                    "lines came late, and whether they alert cannot be told yet"
-                );
-                can_tell = false;
-            }
+            let Err(problem) = self.catch_up_rule(name, (group, rule), state, &late, at).await else {
+                continue;
+            };
+            can_tell = false;
+            tracing::warn!(
+                rule = rule.alert,
+                problem,
+                "lines came late, and whether they alert cannot be told yet"
+            );
         }
         if can_tell {
             state.caught_up.until = until;
+        }
+        if unseen.is_some() {
+            state.caught_up.make_up(can_tell);
         }
         (state.caught_up.at, state.caught_up.took) = (at, nanos(began.elapsed()));
         true
@@ -121,6 +119,9 @@ impl Ruler {
         late: &[Late],
         at: i64,
     ) -> Result<(), String> {
+        if state.health == Health::Unsure {
+            return Err(state.problem.clone());
+        }
         // One that is no query says so whenever it is evaluated.
         let Ok(expr) = self.parts.rules.parse(&name.tenant, &rule.expr) else { return Ok(()) };
         let (interval, at) = (self.interval(group), at.saturating_sub(group.query_offset.unwrap_or(0)));

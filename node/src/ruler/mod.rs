@@ -7,6 +7,7 @@
 //! asking     asks what a rule asks, and finds the lines behind alerts
 //! late       looks at alerts again for lines that came late
 //! telling    sends what is due to receivers and Alertmanagers, and calls the dead man's switch
+//! lease      lets one member at a time do that
 //! receivers  who is told, and how: a file of the operator's
 //! outbox     the wires: HTTP and SMTP
 //! recording  keeps recorded series as streams; what waits in `queue`, `remote` sends to a Prometheus
@@ -21,6 +22,7 @@ mod directory;
 mod evaluation;
 pub mod identity;
 mod late;
+mod lease;
 mod mutex;
 pub mod outbox;
 mod queue;
@@ -200,10 +202,23 @@ impl Ruler {
         let now = self.parts.env.clock.now();
         let was_asleep = *last != 0 && now.saturating_sub(*last) > ASLEEP;
         *last = now;
-        if let Some(replication) = self.parts.replication.as_ref().filter(|_| was_asleep) {
-            replication.swap_alerts().await;
+        if was_asleep {
+            self.ask_others().await;
             *last = self.parts.env.clock.now();
         }
+    }
+
+    /// Learns what the other members know of alerts; says whether enough of them answered.
+    async fn ask_others(&self) -> bool {
+        match &self.parts.replication {
+            Some(replication) => replication.swap_alerts().await,
+            None => true,
+        }
+    }
+
+    /// This member's name; empty for a node that stands alone.
+    fn me(&self) -> String {
+        self.parts.placements.as_ref().map(|all| all.now().me().as_str().to_owned()).unwrap_or_default()
     }
 
     /// Whether anybody is told of alerts.
@@ -235,10 +250,8 @@ impl Ruler {
         }
         let placement = placements.now();
         let members = placement.view().peers().values().filter(|peer| peer.profile.state != State::Left);
-        let (all, living) = members
-            .fold((0, 0), |(all, living), peer| (all + 1, living + usize::from(placement.is_live(&peer.id))));
         // Who is cut off with few others leaves it to the many. Of two each goes on alone: better told twice than never.
-        if all > 2 && living * 2 < all {
+        if !placements.are_half(members.filter(|peer| placement.is_live(&peer.id)).count()) {
             return false;
         }
         let place = StreamId(u128::from(fingerprint(what)) << 64);

@@ -31,16 +31,32 @@ impl Places {
     }
 }
 
+/// A group that is to be evaluated now.
+pub(super) struct Due {
+    pub(super) name: Name,
+    /// For which moment, ns.
+    at: i64,
+    /// Moments before it for which nobody is known to have done so.
+    missed: u64,
+    /// Whether others may know more of it than this member.
+    is_taken_over: bool,
+}
+
 impl Ruler {
     pub(super) async fn begin_rounds(self: Arc<Self>) {
         let (all, mut places) = (Arc::new(Semaphore::new(GROUPS_AT_ONCE)), Places::default());
         // Dropped with this: then evaluations end as well.
-        let (mut evaluations, mut last) = (JoinSet::new(), 0);
+        let mut evaluations = JoinSet::new();
         loop {
-            self.ask_after_sleep(&mut last).await;
             while evaluations.try_join_next().is_some() {}
             self.end_rules().await;
-            for (name, at) in self.due() {
+            let mut due = self.due();
+            if due.iter().any(|round| round.is_taken_over) {
+                self.ask_others().await;
+                due = self.due();
+            }
+            for Due { name, at, missed, .. } in due {
+                self.parts.metrics.rule_rounds_missed.get_or_create(&name.label()).inc_by(missed);
                 lock(&self.evaluating).insert(name.clone());
                 let (ruler, all, of_tenant) = (self.clone(), all.clone(), places.of(&name.tenant));
                 evaluations.spawn(async move {
@@ -54,27 +70,20 @@ impl Ruler {
         }
     }
 
-    /// The groups that are to be evaluated now, and for which moment.
-    pub(super) fn due(&self) -> Vec<(Name, i64)> {
-        let now = self.parts.env.clock.now();
-        let groups = self.parts.rules.known();
-        let mut due = Vec::new();
+    /// This member's groups whose time has come.
+    pub(super) fn due(&self) -> Vec<Due> {
+        let (now, groups, me) = (self.parts.env.clock.now(), self.parts.rules.known(), self.me());
         let its_time = |(name, kept, state): (&'_ Name, &'_ Kept, Option<&GroupState>)| {
             let group = kept.group.as_ref().filter(|group| !group.rules.is_empty())?;
             let (last, interval) = (state.map_or(0, |state| state.evaluated_at), self.interval(group));
             let at = if last == 0 { now } else { schedule::due(fingerprint(name), interval, last, now)? };
-            Some((name.clone(), interval, last, at))
-        };
-        let all: Vec<_> =
-            self.parts.alerts.look(|facts| with_states(&groups, facts).filter_map(its_time).collect());
-        for (name, interval, last, at) in all {
-            if lock(&self.evaluating).contains(&name) || !self.is_mine(&name) {
-                continue;
-            }
             let missed = schedule::missed(interval, last, at);
-            self.parts.metrics.rule_rounds_missed.get_or_create(&name.label()).inc_by(missed);
-            due.push((name, at));
-        }
+            let is_taken_over = missed > 0 || state.is_none_or(|state| state.by != me || state.is_unsure());
+            Some(Due { name: name.clone(), at, missed, is_taken_over })
+        };
+        let mut due: Vec<Due> =
+            self.parts.alerts.look(|facts| with_states(&groups, facts).filter_map(its_time).collect());
+        due.retain(|due| !lock(&self.evaluating).contains(&due.name) && self.is_mine(&due.name));
         due
     }
 }

@@ -32,8 +32,13 @@ impl Sending {
         if self.failed.len() > FAILED_MAX {
             self.failed.clear();
         }
+        self.may_begin(key) && self.under_way.insert(key.clone())
+    }
+
+    /// Whether something may be tried now.
+    pub(super) fn may_begin(&self, key: &Key) -> bool {
         let waits = self.failed.get(key).is_some_and(|(_, until)| Instant::now() < *until);
-        !waits && self.under_way.len() < SENDING_MAX && self.under_way.insert(key.clone())
+        !waits && self.under_way.len() < SENDING_MAX && !self.under_way.contains(key)
     }
 
     /// Notes how it went; says whether this is the first failure.

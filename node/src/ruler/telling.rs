@@ -30,14 +30,24 @@ const RESEND: i64 = 60 * SECOND;
 /// How long more changes are waited for before it is looked who is to be told.
 const GATHER: Duration = Duration::from_millis(200);
 
+/// How long messages wait for others to answer, and for a lease: longer than it takes to notice that this member is cut off.
+/// After that it is better to be told twice than never.
+const HELD_MAX: Duration = Duration::from_secs(30);
+
 impl Ruler {
     pub(super) async fn keep_telling(self: Arc<Self>) {
         // Dropped with this: then what is under way ends as well.
-        let (mut messages, mut last) = (JoinSet::new(), 0);
+        let (mut messages, mut last, mut held_since) = (JoinSet::new(), 0, None);
         loop {
             self.ask_after_sleep(&mut last).await;
             while messages.try_join_next().is_some() {}
-            self.tell_receivers(&mut messages);
+            let (ruler, claims) = (self.clone(), self.claims());
+            if !claims.is_empty() {
+                messages.spawn(async move { ruler.note(claims).await });
+            }
+            let is_overdue = held_since.is_some_and(|since: Instant| since.elapsed() >= HELD_MAX);
+            let is_held = self.tell_receivers(&mut messages, is_overdue).await;
+            held_since = is_held.then(|| held_since.unwrap_or_else(Instant::now));
             self.tell_alertmanagers(&mut messages);
             self.call_deadman(&mut messages);
             tokio::select! {
@@ -48,21 +58,38 @@ impl Ruler {
         }
     }
 
-    pub(super) fn tell_receivers(self: &Arc<Self>, messages: &mut JoinSet<()>) {
-        let (receivers, groups) = (self.receivers(), self.parts.rules.known());
+    /// The messages that are due and this member's to send.
+    fn messages(&self, receivers: &Receivers) -> Vec<(Key, Message, Told)> {
         if receivers.list.is_empty() {
-            return;
+            return Vec::new();
         }
-        let now = self.parts.env.clock.now();
-        let due: Vec<(Key, Message, Told)> = self.parts.alerts.look(|facts| {
+        let (now, groups) = (self.parts.env.clock.now(), self.parts.rules.known());
+        self.parts.alerts.look(|facts| {
             let mut tenants: BTreeMap<&str, Vec<Cow<'_, Alert>>> = BTreeMap::new();
             for (name, told) in told_by_group(&groups, facts, now) {
                 tenants.entry(&name.tenant).or_default().extend(told);
             }
-            let own = tenants.into_iter().filter(|(tenant, _)| self.is_mine(&("tell", tenant)));
-            own.flat_map(|(tenant, alerts)| self.due_messages(&receivers, facts, &alerts, tenant, now))
+            let own = tenants.into_iter().filter(|(tenant, _)| self.is_teller(tenant));
+            own.flat_map(|(tenant, alerts)| self.due_messages(receivers, facts, &alerts, tenant, now))
                 .collect()
-        });
+        })
+    }
+
+    /// Sends what is due, and says whether some of it was held back; nothing is if it `is_overdue`.
+    pub(super) async fn tell_receivers(
+        self: &Arc<Self>,
+        messages: &mut JoinSet<()>,
+        is_overdue: bool,
+    ) -> bool {
+        let (receivers, asked_at) = (self.receivers(), self.parts.env.clock.now());
+        if !self.messages(&receivers).iter().any(|(key, ..)| lock(&self.sending).may_begin(key)) {
+            return false;
+        }
+        // Another may have told them, and this member not have heard of it.
+        let is_heard = self.ask_others().await;
+        let may_leave = |key: &Key| is_overdue || is_heard && self.has_lease(key.tenant(), asked_at);
+        let (due, held): (Vec<_>, Vec<_>) =
+            self.messages(&receivers).into_iter().partition(|(key, ..)| may_leave(key));
         for (key, message, told) in due {
             if !lock(&self.sending).begin(&key) {
                 continue;
@@ -73,6 +100,7 @@ impl Ruler {
                 ruler.tell(key, receiver, message, told).await;
             });
         }
+        !held.is_empty()
     }
 
     /// The messages that a tenant's receivers are to get now.
@@ -131,9 +159,9 @@ impl Ruler {
             }
         };
         if is_done {
-            self.note(vec![(key.clone(), What::Told(told))]).await;
-            // At once: after a crash nobody is to be told again.
-            if let Err(error) = self.parts.alerts.save().await {
+            // At once, whoever is slow to hear of it: after a crash nobody is to be told again.
+            let noted = self.note(vec![(key.clone(), What::Told(told))]);
+            if let ((), Err(error)) = tokio::join!(biased; noted, self.parts.alerts.save()) {
                 tracing::warn!(error = format!("{error:#}"), "who was told cannot be written");
             }
         }

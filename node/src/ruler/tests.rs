@@ -4,12 +4,13 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
+use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
 use grapevine_storage::chunk_store::{ChunkStore, StoreOptions};
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{
-    CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
+    CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt,
     PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 use serde_json::{Value as Json, json};
@@ -103,16 +104,16 @@ impl Site {
         let ruler = &self.bed.node.ruler;
         ruler.end_rules().await;
         ruler.pass_on_late_lines().await;
-        for (name, _) in ruler.due() {
+        for due in ruler.due() {
             // Not its own moment, which lies somewhere in the minute.
-            ruler.evaluate_group(&name, now).await;
+            ruler.evaluate_group(&due.name, now).await;
         }
         self.tell().await;
     }
 
     async fn tell(&self) {
         let mut messages = JoinSet::new();
-        self.bed.node.ruler.tell_receivers(&mut messages);
+        self.bed.node.ruler.tell_receivers(&mut messages, false).await;
         messages.join_all().await;
     }
 
@@ -225,6 +226,42 @@ async fn what_would_have_fired_while_nobody_evaluated_fires_late() {
     site.go_to(NOW + 60 * MINUTE).await;
     assert_eq!(site.posts.told(), [("firing".to_owned(), "Failed".to_owned())]);
     assert_eq!(site.rule("Failed").await["alerts"][0]["labels"]["late"], "2023-11-14T22:14:20.000Z");
+}
+
+#[tokio::test]
+async fn what_would_have_fired_while_nobody_could_tell_fires_late() {
+    let store = Arc::new(InMemory::new());
+    let packs = ChunkStore::from_object_store(store.clone(), StoreOptions::default());
+    let site = Site::over(tempfile::tempdir().unwrap(), &[], Some(packs)).await;
+    site.rules(FAILED).await;
+    site.go_to(NOW).await;
+    site.line(NOW + SECOND, "failed, and then its pack was out of reach").await;
+    site.bed.flush().await;
+    let (all, away): (Vec<ObjectMeta>, _) =
+        (store.list(None).try_collect().await.unwrap(), Path::from("away"));
+    let pack = &all.iter().find(|object| object.location.extension() == Some("gz")).unwrap().location;
+    store.rename(pack, &away).await.unwrap();
+    for minute in 1..9 {
+        site.go_to(NOW + minute * MINUTE).await;
+    }
+    let failed = ("firing".to_owned(), "Failed".to_owned());
+    assert!(!site.posts.told().contains(&failed));
+    store.rename(&away, pack).await.unwrap();
+    site.go_to(NOW + 9 * MINUTE).await;
+    assert!(site.posts.told().contains(&failed), "{}", site.rule("Failed").await);
+}
+
+#[tokio::test]
+async fn a_group_that_is_saved_says_when_it_would_have_fired() {
+    let site = Site::new().await;
+    for hours in [1, 2, 30] {
+        site.line(NOW - hours * 60 * MINUTE, "failed").await;
+    }
+    let group = format!("name: g\nrules:\n{FAILED}");
+    let (status, text) = site.bed.call_text("POST", "/loki/api/v1/rules/n?since=1d", &[], &group).await;
+    let tried = &serde_json::from_str::<Json>(&text).unwrap()["data"]["rules"][0];
+    assert_eq!((status.as_u16(), &tried["times"]), (202, &json!(2)), "{text}");
+    assert_eq!(tried["fired"][0]["lines"][0]["line"], "failed");
 }
 
 #[tokio::test]
@@ -425,7 +462,7 @@ async fn a_rule_that_takes_long_keeps_no_other_from_being_told_of() {
     waiting.may_answer.forget_permits(1000);
     site.line(NOW - SECOND, "failed").await;
     let ruler = site.bed.node.ruler.clone();
-    let (name, _) = ruler.due().pop().unwrap();
+    let name = ruler.due().pop().unwrap().name;
     let evaluation = tokio::spawn(async move { ruler.evaluate_group(&name, NOW).await });
     let names = || site.posts.told().into_iter().map(|(_, name)| name).collect::<Vec<_>>();
     while names().is_empty() {
