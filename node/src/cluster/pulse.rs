@@ -31,6 +31,8 @@ const SIGN_MAX: Duration = Duration::from_millis(1200);
 const SILENT_MAX: Duration = Duration::from_secs(3);
 /// How long a member that has too much to catch up with is spared.
 const SPARED: Duration = Duration::from_secs(1);
+/// The same once this node has brought it what it lacked: other owners do so within two of their rounds.
+const SPARED_AFTER_LAG: Duration = Duration::from_secs(5);
 /// Body of the call by which a member says that it stops.
 const I_STOP: &[u8] = b"stopping";
 
@@ -48,7 +50,7 @@ struct Beat {
     last: Mutex<Option<Sign>>,
     /// Since when a sign of life is waited for.
     asked: Mutex<Option<Instant>>,
-    spared_since: Mutex<Option<Instant>>,
+    spared_until: Mutex<Option<Instant>>,
     lags: AtomicBool,
 }
 
@@ -148,19 +150,22 @@ impl Pulse {
 
     /// A member has too much to catch up with: others are asked in its place for a while.
     pub fn spare(&self, peer: SocketAddr) {
-        *lock(&self.beat(peer).spared_since) = Some(Instant::now());
+        *lock(&self.beat(peer).spared_until) = Some(Instant::now() + SPARED);
     }
 
     /// Whether a member lacks much that repair has yet to bring it: for so long it is spared.
     pub fn note_lag(&self, peer: SocketAddr, lags: bool) {
-        self.beat(peer).lags.store(lags, Ordering::Relaxed);
+        let beat = self.beat(peer);
+        if beat.lags.swap(lags, Ordering::Relaxed) && !lags {
+            *lock(&beat.spared_until) = Some(Instant::now() + SPARED_AFTER_LAG);
+        }
     }
 
     /// Whether a member is spared.
     pub fn is_spared(&self, peer: SocketAddr) -> bool {
         let beat = self.beat(peer);
         beat.lags.load(Ordering::Relaxed)
-            || lock(&beat.spared_since).is_some_and(|since| since.elapsed() < SPARED)
+            || lock(&beat.spared_until).is_some_and(|until| Instant::now() < until)
     }
 
     /// Tells members that this node stops; who does not listen finds out by itself.

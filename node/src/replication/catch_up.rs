@@ -60,10 +60,11 @@ impl CatchUp {
     /// Why this node had better not answer now: it lacks more than a query can wait for, or than its disk takes.
     pub(super) fn behind(&self, unconfirmed: &[Unconfirmed]) -> Option<String> {
         let me = self.owners.cluster.me();
-        let (caught_up, taken) = (lock(&self.owners.caught_up), lock(&self.taker.taken));
+        let (caught_up, delivered) = (lock(&self.owners.caught_up), lock(&self.taker.delivered));
         let lacks = |one: &Unconfirmed| match one.doubt {
-            // What was taken in part at least is mostly here: it is in doubt since the ring has changed.
-            Doubt::Push(push) if one.holder != *me && !taken.contains(push) => {
+            // What was delivered is mostly here: it is in doubt since the ring has changed. Of what one owner has repaired, the
+            // others have yet to bring their parts.
+            Doubt::Push(push) if one.holder != *me && !delivered.contains(push) => {
                 (!caught_up.has(me, push) && !caught_up.has(&one.holder, push)).then_some(push)
             }
             _ => None,

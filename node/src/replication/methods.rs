@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
+use grapevine_storage::atom::PushSet;
 use tokio::sync::Notify;
 
 use super::announce::Announcer;
@@ -37,7 +38,7 @@ impl Replication {
         let Parts { env, cluster, ingester, index, spool, store, disk, metrics, background, .. } = parts;
         let (deletes, rules, searches, alerts) = (parts.deletes, parts.rules, parts.searches, parts.alerts);
         let (cache, background) = (Arc::<StreamCache>::default(), Arc::new(background));
-        let held = ingester.heads().all().into_iter().flat_map(|(_, head)| head.pushes()).collect();
+        let held: PushSet = ingester.heads().all().into_iter().flat_map(|(_, head)| head.pushes()).collect();
         let owners = Arc::new(Owners::new(cluster.clone(), placement));
         let exchange = Arc::new(Exchange { owners: owners.clone(), deletes, rules, searches, alerts });
         let finder = Arc::new(Finder {
@@ -83,7 +84,8 @@ impl Replication {
             ingester: ingester.clone(),
             disk,
             cache: cache.clone(),
-            taken: Mutex::new(held),
+            taken: Mutex::new(held.clone()),
+            delivered: Mutex::new(held),
             taking: Takings::default(),
         });
         let comparer = Arc::new(Comparer {

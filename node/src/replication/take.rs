@@ -60,6 +60,8 @@ pub(super) struct Taker {
     pub(super) cache: Arc<StreamCache>,
     /// The pushes of which this node took all that it was sent.
     pub(super) taken: Mutex<PushSet>,
+    /// Those of them that came from where they entered, or were in the log at the start: not what repair has brought since.
+    pub(super) delivered: Mutex<PushSet>,
     /// The pushes that are being taken.
     pub(super) taking: Takings,
 }
@@ -104,7 +106,7 @@ impl Taker {
     pub(super) async fn hold(&self, brought: Brought, batch: PushBatch) -> Result<(), AppendError> {
         let Brought { tenant, push, whole_by, is_news } = brought;
         if batch.is_empty() {
-            self.on_taken(push, whole_by, true);
+            self.on_taken(push, whole_by, is_news);
             return Ok(());
         }
         let _turn = self.taking.begin(push).await;
@@ -135,23 +137,22 @@ impl Taker {
             }
             held
         };
-        self.on_taken(push, whole_by, held.is_ok());
-        held
+        held.inspect(|()| self.on_taken(push, whole_by, is_news))
     }
 
-    /// This node took a push in, or failed to; `whole_by` is the ring by which it was all that is this node's.
-    fn on_taken(&self, push: PushId, whole_by: Option<u64>, done: bool) {
-        if let Some(ring) = whole_by.filter(|_| done) {
+    /// This node took a push in; `whole_by` is the ring by which it was all that is this node's.
+    fn on_taken(&self, push: PushId, whole_by: Option<u64>, is_news: bool) {
+        if let Some(ring) = whole_by {
             let me = self.owners.cluster.me();
             self.owners.placement();
             lock(&self.owners.caught_up).add(RingHash(ring), me, [run_of(push)]);
         }
-        let mut taken = lock(&self.taken);
-        if taken.run_count() > TAKEN_RUNS_MAX {
-            *taken = PushSet::default();
-        }
-        if done {
-            taken.insert(push);
+        for pushes in std::iter::once(&self.taken).chain(is_news.then_some(&self.delivered)) {
+            let mut pushes = lock(pushes);
+            if pushes.run_count() > TAKEN_RUNS_MAX {
+                *pushes = PushSet::default();
+            }
+            pushes.insert(push);
         }
     }
 }

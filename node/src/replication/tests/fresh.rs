@@ -6,10 +6,12 @@ use tokio::time::Instant;
 
 use super::{NOW, SOON, Trio, in_heads, in_packs};
 use crate::cluster::share::Share;
+use crate::push::batch::PushBatch;
 use crate::querier::freshness::{Doubt, Found, Freshness, Moment, Unconfirmed};
 use crate::querier::spread::Spread;
 use crate::replication::compare::Elsewhere;
 use crate::replication::fresh::Fresh;
+use crate::replication::take::Brought;
 use crate::testbed::SECOND;
 
 impl Trio {
@@ -113,4 +115,19 @@ async fn who_lacks_much_leaves_the_answer_to_an_owner_that_has_it() {
     }
     let held: Vec<u64> = trio.nodes.iter().flatten().map(|bed| in_heads(&bed.node)).collect();
     assert_eq!(held, [MANY as u64, 0, 0], "no query fetched them");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_has_parts_of_many_pushes_by_repair_lets_others_read() {
+    let trio = Trio::new(true).await;
+    let catch_up = &trio.bed(0).node.replication.as_ref().unwrap().catch_up;
+    for (origin, is_news) in [(1, true), (2, false)] {
+        let mut doubts = Vec::new();
+        for push in (0..300).map(|sequence| PushId { origin, sequence }) {
+            let brought = Brought { tenant: "fake".into(), push, whole_by: None, is_news };
+            catch_up.taker.hold(brought, PushBatch::default()).await.unwrap();
+            doubts.push(Unconfirmed { doubt: Doubt::Push(push), holder: "n1".parse().unwrap() });
+        }
+        assert_eq!(catch_up.behind(&doubts).is_none(), is_news);
+    }
 }
