@@ -20,6 +20,7 @@ use crate::push::admit::{admit, admit_streams, drop_expired, drop_late};
 use crate::push::batch::{PushBatch, PushStream};
 use crate::push::error::{ErrorCode, PushError};
 use crate::push::lines::StreamLines;
+use crate::push::named::{Name, Stored};
 use crate::push::rate_limit::RateLimiter;
 use crate::push::rejection::Ignored;
 use crate::push::request::{Context, Endpoint, Headers, accept, accept_lines};
@@ -46,6 +47,7 @@ pub struct Distributor {
     disk: Arc<dyn Gate>,
     in_flight: InFlight,
     late: OnceLock<Arc<LateLines>>,
+    stored: Stored,
 }
 
 /// Memory that pushes under way may take, one permit a KiB: bodies, and what is decoded and waits for the log.
@@ -124,6 +126,7 @@ impl Distributor {
             disk,
             in_flight,
             late,
+            stored: Stored::default(),
         }
     }
 
@@ -160,6 +163,27 @@ impl Distributor {
             accept(endpoint, headers, &body, context)
         };
         self.enter(tenant, decode).await
+    }
+
+    /// The same for a push that its sender has named: if all of it was stored lately, it is not stored again.
+    ///
+    /// # Errors
+    /// As [`Self::push`].
+    pub async fn push_once(
+        self: &Arc<Self>,
+        key: String,
+        endpoint: Endpoint,
+        tenant: String,
+        headers: PushHeaders,
+        body: Bytes,
+    ) -> Result<(), PushError> {
+        let (whose, all) = (tenant.clone(), body.clone());
+        let name = self.env.exec.run(Lane::Decode, move || Name::new(&whose, &key, &all)).await;
+        if !self.stored.has(name) {
+            self.push(endpoint, tenant, headers, body).await?;
+            self.stored.note(name);
+        }
+        Ok(())
     }
 
     /// Takes in lines that are decoded already: the way in for all that does not come over HTTP. Limits, copies and answers are
@@ -327,5 +351,20 @@ mod tests {
         assert_eq!(bed.lines(r#"{app="z"}"#, NOW - 9, NOW).await, ["short"], "the rest is kept");
         let other = bed.node.distributor.take("a/b".into(), Vec::new()).await;
         assert_eq!(other.unwrap_err().code, ErrorCode::Invalid);
+    }
+
+    #[tokio::test]
+    async fn a_named_push_that_was_stored_is_not_stored_again() {
+        let bed = Testbed::new(NOW, &[("limits.max_line_size", "8")]).await;
+        let headers = [("Content-Type", "application/json"), ("Idempotency-Key", "same")];
+        for (line, expected) in
+            [("one", 204), ("one", 204), ("another", 204), ("much too long", 400), ("much too long", 400)]
+        {
+            let body = format!(r#"{{"streams":[{{"stream":{{"a":"b"}},"values":[["{NOW}","{line}"]]}}]}}"#);
+            let (status, text) = bed.call_text("POST", "/loki/api/v1/push", &headers, &body).await;
+            assert_eq!(status.as_u16(), expected, "{text}");
+        }
+        let (_, head) = bed.node.ingester.heads().all().pop().unwrap();
+        assert_eq!(head.size().open_bytes, "one\nanother\n".len() as u64);
     }
 }

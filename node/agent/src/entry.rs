@@ -25,6 +25,13 @@ pub struct Entry {
     pub receipts: Receipts,
 }
 
+impl Entry {
+    /// A line as its source brings it; this allocates nothing.
+    pub fn new(labels: Arc<Labels>, timestamp: i64, line: Bytes, receipts: Receipts) -> Self {
+        Entry { labels, extracted: Extracted::default(), timestamp, line, metadata: Vec::new(), receipts }
+    }
+}
+
 /// A value that a stage found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
@@ -39,7 +46,7 @@ pub enum Value {
 /// Values by name. Those of labels are there from the start and cost nothing until they are asked for.
 #[derive(Clone, Default)]
 pub struct Extracted {
-    labels: Arc<Labels>,
+    labels: Option<Arc<Labels>>,
     /// What was found since, the latest last; none where a value was taken away.
     found: Vec<(Arc<str>, Option<Value>)>,
 }
@@ -47,17 +54,24 @@ pub struct Extracted {
 impl Extracted {
     /// At the start of a pipeline, also of one within another, each label's value is there by its name.
     pub fn take_labels(&mut self, labels: &Arc<Labels>) {
-        if Arc::ptr_eq(&self.labels, labels) && self.found.is_empty() {
+        if self.labels.as_ref().is_some_and(|own| Arc::ptr_eq(own, labels)) && self.found.is_empty() {
             return;
         }
-        let before = std::mem::replace(&mut self.labels, labels.clone());
+        let before = self.labels.replace(labels.clone());
         let found = &mut self.found;
         found.retain(|(name, _)| !labels.contains_key(&**name));
-        for (name, value) in before.iter().filter(|(name, _)| !labels.contains_key(*name)) {
+        for (name, value) in
+            before.as_deref().into_iter().flatten().filter(|(name, _)| !labels.contains_key(*name))
+        {
             if !found.iter().any(|(known, _)| **known == **name) {
                 found.push((name.as_str().into(), Some(Value::Text(value.clone()))));
             }
         }
+    }
+
+    fn labels(&self) -> &Labels {
+        static NONE: Labels = Labels::new();
+        self.labels.as_deref().unwrap_or(&NONE)
     }
 
     fn found(&self, name: &str) -> Option<&Option<Value>> {
@@ -66,7 +80,7 @@ impl Extracted {
 
     /// Whether there is something of this name, be it null.
     pub fn has(&self, name: &str) -> bool {
-        self.found(name).map_or_else(|| self.labels.contains_key(name), Option::is_some)
+        self.found(name).map_or_else(|| self.labels().contains_key(name), Option::is_some)
     }
 
     /// The value as a text; none if there is none, or null.
@@ -75,7 +89,7 @@ impl Extracted {
             Some(Some(Value::Text(text))) => Some(text),
             Some(Some(Value::Bool(truth))) => Some(if *truth { "true" } else { "false" }),
             Some(_) => None,
-            None => self.labels.get(name).map(String::as_str),
+            None => self.labels().get(name).map(String::as_str),
         }
     }
 
@@ -108,7 +122,7 @@ impl Extracted {
 
     /// All values that are texts, sorted by name.
     pub fn texts(&self) -> Vec<(&str, &str)> {
-        let labels = self.labels.keys().map(String::as_str).filter(|name| self.found(name).is_none());
+        let labels = self.labels().keys().map(String::as_str).filter(|name| self.found(name).is_none());
         let names = labels.chain(self.found.iter().map(|(name, _)| &**name));
         let mut texts: Vec<_> = names.filter_map(|name| Some((name, self.text(name)?))).collect();
         texts.sort_unstable();

@@ -88,6 +88,7 @@ async fn taken(
     request: Request,
 ) -> Result<(), PushError> {
     let headers = headers_of(request.headers());
+    let key = text(request.headers(), "Idempotency-Key").map(str::to_owned);
     let declared =
         text(request.headers(), header::CONTENT_LENGTH.as_str()).and_then(|text| text.parse().ok());
     let expected = declared.unwrap_or(UNDECLARED_BYTES).min(PACKED_BYTES_MAX);
@@ -100,7 +101,10 @@ async fn taken(
         };
         PushError::new(code, error.message)
     })?;
-    service.distributor.push(endpoint, owner, headers, body).await
+    match key {
+        Some(key) => service.distributor.push_once(key, endpoint, owner, headers, body).await,
+        None => service.distributor.push(endpoint, owner, headers, body).await,
+    }
 }
 
 fn headers_of(headers: &HeaderMap) -> PushHeaders {

@@ -15,6 +15,7 @@ pub mod json;
 pub mod labels;
 pub mod lines;
 pub mod metadata;
+pub mod named;
 pub mod otlp;
 pub mod packing;
 pub mod protobuf;

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::Changes;
 use crate::config::{Kubernetes, Secret, Tls};
 use crate::labels::{Labels, to_name_part};
-use crate::send::push::with_tls;
+use crate::send::push::{client_builder, with_tls};
 
 /// What a pod is given to talk to the API server.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -61,7 +61,7 @@ async fn find(config: &Kubernetes, host: &str) -> Result<Vec<Labels>> {
     let authorities = Path::new(ACCOUNT).join("ca.crt");
     let tls =
         Tls { authorities: authorities.exists().then_some(Secret::File(authorities)), ..Tls::default() };
-    let client = with_tls(reqwest::Client::builder().timeout(TIMEOUT), &tls)?.build()?;
+    let client = with_tls(client_builder().timeout(TIMEOUT), &tls)?.build()?;
     // The token is renewed while the pod lives.
     let token = tokio::fs::read_to_string(Path::new(ACCOUNT).join("token")).await.ok();
 

@@ -21,7 +21,7 @@ use crate::metrics::{DOCKER_ENTRIES, DOCKER_ERRORS};
 use crate::relabel::{Rule, relabel};
 use crate::run::book::{Book, Cursor};
 use crate::run::worker::Shared;
-use crate::send::push::with_tls;
+use crate::send::push::{client_builder, with_tls};
 
 /// How long an answer may take that is not a log.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -221,7 +221,7 @@ impl Daemon {
                     time => time,
                 };
                 let (labels, receipts) = (labels.clone(), stretch.line(number(line.timestamp)));
-                entries.push(Entry { labels, timestamp, line: line.text, receipts, ..Entry::default() });
+                entries.push(Entry::new(labels, timestamp, line.text, receipts));
             }
         }
         stretch.settle();
@@ -235,7 +235,7 @@ impl Daemon {
 
 /// A client for a daemon, and the beginning of its addresses.
 fn connect(config: &Docker) -> Result<(Client, String)> {
-    let builder = with_tls(Client::builder().connect_timeout(TIMEOUT), &config.tls)?;
+    let builder = with_tls(client_builder().connect_timeout(TIMEOUT), &config.tls)?;
     let host = config.host.as_str();
     if let Some(path) = host.strip_prefix("unix://") {
         return Ok((builder.unix_socket(path).build()?, "http://docker".into()));

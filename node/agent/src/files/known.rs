@@ -104,13 +104,12 @@ impl Known {
         }
     }
 
-    /// Looks into it, if it is being read; true if that shows that it was emptied.
-    pub(super) fn turns_out_emptied(&mut self) -> bool {
-        let Some(open) = self.open.as_mut().filter(|open| open.state == State::Reading) else { return false };
+    /// Looks whether it was emptied, if it is being read.
+    pub(super) fn look_inside(&mut self) {
+        let Some(open) = self.open.as_mut().filter(|open| open.state == State::Reading) else { return };
         if open.tail.is_intact().is_ok_and(|is_intact| !is_intact) {
             open.state = State::Emptied;
         }
-        open.state == State::Emptied
     }
 
     /// This file is it, and nothing changes about reading.

@@ -217,7 +217,7 @@ impl Tracker {
         for file in &mut self.files {
             if file.record.log == found.log || is_rotated_path(&found.log, &file.record.log) {
                 // It may be the copy of that one, which the next look will see.
-                file.turns_out_emptied();
+                file.look_inside();
                 if file.is_emptied() && file.missing.is_none() && file.record.path == file.record.log {
                     return Ok(false);
                 }

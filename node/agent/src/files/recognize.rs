@@ -73,7 +73,7 @@ impl<'a> Recognition<'a> {
                     self.claims[at] = Claim::Taken;
                 }
                 None => {
-                    file.turns_out_emptied();
+                    file.look_inside();
                     file.missing.get_or_insert(now);
                     sought.push(file);
                 }

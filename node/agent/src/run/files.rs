@@ -125,7 +125,7 @@ impl FileReader {
                 line.truncate(self.limits.line_bytes.unwrap_or(usize::MAX));
             }
             let (labels, receipts) = (chunk.labels.clone(), chunk.lines.receipts.line(number));
-            entries.push(Entry { labels, timestamp, line, receipts, ..Entry::default() });
+            entries.push(Entry::new(labels, timestamp, line, receipts));
         }
         chunk.lines.receipts.settle();
         entries

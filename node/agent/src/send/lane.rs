@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use snap::raw::{Decoder, Encoder};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant, sleep, sleep_until};
 
 use super::batch::{Batch, halves};
 use super::batcher::{Batcher, Settings};
+use super::encoding::unpack;
 use super::outbox::{Found, Manifest, Outbox};
 use super::returning::Returning;
 use super::{Answer, Retry, Store};
@@ -70,12 +70,6 @@ struct Parcel {
     /// Whether it was there at the start.
     is_found: bool,
     receipts: Receipts,
-}
-
-/// As it is sent.
-fn pack(body: &[u8]) -> Bytes {
-    // It fails above 4 GiB alone, far beyond a batch.
-    Encoder::new().compress_vec(body).unwrap_or_default().into()
 }
 
 impl Lane {
@@ -250,7 +244,7 @@ impl Lane {
             let mut body = batch.body();
             let (mut manifest, receipts) = batch.into_parts();
             let before = last.as_ref().and_then(|last| self.outbox.as_ref()?.load(last.kept?).ok());
-            let before = before.and_then(|packed| Decoder::new().decompress_vec(&packed).ok());
+            let before = before.and_then(|packed| unpack(&packed));
             let is_joined = before.is_some();
             if let (Some(mut whole), Some(last)) = (before, &last) {
                 // Streams of one push may stand in several places of it.
@@ -260,7 +254,7 @@ impl Lane {
                 manifest.bytes += last.manifest.bytes;
                 manifest.oldest = manifest.oldest.min(last.manifest.oldest);
             }
-            let packed = pack(&body);
+            let packed = self.store.encoding().pack(&body);
             let kept = self.keep(&manifest, &receipts, &packed);
             self.metrics.add(&ENCODED_BYTES, &[("host", &self.host)], packed.len() as f64);
             let is_on_disk_alone = self.spool.is_some() && kept.is_some();
@@ -353,10 +347,12 @@ impl Lane {
                     continue;
                 }
                 Answer::TooLarge(reason) => {
-                    let whole = Decoder::new().decompress_vec(body).unwrap_or_default();
+                    let whole = unpack(body).unwrap_or_default();
                     bodies.pop();
                     match halves(&whole) {
-                        Some((first, second)) => bodies.extend([pack(&second), pack(&first)]),
+                        Some((first, second)) => {
+                            bodies.extend([second, first].map(|half| self.store.encoding().pack(&half)))
+                        }
                         None => self.dropped(manifest, 1, whole.len(), &reason),
                     }
                     continue;

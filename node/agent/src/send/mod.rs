@@ -4,6 +4,7 @@
 
 pub mod batch;
 pub mod batcher;
+pub mod encoding;
 mod lane;
 pub mod outbox;
 pub mod push;
@@ -17,6 +18,7 @@ use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use self::encoding::Encoding;
 pub use self::lane::Lane;
 use crate::config::{Backoff, Client};
 use crate::metrics::Metrics;
@@ -39,8 +41,13 @@ pub enum Answer {
 /// A way to a store.
 #[async_trait::async_trait]
 pub trait Store: Debug + Send + Sync {
-    /// Pushes a body for a tenant: a `PushRequest` in a block of snappy.
+    /// Pushes a body for a tenant: a `PushRequest` in an encoding that it has asked for, now or before.
     async fn push(&self, tenant: Option<&str>, body: Bytes) -> Answer;
+
+    /// How it would have bodies compressed.
+    fn encoding(&self) -> Encoding {
+        Encoding::Snappy
+    }
 }
 
 /// How stores are reached.

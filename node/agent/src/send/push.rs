@@ -1,20 +1,21 @@
 //! Pushing over HTTP, as Loki, VictoriaLogs and Grapevine take it.
 
 use std::error::Error;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use libdeflater::{CompressionLvl, Compressor};
 use reqwest::header::{
     ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
 };
 use reqwest::{Certificate, ClientBuilder, Identity, Proxy, StatusCode};
 use url::Url;
+use xxhash_rust::xxh3::xxh3_128;
 
+use super::encoding::{Encoding, unpack};
 use super::{Answer, Store, Stores};
 use crate::config::{Client, Login, Tls};
 use crate::exec::Exec;
@@ -23,9 +24,6 @@ use crate::metrics::{Metrics, REQUEST_DURATION};
 /// Bytes of an answer that are told in messages.
 const REASON_BYTES_MAX: usize = 1024;
 
-/// libdeflate's fastest: an agent shares its machine with the real work.
-const GZIP_LEVEL: i32 = 1;
-
 /// What the agent calls itself.
 pub const USER_AGENT: &str = concat!("grapevine-agent/", env!("CARGO_PKG_VERSION"));
 
@@ -33,6 +31,16 @@ pub const USER_AGENT: &str = concat!("grapevine-agent/", env!("CARGO_PKG_VERSION
 pub fn install_crypto() {
     // An error means that there is one already.
     let _ = rustls::crypto::ring::default_provider().install_default();
+}
+
+/// Begins an HTTP client. On a machine without `ca-certificates` it believes only the authorities that it is given.
+pub fn client_builder() -> ClientBuilder {
+    static HAS_AUTHORITIES: OnceLock<bool> = OnceLock::new();
+    install_crypto();
+    match HAS_AUTHORITIES.get_or_init(|| ClientBuilder::new().build().is_ok()) {
+        true => ClientBuilder::new(),
+        false => ClientBuilder::new().tls_certs_only([]),
+    }
 }
 
 /// Adds to a builder how a server and the agent prove who they are.
@@ -85,7 +93,7 @@ impl Http {
             let value = HeaderValue::from_str(value).with_context(wrong)?;
             headers.insert(HeaderName::from_bytes(name.as_bytes()).with_context(wrong)?, value);
         }
-        let builder = reqwest::Client::builder().user_agent(USER_AGENT).timeout(client.timeout);
+        let builder = client_builder().user_agent(USER_AGENT).timeout(client.timeout);
         let mut builder = with_tls(builder.default_headers(headers), &client.tls)?;
         if let Some(proxy) = &client.proxy {
             builder = builder.proxy(Proxy::all(proxy.clone()).context("use `proxy_url`")?);
@@ -129,16 +137,6 @@ impl Answer {
     }
 }
 
-/// What a block of snappy holds, in gzip.
-fn as_gzip(snappy: &[u8]) -> Option<Vec<u8>> {
-    let body = snap::raw::Decoder::new().decompress_vec(snappy).ok()?;
-    let mut compressor = Compressor::new(CompressionLvl::new(GZIP_LEVEL).ok()?);
-    let mut gzip = vec![0; compressor.gzip_compress_bound(body.len())];
-    let length = compressor.gzip_compress(&body, &mut gzip).ok()?;
-    gzip.truncate(length);
-    Some(gzip)
-}
-
 /// Stores that are reached over the network.
 #[derive(Debug)]
 pub struct Network;
@@ -151,19 +149,25 @@ impl Stores for Network {
 
 #[async_trait::async_trait]
 impl Store for Http {
+    fn encoding(&self) -> Encoding {
+        if self.takes_gzip.load(Ordering::Relaxed) { Encoding::Gzip } else { Encoding::Snappy }
+    }
+
     async fn push(&self, tenant: Option<&str>, body: Bytes) -> Answer {
         let at = self.current.load(Ordering::Relaxed);
         let url = &self.urls[at % self.urls.len()];
         let request = self.client.post(url.clone()).header(CONTENT_TYPE, "application/x-protobuf");
-        let gzipped = match self.takes_gzip.load(Ordering::Relaxed).then(|| body.clone()) {
-            Some(snappy) => Exec::Threads.run(move || as_gzip(&snappy)).await,
-            None => None,
+        let wanted = self.encoding();
+        let body = match Encoding::of(&body) == wanted {
+            true => body,
+            false => Exec::Threads.run(move || unpack(&body).map_or(body, |plain| wanted.pack(&plain))).await,
         };
-        let is_gzip = gzipped.is_some();
-        let mut request = match gzipped {
-            Some(body) => request.header(CONTENT_ENCODING, "gzip").body(body),
-            None => request.body(body),
-        };
+        let is_gzip = Encoding::of(&body) == Encoding::Gzip;
+        let mut request =
+            request.header("Idempotency-Key", format!("\"{:032x}\"", xxh3_128(&body))).body(body);
+        if is_gzip {
+            request = request.header(CONTENT_ENCODING, "gzip");
+        }
         match self.authorization() {
             Ok(Some(login)) => request = request.header(AUTHORIZATION, login),
             Ok(None) => {}

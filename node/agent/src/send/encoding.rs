@@ -1,0 +1,69 @@
+//! How a batch is compressed, on disk and on its way.
+
+use std::io::Read;
+
+use bytes::Bytes;
+use libdeflater::{CompressionLvl, Compressor};
+
+/// libdeflate's fastest: an agent shares its machine with the real work.
+const GZIP_LEVEL: i32 = 1;
+
+/// A way to compress a `PushRequest`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encoding {
+    /// A block of snappy, which every store takes.
+    Snappy,
+    /// Gzip, which is smaller.
+    Gzip,
+}
+
+impl Encoding {
+    /// That of a body. No block of snappy begins as gzip does: it would copy what is not there yet.
+    pub fn of(packed: &[u8]) -> Self {
+        if packed.starts_with(&[0x1f, 0x8b]) { Encoding::Gzip } else { Encoding::Snappy }
+    }
+
+    /// Compresses a body of less than 4 GiB.
+    pub fn pack(self, body: &[u8]) -> Bytes {
+        let mut packed = match self {
+            Encoding::Snappy => snap::raw::Encoder::new().compress_vec(body).unwrap_or_default(),
+            Encoding::Gzip => gzip(body),
+        };
+        packed.shrink_to_fit();
+        packed.into()
+    }
+}
+
+fn gzip(body: &[u8]) -> Vec<u8> {
+    let mut compressor = Compressor::new(CompressionLvl::new(GZIP_LEVEL).expect("there is such a level"));
+    let mut gzip = vec![0; compressor.gzip_compress_bound(body.len())];
+    let length = compressor.gzip_compress(body, &mut gzip).expect("there is room for the worst");
+    gzip.truncate(length);
+    gzip
+}
+
+/// What [`Encoding::pack`] was given; none if it is damaged.
+pub(super) fn unpack(packed: &[u8]) -> Option<Vec<u8>> {
+    match Encoding::of(packed) {
+        Encoding::Snappy => snap::raw::Decoder::new().decompress_vec(packed).ok(),
+        Encoding::Gzip => {
+            let mut body = Vec::new();
+            flate2::read::GzDecoder::new(packed).read_to_end(&mut body).ok().map(|_| body)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Encoding, unpack};
+
+    proptest::proptest! {
+        #[test]
+        fn a_body_says_how_it_is_packed_and_comes_back(body: Vec<u8>) {
+            for encoding in [Encoding::Snappy, Encoding::Gzip] {
+                let packed = encoding.pack(&body);
+                assert_eq!((Encoding::of(&packed), unpack(&packed).as_ref()), (encoding, Some(&body)));
+            }
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Pushes that bear a name (`Idempotency-Key`) and were stored lately: one that comes again, because its answer was lost, is
+//! not stored again.
+//!
+//! This saves work and room. What is forgotten, or comes through another member, is still one line in every answer.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
+use xxhash_rust::xxh3::Xxh3Default;
+
+use crate::exec::lock;
+
+/// Names that are remembered at least, and half of the most: a minute's batches of a thousand agents.
+const REMEMBERED_MIN: usize = 60_000;
+
+/// What a push is known by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Name(u128);
+
+impl Name {
+    /// The body counts as well: a sender that gives two pushes one name loses neither.
+    pub fn new(tenant: &str, key: &str, body: &[u8]) -> Self {
+        let mut hasher = Xxh3Default::new();
+        for part in [tenant.as_bytes(), key.as_bytes(), body] {
+            hasher.update(&part.len().to_le_bytes());
+            hasher.update(part);
+        }
+        Name(hasher.digest128())
+    }
+}
+
+/// The latest names, and those before them.
+#[derive(Debug, Default)]
+pub struct Stored(Mutex<[BTreeSet<Name>; 2]>);
+
+impl Stored {
+    /// Whether such a push is known to be stored.
+    pub fn has(&self, name: Name) -> bool {
+        lock(&self.0).iter().any(|names| names.contains(&name))
+    }
+
+    /// All of a push is durable.
+    pub fn note(&self, name: Name) {
+        let [latest, before] = &mut *lock(&self.0);
+        if latest.len() >= REMEMBERED_MIN {
+            *before = std::mem::take(latest);
+        }
+        latest.insert(name);
+    }
+}
