@@ -11,7 +11,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use tempfile::TempDir;
 
 use crate::harness::files::packs;
-use crate::harness::node::Serve;
+use crate::harness::node::{NO_AUTHORITIES, Serve};
 use crate::harness::push::{Form, Push};
 use crate::harness::s3::{KEY, S3, SECRET};
 use crate::harness::until;
@@ -34,7 +34,11 @@ fn keys_of_a_profile_open_the_bucket() {
     let profile = format!("[site]\naws_access_key_id = {KEY}\naws_secret_access_key = {SECRET}\n");
     std::fs::write(dir.path().join(".aws/credentials"), profile).unwrap();
     let home = dir.path().to_str().unwrap();
-    check(&s3, &dir.path().join("data"), &[("HOME", home), ("AWS_PROFILE", "site")]);
+    check(
+        &s3,
+        &dir.path().join("data"),
+        &[[("HOME", home), ("AWS_PROFILE", "site")], NO_AUTHORITIES].concat(),
+    );
 
     let nobody = s3.store_without_keys(Serve::on(&dir.path().join("other"))).variable("HOME", home);
     let refusal = nobody.variable("AWS_PROFILE", "sight").refusal();

@@ -6,13 +6,14 @@ use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use tempfile::TempDir;
 
 use crate::harness::client::Client;
-use crate::harness::node::{GRAPEVINE, Serve};
+use crate::harness::files::packs;
+use crate::harness::node::{GRAPEVINE, NO_AUTHORITIES, Serve};
 use crate::harness::push::{Form, Push};
 use crate::harness::workload::START;
 
 fn run(client: &Client, arguments: &[&str], input: &str) -> Output {
     let mut command = Command::new(GRAPEVINE);
-    command.args(arguments).env("GRAPEVINE_ADDR", client.url());
+    command.args(arguments).env("GRAPEVINE_ADDR", client.url()).envs(NO_AUTHORITIES);
     let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = piped.spawn().unwrap();
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
@@ -138,4 +139,21 @@ fn lines_are_followed_as_they_arrive_and_by_their_tenant_alone() {
     push("other", "a secret of now");
     push("owner", "while it runs");
     assert_eq!(tail.next_line(), "while it runs");
+}
+
+#[test]
+fn a_restore_names_a_pack_that_was_changed_in_the_backup() {
+    let dir = TempDir::new().unwrap();
+    let [data, backup, restored] =
+        ["data", "backup", "restored"].map(|name| dir.path().join(name).display().to_string());
+    let node = Serve::on(data.as_ref()).start();
+    printed(&node, &["push", "--label=job=kept"], "one line\n");
+    printed(&node, &["backup", "--data-dir", &data, &backup], "");
+    let pack = packs(backup.as_ref()).pop().unwrap();
+    let mut bytes = std::fs::read(&pack).unwrap();
+    bytes[20] ^= 1;
+    std::fs::write(&pack, bytes).unwrap();
+    let output = run(&node, &["restore", "--data-dir", &restored, &backup], "");
+    assert_eq!(output.status.code(), Some(5), "{output:?}");
+    assert!(format!("{output:?}").contains("is damaged in the backup"), "{output:?}");
 }

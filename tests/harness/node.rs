@@ -232,3 +232,6 @@ impl Drop for Node {
         assert!(trouble.is_empty(), "the node complained of what no one expected: {trouble:#?}");
     }
 }
+
+/// Variables under which a program finds no authority of TLS, as on a machine without `ca-certificates`.
+pub const NO_AUTHORITIES: [(&str, &str); 2] = [("SSL_CERT_FILE", "/dev/null"), ("SSL_CERT_DIR", "")];

@@ -44,8 +44,7 @@ impl Client {
                 format!("`{base}` is not an address; write it with its scheme, as in http://127.0.0.1:3100");
             return Err(ExitError { exit: Exit::Usage, message }.into());
         }
-        crate::tls::install_crypto();
-        let mut builder = reqwest::Client::builder();
+        let mut builder = grapevine_agent::send::push::client_builder();
         if let Some(path) = &args.ca_cert {
             builder = builder.tls_backend_preconfigured(trust::config(path)?);
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 
-use super::backup::copy::{Copied, Copier};
+use super::backup::copy::{Copied, Copier, Proof};
 use super::backup::{FILES, LISTS, PACKS, Pack, node, read_list, store};
 use super::exit::Exit;
 use super::offline::open_with;
@@ -62,7 +62,7 @@ async fn restore(args: RestoreArgs, config: &Config) -> Result<Exit> {
             continue;
         }
         let kept = format!("{PACKS}/{key}");
-        match copier.pack((&from, &kept), (&stopped.store, key), pack.bytes).await? {
+        match copier.pack((&from, &kept), (&stopped.store, key), pack.bytes, Proof::Hash(pack.lines)).await? {
             Copied::Whole(found) => (brought, lines) = (brought + 1, lines + found),
             Copied::Gone => missing.push(format!("`{key}` is not in the backup")),
             Copied::Damaged(why) => missing.push(format!("`{key}` is damaged in the backup: {why}")),

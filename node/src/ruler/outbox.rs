@@ -99,10 +99,9 @@ impl SystemOutbox {
         if let Some(http) = self.http.get() {
             return Ok(http);
         }
-        crate::tls::install_crypto();
         // Whoever sends on elsewhere is not who was meant.
         let redirect = reqwest::redirect::Policy::none();
-        let http = reqwest::Client::builder().timeout(PATIENCE).redirect(redirect).build();
+        let http = grapevine_agent::send::push::client_builder().timeout(PATIENCE).redirect(redirect).build();
         let http = http.map_err(|error| SendError::later(format!("set up HTTP: {error}")))?;
         Ok(self.http.get_or_init(|| http))
     }

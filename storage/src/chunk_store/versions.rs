@@ -33,7 +33,11 @@ impl Versions {
 
 impl HttpConnector for Versions {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let client = ReqwestConnector::default().connect(options)?;
+        let connector = ReqwestConnector::default();
+        // A machine without `ca-certificates` still reaches a store that needs none of them.
+        let client = connector
+            .connect(options)
+            .or_else(|_| connector.connect(&options.clone().with_no_system_certificates(true)))?;
         Ok(HttpClient::new(Looking { client, seen: self.clone() }))
     }
 }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use grapevine_storage::chunk_store::{ChunkStore, ErrorKind};
 use grapevine_storage::pack::verify::verify;
+use xxhash_rust::xxh3::Xxh3;
 
 use crate::ingester::pack_name::PackName;
 
@@ -22,6 +23,15 @@ pub(crate) enum Copied {
     Gone,
     /// Something is wrong with it, and it was not copied.
     Damaged(String),
+}
+
+/// What shows that a pack is whole.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Proof {
+    /// Every block is inflated and checked.
+    Content,
+    /// That was done before, and so many lines were found: the hash shows that these are the same bytes.
+    Hash(u64),
 }
 
 /// Copies by way of a file beside the node's own, of which no second name stays: who owns it may change.
@@ -41,28 +51,37 @@ impl Copier {
         from: (&ChunkStore, &str),
         to: (&ChunkStore, &str),
         bytes: u64,
+        proof: Proof,
     ) -> Result<Copied> {
         let mut file = self.fresh()?;
-        let mut at = 0;
+        let (mut at, mut hasher) = (0, Box::<Xxh3>::default());
         while at < bytes {
             let end = bytes.min(at + PIECE_BYTES);
-            match from.0.get_range(from.1, at..end).await {
+            let piece = match from.0.get_range(from.1, at..end).await {
                 Err(error) if error.kind == ErrorKind::NotFound => return Ok(Copied::Gone),
-                piece => file.write_all(&piece?).with_context(|| self.wrong())?,
-            }
+                piece => piece?,
+            };
+            hasher.update(&piece);
+            file.write_all(&piece).with_context(|| self.wrong())?;
             at = end;
         }
-        let verified = verify(File::open(&self.scratch).with_context(|| self.wrong())?);
+        let lines = match proof {
+            Proof::Hash(lines) => lines,
+            Proof::Content => {
+                let verified = verify(File::open(&self.scratch).with_context(|| self.wrong())?);
+                if let Some(fault) = verified.faults.first() {
+                    return Ok(Copied::Damaged(fault.error.to_string()));
+                }
+                verified.entries
+            }
+        };
         // In a backup keys begin with a folder more.
         let named = PackName::parse(from.1).or_else(|| PackName::parse(to.1)).map(|name| name.content_hash);
-        if !verified.is_whole() || verified.content_hash != named {
-            let first = verified.faults.first().map(|fault| fault.error.to_string());
-            return Ok(Copied::Damaged(
-                first.unwrap_or_else(|| "its bytes are not those of its name".into()),
-            ));
+        if named != Some(hasher.digest128()) {
+            return Ok(Copied::Damaged("its bytes are not those of its name".into()));
         }
         to.0.put_file(to.1, &self.scratch).await?;
-        Ok(Copied::Whole(verified.entries))
+        Ok(Copied::Whole(lines))
     }
 
     /// Puts a small object.

@@ -13,7 +13,7 @@ use clap::Args;
 use grapevine_storage::chunk_store::{ChunkStore, ErrorKind};
 use serde::{Deserialize, Serialize};
 
-use self::copy::{Copied, Copier};
+use self::copy::{Copied, Copier, Proof};
 use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::{Exit, of};
@@ -99,7 +99,7 @@ pub async fn run(args: BackupArgs) -> Result<Exit> {
             break;
         }
         for (key, bytes) in lacking {
-            match copier.pack((&from, &key), (&to, &format!("{PACKS}/{key}")), bytes).await? {
+            match copier.pack((&from, &key), (&to, &format!("{PACKS}/{key}")), bytes, Proof::Content).await? {
                 Copied::Whole(lines) => {
                     list.packs.insert(key, Pack { bytes, lines, gone: None });
                     copied += 1;
