@@ -27,6 +27,8 @@ usage: cargo xtask COMMAND
   bench --death [--members N] [--rate N] [--old FILE] [--binary FILE] [-- SERVE-OPTIONS]
                       what clients of two members notice when others are killed, stand still, stop, are cut off or
                       have a full disk, and come back; with --old the others are of that release
+  bench --upgrade [--mb N] [--old FILE] [--binary FILE]
+                      push to three members, upgrade one under load, back up and restore; print what each took
   bench --agent [--binary FILE]
                       what the agent costs at 10,000 lines a second, and how many it can send
   bench --rules N [--mb N] [--binary FILE]
@@ -38,7 +40,7 @@ usage: cargo xtask COMMAND
                       push N streams of ten lines, ask three queries
   cluster [--release] start three nodes on this machine, to try things with; Ctrl-C ends them
   fleet MACHINES [OLD]
-                      boot so many machines; install, join, go back to the binary OLD and upgrade under load, replace
+                      boot so many bare Debians; install, join, go back to the binary OLD and upgrade under load, replace
                       one, back up, wipe, restore, and count every line
   package [--only amd64|arm64] [--binary FILE]
                       make packages for apt and dnf, a tarball and an OCI image, into target/package
@@ -90,7 +92,9 @@ fn with_nodes(words: &[&str]) -> anyhow::Result<()> {
 #[cfg(not(feature = "nodes"))]
 fn with_nodes(words: &[&str]) -> anyhow::Result<()> {
     use std::os::unix::process::CommandExt;
-    let again = ["run", "--quiet", "--package", "xtask", "--features", "nodes", "--"];
+    // Unoptimised it makes lines more slowly than a node takes them.
+    let quick = "profile.dev.package.xtask.opt-level=1";
+    let again = ["run", "--quiet", "--package", "xtask", "--features", "nodes", "--config", quick, "--"];
     let error = run::command("cargo", &[&again, words].concat()).exec();
     Err(anyhow::Error::new(error).context("start `cargo`"))
 }

@@ -54,11 +54,9 @@ fn start(options: &Options, node: &Server, folder: &Path, job: &str) -> Result<S
 
 /// Waits until a node has so many lines of a job; fails if it gets fewer or more.
 async fn arrive(node: &Server, job: &str, lines: u64) -> Result<()> {
-    let (query, began) =
-        ([("query", format!(r#"sum(count_over_time({{job="{job}"}}[1h]))"#))], Instant::now());
+    let began = Instant::now();
     loop {
-        let answer = node.target.get("/loki/api/v1/query", &query).await?;
-        let counted: u64 = answer["data"]["result"][0]["value"][1].as_str().unwrap_or("0").parse()?;
+        let (counted, _) = node.target.count(&format!(r#"{{job="{job}"}}"#)).await?;
         ensure!(counted <= lines && began.elapsed() < PATIENCE, "{counted} lines have arrived, of {lines}");
         if counted == lines {
             return Ok(());

@@ -108,7 +108,6 @@ pub(super) struct Cluster<'a> {
     folder: &'a Path,
     packs: &'a Path,
     replicas: usize,
-    nodes: usize,
     token: Option<String>,
     /// Where each node meets its peers.
     pub(super) ports: Vec<u16>,
@@ -117,7 +116,7 @@ pub(super) struct Cluster<'a> {
 impl<'a> Cluster<'a> {
     /// Nobody yet.
     pub(super) fn new(folder: &'a Path, packs: &'a Path, replicas: usize) -> Self {
-        Cluster { folder, packs, replicas, nodes: 0, token: None, ports: Vec::new() }
+        Cluster { folder, packs, replicas, token: None, ports: Vec::new() }
     }
 
     /// Where a node, counted from 1 on, keeps its things.
@@ -132,11 +131,11 @@ impl<'a> Cluster<'a> {
 
     /// The same of another release.
     pub(super) async fn start_next_of(&mut self, binary: &str, options: &Options) -> Result<Server> {
-        self.nodes += 1;
-        let data_dir = self.data_dir(self.nodes);
+        let number = self.ports.len() + 1;
+        let data_dir = self.data_dir(number);
         let peer_listen = UdpSocket::bind("127.0.0.1:0")?.local_addr()?;
         self.ports.push(peer_listen.port());
-        let mut extra = vec![store(self.packs), format!("--name=node-{}", self.nodes)];
+        let mut extra = vec![store(self.packs), format!("--name=node-{number}")];
         extra.push(format!("--peer-listen={peer_listen}"));
         extra.push(format!("--replication-factor={}", self.replicas));
         match &self.token {

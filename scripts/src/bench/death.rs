@@ -1,38 +1,23 @@
 //! What clients notice when a member is killed, stands still, stops in good order, is cut off or has a full disk, and comes back.
-//!
-//! Lines are pushed through two that stay, and counted there five times a second; a tail on each follows all of them. Each
-//! line has a number, so every count, and in the end every tail, is held against what was acknowledged.
 
-use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use futures_util::StreamExt;
 use rustix::process::Signal;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, interval, sleep};
-use tokio_tungstenite::tungstenite::Message;
+use tokio::time::sleep;
 
+use super::Options;
+use super::clients::{Shared, USED, tails};
 use super::cluster::{Cluster, until_active};
 use super::faults::{self, SmallDisk};
-use super::server::{Server, Target};
-use super::{Options, wall_now_ns};
+use super::server::Server;
 
 /// Copies of what is not in packs.
 const REPLICAS: usize = 3;
-/// Members that have clients.
-const USED: usize = 2;
-const STREAMS: u64 = 12;
-/// How often each of the two is pushed to and asked.
-const PUSH_EVERY: Duration = Duration::from_millis(100);
-const ASK_EVERY: Duration = Duration::from_millis(200);
 /// How long all is well before each death, and how long is watched after the return.
 const CALM: Duration = Duration::from_secs(2);
 const AFTER: Duration = Duration::from_secs(30);
-/// How long a push that failed waits.
-const AGAIN: Duration = Duration::from_millis(200);
 
 /// What happens to the last member.
 #[derive(Clone, Copy)]
@@ -51,38 +36,6 @@ const CASES: [(Fault, u64, &str); 5] = [
     (Fault::Cut, 30, "cut in two, 30 s"),
     (Fault::DiskFull, 30, "full disk, 30 s"),
 ];
-
-/// What clients have seen since the last look.
-#[derive(Default)]
-struct Seen {
-    longest_push: Duration,
-    longest_query: Duration,
-    failed_queries: u64,
-    /// Counts that lacked acknowledged lines and had no warning.
-    short: u64,
-}
-
-#[derive(Default)]
-struct State {
-    next: u64,
-    acknowledged: Vec<Range<u64>>,
-    seen: Seen,
-    /// Of each tail, how often it told each line, by number.
-    told: [Vec<u8>; USED],
-}
-
-#[derive(Clone, Default)]
-struct Shared(Arc<Mutex<State>>);
-
-impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn take_seen(&self) -> Seen {
-        std::mem::take(&mut self.state().seen)
-    }
-}
 
 /// A column of the table.
 struct Column {
@@ -114,22 +67,13 @@ pub(super) async fn measure(options: &Options) -> Result<()> {
         servers.push(cluster.start_next_of(&binary, options).await?);
     }
     until_active(&servers).await?;
-    let shared = Shared::default();
-    let mut clients = JoinSet::new();
-    for (at, server) in servers.iter().take(USED).enumerate() {
-        clients.spawn(follow(server.target.clone(), shared.clone(), at));
-    }
-    sleep(Duration::from_secs(1)).await; // Tails are to listen before there is anything to hear.
-    for server in servers.iter().take(USED) {
-        clients.spawn(push(server.target.clone(), shared.clone(), rate));
-        clients.spawn(ask(server.target.clone(), shared.clone()));
-    }
+    let (shared, mut clients) = Shared::start(&servers, rate).await;
     let mut columns = Vec::new();
     let (most, others) = cluster.ports.split_at(members / 2 + 1);
     for (fault, seconds, name) in CASES {
         sleep(CALM).await;
         let victim = &mut servers[members - 1];
-        let first = shared.state().next;
+        let first = shared.next_line();
         shared.take_seen();
         match fault {
             Fault::Signal(signal) => victim.signal(signal)?,
@@ -173,117 +117,5 @@ fn print(columns: &[Column]) {
         let shown = |value: f64| if *goal > 0.0 { format!("{value:.1}") } else { format!("{value:.0}") };
         let values: Vec<String> = columns.iter().map(|column| shown(column.values[row])).collect();
         println!("| {what} | ≤ {goal} | {} |", values.join(" | "));
-    }
-}
-
-/// What the worse of the tails lacks of the lines from a number on that were acknowledged, and how many it has told twice.
-/// What is on its way still comes.
-async fn tails(shared: &Shared, first: u64) -> Result<(usize, usize)> {
-    let wanted = shared.state().acknowledged.clone();
-    sleep(Duration::from_secs(5)).await;
-    let all = shared.state().told.clone();
-    // Beside the clients, whose waiting is measured.
-    let count = move || {
-        let wanted = || wanted.iter().filter(|numbers| numbers.start >= first).flat_map(Range::clone);
-        let lost = |told: &Vec<u8>| {
-            wanted().filter(|number| told.get(*number as usize).is_none_or(|times| *times == 0)).count()
-        };
-        let twice = |told: &Vec<u8>| told.iter().skip(first as usize).filter(|times| **times > 1).count();
-        (all.iter().map(lost).max().unwrap_or(0), all.iter().map(twice).max().unwrap_or(0))
-    };
-    Ok(tokio::task::spawn_blocking(count).await?)
-}
-
-/// Pushes half of the lines, each push until it is taken.
-async fn push(target: Target, shared: Shared, rate: u64) {
-    let lines = (rate * PUSH_EVERY.as_millis() as u64 / 1000 / 2).max(1);
-    let mut ticks = interval(PUSH_EVERY);
-    loop {
-        ticks.tick().await;
-        let numbers = {
-            let mut state = shared.state();
-            let first = state.next;
-            state.next += lines;
-            first..first + lines
-        };
-        let now = wall_now_ns();
-        let stream = |stream: u64| {
-            let own = (numbers.start + stream..numbers.end).step_by(STREAMS as usize);
-            let value = |number: u64| {
-                format!(r#"["{}","n={number} order packed"]"#, now + (number - numbers.start) as i64)
-            };
-            let values = own.map(value).collect::<Vec<_>>().join(",");
-            format!(r#"{{"stream":{{"job":"death","stream":"{stream}"}},"values":[{values}]}}"#)
-        };
-        let body = format!(r#"{{"streams":[{}]}}"#, (0..STREAMS).map(stream).collect::<Vec<_>>().join(","));
-        let began = Instant::now();
-        while target.push_json(body.clone()).await.is_err() {
-            sleep(AGAIN).await;
-        }
-        let mut state = shared.state();
-        state.seen.longest_push = state.seen.longest_push.max(began.elapsed());
-        state.acknowledged.push(numbers);
-    }
-}
-
-/// Counts all lines, again and again.
-async fn ask(target: Target, shared: Shared) {
-    let mut ticks = interval(ASK_EVERY);
-    loop {
-        ticks.tick().await;
-        let least = shared.state().acknowledged.iter().map(|numbers| numbers.end - numbers.start).sum();
-        let query = ("query", r#"sum(count_over_time({job="death"}[1h]))"#.to_owned());
-        let began = Instant::now();
-        let answer = target.get("/loki/api/v1/query", &[query]).await;
-        let mut state = shared.state();
-        state.seen.longest_query = state.seen.longest_query.max(began.elapsed());
-        match answer {
-            Ok(answer) => {
-                let counted = answer["data"]["result"][0]["value"][1]
-                    .as_str()
-                    .and_then(|text| text.parse::<u64>().ok());
-                let is_warned = answer["warnings"].as_array().is_some_and(|warnings| !warnings.is_empty());
-                state.seen.short += u64::from(!is_warned && counted.unwrap_or(0) < least);
-            }
-            Err(_) => state.seen.failed_queries += 1,
-        }
-    }
-}
-
-/// Follows all lines; begins anew where that ends.
-async fn follow(target: Target, shared: Shared, at: usize) {
-    loop {
-        let url = target.socket_url("/loki/api/v1/tail?query=%7Bjob%3D%22death%22%7D&limit=5000");
-        if let Ok((mut socket, _)) = tokio_tungstenite::connect_async(url).await {
-            while let Some(Ok(message)) = socket.next().await {
-                let Message::Text(text) = message else { continue };
-                let state = &mut *shared.state();
-                let told = &mut state.told[at];
-                told.resize(state.next as usize, 0);
-                for number in numbers(&text) {
-                    told[number] = told[number].saturating_add(1);
-                }
-            }
-        }
-        sleep(AGAIN).await;
-    }
-}
-
-/// The numbers of a frame's lines. To parse it would take a good part of a core from the nodes.
-fn numbers(frame: &str) -> Vec<usize> {
-    frame.split('=').skip(1).filter_map(|rest| rest.split_once(' ')?.0.parse().ok()).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::numbers;
-
-    #[test]
-    fn lines_are_known_by_their_numbers() {
-        let frame = serde_json::json!({"streams": [
-            {"stream": {}, "values": [["1", "n=7 order packed"], ["2", "else"]]}, {"values": [["3", "n=8 x"]]},
-        ]});
-        assert_eq!(numbers(&frame.to_string()), [7, 8]);
-        assert!(numbers(r#"{"dropped_entries": []}"#).is_empty());
     }
 }

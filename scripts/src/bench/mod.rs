@@ -5,12 +5,13 @@
 //! one instead, `--needle` asks for needles of every shape and says what was read for each, `--streams` pushes so many
 //! streams of a few lines, `--join` weighs what moves when a node joins so many, `--rebuild` makes so many chunks and lets
 //! a node find them that has lost its disk, and `--death` shows what clients notice when a member goes and comes back.
-//! `--agent` and `--rules` measure the agent and alerts.
+//! `--agent` and `--rules` measure the agent and alerts, `--upgrade` an upgrade, a backup and a restore.
 //!
 //! Figures are CPU seconds of the server's process and its peak memory, which a noisy machine does not
 //! disturb as it disturbs wall time; wall times stand beside them.
 
 mod agent;
+mod clients;
 mod cluster;
 mod cold;
 mod death;
@@ -24,6 +25,7 @@ mod rules;
 mod server;
 mod store;
 mod streams;
+mod upgrade;
 mod victoria;
 
 use std::path::{Path, PathBuf};
@@ -78,6 +80,8 @@ struct Options {
     members: usize,
     /// The binary of those that have no clients, if it is another.
     old: Option<String>,
+    /// Only measure an upgrade, a backup and a restore.
+    upgrade: bool,
     /// Only measure the agent.
     agent: bool,
     /// Evaluate so many rules instead of the six queries.
@@ -131,6 +135,7 @@ pub(crate) fn bench(arguments: &[&str]) -> Result<()> {
         }
         match (options.rebuild, options.join) {
             _ if options.death => death::measure(&options).await,
+            _ if options.upgrade => upgrade::measure(&options).await,
             _ if options.agent => agent::measure(&options).await,
             (Some(chunks), _) => rebuild::measure(&options, chunks).await,
             (None, Some(nodes)) => join::measure(&options, nodes).await,
@@ -158,6 +163,7 @@ fn read(arguments: &[&str]) -> Result<Options> {
         rate: RATE,
         members: 3,
         old: None,
+        upgrade: false,
         agent: false,
         rules: None,
         times: None,
@@ -178,6 +184,7 @@ fn read(arguments: &[&str]) -> Result<Options> {
             "--rate" => options.rate = value()?.parse().context("--rate")?,
             "--members" => options.members = value()?.parse().context("--members")?,
             "--old" => options.old = Some((*value()?).to_owned()),
+            "--upgrade" => options.upgrade = true,
             "--agent" => options.agent = true,
             "--rules" => options.rules = Some(value()?.parse().context("--rules")?),
             "--times" => options.times = Some(value()?.parse().context("--times")?),
@@ -189,7 +196,7 @@ fn read(arguments: &[&str]) -> Result<Options> {
             "--peer-pid" => options.peer_pid = Some(value()?.parse().context("--peer-pid")?),
             "--" => options.extra = words.by_ref().map(|w| (*w).to_owned()).collect(),
             _ => bail!(
-                "`{word}` is none of --hard, --s3, --cold, --cluster, --needle, --streams N, --mb N, --binary FILE, --peer URL, --peer-pid N, --rebuild CHUNKS, --join NODES, --death, --rate N, --members N, --old FILE, --agent, --rules N, --times N, -- SERVE-OPTIONS"
+                "`{word}` is none of --hard, --s3, --cold, --cluster, --needle, --streams N, --mb N, --binary FILE, --peer URL, --peer-pid N, --rebuild CHUNKS, --join NODES, --death, --rate N, --members N, --old FILE, --upgrade, --agent, --rules N, --times N, -- SERVE-OPTIONS"
             ),
         }
     }

@@ -95,6 +95,16 @@ impl Server {
         self.launch().await
     }
 
+    /// Ends it as an operator does and starts another binary in its place; other tasks go on meanwhile.
+    pub(crate) async fn upgrade(&mut self, binary: String) -> Result<()> {
+        self.signal(Signal::TERM)?;
+        let (launch, mut child) =
+            self.command.as_mut().zip(self.child.take()).context("the server is not ours")?;
+        launch.binary = binary;
+        tokio::task::spawn_blocking(move || child.wait()).await??;
+        self.launch().await
+    }
+
     /// A server that runs already; its process is found by `pid`, if given.
     pub(crate) fn attach(url: &str, pid: Option<u32>) -> Self {
         let url = url.trim_end_matches('/').to_owned();
@@ -238,6 +248,14 @@ impl Target {
     /// Runs a query and gives back its JSON.
     pub(crate) async fn query(&self, parameters: &[(&str, String)]) -> Result<serde_json::Value> {
         self.get("/loki/api/v1/query_range", parameters).await
+    }
+
+    /// How many lines a selector has of the last day, and whether the answer says that some may be missing.
+    pub(crate) async fn count(&self, selector: &str) -> Result<(u64, bool)> {
+        let query = ("query", format!("sum(count_over_time({selector}[1d]))"));
+        let answer = self.get("/loki/api/v1/query", &[query]).await?;
+        let lines = answer["data"]["result"][0]["value"][1].as_str().unwrap_or("0").parse()?;
+        Ok((lines, answer["warnings"].as_array().is_some_and(|warnings| !warnings.is_empty())))
     }
 
     /// Asks for JSON.
