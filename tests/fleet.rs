@@ -15,7 +15,7 @@ use crate::harness::daemon::Daemon;
 use crate::harness::load::Load;
 use crate::harness::machine::Machine;
 use crate::harness::net::{HUB, Net};
-use crate::harness::package::{about, files, scripts, stripped};
+use crate::harness::package::{about, files, make_repository, stripped};
 
 const OLD: &str = "1.0.0";
 const NEW: &str = "1.1.0";
@@ -30,15 +30,7 @@ fn repository(dir: &Path, net: &Net) -> Daemon {
         std::fs::write(dir.join(format!("{version}.deb")), deb(&about(version), &files(&program)).unwrap())
             .unwrap();
     }
-    let keys = TempDir::new().unwrap();
-    let sign = r#"trap 'gpgconf --kill all' EXIT; gpg --batch --passphrase '' --quick-generate-key site ed25519 && "$0" "$1" site"#;
-    let mut shell = Command::new("sh");
-    shell
-        .args(["-c", sign])
-        .arg(scripts().join("packages/make-repository"))
-        .arg(dir)
-        .env("GNUPGHOME", keys.path());
-    printed(&shell.output().unwrap());
+    make_repository(dir);
     let _there = net.hub().enter();
     Daemon::start(Command::new("python3").args(["-m", "http.server", "80"]).current_dir(dir), 80)
 }

@@ -58,6 +58,8 @@ mod index_damage;
 mod library;
 /// The commands that look after a node that is stopped.
 mod mending;
+/// The manual's commands on a booted machine.
+mod operator;
 /// What people type and clients send that is not quite as it should be.
 mod ordinary;
 /// The chunk store is a real S3 server, and goes away.

@@ -3,13 +3,14 @@
 use std::process::Command;
 
 use tempfile::TempDir;
-use xtask_package::{deb, image, rpm};
+use xtask_package::contents::{File, Kind};
+use xtask_package::{About, deb, image, rpm, tarball};
 
 use crate::harness::client::Client;
 use crate::harness::cluster::printed;
 use crate::harness::daemon::{Daemon, free_port};
 use crate::harness::machine::Machine;
-use crate::harness::package::{about, files, stripped};
+use crate::harness::package::{about, files, make_repository, stripped};
 use crate::harness::push::{Form, Push};
 use crate::harness::until;
 
@@ -169,6 +170,59 @@ fn an_rpm_package_holds_the_same_and_marks_the_settings() {
     let expected: Vec<String> = files.iter().map(|file| format!("/{}", file.path)).collect();
     assert_eq!(names, expected);
     assert_eq!(ask(&["-qpc"]), "/etc/grapevine/environment\n/etc/grapevine/grapevine.toml\n");
+}
+
+/// Tells `rpm` of what the machine has from `dpkg`.
+const PROVIDED: &str = "Name: base\nVersion: 1\nRelease: 1\nSummary: -\nLicense: -\nBuildArch: noarch\n\
+    Provides: glibc = 2.28, libgcc, systemd, /bin/sh\n%description\n%files\n";
+
+#[test]
+fn dnf_installs_and_upgrades_from_a_signed_repository_and_leaves_settings_and_lines() {
+    let Some(machine) = Machine::boot_bare() else { return };
+    let site = machine.path("/root/site");
+    std::fs::create_dir(&site).unwrap();
+    let files = files(&stripped(&site));
+    for version in ["1.0.0", "1.1.0"] {
+        std::fs::write(site.join(format!("{version}.rpm")), rpm::rpm(&about(version), &files).unwrap())
+            .unwrap();
+    }
+    std::fs::write(site.join("base.spec"), PROVIDED).unwrap();
+    machine.says("rpmbuild -bb --define '_rpmdir /root/site' /root/site/base.spec");
+    make_repository(&site);
+    let repository =
+        "[site]\nbaseurl=file:///root/site\ngpgkey=file:///root/site/key.asc\nrepo_gpgcheck=1\ngpgcheck=0\n";
+    std::fs::write(site.join("site.repo"), repository).unwrap();
+    let dnf =
+        |words: &str| machine.says(&format!("dnf -y --releasever=1 --setopt=reposdir=/root/site {words}"));
+
+    dnf("install grapevine-1.0.0");
+    machine.says("systemctl enable --now grapevine && echo one line | grapevine push --label app=package");
+    machine.says("echo '[limits]\nretention_period = \"99d\"' >> /etc/grapevine/grapevine.toml");
+    dnf("upgrade grapevine");
+    holds(&machine, "retention_period = \"99d\"");
+    assert_eq!(machine.says("grapevine query --output=raw '{app=\"package\"}'"), "one line\n");
+    dnf("remove --noautoremove grapevine");
+    assert_eq!(machine.property("ActiveState"), "inactive");
+    assert!(machine.path("/var/lib/private/grapevine/wal").is_dir());
+}
+
+#[test]
+fn each_compressed_package_is_read_by_its_own_tool() {
+    let (dir, about) = (TempDir::new().unwrap(), About { level: 6, ..about("1.0.0") });
+    let text = "program".repeat(10_000);
+    let files =
+        [File { path: "usr/bin/grapevine", kind: Kind::Program, mode: 0o755, bytes: text.clone().into() }];
+    for (package, unpack) in [
+        (deb::deb(&about, &files), "dpkg-deb --fsys-tarfile package"),
+        (rpm::rpm(&about, &files), "rpm2archive - < package | gzip -d"),
+        (tarball(&about, &files), "tar -xJOf package"),
+    ] {
+        let package = package.unwrap();
+        assert!(package.len() < text.len() / 10, "{unpack}");
+        std::fs::write(dir.path().join("package"), package).unwrap();
+        let output = Command::new("sh").args(["-c", unpack]).current_dir(&dir).output().unwrap();
+        assert!(printed(&output).contains(&text), "{unpack}");
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! Every fenced block says in a comment before it what becomes of it: `run`, beside a node over the folder `data`;
 //! `run: node stopped`, over the same folder without one; `printed`: the commands before it printed these lines; `config`: the
-//! node takes it; `syntax: KIND -- REASON`: it is only parsed; `not run: REASON`.
+//! node takes it; `syntax: KIND -- REASON`: here it is only parsed; `not run: REASON`. `operator` runs those that take a machine.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -44,6 +44,12 @@ fn pages() -> Vec<Page> {
     names
         .map(|name| Page { blocks: blocks(&std::fs::read_to_string(root().join(&name)).unwrap()), name })
         .collect()
+}
+
+/// The first block of a page of the manual that holds a text.
+pub fn commands(topic: &str, with: &str) -> String {
+    let page = std::fs::read_to_string(root().join(format!("node/manual/{topic}.md"))).unwrap();
+    blocks(&page).into_iter().map(|block| block.text).find(|text| text.contains(with)).expect(with)
 }
 
 fn blocks(text: &str) -> Vec<Block> {

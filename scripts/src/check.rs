@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 
 use crate::run::{command, output, present, run, target_dir, tools_dir};
-use crate::{order, tidy};
+use crate::{order, tidy, tools};
 
 /// Who must not know whom: the first package must not depend on the second.
 const ARROWS_FORBIDDEN: [(&str, &str); 15] = [
@@ -67,9 +67,10 @@ pub(crate) fn simulate(seeds: &str) -> Result<()> {
     run(&mut command(&simulator.to_string_lossy(), &hunt))
 }
 
-/// The test of booted machines, with more of them and another release to go back to.
+/// The test of booted machines, with more of them, of a bare Debian, and with another release to go back to.
 pub(crate) fn fleet(machines: &str, old: Option<&str>) -> Result<()> {
     let mut test = tests(&["--test", "tests", "fleet::", "--", "--nocapture"]);
+    test.env("MACHINE_ROOT", tools::bare_debian()?);
     let old = old.map(std::path::absolute).transpose()?;
     run(test.env("FLEET_MACHINES", machines).envs(old.map(|old| ("FLEET_OLD", old))))
 }

@@ -33,22 +33,19 @@ pub(crate) fn package(options: &[&str]) -> Result<()> {
     if given.is_some() {
         machines.retain(|machine| *machine == here);
     }
-    // The one that runs here first: it prints the completions and the manual for all.
-    machines.sort_by_key(|machine| *machine != here);
+    // The one that runs here prints the completions and the manual for all.
+    let printer = given.map_or_else(|| build(here), Ok)?;
     let out = target_dir().join("package");
     std::fs::create_dir_all(&out)?;
-    let (mut printer, mut left_out) = (given.clone(), Vec::new());
+    let mut left_out = Vec::new();
     for machine in machines {
-        let program = match &given {
-            Some(program) => program.clone(),
-            None if !has_library(machine)? => {
-                left_out.push(machine.target());
-                continue;
-            }
-            None => build(machine)?,
-        };
-        let printer = printer.get_or_insert_with(|| program.clone());
-        write_all(machine, &program, printer, &out)?;
+        if machine == here {
+            write_all(machine, &printer, &printer, &out)?;
+        } else if has_library(machine)? {
+            write_all(machine, &build(machine)?, &printer, &out)?;
+        } else {
+            left_out.push(machine.target());
+        }
     }
     ensure!(
         left_out.is_empty(),
@@ -90,19 +87,21 @@ fn build(machine: Machine) -> Result<PathBuf> {
         format!("--remap-path-prefix={}=grapevine --remap-path-prefix={home}=cargo", root().display());
     let mut cargo = command("cargo", &arguments);
     cargo.env("PATH", format!("{}:{path}", python.join("bin").display())).env("RUSTFLAGS", flags);
+    // Zig turns off the wide registers that libdeflate uses, once it has seen that the processor has them.
+    cargo.env("CFLAGS_x86_64_unknown_linux_gnu", "-mevex512");
     run(cargo.env("CARGO_PROFILE_RELEASE_STRIP", "symbols").env("CARGO_PROFILE_RELEASE_DEBUG", "0"))?;
     Ok(target_dir().join(machine.target()).join("release/grapevine"))
 }
 
 fn write_all(machine: Machine, program: &Path, printer: &Path, out: &Path) -> Result<()> {
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    let about = About { version: version.clone(), machine, date: date()?, level: 9 };
+    let about = About { version: version.clone(), machine, date: date()?, level: 6 };
     let files = contents(program, printer, &root().join("scripts"))?;
     let (debian, kernel) = (machine.debian(), machine.kernel());
     let mut packages = vec![
         (format!("grapevine_{version}_{debian}.deb"), deb::deb(&about, &files)?),
         (format!("grapevine-{version}-1.{kernel}.rpm"), rpm::rpm(&about, &files)?),
-        (format!("grapevine-{version}-linux-{debian}.tar.gz"), tarball(&about, &files)?),
+        (format!("grapevine-{version}-linux-{debian}.tar.xz"), tarball(&about, &files)?),
     ];
     // It holds this machine's C library.
     if machine == machine_here()? {

@@ -1,13 +1,13 @@
 //! Fetches what the tests need beyond the Rust toolchain. Does nothing for what is already there.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
 use crate::run::{command, present, run, tools_dir};
 
 /// A program that the tests start, and the Debian package that brings it.
-const PACKAGES: [(&str, &str); 20] = [
+const PACKAGES: [(&str, &str); 24] = [
     ("python3", "python3"),
     ("zgrep", "gzip"),
     ("curl", "curl"),
@@ -24,6 +24,10 @@ const PACKAGES: [(&str, &str); 20] = [
     ("logger", "bsdutils"),
     ("chromium", "chromium"),
     ("rpm", "rpm"),
+    ("dnf", "dnf"),
+    ("createrepo_c", "createrepo-c"),
+    ("debootstrap", "debootstrap"),
+    ("xz", "xz-utils"),
     ("gpg-agent", "gnupg"),
     ("apt-ftparchive", "apt-utils"),
     ("umoci", "umoci"),
@@ -109,6 +113,17 @@ fn unpack(to: &Path) -> Result<()> {
     Ok(())
 }
 
+/// The files of a Debian with nothing but systemd and `curl`, fetched if they are not there.
+pub(crate) fn bare_debian() -> Result<PathBuf> {
+    let (root, begun) = (tools_dir().join("bookworm"), tools_dir().join("bookworm.begun"));
+    if !root.is_dir() {
+        let arguments = ["--variant=minbase", "--include=systemd,systemd-sysv,dbus,curl", "bookworm"];
+        run(command("debootstrap", &arguments).arg(&begun))?;
+        std::fs::rename(begun, &root)?;
+    }
+    Ok(root)
+}
+
 fn python_clients(tools: &Path) -> Result<()> {
     let venv = tools.join("python");
     if !venv.join("bin/pip").is_file() {
@@ -139,5 +154,11 @@ fn s3_server(tools: &Path) -> Result<()> {
         return Ok(());
     }
     let arguments = ["install", name, "--version", version, "--locked", "--features", "binary", "--debug"];
-    run(command("cargo", &arguments).arg("--root").arg(tools).arg("--target-dir").arg(tools.join("build")))
+    let mut cargo = command("cargo", &arguments);
+    run(cargo
+        .env("CARGO_PROFILE_DEV_DEBUG", "0")
+        .arg("--root")
+        .arg(tools)
+        .arg("--target-dir")
+        .arg(tools.join("build")))
 }

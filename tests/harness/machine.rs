@@ -77,7 +77,7 @@ impl Machine {
         Some(machine)
     }
 
-    /// This machine's files, with a layer in memory over them that takes what is written.
+    /// This machine's files, or those below `MACHINE_ROOT`, with a layer in memory over them that takes what is written.
     fn overlay(&self) -> Option<PathBuf> {
         let (layer, root) = (self.folder.path().join("layer"), self.folder.path().join("root"));
         std::fs::create_dir(&layer).unwrap();
@@ -86,7 +86,8 @@ impl Machine {
             let output = Command::new("mount").args(arguments).arg(target).output();
             output.is_ok_and(|output| output.status.success())
         };
-        let layers = format!("lowerdir=/,upperdir={0}/upper,workdir={0}/work", layer.display());
+        let files = std::env::var("MACHINE_ROOT").unwrap_or("/".into());
+        let layers = format!("lowerdir={files},upperdir={0}/upper,workdir={0}/work", layer.display());
         let mounted = mount(&["-t", "tmpfs", "none"], &layer)
             && ["upper", "work"].iter().all(|name| std::fs::create_dir(layer.join(name)).is_ok())
             && mount(&["-t", "overlay", "-o", &layers, "none"], &root);

@@ -3,9 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use tempfile::TempDir;
 use xtask_package::contents::{File, contents};
 use xtask_package::{About, Machine};
 
+use super::cluster::printed;
 use super::node::GRAPEVINE;
 
 /// Where units and the scripts of packages are.
@@ -30,4 +32,17 @@ pub fn about(version: &str) -> About {
     let machine =
         Machine::ALL.into_iter().find(|machine| machine.kernel() == std::env::consts::ARCH).unwrap();
     About { version: version.to_owned(), machine, date: 1_700_000_000, level: 0 }
+}
+
+/// Makes a repository of the packages in a folder, signed with a new key.
+pub fn make_repository(dir: &Path) {
+    let keys = TempDir::new().unwrap();
+    let sign = r#"trap 'gpgconf --kill all' EXIT; gpg --batch --passphrase '' --quick-generate-key site ed25519 && "$0" "$1" site"#;
+    let mut shell = Command::new("sh");
+    shell
+        .args(["-c", sign])
+        .arg(scripts().join("packages/make-repository"))
+        .arg(dir)
+        .env("GNUPGHOME", keys.path());
+    printed(&shell.output().unwrap());
 }

@@ -1,11 +1,11 @@
 //! The files of a package, wherever it is installed.
 
-use std::io::Write;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use flate2::{Compression, GzBuilder};
+
+use super::archive::gzip;
 
 /// What a file is to who installs the package.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ pub fn contents(program: &Path, printer: &Path, scripts: &Path) -> Result<Vec<Fi
             path: "usr/share/man/man1/grapevine.1.gz",
             kind: Kind::Document,
             mode: 0o644,
-            bytes: compressed(&printed(printer, &["man"])?)?,
+            bytes: gzip(&printed(printer, &["man"])?, 9)?,
         },
     ];
     for path in ["usr/lib/systemd/system/grapevine.service", "usr/lib/systemd/system/grapevine-agent.service"]
@@ -110,12 +110,6 @@ fn printed(program: &Path, arguments: &[&str]) -> Result<Vec<u8>> {
     let output = output.with_context(|| format!("start `{}`", program.display()))?;
     ensure!(output.status.success(), "`{} {}` failed", program.display(), arguments.join(" "));
     Ok(output.stdout)
-}
-
-fn compressed(text: &[u8]) -> Result<Vec<u8>> {
-    let mut gzip = GzBuilder::new().mtime(0).write(Vec::new(), Compression::best());
-    gzip.write_all(text)?;
-    Ok(gzip.finish()?)
 }
 
 /// The folders that hold these files, each before what is in it.

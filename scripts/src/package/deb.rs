@@ -3,8 +3,8 @@
 use std::io::Write;
 
 use anyhow::Result;
-use flate2::{Compression, GzBuilder};
 
+use super::archive::{Tarball, xz};
 use super::contents::{File, Kind, folders};
 use super::{About, DESCRIPTION, GLIBC, NAME, SUMMARY};
 
@@ -40,8 +40,12 @@ pub fn deb(about: &About, files: &[File]) -> Result<Vec<u8>> {
     let mut archive = b"!<arch>\n".to_vec();
     // `dpkg` wants them in this order.
     member(&mut archive, about, "debian-binary", b"2.0\n")?;
-    member(&mut archive, about, "control.tar.gz", &control.finish()?)?;
-    member(&mut archive, about, "data.tar.gz", &data.finish()?)?;
+    for (name, tar) in [("control.tar", control.finish()?), ("data.tar", data.finish()?)] {
+        match about.level {
+            0 => member(&mut archive, about, name, &tar)?,
+            level => member(&mut archive, about, &format!("{name}.xz"), &xz(&tar, level)?)?,
+        }
+    }
     Ok(archive)
 }
 
@@ -50,7 +54,7 @@ fn fields(about: &About, files: &[File]) -> String {
     let mut text = format!(
         "Package: {NAME}\nVersion: {}\nArchitecture: {}\nMaintainer: Grapevine maintainers <root@localhost>\n\
          Installed-Size: {kib}\nDepends: libc6 (>= {GLIBC}), libgcc-s1 | libgcc1, init-system-helpers (>= 1.52)\n\
-         Section: admin\nPriority: optional\nDescription: {SUMMARY}\n",
+         Recommends: ca-certificates\nSection: admin\nPriority: optional\nDescription: {SUMMARY}\n",
         // Debian sorts `0.2.0~rc.1` before `0.2.0`, as is meant by `0.2.0-rc.1`.
         about.version.replace('-', "~"),
         about.machine.debian()
@@ -77,48 +81,6 @@ fn member(archive: &mut Vec<u8>, about: &About, name: &str, bytes: &[u8]) -> Res
         archive.push(b'\n');
     }
     Ok(())
-}
-
-/// A compressed tarball of root's files.
-pub(crate) struct Tarball {
-    tar: tar::Builder<flate2::write::GzEncoder<Vec<u8>>>,
-    date: u32,
-    /// User and group of what is added from now on.
-    pub(crate) owner: u64,
-}
-
-impl Tarball {
-    pub(crate) fn new(about: &About) -> Self {
-        let gzip = GzBuilder::new().mtime(0).write(Vec::new(), Compression::new(about.level));
-        Tarball { tar: tar::Builder::new(gzip), date: about.date, owner: 0 }
-    }
-
-    pub(crate) fn folder(&mut self, path: &str) -> Result<()> {
-        self.entry(path, tar::EntryType::Directory, 0o755, &[])
-    }
-
-    pub(crate) fn file(&mut self, path: &str, mode: u32, bytes: &[u8]) -> Result<()> {
-        self.entry(path, tar::EntryType::Regular, mode, bytes)
-    }
-
-    fn entry(&mut self, path: &str, kind: tar::EntryType, mode: u32, bytes: &[u8]) -> Result<()> {
-        let mut header = tar::Header::new_gnu();
-        header.set_entry_type(kind);
-        header.set_size(bytes.len() as u64);
-        header.set_mode(mode);
-        header.set_mtime(self.date.into());
-        header.set_uid(self.owner);
-        header.set_gid(self.owner);
-        if self.owner == 0 {
-            header.set_username("root")?;
-            header.set_groupname("root")?;
-        }
-        Ok(self.tar.append_data(&mut header, path, bytes)?)
-    }
-
-    pub(crate) fn finish(self) -> Result<Vec<u8>> {
-        Ok(self.tar.into_inner()?.finish()?)
-    }
 }
 
 #[cfg(test)]

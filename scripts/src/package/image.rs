@@ -1,6 +1,5 @@
 //! An OCI image, as an archive that `podman load` takes: the program, and what it needs of the machine that makes the image.
 
-use std::io::Read;
 use std::path::Path;
 use std::process::Command;
 
@@ -8,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::deb::Tarball;
+use super::archive::{Tarball, gzip};
 use super::{About, NAME, SUMMARY};
 
 /// Taken along where they are: whom TLS believes, and the terms of the libraries.
@@ -25,9 +24,8 @@ const USER: u64 = 65534;
 /// # Errors
 /// The program or a library of it cannot be read.
 pub fn image(about: &About, program: &Path) -> Result<Vec<u8>> {
-    let layer = layer(about, program)?;
-    let mut unpacked = Vec::new();
-    flate2::read::GzDecoder::new(&layer[..]).read_to_end(&mut unpacked)?;
+    let unpacked = layer(about, program)?;
+    let layer = gzip(&unpacked, about.level)?;
     let config = json!({
         "architecture": about.machine.debian(),
         "os": "linux",
@@ -62,7 +60,7 @@ pub fn image(about: &About, program: &Path) -> Result<Vec<u8>> {
         json!({"schemaVersion": 2, "manifests": [manifest]}).to_string().as_bytes(),
     )?;
     archive.file("oci-layout", 0o644, br#"{"imageLayoutVersion":"1.0.0"}"#)?;
-    archive.finish()
+    gzip(&archive.finish()?, about.level)
 }
 
 fn layer(about: &About, program: &Path) -> Result<Vec<u8>> {

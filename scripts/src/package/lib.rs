@@ -4,6 +4,7 @@
 //! version and date give the same bytes. An [`image()`] has the program alone.
 #![cfg(feature = "package")]
 
+mod archive;
 pub mod contents;
 pub mod deb;
 mod image;
@@ -22,7 +23,7 @@ pub struct About {
     pub machine: Machine,
     /// Seconds since 1970 that all files bear.
     pub date: u32,
-    /// How hard to compress, 0 to 9.
+    /// How hard to compress, 0 to 9; at 0 all but the tarball is stored as it is.
     pub level: u32,
 }
 

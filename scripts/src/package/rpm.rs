@@ -11,8 +11,9 @@ use super::{About, DESCRIPTION, GLIBC, NAME, SUMMARY};
 /// # Errors
 /// What the format cannot hold.
 pub fn rpm(about: &About, files: &[File]) -> Result<Vec<u8>> {
-    let config =
-        BuildConfig::v4().compression(CompressionWithLevel::Gzip(about.level)).source_date(about.date);
+    let packing =
+        if about.level == 0 { CompressionWithLevel::Gzip(0) } else { CompressionWithLevel::Xz(about.level) };
+    let config = BuildConfig::v4().compression(packing).source_date(about.date);
     // A version of rpm has no dash; `~` sorts before the release, as in Debian.
     let version = about.version.replace('-', "~");
     let mut package = PackageBuilder::new(NAME, &version, "Apache-2.0", about.machine.kernel(), SUMMARY);

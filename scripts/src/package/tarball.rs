@@ -2,11 +2,11 @@
 
 use anyhow::Result;
 
+use super::archive::{Tarball, xz};
 use super::contents::{File, folders};
-use super::deb::Tarball;
 use super::{About, NAME};
 
-/// Makes the tarball's bytes. All lies in one folder, as people expect.
+/// Makes the tarball's bytes, in xz. All lies in one folder, as people expect.
 ///
 /// # Errors
 /// None that memory does not give.
@@ -20,5 +20,5 @@ pub fn tarball(about: &About, files: &[File]) -> Result<Vec<u8>> {
     for file in files {
         tar.file(&format!("{top}/{}", file.path), file.mode, &file.bytes)?;
     }
-    tar.finish()
+    xz(&tar.finish()?, about.level)
 }
