@@ -122,7 +122,7 @@ async function following(browser, site) {
     // The node packs what came: that is not the page's.
     await new Promise((done) => setTimeout(done, 5000));
     const parts = { opening, scrolling, following };
-    for (const name of process.env.PARTS?.split(",") ?? Object.keys(parts)) await parts[name](browser, site);
+    for (const name of process.env.PARTS?.split(",").filter(Boolean) ?? Object.keys(parts)) await parts[name](browser, site);
     if (process.env.LARGE) await searching(browser, process.env.LARGE);
   } finally {
     await browser.close();
