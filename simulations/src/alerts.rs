@@ -216,11 +216,11 @@ mod tests {
         let twice = wrong(&[(0, 10, true), (1, 11, true), (1, 100, false)]);
         assert!(twice.len() == 1 && twice[0].contains("told twice"), "{twice:?}");
         assert_eq!(
-            wrong(&[(2, 45, true), (1, 55, true), (1, 200, false)]),
+            wrong(&[(2, 50, true), (1, 55, true), (1, 200, false)]),
             [""; 0],
             "it died after it had told"
         );
-        assert_eq!(wrong(&[(2, 10, true), (1, 12, true), (1, 200, false)]).len(), 1, "that was long before");
+        assert_eq!(wrong(&[(2, 45, true), (1, 55, true), (1, 200, false)]).len(), 1, "it had time to say so");
         assert_eq!(Alerts::default().judge().len(), 1, "a run without alarms shows nothing");
     }
 }
