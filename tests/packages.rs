@@ -209,7 +209,7 @@ fn dnf_installs_and_upgrades_from_a_signed_repository_and_leaves_settings_and_li
 #[test]
 fn each_compressed_package_is_read_by_its_own_tool() {
     let (dir, about) = (TempDir::new().unwrap(), About { level: 6, ..about("1.0.0") });
-    let text = "program".repeat(10_000);
+    let text = "program".repeat(100_000);
     let files =
         [File { path: "usr/bin/grapevine", kind: Kind::Program, mode: 0o755, bytes: text.clone().into() }];
     for (package, unpack) in [
