@@ -1,46 +1,115 @@
 //! Streams: one label set of one tenant, and the 128-bit id that names it everywhere.
 
+use std::cmp::Ordering;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use xxhash_rust::xxh3::Xxh3;
 
 /// A label set: names ascend and are unique, no value is empty. Cheap to clone.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Labels(Arc<[(Box<str>, Box<str>)]>);
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+pub struct Labels(
+    /// How many pairs there are, then each name and value behind its length; nothing for no pair. One allocation, since
+    /// heads and queries hold a hundred thousand.
+    Arc<str>,
+);
+
+/// Numbers in that text are digits of this base, the lowest first; to each but the last the base is added. So they are ASCII.
+const BASE: usize = 64;
+
+fn put_number(text: &mut String, mut number: usize) {
+    while number >= BASE {
+        text.push(char::from((BASE + number % BASE) as u8));
+        number /= BASE;
+    }
+    text.push(char::from(number as u8));
+}
+
+#[inline]
+fn take_number(text: &mut &str) -> usize {
+    let digits = text.bytes().position(|digit| usize::from(digit) < BASE).map_or(0, |last| last + 1);
+    take(text, digits).bytes().rfold(0, |number, digit| number * BASE + usize::from(digit) % BASE)
+}
+
+#[inline]
+fn take<'a>(text: &mut &'a str, bytes: usize) -> &'a str {
+    let (taken, rest) = text.split_at(bytes);
+    *text = rest;
+    taken
+}
 
 impl Labels {
     /// Sorts the pairs and drops those with an empty value, as Loki does. Of several pairs with one name the
     /// last in the iterator's order wins.
     pub fn new<N: Into<Box<str>>, V: Into<Box<str>>>(pairs: impl IntoIterator<Item = (N, V)>) -> Self {
-        let mut pairs: Vec<(Box<str>, Box<str>)> =
-            pairs.into_iter().map(|(n, v)| (n.into(), v.into())).collect();
-        pairs.reverse();
-        pairs.sort_by(|a, b| a.0.cmp(&b.0));
-        pairs.dedup_by(|later, first| later.0 == first.0);
+        let pairs: Vec<(Box<str>, Box<str>)> = pairs.into_iter().map(|(n, v)| (n.into(), v.into())).collect();
+        Labels::of_borrowed(pairs.iter().map(|(name, value)| (&**name, &**value)).collect())
+    }
+
+    /// As [`Labels::new`], without a copy of each name and value on the way.
+    pub fn of_borrowed(mut pairs: Vec<(&str, &str)>) -> Self {
+        if !pairs.is_sorted_by(|one, next| one.0 < next.0) {
+            pairs.reverse();
+            pairs.sort_by_key(|(name, _)| *name);
+            pairs.dedup_by_key(|(name, _)| *name);
+        }
         pairs.retain(|(_, value)| !value.is_empty());
-        Labels(pairs.into())
+        let mut text =
+            String::with_capacity(pairs.iter().map(|(name, value)| name.len() + value.len() + 4).sum());
+        if !pairs.is_empty() {
+            put_number(&mut text, pairs.len());
+        }
+        for part in pairs.into_iter().flat_map(<[&str; 2]>::from) {
+            put_number(&mut text, part.len());
+            text.push_str(part);
+        }
+        Labels(text.into())
     }
 
     /// The value of a label, if the set has it.
     pub fn get(&self, name: &str) -> Option<&str> {
-        let at = self.0.binary_search_by(|(n, _)| (**n).cmp(name)).ok()?;
-        Some(&self.0[at].1)
+        self.iter().find(|(own, _)| *own == name).map(|(_, value)| value)
     }
 
     /// Names and values, in order of the names.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &str)> + Clone {
-        self.0.iter().map(|(name, value)| (&**name, &**value))
+        let mut rest = &*self.0;
+        let pairs = take_number(&mut rest);
+        let mut next = move || {
+            let bytes = take_number(&mut rest);
+            take(&mut rest, bytes)
+        };
+        (0..pairs).map(move |_| (next(), next()))
     }
 
     /// How many labels there are.
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.iter().len()
     }
 
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+}
+
+/// Pair by pair.
+impl Ord for Labels {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.iter().cmp(other.iter())
+    }
+}
+
+impl PartialOrd for Labels {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl fmt::Debug for Labels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Labels").field(&Vec::from_iter(self.iter())).finish()
     }
 }
 
@@ -63,6 +132,9 @@ impl fmt::Display for Labels {
 pub struct StreamId(pub u128);
 
 impl StreamId {
+    /// Every id.
+    pub const ALL: RangeInclusive<StreamId> = StreamId(0)..=StreamId(u128::MAX);
+
     /// Hashes the tenant and each label's name and value, each closed by 0xFF: a byte that UTF-8 never holds,
     /// so that no two different sets are written alike.
     pub fn of(tenant: &str, labels: &Labels) -> Self {
@@ -117,5 +189,28 @@ mod tests {
         assert_eq!(id, StreamId::of("t", &labels));
         assert_ne!(id, StreamId::of("u", &labels));
         assert_ne!(id, StreamId::of("t", &Labels::new([("ab", "c")])));
+    }
+
+    #[test]
+    fn sets_of_any_size_give_back_their_pairs_and_are_ordered_as_those() {
+        let mut random = crate::testdata::Random(3);
+        let mut text = || {
+            ["a", "ß", "\0", "@"][random.below(4) as usize]
+                .repeat([0, 1, 63, 64, 4096][random.below(5) as usize])
+        };
+        let mut before = (Labels::default(), std::collections::BTreeMap::new());
+        for count in 0..200 {
+            let pairs: Vec<_> = (0..count).map(|n| (format!("{}{}", text(), n % 9), text())).collect();
+            let (labels, mut model) =
+                (Labels::new(pairs.clone()), std::collections::BTreeMap::from_iter(pairs));
+            model.retain(|_, value| !value.is_empty());
+            assert!(labels.iter().skip(1).eq(model.iter().skip(1).map(|(name, value)| (&**name, &**value))));
+            assert!(model.iter().all(|(name, value)| labels.get(name) == Some(value)));
+            assert_eq!(
+                (labels.len(), labels.cmp(&before.0), labels == before.0),
+                (model.len(), model.cmp(&before.1), model == before.1)
+            );
+            before = (labels, model);
+        }
     }
 }

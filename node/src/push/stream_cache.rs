@@ -59,7 +59,7 @@ impl Naming<'_> {
             pairs.push((SERVICE_NAME.into(), name.into()));
         }
         let duplicate = first_duplicate(&pairs);
-        let labels = Labels::new(pairs);
+        let labels = Labels::of_borrowed(pairs.iter().map(|(name, value)| (&**name, &**value)).collect());
         NamedStream { id: StreamId::of(self.tenant, &labels), labels, duplicate }
     }
 

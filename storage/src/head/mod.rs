@@ -453,9 +453,10 @@ impl State {
     }
 
     fn complete(&mut self, building: ChunkBuilder) {
-        self.building_blocks.clear();
+        self.building_blocks = Vec::new();
         let origin = std::mem::take(&mut self.building_origin);
         if let Some(chunk) = building.finish() {
+            self.chunks.reserve_exact(usize::from(self.chunks.is_empty()));
             self.chunks.push(KeptChunk { chunk, origin });
         }
     }

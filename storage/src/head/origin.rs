@@ -103,6 +103,10 @@ impl Origin {
 
     /// Adds what came later.
     pub(super) fn merge(&mut self, other: Origin) {
+        if self.since.is_none() {
+            *self = other;
+            return;
+        }
         self.coverage.merge(&other.coverage);
         for segment in other.segments {
             if !self.segments.iter().any(|held| held.number() == segment.number()) {

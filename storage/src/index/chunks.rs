@@ -219,9 +219,10 @@ pub(super) fn of_streams(
 }
 
 pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<ChunkRecord, IndexError> {
-    let tail: &[u8; KEY_TAIL_BYTES] = key
-        .last_chunk()
-        .ok_or(IndexError::Corrupt { what: "chunk key", reason: format!("it has `{}` bytes", key.len()) })?;
+    let tail: &[u8; KEY_TAIL_BYTES] = key.last_chunk().ok_or_else(|| IndexError::Corrupt {
+        what: "chunk key",
+        reason: format!("it has `{}` bytes", key.len()),
+    })?;
     let value: ChunkValue = codec::decode(value)?;
     Ok(ChunkRecord {
         first_ts: unordered(std::array::from_fn(|n| tail[n])),

@@ -9,6 +9,8 @@ use super::IndexError;
 /// No value is larger; labels of one stream come closest (Loki's limits allow some 90 KiB). It is also what a
 /// decoder may allocate, whatever lengths the bytes claim.
 pub(super) const MAX_VALUE_BYTES: usize = 1 << 20;
+/// Room for a chunk, or for a stream of a few labels.
+const USUAL_VALUE_BYTES: usize = 256;
 
 const CONFIG: Configuration<LittleEndian, Varint, Limit<MAX_VALUE_BYTES>> =
     bincode::config::standard().with_limit::<MAX_VALUE_BYTES>();
@@ -23,7 +25,8 @@ pub(super) trait Value {
 }
 
 pub(super) fn encode<T: Value + Encode>(value: &T) -> Result<Vec<u8>, IndexError> {
-    let mut bytes = vec![T::VERSION];
+    let mut bytes = Vec::with_capacity(USUAL_VALUE_BYTES);
+    bytes.push(T::VERSION);
     bincode::encode_into_std_write(value, &mut bytes, CONFIG)
         .map_err(|error| IndexError::Unencodable { what: T::NAME, reason: error.to_string() })?;
     if bytes.len() > MAX_VALUE_BYTES {

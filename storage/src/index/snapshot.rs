@@ -1,12 +1,14 @@
 //! Reading a day: every answer of one snapshot stems from the same moment.
 
 use std::collections::BTreeSet;
+use std::ops::{Bound, RangeInclusive};
 
 use heed::RoTxn;
 
 use super::chunks::{self, ChunkRecord};
 use super::covers::{self, KnownCover};
 use super::env::Tables;
+use super::keys::Key;
 use super::left::{self, Left};
 use super::matcher::{Matcher, NARROW_ABOVE, all_match, candidates, narrow};
 use super::packs::{self, PackId, PackRecord};
@@ -60,6 +62,31 @@ impl Snapshot<'_> {
             Ok(())
         })?;
         Ok(selected)
+    }
+
+    /// Visits those streams of a range of ids that [`Self::select`] would give. It looks at each and asks no postings, which is
+    /// quicker where most are wanted.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn scan(
+        &self,
+        tenant: &str,
+        matchers: &[Matcher],
+        range: TimeRange,
+        ids: &RangeInclusive<StreamId>,
+        on_stream: &mut dyn FnMut(StreamRecord),
+    ) -> Result<(), IndexError> {
+        let (first, last) = (Key::of(tenant)?.stream(*ids.start()), Key::of(tenant)?.stream(*ids.end()));
+        let keys = (Bound::Included(first.as_bytes()), Bound::Included(last.as_bytes()));
+        for entry in self.tables.streams.range(self.txn, &keys)? {
+            let (key, value) = entry?;
+            let stream: StreamValue<'_> = codec::decode(value)?;
+            if stream.overlaps(range.first, range.last) && all_match(matchers, &stream) {
+                on_stream(stream.into_record(streams::id_at_end(key)?));
+            }
+        }
+        Ok(())
     }
 
     /// Asks the filters that speak for many chunks at once; none if they rule little out. What they leave may hold

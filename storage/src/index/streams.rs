@@ -47,7 +47,7 @@ impl StreamValue<'_> {
 
     pub(super) fn into_record(self, id: StreamId) -> StreamRecord {
         let StreamValue { first_ts, last_ts, labels } = self;
-        StreamRecord { id, labels: Labels::new(labels), first_ts, last_ts }
+        StreamRecord { id, labels: Labels::of_borrowed(labels), first_ts, last_ts }
     }
 }
 
@@ -108,7 +108,7 @@ pub(super) fn delete(
 
 /// The id that closes a key, or is a value.
 pub(super) fn id_at_end(bytes: &[u8]) -> Result<StreamId, IndexError> {
-    let id = bytes.last_chunk().ok_or(IndexError::Corrupt {
+    let id = bytes.last_chunk().ok_or_else(|| IndexError::Corrupt {
         what: "stream id",
         reason: format!("it has `{}` bytes", bytes.len()),
     })?;

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::directory::Directory;
 use super::error::PackError;
 use super::filter;
-use super::grams::GramSet;
+use super::grams::{GramScratch, GramSet};
 use super::limits::FILTER_TEXT_BYTES_MIN;
 use super::reader::{PackReader, ReadAt};
 use super::sealed::{BlockReader, TextBuffer};
@@ -50,7 +50,7 @@ pub fn shared_filters<R: ReadAt>(
             reader.inflate(&member, &mut text).map_err(|error| error.within(chunk.start))?;
             gathered.add(number, &text);
         }
-        if gathered.text_bytes >= FILTER_TEXT_BYTES_MIN {
+        if gathered.text.len() >= FILTER_TEXT_BYTES_MIN {
             filters.extend(gathered.finish());
         }
     }
@@ -61,26 +61,30 @@ pub fn shared_filters<R: ReadAt>(
 /// What neighbours hold together.
 struct Gathered {
     chunks: Option<(u32, u32)>,
-    text_bytes: usize,
-    grams: GramSet,
+    text: Vec<u8>,
+    scratch: GramScratch,
 }
 
 impl Gathered {
     fn new() -> Self {
-        Gathered { chunks: None, text_bytes: 0, grams: GramSet::new() }
+        Gathered { chunks: None, text: Vec::new(), scratch: GramScratch::new() }
     }
 
     fn add(&mut self, number: u32, text: &[u8]) {
         let (first, _) = *self.chunks.get_or_insert((number, number));
         self.chunks = Some((first, number));
-        self.text_bytes += text.len();
-        self.grams.add(text);
+        self.text.extend_from_slice(text);
     }
 
     fn finish(&mut self) -> Option<SharedFilter> {
-        let Gathered { chunks, text_bytes, grams } = std::mem::replace(self, Gathered::new());
-        let (first, last) = chunks.filter(|(first, last)| last - first >= SHARED_BY_MIN - 1)?;
-        Some(SharedFilter { first, last, filter: filter::encode(&grams, text_bytes) })
+        let chunks = self.chunks.take().filter(|(first, last)| last - first >= SHARED_BY_MIN - 1);
+        let shared = chunks.map(|(first, last)| {
+            let mut grams = GramSet::new();
+            self.scratch.mark(&self.text, &mut grams);
+            SharedFilter { first, last, filter: filter::encode(&grams, self.text.len()) }
+        });
+        self.text.clear();
+        shared
     }
 }
 

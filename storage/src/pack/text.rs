@@ -191,18 +191,24 @@ impl BlockText {
     /// The entries in order of time, those of one timestamp in order of arrival, exact duplicates dropped; `None`
     /// if that is what this block is already. `hashes` are those of its entries.
     pub(crate) fn settled(&self, hashes: &[EntryHash]) -> Option<(BlockText, Vec<EntryHash>)> {
-        let order = settled_order(&self.timestamps, hashes, self.out_of_order)?;
-        let lines: Vec<_> = self.lines().collect();
-        let mut settled = BlockText::default();
+        let order = settled_order(&self.timestamps, |n| hashes[n], self.out_of_order)?;
+        let settled = self.in_order(&Vec::from_iter(self.lines()), &order);
+        Some((settled, order.iter().map(|n| hashes[*n as usize]).collect()))
+    }
+
+    /// A copy of these entries; `lines` are the places of all.
+    fn in_order(&self, lines: &[Range<usize>], order: &[u32]) -> BlockText {
+        let (text, timestamps) = (Vec::with_capacity(self.text.len()), Vec::with_capacity(order.len()));
+        let mut settled = BlockText { text, timestamps, ..BlockText::default() };
         let mut pairs = Vec::new();
-        for n in &order {
+        for n in order {
             let n = *n as usize;
             pairs.clear();
             pairs.extend(self.metadata.pairs(n));
             let line = &self.text[lines[n].clone()];
             settled.push(&EntryRef { timestamp: self.timestamps[n], line, metadata: &pairs });
         }
-        Some((settled, order.iter().map(|n| hashes[*n as usize]).collect()))
+        settled
     }
 
     /// A copy without the entries that go.
@@ -226,14 +232,25 @@ impl BlockText {
         if self.timestamps.is_sorted_by(|one, next| one < next) {
             return self.clone();
         }
-        let mut hashes = Vec::new();
-        self.hashes(&mut hashes);
-        self.settled(&hashes).map_or_else(|| self.clone(), |(settled, _)| settled)
+        let (lines, mut pairs) = (Vec::from_iter(self.lines()), Vec::new());
+        let hash = |n: usize| {
+            pairs.clear();
+            pairs.extend(self.metadata.pairs(n));
+            EntryRef { timestamp: self.timestamps[n], line: &self.text[lines[n].clone()], metadata: &pairs }
+                .hash()
+        };
+        let order = settled_order(&self.timestamps, hash, self.out_of_order);
+        order.map_or_else(|| self.clone(), |order| self.in_order(&lines, &order))
     }
 }
 
-/// Numbers of the entries to keep, in order of time; `None` if that is all of them as they are.
-fn settled_order(timestamps: &[i64], hashes: &[EntryHash], out_of_order: bool) -> Option<Vec<u32>> {
+/// Numbers of the entries to keep, in order of time; `None` if that is all of them as they are. Only entries that share
+/// a timestamp are asked for their hash.
+fn settled_order(
+    timestamps: &[i64],
+    mut hash: impl FnMut(usize) -> EntryHash,
+    out_of_order: bool,
+) -> Option<Vec<u32>> {
     let mut order: Vec<u32> = (0..timestamps.len() as u32).collect();
     if out_of_order {
         order.sort_by_key(|n| timestamps[*n as usize]);
@@ -241,7 +258,7 @@ fn settled_order(timestamps: &[i64], hashes: &[EntryHash], out_of_order: bool) -
     let mut doubled = Vec::new();
     for run in order.chunk_by(|a, b| timestamps[*a as usize] == timestamps[*b as usize]) {
         if run.len() > 1 {
-            let mut by_hash: Vec<_> = run.iter().map(|n| (hashes[*n as usize], *n)).collect();
+            let mut by_hash: Vec<_> = run.iter().map(|n| (hash(*n as usize), *n)).collect();
             by_hash.sort_unstable();
             doubled.extend(by_hash.windows(2).filter(|pair| pair[0].0 == pair[1].0).map(|pair| pair[1].1));
         }
