@@ -9,6 +9,7 @@ use crate::ast::RangeOp;
 use crate::compile_error::CompileError;
 use crate::eval_error::EvalError;
 use crate::labels::{LabelSet, PRESERVE_ERROR_LABEL};
+use crate::level::LEVEL_LABEL;
 use crate::pipeline::{Asked, Options, Pipeline, StreamPipeline, split_leading};
 use crate::plan::Leaf;
 use crate::range::{Accumulator, SeriesId};
@@ -39,6 +40,8 @@ pub struct LeafScan {
     leaf: Leaf,
     /// The stages behind the leading line filters, where nothing else reads the text.
     settling: Option<Pipeline>,
+    /// There are no such stages, and no level is asked for: the labels of a stream name its series as they are.
+    groups_as_stored: bool,
 }
 
 impl LeafScan {
@@ -52,6 +55,7 @@ impl LeafScan {
         let behind = leaf.unwrap.as_ref().map_or(&[][..], |unwrap| &unwrap.filters);
         let asked = if leaf.is_grouped { Asked::InTurn } else { Asked::AtOnce { behind } };
         Ok(LeafScan {
+            groups_as_stored: rest.is_empty() && !leaf.by.keeps(LEVEL_LABEL),
             settling: settles.then(|| Pipeline::compile(&rest, &leaf.wanted)).transpose()?,
             pipeline: Pipeline::compile_asking(asked, &leaf.stages, &leaf.wanted)?,
             unwrap: leaf.unwrap.as_ref().map(Unwrap::compile).transpose()?,
@@ -73,6 +77,10 @@ impl LeafScan {
         let Some(pipeline) = self.settling.as_ref().filter(|_| self.leaf.is_settled_by(labels)) else {
             return Ok(Fate::Lines);
         };
+        if self.groups_as_stored && labels.is_sorted() {
+            let kept = labels.iter().copied().filter(|(name, value)| self.leaf.keeps(name, value));
+            return Ok(Fate::Series(into.series(kept)?));
+        }
         let mut stages = pipeline.stream(labels, options);
         match stages.process(0, b"", &[]) {
             None => Ok(Fate::Dropped),

@@ -14,7 +14,6 @@ use crate::config::units::Period;
 use crate::exec::Lane;
 use crate::limits::retention::Retention;
 use crate::metrics::Metrics;
-use crate::querier::select::STREAMS_MAX;
 use crate::workers::worker::Worker;
 
 /// Drops what is past its retention, and deletes what was given up.
@@ -69,13 +68,7 @@ impl Expiry {
             return self.drop_day(day, |tenant| self.retention.is_day_expired(tenant, day, now)).await;
         }
         for tenant in tenants.into_iter().filter(|tenant| self.retention.is_limited(tenant)) {
-            let streams = {
-                let (index, tenant) = (index.clone(), tenant.clone());
-                let select = move || index.read(|day| day.select(&tenant, &[], TimeRange::ALL, STREAMS_MAX));
-                self.storage.env.exec.run(Lane::Disk, select).await?
-            };
-            let expired = streams.iter().filter(|s| self.retention.is_expired(&tenant, &s.labels, day, now));
-            let expired: Vec<StreamId> = expired.map(|stream| stream.id).collect();
+            let expired = self.expired_streams(index.clone(), tenant.clone(), now).await?;
             if !expired.is_empty() {
                 tracing::info!(%day, tenant, streams = expired.len(), "streams are past their retention");
                 let index = index.clone();
@@ -87,6 +80,25 @@ impl Expiry {
         }
         self.storage.env.exec.run(Lane::Disk, move || remove_empty(&index, now)).await?;
         Ok(())
+    }
+
+    async fn expired_streams(
+        &self,
+        index: Arc<DayIndex>,
+        tenant: String,
+        now: i64,
+    ) -> Result<Vec<StreamId>, IndexError> {
+        let (retention, day, mut expired) = (self.retention.clone(), index.day(), Vec::new());
+        let look = move || {
+            index.read(|snapshot| {
+                snapshot.scan(&tenant, &[], TimeRange::ALL, &StreamId::ALL, &mut |stream| {
+                    expired
+                        .extend(retention.is_expired(&tenant, &stream.labels, day, now).then_some(stream.id));
+                })
+            })?;
+            Ok(expired)
+        };
+        self.storage.env.exec.run(Lane::Disk, look).await
     }
 
     /// Drops a day: its index first, so that no query looks for what is about to go; then the packs of those tenants

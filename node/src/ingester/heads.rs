@@ -1,6 +1,7 @@
 //! All heads of a node, by tenant, stream and day.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
@@ -188,29 +189,35 @@ impl Heads {
 
     /// The heads of a tenant on days from `first` to `last`, both inclusive.
     pub fn of_tenant(&self, tenant: &str, first: Day, last: Day) -> Vec<Arc<Head>> {
+        self.within(tenant, first..=last, &StreamId::ALL).into_iter().map(|(_, head)| head).collect()
+    }
+
+    /// The heads of a tenant on some days whose streams lie in a range, in the order of the keys.
+    pub(crate) fn within(
+        &self,
+        tenant: &str,
+        days: RangeInclusive<Day>,
+        ids: &RangeInclusive<StreamId>,
+    ) -> Vec<(HeadKey, Arc<Head>)> {
         let tenant: Arc<str> = tenant.into();
-        let from = HeadKey { tenant: tenant.clone(), day: first, id: StreamId(0) };
-        let to = HeadKey { tenant, day: last, id: StreamId(u128::MAX) };
-        if from > to {
-            return Vec::new();
+        let key = |day, id: &StreamId| HeadKey { tenant: tenant.clone(), day, id: *id };
+        let (heads, mut found, mut from) =
+            (self.heads.read().expect(POISON), Vec::new(), Some(*days.start()));
+        while let Some((next, _)) = from.and_then(|day| heads.range(key(day, ids.start())..).next())
+            && next.tenant == tenant
+            && days.contains(&next.day)
+        {
+            let of_day = heads.range(key(next.day, ids.start())..=key(next.day, ids.end()));
+            found.extend(of_day.map(|(key, head)| (key.clone(), head.clone())));
+            from = next.day.0.checked_add(1).map(Day);
         }
-        self.heads.read().expect(POISON).range(from..=to).map(|(_, head)| head.clone()).collect()
+        found
     }
 
     /// The newest timestamp in any head of a stream.
     pub fn newest(&self, tenant: &str, stream: StreamId) -> Option<i64> {
-        let tenant: Arc<str> = tenant.into();
-        let mut own = Vec::new();
-        let mut day = Some(Day(i32::MIN));
-        let heads = self.heads.read().expect(POISON);
-        while let Some(from) = day.map(|day| HeadKey { tenant: tenant.clone(), day, id: StreamId(0) }) {
-            let next = heads.range(from..).next().filter(|(key, _)| key.tenant == tenant);
-            let Some((HeadKey { day: found, .. }, _)) = next else { break };
-            own.extend(heads.get(&HeadKey { tenant: tenant.clone(), day: *found, id: stream }).cloned());
-            day = found.0.checked_add(1).map(Day);
-        }
-        drop(heads);
-        own.iter().filter_map(|head| head.time_range()).map(|(_, last)| last).max()
+        let own = self.within(tenant, Day(i32::MIN)..=Day(i32::MAX), &(stream..=stream));
+        own.iter().filter_map(|(_, head)| head.time_range()).map(|(_, last)| last).max()
     }
 
     /// Checks that a batch brings no stream that would be one too many for its tenant.

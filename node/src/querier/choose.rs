@@ -1,9 +1,17 @@
 //! What a selector chooses of what this node holds, cut into pieces that are read one by one.
+//!
+//! Many streams are chosen and read in batches, by ranges of their ids: memory stays small, and in the processor's caches.
 
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
 use grapevine_logql::ast::{MatchOp, Matcher as AstMatcher};
 use grapevine_ruler::recorded::LABEL as RECORDED;
-use grapevine_storage::index::{Day, TimeRange};
+use grapevine_storage::index::{Day, Index, Matcher};
 use grapevine_storage::scan::LineFilter;
+use grapevine_storage::stream::StreamId;
 
 use super::Querier;
 use super::asker::with_tenant;
@@ -11,13 +19,23 @@ use super::error::QueryError;
 use super::notes::Notes;
 use super::question::Piece;
 use super::scan::Span;
-use super::select::{compile_for, select_sought};
+use super::select::{STREAMS_MAX, Scope, Search, compile_for};
 use super::work::{Work, works};
-use crate::exec::Lane;
+use crate::deletes::Deletes;
+use crate::exec::{Exec, Lane};
+use crate::ingester::Ingester;
 
 /// Requests that a query has under way at a time to a store behind a network, where most of the time is spent waiting for
 /// it. More hide longer ways; each holds some chunks in memory. How many are searched at once the lane decides.
 const FETCHES_MAX: usize = 16;
+/// Streams of one day in a batch.
+const BATCH_STREAMS: usize = 1024;
+/// Batches that are chosen side by side; the rest of the lane is for others.
+const BATCHES_AT_ONCE: usize = 2;
+/// Days whose streams a batch has room for, should all be others.
+const BATCH_DAYS: usize = 32;
+/// Where one stream in so many is chosen, to look at all takes about as long as to look up each.
+const SCANNED_FROM_ONE_IN: usize = 16;
 
 /// What rules record lies among the streams, and is seen by who names it: else it would count where lines are counted.
 fn without_recorded(selector: &[AstMatcher]) -> Vec<AstMatcher> {
@@ -48,6 +66,129 @@ fn stretches(mut days: Vec<Day>, span: Span) -> Vec<Span> {
     parts
 }
 
+/// All ids in so many ranges of one size, at least one.
+fn id_ranges(count: usize) -> impl Iterator<Item = RangeInclusive<StreamId>> {
+    let more = u128::MAX / count.max(1) as u128;
+    let firsts = std::iter::successors(Some(0_u128), move |first| first.checked_add(more)?.checked_add(1));
+    firsts.map(move |first| StreamId(first)..=StreamId(first.saturating_add(more)))
+}
+
+/// Streams of a tenant: those of a range, or all unless they turn out to be many.
+struct Batch {
+    tenant: Arc<str>,
+    ids: Option<RangeInclusive<StreamId>>,
+}
+
+enum Chosen {
+    Works {
+        works: Vec<Work>,
+        streams: usize,
+    },
+    /// They are too many for one batch.
+    Split(Vec<Batch>),
+}
+
+/// What all batches of a query share.
+struct Chooser {
+    ingester: Arc<Ingester>,
+    index: Arc<Index>,
+    deletes: Arc<Deletes>,
+    piece: Piece,
+    matchers: Vec<Matcher>,
+    sought: LineFilter,
+}
+
+impl Chooser {
+    fn choose(&self, Batch { tenant, ids }: Batch, span: Span) -> Result<Chosen, QueryError> {
+        let Chooser { matchers, sought, piece, .. } = self;
+        let range = span.range();
+        let scope = match ids {
+            Some(ids) => Scope::Ids(ids),
+            // Filters that speak for many chunks are asked this way alone.
+            None if sought.has_demands() => Scope::Postings { most: STREAMS_MAX },
+            None => {
+                let most = (self.streams_a_day(span) / SCANNED_FROM_ONE_IN).clamp(BATCH_STREAMS, STREAMS_MAX);
+                Scope::Postings { most }
+            }
+        };
+        let deletions = self.deletes.overlapping(&tenant, range);
+        let search = Search { tenant: &tenant, matchers, range, share: &piece.share, sought, scope };
+        let mut selection = match search.select(self.ingester.heads(), &self.index) {
+            Err(QueryError::TooManyStreams) if matches!(search.scope, Scope::Postings { .. }) => {
+                let ranges = id_ranges(self.streams_a_day(span).div_ceil(BATCH_STREAMS));
+                return Ok(Chosen::Split(
+                    ranges.map(|ids| Batch { tenant: tenant.clone(), ids: Some(ids) }).collect(),
+                ));
+            }
+            selected => selected?,
+        };
+        for parts in selection.values_mut() {
+            parts.hide(&deletions);
+            if piece.asker.tenants.len() > 1 {
+                parts.labels = with_tenant(&parts.labels, &tenant);
+            }
+        }
+        Ok(Chosen::Works { streams: selection.len(), works: works(&tenant, selection, span) })
+    }
+
+    /// About how many streams the fullest day of a span has, of all tenants; more where the days are many. Of days that cannot
+    /// be read the search tells.
+    fn streams_a_day(&self, span: Span) -> usize {
+        let mut days = self.index.days().unwrap_or_default();
+        days.retain(|day| (Day::of(span.first)..=Day::of(span.last)).contains(day));
+        let count = |day: &Day| self.index.day(*day).ok()??.read(|day| day.stream_count()).ok();
+        let most = days.iter().filter_map(count).max().unwrap_or(0) as usize;
+        most * days.len().div_ceil(BATCH_DAYS) + self.ingester.heads().len()
+    }
+}
+
+/// What a query has yet to choose.
+pub(super) struct Choice<'q> {
+    exec: &'q Exec,
+    chooser: Arc<Chooser>,
+    batches: VecDeque<Batch>,
+}
+
+impl Choice<'_> {
+    /// The pieces of some more streams within a span; none once there are no more streams.
+    pub(super) async fn next(
+        &mut self,
+        span: Span,
+        notes: &mut Notes,
+    ) -> Result<Option<Vec<Work>>, QueryError> {
+        if self.batches.is_empty() {
+            return Ok(None);
+        }
+        let (mut choosing, mut all) = (Vec::new(), Vec::new());
+        for batch in self.batches.drain(..self.batches.len().min(BATCHES_AT_ONCE)) {
+            let chooser = self.chooser.clone();
+            choosing.push(self.exec.run(Lane::Disk, move || chooser.choose(batch, span)));
+        }
+        for chosen in join_all(choosing).await {
+            match chosen? {
+                Chosen::Split(batches) => self.batches.extend(batches),
+                Chosen::Works { works, streams } => {
+                    notes.stats.streams += streams as u64;
+                    all.extend(works);
+                }
+            }
+        }
+        Ok(Some(all))
+    }
+
+    /// The pieces of all streams at once, of [`STREAMS_MAX`] at most.
+    pub(super) async fn all(mut self, span: Span, notes: &mut Notes) -> Result<Vec<Work>, QueryError> {
+        let (mut all, before) = (Vec::new(), notes.stats.streams);
+        while let Some(works) = self.next(span, notes).await? {
+            if notes.stats.streams - before > STREAMS_MAX as u64 {
+                return Err(QueryError::TooManyStreams);
+            }
+            all.extend(works);
+        }
+        Ok(all)
+    }
+}
+
 impl Querier {
     /// A span in parts, for who may have enough before the last: the index is not even asked about those.
     pub(super) async fn stretches(&self, span: Span) -> Result<Vec<Span>, QueryError> {
@@ -58,43 +199,24 @@ impl Querier {
         Ok(stretches(self.env.exec.run(Lane::Disk, move || index.days()).await?, span))
     }
 
-    /// The pieces of what a selector chooses, of all tenants asked, that may hold lines which are sought.
-    pub(super) async fn works(
+    /// Begins to choose what a selector does, of all tenants asked, that may hold lines which are sought.
+    pub(super) fn choose(
         &self,
         piece: &Piece,
         selector: &[AstMatcher],
-        span: Span,
         sought: &LineFilter,
-        notes: &mut Notes,
-    ) -> Result<Vec<Work>, QueryError> {
-        let several = piece.asker.tenants.len() > 1;
-        let (asked, of_stream) = compile_for(&piece.asker.tenants, &without_recorded(selector))?;
-        let mut all = Vec::new();
-        for tenant in &asked {
-            let (ingester, index) = (self.ingester.clone(), self.index.clone());
-            let (tenant, matchers, share) = (tenant.clone(), of_stream.clone(), piece.share.clone());
-            let range = TimeRange { first: span.first, last: span.last };
-            let deletions = self.deletes.overlapping(&tenant, range);
-            let sought = sought.clone();
-            let found = self.env.exec.run(Lane::Disk, move || {
-                let heads = ingester.heads();
-                let mut selection = select_sought(heads, &index, &tenant, &matchers, range, &share, &sought)?;
-                if !deletions.is_empty() {
-                    selection.values_mut().for_each(|parts| parts.hide(&deletions));
-                }
-                if several {
-                    selection
-                        .values_mut()
-                        .for_each(|parts| parts.labels = with_tenant(&parts.labels, &tenant));
-                }
-                let streams = selection.len() as u64;
-                Ok::<_, QueryError>((works(&tenant, selection, span), streams))
-            });
-            let (works, streams) = found.await?;
-            notes.stats.streams += streams;
-            all.extend(works);
-        }
-        Ok(all)
+    ) -> Result<Choice<'_>, QueryError> {
+        let (asked, matchers) = compile_for(&piece.asker.tenants, &without_recorded(selector))?;
+        let chooser = Chooser {
+            ingester: self.ingester.clone(),
+            index: self.index.clone(),
+            deletes: self.deletes.clone(),
+            piece: piece.clone(),
+            matchers,
+            sought: sought.clone(),
+        };
+        let batches = asked.into_iter().map(|tenant| Batch { tenant, ids: None }).collect();
+        Ok(Choice { exec: &self.env.exec, chooser: Arc::new(chooser), batches })
     }
 
     /// What each of a query's workers starts with.

@@ -126,6 +126,15 @@ impl LineJob {
         self.best.lock().expect("a panic while a query runs ends the process")
     }
 
+    /// What of a part of its time can still get into the answer.
+    fn still_wanted(&self, part: Span) -> Span {
+        match self.best().bound(self.limit, part.forward) {
+            Some(bound) if part.forward => Span { last: bound.min(part.last), ..part },
+            Some(bound) => Span { first: bound.max(part.first), ..part },
+            None => part,
+        }
+    }
+
     /// The lines found, in their order.
     pub fn finish(&self) -> Vec<(StreamId, LogLine)> {
         let mut best = std::mem::take(&mut *self.best());
@@ -370,20 +379,23 @@ impl Question for LineQuestion {
         let mut scanners = querier.workers(Scanner::new);
         let (streams_before, mut streams) = (notes.stats.streams, Vec::new());
         for part in querier.stretches(span).await? {
-            let mut works = querier.works(piece, &log.selector, part, &job.filter, notes).await?;
+            let mut choice = querier.choose(piece, &log.selector, &job.filter)?;
+            while let Some(mut works) = choice.next(job.still_wanted(part), notes).await? {
+                streams.extend(works.iter().filter(|_| part != span).map(|work| work.stream.id));
+                match span.forward {
+                    true => works.sort_by_key(|work| work.first),
+                    false => works.sort_by_key(|work| std::cmp::Reverse(work.last)),
+                }
+                scanners =
+                    drive(&querier.env.exec, &querier.packs, &job, works, scanners, &mut notes.warnings)
+                        .await?;
+            }
             if part != span {
                 // A stream counts once, in however many it has lines.
-                streams.extend(works.iter().map(|work| work.stream.id));
                 streams.sort();
                 streams.dedup();
                 notes.stats.streams = streams_before + streams.len() as u64;
             }
-            match span.forward {
-                true => works.sort_by_key(|work| work.first),
-                false => works.sort_by_key(|work| std::cmp::Reverse(work.last)),
-            }
-            scanners =
-                drive(&querier.env.exec, &querier.packs, &job, works, scanners, &mut notes.warnings).await?;
             if job.best().bound(limit, span.forward).is_some() {
                 break;
             }

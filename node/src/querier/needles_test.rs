@@ -238,3 +238,33 @@ async fn a_parsed_label_is_looked_for_in_the_chunks_that_may_give_it() {
     let apps: BTreeSet<String> = lines.iter().filter_map(app).map(|(_, app)| app).collect();
     assert_eq!(apps.into_iter().collect::<String>(), "bcde");
 }
+
+#[tokio::test]
+async fn streams_that_fill_several_batches_count_once_and_give_their_first_and_last_lines() {
+    const STREAMS: i64 = 5_000;
+    let bed = Testbed::new(NOW, &[]).await;
+    let pods: Vec<String> = (0..STREAMS).map(|n| n.to_string()).collect();
+    let labels: Vec<_> =
+        (0..).zip(&pods).map(|(n, pod)| [("app", ["a", "b"][n % 2]), ("pod", pod)]).collect();
+    let entries: Vec<Entry<'_>> =
+        (0..).zip(&labels).map(|(n, labels)| (&labels[..], START + n, "line".into(), Vec::new())).collect();
+    // Some are in packs, some in heads, some in both.
+    bed.push(&entries[..4_000]).await;
+    bed.flush().await;
+    bed.push(&entries[3_000..]).await;
+    let asked = [("query", r#"sum by (app) (count_over_time({app=~".+", pod!="1"}[3h]))"#)];
+    let counts = bed.get("/loki/api/v1/query", &asked).await["data"]["result"].take();
+    assert_eq!(
+        [&counts[0]["metric"]["app"], &counts[0]["value"][1], &counts[1]["value"][1]],
+        ["a", "2500", "2499"]
+    );
+    let Expr::Log(log) = Querier::parse(r#"{app=~".+"}"#).unwrap() else { panic!("it asks for lines") };
+    for (forward, expected) in [(true, 0..5), (false, STREAMS - 5..STREAMS)] {
+        let asked = LogQuery { log: log.clone(), start: START, end: NOW, limit: 5, forward, interval: 0 };
+        let answer = bed.node.querier.lines(&asker(), asked).await.unwrap();
+        assert!(answer.stats.streams < STREAMS as u64, "later batches leave out what is too old or too new");
+        let Value::Lines(lines) = answer.value else { panic!("lines were asked for") };
+        let found: BTreeSet<i64> = lines.iter().map(|line| line.timestamp - START).collect();
+        assert_eq!(found, expected.collect());
+    }
+}

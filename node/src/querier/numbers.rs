@@ -294,11 +294,12 @@ impl Question for LeafQuestion {
             edges: edges(&windows),
             options: OptionsOf::of_piece(piece),
         });
-        let mut works = querier.works(piece, &leaf.selector, span, &job.pushed.filter, notes).await?;
-        works.sort_by_key(|work| (work.stream.id, work.first));
         let local = || LeafLocal { scanner: Scanner::new(), sums: self.nothing(&piece.asker) };
-        let (exec, packs, locals) = (&querier.env.exec, &querier.packs, querier.workers(local));
-        let locals = drive(exec, packs, &job, works, locals, &mut notes.warnings).await?;
+        let (exec, packs, mut locals) = (&querier.env.exec, &querier.packs, querier.workers(local));
+        let mut choice = querier.choose(piece, &leaf.selector, &job.pushed.filter)?;
+        while let Some(works) = choice.next(span, notes).await? {
+            locals = drive(exec, packs, &job, works, locals, &mut notes.warnings).await?;
+        }
         let mut total = self.nothing(&piece.asker);
         for local in locals {
             notes.stats.merge(&local.scanner.stats);

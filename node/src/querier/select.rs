@@ -1,10 +1,13 @@
 //! Which streams a selector chooses, in heads and in the index, and what each of them holds of a time range.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use grapevine_logql::ast::Matcher as AstMatcher;
-use grapevine_storage::index::{ChunkRecord, Day, Index, IndexError, Matcher, PackId, PackRecord, TimeRange};
+use grapevine_storage::index::{
+    ChunkRecord, Day, Index, IndexError, Matcher, PackId, PackRecord, Snapshot, StreamRecord, TimeRange,
+};
 use grapevine_storage::pack::{BlockText, SealedBlock};
 use grapevine_storage::scan::LineFilter;
 use grapevine_storage::stream::{Labels, StreamId};
@@ -16,7 +19,7 @@ use crate::deletes::matcher::Deletion;
 use crate::ingester::heads::Heads;
 pub use crate::pushdown::{compile, matches};
 
-/// Streams that one query may touch: bounds the memory of selecting them.
+/// Streams that a query holds at once. Lines and numbers of more are read range by range.
 pub const STREAMS_MAX: usize = 200_000;
 
 /// A chunk and the pack that it lies in.
@@ -75,8 +78,7 @@ pub fn compile_for(
 /// Selects what one tenant's streams of a share hold of a range.
 ///
 /// # Errors
-/// As [`select_sought`].
-#[deprecated(note = "is `select_sought` now, which takes a filter")]
+/// More than [`STREAMS_MAX`] streams, or an index that cannot be read.
 pub fn select(
     heads: &Heads,
     index: &Index,
@@ -86,102 +88,119 @@ pub fn select(
     share: &Share,
 ) -> Result<Selection, QueryError> {
     let all = LineFilter::new(&[]).expect("nothing is wrong with no predicate");
-    select_sought(heads, index, tenant, matchers, range, share, &all)
+    Search { tenant, matchers, range, share, sought: &all, scope: Scope::Postings { most: STREAMS_MAX } }
+        .select(heads, index)
 }
 
-/// Selects what one tenant's streams of a share hold of a range, but for chunks that surely hold no line which is sought.
-/// Heads come first: what moves from a head into the index meanwhile is then found twice, and one of the two is dropped
-/// when blocks that overlap are merged.
-///
-/// # Errors
-/// More than [`STREAMS_MAX`] streams, or an index that cannot be read.
-pub fn select_sought(
-    heads: &Heads,
-    index: &Index,
-    tenant: &str,
-    matchers: &[Matcher],
-    range: TimeRange,
-    share: &Share,
-    sought: &LineFilter,
-) -> Result<Selection, QueryError> {
-    let mut selection = Selection::new();
-    let days = Day::of(range.first)..=Day::of(range.last);
-    for head in heads.of_tenant(tenant, *days.start(), *days.end()) {
-        if !share.holds(head.id) || !matches(matchers, &head.labels) {
-            continue;
-        }
-        let snapshot = head.snapshot(range.first, range.last);
-        if snapshot.sealed.is_empty() && snapshot.open.is_empty() {
-            continue;
-        }
-        let parts = parts_of(&mut selection, head.id, &head.labels)?;
-        parts.sealed.extend(snapshot.sealed);
-        parts.open.extend(snapshot.open);
-    }
-    for day in index.days()?.into_iter().filter(|day| days.contains(day)) {
-        match select_day(index, day, tenant, matchers, range, (share, sought), &mut selection) {
-            // Its packs are whole: the answer lacks this day until housekeeping has indexed them anew.
-            Err(QueryError::Index(error @ IndexError::Corrupt { .. })) => {
-                index.set_aside(day, error.to_string())?;
+/// Among which streams, and how, those of a selector are looked for.
+#[derive(Clone, Debug)]
+pub(super) enum Scope {
+    /// Among all, by postings and by the filters that speak for many chunks; of more than so many none is selected.
+    Postings { most: usize },
+    /// Among those of a range, each of which is looked at.
+    Ids(RangeInclusive<StreamId>),
+}
+
+/// What one tenant's streams of a share hold of a range, but for chunks that surely hold no line which is sought.
+pub(super) struct Search<'a> {
+    pub(super) tenant: &'a str,
+    pub(super) matchers: &'a [Matcher],
+    pub(super) range: TimeRange,
+    pub(super) share: &'a Share,
+    pub(super) sought: &'a LineFilter,
+    pub(super) scope: Scope,
+}
+
+impl Search<'_> {
+    /// Heads come first: what moves from a head into the index meanwhile is then found twice, and one of the two is dropped
+    /// when blocks that overlap are merged.
+    ///
+    /// # Errors
+    /// Too many streams, or an index that cannot be read.
+    pub(super) fn select(&self, heads: &Heads, index: &Index) -> Result<Selection, QueryError> {
+        let (mut selection, range) = (Selection::new(), self.range);
+        let days = Day::of(range.first)..=Day::of(range.last);
+        let (ids, most) = match &self.scope {
+            Scope::Postings { most } => (&StreamId::ALL, *most),
+            Scope::Ids(ids) => (ids, STREAMS_MAX),
+        };
+        for (_, head) in heads.within(self.tenant, days.clone(), ids) {
+            if !self.share.holds(head.id) || !matches(self.matchers, &head.labels) {
+                continue;
             }
-            Err(QueryError::Index(IndexError::TooMany { .. })) => return Err(QueryError::TooManyStreams),
-            selected => selected?,
+            let snapshot = head.snapshot(range.first, range.last);
+            if snapshot.sealed.is_empty() && snapshot.open.is_empty() {
+                continue;
+            }
+            let parts = parts_of(&mut selection, most, head.id, head.labels.clone())?;
+            parts.sealed.extend(snapshot.sealed);
+            parts.open.extend(snapshot.open);
         }
+        for day in index.days()?.into_iter().filter(|day| days.contains(day)) {
+            let read = index
+                .day(day)
+                .and_then(|open| open.map(|open| open.read(|day| self.of_day(day))).transpose());
+            let found = match read {
+                // Its packs are whole: the answer lacks this day until housekeeping has indexed them anew.
+                Err(error @ IndexError::Corrupt { .. }) => {
+                    index.set_aside(day, error.to_string())?;
+                    continue;
+                }
+                Err(IndexError::TooMany { .. }) => return Err(QueryError::TooManyStreams),
+                found => found?.unwrap_or_default(),
+            };
+            for (stream, packed) in found.into_iter().filter(|(_, packed)| !packed.is_empty()) {
+                match &mut parts_of(&mut selection, most, stream.id, stream.labels)?.packed {
+                    known if known.is_empty() => *known = packed,
+                    known => known.extend(packed),
+                }
+            }
+        }
+        Ok(selection)
     }
-    Ok(selection)
-}
 
-fn select_day(
-    index: &Index,
-    day: Day,
-    tenant: &str,
-    matchers: &[Matcher],
-    range: TimeRange,
-    (share, sought): (&Share, &LineFilter),
-    selection: &mut Selection,
-) -> Result<(), QueryError> {
-    let Some(day) = index.day(day)? else { return Ok(()) };
-    let found = day.read(|snapshot| {
-        let left = snapshot.left(tenant, range, sought)?;
-        let mut streams = snapshot.select_left(tenant, matchers, range, left.as_ref(), STREAMS_MAX)?;
-        streams.retain(|stream| share.holds(stream.id));
+    fn of_day(&self, day: &Snapshot<'_>) -> Result<Vec<(StreamRecord, Vec<PackedChunk>)>, IndexError> {
+        let Search { tenant, matchers, range, .. } = *self;
+        let (mut streams, mut left) = (Vec::new(), None);
+        match &self.scope {
+            Scope::Postings { most } => {
+                left = day.left(tenant, range, self.sought)?;
+                streams = day.select_left(tenant, matchers, range, left.as_ref(), *most)?;
+            }
+            Scope::Ids(ids) => day.scan(tenant, matchers, range, ids, &mut |stream| streams.push(stream))?,
+        }
+        streams.retain(|stream| self.share.holds(stream.id));
         let ids: Vec<StreamId> = streams.iter().map(|stream| stream.id).collect();
-        let mut chunks = Vec::new();
-        snapshot
-            .chunks_left(tenant, &ids, range, left.as_ref(), |stream, chunk| chunks.push((stream, chunk)))?;
+        let mut chunks = Vec::with_capacity(ids.len());
+        day.chunks_left(tenant, &ids, range, left.as_ref(), |stream, chunk| chunks.push((stream, chunk)))?;
         let mut packs: BTreeMap<PackId, Arc<PackRecord>> = BTreeMap::new();
-        let mut packed = vec![Vec::new(); streams.len()];
+        let mut found: Vec<_> = streams.into_iter().map(|stream| (stream, Vec::with_capacity(1))).collect();
         for (stream, chunk) in chunks {
             let pack = chunk.pack;
             let record = match packs.get(&pack) {
                 Some(record) => record.clone(),
                 None => {
-                    let Some(record) = snapshot.pack(pack)? else { continue };
+                    let Some(record) = day.pack(pack)? else { continue };
                     packs.entry(pack).or_insert(Arc::new(record)).clone()
                 }
             };
-            packed[stream].push(PackedChunk { chunk, pack, record });
+            found[stream].1.push(PackedChunk { chunk, pack, record });
         }
-        Ok::<_, IndexError>(streams.into_iter().zip(packed))
-    })?;
-    for (stream, packed) in found {
-        if !packed.is_empty() {
-            parts_of(selection, stream.id, &stream.labels)?.packed.extend(packed);
-        }
+        Ok(found)
     }
-    Ok(())
 }
 
-fn parts_of<'a>(
-    selection: &'a mut Selection,
+fn parts_of(
+    selection: &mut Selection,
+    most: usize,
     id: StreamId,
-    labels: &Labels,
-) -> Result<&'a mut StreamParts, QueryError> {
-    if selection.len() >= STREAMS_MAX && !selection.contains_key(&id) {
+    labels: Labels,
+) -> Result<&mut StreamParts, QueryError> {
+    if selection.len() >= most && !selection.contains_key(&id) {
         return Err(QueryError::TooManyStreams);
     }
     Ok(selection.entry(id).or_insert_with(|| StreamParts {
-        labels: labels.clone(),
+        labels,
         sealed: Vec::new(),
         open: Vec::new(),
         packed: Vec::new(),

@@ -65,7 +65,7 @@ pub type Fetched = Vec<Option<ChunkSource>>;
 
 /// Cuts a selection into works that ascend in time within each stream.
 pub fn works(tenant: &Arc<str>, selection: Selection, span: Span) -> Vec<Work> {
-    let mut works = Vec::new();
+    let mut works = Vec::with_capacity(selection.len());
     for (id, parts) in selection {
         let (labels, deletions) = (parts.labels.clone(), parts.deletions.clone());
         let stream = Arc::new(StreamOfWork { tenant: tenant.clone(), id, labels, deletions });
@@ -75,8 +75,20 @@ pub fn works(tenant: &Arc<str>, selection: Selection, span: Span) -> Vec<Work> {
 }
 
 fn works_of_stream(stream: &Arc<StreamOfWork>, parts: StreamParts, span: Span, works: &mut Vec<Work>) {
-    // Packs came before what is still in heads.
     let mut packed = parts.packed;
+    // Where streams are many, most have one block.
+    let is_alone = packed.len() == 1 && parts.sealed.is_empty() && parts.open.is_empty();
+    if let Some(chunk) = packed.pop_if(|only| is_alone && only.chunk.blocks.len() == 1) {
+        let BlockRecord { first_ts: first, last_ts: last, .. } = chunk.chunk.blocks[0];
+        let parts = vec![(Source::Packed(Arc::new(chunk)), 0..1)];
+        return works.extend(span.overlaps(first, last).then(|| Work {
+            stream: stream.clone(),
+            parts,
+            first,
+            last,
+        }));
+    }
+    // Packs came before what is still in heads.
     packed.sort_by_key(|chunk| (chunk.record.arrival, chunk.chunk.number));
     let packed = packed.into_iter().map(|chunk| Source::Packed(Arc::new(chunk)));
     let sealed = parts.sealed.into_iter().map(Source::Sealed);
