@@ -5,14 +5,19 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use grapevine_storage::index::Index;
 use serde_json::json;
 
 use super::error::ApiError;
 use super::header::text;
 use super::params::Params;
 use super::request::Tenants;
+use super::respond;
 use crate::cluster::Cluster;
 use crate::config::Config;
+use crate::env::Env;
+use crate::exec::Lane;
+use crate::housekeeping::replaced::successors;
 use crate::ingester::Ingester;
 use crate::logging;
 use crate::metrics::Metrics;
@@ -136,6 +141,17 @@ pub async fn flush(
         }
         Err(error) => Err(ApiError::internal(format!("the flush was cut off: {error}\n"))),
     }
+}
+
+/// `GET /packs/replaced`: the keys of objects that wait to be deleted, each with that of the pack which has taken its place.
+pub async fn replaced_packs(
+    State(index): State<Arc<Index>>,
+    State(env): State<Env>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let found = env.exec.run(Lane::Disk, move || successors(&index)).await;
+    let found = found.map_err(|error| ApiError::internal(format!("the index cannot be read: {error}\n")))?;
+    Ok(respond::json(&env.exec, &headers, &found).await)
 }
 
 /// `POST /leave`: the node hands over what it holds, leaves its cluster and ends. Answers at once; `/ring` shows how far it

@@ -97,6 +97,7 @@ fn routes() -> Router<ApiState> {
         .route("/config", get(ops::config))
         .route("/flush", post(ops::flush))
         .route("/flush/tenant", post(ops::flush))
+        .route("/packs/replaced", get(ops::replaced_packs))
         .route("/leave", post(ops::leave))
         .route("/workers", get(workers::list))
         .route("/workers/{name}/{order}", post(workers::order))

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::FromRef;
+use grapevine_storage::index::Index;
 
 use crate::capacity::Grows;
 use crate::cluster::Cluster;
@@ -160,6 +161,7 @@ macro_rules! parts {
 }
 
 parts! {
+    Arc<Index> => index,
     Arc<Ingester> => ingester,
     Arc<Metrics> => metrics,
     Arc<Rules> => rules,

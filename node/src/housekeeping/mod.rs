@@ -31,6 +31,7 @@ pub mod ownership;
 pub mod progress;
 pub mod rebuild;
 mod reconcile;
+pub mod replaced;
 pub mod restored;
 mod slice;
 pub mod storage;

@@ -8,7 +8,6 @@ use std::ops::Deref;
 use std::path::PathBuf;
 
 use grapevine_storage::index::{Day, TimeRange};
-use grapevine_storage::scan::LineFilter;
 
 use super::Housekeeper;
 use crate::cluster::share::Share;
@@ -17,7 +16,7 @@ use crate::distributor::PushHeaders;
 use crate::env::WallClock;
 use crate::push::request::Endpoint;
 use crate::querier::lacks::incomplete_days;
-use crate::querier::select::select_sought;
+use crate::querier::select::select;
 use crate::testbed::Testbed;
 
 const DAY: Day = Day(20_000);
@@ -71,9 +70,7 @@ impl Bed {
     /// The apps whose streams a query finds, and how many chunks they have.
     fn found(&self) -> Vec<(String, usize)> {
         let heads = self.node.ingester.heads();
-        let (index, all) = (&self.node.index, LineFilter::new(&[]).unwrap());
-        let selection =
-            select_sought(heads, index, "fake", &[], TimeRange::ALL, &Share::all(), &all).unwrap();
+        let selection = select(heads, &self.node.index, "fake", &[], TimeRange::ALL, &Share::all()).unwrap();
         let app = |labels: &grapevine_storage::stream::Labels| labels.get("app").unwrap_or("").to_owned();
         let mut found: Vec<_> = selection.values().map(|s| (app(&s.labels), s.packed.len())).collect();
         found.sort();
@@ -116,6 +113,11 @@ async fn small_packs_of_a_past_day_become_one_and_the_others_go_after_a_grace() 
     assert_eq!((bed.objects().len(), bed.found()), (5, pairs(&[("a", 1), ("b", 1)])));
     bed.keeper().expire().await.unwrap();
     assert_eq!(bed.objects().len(), 5, "queries that began before may still read them");
+    let successors = super::replaced::successors(&bed.node.index).unwrap();
+    assert!(
+        successors.len() == 4 && successors.values().all(|new| !successors.contains_key(new)),
+        "{successors:?}"
+    );
     bed.set_time(Day(DAY.0 + 1), 13);
     bed.keeper().expire().await.unwrap();
     assert_eq!((bed.objects().len(), bed.found()), (1, pairs(&[("a", 1), ("b", 1)])));

@@ -91,18 +91,16 @@ impl Server {
 
     /// Starts it again once it has ended.
     pub(crate) async fn relaunch(&mut self) -> Result<()> {
-        self.child.take().context("a server that is not ours cannot be started")?.wait()?;
+        let mut child = self.child.take().context("a server that is not ours cannot be started")?;
+        tokio::task::spawn_blocking(move || child.wait()).await??;
         self.launch().await
     }
 
     /// Ends it as an operator does and starts another binary in its place; other tasks go on meanwhile.
     pub(crate) async fn upgrade(&mut self, binary: String) -> Result<()> {
         self.signal(Signal::TERM)?;
-        let (launch, mut child) =
-            self.command.as_mut().zip(self.child.take()).context("the server is not ours")?;
-        launch.binary = binary;
-        tokio::task::spawn_blocking(move || child.wait()).await??;
-        self.launch().await
+        self.command.as_mut().context("the server is not ours")?.binary = binary;
+        self.relaunch().await
     }
 
     /// A server that runs already; its process is found by `pid`, if given.

@@ -39,8 +39,7 @@ pub(super) async fn measure(options: &Options) -> Result<()> {
     drop(servers);
     println!("| a first backup of {:.0} MB, s | {took:.1} | |", stored_bytes(&backup)? as f64 / 1e6);
     restore(&binary, &backup, &restored)?;
-    // So much that came so fast is in the backup twice, merged and not, and takes minutes to count.
-    let node = Server::start(&binary, restored, &["--set=limits.query_timeout=1h".to_owned()]).await?;
+    let node = Server::start(&binary, restored, &[]).await?;
     let (lines, _) = node.target.count(r#"{site="bench"}"#).await?;
     ensure!(lines == pushed.lines, "{lines} lines are restored, of {}", pushed.lines);
     println!("| lines restored | all {lines} | |");

@@ -33,7 +33,7 @@ pub(super) const LISTS: &str = "lists";
 /// Where the small files of each node are.
 pub(super) const FILES: &str = "files";
 /// How often the chunk store is looked through: packs are merged while they are copied.
-const PASSES_MAX: usize = 5;
+const PASSES_MAX: usize = 10;
 /// Bytes of a list: a million packs.
 const LIST_BYTES_MAX: u64 = 256 << 20;
 
@@ -73,19 +73,24 @@ pub(super) struct Pack {
 /// The node refuses to write its packs, or one of the two places cannot be reached.
 pub async fn run(args: BackupArgs) -> Result<Exit> {
     let config = Place::of(&args.config, Vec::new())?.config;
-    flush(&args.client).await?;
+    let client = Client::new(&args.client)?;
+    flush(&client).await?;
     let env = Env::system(config.server.data_dir.clone());
     let (from, to) = (store(&config, &env, None)?, store(&config, &env, Some(&args.place))?);
     let copier = Copier::new(&config.server.data_dir);
     let list_key = format!("{LISTS}/{}.json", node());
     let mut list = read_list(&to, &list_key).await?;
     let (mut copied, mut damaged) = (0, BTreeMap::new());
-    for _ in 0..PASSES_MAX {
+    for pass in 1..=PASSES_MAX {
         let there: BTreeMap<String, u64> =
             to.list(PACKS).await?.into_iter().map(|object| (object.key, object.bytes)).collect();
-        let objects =
-            from.list("").await?.into_iter().filter(|object| PackName::parse(&object.key).is_some());
-        let objects: BTreeMap<String, u64> = objects.map(|object| (object.key, object.bytes)).collect();
+        let mut objects = stored_packs(&from).await?;
+        // All is copied where no node tells, and where no further pass could make up for a successor that is damaged.
+        if pass < PASSES_MAX
+            && let Ok(successors) = client.get("/packs/replaced", &[]).await
+        {
+            leave_out_replaced(&mut objects, successors, &damaged);
+        }
         list.note(&objects, SystemClock.now() / 1_000_000_000);
         let is_there = |key: &String, bytes: &u64| {
             list.packs.get(key).is_some_and(|pack| pack.bytes == *bytes)
@@ -125,6 +130,25 @@ pub async fn run(args: BackupArgs) -> Result<Exit> {
     Ok(if damaged.is_empty() { Exit::Done } else { Exit::Incomplete })
 }
 
+/// Keys and bytes.
+async fn stored_packs(store: &ChunkStore) -> Result<BTreeMap<String, u64>> {
+    let objects = store.list("").await?.into_iter().filter(|object| PackName::parse(&object.key).is_some());
+    Ok(objects.map(|object| (object.key, object.bytes)).collect())
+}
+
+/// Packs that were merged stay in a store for a while. They are wanted only as long as what was made of them is not to be had.
+fn leave_out_replaced(
+    objects: &mut BTreeMap<String, u64>,
+    successors: BTreeMap<String, String>,
+    damaged: &BTreeMap<String, String>,
+) {
+    for (old, new) in successors {
+        if objects.contains_key(&new) && !damaged.contains_key(&new) {
+            objects.remove(&old);
+        }
+    }
+}
+
 impl List {
     /// Notes which packs a node has now.
     fn note(&mut self, objects: &BTreeMap<String, u64>, now: i64) {
@@ -150,8 +174,8 @@ impl List {
 }
 
 /// Has the node write all it holds in memory into packs. Without a node there is nothing in memory.
-async fn flush(args: &ClientArgs) -> Result<()> {
-    match Client::new(args)?.post("/flush", "text/plain", Vec::new()).await {
+async fn flush(client: &Client) -> Result<()> {
+    match client.post("/flush", "text/plain", Vec::new()).await {
         Err(error) if of(&error) == Exit::Unreachable => {
             eprintln!("{error:#}\nOnly what is in packs is backed up.");
             Ok(())
@@ -217,7 +241,7 @@ fn small_files(dir: &Path) -> Result<Vec<PathBuf>> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::{List, Pack};
+    use super::{List, Pack, leave_out_replaced};
     use crate::config::units::Period;
 
     #[test]
@@ -235,5 +259,16 @@ mod tests {
         assert_eq!(list.forget(9 * day, Period::days(8)), Vec::<String>::new());
         assert_eq!(list.forget(9 * day + 1, Period::days(8)), ["b"]);
         assert_eq!(list.packs.len(), 2);
+    }
+
+    #[test]
+    fn a_merged_pack_is_left_out_only_for_a_successor_that_is_there_and_whole() {
+        let texts = |pairs: &[(&str, &str)]| {
+            pairs.iter().map(|(one, other)| ((*one).to_owned(), (*other).to_owned())).collect()
+        };
+        let mut objects = ["a", "b", "c", "damaged", "whole"].map(|key| (key.to_owned(), 1)).into();
+        let successors = texts(&[("a", "whole"), ("b", "in the spool"), ("c", "damaged")]);
+        leave_out_replaced(&mut objects, successors, &texts(&[("damaged", "")]));
+        assert_eq!(Vec::from_iter(objects.keys()), ["b", "c", "damaged", "whole"]);
     }
 }
