@@ -112,12 +112,9 @@ fn seeds_of_clusters_of_other_sizes_that_once_broke_a_promise_hold() {
     let often = [("age_max", "\"4s\""), ("quiet", "\"4m\"")];
     let two = [("count", "2"), ("replication_factor", "2"), ("write_acks", "1"), ("per_minute", "25")];
     let seven = [("count", "7"), ("per_minute", "25"), ("quiet", "\"5m\"")];
-    // Only members that live are asked for a pack: one in the spool of another is called lost until that is back. All lines
-    // must be there in the end all the same.
-    let away = [&seven[..], &[("errors", "[\"a pack is gone from the chunk store\",")]].concat();
     let one_copy = [("replication_factor", "1"), ("write_acks", "1")];
     let seeds: [(&[(&str, &str)], u64); 5] =
-        [(&one_copy, 40_032), (&one_copy, 46_013), (&two, 41_088), (&seven, 40_034), (&away, 41_016)];
+        [(&one_copy, 40_032), (&one_copy, 46_013), (&two, 41_088), (&seven, 40_034), (&seven, 41_016)];
     for (keys, seed) in seeds {
         let (_dir, path) = changed("three-nodes", &[&often, keys].concat());
         let found = hunt(&[&path], true).run(seed..seed + 1, true, &|_, _| ()).unwrap();

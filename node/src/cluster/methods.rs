@@ -63,9 +63,11 @@ pub const KEY: Method = first(31);
 pub const FACTS: Method = first(32);
 /// How does your disk fill?
 pub const GROWTH: Method = first(33);
+/// You may be about to read these streams in the place of another.
+pub const STAND_BY: Method = first(34);
 
 /// All methods.
-pub const ALL: [Method; 25] = [
+pub const ALL: [Method; 26] = [
     REPLICATE,
     COMPARE,
     CATCH_UP,
@@ -91,6 +93,7 @@ pub const ALL: [Method; 25] = [
     KEY,
     FACTS,
     GROWTH,
+    STAND_BY,
 ];
 
 /// Leads calls to those who answer them.

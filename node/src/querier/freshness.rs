@@ -19,6 +19,8 @@ use crate::cluster::share::Share;
 /// Pushes that one query can be told of, each once for each holder. Ten thousand a second with two other holders,
 /// confirmed within half a second, fit; what does not fit is a warning in the answer.
 pub const UNCONFIRMED_MAX: usize = 16_384;
+/// So many are on their way at any time. Of more it pays to find out whether they are lacking at all, and where.
+pub const UNCONFIRMED_USUAL: usize = 64;
 
 /// What a reader may lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,6 +75,17 @@ pub trait Freshness: Send + Sync + fmt::Debug {
         spread: &Spread,
         deadline: Instant,
     ) -> Found;
+
+    /// The same for one reader of a share; none where readers cannot be told apart.
+    async fn unconfirmed_for(
+        &self,
+        _: &[Arc<str>],
+        _: TimeRange,
+        _: (NodeId, Share),
+        _: Instant,
+    ) -> Option<Found> {
+        None
+    }
 
     /// Makes sure, on a reader of a share, that it has what it owns of these, and has learnt from everyone who lives;
     /// returns what may be missing, for people.

@@ -5,31 +5,28 @@
 //! goes to the next owners. Dropping the query drops the calls, and with that what the readers do for it.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::membership::View;
 use grapevine_gossip::ring::NodeId;
-use grapevine_gossip::rpc::{CallError, RefusalCode};
 use grapevine_storage::index::TimeRange;
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::asker::Asker;
 use super::error::QueryError;
-use super::freshness::{UNCONFIRMED_MAX, Unconfirmed};
+use super::freshness::Unconfirmed;
 pub use super::neighbours::Neighbours;
 use super::notes::{Notes, unreached};
-use super::question::{Piece, Question, Taken};
+use super::question::{Piece, Question};
+use super::reader::{Fault, Read, Reader};
 use super::spread::{Assigned, Spread};
-use super::wire::{Frame, Message};
+use super::standby::Standby;
 use super::{Querier, explain};
-use crate::cluster::message::{decode, encode};
 use crate::cluster::pulse::Pulse;
 use crate::cluster::share::Share;
 use crate::planted::{self, Bug};
@@ -57,6 +54,8 @@ struct Fan {
     view: Arc<View>,
     spread: Spread,
     pulse: Option<Arc<Pulse>>,
+    /// Ends with the query.
+    standby: JoinSet<()>,
 }
 
 impl Fan {
@@ -72,51 +71,8 @@ impl Fan {
                 spread.pass_over(&peer.id, &Share::all());
             }
         }
-        Fan { neighbours, view, spread, pulse }
+        Fan { neighbours, view, spread, pulse, standby: JoinSet::new() }
     }
-}
-
-/// Why there is no answer for a share.
-enum Fault {
-    /// The query has no answer anywhere.
-    Query(QueryError),
-    /// This reader has none.
-    Reader(String),
-    /// This reader has too much to do to give one, and has said what it alone holds.
-    Busy(String),
-}
-
-impl From<QueryError> for Fault {
-    fn from(error: QueryError) -> Self {
-        match error {
-            QueryError::Unlearnt(why) => Fault::Busy(why),
-            error if error.is_of_one_node() => Fault::Reader(error.to_string()),
-            error => Fault::Query(error),
-        }
-    }
-}
-
-impl From<CallError> for Fault {
-    /// The deadline is the asker's: once it has passed, nobody else can answer either.
-    fn from(error: CallError) -> Self {
-        let refused = match &error {
-            CallError::DeadlinePassed { .. } => Some(RefusalCode::DeadlinePassed),
-            CallError::Refused { refusal, .. } => Some(refusal.code),
-            _ => None,
-        };
-        match refused {
-            Some(RefusalCode::DeadlinePassed) => Fault::Query(QueryError::TimedOut),
-            Some(RefusalCode::Busy) => Fault::Busy(error.to_string()),
-            _ => Fault::Reader(error.to_string()),
-        }
-    }
-}
-
-/// What a reader made of its share.
-struct Read<F> {
-    node: NodeId,
-    share: Share,
-    outcome: Result<(F, Notes), Fault>,
 }
 
 type Reading<'a, F> = Pin<Box<dyn Future<Output = Read<F>> + Send + 'a>>;
@@ -129,10 +85,17 @@ impl<'q> Scatter<'q> {
         // Before the view is looked at: others may be heard of in between.
         let is_cut_off = neighbours.as_ref().is_some_and(|neighbours| neighbours.is_cut_off());
         let unheard = neighbours.as_ref().map(|neighbours| neighbours.unheard()).unwrap_or_default();
-        let fan = neighbours.map(Fan::now);
+        let mut fan = neighbours.map(Fan::now);
         let mut notes = Notes::default();
         let mut unconfirmed: Arc<[Unconfirmed]> = Arc::default();
-        if let Some(fan) = &fan {
+        if let Some(fan) = &mut fan {
+            let standby = Standby { exec: querier.env.exec.clone(), ingester: querier.ingester.clone() };
+            fan.standby.spawn(standby.watch(
+                fan.neighbours.clone(),
+                fan.spread.clone(),
+                asker.tenants.clone(),
+                range,
+            ));
             if is_cut_off {
                 notes.warnings.add(
                     "no other member has been heard of since this node started: lines that only others hold are missing"
@@ -161,7 +124,7 @@ impl<'q> Scatter<'q> {
         };
         let mut found = question.nothing(&self.asker);
         let receiving = Semaphore::new(RECEIVING_MAX);
-        let Fan { neighbours, view, spread, pulse } = fan;
+        let Fan { neighbours, view, spread, pulse, .. } = fan;
         let address = |node: &NodeId| view.peer(node).map(|peer| peer.address);
         // Those that are asked although they have too much to do, since nobody else has all of their share.
         let mut pressed: BTreeSet<NodeId> = BTreeSet::new();
@@ -178,19 +141,16 @@ impl<'q> Scatter<'q> {
                 ));
             }
             for (node, share) in readers {
-                let mut piece = Piece { share, ..piece.clone() };
-                if pressed.contains(&node) {
-                    piece.unconfirmed = Arc::default();
-                }
+                let (piece, is_pressed) = (Piece { share, ..piece.clone() }, pressed.contains(&node));
                 let address = address(&node).filter(|_| node != me);
                 let (peers, pulse) = (neighbours.peers(), pulse.clone());
-                let reader = Reader { node, address, peers, pulse, deadline: self.deadline };
+                let reader = Reader { node, address, peers, pulse, deadline: self.deadline, is_pressed };
                 reading.push(Box::pin(reader.read(self.querier, question, piece, &receiving)));
             }
             if read.is_empty() {
                 read.extend(reading.next().await);
             }
-            let Some(Read { node, share, outcome }) = read.pop_front() else { break };
+            let Some(Read { node, share, was_pressed, outcome }) = read.pop_front() else { break };
             assigned = Assigned { readers: Vec::new(), orphaned: Share::of([]) };
             let fault = match outcome {
                 Ok((part, notes)) => {
@@ -204,7 +164,7 @@ impl<'q> Scatter<'q> {
             };
             self.querier.metrics.pieces_retried.inc();
             assigned = match fault {
-                Fault::Busy(why) if !pressed.contains(&node) => {
+                Fault::Busy(why) if !was_pressed => {
                     tracing::debug!(%node, why, "a reader has too much to do; the next owners are asked");
                     if let (Some(pulse), Some(address)) = (pulse.as_ref(), address(&node)) {
                         pulse.spare(address);
@@ -273,98 +233,5 @@ async fn doubts(
 ) -> Arc<[Unconfirmed]> {
     let found = querier.freshness().unconfirmed(&asker.tenants, range, spread, deadline).await;
     found.warnings.into_iter().for_each(|text| notes.warnings.add(text));
-    let mut unconfirmed = found.unconfirmed;
-    if unconfirmed.len() > UNCONFIRMED_MAX {
-        unconfirmed.truncate(UNCONFIRMED_MAX);
-        let text =
-            "too many pushes are not with all their owners yet: some of the youngest lines may be missing";
-        notes.warnings.add(text.into());
-    }
-    unconfirmed.into()
-}
-
-/// One who is asked for a share.
-struct Reader {
-    node: NodeId,
-    /// None for this node itself.
-    address: Option<SocketAddr>,
-    peers: Peers,
-    pulse: Option<Arc<Pulse>>,
-    deadline: Instant,
-}
-
-impl Reader {
-    async fn read<Q: Question>(
-        self,
-        querier: &Querier,
-        question: &Q,
-        piece: Piece,
-        receiving: &Semaphore,
-    ) -> Read<Q::Found> {
-        let outcome = match self.address {
-            None => read_here(querier, question, &piece, self.deadline).await,
-            Some(address) => {
-                let call = self.call(address, question, &piece, receiving);
-                match &self.pulse {
-                    Some(pulse) => {
-                        pulse.while_alive(address, call).await.unwrap_or_else(|why| Err(Fault::Reader(why)))
-                    }
-                    None => call.await,
-                }
-            }
-        };
-        Read { node: self.node, share: piece.share, outcome }
-    }
-
-    async fn call<Q: Question>(
-        &self,
-        address: SocketAddr,
-        question: &Q,
-        piece: &Piece,
-        receiving: &Semaphore,
-    ) -> Result<(Q::Found, Notes), Fault> {
-        let reader = |error: &dyn ToString| Fault::Reader(error.to_string());
-        let body = encode(&Message::new(piece, question.wire())).map_err(|error| reader(&error))?;
-        let call = self.peers.stream(address, Q::METHOD, body, self.deadline).await;
-        let mut call = call.map_err(Fault::from)?;
-        let mut found = question.nothing(&piece.asker);
-        let mut notes = None;
-        let mut place = None;
-        let mut items = 0;
-        while let Some(bytes) = call.next().await.map_err(Fault::from)? {
-            match open::<Q>(&bytes)? {
-                Frame::Notes(sent) => notes = Some(Notes::from(sent)),
-                Frame::Failed { status, text } => return Err(QueryError::Elsewhere { status, text }.into()),
-                Frame::Item(item) => {
-                    items += 1;
-                    if items > 1 && place.is_none() {
-                        place = receiving.acquire().await.ok();
-                    }
-                    match question.take(item, &mut found)? {
-                        Taken::More => {}
-                        Taken::Enough => break,
-                        Taken::Unfit(why) => return Err(Fault::Reader(why)),
-                    }
-                }
-            }
-        }
-        let notes = notes.ok_or_else(|| Fault::Reader("it answered without saying what it read".into()))?;
-        Ok((found, notes))
-    }
-}
-
-fn open<Q: Question>(bytes: &Bytes) -> Result<Frame<Q::Item>, Fault> {
-    decode(bytes).map_err(|error| Fault::Reader(error.to_string()))
-}
-
-/// Answers for a share from what this node holds, once it has caught up.
-async fn read_here<Q: Question>(
-    querier: &Querier,
-    question: &Q,
-    piece: &Piece,
-    deadline: Instant,
-) -> Result<(Q::Found, Notes), Fault> {
-    let mut notes = Notes::default();
-    let found = querier.read_piece(question, piece, deadline, &mut notes).await?;
-    Ok((found, notes))
+    found.unconfirmed.into()
 }

@@ -46,9 +46,9 @@ const ROUND: Duration = Duration::from_secs(2);
 /// How long a question may take.
 const CALL_MAX: Duration = Duration::from_secs(10);
 /// Places asked about at once.
-const PLACES_MAX: usize = 20_000;
+pub(super) const PLACES_MAX: usize = 20_000;
 /// Places asked about in one round with one member: bounds memory where a member was away for long.
-const PLACES_IN_ROUND_MAX: usize = 200_000;
+pub(super) const PLACES_IN_ROUND_MAX: usize = 200_000;
 /// Pushes that are on their way to a member that lacks them, at a time.
 const SENDS_MAX: usize = 16;
 /// Bytes of pushes sent to one member in one round; the rest follows in the next.
@@ -58,7 +58,7 @@ const REPAIR_BYTES_MAX: usize = 64 << 20;
 const LAG_MAX: usize = 8;
 
 /// An atom that a member may lack.
-type Atom = (PushId, HeadKey);
+pub(super) type Atom = (PushId, HeadKey);
 
 /// What was in doubt a round ago, by member. Only that is asked for: news of the rest is on its way.
 type InDoubt = BTreeMap<NodeId, BTreeSet<PushId>>;
@@ -253,7 +253,8 @@ impl Comparer {
         }
     }
 
-    async fn ask(&self, peer: &Peer, atoms: &[Atom]) -> Result<Vec<Fate>, String> {
+    /// What became of each of these at a member.
+    pub(super) async fn ask(&self, peer: &Peer, atoms: &[Atom]) -> Result<Vec<Fate>, String> {
         let mut question: Vec<AtomsOf> = Vec::new();
         for (push, key) in atoms {
             let place = (key.day.0, key.id.0);

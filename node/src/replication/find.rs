@@ -117,9 +117,17 @@ impl Finder {
         let id = PackId(name.content_hash);
         let note = move || index.day_or_create(day)?.note_lost(id, &key);
         let is_news: Result<bool, IndexError> = self.env.exec.run(Lane::Disk, note).await;
-        if is_news? {
-            self.metrics.missing_packs.inc();
-            let hint = "answers say so until the object is restored";
+        if !is_news? {
+            return Ok(());
+        }
+        self.metrics.missing_packs.inc();
+        let hint = "answers say so until the object is restored";
+        if self.owners.placement().is_any_away() {
+            tracing::warn!(
+                object_key,
+                "a pack is not in the chunk store; a member that is away may have it: {hint}"
+            );
+        } else {
             tracing::error!(
                 object_key,
                 "a pack is gone from the chunk store and no member has it; its lines are lost: {hint}"

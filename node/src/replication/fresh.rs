@@ -9,15 +9,18 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_storage::index::{Day, TimeRange};
+use grapevine_storage::stream::StreamId;
 use tokio::time::Instant;
 
 use super::Replication;
 use super::message::{Doubted, Doubtful};
 use super::owners::Owners;
 use super::pending::Pending;
+use super::spot_check::{Held, SpotChecks};
 use crate::cluster::message::{decode, encode};
 use crate::cluster::methods::UNCONFIRMED;
 use crate::cluster::share::Share;
@@ -25,12 +28,16 @@ use crate::env::Env;
 use crate::exec::{Lane, lock};
 use crate::ingester::Ingester;
 use crate::planted::{self, Bug};
-use crate::querier::freshness::{Doubt, Found, Freshness, Moment, UNCONFIRMED_MAX, Unconfirmed};
+use crate::querier::freshness::{
+    Doubt, Found, Freshness, Moment, UNCONFIRMED_MAX, UNCONFIRMED_USUAL, Unconfirmed,
+};
 use crate::querier::notes::unreached;
 use crate::querier::spread::Spread;
 
 /// How long a member may take to say what readers may lack.
 const ASK_MAX: Duration = Duration::from_secs(5);
+/// The same for one that is being brought what it missed: one of release 0.1.0 then has no time for anything else.
+const ASK_SPARED_MAX: Duration = Duration::from_millis(1500);
 
 /// What the querier asks of replication.
 pub struct Fresh(pub Arc<Replication>);
@@ -61,6 +68,16 @@ impl Freshness for Fresh {
         self.0.confirmer.doubted_everywhere(tenants, range, readers, deadline).await
     }
 
+    async fn unconfirmed_for(
+        &self,
+        tenants: &[Arc<str>],
+        range: TimeRange,
+        reader: (NodeId, Share),
+        deadline: Instant,
+    ) -> Option<Found> {
+        Some(self.0.confirmer.doubted_everywhere(tenants, range, vec![reader], deadline).await)
+    }
+
     async fn catch_up(&self, share: &Share, unconfirmed: &[Unconfirmed], deadline: Instant) -> Vec<String> {
         let mut warnings = self.0.catch_up.catch_up(unconfirmed, deadline).await;
         warnings.extend(self.0.confirmer.strange(share));
@@ -84,6 +101,7 @@ pub(super) struct Confirmer {
     pub(super) ingester: Arc<Ingester>,
     /// Packs that some have not heard of.
     pub(super) announcing: Arc<Pending>,
+    pub(super) spot_checks: SpotChecks,
 }
 
 impl Confirmer {
@@ -104,13 +122,14 @@ impl Confirmer {
         };
         let mut found = Found::default();
         let Ok(body) = encode(&message) else { return found };
-        let deadline = deadline.min(Instant::now() + ASK_MAX);
         let pulse = self.owners.cluster.pulse();
         let asked = placement.live_or_unplaced_peers().map(|peer| {
+            let most = if pulse.is_spared(peer.address) { ASK_SPARED_MAX } else { ASK_MAX };
+            let deadline = deadline.min(Instant::now() + most);
             let call = self.owners.cluster.peers().call(peer.address, UNCONFIRMED, body.clone(), deadline);
             async move { (&peer.id, pulse.while_alive(peer.address, call).await) }
         });
-        let (own, theirs) = tokio::join!(self.doubted(message), futures_util::future::join_all(asked));
+        let (own, theirs) = tokio::join!(self.doubted(message), join_all(asked));
         // Each holder of a push, for none need hold all its streams.
         let mut known: BTreeSet<(Doubt, NodeId)> = BTreeSet::new();
         let mut packs: BTreeSet<(NodeId, Day)> = BTreeSet::new();
@@ -148,12 +167,27 @@ impl Confirmer {
     /// Pushes that this node holds and that a reader of their streams is not known to hold, and days of which it has
     /// announced packs that a reader has not heard of.
     async fn doubted(self: &Arc<Self>, question: Doubted) -> Doubtful {
-        let this = self.clone();
-        // Heads may name many pushes: not on the threads that answer others.
-        self.env.exec.run(Lane::Disk, move || this.look_for_doubts(question)).await
+        let look = |held| {
+            let (this, question) = (self.clone(), question.clone());
+            // Heads may name many pushes: not on the threads that answer others.
+            self.env.exec.run(Lane::Disk, move || this.look_for_doubts(question, &held))
+        };
+        let doubtful = look(BTreeMap::new()).await;
+        if doubtful.pushes.len() <= UNCONFIRMED_USUAL {
+            return doubtful;
+        }
+        let placement = &self.owners.placement();
+        let mut checks = Vec::new();
+        for peer in placement.view().peers().values().filter(|peer| peer.id != *placement.me()) {
+            if question.readers.iter().any(|(reader, _)| *reader == peer.id.as_str()) {
+                checks
+                    .push(async move { (peer.id.clone(), self.spot_checks.held_by(placement, peer).await) });
+            }
+        }
+        look(join_all(checks).await.into_iter().collect()).await
     }
 
-    fn look_for_doubts(&self, question: Doubted) -> Doubtful {
+    fn look_for_doubts(&self, question: Doubted, held: &BTreeMap<NodeId, Held>) -> Doubtful {
         let Doubted { tenants, times: (first, last), readers, most } = question;
         let me = self.owners.cluster.me().clone();
         let readers: Vec<(NodeId, Share)> = readers
@@ -166,7 +200,9 @@ impl Confirmer {
         let turn = self.ingester.covered().turn();
         let (mut doubted, mut beyond) = (BTreeSet::new(), BTreeSet::new());
         for tenant in tenants {
-            for head in self.ingester.heads().of_tenant(&tenant, Day::of(first), Day::of(last)) {
+            for (key, head) in
+                self.ingester.heads().within(&tenant, Day::of(first)..=Day::of(last), &StreamId::ALL)
+            {
                 let Some((reader, _)) = readers.iter().find(|(_, share)| share.holds(head.id)) else {
                     continue;
                 };
@@ -176,7 +212,10 @@ impl Confirmer {
                 let pushes = head.pushes().into_iter().rev();
                 if placement.owns(reader, head.id) {
                     let confirmed = lock(&self.owners.confirmed);
-                    doubted.extend(pushes.filter(|push| !confirmed.has(reader, *push)));
+                    let held = held.get(reader).and_then(|held| held.get(&key));
+                    let has =
+                        |push| confirmed.has(reader, push) || held.is_some_and(|held| held.contains(push));
+                    doubted.extend(pushes.filter(|push| !has(*push)));
                 } else {
                     beyond.extend(pushes);
                 }

@@ -22,15 +22,17 @@ use super::leave::Departure;
 use super::owners::Owners;
 use super::pending::Pending;
 use super::placements::Placements;
+use super::spot_check::SpotChecks;
 use super::take::{Taker, Takes};
 use super::takings::Takings;
 use super::widen::Widener;
 use super::{Parts, Replication, fetch, find, flush, hear, learn, leave};
 use crate::cluster::methods::{
     ALERTS, ANNOUNCE, CATCH_UP, COMPARE, DELETES, FAREWELL, FLUSH, GIVEN_UP, LEARNT, PACK, PACK_SETS,
-    REPLICATE, RULES, SEARCHES, SETTLE, UNCONFIRMED,
+    REPLICATE, RULES, SEARCHES, SETTLE, STAND_BY, UNCONFIRMED,
 };
 use crate::push::stream_cache::StreamCache;
+use crate::querier::standby::Standby;
 
 impl Replication {
     /// Puts it together and answers peers' calls from now on. Run [`Replication::run`] beside it.
@@ -103,6 +105,7 @@ impl Replication {
             owners: owners.clone(),
             ingester: ingester.clone(),
             announcing: announcing.clone(),
+            spot_checks: SpotChecks::new(comparer.clone()),
         });
         let supplies =
             Supplies { env: env.clone(), cluster: cluster.clone(), ingester: ingester.clone(), cache };
@@ -115,6 +118,8 @@ impl Replication {
         methods.register(&[FAREWELL], Arc::new(leave::Hears(owners.clone())));
         methods.register(&[UNCONFIRMED], Arc::new(Admits(confirmer.clone())));
         methods.register(&[CATCH_UP], Arc::new(supplies));
+        methods
+            .register(&[STAND_BY], Arc::new(Standby { exec: env.exec.clone(), ingester: ingester.clone() }));
         methods.register(&[FLUSH], Arc::new(flush::Flushes(ingester.clone())));
         methods.register(&[SETTLE], Arc::new(flush::Settles(comparer.clone())));
         methods.register(&[PACK], Arc::new(fetch::Gives(finder.clone())));

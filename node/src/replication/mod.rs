@@ -53,6 +53,7 @@ pub mod placements;
 pub mod quorum;
 mod rules;
 mod searches;
+mod spot_check;
 mod take;
 mod takings;
 mod widen;

@@ -156,6 +156,11 @@ impl Placement {
         self.others().next().is_some() && self.live_peers().next().is_none()
     }
 
+    /// Whether a member that has not left is out of sight.
+    pub(super) fn is_any_away(&self) -> bool {
+        self.others().any(|peer| !peer.live)
+    }
+
     fn others(&self) -> impl Iterator<Item = &Peer> {
         self.view.peers().values().filter(|peer| peer.id != self.me && peer.profile.state != State::Left)
     }

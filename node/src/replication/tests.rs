@@ -125,10 +125,14 @@ impl Trio {
 
     /// Pushes a line to one node as if all others had failed: only its own log and heads have it.
     async fn push_to_one(&self, n: usize, number: i64) {
+        self.push_line(n, number, "s1", &format!("only {n}")).await;
+    }
+
+    /// The same with any line of any stream.
+    async fn push_line(&self, n: usize, number: i64, app: &str, line: &str) {
         let node = &self.bed(n).node;
-        let line = format!("only {n}");
         let values = serde_json::json!([[(NOW + 10 + number).to_string(), line]]);
-        let body = serde_json::json!({"streams": [{"stream": {"app": "s1"}, "values": values}]});
+        let body = serde_json::json!({"streams": [{"stream": {"app": app}, "values": values}]});
         let (limits, cache) = (node.limits.of("fake"), StreamCache::default());
         let context = Context { tenant: "fake", limits, cache: &cache, now: NOW };
         let headers =

@@ -4,11 +4,12 @@ use grapevine_storage::atom::PushId;
 use grapevine_storage::index::TimeRange;
 use tokio::time::Instant;
 
-use super::{NOW, SOON, Trio, in_heads, in_packs};
+use super::{NOW, SOON, STREAMS, Trio, in_heads, in_packs};
 use crate::cluster::share::Share;
 use crate::push::batch::PushBatch;
 use crate::querier::freshness::{Doubt, Found, Freshness, Moment, Unconfirmed};
 use crate::querier::spread::Spread;
+use crate::querier::standby::Standby;
 use crate::replication::compare::Elsewhere;
 use crate::replication::fresh::Fresh;
 use crate::replication::take::Brought;
@@ -130,4 +131,61 @@ async fn who_has_parts_of_many_pushes_by_repair_lets_others_read() {
         }
         assert_eq!(catch_up.behind(&doubts).is_none(), is_news);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_many_pushes_that_nobody_has_confirmed_a_reader_is_told_those_that_it_lacks() {
+    let trio = Trio::new(true).await;
+    trio.hold_still();
+    for (number, n) in (0..100).flat_map(|number| [(number, 0), (number, 1)]) {
+        trio.push_line(n, number, "s1", "with both").await;
+    }
+    trio.push_line(0, 5, "s2", "a part that one lacks").await;
+    let (fresh, tenants, until) = (trio.fresh(0), ["fake".into()], Instant::now() + SOON);
+    loop {
+        let reader = ("n1".parse().unwrap(), Share::all());
+        let found = fresh.unconfirmed_for(&tenants, TimeRange::ALL, reader, until).await.unwrap();
+        let mut doubts: Vec<Doubt> = found.unconfirmed.iter().map(|one| one.doubt).collect();
+        doubts.retain(|doubt| matches!(doubt, Doubt::Push(_)));
+        // On a busy machine the first query does not wait for the check.
+        if doubts.len() < 100 || Instant::now() > until {
+            break assert_eq!(doubts, [Doubt::Push(PushId { origin: 7, sequence: 5 })]);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reader_fetches_nothing_of_the_many_pushes_that_another_lacks() {
+    let trio = Trio::new(true).await;
+    trio.hold_still();
+    trio.push_to_one(0, 0).await;
+    let (key, _) = trio.bed(0).node.ingester.heads().all().remove(0);
+    let duty = |n: &usize| trio.bed(*n).node.replication.as_ref().unwrap().placement().is_primary(key.id);
+    let reader = (0..3).find(duty).unwrap();
+    let (holder, other) = ((reader + 1) % 3, (reader + 2) % 3);
+    for number in 1..100 {
+        trio.push_to_one(holder, number).await;
+    }
+    let before = in_heads(&trio.bed(other).node);
+    let (start, end) = (NOW.to_string(), (NOW + SECOND).to_string());
+    let asked = [("query", r#"{app="s1"}"#), ("start", &start), ("end", &end)];
+    let answer = trio.bed(other).get("/loki/api/v1/query_range", &asked).await;
+    assert_eq!(answer["data"]["result"][0]["values"].as_array().unwrap().len(), 100);
+    assert_eq!(in_heads(&trio.bed(other).node), before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_may_have_to_stand_in_unpacks_that_share_and_no_other() {
+    let trio = Trio::new(true).await;
+    trio.push(0, 1).await;
+    trio.until("each node holds all lines", |node| in_heads(node) == STREAMS as u64).await;
+    let parked = |n: usize| -> Vec<u64> {
+        let heads = trio.bed(n).node.ingester.heads().all().into_iter();
+        heads.filter(|(_, head)| head.has_parked()).map(|(key, _)| key.id.token()).collect()
+    };
+    let (before, node) = ([parked(0), parked(1)], &trio.bed(0).node);
+    let readers = [0, 1].map(|n| (format!("n{n}").parse().unwrap(), Share::of_arcs(&[(0, before[n][0])])));
+    let standby = Standby { exec: node.env.exec.clone(), ingester: node.ingester.clone() };
+    standby.alert(node.cluster.as_deref().unwrap(), readers.into(), &["fake".into()], TimeRange::ALL).await;
+    assert_eq!([parked(0), parked(1)], [&before[0][1..], &before[1][1..]]);
 }
