@@ -119,6 +119,9 @@ impl RuleState {
         if last == at {
             // What still goes on has gone on for longer than was known.
             for (labels, alert) in past.last.iter().filter(|(_, alert)| alert.phase != Phase::Resolved) {
+                if self.alerts.len() >= ALERTS_MAX && !self.alerts.contains_key(labels) {
+                    continue;
+                }
                 // Its lines may have come since the present was looked at.
                 let pending = || Alert { phase: Phase::Pending, ..alert.clone() };
                 let known = self.alerts.entry(labels.clone()).or_insert_with(pending);
