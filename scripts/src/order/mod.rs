@@ -55,6 +55,9 @@ const BROKEN: &[(&str, &str)] = &[];
 /// Most files that may import each other in a circle: they have to be read together.
 const CIRCLE_MAX: usize = 3;
 
+/// Crates of the node for which that holds as well.
+const OTHER_SOURCES: [&str; 2] = ["node/agent/src", "node/ruler/src"];
+
 /// Source files by their paths below a folder, and what each imports of the others.
 type Arrows = BTreeMap<String, BTreeSet<String>>;
 
@@ -63,6 +66,10 @@ pub(crate) fn check() -> Result<()> {
     let arrows = Map::read(&root().join("node/src"))?.arrows()?;
     let mut complaints = folders(&arrows, ORDER, BROKEN);
     complaints.extend(circles(&arrows));
+    for sources in OTHER_SOURCES {
+        let found = circles(&Map::read(&root().join(sources))?.arrows()?);
+        complaints.extend(found.into_iter().map(|circle| format!("{sources}: {circle}")));
+    }
     let stated = ORDER.iter().map(|folder| format!("`{folder}`")).collect::<Vec<_>>().join(" · ");
     let document = std::fs::read_to_string(root().join("ARCHITECTURE.md")).context("read ARCHITECTURE.md")?;
     if !document.split_whitespace().collect::<Vec<_>>().join(" ").contains(&stated) {

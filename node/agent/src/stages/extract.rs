@@ -9,7 +9,7 @@ use grapevine_logql::re2::{Re2, lossy};
 use regex::bytes::CaptureLocations;
 use serde_json::Value as JsonValue;
 
-use super::{Change, Next, Now, Stage, missing, source};
+use super::stage::{Change, Next, Now, Stage, missing, source};
 use crate::entry::{Entry, Value};
 use crate::labels::{is_name, to_name};
 use crate::yaml::{Content, Problem, Section};

@@ -10,7 +10,8 @@ use grapevine_logql::selector::Selector;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{Next, Now, Pipeline, Stage, missing};
+use super::Pipeline;
+use super::stage::{Next, Now, Stage, missing};
 use crate::entry::Entry;
 use crate::limits::STREAMS_KEPT_MAX;
 use crate::yaml::{Node, Problem, Section};

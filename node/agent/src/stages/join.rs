@@ -8,9 +8,10 @@ use bytes::{Bytes, BytesMut};
 use grapevine_logql::re2::{Re2, lossy};
 
 use super::extract::push_text;
+use super::label;
+use super::stage::{Change, Next, Now, Stage, missing};
 use super::text::Output;
 use super::time::Timestamp;
-use super::{Change, Next, Now, Stage, label, missing};
 use crate::entry::{Entry, Value};
 use crate::labels::Labels;
 use crate::limits::{LINE_BYTES_MAX, STREAMS_KEPT_MAX};

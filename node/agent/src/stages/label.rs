@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::extract::is_map;
-use super::{Change, Now};
+use super::stage::{Change, Now};
 use crate::entry::Entry;
 use crate::labels::{Labels, TENANT, is_name};
 use crate::yaml::{Node, Problem, Section};

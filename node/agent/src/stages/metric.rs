@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use grapevine_logql::value::{parse_duration, parse_number};
 
-use super::{Change, Now};
+use super::stage::{Change, Now};
 use crate::entry::Entry;
 use crate::metrics::{BUCKETS, Change as MetricChange, Kind, Named};
 use crate::yaml::{Content, Node, Problem, Remarks, Section, Unknown};

@@ -9,75 +9,15 @@ mod filter;
 mod join;
 mod label;
 mod metric;
+mod stage;
 mod text;
 mod time;
 
-use std::cell::Cell;
-use std::fmt::Debug;
-use std::time::Duration;
-
 pub use self::extract::push_text;
+pub use self::stage::Now;
+use self::stage::Stage;
 use crate::entry::Entry;
-use crate::metrics::{DROPPED_LINES, Metrics};
 use crate::yaml::{Content, Node, Problem, Remarks, Section, Unknown};
-
-/// What stages are told with each call.
-#[derive(Debug)]
-pub struct Now<'n> {
-    /// The wall clock, ns since the Unix epoch.
-    pub time: i64,
-    /// Where drops and the metrics of the configuration are counted.
-    pub metrics: &'n Metrics,
-    /// How long whoever gives lines is to wait before the next.
-    pause: Cell<Duration>,
-}
-
-impl<'n> Now<'n> {
-    /// A call at this time.
-    pub fn new(time: i64, metrics: &'n Metrics) -> Self {
-        Now { time, metrics, pause: Cell::new(Duration::ZERO) }
-    }
-
-    /// How long to wait before the next line, as a `limit` asks for that drops none.
-    pub fn pause(&self) -> Duration {
-        self.pause.get()
-    }
-
-    /// A line that ends here, and why.
-    fn dropped(&self, entry: Entry, reason: &str) {
-        self.metrics.add(&DROPPED_LINES, &[("reason", reason)], 1.0);
-        entry.receipts.settle();
-    }
-}
-
-/// Where a stage puts the lines that go on.
-type Next<'n> = &'n mut dyn FnMut(Entry);
-
-/// A step of a pipeline.
-trait Stage: Debug + Send {
-    /// Takes a line, and gives on what goes on: mostly the same, changed.
-    fn process(&mut self, entry: Entry, now: &Now<'_>, next: Next<'_>);
-
-    /// Gives on what it has held long enough, or with `all` whatever it holds.
-    fn release(&mut self, _all: bool, _now: &Now<'_>, _next: Next<'_>) {}
-
-    /// When it wants to be asked to release something, ns since the Unix epoch.
-    fn due(&self) -> Option<i64> {
-        None
-    }
-}
-
-/// Stages that change a line and let every one pass.
-trait Change: Debug + Send {
-    fn change(&mut self, entry: &mut Entry, now: &Now<'_>);
-}
-
-impl<C: Change> Stage for C {
-    fn process(&mut self, mut entry: Entry, now: &Now<'_>, next: Next<'_>) {
-        self.change(&mut entry, now);
-        next(entry);
-    }
-}
 
 /// Stages one after another.
 #[derive(Debug, Default)]
@@ -214,18 +154,4 @@ fn read_stage(item: &Node, remarks: &Remarks) -> Result<(String, Box<dyn Stage>)
 
 fn boxed<S: Stage + 'static>(stage: S) -> Box<dyn Stage> {
     Box::new(stage)
-}
-
-/// A stage that cannot be without something.
-fn missing(section: &Section<'_>, what: &str) -> Problem {
-    Problem::new(section.line, format!("this stage needs {what}"))
-}
-
-/// The name of the value that a stage reads instead of the line; it may not be empty.
-fn source(section: &Section<'_>) -> Result<Option<String>, Problem> {
-    let source = section.text("source")?;
-    if source.as_deref() == Some("") {
-        return Err(missing(section, "the name of a value as `source`, or no `source` to read the line"));
-    }
-    Ok(source)
 }

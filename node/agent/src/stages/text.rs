@@ -9,7 +9,7 @@ use grapevine_logql::re2::{Re2, lossy};
 use grapevine_logql::template::{Context, Template as Text};
 
 use super::extract::{expression, groups};
-use super::{Change, Now, missing, source};
+use super::stage::{Change, Now, missing, source};
 use crate::entry::{Entry, Extracted, Value};
 use crate::yaml::{Problem, Section};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use grapevine_logql::lines::DateLayout;
 
-use super::{Change, Now, missing};
+use super::stage::{Change, Now, missing};
 use crate::entry::Entry;
 use crate::labels::Labels;
 use crate::limits::STREAMS_KEPT_MAX;

@@ -2,7 +2,7 @@
 
 use grapevine_logql::series::format_value;
 
-use super::{Message, headline, link};
+use super::alert::{headline, link};
 use crate::evaluate::{Alert, Phase};
 use crate::{cut, rfc3339};
 
@@ -82,7 +82,7 @@ fn backslashes(text: &str) -> String {
 
 impl Markup {
     /// An alert with its annotations, labels, lines and link; each text in at most so many bytes.
-    pub(super) fn alert(&self, message: &Message, alert: &Alert, bytes_max: usize) -> String {
+    pub(super) fn alert(&self, external_url: &str, alert: &Alert, bytes_max: usize) -> String {
         let text = |text: &str| (self.escape)(&cut(text, bytes_max));
         let (state, since) = match alert.phase {
             Phase::Resolved => ("RESOLVED", alert.resolved_at),
@@ -112,8 +112,8 @@ impl Markup {
             out += self.code.1;
             out += if self.code.1.is_empty() { "" } else { "\n" };
         }
-        if !message.external_url.is_empty() {
-            out += &format!("{}\n", (self.escape)(&link(alert, &message.external_url)));
+        if !external_url.is_empty() {
+            out += &format!("{}\n", (self.escape)(&link(alert, external_url)));
         }
         out
     }

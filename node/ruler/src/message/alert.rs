@@ -1,0 +1,61 @@
+//! What every form says of one alert, and how Alertmanager takes it.
+
+use serde_json::{Value as Json, json};
+
+use crate::evaluate::Alert;
+use crate::rfc3339;
+
+/// What an alert says of itself in a few words.
+pub(super) fn headline(alert: &Alert) -> Option<&str> {
+    let names = ["summary", "title", "message", "description"];
+    names
+        .iter()
+        .find_map(|name| alert.annotations.get(*name))
+        .map(String::as_str)
+        .filter(|text| !text.is_empty())
+}
+
+/// The page with the lines behind an alert; of one that has none the page itself.
+pub fn link(alert: &Alert, external_url: &str) -> String {
+    let (base, proof) = (external_url.trim_end_matches('/'), &alert.proof);
+    if proof.query.is_empty() {
+        return format!("{base}/");
+    }
+    let mut pairs = url::form_urlencoded::Serializer::new(String::new());
+    pairs.append_pair("q", &proof.query);
+    pairs.append_pair("from", &rfc3339(proof.from)).append_pair("to", &rfc3339(proof.to + 1_000_000));
+    format!("{base}/#{}", pairs.finish())
+}
+
+/// An alert as Alertmanager's API takes and gives it.
+pub(super) fn alert_json(alert: &Alert, external_url: &str) -> Json {
+    json!({
+        "labels": alert.labels,
+        "annotations": alert.annotations,
+        "startsAt": rfc3339(alert.fired_at),
+        "endsAt": if alert.resolved_at == 0 { "0001-01-01T00:00:00Z".to_owned() } else { rfc3339(alert.resolved_at) },
+        "generatorURL": link(alert, external_url),
+    })
+}
+
+/// What Alertmanager is posted: the last lines are the annotation `lines`. Unless it hears of an alert again before
+/// `valid_until` (ns), it takes it to be resolved.
+pub fn for_alertmanager<'a>(
+    alerts: impl Iterator<Item = &'a Alert>,
+    external_url: &str,
+    valid_until: i64,
+) -> Json {
+    let one = |alert: &'a Alert| {
+        let mut json = alert_json(alert, external_url);
+        if alert.resolved_at == 0 {
+            json["endsAt"] = rfc3339(valid_until).into();
+        }
+        if !alert.proof.lines.is_empty() {
+            let lines: Vec<String> =
+                alert.proof.lines.iter().map(|line| format!("{} {}", rfc3339(line.at), line.text)).collect();
+            json["annotations"]["lines"] = lines.join("\n").into();
+        }
+        json
+    };
+    alerts.map(one).collect()
+}
