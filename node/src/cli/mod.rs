@@ -28,6 +28,7 @@ pub mod output;
 mod owner;
 pub mod pack;
 pub mod pages;
+pub mod program;
 pub mod push;
 pub mod query;
 mod reload;

@@ -1,0 +1,92 @@
+//! The program: reads the command line, runs a command, says how it ended.
+//!
+//! It is in the library because a task is compiled in the crate that polls it: the binary would compile much of the node again.
+
+use std::process::ExitCode;
+
+use super::exit::{self, Exit};
+use super::{
+    Cli, Command, agent, alert, backup, capacity, cluster, config, demo, doctor, fsck, generate, hash, help,
+    index, labels, leave, output, pack, push, query, replace, restore, ring, rules, serve, tail, upgrade,
+    workers,
+};
+use clap::Parser;
+
+/// Threads that blocking work may use: the lanes bound it far below.
+const BLOCKING_THREADS_MAX: usize = 64;
+
+/// Arenas of glibc's allocator. Blocks are filled on one thread and freed on another; with an arena a thread, as is
+/// the default, each keeps what the others gave back (measured while ingesting: 225 MiB resident against 133, and
+/// 4 % more CPU).
+#[cfg(target_env = "gnu")]
+fn bound_arenas() {
+    const ARENAS_MAX: libc::c_int = 2;
+    // SAFETY: sets a number in the allocator before any other thread exists.
+    unsafe { libc::mallopt(libc::M_ARENA_MAX, ARENAS_MAX) };
+}
+
+/// Other allocators have no such setting.
+#[cfg(not(target_env = "gnu"))]
+fn bound_arenas() {}
+
+/// All that the `grapevine` binary does. To be called before any thread is started.
+pub fn main() -> ExitCode {
+    bound_arenas();
+    let arguments: Vec<String> =
+        std::env::args_os().map(|text| text.to_string_lossy().into_owned()).collect();
+    if let Some(exit) = help::page(&arguments) {
+        return exit.into();
+    }
+    let cli = Cli::parse();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .build();
+    let runtime = match runtime {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            eprintln!("grapevine: cannot start threads: {error}");
+            return Exit::Failed.into();
+        }
+    };
+    let exit = runtime.block_on(run(cli.command)).unwrap_or_else(|error| {
+        if output::reader_is_gone(&error) {
+            return Exit::Done;
+        }
+        eprintln!("grapevine: {error:#}");
+        exit::of(&error)
+    });
+    exit.into()
+}
+
+async fn run(command: Command) -> anyhow::Result<Exit> {
+    match command {
+        Command::Demo(args) => demo::run(args).await,
+        Command::Serve(args) => serve::run(args).await,
+        Command::Cluster(args) => cluster::run(args).await,
+        Command::Agent(args) => agent::run(args).await,
+        Command::Ring(args) => ring::run(args).await,
+        Command::Doctor(args) => doctor::run(args).await,
+        Command::Capacity(args) => capacity::run(args).await,
+        Command::Replace(args) => replace::run(args).await,
+        Command::Backup(args) => backup::run(args).await,
+        Command::Restore(args) => restore::run(args).await,
+        Command::Upgrade(args) => upgrade::run(args).await,
+        Command::Leave(args) => leave::run(args).await,
+        Command::Query(args) => query::run(args).await,
+        Command::Tail(args) => tail::run(args).await,
+        Command::Push(args) => push::run(args).await,
+        Command::Labels(args) => labels::labels(args).await,
+        Command::Series(args) => labels::series(args).await,
+        Command::Pack(args) => pack::run(args).await,
+        Command::Index(args) => index::run(args).await,
+        Command::Fsck(args) => fsck::run(args).await,
+        Command::Workers(args) => workers::run(args).await,
+        Command::Alert(args) => alert::run(args).await,
+        Command::Rules(args) => rules::run(args).await,
+        Command::Hash(args) => hash::run(&args),
+        Command::Config(args) => config::run(&args),
+        Command::Completions(args) => generate::completions(&args),
+        Command::Man => generate::man(),
+    }
+}
