@@ -4,6 +4,7 @@
 //                                                            how many a second: 60000 and 1000
 //
 // PARTS=scrolling,following measures just these; PAGE=node/page/built this page on any node.
+// ROWS=25,200 scrolls by so many rows a frame.
 // LARGE=http://127.0.0.1:3100/ also a search through the last 30 days of that node.
 // It needs Debian's chromium and the packages of `cargo xtask tools`.
 const { mkdtempSync, readFileSync, rmSync } = require("node:fs");
@@ -61,10 +62,15 @@ async function searching(browser, url) {
   await page.close();
 }
 
+/** At 9 rows a frame they are drawn in full; from 10 on as bare text. */
 async function scrolling(browser, site) {
+  for (const rows of process.env.ROWS?.split(",").map(Number) ?? [9, 25, 200]) await scrollingBy(browser, site, rows);
+}
+
+async function scrollingBy(browser, site, rows) {
   const page = await browser.newPage({ viewport: { width: 1440, height: 900 } });
   await firstLines(page, `${site.url}#t=2h`);
-  const found = await page.evaluate(async (wanted) => {
+  const found = await page.evaluate(async ([wanted, rows]) => {
     const box = document.querySelector(".scroll");
     const frames = [];
     let [last, at] = [performance.now(), 0];
@@ -72,13 +78,13 @@ async function scrolling(browser, site) {
       const now = await new Promise(requestAnimationFrame);
       frames.push(Math.round(now - last));
       last = now;
-      box.scrollTop += 4000;
+      box.scrollTop += 20 * rows;
       at = Number([...document.querySelectorAll(".lines li[data-at]")].at(-1)?.dataset.at ?? 0);
     }
     frames.sort((one, other) => one - other);
     return { count: frames.length, slow: frames.filter((ms) => ms > 50).length, middle: frames[frames.length >> 1], longest: frames.at(-1) };
-  }, SCROLLED);
-  say(`${SCROLLED.toLocaleString("en")} lines scrolled, frames over 50 ms`, `${found.slow} of ${found.count}`);
+  }, [SCROLLED, rows]);
+  say(`${SCROLLED.toLocaleString("en")} lines scrolled, ${rows} a frame: frames over 50 ms`, `${found.slow} of ${found.count}`);
   say("its middle frame, its longest", `${Math.round(found.middle)} ms, ${Math.round(found.longest)} ms`);
   await page.close();
 }

@@ -92,13 +92,21 @@ async function readLines(page, site) {
   await page.locator(".lines li[data-at='0']").waitFor();
   for (let isOver = false; !isOver;) {
     isOver = await page.getByText("There is nothing before this").isVisible();
-    (await page.locator(".lines li[data-at] > p").allInnerTexts()).forEach((line) => seen.add(line));
+    (await page.locator(".lines li[data-at]").allInnerTexts()).forEach((line) => seen.add(line));
     await page.keyboard.press("PageDown");
   }
   const orders = new Set([...seen].map((line) => Number(/order (\d+)/.exec(line)?.[1])));
   assert.deepEqual(Array.from({ length: 500 }, (_, at) => at).filter((at) => !orders.has(at)), [], "each line was in sight once");
   await shows(page, "where the time you chose begins");
   await shows(page, "long ago there was a");
+
+  step("rows that fly by are bare text, and have their links again once they rest");
+  await page.waitForFunction(() => {
+    const box = document.querySelector(".scroll");
+    box.scrollTop = box.scrollTop > 3000 ? 2000 : 4000;
+    return /order \d+/.test(box.textContent) && !box.querySelector("li[data-at] > a");
+  });
+  await page.locator(".lines li[data-at] > a").first().waitFor();
 }
 
 async function hostileLines(page) {

@@ -45,6 +45,7 @@ let made = 0;
 export class Feed {
   /** Counts the feeds of this page, to tell them apart. */
   readonly id = ++made;
+  /** The same array for as long as it only grows at its end. */
   lines: Line[] = [];
   notes: Note[] = [];
   warnings = new Set<string>();
@@ -212,12 +213,14 @@ export class Feed {
 
   /** Puts older lines at the end, and lets go of the newest if there are too many. */
   private add(found: Line[]): void {
-    this.lines = this.lines.concat(found);
+    // In place: a copy for each page would be garbage enough to hold up frames.
+    this.lines.push(...found);
     this.characters += found.reduce((sum, one) => sum + one.text.length, 0);
     if (!this.isFull(LINES_MAX, CHARACTERS_MAX)) return;
     let count = this.lines.length - fitting(this.lines, LINES_MAX * 0.75, CHARACTERS_MAX * 0.75, true);
     while (count < this.lines.length - 1 && this.lines[count]?.t === this.lines[count - 1]?.t) count++;
-    this.forget(this.lines.splice(0, count));
+    this.forget(this.lines.slice(0, count));
+    this.lines = this.lines.slice(count);
     this.newerFrom = BigInt(this.lines[0]?.t ?? 0) + 1n;
   }
 

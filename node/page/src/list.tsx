@@ -21,6 +21,9 @@ const ACTIONS = 24 + 10 + 6;
 const AHEAD = 8;
 /** When so many pixels are left, more is read. */
 const NEAR = 10_000;
+/** While leaps of so many pixels follow each other within so many ms nobody reads or clicks: rows are bare text, which is quicker. */
+const LEAP = 10 * ROW;
+const FLIGHT = 100;
 
 export interface Shown {
   /** Tells who wants to move through the lines that they are there. */
@@ -71,8 +74,10 @@ export class List extends Component<Shown, Place> {
   private readonly resized = new ResizeObserver(() => this.measure());
   private offsets = new Float64Array(1);
   private laidOut = "";
-  private hasOnlyGrown = false;
   private rows: readonly Row[] = [];
+  /** How many of them are laid out, and whether any in sight may be others than before. */
+  private count = 0;
+  private hasMoved = false;
   private heights = new WeakMap<Line, number>();
   private widths: Widths = { host: 0, service: 0, level: 0 };
   private widest = 0;
@@ -83,7 +88,9 @@ export class List extends Component<Shown, Place> {
   /** How far it is scrolled. */
   private top = 0;
   /** For where rows are drawn, which, and one that had the first element. */
-  private drawn = { top: 0, ahead: 0, first: 0, last: 0, origin: 0 };
+  private drawn = { rows: this.rows, top: 0, ahead: 0, first: 0, last: 0, origin: 0 };
+  /** Leaps in a row, and what ends them. */
+  private flight: { leaps: number; landing?: ReturnType<typeof setTimeout> } = { leaps: 0 };
 
   override componentDidMount(): void {
     this.props.own(this);
@@ -93,6 +100,7 @@ export class List extends Component<Shown, Place> {
 
   override componentWillUnmount(): void {
     this.resized.disconnect();
+    clearTimeout(this.flight.landing);
     this.props.own(null);
   }
 
@@ -145,16 +153,16 @@ export class List extends Component<Shown, Place> {
   private layOut(): void {
     const { rows, selected, centre, whole, columns } = this.props;
     const { width, character, isNarrow } = this.state;
-    if (rows !== this.rows) this.widen(rows);
+    const known = rows === this.rows ? this.count : -1;
+    if (known !== rows.length) this.widen(rows);
     const key = [selected?.id, centre?.id, whole, width, character, isNarrow, columns.map((column) => column.width), this.widest].join();
-    if (rows === this.rows && key === this.laidOut) return;
+    if (known === rows.length && key === this.laidOut) return;
     const isSame = key === this.laidOut;
     if (!isSame) this.heights = new WeakMap();
     const characters = this.characters;
     const offsets = rows.length < this.offsets.length ? this.offsets : new Float64Array(2 * rows.length + 1);
     // Rows that were added at the end move none of those before them.
-    const known = this.rows.length;
-    const isLonger = isSame && known > 0 && rows.length > known && rows[0] === this.rows[0] && rows[known - 1] === this.rows[known - 1];
+    const isLonger = isSame && known > 0;
     if (isLonger && offsets !== this.offsets) offsets.set(this.offsets);
     let at = isLonger ? (this.offsets[known] ?? 0) : 0;
     for (let place = isLonger ? known : 0; place < rows.length; place++) {
@@ -163,7 +171,9 @@ export class List extends Component<Shown, Place> {
       if (row) at += this.heightOf(row, characters);
     }
     offsets[rows.length] = at;
-    [this.rows, this.laidOut, this.offsets, this.hasOnlyGrown] = [rows, key, offsets, isLonger];
+    // Rows that come below those in sight change nothing there.
+    this.hasMoved ||= known !== rows.length && !(isLonger && this.top + this.state.height <= (offsets[known] ?? 0));
+    [this.rows, this.count, this.laidOut, this.offsets] = [rows, rows.length, key, offsets];
   }
 
   /** Columns are as wide as what stands in them, and never become narrower while one reads. */
@@ -181,22 +191,21 @@ export class List extends Component<Shown, Place> {
   }
 
   private indexAt(top: number): number {
-    let [low, high] = [0, this.rows.length];
+    let [low, high] = [0, this.count];
     while (low < high) {
       const middle = (low + high + 1) >> 1;
       if ((this.offsets[middle] ?? 0) <= top) low = middle;
       else high = middle - 1;
     }
-    return Math.min(low, Math.max(0, this.rows.length - 1));
+    return Math.min(low, Math.max(0, this.count - 1));
   }
 
   override componentDidUpdate(before: Readonly<Shown>): void {
     const { box } = this;
     if (!box) return;
     const { rows, centre, selected, isTop } = this.props;
-    // Rows that come below those in sight change nothing there.
-    const isBelow = this.hasOnlyGrown && this.drawn.last <= before.rows.length;
-    const hasMoved = rows !== before.rows && !isBelow;
+    const { hasMoved } = this;
+    this.hasMoved = false;
     if (centre && !this.hasScrolled) {
       const at = rows.indexOf(centre);
       if (at >= 0) this.scrollTo((this.offsets[at] ?? 0) - (box.clientHeight - this.heightOf(centre, this.characters)) / 2);
@@ -310,16 +319,30 @@ export class List extends Component<Shown, Place> {
     this.box?.focus({ preventScroll: true });
   }
 
+  private get isFlying(): boolean {
+    return this.flight.leaps > 2;
+  }
+
+  private leap(): void {
+    clearTimeout(this.flight.landing);
+    const land = (): void => {
+      this.flight = { leaps: 0 };
+      this.forceUpdate();
+    };
+    this.flight = { leaps: this.flight.leaps + 1, landing: setTimeout(land, FLIGHT) };
+  }
+
   override render(): JSX.Element {
     this.layOut();
     const { rows, label, end, centre, columns } = this.props;
     const { top, state: { height } } = this;
     const [upper, lower] = [this.indexAt(top), this.indexAt(top + height) + 1];
-    // After a leap no row stays: the elements keep their order, and nobody is about to see what lies beyond the edges.
-    const isLeap = upper >= this.drawn.last || lower <= this.drawn.first;
+    if (Math.abs(top - this.drawn.top) >= LEAP && rows === this.drawn.rows) this.leap();
+    // Where hardly a row stays the elements keep their order, and nobody is about to see what lies beyond the edges.
+    const isLeap = this.isFlying || upper >= this.drawn.last || lower <= this.drawn.first;
     const ahead = isLeap ? 0 : top === this.drawn.top ? this.drawn.ahead : AHEAD;
     const [first, last] = [Math.max(0, upper - ahead), Math.min(rows.length, lower + ahead)];
-    this.drawn = { top, ahead, first, last, origin: isLeap ? first : this.drawn.origin };
+    this.drawn = { rows, top, ahead, first, last, origin: isLeap ? first : this.drawn.origin };
     const all = this.offsets[rows.length] ?? 0;
     this.pool = Math.max(this.pool, last - first);
     const kinds = `lines${centre ? " around" : ""}${this.props.whole ? " whole" : ""}${columns.length ? " fields" : ""}`;
@@ -358,8 +381,13 @@ export class List extends Component<Shown, Place> {
     const isPlain = !isOpen && !this.state.isNarrow;
     // Most rows are one run of text, padded to its columns: to lay out a grid for each takes several times as long.
     const fit = isPlain ? padded : (text: string): string => text;
+    const key = (at + this.pool - (this.drawn.origin % this.pool)) % this.pool;
+    if (isPlain && !centre && !columns.length && this.isFlying) {
+      const before = clock(row.ms) + SPACE + fit(level, levels) + fit(clean(hostOf(row)), host) + fit(clean(serviceOf(row)), service);
+      return <li key={key} data-at={at} class={`plain ${tone(level)}`} style={{ height: `${ROW}px` }}>{before + shown.map((one) => one.text).join("")}</li>;
+    }
     return (
-      <li key={(at + this.pool - (this.drawn.origin % this.pool)) % this.pool} data-at={at} class={`${isHere ? "here " : ""}${isPlain ? "plain " : ""}${centre ? this.props.near(row) : ""}`}
+      <li key={key} data-at={at} class={`${isHere ? "here " : ""}${isPlain ? "plain " : ""}${centre ? this.props.near(row) : ""}`}
         aria-current={isHere ? "true" : undefined} style={{ height: `${(this.offsets[at + 1] ?? 0) - (this.offsets[at] ?? 0) - (row === centre ? 6 : 0)}px` }}>
         <a href={this.props.link(row)} title="What was around it">{clock(row.ms)}</a>
         {isPlain && SPACE}
@@ -379,7 +407,7 @@ export class List extends Component<Shown, Place> {
 const GAP = 2;
 const SPACE = " ".repeat(GAP);
 
-const padded = (text: string, width: number): string => (text.length > width ? `${text.slice(0, width - 1)}…` : text.padEnd(width)) + SPACE;
+const padded = (text: string, width: number): string => (width ? (text.length > width ? `${text.slice(0, width - 1)}…` : text.padEnd(width)) + SPACE : "");
 
 function piece({ text, is, as }: Piece): JSX.Element | string {
   return is === "found" ? <mark>{text}</mark> : is === "low" ? <q>{text}</q> : as ? <span class={as}>{text}</span> : text;

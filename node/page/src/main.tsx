@@ -27,8 +27,11 @@ let [list, bars, box] = [null as List | null, null as Bars | null, null as Box |
 let members: Ring | undefined;
 let [isHelp, isNarrowing] = [false, false];
 
-const identities = new WeakMap<Line, string>();
+/** Of the lines drawn last. A weak map of all that were ever drawn holds up the collector for frames. */
+const identities = new Map<Line, string>();
+const IDENTITIES_MAX = 300;
 function identityOf(line: Line): string {
+  if (identities.size > IDENTITIES_MAX) identities.clear();
   let known = identities.get(line);
   if (!known) identities.set(line, (known = identity(line)));
   return known;

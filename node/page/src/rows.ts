@@ -19,28 +19,28 @@ export const isTold = (row: Row): row is Told => "told" in row;
 interface Made {
   readonly feed: Feed;
   readonly lines: readonly Line[];
+  readonly count: number;
   readonly notes: number;
   readonly zone: string;
-  readonly rows: readonly Row[];
+  readonly rows: Row[];
 }
 
 let made: Made | undefined;
 
-/** The rows of a feed. What has not changed stays the same, so that nothing is made twice while one scrolls. */
+/** The rows of a feed: the same array for as long as it only grows at its end, so that nothing is made twice while one scrolls. */
 export function currentRows(feed: Feed, hasRange: boolean): readonly Row[] {
   const { lines, notes } = feed;
   const before = made?.feed === feed && made.notes === notes.length && made.zone === zone.name ? made : undefined;
-  if (before?.lines === lines) return before.rows;
-  const known = before?.lines.length ?? 0;
-  const isLonger = before && known > 0 && notes.length === 0 && lines[0] === before.lines[0] && lines[known - 1] === before.lines[known - 1];
-  const rows = isLonger ? before.rows.concat(rowsOf(feed, hasRange, known)) : rowsOf(feed, hasRange, 0);
-  made = { feed, lines, notes: notes.length, zone: zone.name, rows };
+  const known = before?.lines === lines ? before.count : -1;
+  if (before && known === lines.length) return before.rows;
+  const isLonger = before && known > 0 && notes.length === 0;
+  const rows = isLonger ? addRows(before.rows, feed, hasRange, known) : addRows([], feed, hasRange, 0);
+  made = { feed, lines, count: lines.length, notes: notes.length, zone: zone.name, rows };
   return rows;
 }
 
 /** Lines with their days, with what is missing where it is missing, and with the end of the range that was asked. */
-function rowsOf(feed: Feed, hasRange: boolean, from: number): Row[] {
-  const rows: Row[] = [];
+function addRows(rows: Row[], feed: Feed, hasRange: boolean, from: number): Row[] {
   const notes = [...feed.notes].sort((one, other) => (one.t < other.t ? 1 : -1));
   const before = feed.lines[from - 1];
   let day = dayNumber(before?.ms ?? Date.now());

@@ -63,10 +63,18 @@ export const clock = (at: number): string => local(at).slice(11);
 export const minutes = (at: number): string => local(at).slice(11, 16);
 /** Counts days in the zone. */
 export const dayNumber = (at: number): number => Math.floor((at + offset(at)) / DAY);
-/** `Friday 18 December 2026` */
-export const dayName = (at: number): string => format({ weekday: "long", day: "numeric", month: "long", year: "numeric" }).format(at).replace(",", "");
+
+const MONTH_NAMES = ["January", "February", "March", "April", "May", "June", "July", "August", "September", "October", "November", "December"];
+const DAY_NAMES = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
+
+/** `Friday 18 December 2026`. Without `Intl`, whose first use would hold up the frame in which one scrolls past midnight. */
+export function dayName(at: number): string {
+  const date = new Date(at + offset(at));
+  return [DAY_NAMES[date.getUTCDay()], date.getUTCDate(), MONTH_NAMES[date.getUTCMonth()], date.getUTCFullYear()].join(" ");
+}
+
 /** `18 Dec` */
-export const dayShort = (at: number): string => format({ day: "numeric", month: "short" }).format(at);
+export const dayShort = (at: number): string => dayName(at).replace(/^\w+ (\d+ \w{3}).*/, "$1");
 
 /** The moment at which the zone's clock shows this. */
 function moment(year: number, month: number, day: number, hour = 0, minute = 0, second = 0, ms = 0): number {
@@ -109,8 +117,8 @@ export function lasted(ms: number): string {
   return count === 1 ? `${name === "hour" ? "an" : "a"} ${name}` : `${count} ${name}s`;
 }
 
-const MONTHS = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
-const DAYS = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
+const MONTHS = MONTH_NAMES.map((name) => name.slice(0, 3).toLowerCase());
+const DAYS = DAY_NAMES.map((name) => name.slice(0, 3).toLowerCase());
 /** How long a moment is that was written so precisely. */
 interface Moment {
   at: number;

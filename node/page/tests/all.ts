@@ -2,6 +2,7 @@
 import "./before";
 import "./when";
 import "./query";
+import "./rows";
 import "./line";
 import "./feed";
 import "./complete";
