@@ -80,18 +80,28 @@ fn a_member_that_is_to_leave_when_stopped_hands_over_and_asks_systemd_for_time()
 
 #[test]
 fn the_command_to_leave_comes_back_when_the_node_has_handed_over_and_gone() {
+    assert!(leave(&[]).contains("handing over"));
+}
+
+#[test]
+fn a_node_leaves_as_well_if_the_command_does_not_wait() {
+    leave(&["--no-wait"]);
+}
+
+/// Has one of two members leave, sees it end and the other keep its lines; gives back what the command said.
+fn leave(flags: &[&str]) -> String {
     let site = Site::new();
     let [one, two] = [site.serve(1), site.joining(2)].map(|serve| serve.start_listening());
     let nodes = [one, two];
     agreed(&nodes);
     let [one, two] = nodes;
     two.push(Form::Protobuf, &[WORKLOAD.push(0, 0..LINES)]);
-    let said = grapevine(&["leave", "--addr", &two.url()]);
+    let said = grapevine(&[&["leave", "--addr", &two.url()], flags].concat());
     assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
-    assert!(String::from_utf8_lossy(&said.stderr).contains("handing over"));
     assert_eq!(two.end().code(), Some(0));
     agreed(std::slice::from_ref(&one));
     check(&one);
+    String::from_utf8_lossy(&said.stderr).into_owned()
 }
 
 #[test]

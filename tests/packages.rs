@@ -2,17 +2,16 @@
 
 use std::process::Command;
 
+use grapevine::access::hash::{of_token, token_text};
 use tempfile::TempDir;
 use xtask_package::contents::{File, Kind};
 use xtask_package::{About, deb, image, rpm, tarball};
 
-use crate::harness::client::Client;
 use crate::harness::cluster::printed;
-use crate::harness::daemon::{Daemon, free_port};
 use crate::harness::machine::Machine;
 use crate::harness::package::{about, files, make_repository, stripped};
-use crate::harness::push::{Form, Push};
 use crate::harness::until;
+use crate::readme::commands;
 
 /// What is shown of the configuration that holds.
 fn holds(machine: &Machine, text: &str) {
@@ -226,22 +225,18 @@ fn each_compressed_package_is_read_by_its_own_tool() {
 }
 
 #[test]
-fn an_image_holds_all_that_a_node_needs_to_run_as_nobody() {
-    let dir = TempDir::new().unwrap();
-    std::fs::write(dir.path().join("image.tar.gz"), image(&about("1.0.0"), &stripped(dir.path())).unwrap())
-        .unwrap();
-    let unpack = "mkdir image && tar -C image -xf image.tar.gz && umoci unpack --image image:grapevine:1.0.0 bundle && cat bundle/config.json";
-    let bundle = printed(&Command::new("sh").args(["-c", unpack]).current_dir(&dir).output().unwrap());
-    let process = serde_json::from_str::<serde_json::Value>(&bundle).unwrap()["process"].take();
-    let words = |key: &str| process[key].as_array().unwrap().iter().map(|word| word.as_str().unwrap());
-    let (port, mut run) = (free_port(), Command::new("/usr/sbin/chroot"));
-    run.arg(format!("--userspec={0}:{0}", process["user"]["uid"])).arg(dir.path().join("bundle/rootfs"));
-    run.args(words("args")).arg(format!("--http-listen=127.0.0.1:{port}"));
-    let _node =
-        Daemon::start(run.env_clear().envs(words("env").filter_map(|pair| pair.split_once('='))), port);
-    let node = Client::new(&format!("127.0.0.1:{port}"));
-    until("readiness", || (node.get("/ready").status == 200).then_some(()));
-    node.push(Form::Json, &[Push::new([("app", "image")], vec![(node.now_ns(), "one line".into())])]);
-    node.flush();
-    assert_eq!(crate::harness::files::packs(&dir.path().join("bundle/rootfs/data/packs")).len(), 1);
+fn podman_runs_the_image_as_the_manual_says() {
+    let (dir, version) = (TempDir::new().unwrap(), env!("CARGO_PKG_VERSION"));
+    let path = dir.path().join(format!("target/package/grapevine-{version}-amd64.oci.tar.gz"));
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    std::fs::write(path, image(&about(version), &stripped(dir.path())).unwrap()).unwrap();
+    let hash = token_text(&of_token("token"));
+    let users = format!("[users.agents]\ntoken = '{hash}'\ntenants = ['fake']\nmay = ['write']\n");
+    std::fs::write(dir.path().join("users.toml"), users).unwrap();
+    let mut run = Command::new("timeout");
+    run.args(["--signal=KILL", "300", "unshare", "--net", "--pid", "--kill-child", "--mount-proc"]);
+    run.args(["sh", "-c", include_str!("harness/podman.sh"), "podman.sh"]);
+    run.args([&commands("install", "podman run"), "token", env!("CARGO_BIN_EXE_grapevine")]);
+    let said = printed(&run.current_dir(&dir).output().unwrap());
+    assert_eq!(said.lines().last(), Some("one line"), "{said}");
 }

@@ -7,7 +7,7 @@ use anyhow::Result;
 use crate::run::{command, present, run, tools_dir};
 
 /// A program that the tests start, and the Debian package that brings it.
-const PACKAGES: [(&str, &str); 24] = [
+const PACKAGES: [(&str, &str); 25] = [
     ("python3", "python3"),
     ("zgrep", "gzip"),
     ("curl", "curl"),
@@ -30,7 +30,8 @@ const PACKAGES: [(&str, &str); 24] = [
     ("xz", "xz-utils"),
     ("gpg-agent", "gnupg"),
     ("apt-ftparchive", "apt-utils"),
-    ("umoci", "umoci"),
+    ("podman", "podman"),
+    ("crun", "crun"),
     ("strip", "binutils"),
 ];
 /// Client libraries that push to a running node in the tests, and a mail server.
@@ -71,10 +72,14 @@ const UNPACKED: [(&str, &str); 7] = [
 pub(crate) fn install() -> Result<()> {
     let tools = tools_dir();
     std::fs::create_dir_all(&tools)?;
-    debian(&tools.join("debian"))?;
-    python_clients(&tools)?;
-    node_packages(&tools)?;
-    s3_server(&tools)
+    // The one is compiled while the others wait for the network and the disk.
+    std::thread::scope(|scope| {
+        let server = scope.spawn(|| s3_server(&tools));
+        debian(&tools.join("debian"))?;
+        python_clients(&tools)?;
+        node_packages(&tools)?;
+        server.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
 /// Installs what is missing, and unpacks into `unpacked` what must not be installed.
