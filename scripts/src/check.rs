@@ -1,5 +1,6 @@
 //! `cargo xtask check`: everything that must hold before a change lands.
 
+use std::fs::File;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -37,25 +38,39 @@ pub(crate) fn check() -> Result<()> {
     cargo(&["fmt", "--all", "--check"])?;
     tidy::check()?;
     order::check()?;
+    // Compilers leave a core idle now and then, and tests of clusters mostly wait. The simulation knows no real time: it is built and
+    // tested in what they leave.
+    let path = target_dir().join("simulation.log");
+    let log = File::create(&path)?;
+    let arguments = ["test", "--profile", SIMULATION, "--package", "grapevine-simulations", "--locked"];
+    let mut simulation = command("nice", &["-n", "19", "cargo"])
+        .args(arguments)
+        .stdout(log.try_clone()?)
+        .stderr(log)
+        .spawn()?;
+    let checked = lint_and_test();
+    match checked {
+        Ok(()) => {
+            eprintln!("waiting for the simulation's tests; `{}` shows how far they are", path.display())
+        }
+        Err(_) => simulation.kill()?,
+    }
+    let simulated = simulation.wait()?;
+    checked?;
+    std::io::copy(&mut File::open(path)?, &mut std::io::stdout())?;
+    ensure!(simulated.success(), "`cargo {}` failed", arguments.join(" "));
+    Ok(())
+}
+
+fn lint_and_test() -> Result<()> {
     page()?;
     arrows()?;
     cargo(&["clippy", "--workspace", ALL_OF_XTASK, "--all-targets", "--locked", "--", "-D", "warnings"])?;
     docs()?;
     deny()?;
     run(&mut tests(&["--lib", "--bins", "--test", "*", "--no-run"]))?;
-    // Tests of clusters mostly wait for their nodes: the simulator is built in the time that they leave.
-    let simulations = ["test", "--profile", SIMULATION, "--package", "grapevine-simulations", "--locked"];
-    let mut building =
-        command("nice", &["-n", "19", "cargo"]).args(simulations).args(["--no-run", "--quiet"]).spawn()?;
     let kinds: [&[&str]; 3] = [&["--lib", "--bins", "--", "--test-threads=6"], &["--test", "*"], &["--doc"]];
-    let tested = kinds.into_iter().try_for_each(|kind| run(&mut tests(kind)));
-    if tested.is_err() {
-        building.kill()?;
-    }
-    // What went wrong with it goes wrong again.
-    building.wait()?;
-    tested?;
-    run(&mut cargo_test(&simulations))
+    kinds.into_iter().try_for_each(|kind| run(&mut tests(kind)))
 }
 
 /// Simulates so many seeds of three nodes under every fault for two minutes each, twice, and compares all events. With the
@@ -87,11 +102,7 @@ fn cargo(arguments: &[&str]) -> Result<()> {
 /// Some tests of all packages but the simulator: it turns on features that the users' binary must not have.
 fn tests(which: &[&str]) -> Command {
     let all = ["test", "--workspace", ALL_OF_XTASK, "--exclude", "grapevine-simulations", "--locked"];
-    cargo_test(&[&all, which].concat())
-}
-
-fn cargo_test(arguments: &[&str]) -> Command {
-    let mut cargo = command("cargo", arguments);
+    let mut cargo = command("cargo", &[&all, which].concat());
     cargo.env("GRAPEVINE_TOOLS", tools_dir());
     cargo
 }
