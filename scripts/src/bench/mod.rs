@@ -221,6 +221,9 @@ async fn measure(options: &Options) -> Result<()> {
     ours.data_dir = Some(folder.path().to_owned());
     let name = if options.s3 { "grapevine, packs in S3" } else { "grapevine" };
     let Asked { questions, range, rare } = measure_server(name, &ours, options).await?;
+    if let Some(store) = store.as_ref().filter(|_| options.needle) {
+        needle::requests(&mut ours, store, range).await?;
+    }
     if let Some(times) = options.times {
         multiply::multiply(&mut ours, &data_dir, times).await?;
         needle::measure(&ours, rare, range).await?;

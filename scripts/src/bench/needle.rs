@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::load::{NEEDLE_SUBSTRING, NEEDLE_WORD};
 use super::server::Server;
+use super::store::Store;
 
 /// Times each is asked: enough for the process's clock, which counts 10 ms.
 pub(super) const REPEATS: u32 = 10;
@@ -41,24 +42,37 @@ pub(super) fn needles() -> Vec<Needle> {
     literals.into_iter().chain(others.map(|(name, stage)| (name, stage.to_owned()))).collect()
 }
 
+fn parameters(stage: &str, (start_ns, end_ns): (i64, i64)) -> Vec<(&'static str, String)> {
+    vec![
+        ("query", format!(r#"{{site="bench"}} {stage}"#)),
+        ("start", start_ns.to_string()),
+        ("end", end_ns.to_string()),
+        ("limit", "1000".to_owned()),
+    ]
+}
+
+/// Counts what each needle asks of the store, on a node that has just started. What its start asks may be among that.
+pub(super) async fn requests(server: &mut Server, store: &Store, range: (i64, i64)) -> Result<()> {
+    println!("\n| needle | requests to S3, with nothing in memory |\n| --- | --- |");
+    for (name, stage) in needles() {
+        server.stop()?;
+        server.launch().await?;
+        let before = store.requests()?;
+        server.target.query(&parameters(&stage, range)).await?;
+        println!("| {name} | {} |", store.requests()? - before);
+    }
+    Ok(())
+}
+
 /// Asks for needles in a range of time; gives back those that no filter let pass.
-pub(super) async fn measure(
-    server: &Server,
-    needles: Vec<Needle>,
-    (start_ns, end_ns): (i64, i64),
-) -> Result<Vec<Needle>> {
+pub(super) async fn measure(server: &Server, needles: Vec<Needle>, range: (i64, i64)) -> Result<Vec<Needle>> {
     let mut rare = Vec::new();
     println!(
         "\n| needle | lines | chunks: looked up, not ruled out | blocks read | MB read | CPU ms | wall ms |"
     );
     println!("| --- | --- | --- | --- | --- | --- | --- |");
     for (name, stage) in needles {
-        let mut parameters = vec![
-            ("query", format!(r#"{{site="bench"}} {stage}"#)),
-            ("start", start_ns.to_string()),
-            ("end", end_ns.to_string()),
-            ("limit", "1000".to_owned()),
-        ];
+        let mut parameters = parameters(&stage, range);
         let (cpu, wall) = server.time(&parameters, REPEATS).await?;
         parameters.push(("explain", "true".to_owned()));
         let answer = server.target.query(&parameters).await?;

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result};
+use tempfile::NamedTempFile;
 
 use crate::run::tools_dir;
 
@@ -16,6 +17,7 @@ pub(crate) struct Store {
     process: Child,
     folder: PathBuf,
     port: u16,
+    log: NamedTempFile,
 }
 
 impl Store {
@@ -27,10 +29,12 @@ impl Store {
         let mut command = Command::new(&program);
         command.args(["--host=127.0.0.1", "--port", &port.to_string()]);
         command.args(["--access-key", KEY, "--secret-key", SECRET]).arg(&folder);
-        let process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+        let log = NamedTempFile::new()?;
+        command.env("RUST_LOG", "s3s::service=debug").env("NO_COLOR", "1");
+        let process = command.stdout(log.reopen()?).stderr(Stdio::null()).spawn();
         let process = process
             .with_context(|| format!("start `{}`; `cargo xtask tools` brings it", program.display()))?;
-        Ok(Store { process, folder, port })
+        Ok(Store { process, folder, port, log })
     }
 
     /// What tells a node to keep its packs here.
@@ -43,6 +47,11 @@ impl Store {
             format!("--set=s3.secret_access_key={SECRET}"),
         ]
         .to_vec()
+    }
+
+    /// How many requests it has had.
+    pub(crate) fn requests(&self) -> Result<usize> {
+        Ok(std::fs::read_to_string(self.log.path())?.matches("req: Request").count())
     }
 
     /// Where the bucket's files lie.
