@@ -1,11 +1,17 @@
 //! The index on a disk that fails: bugs that `lone-node` found, each by itself.
 
+use std::io::Write;
+
 use grapevine_simulations::disk::Disk;
-use grapevine_storage::index::{Day, Index, IndexOptions, PackId};
-use grapevine_storage::pack::Filter;
+use grapevine_storage::entry::EntryRef;
+use grapevine_storage::index::{Day, Index, IndexOptions, PackId, Sidecar};
+use grapevine_storage::pack::inverted::InvertedWriter;
+use grapevine_storage::pack::{Append, BlockText, ChunkBuilder, Filter, Level, Remaining, Sealer, sliced};
 use grapevine_storage::scan::{LineFilter, Needle, Predicate};
+use grapevine_storage::stream::StreamId;
 
 const OPTIONS: IndexOptions = IndexOptions { map_bytes: 1 << 20 };
+const SOUGHT: &str = "a needle with grams in many bands, 917283";
 
 #[test]
 fn day_made_by_a_try_that_failed_survives_a_power_loss_after_one_that_did_not() {
@@ -44,27 +50,52 @@ fn day_that_a_full_disk_left_short_is_made_anew_and_not_taken_for_a_corrupt_one(
     assert!(failed > 0, "there was always room");
 }
 
-/// They are written without a sync, so a power cut leaves anything of them.
-#[test]
-fn sliced_filters_that_a_power_cut_tore_rule_out_nothing_that_is_there() {
-    // A filter all of whose slots are set, as of a chunk that holds everything.
-    let mut full = [&(1_u32 << 16).to_le_bytes()[..], &[0xff; 1 << 13]].concat();
-    full.extend(crc32c::crc32c(&full).to_le_bytes());
-    let filter = Filter::parse(&full.into()).unwrap();
-    let filters = (0..400).map(|number| (number, filter.clone())).collect();
-    let needle = Needle::Literal(b"a needle with grams in many bands".to_vec());
-    let sought = LineFilter::new(&[Predicate { negated: false, any_of: vec![needle] }]).unwrap();
+/// Sidecars are written without a sync, so a power cut leaves anything of them. All of their chunks hold what is sought.
+#[cfg(test)]
+fn torn_by_a_power_cut(kind: Sidecar, chunks: u32, whole: &[u8]) {
+    let sought =
+        LineFilter::new(&[Predicate { negated: false, any_of: vec![Needle::Literal(SOUGHT.into())] }])
+            .unwrap();
     let mut torn = 0;
     for seed in 0..24 {
         let dir = tempfile::tempdir().unwrap();
         let disk = Disk::create(dir.path(), 0, seed).unwrap();
         let index = Index::open(&disk.data_dir(), OPTIONS).unwrap();
-        let sliced = index.day_or_create(Day::of(0)).unwrap().sliced().clone();
-        disk.during(|| sliced.put(PackId(1), &filters)).unwrap();
+        let sidecars = index.day_or_create(Day::of(0)).unwrap().sidecars().clone();
+        disk.during(|| {
+            let mut file = sidecars.create(kind, PackId(1))?;
+            whole.chunks(1 << 16).try_for_each(|part| file.write_all(part).and_then(|()| file.flush()))?;
+            file.keep()
+        })
+        .unwrap();
         disk.lose_power(600).unwrap();
-        let kept = sliced.packs().len();
-        assert_eq!(sliced.ruled_out(PackId(1), &sought), [0_u32; 0], "seed {seed}");
-        torn += kept - sliced.packs().len();
+        let (kept, mut remaining) = (sidecars.list(kind).len(), Remaining::all(chunks));
+        sidecars.rule_out(PackId(1), &sought, &mut remaining);
+        assert_eq!(remaining.count(), chunks, "seed {seed}");
+        torn += kept - sidecars.list(kind).len();
     }
     assert!(torn > 0, "none was torn");
+}
+
+#[test]
+fn sliced_filters_that_a_power_cut_tore_rule_out_nothing_that_is_there() {
+    // A filter all of whose slots are set, as of a chunk that holds everything.
+    let mut full = [&(1_u32 << 16).to_le_bytes()[..], &[0xff; 1 << 13]].concat();
+    full.extend(crc32c::crc32c(&full).to_le_bytes());
+    let (filter, mut whole) = (Filter::parse(&full.into()).unwrap(), Vec::new());
+    sliced::write(&(0..400).map(|number| (number, filter.clone())).collect(), &mut whole).unwrap();
+    torn_by_a_power_cut(Sidecar::Sliced, 400, &whole);
+}
+
+#[test]
+fn an_inverted_index_that_a_power_cut_tore_rules_out_nothing_that_is_there() {
+    let mut text = BlockText::new();
+    assert_eq!(
+        text.append(&EntryRef { timestamp: 0, line: SOUGHT.as_bytes(), metadata: &[] }),
+        Append::Taken
+    );
+    let block = Sealer::new(Level::default()).seal(StreamId(1), &text, &mut ChunkBuilder::new()).unwrap();
+    let mut writer = InvertedWriter::new(Vec::new());
+    (0..1_500).for_each(|number| writer.row(number..=number, block.member()).unwrap().unwrap());
+    torn_by_a_power_cut(Sidecar::Inverted, 1_500, &writer.finish().unwrap());
 }

@@ -69,7 +69,8 @@ table! {
     /// The heads: entries in memory that are not in a pack yet.
     "head": HeadWritten => Head {
         /// Text of open blocks in memory; above it the largest are compressed before they are full. More means
-        /// fuller blocks when there are many streams.
+        /// fuller blocks when there are many streams. For each 256 bytes of it there may be a stream in memory, 262,144 by
+        /// default; beyond that the older half is packed.
         open_size_max: ByteSize = ByteSize::mib(64),
         /// Compressed blocks in memory; reaching it writes a pack. More means fewer and larger packs.
         sealed_size_max: ByteSize = ByteSize::mib(48),
@@ -98,8 +99,8 @@ table! {
         /// Bytes of packs that may wait on this node's disk for a chunk store that does not answer; beyond
         /// it pushes are refused.
         spool_size_max: ByteSize = ByteSize::gib(16),
-        /// Percent of the disk for a copy of the packs' filters that makes searches in much text fast; that of the newest
-        /// packs comes first. It takes a tenth of their size, and gives way when the disk fills up. 0 keeps none.
+        /// Percent of the disk for what makes searches fast: an index of the packs' words and numbers, and a copy of their
+        /// filters. The newest packs come first. It takes a sixth of their size, and gives way when the disk fills up. 0 keeps none.
         sliced_filters_percent: u8 = 10,
     }
 }

@@ -6,7 +6,7 @@
 //! disk_space keeps the disk from filling up
 //! expire     drops what is past its retention, deletes what was given up (judge: what has expired of a pack)
 //! compact    makes one pack of many small ones (doubled: which hold the same)
-//! slice      lays out the filters of packs for needles
+//! slice      keeps beside the index what makes needles fast (sidecar: makes it of a pack)
 //! erase      carries out delete requests
 //! rebuild    makes the index whole again
 //! reconcile  holds what is stored against the index (missing: what is gone; restored: what can be made anew)
@@ -33,6 +33,7 @@ pub mod rebuild;
 mod reconcile;
 pub mod replaced;
 pub mod restored;
+mod sidecar;
 mod slice;
 pub mod storage;
 pub mod tails;
@@ -130,7 +131,7 @@ impl Background {
                 .add("retention", "drops what is past its retention, deletes what was given up"),
             delete: workers.add("delete", "carries out requests to delete lines"),
             merge: workers.add("merge", "makes one pack of many small ones"),
-            slice: workers.add("slice", "lays out the filters of packs so that a search asks all at once"),
+            slice: workers.add("slice", "slices the filters of packs and indexes their words, for searches"),
             reconcile: workers.add("reconcile", "looks for stored packs that the index does not know"),
             missing: workers.add("missing", "looks whether packs that were gone are stored again"),
         }

@@ -1,30 +1,30 @@
-//! Keeps [sliced filters](grapevine_storage::pack::sliced) of the newest packs beside the index, as far as the disk has room
-//! to spare. With them a needle reads a thousandth of the filters, and none of them from the chunk store.
+//! Keeps [sidecars](grapevine_storage::index::Sidecars) of the newest packs beside the index, as far as the disk has room to
+//! spare. With them a needle reads a thousandth of the filters, none of them from the chunk store, and few chunks in vain.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use anyhow::Context;
-use grapevine_storage::index::{Index, IndexError, PackId, PackRecord, PackState, SlicedFolder};
-use grapevine_storage::pack::{ChunkEntry, Filter, PackSummary};
+use grapevine_storage::index::{Index, IndexError, PackId, PackRecord, PackState, Sidecar};
 
 use super::compact::is_passing;
+use super::sidecar::Wanted;
 use super::storage::Storage;
 use crate::config::server::Disk;
 use crate::disk::Usage;
 use crate::exec::{Lane, lock};
-use crate::ingester::quiet::QUIET_CHUNKS_MIN;
 use crate::workers::worker::Worker;
 
 /// Filters of all packs up to which none is sliced, bytes: queries keep them in memory. Some 1.2 GB of text have as many.
 pub(super) const FILTER_BYTES_MIN: u64 = 16 << 20;
-/// A pack of fewer chunks is searched as fast without.
+/// A pack of fewer chunks is searched as fast without sliced filters.
 const CHUNKS_MIN: u32 = 16;
+/// One of less text is, without an inverted index.
+const TEXT_BYTES_MIN: u64 = 1 << 20;
 /// How far below the first watermark of the disk they stay, percent: they must cost neither a day nor a push.
 const HEADROOM_PERCENT: u8 = 10;
 
-/// Slices filters.
+/// Slices filters, and makes inverted indexes.
 #[derive(Debug)]
 pub(super) struct Slicer {
     pub(super) storage: Arc<Storage>,
@@ -33,22 +33,36 @@ pub(super) struct Slicer {
     pub(super) worker: Arc<Worker>,
 }
 
-/// A pack that is worth it.
+/// A sidecar that is there, or would be of use.
 struct Candidate {
-    id: PackId,
-    record: PackRecord,
-    folder: SlicedFolder,
-    is_sliced: bool,
+    wanted: Wanted,
+    /// Its bytes, if it is there.
+    kept: Option<u64>,
 }
 
 impl Candidate {
-    /// About what its sliced filters take: each filter grows by a kilobyte, and of thousands of quiet streams none has one.
+    /// What it takes, or about what it will.
     fn bytes(&self) -> u64 {
-        self.record.footer().filters_bytes + (16 + u64::from(self.record.chunks.min(4096))) * 1024
+        let Wanted { kind, record, .. } = &self.wanted;
+        self.kept.unwrap_or(match kind {
+            // Each filter grows by a kilobyte, and of thousands of quiet streams none has one.
+            Sidecar::Sliced => {
+                record.footer().filters_bytes + (16 + u64::from(record.chunks.min(4096))) * 1024
+            }
+            // Mostly a fifth of this: one that turned out too large would be deleted, and made again.
+            Sidecar::Inverted => record.bytes / 3,
+        })
     }
 }
 
-/// Bytes that sliced filters may take, which take `own` now.
+fn is_worth(kind: Sidecar, record: &PackRecord) -> bool {
+    match kind {
+        Sidecar::Sliced => record.chunks >= CHUNKS_MIN,
+        Sidecar::Inverted => record.text_bytes >= TEXT_BYTES_MIN,
+    }
+}
+
+/// Bytes that sidecars may take, which take `own` now.
 fn budget(disk: &Disk, usage: Usage, own: u64) -> u64 {
     let of_disk = |percent: u8| usage.total / 100 * u64::from(percent);
     let first_watermark =
@@ -64,52 +78,21 @@ impl Slicer {
         let plan =
             move || make_room(candidates(&index)?, &disk, Usage::of(&env.exec, &env.data_dir, 0)?, least);
         let mut wanted = self.storage.env.exec.run(Lane::Disk, plan).await?;
-        wanted.retain(|pack| !lock(&self.unreadable).contains(&pack.id));
+        wanted.retain(|wanted| !lock(&self.unreadable).contains(&wanted.pack));
         let total = wanted.len() as u64;
-        for (done, pack) in (1..).zip(wanted).take_while(|_| !self.worker.is_paused()) {
-            let (id, bytes) = (pack.id, pack.bytes());
-            match self.filters(&pack.record).await {
-                Ok(filters) => {
-                    let kept =
-                        self.storage.env.exec.run(Lane::Disk, move || pack.folder.put(id, &filters)).await;
-                    kept.with_context(|| format!("keep the sliced filters of pack {id}"))?;
-                }
+        for (done, wanted) in (1..).zip(wanted).take_while(|_| !self.worker.is_paused()) {
+            let (pack, kind) = (wanted.pack, wanted.kind.name());
+            match wanted.make(&self.storage, &self.worker).await {
+                Ok(()) => {}
                 Err(error) if is_passing(&error) => return Err(error),
                 Err(error) => {
-                    tracing::info!(pack = %id, "its filters are not sliced: {error:#}");
-                    lock(&self.unreadable).insert(id);
+                    tracing::info!(%pack, kind, "a sidecar is not made: {error:#}");
+                    lock(&self.unreadable).insert(pack);
                 }
             }
             self.worker.progress(done, total);
-            self.worker.spend(bytes).await;
         }
         Ok(())
-    }
-
-    /// The filters of a pack's chunks. Those too small to have one get one here, unless they are so many that they share theirs.
-    async fn filters(&self, record: &PackRecord) -> anyhow::Result<BTreeMap<u32, Filter>> {
-        let key = &record.object_key;
-        let PackSummary { directory, footer, .. } =
-            self.storage.tails().summary(key, Some(record.bytes)).await??;
-        let takes_quiet =
-            directory.chunks().filter(|chunk| chunk.filter.is_none()).count() < QUIET_CHUNKS_MIN;
-        let place = |chunk: &ChunkEntry| match chunk.filter {
-            Some(filter) => footer.filters().file_range_of(filter),
-            None => takes_quiet.then(|| chunk.file_range()),
-        };
-        let placed =
-            (0..).zip(directory.chunks()).filter_map(|(n, chunk)| Some((place(chunk)?, (n, chunk.clone()))));
-        let (ranges, chunks): (Vec<_>, Vec<_>) = placed.unzip();
-        let fetched = self.storage.store.get_ranges(key, &ranges).await?;
-        let filter = move |((number, chunk), bytes): ((u32, ChunkEntry), _)| match chunk.filter {
-            Some(filter) => Ok((number, Filter::parse(&footer.filters().piece(&bytes, filter)?)?)),
-            None => Ok((number, Filter::of_blocks(&chunk, &bytes)?)),
-        };
-        self.storage
-            .env
-            .exec
-            .run(Lane::Disk, move || chunks.into_iter().zip(fetched).map(filter).collect())
-            .await
     }
 }
 
@@ -123,38 +106,41 @@ fn candidates(index: &Index) -> anyhow::Result<Vec<Candidate>> {
             Err(IndexError::Closed | IndexError::Corrupt { .. }) => continue,
             packs => packs?,
         };
-        let mut sliced = BTreeSet::from_iter(day.sliced().packs());
-        for (id, record) in packs {
-            if record.state == PackState::Shipped && record.chunks >= CHUNKS_MIN {
-                all.push(Candidate {
-                    id,
-                    record,
-                    folder: day.sliced().clone(),
-                    is_sliced: sliced.remove(&id),
-                });
+        for kind in Sidecar::ALL {
+            let mut kept = day.sidecars().list(kind);
+            for (pack, record) in &packs {
+                if record.state == PackState::Shipped && is_worth(kind, record) {
+                    let wanted = Wanted { kind, pack: *pack, record: record.clone(), day: day.clone() };
+                    all.push(Candidate { wanted, kept: kept.remove(pack) });
+                }
             }
+            kept.into_keys().try_for_each(|pack| day.sidecars().remove(kind, pack))?;
         }
-        sliced.into_iter().try_for_each(|id| day.sliced().remove(id))?;
     }
-    all.sort_by_key(|pack| Reverse(pack.record.last_ts));
+    all.sort_by_key(|candidate| Reverse(candidate.wanted.record.last_ts));
     Ok(all)
 }
 
 /// Deletes what there is no room for; gives back what is to be made. Between the two lies a tenth of the room, so that
 /// nothing is made and deleted in turn.
-fn make_room(packs: Vec<Candidate>, disk: &Disk, usage: Usage, least: u64) -> anyhow::Result<Vec<Candidate>> {
-    let budget = budget(disk, usage, packs.iter().filter(|pack| pack.is_sliced).map(Candidate::bytes).sum());
-    let is_worth_it = packs.iter().map(|pack| pack.record.footer().filters_bytes).sum::<u64>() > least;
-    let (mut wanted, mut bytes) = (Vec::new(), 0);
-    for pack in packs {
-        bytes += pack.bytes();
-        match pack.is_sliced {
-            true if bytes > budget => pack.folder.remove(pack.id)?,
-            false if is_worth_it && bytes <= budget / 10 * 9 => wanted.push(pack),
+fn make_room(all: Vec<Candidate>, disk: &Disk, usage: Usage, least: u64) -> anyhow::Result<Vec<Wanted>> {
+    let budget = budget(disk, usage, all.iter().filter_map(|candidate| candidate.kept).sum());
+    let sliced =
+        all.iter().map(|candidate| &candidate.wanted).filter(|wanted| wanted.kind == Sidecar::Sliced);
+    let slices = sliced.map(|wanted| wanted.record.footer().filters_bytes).sum::<u64>() > least;
+    let (mut to_make, mut bytes) = (Vec::new(), 0);
+    for candidate in all {
+        bytes += candidate.bytes();
+        let Candidate { wanted, kept } = candidate;
+        match kept {
+            Some(_) if bytes > budget => wanted.day.sidecars().remove(wanted.kind, wanted.pack)?,
+            None if (slices || wanted.kind != Sidecar::Sliced) && bytes <= budget / 10 * 9 => {
+                to_make.push(wanted)
+            }
             _ => {}
         }
     }
-    Ok(wanted)
+    Ok(to_make)
 }
 
 #[cfg(test)]

@@ -168,6 +168,51 @@ async fn sliced_filters_spare_chunks_change_no_answer_and_follow_their_packs() {
 }
 
 #[tokio::test]
+async fn inverted_indexes_leave_short_needles_the_chunks_that_hold_them_and_follow_their_packs() {
+    let bed = Testbed::new(NOW, &[("disk.read_only_percent", "100"), ("disk.refuse_percent", "99")]).await;
+    let (mut all, housekeeper, mut random) = (BTreeSet::new(), &bed.node.housekeeper, Random(13));
+    for (app, own) in [("a", "a gnu"), ("b", "order 917283"), ("c", ""), ("d", "")] {
+        let labels = [("app", app)];
+        let lines = (0..4 * BUSY_LINES).map(|n| line(n, &mut random)).chain([own.to_owned()]);
+        let entries: Vec<Entry<'_>> =
+            (0..).zip(lines).map(|(n, line)| (&labels[..], START + n * SECOND, line, Vec::new())).collect();
+        bed.push(&entries).await;
+        all.extend(entries.into_iter().map(|(_, at, line, _)| (at, line)));
+    }
+    bed.flush().await;
+    let looked_at = async || {
+        let mut chunks = Vec::new();
+        for stage in [r#"|= "gnu""#, r#"|= "917283""#, r#"|~ "(?i)GNU|917283""#, r#"|= "emu""#] {
+            chunks.push(ask(&bed, stage, true).await.stats.chunks);
+        }
+        chunks
+    };
+    assert_eq!(looked_at().await, [4; 4]);
+    housekeeper.slice(u64::MAX).await.unwrap();
+    assert_eq!(looked_at().await, [1, 1, 2, 0]);
+    find_needles(&bed, &all).await;
+
+    let folder = bed.dir.path().join(format!("index/{}/inverted", Day::of(NOW)));
+    let files = || Vec::from_iter(std::fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path()));
+    let before = files();
+    std::fs::write(&before[0], "damaged").unwrap();
+    assert_eq!(looked_at().await, [4; 4]);
+    housekeeper.slice(u64::MAX).await.unwrap();
+    assert_eq!(looked_at().await, [1, 1, 2, 0]);
+
+    bed.push(&[(&[("app", "c")], START + 1, "an emu".into(), Vec::new())]).await;
+    bed.flush().await;
+    all.insert((START + 1, "an emu".into()));
+    bed.set_clock(NOW + DAY);
+    housekeeper.compact().await.unwrap();
+    bed.flush().await;
+    housekeeper.slice(u64::MAX).await.unwrap();
+    assert!(files().len() == 1 && files() != before, "{:?}", files());
+    assert_eq!(looked_at().await, [1, 1, 2, 1]);
+    find_needles(&bed, &all).await;
+}
+
+#[tokio::test]
 async fn the_first_or_last_lines_of_many_days_ask_no_more_days_than_it_takes() {
     let bed = Testbed::new(NOW, &[]).await;
     let midnight = *Day::of(NOW).timestamps().start();

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::{PackId, PackRecord};
 use grapevine_storage::pack::column::Column;
+use grapevine_storage::pack::reader::FixedFile;
 use grapevine_storage::pack::{ChunkEntry, Filter, PackError, PackReader, ReadAt, SealedBlock};
 
 use super::select::PackedChunk;
@@ -48,20 +49,20 @@ pub enum ChunkSource {
 #[derive(Debug)]
 pub struct PackFile {
     path: PathBuf,
-    open: Mutex<Arc<File>>,
+    open: Mutex<Arc<FixedFile>>,
 }
 
 impl PackFile {
     fn open(path: PathBuf) -> io::Result<Self> {
-        let open = Mutex::new(Arc::new(File::open(&path)?));
+        let open = Mutex::new(Arc::new(FixedFile::new(File::open(&path)?)?));
         Ok(PackFile { path, open })
     }
 
-    fn read<T>(&self, read: impl Fn(&File) -> io::Result<T>) -> io::Result<T> {
+    fn read<T>(&self, read: impl Fn(&FixedFile) -> io::Result<T>) -> io::Result<T> {
         let open = lock(&self.open).clone();
         match read(&open) {
             Err(error) if error.raw_os_error() == Some(libc::ESTALE) => {
-                let anew = Arc::new(File::open(&self.path)?);
+                let anew = Arc::new(FixedFile::new(File::open(&self.path)?)?);
                 *lock(&self.open) = anew.clone();
                 read(&anew)
             }
@@ -72,7 +73,7 @@ impl PackFile {
 
 impl ReadAt for PackFile {
     fn length(&self) -> io::Result<u64> {
-        self.read(File::length)
+        self.read(FixedFile::length)
     }
 
     fn read_at(&self, offset: u64, length: usize) -> io::Result<Bytes> {

@@ -17,7 +17,7 @@ use super::lost;
 use super::packs::{self, PackId, PackRecord, PackState, Place};
 use super::reach::{self, Arcs};
 use super::shared;
-use super::sliced::SlicedFolder;
+use super::sidecars::Sidecars;
 use super::snapshot::Snapshot;
 use super::streams::{self, StreamRecord};
 use crate::stream::{Labels, StreamId};
@@ -75,7 +75,7 @@ pub struct NewStream {
 pub struct DayIndex {
     day: Day,
     pub(super) env: Env,
-    sliced: SlicedFolder,
+    sidecars: Sidecars,
 }
 
 impl DayIndex {
@@ -89,7 +89,7 @@ impl DayIndex {
             }),
             None => Ok(tables.meta.put(txn, SCHEMA_KEY, SCHEMA)?),
         })?;
-        Ok(DayIndex { day, env, sliced: SlicedFolder::of_day(path) })
+        Ok(DayIndex { day, env, sidecars: Sidecars::of_day(path) })
     }
 
     /// Which day it is.
@@ -97,9 +97,9 @@ impl DayIndex {
         self.day
     }
 
-    /// The sliced filters of its packs.
-    pub fn sliced(&self) -> &SlicedFolder {
-        &self.sliced
+    /// What is kept beside it of its packs.
+    pub fn sidecars(&self) -> &Sidecars {
+        &self.sidecars
     }
 
     /// Runs a function on one snapshot. It must not call this day's methods, and should not take long: what it
@@ -108,7 +108,7 @@ impl DayIndex {
         &self,
         read: impl FnOnce(&Snapshot<'_>) -> Result<R, IndexError>,
     ) -> Result<R, IndexError> {
-        self.env.read(|tables, txn| read(&Snapshot { tables: *tables, txn, sliced: &self.sliced }))
+        self.env.read(|tables, txn| read(&Snapshot { tables: *tables, txn, sidecars: &self.sidecars }))
     }
 
     /// Makes a durable pack visible, with its streams, postings, chunks and flush marks. Doing it twice is the

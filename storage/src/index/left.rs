@@ -1,11 +1,12 @@
-//! What a search has left of a day once it has asked the filters that speak for many chunks: `shared` and `sliced` ones.
+//! What a search has left of a day once it has asked all that speaks for many chunks: sidecars and `shared` filters.
 
 use heed::RoTxn;
 
 use super::env::Tables;
 use super::packs::{self, PackId, Place};
-use super::sliced::SlicedFolder;
+use super::sidecars::Sidecars;
 use super::{IndexError, TimeRange, shared};
+use crate::pack::Remaining;
 use crate::scan::LineFilter;
 use crate::stream::StreamId;
 
@@ -23,15 +24,18 @@ impl Left {
     }
 }
 
-/// None if more than half are left: then looking each up takes longer than going through all.
+/// None if less than one chunk in so many is ruled out: then looking each up takes longer than reading those.
+const RULED_OUT_ONE_IN: usize = 8;
+
+/// None if little is ruled out.
 pub(super) fn left(
     tables: &Tables,
     txn: &RoTxn<'_>,
-    sliced: &SlicedFolder,
+    sidecars: &Sidecars,
     (tenant, range): (&str, TimeRange),
     sought: &LineFilter,
 ) -> Result<Option<Left>, IndexError> {
-    if !sought.has_demands() || !sliced.exists() && !shared::has_any(tables, txn)? {
+    if !sought.has_demands() && !sought.has_keys() {
         return Ok(None);
     }
     let mut wanted = Vec::new();
@@ -40,29 +44,31 @@ pub(super) fn left(
             wanted.push((id, record.chunks));
         }
     })?;
-    let (mut undecided, mut all, mut out) = (Vec::new(), 0, 0);
+    let (mut undecided, mut out, mut is_any_out) = (Vec::new(), 0, false);
     for (id, chunks) in wanted {
-        let mut ruled_out = sliced.ruled_out(id, sought);
-        for (first, last) in shared::ruled_out(tables, txn, id, sought)? {
-            ruled_out.extend(first..chunks.min(last.saturating_add(1)));
+        let mut remaining = Remaining::all(chunks);
+        sidecars.rule_out(id, sought, &mut remaining);
+        if remaining.count() > 0 && sought.has_demands() {
+            shared::rule_out(tables, txn, id, sought, &mut remaining)?;
         }
-        ruled_out.sort();
-        ruled_out.dedup();
-        (all, out) = (all + chunks as usize, out + ruled_out.len());
-        if !ruled_out.iter().copied().eq(0..chunks) {
-            undecided.push((id, ruled_out));
+        is_any_out |= remaining.count() < chunks;
+        match remaining.count() {
+            0 => out += chunks as usize,
+            _ => undecided.push((id, remaining)),
         }
     }
-    if out * 2 < all {
+    if !is_any_out {
         return Ok(None);
     }
     let mut left = Vec::new();
-    for (id, ruled_out) in undecided {
-        packs::each_place(tables.contents, txn, id, |place| {
-            if place.first_ts <= range.last && ruled_out.binary_search(&place.number).is_err() {
-                left.push((place, id));
-            }
+    for (id, remaining) in undecided {
+        packs::each_place(tables.contents, txn, id, |place| match remaining.has(place.number) {
+            true => left.extend((place.first_ts <= range.last).then_some((place, id))),
+            false => out += 1,
         })?;
+    }
+    if out * RULED_OUT_ONE_IN < left.len() + out {
+        return Ok(None);
     }
     left.sort_unstable_by_key(|(place, pack)| (place.stream, place.first_ts, *pack, place.number));
     Ok(Some(Left(left)))

@@ -44,7 +44,7 @@ mod postings;
 mod reach;
 mod search;
 mod shared;
-mod sliced;
+mod sidecars;
 mod snapshot;
 mod streams;
 mod summary;
@@ -68,7 +68,7 @@ pub use self::left::Left;
 pub use self::matcher::{Matcher, Test};
 pub use self::packs::{PackId, PackRecord, PackState};
 pub use self::reach::{Arcs, difference, holds, intersection};
-pub use self::sliced::SlicedFolder;
+pub use self::sidecars::{NewSidecar, Sidecar, Sidecars};
 pub use self::snapshot::Snapshot;
 pub use self::streams::StreamRecord;
 

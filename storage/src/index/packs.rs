@@ -156,6 +156,10 @@ pub(super) fn add_place(
     Ok(table.put(txn, key(id).as_bytes(), &place.encode())?)
 }
 
+pub(super) fn has_places(table: Table, txn: &RoTxn<'_>, id: PackId) -> Result<bool, IndexError> {
+    Ok(table.get(txn, key(id).as_bytes())?.is_some())
+}
+
 /// Gives the place of each chunk of a pack that is to be found, streams ascending.
 pub(super) fn each_place(
     table: Table,

@@ -10,14 +10,11 @@ use super::IndexError;
 use super::day::DayIndex;
 use super::env::Tables;
 use super::packs::{self, PackId};
-use crate::pack::Filter;
 use crate::pack::shared::SharedFilter;
+use crate::pack::{Filter, Remaining};
 use crate::scan::LineFilter;
 
 const PREFIX: &[u8] = b"shared/";
-
-/// Numbers of chunks, from the first to the last.
-type Run = (u32, u32);
 
 impl DayIndex {
     /// Keeps the filters that chunks of a pack share. Does nothing where the pack is not known (any more).
@@ -38,30 +35,28 @@ impl DayIndex {
     }
 }
 
-/// Whether any pack of the day has some.
-pub(super) fn has_any(tables: &Tables, txn: &RoTxn<'_>) -> Result<bool, IndexError> {
-    Ok(tables.meta.prefix_iter(txn, PREFIX)?.next().is_some())
-}
-
-/// The chunks of a pack that surely hold no line which is sought.
-pub(super) fn ruled_out(
+/// Rules out chunks of a pack that surely hold no line which is sought.
+pub(super) fn rule_out(
     tables: &Tables,
     txn: &RoTxn<'_>,
     pack: PackId,
     sought: &LineFilter,
-) -> Result<Vec<Run>, IndexError> {
+    remaining: &mut Remaining,
+) -> Result<(), IndexError> {
     let prefix = pack.key(PREFIX);
-    let mut runs = Vec::new();
     for entry in tables.meta.prefix_iter(txn, &prefix)? {
         let (key, value) = entry?;
         let first = key[prefix.len()..].try_into().map(u32::from_be_bytes);
         let (Ok(first), Some((last, filter))) = (first, value.split_first_chunk()) else { continue };
+        let chunks = first..=u32::from_le_bytes(*last);
         // One that is damaged rules nothing out.
-        if Filter::parse(&Bytes::copy_from_slice(filter)).is_ok_and(|filter| !sought.may_match(&filter)) {
-            runs.push((first, u32::from_le_bytes(*last)));
+        if remaining.has_any(&chunks)
+            && Filter::parse(&Bytes::copy_from_slice(filter)).is_ok_and(|filter| !sought.may_match(&filter))
+        {
+            remaining.rule_out(&chunks);
         }
     }
-    Ok(runs)
+    Ok(())
 }
 
 /// Of a pack that nobody wants any more.

@@ -12,7 +12,7 @@ use super::keys::Key;
 use super::left::{self, Left};
 use super::matcher::{Matcher, NARROW_ABOVE, all_match, candidates, narrow};
 use super::packs::{self, PackId, PackRecord};
-use super::sliced::SlicedFolder;
+use super::sidecars::Sidecars;
 use super::streams::{self, StreamRecord, StreamValue};
 use super::{IndexError, TimeRange, codec, flushed, postings};
 use crate::scan::LineFilter;
@@ -23,7 +23,7 @@ use crate::wal::{Mark, WalId};
 pub struct Snapshot<'t> {
     pub(super) tables: Tables,
     pub(super) txn: &'t RoTxn<'t>,
-    pub(super) sliced: &'t SlicedFolder,
+    pub(super) sidecars: &'t Sidecars,
 }
 
 impl Snapshot<'_> {
@@ -100,7 +100,7 @@ impl Snapshot<'_> {
         range: TimeRange,
         sought: &LineFilter,
     ) -> Result<Option<Left>, IndexError> {
-        left::left(&self.tables, self.txn, self.sliced, (tenant, range), sought)
+        left::left(&self.tables, self.txn, self.sidecars, (tenant, range), sought)
     }
 
     /// One stream, by id.
@@ -222,6 +222,27 @@ impl Snapshot<'_> {
     pub fn contents(&self, id: PackId) -> Result<Vec<(StreamId, u64)>, IndexError> {
         let Some(record) = self.pack(id)? else { return Ok(Vec::new()) };
         packs::contents(&self.tables, self.txn, id, &record.tenant)
+    }
+
+    /// Whether [`Self::contents`] would give any.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn has_contents(&self, id: PackId) -> Result<bool, IndexError> {
+        packs::has_places(self.tables.contents, self.txn, id)
+    }
+
+    /// The stream and the number of each chunk of a pack that is to be found, ascending; in a cluster those of this node's
+    /// streams. Much quicker than [`Self::contents`], since no chunk is looked up.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn places(&self, id: PackId) -> Result<Vec<(StreamId, u32)>, IndexError> {
+        let mut places = Vec::new();
+        packs::each_place(self.tables.contents, self.txn, id, |place| {
+            places.push((place.stream, place.number))
+        })?;
+        Ok(places)
     }
 
     /// How far into a log a stream is in packs; before every record if no flush has covered any.

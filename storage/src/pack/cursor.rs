@@ -3,6 +3,8 @@
 //! Every decoder of this folder reads through [`Cursor`], so that no length is trusted before it was compared
 //! with the bytes that are left.
 
+use bytes::Bytes;
+
 use super::error::FormatError;
 
 pub(crate) struct Cursor<'a> {
@@ -119,6 +121,19 @@ pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
 pub(crate) fn put_string(out: &mut Vec<u8>, text: &str) {
     put_varint(out, text.len() as u64);
     out.extend_from_slice(text.as_bytes());
+}
+
+/// With a CRC-32C at the end that begins with `seed`.
+pub(crate) fn with_crc(mut bytes: Vec<u8>, seed: u32) -> Vec<u8> {
+    bytes.extend(crc32c::crc32c_append(seed, &bytes).to_le_bytes());
+    bytes
+}
+
+/// What [`with_crc`] was given.
+pub(crate) fn without_crc(part: &'static str, bytes: &Bytes, seed: u32) -> Result<Bytes, FormatError> {
+    let is_whole = |(body, crc): &(&[u8], &[u8; 4])| crc32c::crc32c_append(seed, body).to_le_bytes() == **crc;
+    let whole = bytes.split_last_chunk().filter(is_whole).map(|(body, _)| bytes.slice(..body.len()));
+    whole.ok_or_else(|| FormatError::new(part, 0, "a CRC does not match"))
 }
 
 /// Maps small negative numbers to small unsigned ones.

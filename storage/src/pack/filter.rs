@@ -16,7 +16,7 @@
 
 use bytes::Bytes;
 
-use super::cursor::Cursor;
+use super::cursor::{Cursor, with_crc};
 use super::directory::ChunkEntry;
 use super::error::FormatError;
 use super::grams::{GRAM_BITS, GRAMS, GramSet, for_each_number, for_each_sampled};
@@ -131,10 +131,8 @@ fn with_slots(grams: &GramSet, slots: usize) -> Vec<u8> {
     bytes
 }
 
-fn finished(mut bytes: Vec<u8>) -> Bytes {
-    let crc = crc32c::crc32c(&bytes);
-    bytes.extend_from_slice(&crc.to_le_bytes());
-    bytes.into()
+fn finished(bytes: Vec<u8>) -> Bytes {
+    with_crc(bytes, 0).into()
 }
 
 /// What a literal asks of filters; made once per query.

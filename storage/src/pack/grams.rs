@@ -117,15 +117,21 @@ impl GramScratch {
     }
 
     fn fold_into(&mut self, set: &mut GramSet) {
-        // Gathers the low bits of eight bytes in the product's top byte, the first byte's lowest.
-        const GATHER: u64 = 0x0102_0408_1020_4080;
-        for (word, bytes) in set.0.iter_mut().zip(self.0.chunks_exact(64)) {
-            for (n, eight) in bytes.as_chunks::<8>().0.iter().enumerate() {
-                *word |= (u64::from_le_bytes(*eight).wrapping_mul(GATHER) >> 56) << (8 * n);
-            }
+        for (word, marks) in set.0.iter_mut().zip(self.0.as_chunks().0) {
+            *word |= gathered(marks);
         }
         self.0[..=GRAMS].fill(0);
     }
+}
+
+/// Bytes that are 0 or 1 as bits, the first the lowest.
+#[inline]
+pub(super) fn gathered(marks: &[u8; 64]) -> u64 {
+    // Gathers the low bits of eight bytes in the product's top byte.
+    const GATHER: u64 = 0x0102_0408_1020_4080;
+    let eights =
+        marks.as_chunks().0.iter().map(|eight| u64::from_le_bytes(*eight).wrapping_mul(GATHER) >> 56);
+    eights.enumerate().fold(0, |word, (n, bits)| word | bits << (8 * n))
 }
 
 /// Calls back with both numbers of each gram that counts, repeats included.

@@ -57,6 +57,33 @@ impl ReadAt for File {
     }
 }
 
+/// A file that never changes, so that the system is asked for its length once and not at each read.
+#[derive(Debug)]
+pub struct FixedFile {
+    file: File,
+    length: u64,
+}
+
+impl FixedFile {
+    /// Takes an open file.
+    ///
+    /// # Errors
+    /// Its length cannot be told.
+    pub fn new(file: File) -> io::Result<Self> {
+        Ok(FixedFile { length: file.length()?, file })
+    }
+}
+
+impl ReadAt for FixedFile {
+    fn length(&self) -> io::Result<u64> {
+        Ok(self.length)
+    }
+
+    fn read_at(&self, offset: u64, length: usize) -> io::Result<Bytes> {
+        ReadAt::read_at(&self.file, offset, length)
+    }
+}
+
 impl<R: ReadAt + ?Sized> ReadAt for &R {
     fn length(&self) -> io::Result<u64> {
         (**self).length()

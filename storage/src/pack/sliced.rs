@@ -14,8 +14,8 @@ use std::io::{self, Write};
 
 use bytes::Bytes;
 
-use super::cursor::Cursor;
-use super::error::{FormatError, PackError};
+use super::cursor::{Cursor, with_crc, without_crc};
+use super::error::PackError;
 use super::filter::{Filter, FilterQuery, slot};
 use super::grams::GRAMS;
 use super::reader::{ReadAt, read};
@@ -42,14 +42,10 @@ pub fn write(filters: &BTreeMap<u32, Filter>, mut output: impl Write) -> io::Res
         bytes.extend(number.to_le_bytes());
         bytes.extend((filter.slots | if filter.holds_all { HOLDS_ALL } else { 0 }).to_le_bytes());
     }
-    let mut finish = |bytes: &mut Vec<u8>, seed: u32| {
-        bytes.extend(crc32c::crc32c_append(seed, bytes).to_le_bytes());
-        output.write_all(bytes).map(|()| bytes.clear())
-    };
-    finish(&mut bytes, 0)?;
+    output.write_all(&with_crc(bytes, 0))?;
     let filters: Vec<&Filter> = filters.values().collect();
     for band in 0..BANDS {
-        let (mut held, mut count) = (0_u128, 0);
+        let (mut bytes, mut held, mut count) = (Vec::new(), 0_u128, 0);
         for filter in &filters {
             let (first, width) = (slot(band * BAND_NUMBERS, filter.slots), width(filter.slots));
             held |= (bits_from(&filter.bits, first) & ((1 << width) - 1)) << count;
@@ -60,7 +56,7 @@ pub fn write(filters: &BTreeMap<u32, Filter>, mut output: impl Write) -> io::Res
             }
         }
         bytes.extend(&held.to_le_bytes()[..count.div_ceil(8)]);
-        finish(&mut bytes, band + 1)?;
+        output.write_all(&with_crc(bytes, band + 1))?;
     }
     output.flush()
 }
@@ -106,7 +102,7 @@ impl<R: ReadAt> SlicedFilters<R> {
         }
         let count = cursor.u32()?;
         let head_bytes = 8 + 8 * u64::from(count) + CRC_BYTES;
-        let head = checked(read(&source, 0..head_bytes)?, 0)?;
+        let head = without_crc(PART, &read(&source, 0..head_bytes)?, 0)?;
         let mut cursor = Cursor::new(PART, &head[8..]);
         let (mut chunks, mut offset) = (Vec::<SlicedChunk>::with_capacity(count as usize), 0);
         for _ in 0..count {
@@ -146,18 +142,13 @@ impl<R: ReadAt> SlicedFilters<R> {
         let start = self.head_bytes + u64::from(band) * self.band_bytes;
         Ok(match self.bands.entry(band) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(place) => {
-                place.insert(checked(read(&self.source, start..start + self.band_bytes)?, band + 1)?)
-            }
+            Entry::Vacant(place) => place.insert(without_crc(
+                PART,
+                &read(&self.source, start..start + self.band_bytes)?,
+                band + 1,
+            )?),
         })
     }
-}
-
-/// Without the CRC at their end.
-fn checked(bytes: Bytes, seed: u32) -> Result<Bytes, FormatError> {
-    let is_whole = |(body, crc): &(&[u8], &[u8; 4])| crc32c::crc32c_append(seed, body).to_le_bytes() == **crc;
-    let whole = bytes.split_last_chunk().filter(is_whole).map(|(body, _)| bytes.slice(..body.len()));
-    whole.ok_or_else(|| FormatError::new(PART, 0, "a CRC does not match"))
 }
 
 #[cfg(test)]
@@ -167,7 +158,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::{GRAMS, SlicedFilters, write};
-    use crate::pack::{Filter, PackError};
+    use crate::pack::{Filter, PackError, Remaining};
     use crate::scan::{LineFilter, Needle, Predicate};
     use crate::testdata::Random;
 
@@ -201,7 +192,9 @@ mod tests {
     }
 
     fn ruled_out(bytes: &Bytes, sought: &LineFilter) -> Result<Vec<u32>, PackError> {
-        sought.rules_out(SlicedFilters::open(bytes)?)
+        let mut remaining = Remaining::all(200);
+        sought.ask_sliced(SlicedFilters::open(bytes)?, &mut remaining)?;
+        Ok((0..200).filter(|number| !remaining.has(*number)).collect())
     }
 
     #[test]

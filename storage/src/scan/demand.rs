@@ -1,4 +1,4 @@
-//! What a regular expression demands of a chunk's filter: literals, without which no line can match.
+//! What a regular expression demands of a chunk: literals, without which no line can match.
 //!
 //! Expressions are taken apart from the left. As long as what came can be spelled out in a few strings (`timed? ?out`
 //! is `timeout`, `timedout`, `time out` and `timed out`) they grow; where it cannot, one of the strings so far is
@@ -7,40 +7,34 @@
 
 use regex_syntax::hir::{Class, Hir, HirKind};
 
-use crate::pack::filter::{Filter, FilterQuery};
-use crate::pack::sliced::{SlicedChunk, SlicedFilters};
-use crate::pack::{PackError, ReadAt};
-
 /// Most strings that a piece of an expression is spelled out in.
 const STRINGS_MAX: usize = 16;
 /// Most bytes of strings that are joined of several pieces: longer ones rule nothing more out.
 const STRING_BYTES_MAX: usize = 64;
 
-/// A condition on a chunk's filter.
+/// A condition on a chunk: that it hold literals, or what a filter or an index is asked in their place.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Demand {
-    /// None: any chunk may hold a match.
-    Nothing,
-    /// These grams.
-    Grams(FilterQuery),
-    /// All of these.
-    All(Vec<Demand>),
+pub(super) enum Demand<Q> {
+    /// This.
+    One(Q),
+    /// All of these; any chunk meets none at all.
+    All(Vec<Demand<Q>>),
     /// One of these.
-    Any(Vec<Demand>),
+    Any(Vec<Demand<Q>>),
 }
 
-impl Demand {
+impl Demand<Vec<u8>> {
     /// What a match of the expression demands.
     pub(super) fn of(hir: &Hir) -> Self {
         if let Some(strings) = spelled(hir) {
-            return Demand::of_strings(&strings);
+            return Demand::of_strings(strings);
         }
         match hir.kind() {
             HirKind::Capture(capture) => Demand::of(&capture.sub),
             HirKind::Repetition(repetition) if repetition.min > 0 => Demand::of(&repetition.sub),
             HirKind::Concat(parts) => Demand::of_sequence(parts),
-            HirKind::Alternation(parts) => Demand::any(parts.iter().map(Demand::of).collect()),
-            _ => Demand::Nothing,
+            HirKind::Alternation(parts) => Demand::Any(parts.iter().map(Demand::of).collect()),
+            _ => Demand::All(Vec::new()),
         }
     }
 
@@ -53,68 +47,71 @@ impl Demand {
                 strings = longer;
                 continue;
             }
-            demands.push(Demand::of_strings(&strings));
+            demands.push(Demand::of_strings(strings));
             strings = spelled.unwrap_or_else(|| {
                 demands.push(Demand::of(part));
                 vec![Vec::new()]
             });
         }
-        demands.push(Demand::of_strings(&strings));
-        demands.retain(|demand| *demand != Demand::Nothing);
-        match demands.len() {
-            0 => Demand::Nothing,
-            _ => Demand::All(demands),
-        }
+        demands.push(Demand::of_strings(strings));
+        Demand::All(demands)
     }
 
-    /// What a line that holds all literals of one of the lists demands.
+    /// What a line that holds all literals of one of the lists demands; nothing if there is no list.
     pub(super) fn of_literals(any_of: &[Vec<Vec<u8>>]) -> Self {
-        let of_list = |literals: &Vec<Vec<u8>>| {
-            let mut demands: Vec<Demand> =
-                literals.iter().map(|literal| Demand::of_strings(std::slice::from_ref(literal))).collect();
-            demands.retain(|demand| *demand != Demand::Nothing);
-            if demands.is_empty() { Demand::Nothing } else { Demand::All(demands) }
-        };
-        if any_of.is_empty() { Demand::Nothing } else { Demand::any(any_of.iter().map(of_list).collect()) }
-    }
-
-    fn of_strings(strings: &[Vec<u8>]) -> Self {
-        let of_string = |string: &Vec<u8>| {
-            let query = FilterQuery::of_literal(string);
-            if query.asks_nothing() { Demand::Nothing } else { Demand::Grams(query) }
-        };
-        Demand::any(strings.iter().map(of_string).collect())
-    }
-
-    fn any(demands: Vec<Demand>) -> Self {
-        if demands.contains(&Demand::Nothing) { Demand::Nothing } else { Demand::Any(demands) }
-    }
-
-    /// Whether a chunk with this filter may hold a match.
-    pub(super) fn may_be_met(&self, filter: &Filter) -> bool {
-        match self {
-            Demand::Nothing => true,
-            Demand::Grams(query) => filter.may_hold(query),
-            Demand::All(demands) => demands.iter().all(|demand| demand.may_be_met(filter)),
-            Demand::Any(demands) => demands.iter().any(|demand| demand.may_be_met(filter)),
+        let of_list =
+            |literals: &Vec<Vec<u8>>| Demand::All(literals.iter().cloned().map(Demand::One).collect());
+        if any_of.is_empty() {
+            Demand::All(Vec::new())
+        } else {
+            Demand::Any(any_of.iter().map(of_list).collect())
         }
     }
 
-    /// The same for many chunks at once: keeps those that may hold a match, ascending.
-    pub(super) fn narrow<R: ReadAt>(
-        &self,
-        filters: &mut SlicedFilters<R>,
-        left: &mut Vec<SlicedChunk>,
-    ) -> Result<(), PackError> {
+    fn of_strings(strings: Vec<Vec<u8>>) -> Self {
+        Demand::Any(strings.into_iter().map(Demand::One).collect())
+    }
+
+    /// The same in the terms of who is asked; `query` gives none for a literal of which that cannot tell. None if any chunk
+    /// would meet it.
+    pub(super) fn asking<Q>(&self, query: fn(&[u8]) -> Option<Q>) -> Option<Demand<Q>> {
         match self {
-            Demand::Nothing => Ok(()),
-            Demand::Grams(query) => filters.narrow(query, left),
-            Demand::All(demands) => demands.iter().try_for_each(|demand| demand.narrow(filters, left)),
+            Demand::One(literal) => query(literal).map(Demand::One),
+            Demand::All(demands) => {
+                let asked: Vec<_> = demands.iter().filter_map(|demand| demand.asking(query)).collect();
+                (!asked.is_empty()).then_some(Demand::All(asked))
+            }
+            Demand::Any(demands) => {
+                demands.iter().map(|demand| demand.asking(query)).collect::<Option<_>>().map(Demand::Any)
+            }
+        }
+    }
+}
+
+impl<Q> Demand<Q> {
+    /// Whether a chunk may hold a match, of which `may_hold` tells.
+    pub(super) fn may_be_met(&self, may_hold: &impl Fn(&Q) -> bool) -> bool {
+        match self {
+            Demand::One(query) => may_hold(query),
+            Demand::All(demands) => demands.iter().all(|demand| demand.may_be_met(may_hold)),
+            Demand::Any(demands) => demands.iter().any(|demand| demand.may_be_met(may_hold)),
+        }
+    }
+
+    /// The same for many at once, as `keep` tells: keeps those that may hold a match, ascending.
+    pub(super) fn narrow<T: Clone + Ord, E>(
+        &self,
+        keep: &mut impl FnMut(&Q, &mut Vec<T>) -> Result<(), E>,
+        left: &mut Vec<T>,
+    ) -> Result<(), E> {
+        match self {
+            Demand::One(query) => keep(query, left),
+            Demand::All(demands) => demands.iter().try_for_each(|demand| demand.narrow(keep, left)),
             Demand::Any(demands) => {
                 let all = std::mem::take(left);
                 for demand in demands {
                     let mut met = all.clone();
-                    demand.narrow(filters, &mut met)?;
+                    demand.narrow(keep, &mut met)?;
                     left.extend(met);
                     left.sort();
                     left.dedup();

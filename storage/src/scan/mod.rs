@@ -19,9 +19,10 @@ use thiserror::Error;
 pub use self::count::{LineNumbers, line_offsets, window_lines};
 use self::demand::Demand;
 use self::search::Conjunction;
-use crate::pack::filter::Filter;
+use crate::pack::inverted::InvertedIndex;
+use crate::pack::inverted::keys::KeyQuery;
 use crate::pack::sliced::SlicedFilters;
-use crate::pack::{PackError, ReadAt};
+use crate::pack::{Filter, FilterQuery, PackError, ReadAt, Remaining};
 
 /// What to look for in a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,7 +58,9 @@ pub struct LineFilter {
     exact: Conjunction,
     /// The same for text in ASCII lower case, if upper and lower case are alike to all of it.
     lowered: Option<Conjunction>,
-    demands: Vec<Demand>,
+    /// What filters are asked, and what inverted indexes are.
+    of_filters: Vec<Demand<FilterQuery>>,
+    of_indexes: Vec<Demand<KeyQuery>>,
 }
 
 impl LineFilter {
@@ -67,49 +70,81 @@ impl LineFilter {
     /// If a regular expression does not parse or would be too large.
     pub fn new(predicates: &[Predicate]) -> Result<Self, LineFilterError> {
         let parsed = predicates.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-        let demands = parsed.iter().filter(|(negated, _)| !negated).map(|(_, hir)| Demand::of(hir));
         let lowered: Option<Vec<_>> =
             parsed.iter().map(|(negated, hir)| Some((*negated, rewrite::lowered(hir)?))).collect();
         let too_large = |reason| LineFilterError { pattern: shown(predicates), reason };
         let lowered = lowered.filter(|lowered| *lowered != parsed);
-        Ok(LineFilter {
+        let mut filter = LineFilter {
             exact: Conjunction::new(&parsed).map_err(too_large)?,
             lowered: lowered.map(|lowered| Conjunction::new(&lowered)).transpose().map_err(too_large)?,
-            demands: demands.filter(|demand| !matches!(demand, Demand::Nothing)).collect(),
-        })
+            of_filters: Vec::new(),
+            of_indexes: Vec::new(),
+        };
+        parsed.iter().filter(|(negated, _)| !negated).for_each(|(_, hir)| filter.add(&Demand::of(hir)));
+        Ok(filter)
+    }
+
+    fn add(&mut self, demand: &Demand<Vec<u8>>) {
+        let grams =
+            |literal: &[u8]| Some(FilterQuery::of_literal(literal)).filter(|grams| !grams.asks_nothing());
+        self.of_filters.extend(demand.asking(grams));
+        self.of_indexes.extend(demand.asking(KeyQuery::of_literal));
     }
 
     /// Whether some line of the chunk may match; `false` is certain, so none of its blocks need be read.
     pub fn may_match(&self, filter: &Filter) -> bool {
-        self.demands.iter().all(|demand| demand.may_be_met(filter))
+        self.of_filters.iter().all(|demand| demand.may_be_met(&|query| filter.may_hold(query)))
     }
 
-    /// The numbers of the chunks for whose filters [`Self::may_match`] is false, ascending.
+    /// Rules out the chunks for whose filters [`Self::may_match`] is false.
     ///
     /// # Errors
     /// The filters cannot be read, or are damaged.
-    pub fn rules_out<R: ReadAt>(&self, mut filters: SlicedFilters<R>) -> Result<Vec<u32>, PackError> {
+    pub fn ask_sliced<R: ReadAt>(
+        &self,
+        mut filters: SlicedFilters<R>,
+        remaining: &mut Remaining,
+    ) -> Result<(), PackError> {
         let mut left = filters.chunks.clone();
-        self.demands.iter().try_for_each(|demand| demand.narrow(&mut filters, &mut left))?;
+        for demand in &self.of_filters {
+            demand.narrow(&mut |query, left| filters.narrow(query, left), &mut left)?;
+        }
         let mut left = left.iter().peekable();
-        Ok(filters
-            .chunks
-            .iter()
-            .filter(|chunk| left.next_if_eq(chunk).is_none())
-            .map(|chunk| chunk.number)
-            .collect())
+        let out = filters.chunks.iter().filter(|chunk| left.next_if_eq(chunk).is_none());
+        out.for_each(|chunk| remaining.rule_out(&(chunk.number..=chunk.number)));
+        Ok(())
+    }
+
+    /// Rules out the chunks that lack what every matching line has.
+    ///
+    /// # Errors
+    /// The index cannot be read, or is damaged; what was ruled out before that holds no match.
+    pub fn ask_inverted<R: ReadAt>(
+        &self,
+        index: &InvertedIndex<R>,
+        remaining: &mut Remaining,
+    ) -> Result<(), PackError> {
+        index.rule_out(remaining, |segment, left| {
+            self.of_indexes
+                .iter()
+                .try_for_each(|demand| demand.narrow(&mut |query, left| segment.narrow(query, left), left))
+        })
     }
 
     /// Adds a demand on chunks and none on lines: what matches holds all literals of one of these lists, as whoever
     /// asks of lines what this filter cannot say knows.
     pub fn demand(&mut self, any_of: &[Vec<Vec<u8>>]) {
-        let demand = Demand::of_literals(any_of);
-        self.demands.extend(Some(demand).filter(|demand| !matches!(demand, Demand::Nothing)));
+        self.add(&Demand::of_literals(any_of));
     }
 
     /// Whether filters can ever rule a chunk out: if not, there is no use in reading them.
     pub fn has_demands(&self) -> bool {
-        !self.demands.is_empty()
+        !self.of_filters.is_empty()
+    }
+
+    /// The same of inverted indexes.
+    pub fn has_keys(&self) -> bool {
+        !self.of_indexes.is_empty()
     }
 
     /// Whether a line matches.

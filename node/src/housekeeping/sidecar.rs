@@ -1,0 +1,107 @@
+//! Makes a sidecar of a pack out of what the chunk store has of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use grapevine_storage::index::{DayIndex, PackId, PackRecord, Sidecar};
+use grapevine_storage::pack::inverted::{self, InvertedWriter, Row};
+use grapevine_storage::pack::{ChunkEntry, Filter, PackSummary, sliced};
+
+use super::storage::Storage;
+use crate::exec::Lane;
+use crate::ingester::quiet::QUIET_CHUNKS_MIN;
+use crate::ingester::spool::SpoolError;
+use crate::workers::worker::Worker;
+
+/// Bytes of blocks that are fetched and listed in one turn, of some 50 ms.
+const TURN_BYTES: u64 = 4 << 20;
+
+/// A sidecar that a pack is worth.
+#[derive(Clone, Debug)]
+pub(super) struct Wanted {
+    pub(super) kind: Sidecar,
+    pub(super) pack: PackId,
+    pub(super) record: PackRecord,
+    pub(super) day: Arc<DayIndex>,
+}
+
+impl Wanted {
+    /// Makes it, at the worker's rate.
+    ///
+    /// # Errors
+    /// The pack cannot be read, or the sidecar not be written.
+    pub(super) async fn make(self, storage: &Storage, worker: &Worker) -> anyhow::Result<()> {
+        let summary = storage.tails().summary(&self.record.object_key, Some(self.record.bytes)).await??;
+        match self.kind {
+            Sidecar::Sliced => self.slice(storage, worker, summary).await,
+            Sidecar::Inverted => self.invert(storage, worker, summary).await,
+        }
+    }
+
+    /// Chunks too small to have a filter get one here, unless they are so many that they share theirs.
+    async fn slice(self, storage: &Storage, worker: &Worker, summary: PackSummary) -> anyhow::Result<()> {
+        let PackSummary { directory, footer, .. } = summary;
+        let takes_quiet =
+            directory.chunks().filter(|chunk| chunk.filter.is_none()).count() < QUIET_CHUNKS_MIN;
+        let place = |chunk: &ChunkEntry| match chunk.filter {
+            Some(filter) => footer.filters().file_range_of(filter),
+            None => takes_quiet.then(|| chunk.file_range()),
+        };
+        let placed =
+            (0..).zip(directory.chunks()).filter_map(|(n, chunk)| Some((place(chunk)?, (n, chunk.clone()))));
+        let (ranges, chunks): (Vec<_>, Vec<_>) = placed.unzip();
+        let fetched = storage.store.get_ranges(&self.record.object_key, &ranges).await?;
+        let filter = move |((number, chunk), bytes): ((u32, ChunkEntry), _)| match chunk.filter {
+            Some(filter) => Ok((number, Filter::parse(&footer.filters().piece(&bytes, filter)?)?)),
+            None => Ok((number, Filter::of_blocks(&chunk, &bytes)?)),
+        };
+        let write = move || {
+            let filters = chunks.into_iter().zip(fetched).map(filter);
+            let filters = filters.collect::<anyhow::Result<BTreeMap<_, _>>>()?;
+            let mut file = self.day.sidecars().create(self.kind, self.pack).map_err(self.unwritten())?;
+            let written = sliced::write(&filters, &mut file).and_then(|()| file.keep());
+            anyhow::Ok(written.map_err(self.unwritten())?)
+        };
+        storage.env.exec.run(Lane::Disk, write).await?;
+        worker.spend(ranges.iter().map(|range| range.end - range.start).sum()).await;
+        Ok(())
+    }
+
+    /// Of the chunks that this node is ever asked for, so that in a cluster each is read as often as it has owners.
+    async fn invert(self, storage: &Storage, worker: &Worker, summary: PackSummary) -> anyhow::Result<()> {
+        let (exec, this) = (&storage.env.exec, self.clone());
+        let begin = move || {
+            let own = this.day.read(|snapshot| snapshot.places(this.pack))?;
+            let own: BTreeSet<u32> = own.into_iter().map(|(_, number)| number).collect();
+            let mut rows = inverted::rows(&summary.directory);
+            rows.retain(|row| own.range(row.chunks.clone()).next().is_some());
+            let file = this.day.sidecars().create(this.kind, this.pack).map_err(this.unwritten())?;
+            anyhow::Ok((rows, InvertedWriter::new(file)))
+        };
+        let (mut rows, mut writer) = exec.run(Lane::Disk, begin).await?;
+        while let Some(first) = rows.first() {
+            let end = first.members.start + TURN_BYTES;
+            let turn: Vec<Row> = rows.drain(..rows.partition_point(|row| row.members.start < end)).collect();
+            let ranges: Vec<_> = turn.iter().map(|row| row.members.clone()).collect();
+            let fetched = storage.store.get_ranges(&self.record.object_key, &ranges).await?;
+            let (bytes, unwritten) =
+                (fetched.iter().map(|members| members.len() as u64).sum(), self.unwritten());
+            let list = move || {
+                for (row, members) in turn.into_iter().zip(fetched) {
+                    // Who reads its lines tells of a damaged block.
+                    drop(writer.row(row.chunks, &members).map_err(&unwritten)?);
+                }
+                anyhow::Ok(writer)
+            };
+            writer = exec.run(Lane::Disk, list).await?;
+            worker.spend(bytes).await;
+        }
+        Ok(exec.run(Lane::Disk, move || writer.finish()?.keep()).await.map_err(self.unwritten())?)
+    }
+
+    /// As an error of this node's disk, which passes.
+    fn unwritten(&self) -> impl Fn(std::io::Error) -> SpoolError + use<> {
+        let path = self.day.sidecars().path(self.kind, self.pack);
+        move |source| SpoolError::Io { action: "write", path: path.clone(), source }
+    }
+}

@@ -1,0 +1,134 @@
+//! The n-grams that an inverted index lists, each as a number of its own.
+//!
+//! Each byte is one of 32 symbols: an ASCII letter of either case is 1 to 26, a digit 27, the first byte `b` of another
+//! character 28 + `b` % 4, a further one 1 + `b` % 26, all else 0. There are two classes of keys:
+//!
+//! - **Words.** Any four bytes in a row, as their symbols, the first in the top five of 20 bits.
+//! - **Numbers.** Any six digits in a row, as 2²⁰ + their value.
+//!
+//! A key depends on its own bytes alone, so a line that holds a literal has all keys of the literal.
+//! **Invariant.** These rules are part of the format.
+
+use std::ops::RangeInclusive;
+
+use crate::pack::grams::gathered;
+
+const SYMBOL_BITS: u32 = 5;
+const DIGIT: u8 = 27;
+const WORD_KEYS: u32 = 1 << (4 * SYMBOL_BITS);
+const NUMBER_DIGITS: usize = 6;
+/// How many keys there are.
+pub(super) const KEYS: u32 = WORD_KEYS + 1_000_000;
+/// The last six symbols, and what they are if all are digits.
+const SIX: u32 = (1 << (6 * SYMBOL_BITS)) - 1;
+const SIX_DIGITS: u32 = SIX / 31 * DIGIT as u32;
+/// Keys that a literal asks for at most. Each costs a read, and what is this long the filters rule out.
+const ASKED_MAX: usize = 8;
+/// Bytes of a literal among which they are chosen.
+const LITERAL_BYTES_MAX: usize = 256;
+
+const SYMBOLS: [u8; 256] = {
+    let (mut symbols, mut n) = ([0; 256], 0);
+    while n < symbols.len() {
+        symbols[n] = match (n as u8).to_ascii_lowercase() {
+            letter @ b'a'..=b'z' => 1 + letter - b'a',
+            b'0'..=b'9' => DIGIT,
+            further @ 0x80..0xC0 => 1 + further % 26,
+            first @ 0xC0.. => 28 + first % 4,
+            _ => 0,
+        };
+        n += 1;
+    }
+    symbols
+};
+
+/// The classes of keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Class {
+    Words = 1,
+    Numbers = 2,
+}
+
+impl Class {
+    pub(super) fn of(key: u32) -> Self {
+        if key < WORD_KEYS { Class::Words } else { Class::Numbers }
+    }
+}
+
+fn word_key(bytes: &[u8]) -> u32 {
+    bytes.iter().fold(0, |key, byte| key << SYMBOL_BITS | u32::from(SYMBOLS[usize::from(*byte)]))
+}
+
+fn number_key(digits: &[u8]) -> u32 {
+    WORD_KEYS + digits.iter().fold(0, |value, digit| value * 10 + u32::from(digit - b'0'))
+}
+
+/// The distinct keys of texts, a byte each: that is stored in one instruction.
+pub(super) struct KeySet(Box<[u8; KEYS as usize]>);
+
+impl KeySet {
+    pub(super) fn new() -> Self {
+        KeySet(vec![0; KEYS as usize].into_boxed_slice().try_into().expect("it has the array's length"))
+    }
+
+    pub(super) fn add(&mut self, text: &[u8]) {
+        let mut last = 0_u32;
+        for (at, byte) in text.iter().enumerate() {
+            last = last << SYMBOL_BITS | u32::from(SYMBOLS[usize::from(*byte)]);
+            self.0[(last % WORD_KEYS) as usize] = 1;
+            if last & SIX == SIX_DIGITS {
+                self.0[number_key(&text[at + 1 - NUMBER_DIGITS..=at]) as usize] = 1;
+            }
+        }
+    }
+
+    /// The keys of a class, ascending; none of them is left in the set.
+    pub(super) fn take(&mut self, class: Class) -> Vec<u32> {
+        const RUN: usize = 64;
+        let range = match class {
+            Class::Words => 0..WORD_KEYS,
+            Class::Numbers => WORD_KEYS..KEYS,
+        };
+        let (mut keys, marks) = (Vec::new(), &mut self.0[range.start as usize..range.end as usize]);
+        for (first, run) in range.step_by(RUN).zip(marks.as_chunks_mut::<RUN>().0) {
+            let mut marked = gathered(run);
+            if marked != 0 {
+                run.fill(0);
+            }
+            while marked != 0 {
+                keys.push(first + marked.trailing_zeros());
+                marked &= marked - 1;
+            }
+        }
+        keys
+    }
+}
+
+/// What a literal asks of an inverted index: a key of each range, the one that says most first. No range leaves its bucket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyQuery(pub(super) Vec<RangeInclusive<u32>>);
+
+impl KeyQuery {
+    /// The keys of a literal, in any case of its ASCII letters. None where it has neither six digits in a row nor two letters
+    /// within four bytes, or is shorter than three.
+    pub fn of_literal(literal: &[u8]) -> Option<Self> {
+        let literal = &literal[..literal.len().min(LITERAL_BYTES_MAX)];
+        let is_letter = |byte: &&u8| !matches!(SYMBOLS[usize::from(**byte)], 0 | DIGIT);
+        let word = |gram: &[u8]| {
+            // A line ends with a newline, so some symbol follows any three.
+            let open = SYMBOL_BITS * (4 - gram.len() as u32);
+            let first = word_key(gram) << open;
+            (gram.iter().filter(is_letter).count(), first..=first + (1 << open) - 1)
+        };
+        let numbers = literal.windows(NUMBER_DIGITS).filter(|gram| gram.iter().all(u8::is_ascii_digit));
+        let numbers = numbers.map(|gram| (NUMBER_DIGITS, number_key(gram)..=number_key(gram)));
+        let mut asked: Vec<_> = numbers.chain(literal.windows(literal.len().clamp(3, 4)).map(word)).collect();
+        asked.retain(|(weight, _)| *weight >= 2);
+        asked.sort_by_key(|(weight, keys)| (std::cmp::Reverse(*weight), *keys.start()));
+        asked.dedup();
+        (!asked.is_empty())
+            .then(|| KeyQuery(asked.into_iter().take(ASKED_MAX).map(|(_, keys)| keys).collect()))
+    }
+}
+
+const _: () = assert!(KEYS.is_multiple_of(64), "keys are taken 64 at a time");

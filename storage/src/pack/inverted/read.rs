@@ -1,0 +1,146 @@
+//! Asks an inverted index which chunks cannot hold a literal.
+
+use std::ops::{Range, RangeInclusive};
+
+use libdeflater::Decompressor;
+
+use super::keys::{Class, KeyQuery};
+use super::{BUCKET_KEYS, MAGIC, PART, ROWS_MAX};
+use crate::pack::cursor::{Cursor, without_crc};
+use crate::pack::reader::read;
+use crate::pack::{FormatError, PackError, ReadAt, Remaining};
+
+/// Bytes of a bucket's lists at most; deflated they take less than twice as many.
+const LISTS_BYTES_MAX: usize = BUCKET_KEYS as usize * (ROWS_MAX + 1);
+/// Bytes of a head at most: a million rows, where a pack has some thousands.
+const HEAD_BYTES_MAX: u64 = 8 << 20;
+
+/// The inverted index of a pack, for one search.
+#[derive(Debug)]
+pub struct InvertedIndex<R> {
+    source: R,
+    segments: Vec<SegmentEntry>,
+}
+
+#[derive(Debug)]
+struct SegmentEntry {
+    table: u64,
+    rows: Vec<RowEntry>,
+}
+
+#[derive(Debug)]
+struct RowEntry {
+    chunks: RangeInclusive<u32>,
+    classes: u8,
+}
+
+/// Some rows of an index, which are asked together.
+pub(crate) struct Segment<'a, R> {
+    source: &'a R,
+    entry: &'a SegmentEntry,
+}
+
+impl<R: ReadAt> InvertedIndex<R> {
+    /// Reads which rows there are.
+    ///
+    /// # Errors
+    /// They cannot be read, or are damaged.
+    pub fn open(source: R) -> Result<Self, PackError> {
+        let length = source.length().map_err(|source| PackError::Read { offset: 0, length: 0, source })?;
+        let end = length.saturating_sub(4);
+        let head_bytes = u64::from(Cursor::new(PART, &read(&source, end..length)?).u32()?);
+        if head_bytes > end.min(HEAD_BYTES_MAX) {
+            return Err(FormatError::new(PART, 0, "the length of its head is impossible").into());
+        }
+        let head = without_crc(PART, &read(&source, end - head_bytes..end)?, 0)?;
+        Ok(InvertedIndex { segments: segments(&head)?, source })
+    }
+
+    /// Rules out the chunks of those rows that `narrow` takes out, segment by segment, of the rows that remain.
+    pub(crate) fn rule_out(
+        &self,
+        remaining: &mut Remaining,
+        mut narrow: impl FnMut(&Segment<'_, R>, &mut Vec<usize>) -> Result<(), PackError>,
+    ) -> Result<(), PackError> {
+        for entry in &self.segments {
+            let mut left: Vec<usize> = (0..entry.rows.len()).collect();
+            left.retain(|row| remaining.has_any(&entry.rows[*row].chunks));
+            narrow(&Segment { source: &self.source, entry }, &mut left)?;
+            let out = entry.rows.iter().enumerate().filter(|(row, _)| left.binary_search(row).is_err());
+            out.for_each(|(_, row)| remaining.rule_out(&row.chunks));
+        }
+        Ok(())
+    }
+}
+
+fn segments(head: &[u8]) -> Result<Vec<SegmentEntry>, FormatError> {
+    let mut cursor = Cursor::new(PART, head);
+    if cursor.take(MAGIC.len())? != MAGIC {
+        return Err(cursor.error("it is of another kind or version"));
+    }
+    let mut segments = Vec::new();
+    for _ in 0..cursor.count(2)? {
+        let (table, count) = (cursor.varint()?, cursor.u8()?);
+        let row = |_| {
+            let (first, further) = (cursor.varint_u32()?, cursor.varint_u32()?);
+            Ok(RowEntry { chunks: first..=first.saturating_add(further), classes: cursor.u8()? })
+        };
+        segments.push(SegmentEntry { table, rows: (0..count).map(row).collect::<Result<_, FormatError>>()? });
+    }
+    Ok(segments)
+}
+
+impl<R: ReadAt> Segment<'_, R> {
+    /// Keeps those of some rows that may hold what the query asks for.
+    pub(crate) fn narrow(&self, query: &KeyQuery, left: &mut Vec<usize>) -> Result<(), PackError> {
+        for keys in &query.0 {
+            let is_listed = |row: usize| self.entry.rows[row].classes & Class::of(*keys.start()) as u8 != 0;
+            if left.iter().any(|row| is_listed(*row)) {
+                let holds = self.rows_with(keys)?;
+                left.retain(|row| holds[row + 1] || !is_listed(*row));
+            }
+        }
+        Ok(())
+    }
+
+    /// For each row, from 1, whether it has any of these keys of one bucket.
+    fn rows_with(&self, keys: &RangeInclusive<u32>) -> Result<[bool; ROWS_MAX + 1], PackError> {
+        let lists = self.lists(keys.start() / BUCKET_KEYS)?;
+        let skipped = (keys.start() % BUCKET_KEYS) as usize;
+        let start = skipped.checked_sub(1).and_then(|before| memchr::memchr_iter(0, &lists).nth(before));
+        let lists = lists[start.map_or(0, |end| end + 1)..].split(|gap| *gap == 0);
+        let mut holds = [false; ROWS_MAX + 1];
+        for (_, list) in keys.clone().zip(lists) {
+            let mut row = 0_u8;
+            for gap in list {
+                row = row.wrapping_add(*gap);
+                holds[usize::from(row)] = true;
+            }
+        }
+        Ok(holds)
+    }
+
+    fn lists(&self, bucket: u32) -> Result<Vec<u8>, PackError> {
+        let bytes = without_crc(PART, &read(self.source, self.place(bucket)?)?, bucket + 1)?;
+        if bytes.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut cursor = Cursor::new(PART, &bytes);
+        let mut lists = vec![0; (cursor.varint_u32()? as usize).min(LISTS_BYTES_MAX)];
+        match Decompressor::new().deflate_decompress(&bytes[cursor.position()..], &mut lists) {
+            Ok(length) if length == lists.len() => Ok(lists),
+            _ => Err(cursor.error("a bucket does not inflate").into()),
+        }
+    }
+
+    fn place(&self, bucket: u32) -> Result<Range<u64>, PackError> {
+        let at = self.entry.table.saturating_add(8 * u64::from(bucket));
+        let bytes = read(self.source, at..at.saturating_add(16))?;
+        let mut cursor = Cursor::new(PART, &bytes);
+        let (start, end) = (cursor.u64()?, cursor.u64()?);
+        match end.checked_sub(start) {
+            Some(length) if length <= 2 * LISTS_BYTES_MAX as u64 => Ok(start..end),
+            _ => Err(cursor.error("the place of a bucket is impossible").into()),
+        }
+    }
+}

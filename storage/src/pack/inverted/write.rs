@@ -1,0 +1,180 @@
+//! Makes an inverted index, row by row, in bounded memory.
+
+use std::cmp::Reverse;
+use std::io::{self, Write};
+use std::ops::RangeInclusive;
+
+use libdeflater::{CompressionLvl, Compressor};
+
+use super::keys::{Class, KeySet};
+use super::{BUCKET_KEYS, BUCKETS, MAGIC, ROWS_MAX};
+use crate::pack::cursor::{Cursor, put_varint, with_crc};
+use crate::pack::{BlockHeader, BlockReader, FormatError, TextBuffer};
+
+/// Keys of all rows at which a segment is written: four bytes of memory each. More make fewer segments to ask.
+const SEGMENT_KEYS: usize = 3 << 20;
+/// A row is listed under no key of a class of which it has more than one for two of its compressed bytes: it is random text,
+/// and would make the index as large as the pack. These are the least and the most that this allows.
+const ROW_KEYS: (usize, usize) = (4 << 10, 128 << 10);
+
+struct Listed {
+    chunks: RangeInclusive<u32>,
+    classes: u8,
+    /// Ascending.
+    keys: Vec<u32>,
+}
+
+/// Writes the inverted index of a pack. Holds some 16 MB.
+pub struct InvertedWriter<W> {
+    output: W,
+    written: u64,
+    reader: BlockReader,
+    text: TextBuffer,
+    keys: KeySet,
+    /// Of the segment that is not written yet.
+    rows: Vec<Listed>,
+    /// What the head says of each segment.
+    segments: Vec<Vec<u8>>,
+}
+
+impl<W> std::fmt::Debug for InvertedWriter<W> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("InvertedWriter").field("written", &self.written).finish_non_exhaustive()
+    }
+}
+
+impl<W: Write> InvertedWriter<W> {
+    /// Begins one.
+    pub fn new(output: W) -> Self {
+        let (reader, text, keys) = (BlockReader::new(), TextBuffer::default(), KeySet::new());
+        InvertedWriter { output, written: 0, reader, text, keys, rows: Vec::new(), segments: Vec::new() }
+    }
+
+    /// Lists the chunks of a [`Row`](super::Row), whose blocks are `members`. Chunks that are in no row are never ruled out.
+    ///
+    /// # Errors
+    /// Those of the output; within, that a block is damaged, and the row is left out.
+    pub fn row(
+        &mut self,
+        chunks: RangeInclusive<u32>,
+        members: &[u8],
+    ) -> io::Result<Result<(), FormatError>> {
+        let inflated = self.add_blocks(members);
+        let mut row = Listed { chunks, classes: 0, keys: Vec::new() };
+        for class in [Class::Words, Class::Numbers] {
+            let keys = self.keys.take(class);
+            if keys.len() <= (members.len() / 2).clamp(ROW_KEYS.0, ROW_KEYS.1) {
+                row.classes |= class as u8;
+                row.keys.reserve_exact(keys.len());
+                row.keys.extend(keys);
+            }
+        }
+        if inflated.is_ok() {
+            self.rows.push(row);
+        }
+        let keys: usize = self.rows.iter().map(|row| row.keys.len()).sum();
+        if self.rows.len() == ROWS_MAX || keys >= SEGMENT_KEYS {
+            self.write_segment()?;
+        }
+        Ok(inflated)
+    }
+
+    fn add_blocks(&mut self, members: &[u8]) -> Result<(), FormatError> {
+        let mut cursor = Cursor::new("chunk", members);
+        while cursor.remaining() > 0 {
+            let header = BlockHeader::parse(&members[cursor.position()..])?;
+            self.reader.inflate(cursor.take(header.member_length as usize)?, &mut self.text)?;
+            self.keys.add(&self.text);
+        }
+        Ok(())
+    }
+
+    /// Writes what is left, and gives back the output, flushed.
+    ///
+    /// # Errors
+    /// Those of the output.
+    pub fn finish(mut self) -> io::Result<W> {
+        if !self.rows.is_empty() {
+            self.write_segment()?;
+        }
+        let mut head = MAGIC.to_vec();
+        put_varint(&mut head, self.segments.len() as u64);
+        head.extend(self.segments.concat());
+        let head = with_crc(head, 0);
+        self.output.write_all(&head)?;
+        self.output.write_all(&(head.len() as u32).to_le_bytes())?;
+        self.output.flush()?;
+        Ok(self.output)
+    }
+
+    fn write_segment(&mut self) -> io::Result<()> {
+        let mut rows = std::mem::take(&mut self.rows);
+        // Rows of one kind of log become neighbours, and the fullest get the smallest numbers: both make gaps small.
+        rows.sort_by_key(|row| Reverse(row.keys.len()));
+        let mut unwritten: Vec<&[u32]> = rows.iter().map(|row| &row.keys[..]).collect();
+        // Gaps seldom repeat, so that higher levels save nothing.
+        let level = CompressionLvl::new(1).expect("libdeflate has level 1");
+        let (mut compressor, mut table) = (Compressor::new(level), Vec::new());
+        for bucket in 0..BUCKETS {
+            let lists = take_lists(&mut unwritten, bucket);
+            let bytes = with_crc(deflated(&lists, &mut compressor), bucket + 1);
+            table.extend(self.written.to_le_bytes());
+            self.write(&bytes)?;
+        }
+        table.extend(self.written.to_le_bytes());
+        let mut segment = Vec::new();
+        put_varint(&mut segment, self.written);
+        segment.push(rows.len() as u8);
+        for Listed { chunks, classes, .. } in &rows {
+            put_varint(&mut segment, u64::from(*chunks.start()));
+            put_varint(&mut segment, u64::from(chunks.end() - chunks.start()));
+            segment.push(*classes);
+        }
+        self.segments.push(segment);
+        self.write(&table)
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.written += bytes.len() as u64;
+        self.output.write_all(bytes)
+    }
+}
+
+/// Takes the keys of a bucket off the front of each row's, and gives the rows of each key as the format has them.
+fn take_lists(rows: &mut [&[u32]], bucket: u32) -> Vec<u8> {
+    let mut places = [0; BUCKET_KEYS as usize];
+    let mut taken = Vec::with_capacity(rows.len());
+    for keys in rows {
+        let (own, later) = keys.split_at(keys.iter().take_while(|key| *key / BUCKET_KEYS == bucket).count());
+        own.iter().for_each(|key| places[(key % BUCKET_KEYS) as usize] += 1);
+        taken.push(own);
+        *keys = later;
+    }
+    if taken.iter().all(|keys| keys.is_empty()) {
+        return Vec::new();
+    }
+    let mut length = 0;
+    for place in &mut places {
+        length += std::mem::replace(place, length) + 1;
+    }
+    let (mut lists, mut before) = (vec![0; length], [0; BUCKET_KEYS as usize]);
+    for (row, keys) in (1..=u8::MAX).zip(taken) {
+        for key in keys.iter().map(|key| (key % BUCKET_KEYS) as usize) {
+            lists[places[key]] = row - std::mem::replace(&mut before[key], row);
+            places[key] += 1;
+        }
+    }
+    lists
+}
+
+fn deflated(lists: &[u8], compressor: &mut Compressor) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    if !lists.is_empty() {
+        put_varint(&mut bytes, lists.len() as u64);
+        let start = bytes.len();
+        bytes.resize(start + compressor.deflate_compress_bound(lists.len()), 0);
+        let length = compressor.deflate_compress(lists, &mut bytes[start..]);
+        bytes.truncate(start + length.expect("the buffer has the size that libdeflate asks for"));
+    }
+    bytes
+}
