@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use grapevine_storage::index::{Day, DayIndex, IndexError, PackId, TimeRange};
+use grapevine_storage::index::{Among, Day, DayIndex, IndexError, PackId, StreamRecord, TimeRange};
 use grapevine_storage::stream::StreamId;
 
 use super::judge::Judged;
@@ -91,9 +91,10 @@ impl Expiry {
         let (retention, day, mut expired) = (self.retention.clone(), index.day(), Vec::new());
         let look = move || {
             index.read(|snapshot| {
-                snapshot.scan(&tenant, &[], TimeRange::ALL, &StreamId::ALL, &mut |stream| {
-                    expired
-                        .extend(retention.is_expired(&tenant, &stream.labels, day, now).then_some(stream.id));
+                snapshot.scan(&tenant, &[], TimeRange::ALL, &Among::Range(StreamId::ALL), &mut |stream| {
+                    let StreamRecord { id, labels, .. } = stream.into_record();
+                    expired.extend(retention.is_expired(&tenant, &labels, day, now).then_some(id));
+                    Ok(())
                 })
             })?;
             Ok(expired)
@@ -170,7 +171,7 @@ fn remove_empty(day: &DayIndex, now: i64) -> Result<usize, IndexError> {
     let empty: Vec<PackId> = day.read(|snapshot| {
         let mut empty = Vec::new();
         for (id, _) in snapshot.packs()? {
-            if snapshot.contents(id)?.is_empty() {
+            if !snapshot.has_contents(id)? {
                 empty.push(id);
             }
         }

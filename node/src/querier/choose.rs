@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use grapevine_logql::ast::{MatchOp, Matcher as AstMatcher};
 use grapevine_ruler::recorded::LABEL as RECORDED;
-use grapevine_storage::index::{Day, Index, Matcher};
+use grapevine_storage::index::{Day, Index, Matcher, StreamRef};
 use grapevine_storage::scan::LineFilter;
 use grapevine_storage::stream::StreamId;
 
@@ -19,7 +19,7 @@ use super::error::QueryError;
 use super::notes::Notes;
 use super::question::Piece;
 use super::scan::Span;
-use super::select::{STREAMS_MAX, Scope, Search, compile_for};
+use super::select::{PackedChunk, STREAMS_MAX, Scope, Search, compile_for};
 use super::work::{Work, works};
 use crate::deletes::Deletes;
 use crate::exec::{Exec, Lane};
@@ -31,7 +31,7 @@ const FETCHES_MAX: usize = 16;
 /// Streams of one day in a batch.
 const BATCH_STREAMS: usize = 1024;
 /// Batches that are chosen side by side; the rest of the lane is for others.
-const BATCHES_AT_ONCE: usize = 2;
+pub(super) const BATCHES_AT_ONCE: usize = 2;
 /// Days whose streams a batch has room for, should all be others.
 const BATCH_DAYS: usize = 32;
 /// Where one stream in so many is chosen, to look at all takes about as long as to look up each.
@@ -88,6 +88,21 @@ enum Chosen {
     Split(Vec<Batch>),
 }
 
+/// Reads streams right where the index is walked through, if they are many: to make pieces of a quiet one and hand them to
+/// another thread takes several times as long as to count its lines.
+pub(super) trait InPlace: Send + 'static {
+    /// Is shown a stream with all its chunks of one day, by first timestamp; none of its lines is in a head or hidden. Says
+    /// whether it has read them. It is not told whose stream it is.
+    fn read(&mut self, stream: &StreamRef<'_>, chunks: &[PackedChunk]) -> bool;
+}
+
+/// Reads none.
+impl InPlace for () {
+    fn read(&mut self, _: &StreamRef<'_>, _: &[PackedChunk]) -> bool {
+        false
+    }
+}
+
 /// What all batches of a query share.
 struct Chooser {
     ingester: Arc<Ingester>,
@@ -99,22 +114,34 @@ struct Chooser {
 }
 
 impl Chooser {
-    fn choose(&self, Batch { tenant, ids }: Batch, span: Span) -> Result<Chosen, QueryError> {
+    fn choose(
+        &self,
+        Batch { tenant, ids }: Batch,
+        span: Span,
+        in_place: Option<&mut dyn InPlace>,
+    ) -> Result<Chosen, QueryError> {
         let Chooser { matchers, sought, piece, .. } = self;
         let range = span.range();
         let scope = match ids {
             Some(ids) => Scope::Ids(ids),
             // Filters that speak for many chunks are asked this way alone.
-            None if sought.has_demands() => Scope::Postings { most: STREAMS_MAX },
+            None if sought.has_demands() || sought.has_keys() => Scope::Few { most: STREAMS_MAX },
             None => {
                 let most = (self.streams_a_day(span) / SCANNED_FROM_ONE_IN).clamp(BATCH_STREAMS, STREAMS_MAX);
-                Scope::Postings { most }
+                Scope::Few { most }
             }
         };
         let deletions = self.deletes.overlapping(&tenant, range);
+        let is_plain = matches!(scope, Scope::Ids(_)) && deletions.is_empty();
+        let (mut in_place, mut read) = (in_place.filter(|_| is_plain), Vec::new());
+        let mut shortcut = |stream: &StreamRef<'_>, chunks: &[PackedChunk]| {
+            let is_read = in_place.as_mut().is_some_and(|in_place| in_place.read(stream, chunks));
+            read.extend(is_read.then_some(stream.id));
+            is_read
+        };
         let search = Search { tenant: &tenant, matchers, range, share: &piece.share, sought, scope };
-        let mut selection = match search.select(self.ingester.heads(), &self.index) {
-            Err(QueryError::TooManyStreams) if matches!(search.scope, Scope::Postings { .. }) => {
+        let mut selection = match search.select(self.ingester.heads(), &self.index, &mut shortcut) {
+            Err(QueryError::TooManyStreams) if matches!(search.scope, Scope::Few { .. }) => {
                 let ranges = id_ranges(self.streams_a_day(span).div_ceil(BATCH_STREAMS));
                 return Ok(Chosen::Split(
                     ranges.map(|ids| Batch { tenant: tenant.clone(), ids: Some(ids) }).collect(),
@@ -128,7 +155,10 @@ impl Chooser {
                 parts.labels = with_tenant(&parts.labels, &tenant);
             }
         }
-        Ok(Chosen::Works { streams: selection.len(), works: works(&tenant, selection, span) })
+        read.sort();
+        read.dedup();
+        read.retain(|id| !selection.contains_key(id));
+        Ok(Chosen::Works { streams: selection.len() + read.len(), works: works(&tenant, selection, span) })
     }
 
     /// About how many streams the fullest day of a span has, of all tenants; more where the days are many. Of days that cannot
@@ -156,15 +186,28 @@ impl Choice<'_> {
         span: Span,
         notes: &mut Notes,
     ) -> Result<Option<Vec<Work>>, QueryError> {
+        self.next_reading(span, notes, &mut Vec::<()>::new()).await
+    }
+
+    /// The same without what `readers` have read; each of the batches that are chosen side by side takes one.
+    pub(super) async fn next_reading<R: InPlace>(
+        &mut self,
+        span: Span,
+        notes: &mut Notes,
+        readers: &mut Vec<R>,
+    ) -> Result<Option<Vec<Work>>, QueryError> {
         if self.batches.is_empty() {
             return Ok(None);
         }
         let (mut choosing, mut all) = (Vec::new(), Vec::new());
         for batch in self.batches.drain(..self.batches.len().min(BATCHES_AT_ONCE)) {
-            let chooser = self.chooser.clone();
-            choosing.push(self.exec.run(Lane::Disk, move || chooser.choose(batch, span)));
+            let (chooser, mut reader) = (self.chooser.clone(), readers.pop());
+            let choose =
+                move || (chooser.choose(batch, span, reader.as_mut().map(|reader| reader as _)), reader);
+            choosing.push(self.exec.run(Lane::Disk, choose));
         }
-        for chosen in join_all(choosing).await {
+        for (chosen, reader) in join_all(choosing).await {
+            readers.extend(reader);
             match chosen? {
                 Chosen::Split(batches) => self.batches.extend(batches),
                 Chosen::Works { works, streams } => {

@@ -165,16 +165,16 @@ fn count_index(
         let Some(day) = index.day(day)? else { continue };
         let mut refused = Ok(());
         day.read(|snapshot| {
-            for stream in snapshot.select(tenant, matchers, range, STREAMS_MAX)? {
-                for chunk in snapshot.chunks_of(tenant, stream.id, range)? {
-                    let blocks = extents(&chunk, range);
-                    if blocks.is_empty() || refused.is_err() {
-                        continue;
+            let mut walk = snapshot.walk(tenant, range, None);
+            snapshot.each(tenant, matchers, range, |stream| {
+                let stream = stream.into_record();
+                for blocks in walk.of(stream.id)?.map(|chunk| extents(&chunk, range)) {
+                    if !blocks.is_empty() && refused.is_ok() {
+                        refused = each(stream.id, &stream.labels, &blocks);
                     }
-                    refused = each(stream.id, &stream.labels, &blocks);
                 }
-            }
-            Ok::<_, grapevine_storage::index::IndexError>(())
+                Ok(())
+            })
         })?;
         refused?;
     }

@@ -11,7 +11,7 @@ use super::error::QueryError;
 use super::notes::Notes;
 use super::question::Piece;
 use super::scan::Span;
-use super::select::{STREAMS_MAX, compile_for, matches};
+use super::select::{compile_for, matches};
 use crate::cluster::share::Share;
 use crate::exec::Lane;
 use crate::ingester::heads::Heads;
@@ -99,9 +99,9 @@ fn count(
         census.days_in_range += 1;
         let all = TimeRange { first: *day.timestamps().start(), last: *day.timestamps().end() };
         open.read(|snapshot| {
-            let streams = snapshot.select(tenant, matchers, all, STREAMS_MAX)?;
-            for stream in streams.into_iter().filter(|stream| share.holds(stream.id)) {
-                for chunk in snapshot.chunks_of(tenant, stream.id, all)? {
+            let mut walk = snapshot.walk(tenant, all, None);
+            snapshot.each(tenant, matchers, all, |stream| {
+                for chunk in walk.of(stream.id)?.filter(|_| share.holds(stream.id)) {
                     let times = chunk.blocks.iter().map(|block| (block.first_ts, block.last_ts));
                     let within = times.filter(|(first, last)| *first <= range.last && range.first <= *last);
                     let within = within.count() as u64;
@@ -110,8 +110,8 @@ fn count(
                     census.blocks += chunk.blocks.len() as u64;
                     census.blocks_in_range += within;
                 }
-            }
-            Ok(())
+                Ok(())
+            })
         })?;
     }
     Ok(census)

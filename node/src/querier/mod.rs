@@ -49,6 +49,8 @@ mod needles_test;
 mod reference_test;
 #[cfg(test)]
 mod remote_test;
+#[cfg(test)]
+mod streams_test;
 
 use std::sync::{Arc, OnceLock};
 

@@ -9,24 +9,26 @@ use grapevine_logql::ast::Expr;
 use grapevine_logql::eval_error::EvalError;
 use grapevine_logql::leaf_scan::{Fate, LeafScan};
 use grapevine_logql::parse::parse;
-use grapevine_logql::pipeline::split_leading;
+use grapevine_logql::pipeline::{Options, split_leading};
 use grapevine_logql::plan::{Leaf, MetricPlan, PlanOptions};
 use grapevine_logql::range::{Accumulator, Part, SeriesId, Steps};
-use grapevine_storage::index::TimeRange;
+use grapevine_storage::index::{BlockRecord, StreamRef, TimeRange};
 use grapevine_storage::scan::LineFilter;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Querier;
 use super::asker::Asker;
-use super::drive::{Job, Reading, drive};
+use super::choose::{BATCHES_AT_ONCE, InPlace};
+use super::drive::{Job, Reading, Warnings, drive};
 use super::error::{QueryError, stage_error};
 use super::lines::OptionsOf;
 use super::notes::Notes;
 use super::packs::Packs;
 use super::question::{ITEM_BYTES, Piece, Question, Taken};
 use super::scan::{Edges, Scanner, Span};
+use super::select::PackedChunk;
 use super::sought::invalid;
-use super::work::{Fetched, Unreadable, Work};
+use super::work::{Fetched, Unreadable, Work, count_packed, local_or};
 use crate::cluster::methods;
 use crate::pushdown::{self, ParsedLabel, Pushed};
 
@@ -182,6 +184,70 @@ impl LeafJob {
     }
 }
 
+/// Blocks of a stream's day that are counted in place; more are worth several threads.
+const BLOCKS_IN_PLACE_MAX: usize = 256;
+
+/// Counts the lines of streams whose labels say which series they belong to, and whose chunks do not overlap.
+struct Counter {
+    job: Arc<LeafJob>,
+    packs: Arc<Packs>,
+    options: Options,
+    local: LeafLocal,
+    warnings: Warnings,
+    /// What ends the query.
+    failed: Option<QueryError>,
+}
+
+impl Counter {
+    fn count(&mut self, stream: &StreamRef<'_>, chunks: &[PackedChunk]) -> Result<bool, QueryError> {
+        let Counter { job, packs, local: LeafLocal { scanner, sums }, .. } = self;
+        let is_wanted = |block: &BlockRecord| job.span.overlaps(block.first_ts, block.last_ts);
+        let is_whole = |block: &BlockRecord| Edges(&job.edges).only(block.first_ts, block.last_ts).is_some();
+        let blocks = || chunks.iter().flat_map(|chunk| &chunk.chunk.blocks).filter(|block| is_wanted(block));
+        let is_simple = chunks.is_sorted_by(|one, next| one.chunk.last_ts < next.chunk.first_ts)
+            && (1..=BLOCKS_IN_PLACE_MAX).contains(&blocks().count())
+            && (!packs.is_remote() || blocks().all(is_whole));
+        if !is_simple {
+            return Ok(false);
+        }
+        let Fate::Series(series) = job.scan.settle(stream.labels(), &self.options, sums)? else {
+            return Ok(false);
+        };
+        for chunk in chunks {
+            let blocks = &chunk.chunk.blocks;
+            let Some((first, last)) =
+                blocks.iter().position(is_wanted).zip(blocks.iter().rposition(is_wanted))
+            else {
+                continue;
+            };
+            scanner.stats.chunks += 1;
+            let counted = job.count(sums, series, scanner, |scanner, edges, add| {
+                count_packed(
+                    (stream.id, chunk),
+                    first..last + 1,
+                    || local_or(packs, chunk, None),
+                    scanner,
+                    edges,
+                    add,
+                )
+            });
+            if let Err(Unreadable(why)) = counted? {
+                self.warnings.add(why);
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl InPlace for Counter {
+    fn read(&mut self, stream: &StreamRef<'_>, chunks: &[PackedChunk]) -> bool {
+        self.count(stream, chunks).unwrap_or_else(|error| {
+            self.failed = Some(error);
+            true
+        })
+    }
+}
+
 /// Asks for one leaf of a metric query.
 #[derive(Clone, Debug)]
 pub struct LeafQuestion {
@@ -297,8 +363,25 @@ impl Question for LeafQuestion {
         let local = || LeafLocal { scanner: Scanner::new(), sums: self.nothing(&piece.asker) };
         let (exec, packs, mut locals) = (&querier.env.exec, &querier.packs, querier.workers(local));
         let mut choice = querier.choose(piece, &leaf.selector, &job.pushed.filter)?;
-        while let Some(works) = choice.next(span, notes).await? {
+        let counter = |tenant: &str| Counter {
+            job: job.clone(),
+            packs: packs.clone(),
+            options: job.options.of(tenant),
+            local: local(),
+            warnings: Warnings::default(),
+            failed: None,
+        };
+        let mut counters = match &piece.asker.tenants[..] {
+            [tenant] if !leaf.reads_text => (0..BATCHES_AT_ONCE).map(|_| counter(tenant)).collect(),
+            _ => Vec::new(),
+        };
+        while let Some(works) = choice.next_reading(span, notes, &mut counters).await? {
+            counters.iter_mut().find_map(|counter| counter.failed.take()).map_or(Ok(()), Err)?;
             locals = drive(exec, packs, &job, works, locals, &mut notes.warnings).await?;
+        }
+        for Counter { local, warnings, .. } in counters {
+            warnings.into_texts().into_iter().for_each(|text| notes.warnings.add(text));
+            locals.push(local);
         }
         let mut total = self.nothing(&piece.asker);
         for local in locals {

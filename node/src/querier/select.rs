@@ -1,12 +1,13 @@
 //! Which streams a selector chooses, in heads and in the index, and what each of them holds of a time range.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use grapevine_logql::ast::Matcher as AstMatcher;
 use grapevine_storage::index::{
-    ChunkRecord, Day, Index, IndexError, Matcher, PackId, PackRecord, Snapshot, StreamRecord, TimeRange,
+    Among, ChunkRecord, Day, Index, IndexError, Matcher, PackId, PackRecord, Snapshot, StreamRef, TimeRange,
 };
 use grapevine_storage::pack::{BlockText, SealedBlock};
 use grapevine_storage::scan::LineFilter;
@@ -88,18 +89,27 @@ pub fn select(
     share: &Share,
 ) -> Result<Selection, QueryError> {
     let all = LineFilter::new(&[]).expect("nothing is wrong with no predicate");
-    Search { tenant, matchers, range, share, sought: &all, scope: Scope::Postings { most: STREAMS_MAX } }
-        .select(heads, index)
+    Search { tenant, matchers, range, share, sought: &all, scope: Scope::All }.select(
+        heads,
+        index,
+        &mut |_, _| false,
+    )
 }
 
 /// Among which streams, and how, those of a selector are looked for.
 #[derive(Clone, Debug)]
 pub(super) enum Scope {
-    /// Among all, by postings and by the filters that speak for many chunks; of more than so many none is selected.
-    Postings { most: usize },
+    /// Among all, by postings and by what speaks for many chunks.
+    All,
+    /// The same, unless more than so many may be selected.
+    Few { most: usize },
     /// Among those of a range, each of which is looked at.
     Ids(RangeInclusive<StreamId>),
 }
+
+/// Is shown a stream with all its chunks of one day, none of whose lines are in a head. Says whether it has done with them what
+/// is to be done; they are not selected then.
+pub(super) type Shortcut<'a> = dyn FnMut(&StreamRef<'_>, &[PackedChunk]) -> bool + 'a;
 
 /// What one tenant's streams of a share hold of a range, but for chunks that surely hold no line which is sought.
 pub(super) struct Search<'a> {
@@ -117,13 +127,15 @@ impl Search<'_> {
     ///
     /// # Errors
     /// Too many streams, or an index that cannot be read.
-    pub(super) fn select(&self, heads: &Heads, index: &Index) -> Result<Selection, QueryError> {
+    pub(super) fn select(
+        &self,
+        heads: &Heads,
+        index: &Index,
+        shortcut: &mut Shortcut<'_>,
+    ) -> Result<Selection, QueryError> {
         let (mut selection, range) = (Selection::new(), self.range);
         let days = Day::of(range.first)..=Day::of(range.last);
-        let (ids, most) = match &self.scope {
-            Scope::Postings { most } => (&StreamId::ALL, *most),
-            Scope::Ids(ids) => (ids, STREAMS_MAX),
-        };
+        let ids = if let Scope::Ids(ids) = &self.scope { ids } else { &StreamId::ALL };
         for (_, head) in heads.within(self.tenant, days.clone(), ids) {
             if !self.share.holds(head.id) || !matches(self.matchers, &head.labels) {
                 continue;
@@ -132,78 +144,88 @@ impl Search<'_> {
             if snapshot.sealed.is_empty() && snapshot.open.is_empty() {
                 continue;
             }
-            let parts = parts_of(&mut selection, most, head.id, head.labels.clone())?;
+            let parts = self
+                .parts_of(&mut selection, head.id, || head.labels.clone())
+                .ok_or(QueryError::TooManyStreams)?;
             parts.sealed.extend(snapshot.sealed);
             parts.open.extend(snapshot.open);
         }
         for day in index.days()?.into_iter().filter(|day| days.contains(day)) {
-            let read = index
-                .day(day)
-                .and_then(|open| open.map(|open| open.read(|day| self.of_day(day))).transpose());
-            let found = match read {
+            let of_day = |day: &Snapshot<'_>| self.of_day(day, &mut selection, shortcut);
+            match index.day(day).and_then(|open| open.map_or(Ok(()), |open| open.read(of_day))) {
                 // Its packs are whole: the answer lacks this day until housekeeping has indexed them anew.
-                Err(error @ IndexError::Corrupt { .. }) => {
-                    index.set_aside(day, error.to_string())?;
-                    continue;
-                }
+                Err(error @ IndexError::Corrupt { .. }) => drop(index.set_aside(day, error.to_string())?),
                 Err(IndexError::TooMany { .. }) => return Err(QueryError::TooManyStreams),
-                found => found?.unwrap_or_default(),
-            };
-            for (stream, packed) in found.into_iter().filter(|(_, packed)| !packed.is_empty()) {
-                match &mut parts_of(&mut selection, most, stream.id, stream.labels)?.packed {
-                    known if known.is_empty() => *known = packed,
-                    known => known.extend(packed),
-                }
+                read => read?,
             }
         }
         Ok(selection)
     }
 
-    fn of_day(&self, day: &Snapshot<'_>) -> Result<Vec<(StreamRecord, Vec<PackedChunk>)>, IndexError> {
+    fn of_day(
+        &self,
+        day: &Snapshot<'_>,
+        selection: &mut Selection,
+        shortcut: &mut Shortcut<'_>,
+    ) -> Result<(), IndexError> {
         let Search { tenant, matchers, range, .. } = *self;
-        let (mut streams, mut left) = (Vec::new(), None);
-        match &self.scope {
-            Scope::Postings { most } => {
-                left = day.left(tenant, range, self.sought)?;
-                streams = day.select_left(tenant, matchers, range, left.as_ref(), *most)?;
-            }
-            Scope::Ids(ids) => day.scan(tenant, matchers, range, ids, &mut |stream| streams.push(stream))?,
-        }
-        streams.retain(|stream| self.share.holds(stream.id));
-        let ids: Vec<StreamId> = streams.iter().map(|stream| stream.id).collect();
-        let mut chunks = Vec::with_capacity(ids.len());
-        day.chunks_left(tenant, &ids, range, left.as_ref(), |stream, chunk| chunks.push((stream, chunk)))?;
-        let mut packs: BTreeMap<PackId, Arc<PackRecord>> = BTreeMap::new();
-        let mut found: Vec<_> = streams.into_iter().map(|stream| (stream, Vec::with_capacity(1))).collect();
-        for (stream, chunk) in chunks {
-            let pack = chunk.pack;
-            let record = match packs.get(&pack) {
-                Some(record) => record.clone(),
-                None => {
-                    let Some(record) = day.pack(pack)? else { continue };
-                    packs.entry(pack).or_insert(Arc::new(record)).clone()
+        let too_many = || IndexError::TooMany { what: "streams", limit: self.most() };
+        let (among, left) = match &self.scope {
+            Scope::Ids(ids) => (Among::Range(ids.clone()), None),
+            scope => {
+                let left = day.left(tenant, range, self.sought)?;
+                let ids = day.candidates(tenant, matchers, left.as_ref())?;
+                if matches!(scope, Scope::Few { most } if ids.len() > *most) {
+                    return Err(too_many());
                 }
-            };
-            found[stream].1.push(PackedChunk { chunk, pack, record });
-        }
-        Ok(found)
+                (Among::Ids(ids), left)
+            }
+        };
+        let (mut walk, mut packs, mut packed) =
+            (day.walk(tenant, range, left.as_ref()), BTreeMap::new(), Vec::new());
+        day.scan(tenant, matchers, range, &among, &mut |stream| {
+            if !self.share.holds(stream.id) {
+                return Ok(());
+            }
+            packed.clear();
+            for chunk in walk.of(stream.id)? {
+                let record = match packs.entry(chunk.pack) {
+                    Entry::Occupied(known) => known.into_mut(),
+                    Entry::Vacant(place) => place.insert(day.pack(chunk.pack)?.map(Arc::new)),
+                };
+                packed.extend(record.clone().map(|record| PackedChunk { pack: chunk.pack, chunk, record }));
+            }
+            if packed.is_empty() || !selection.contains_key(&stream.id) && shortcut(&stream, &packed) {
+                return Ok(());
+            }
+            let parts =
+                self.parts_of(selection, stream.id, || stream.into_record().labels).ok_or_else(too_many)?;
+            parts.packed.reserve_exact(packed.len());
+            parts.packed.append(&mut packed);
+            Ok(())
+        })
     }
-}
 
-fn parts_of(
-    selection: &mut Selection,
-    most: usize,
-    id: StreamId,
-    labels: Labels,
-) -> Result<&mut StreamParts, QueryError> {
-    if selection.len() >= most && !selection.contains_key(&id) {
-        return Err(QueryError::TooManyStreams);
+    fn most(&self) -> usize {
+        if let Scope::Few { most } = self.scope { most } else { STREAMS_MAX }
     }
-    Ok(selection.entry(id).or_insert_with(|| StreamParts {
-        labels,
-        sealed: Vec::new(),
-        open: Vec::new(),
-        packed: Vec::new(),
-        deletions: Vec::new(),
-    }))
+
+    /// None if the stream is one too many.
+    fn parts_of<'s>(
+        &self,
+        selection: &'s mut Selection,
+        id: StreamId,
+        labels: impl FnOnce() -> Labels,
+    ) -> Option<&'s mut StreamParts> {
+        let has_room = selection.len() < self.most() || selection.contains_key(&id);
+        has_room.then(|| {
+            selection.entry(id).or_insert_with(|| StreamParts {
+                labels: labels(),
+                sealed: Vec::new(),
+                open: Vec::new(),
+                packed: Vec::new(),
+                deletions: Vec::new(),
+            })
+        })
+    }
 }

@@ -17,11 +17,12 @@ use grapevine_storage::stream::{Labels, StreamId};
 use super::answer::Pairs;
 use super::error::QueryError;
 use super::question::{Taken, pairs_weight, runs};
-use super::select::STREAMS_MAX;
 use super::sought::{Bounds, Sought};
 
 /// Groups that one answer may distinguish before the largest are chosen: bounds memory.
 const GROUPS_MAX: usize = 200_000;
+/// Streams that totals tell apart, at some 30 bytes each.
+const COUNTED_MAX: usize = 4_000_000;
 
 /// Counts chunks as they are found.
 pub trait Tally: Clone + Send + Sync + 'static {
@@ -119,8 +120,11 @@ impl Tally for Totals {
     }
 
     fn chunk(&mut self, stream: StreamId, _: &Labels, blocks: &[BlockExtent]) -> Result<(), QueryError> {
-        if self.streams.len() >= STREAMS_MAX && !self.streams.contains(&stream) {
-            return Err(QueryError::TooManyStreams);
+        if self.streams.len() >= COUNTED_MAX && !self.streams.contains(&stream) {
+            let why = format!(
+                "more than {COUNTED_MAX} streams are not counted; add matchers, or shorten the time range"
+            );
+            return Err(QueryError::Bad(why));
         }
         self.streams.insert(stream);
         self.chunks += 1;

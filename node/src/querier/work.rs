@@ -356,34 +356,8 @@ impl Work {
                 counted.map_err(|error| Unreadable(format!("a block in memory is damaged: {error}")))?;
             }
             [(Source::Packed(chunk), range)] => {
-                let of_chunk = chunk.chunk.blocks.get(range.clone()).unwrap_or_default();
-                let is_whole = |block: &BlockRecord| edges.only(block.first_ts, block.last_ts).is_some();
-                if of_chunk.iter().all(is_whole) {
-                    for block in of_chunk {
-                        scanner.count_whole((block.first_ts, block.last_ts), block.entries, edges, add);
-                    }
-                    return Ok(());
-                }
-                let source = local_or(packs, chunk, fetched.first())?;
-                let (entry, columns) =
-                    columns(chunk, &source).map_err(|error| unreadable(chunk, with_causes(&error)))?;
-                for n in range.clone() {
-                    let (Some(block), Some(column)) = (entry.blocks.get(n), entry.column_range(n)) else {
-                        break;
-                    };
-                    let header = BlockHeader {
-                        inner_newlines: false,
-                        unsorted_source: false,
-                        unit: TimeUnit::default(),
-                        member_length: block.member_bytes,
-                        entries: block.entries,
-                        first: block.first,
-                        last: block.last,
-                        stream: self.stream.id,
-                    };
-                    let counted = scanner.count_entries(&header, &columns[column], edges, add);
-                    counted.map_err(|error| unreadable(chunk, error))?;
-                }
+                let source = || local_or(packs, chunk, fetched.first());
+                count_packed((self.stream.id, chunk), range.clone(), source, scanner, edges, add)?;
             }
             _ => overlap::count(self.blocks(packs, fetched)?, scanner, edges, add).map_err(unmerged)?,
         }
@@ -453,7 +427,47 @@ impl Work {
     }
 }
 
-fn local_or(
+/// Counts the entries of blocks of a stream's chunk between edges; `source` is asked for only if an edge cuts one.
+pub(super) fn count_packed(
+    (stream, chunk): (StreamId, &PackedChunk),
+    range: Range<usize>,
+    source: impl FnOnce() -> Result<ChunkSource, Unreadable>,
+    scanner: &mut Scanner,
+    edges: &Edges<'_>,
+    add: &mut dyn FnMut(usize, u64),
+) -> Result<(), Unreadable> {
+    let of_chunk = chunk.chunk.blocks.get(range.clone()).unwrap_or_default();
+    let is_whole = |block: &BlockRecord| edges.only(block.first_ts, block.last_ts).is_some();
+    if of_chunk.iter().all(is_whole) {
+        for block in of_chunk {
+            scanner.count_whole((block.first_ts, block.last_ts), block.entries, edges, add);
+        }
+        return Ok(());
+    }
+
+    let (entry, columns) =
+        columns(chunk, &source()?).map_err(|error| unreadable(chunk, with_causes(&error)))?;
+    for n in range {
+        let (Some(block), Some(column)) = (entry.blocks.get(n), entry.column_range(n)) else {
+            break;
+        };
+        let header = BlockHeader {
+            inner_newlines: false,
+            unsorted_source: false,
+            unit: TimeUnit::default(),
+            member_length: block.member_bytes,
+            entries: block.entries,
+            first: block.first,
+            last: block.last,
+            stream,
+        };
+        let counted = scanner.count_entries(&header, &columns[column], edges, add);
+        counted.map_err(|error| unreadable(chunk, error))?;
+    }
+    Ok(())
+}
+
+pub(super) fn local_or(
     packs: &Packs,
     chunk: &PackedChunk,
     fetched: Option<&Option<ChunkSource>>,

@@ -1,7 +1,5 @@
 //! The chunks of a day: where each lies in its pack, and what a query must know to pass it over.
 
-use std::ops::Bound;
-
 use bincode::{Decode, Encode};
 use heed::{RoTxn, RwTxn};
 
@@ -170,54 +168,6 @@ pub(super) fn of_stream(
     Ok(chunks)
 }
 
-/// Entries that are passed over before a seek is cheaper.
-const PASSED_OVER_MAX: u32 = 16;
-
-/// The chunks of streams, whose ids ascend, that overlap a range of time (both ends included), each with the place of its
-/// stream among the ids. One walk for all: where streams are many and quiet, a seek for each would take longer than all else.
-pub(super) fn of_streams(
-    table: Table,
-    txn: &RoTxn<'_>,
-    tenant: &str,
-    ids: &[StreamId],
-    (first_ts, last_ts): (i64, i64),
-    mut on_chunk: impl FnMut(usize, ChunkRecord),
-) -> Result<(), IndexError> {
-    let prefix = Key::of(tenant)?;
-    let mut at = 0;
-    'seek: while at < ids.len() {
-        let from = Key::of(tenant)?.stream(ids[at]);
-        let range = (Bound::Included(from.as_bytes()), Bound::Unbounded);
-        let mut passed_over = 0;
-        for entry in table.range(txn, &range)? {
-            let (key, value) = entry?;
-            let rest = key.strip_prefix(prefix.as_bytes());
-            let Some((id, rest)) = rest.and_then(|rest| rest.split_first_chunk()) else { return Ok(()) };
-            let id = StreamId(u128::from_be_bytes(*id));
-            while ids.get(at).is_some_and(|wanted| *wanted < id) {
-                at += 1;
-            }
-            let Some(wanted) = ids.get(at) else { return Ok(()) };
-            let begins = rest.first_chunk().map_or(i64::MIN, |time| unordered(*time));
-            if *wanted == id && begins <= last_ts {
-                let chunk = decode(key, value)?;
-                if chunk.last_ts >= first_ts {
-                    on_chunk(at, chunk);
-                }
-                passed_over = 0;
-                continue;
-            }
-            at += usize::from(*wanted == id);
-            passed_over += 1;
-            if passed_over > PASSED_OVER_MAX {
-                continue 'seek;
-            }
-        }
-        return Ok(());
-    }
-    Ok(())
-}
-
 pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<ChunkRecord, IndexError> {
     let tail: &[u8; KEY_TAIL_BYTES] = key.last_chunk().ok_or_else(|| IndexError::Corrupt {
         what: "chunk key",
@@ -243,11 +193,12 @@ mod tests {
     use proptest::collection::vec;
     use proptest::prelude::{any, prop_assert_eq, proptest};
 
-    use super::{BlockRecord, ChunkRecord, ChunkValue, Extent, decode, of_stream, of_streams, put};
+    use super::{BlockRecord, ChunkRecord, ChunkValue, Extent, decode, of_stream, put};
     use crate::entry::Digest;
     use crate::index::codec::tests::{check, check_junk};
     use crate::index::env::Env;
     use crate::index::packs::PackId;
+    use crate::index::{ChunkWalk, TimeRange};
     use crate::stream::StreamId;
 
     proptest! {
@@ -315,8 +266,9 @@ mod tests {
             let to = from + span;
             let (walked, each) = env.read(|tables, txn| {
                 let (mut walked, mut each) = (Vec::new(), Vec::new());
-                of_streams(tables.chunks, txn, "t", &ids, (from, to), |at, chunk| walked.push((at, chunk)))?;
+                let mut walk = ChunkWalk::new(tables.chunks, txn, "t", TimeRange { first: from, last: to }, None);
                 for (at, id) in ids.iter().enumerate() {
+                    walked.extend(walk.of(*id)?.map(|chunk| (at, chunk)));
                     let chunks = of_stream(tables.chunks, txn, "t", *id, from, to)?;
                     each.extend(chunks.into_iter().map(|chunk| (at, chunk)));
                 }

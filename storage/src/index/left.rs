@@ -12,9 +12,15 @@ use crate::stream::StreamId;
 
 /// The chunks of a tenant's day that may hold what is sought, by stream.
 #[derive(Debug)]
-pub struct Left(pub(super) Vec<(Place, PackId)>);
+pub struct Left(Vec<(Place, PackId)>);
 
 impl Left {
+    /// Those of one stream, by first timestamp.
+    pub(super) fn of(&self, stream: StreamId) -> impl Iterator<Item = &(Place, PackId)> {
+        let from = self.0.partition_point(|(place, _)| place.stream < stream);
+        self.0[from..].iter().take_while(move |(place, _)| place.stream == stream)
+    }
+
     /// Their streams, ascending.
     pub(super) fn streams(&self) -> Vec<StreamId> {
         self.0

@@ -51,6 +51,7 @@ mod summary;
 #[cfg(test)]
 mod tests;
 mod verify;
+mod walk;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -69,8 +70,9 @@ pub use self::matcher::{Matcher, Test};
 pub use self::packs::{PackId, PackRecord, PackState};
 pub use self::reach::{Arcs, difference, holds, intersection};
 pub use self::sidecars::{NewSidecar, Sidecar, Sidecars};
-pub use self::snapshot::Snapshot;
-pub use self::streams::StreamRecord;
+pub use self::snapshot::{Among, Snapshot};
+pub use self::streams::{StreamRecord, StreamRef};
+pub use self::walk::ChunkWalk;
 
 /// A span of time in nanoseconds since 1970-01-01 UTC, both ends included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

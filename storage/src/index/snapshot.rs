@@ -13,7 +13,8 @@ use super::left::{self, Left};
 use super::matcher::{Matcher, NARROW_ABOVE, all_match, candidates, narrow};
 use super::packs::{self, PackId, PackRecord};
 use super::sidecars::Sidecars;
-use super::streams::{self, StreamRecord, StreamValue};
+use super::streams::{self, StreamRecord, StreamRef, StreamValue};
+use super::walk::ChunkWalk;
 use super::{IndexError, TimeRange, codec, flushed, postings};
 use crate::scan::LineFilter;
 use crate::stream::StreamId;
@@ -25,6 +26,18 @@ pub struct Snapshot<'t> {
     pub(super) txn: &'t RoTxn<'t>,
     pub(super) sidecars: &'t Sidecars,
 }
+
+/// Streams that are looked at.
+#[derive(Clone, Debug)]
+pub enum Among {
+    /// These, which ascend: each is looked up.
+    Ids(Vec<StreamId>),
+    /// All of a range, in one walk: quicker where most are wanted.
+    Range(RangeInclusive<StreamId>),
+}
+
+/// Postings are read several times as fast as a stream is looked up: so many of them for one.
+const POSTINGS_PER_LOOK_UP: u64 = 16;
 
 impl Snapshot<'_> {
     /// The streams that meet all conditions and may have chunks in the range, by id.
@@ -38,55 +51,88 @@ impl Snapshot<'_> {
         range: TimeRange,
         limit: usize,
     ) -> Result<Vec<StreamRecord>, IndexError> {
-        self.select_left(tenant, matchers, range, None, limit)
-    }
-
-    /// As [`Self::select`], of the streams that filters have left.
-    ///
-    /// # Errors
-    /// [`IndexError::TooMany`] when there are more than `limit`.
-    pub fn select_left(
-        &self,
-        tenant: &str,
-        matchers: &[Matcher],
-        range: TimeRange,
-        left: Option<&Left>,
-        limit: usize,
-    ) -> Result<Vec<StreamRecord>, IndexError> {
         let mut selected = Vec::new();
-        self.each_left(tenant, matchers, range, left, |id, stream| {
+        self.each(tenant, matchers, range, |stream| {
             if selected.len() == limit {
                 return Err(IndexError::TooMany { what: "streams", limit });
             }
-            selected.push(stream.into_record(id));
+            selected.push(stream.into_record());
             Ok(())
         })?;
         Ok(selected)
     }
 
-    /// Visits those streams of a range of ids that [`Self::select`] would give. It looks at each and asks no postings, which is
-    /// quicker where most are wanted.
+    /// Visits the streams that [`Self::select`] would give, however many.
+    ///
+    /// # Errors
+    /// The index cannot be read, or those of the visitor.
+    pub fn each(
+        &self,
+        tenant: &str,
+        matchers: &[Matcher],
+        range: TimeRange,
+        mut on_stream: impl FnMut(StreamRef<'_>) -> Result<(), IndexError>,
+    ) -> Result<(), IndexError> {
+        self.scan(
+            tenant,
+            matchers,
+            range,
+            &Among::Ids(self.candidates(tenant, matchers, None)?),
+            &mut on_stream,
+        )
+    }
+
+    /// Ids, ascending, among which are those of all streams that meet the conditions and of which filters have left a chunk.
     ///
     /// # Errors
     /// The index cannot be read.
+    pub fn candidates(
+        &self,
+        tenant: &str,
+        matchers: &[Matcher],
+        left: Option<&Left>,
+    ) -> Result<Vec<StreamId>, IndexError> {
+        let mut ids = left.map(Left::streams);
+        let few = (self.stream_count()? / POSTINGS_PER_LOOK_UP).max(NARROW_ABOVE as u64);
+        if ids.as_ref().is_none_or(|ids| ids.len() as u64 > few) {
+            narrow(&mut ids, candidates(&self.tables, self.txn, tenant, matchers)?);
+        }
+        Ok(ids.unwrap_or_default())
+    }
+
+    /// Visits, by id, those of some streams that meet all conditions and may have chunks in the range.
+    ///
+    /// # Errors
+    /// The index cannot be read, or those of the visitor.
     pub fn scan(
         &self,
         tenant: &str,
         matchers: &[Matcher],
         range: TimeRange,
-        ids: &RangeInclusive<StreamId>,
-        on_stream: &mut dyn FnMut(StreamRecord),
+        among: &Among,
+        on_stream: &mut dyn FnMut(StreamRef<'_>) -> Result<(), IndexError>,
     ) -> Result<(), IndexError> {
-        let (first, last) = (Key::of(tenant)?.stream(*ids.start()), Key::of(tenant)?.stream(*ids.end()));
-        let keys = (Bound::Included(first.as_bytes()), Bound::Included(last.as_bytes()));
-        for entry in self.tables.streams.range(self.txn, &keys)? {
-            let (key, value) = entry?;
-            let stream: StreamValue<'_> = codec::decode(value)?;
-            if stream.overlaps(range.first, range.last) && all_match(matchers, &stream) {
-                on_stream(stream.into_record(streams::id_at_end(key)?));
+        let mut visit = |id, value: StreamValue<'_>| match value.overlaps(range.first, range.last)
+            && all_match(matchers, &value)
+        {
+            true => on_stream(StreamRef { id, value }),
+            false => Ok(()),
+        };
+        match among {
+            Among::Ids(ids) => ids.iter().try_for_each(|id| {
+                streams::get(self.tables.streams, self.txn, tenant, *id)?
+                    .map_or(Ok(()), |value| visit(*id, value))
+            }),
+            Among::Range(ids) => {
+                let (first, last) =
+                    (Key::of(tenant)?.stream(*ids.start()), Key::of(tenant)?.stream(*ids.end()));
+                let keys = (Bound::Included(first.as_bytes()), Bound::Included(last.as_bytes()));
+                self.tables.streams.range(self.txn, &keys)?.try_for_each(|entry| {
+                    let (key, value) = entry?;
+                    visit(streams::id_at_end(key)?, codec::decode(value)?)
+                })
             }
         }
-        Ok(())
     }
 
     /// Asks the filters that speak for many chunks at once; none if they rule little out. What they leave may hold
@@ -124,8 +170,11 @@ impl Snapshot<'_> {
         if matchers.is_empty() {
             postings::names(&self.tables, self.txn, tenant, &mut names)?;
         } else {
-            self.each(tenant, matchers, range, |_, stream| {
-                stream.labels.iter().try_for_each(|(name, _)| insert(&mut names, name, "label names", limit))
+            self.each(tenant, matchers, range, |stream| {
+                stream
+                    .labels()
+                    .iter()
+                    .try_for_each(|(name, _)| insert(&mut names, name, "label names", limit))
             })?;
         }
         match names.len() > limit {
@@ -151,7 +200,7 @@ impl Snapshot<'_> {
         if matchers.is_empty() {
             postings::each_value(&self.tables, self.txn, tenant, name, |value, _| take(value))?;
         } else {
-            self.each(tenant, matchers, range, |_, stream| stream.get(name).map_or(Ok(()), &mut take))?;
+            self.each(tenant, matchers, range, |stream| stream.value.get(name).map_or(Ok(()), &mut take))?;
         }
         Ok(values)
     }
@@ -166,43 +215,9 @@ impl Snapshot<'_> {
         chunks::of_stream(self.tables.chunks, self.txn, tenant, stream, range.first, range.last)
     }
 
-    /// The chunks of several streams, whose ids ascend, that overlap the range, each with the place of its stream among the
-    /// ids.
-    ///
-    /// # Errors
-    /// The index cannot be read.
-    pub fn chunks_of_all(
-        &self,
-        tenant: &str,
-        streams: &[StreamId],
-        range: TimeRange,
-        on_chunk: impl FnMut(usize, ChunkRecord),
-    ) -> Result<(), IndexError> {
-        chunks::of_streams(self.tables.chunks, self.txn, tenant, streams, (range.first, range.last), on_chunk)
-    }
-
-    /// As [`Self::chunks_of_all`], of the chunks that filters have left.
-    ///
-    /// # Errors
-    /// The index cannot be read.
-    pub fn chunks_left(
-        &self,
-        tenant: &str,
-        streams: &[StreamId],
-        range: TimeRange,
-        left: Option<&Left>,
-        mut on_chunk: impl FnMut(usize, ChunkRecord),
-    ) -> Result<(), IndexError> {
-        let Some(Left(left)) = left else { return self.chunks_of_all(tenant, streams, range, on_chunk) };
-        for (place, pack) in left {
-            if let Ok(at) = streams.binary_search(&place.stream)
-                && let Some(chunk) = chunks::get(self.tables.chunks, self.txn, tenant, *pack, place)?
-                && chunk.last_ts >= range.first
-            {
-                on_chunk(at, chunk);
-            }
-        }
-        Ok(())
+    /// Begins to ask for the chunks of many streams that overlap the range: all, or those that filters have left.
+    pub fn walk<'w>(&'w self, tenant: &'w str, range: TimeRange, left: Option<&'w Left>) -> ChunkWalk<'w> {
+        ChunkWalk::new(self.tables.chunks, self.txn, tenant, range, left)
     }
 
     /// A pack, by id.
@@ -280,40 +295,6 @@ impl Snapshot<'_> {
             chunks::decode(key, value)?;
         }
         packs::each(self.tables.packs, self.txn, |_, _| ())
-    }
-
-    fn each(
-        &self,
-        tenant: &str,
-        matchers: &[Matcher],
-        range: TimeRange,
-        on_stream: impl FnMut(StreamId, StreamValue<'_>) -> Result<(), IndexError>,
-    ) -> Result<(), IndexError> {
-        self.each_left(tenant, matchers, range, None, on_stream)
-    }
-
-    fn each_left(
-        &self,
-        tenant: &str,
-        matchers: &[Matcher],
-        range: TimeRange,
-        left: Option<&Left>,
-        mut on_stream: impl FnMut(StreamId, StreamValue<'_>) -> Result<(), IndexError>,
-    ) -> Result<(), IndexError> {
-        let mut ids = left.map(Left::streams);
-        if ids.as_ref().is_none_or(|ids| ids.len() > NARROW_ABOVE) {
-            narrow(&mut ids, candidates(&self.tables, self.txn, tenant, matchers)?);
-        }
-        for id in ids.unwrap_or_default() {
-            let stream = streams::get(self.tables.streams, self.txn, tenant, id)?;
-            let fits = |stream: &StreamValue<'_>| {
-                stream.overlaps(range.first, range.last) && all_match(matchers, stream)
-            };
-            if let Some(stream) = stream.filter(fits) {
-                on_stream(id, stream)?;
-            }
-        }
-        Ok(())
     }
 }
 

@@ -21,6 +21,26 @@ pub struct StreamRecord {
     pub last_ts: i64,
 }
 
+/// A stream where it lies in the index: no label is copied.
+#[derive(Debug)]
+pub struct StreamRef<'t> {
+    /// Names it.
+    pub id: StreamId,
+    pub(super) value: StreamValue<'t>,
+}
+
+impl StreamRef<'_> {
+    /// Names and values of its labels; names ascend.
+    pub fn labels(&self) -> &[(&str, &str)] {
+        &self.value.labels
+    }
+
+    /// A copy that outlives the snapshot.
+    pub fn into_record(self) -> StreamRecord {
+        self.value.into_record(self.id)
+    }
+}
+
 /// What is written; borrows, so that matching a stream that is passed over allocates next to nothing.
 #[derive(Debug, PartialEq, Encode, BorrowDecode)]
 pub(super) struct StreamValue<'a> {

@@ -1,0 +1,83 @@
+//! Holds flushes and queries of many quiet streams to what was pushed: more than one batch of a query, and one pack of a flush.
+
+use std::collections::BTreeMap;
+
+use grapevine_storage::testdata::Random;
+
+use crate::testbed::{Entry, SECOND, Testbed};
+
+const NOW: i64 = 1_700_000_000 * SECOND;
+const START: i64 = NOW - 1_000 * SECOND;
+const STREAMS: usize = 9_000;
+const STEP: i64 = 100 * SECOND;
+
+fn app(stream: usize) -> &'static str {
+    ["a", "b", "c"][stream % 3]
+}
+
+async fn push(bed: &Testbed, lines: &[(usize, i64)]) {
+    let pods: Vec<String> = (0..STREAMS).map(|n| n.to_string()).collect();
+    let labels: Vec<_> = (0..).zip(&pods).map(|(n, pod)| [("app", app(n)), ("pod", pod)]).collect();
+    let entry = |(stream, at): &(usize, i64)| (&labels[*stream][..], *at, "line".into(), Vec::new());
+    bed.push(&lines.iter().map(entry).collect::<Vec<Entry<'_>>>()).await;
+}
+
+/// Lines by app and step, as the node counts them and as they are.
+async fn assert_counted(bed: &Testbed, lines: &[(usize, i64)]) {
+    let mut expected: BTreeMap<(String, i64), u64> = BTreeMap::new();
+    for (stream, at) in lines.iter().filter(|(_, at)| *at > START + STEP) {
+        let step_end = (*at as u64).next_multiple_of(STEP as u64) as i64;
+        *expected.entry((app(*stream).to_owned(), step_end / SECOND)).or_default() += 1;
+    }
+    let (start, end) = ((START + 2 * STEP).to_string(), NOW.to_string());
+    let query = r#"sum by (app) (count_over_time({app=~".+"}[100s]))"#;
+    let asked = [("query", query), ("start", &start), ("end", &end), ("step", "100")];
+    let answer = bed.get("/loki/api/v1/query_range", &asked).await;
+    let mut counted = BTreeMap::new();
+    for series in answer["data"]["result"].as_array().unwrap() {
+        for point in series["values"].as_array().unwrap() {
+            let place =
+                (series["metric"]["app"].as_str().unwrap().to_owned(), point[0].as_f64().unwrap() as i64);
+            counted.insert(place, point[1].as_str().unwrap().parse().unwrap());
+        }
+    }
+    assert_eq!(counted, expected);
+    assert!(answer["warnings"].is_null(), "{}", answer["warnings"]);
+}
+
+#[tokio::test]
+async fn each_line_counts_once_in_its_step_wherever_it_lies_and_none_that_is_deleted() {
+    let (bed, mut random) = (Testbed::new(NOW, &[]).await, Random(1));
+    let mut at = |from: i64, seconds: u64| START + (from + random.below(seconds) as i64) * SECOND + 1;
+    // Some blocks lie within a step, some are cut by its end, some lie before the first.
+    let mut lines: Vec<_> = (0..STREAMS).flat_map(|n| [(n, at(0, 250)), (n, at(250, 250))]).collect();
+    lines.retain(|(stream, at)| stream % 2 == 0 || *at < START + 250 * SECOND);
+    push(&bed, &lines).await;
+    bed.flush().await;
+    assert!(bed.node.ingester.heads().is_empty());
+    assert_counted(&bed, &lines).await;
+
+    // Later chunks, and lines that come again: into a pack, and into heads.
+    let later: Vec<_> = (0..STREAMS).step_by(7).map(|n| (n, at(600, 300))).collect();
+    let again = |every| lines.iter().copied().filter(move |(stream, _)| stream % every == 0);
+    push(&bed, &again(11).chain(later.iter().copied()).collect::<Vec<_>>()).await;
+    bed.flush().await;
+    push(&bed, &again(13).collect::<Vec<_>>()).await;
+    lines.extend(later);
+    assert_counted(&bed, &lines).await;
+
+    bed.node.deletes.create("fake", r#"{pod="14"}"#, 0, NOW).await.unwrap();
+    lines.retain(|(stream, _)| *stream != 14);
+    assert_counted(&bed, &lines).await;
+}
+
+#[tokio::test]
+async fn a_pack_that_is_gone_is_named_where_its_streams_are_counted_in_place() {
+    let bed = Testbed::new(NOW, &[]).await;
+    push(&bed, &Vec::from_iter((0..2_000).flat_map(|n| [(n, START + 1), (n, NOW - 1)]))).await;
+    bed.flush().await;
+    bed.lose_packs();
+    let asked = [("query", r#"sum(count_over_time({app=~".+"}[100s]))"#)];
+    let answer = bed.get("/loki/api/v1/query", &asked).await;
+    assert!(answer["warnings"].to_string().contains("its lines are missing"), "{answer}");
+}
