@@ -33,7 +33,12 @@ use crate::workers::worker::Worker;
 /// Packs below this are small: reading one costs more in requests than in bytes.
 const SMALL_BYTES: u64 = 64 << 20;
 /// What goes into one merged pack at most.
-const MERGED_BYTES_MAX: u64 = 256 << 20;
+pub(super) const MERGED_BYTES_MAX: u64 = 256 << 20;
+/// The same in chunks: one transaction puts them all in the place of others, with some kilobytes of memory for each.
+const MERGED_CHUNKS_MAX: u32 = 64 << 10;
+/// The first two while a day is written. What is merged then stays small, and so is packed harder once the day is over.
+const HOT_SMALL_BYTES: u64 = SMALL_BYTES / 4;
+const HOT_MERGED_BYTES_MAX: u64 = SMALL_BYTES - HOT_SMALL_BYTES;
 /// Small packs that gather before a day that is still written to is merged.
 const SMALL_PACKS_MIN: usize = 8;
 /// How long after its end a day is taken to be written: heads flush by age before.
@@ -65,7 +70,7 @@ pub fn plan(packs: Vec<Candidate>, day_is_over: bool) -> Vec<Batch> {
     for pack in shipped {
         if is_mostly_expired(&pack) {
             batches.push(vec![pack]);
-        } else if pack.record.bytes < SMALL_BYTES {
+        } else if pack.record.bytes < if day_is_over { SMALL_BYTES } else { HOT_SMALL_BYTES } {
             by_tenant.entry(pack.record.tenant.clone()).or_default().push(pack);
         }
     }
@@ -74,7 +79,7 @@ pub fn plan(packs: Vec<Candidate>, day_is_over: bool) -> Vec<Batch> {
             small = without_the_large(small);
         }
         if small.len() >= if day_is_over { 2 } else { SMALL_PACKS_MIN } {
-            batches.extend(runs(small));
+            batches.extend(runs(small, if day_is_over { MERGED_BYTES_MAX } else { HOT_MERGED_BYTES_MAX }));
         }
     }
     batches
@@ -103,15 +108,16 @@ fn without_the_large(mut packs: Vec<Candidate>) -> Vec<Candidate> {
     packs
 }
 
-/// Cuts packs, in order of arrival, into runs that fit one pack; a run of one is left as it is.
-pub(super) fn runs(mut packs: Vec<Candidate>) -> Vec<Batch> {
+/// Cuts packs, in order of arrival, into runs of so many bytes at most; a run of one is left as it is.
+pub(super) fn runs(mut packs: Vec<Candidate>, bytes_max: u64) -> Vec<Batch> {
     packs.sort_by_key(|pack| (pack.record.arrival, pack.record.first_ts, pack.id));
     let mut runs: Vec<Batch> = Vec::new();
-    let mut bytes = u64::MAX;
+    let (mut bytes, mut chunks) = (u64::MAX, 0_u32);
     for pack in packs {
-        bytes = bytes.saturating_add(pack.record.bytes);
-        if bytes > MERGED_BYTES_MAX {
-            bytes = pack.record.bytes;
+        (bytes, chunks) =
+            (bytes.saturating_add(pack.record.bytes), chunks.saturating_add(pack.record.chunks));
+        if bytes > bytes_max || chunks > MERGED_CHUNKS_MAX {
+            (bytes, chunks) = (pack.record.bytes, pack.record.chunks);
             runs.push(Vec::new());
         }
         runs.last_mut().expect("the first pack starts a run").push(pack);
@@ -302,9 +308,12 @@ fn candidates(day: &DayIndex, sees_all: bool) -> Result<Vec<Candidate>, IndexErr
     day.read(|snapshot| {
         let mut packs = Vec::new();
         for (id, record) in snapshot.packs()? {
-            let contents = snapshot.contents(id)?;
-            let live_bytes = contents.iter().map(|(_, bytes)| bytes).sum();
-            let streams: BTreeSet<StreamId> = contents.into_iter().map(|(stream, _)| stream).collect();
+            let places = snapshot.places(id)?;
+            let live_bytes = match sees_all && places.len() < record.chunks as usize {
+                true => snapshot.contents(id)?.iter().map(|(_, bytes)| bytes).sum(),
+                false => record.footer().columns_start,
+            };
+            let streams: BTreeSet<StreamId> = places.into_iter().map(|(stream, _)| stream).collect();
             if !streams.is_empty() || !sees_all {
                 packs.push(Candidate { id, record, streams, live_bytes });
             }
@@ -360,7 +369,22 @@ pub(super) mod tests {
         check((1..=7).map(|id| pack(id, "a", 1)).collect(), false, &[]);
         let packs = |large| (1..=8).map(|id| pack(id, "a", 1)).chain([pack(9, "a", large)]).collect();
         check(packs(1), false, &[&[1, 2, 3, 4, 5, 6, 7, 8, 9]]);
-        check(packs(20), false, &[&[1, 2, 3, 4, 5, 6, 7, 8]]);
+        check(packs(12), false, &[&[1, 2, 3, 4, 5, 6, 7, 8]]);
+    }
+
+    #[test]
+    fn packs_of_many_streams_are_merged_few_at_a_time() {
+        let of_many = |id| {
+            let pack = pack(id, "a", 1);
+            Candidate { record: PackRecord { chunks: 30_000, ..pack.record }, ..pack }
+        };
+        check((1..=5).map(of_many).collect(), true, &[&[1, 2], &[3, 4]]);
+    }
+
+    #[test]
+    fn what_is_merged_while_a_day_is_written_stays_small_enough_to_be_packed_harder_later() {
+        check((1..=8).map(|id| pack(id, "a", 32)).collect(), false, &[]);
+        check((1..=8).map(|id| pack(id, "a", 12)).collect(), false, &[&[1, 2, 3, 4], &[5, 6, 7, 8]]);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use grapevine_storage::atom::PushSet;
 use grapevine_storage::index::{Cover, Day, DayIndex, IndexError, KnownCover, PackId, PackState};
 use grapevine_storage::stream::StreamId;
 
-use super::compact::{Batch, Candidate, Merger, runs};
+use super::compact::{Batch, Candidate, MERGED_BYTES_MAX, Merger, runs};
 use crate::exec::{Lane, lock};
 
 /// Pairs of packs that hold the same pushes, and the first stream of which they do.
@@ -114,7 +114,7 @@ fn batches(packs: &[Candidate], pairs: impl Iterator<Item = [PackId; 2]>) -> Vec
     let is_ready = |pack: &&Candidate| pack.record.state == PackState::Shipped;
     let of =
         |group: BTreeSet<PackId>| packs.iter().filter(is_ready).filter(move |pack| group.contains(&pack.id));
-    groups.into_iter().flat_map(|group| runs(of(group).cloned().collect())).collect()
+    groups.into_iter().flat_map(|group| runs(of(group).cloned().collect(), MERGED_BYTES_MAX)).collect()
 }
 
 #[cfg(test)]
