@@ -3,6 +3,7 @@
 //! One binary, every node the same. `ARCHITECTURE.md` follows a line and a query through these modules.
 
 pub mod access;
+mod allocator;
 pub mod api;
 pub mod capacity;
 pub mod cli;

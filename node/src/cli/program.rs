@@ -15,23 +15,9 @@ use clap::Parser;
 /// Threads that blocking work may use: the lanes bound it far below.
 const BLOCKING_THREADS_MAX: usize = 64;
 
-/// Arenas of glibc's allocator. Blocks are filled on one thread and freed on another; with an arena a thread, as is
-/// the default, each keeps what the others gave back (measured while ingesting: 225 MiB resident against 133, and
-/// 4 % more CPU).
-#[cfg(target_env = "gnu")]
-fn bound_arenas() {
-    const ARENAS_MAX: libc::c_int = 2;
-    // SAFETY: sets a number in the allocator before any other thread exists.
-    unsafe { libc::mallopt(libc::M_ARENA_MAX, ARENAS_MAX) };
-}
-
-/// Other allocators have no such setting.
-#[cfg(not(target_env = "gnu"))]
-fn bound_arenas() {}
-
 /// All that the `grapevine` binary does. To be called before any thread is started.
 pub fn main() -> ExitCode {
-    bound_arenas();
+    crate::allocator::set_up();
     let arguments: Vec<String> =
         std::env::args_os().map(|text| text.to_string_lossy().into_owned()).collect();
     if let Some(exit) = help::page(&arguments) {

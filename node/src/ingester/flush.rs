@@ -45,10 +45,11 @@ pub struct Flusher {
 }
 
 /// Streams that go into one pack at most. A flush holds about a kilobyte for each while it writes and indexes them.
-const PACK_STREAMS_MAX: usize = 16 << 10;
+pub(super) const PACK_STREAMS_MAX: usize = 8 << 10;
 
-/// Heads that one turn on the lane seals.
+/// Heads that one turn on the lane seals, at least; of many, which then hold little each, so many turns are made.
 const TURN_HEADS: usize = 32;
+const TURNS_MAX: usize = 32;
 
 /// A head of one tenant and day, and how much of it is to be packed.
 struct Due {
@@ -104,14 +105,16 @@ impl Flusher {
     async fn prepare(&self, heads: &[Due]) {
         let wanted = heads.iter().filter(|due| due.extent >= Extent::SealedBlocks);
         let wanted: Vec<_> = wanted.map(|due| (due.head.clone(), due.extent)).collect();
-        let turns: Vec<_> =
-            wanted.chunks(TURN_HEADS).map(|heads| self.seals.prepare(heads.to_vec())).collect();
+        let turns: Vec<_> = wanted
+            .chunks(TURN_HEADS.max(wanted.len() / TURNS_MAX))
+            .map(|heads| self.seals.prepare(heads.to_vec()))
+            .collect();
         stream::iter(turns).buffer_unordered(self.exec.parallelism()).collect::<()>().await;
     }
 
     /// One pack of one tenant and day.
-    async fn pack(&self, tenant: &Arc<str>, day: Day, taken: Vec<Taken>) -> anyhow::Result<()> {
-        let streams = taken.iter().map(Taken::streams).collect();
+    async fn pack(&self, tenant: &Arc<str>, day: Day, mut taken: Vec<Taken>) -> anyhow::Result<()> {
+        let streams = taken.iter_mut().map(Taken::streams).collect();
         let covering = self.covering(&taken);
         let done = match self.spool(tenant, day, streams).await {
             Ok(written) => self.index(tenant, day, written, covering).await,
@@ -158,7 +161,10 @@ impl Flusher {
         let measure =
             |chunk: &ChunkEntry| (chunk.size(), chunk.blocks.len(), now.saturating_sub(chunk.first()));
         let chunks: Vec<_> = summary.directory.chunks().map(measure).collect();
-        let (pack, covered) = (PackId(summary.content_hash), covering.clone());
+        let (pack, covered) = (
+            PackId(summary.content_hash),
+            Covering { log: Vec::new(), pushes: covering.pushes.clone(), ..covering },
+        );
         let commit = move || {
             super::records::commit(&index, &owner, day, &summary, covering)?;
             let index = index.day_or_create(day)?;
@@ -184,9 +190,9 @@ impl Flusher {
 }
 
 impl Taken {
-    fn streams(&self) -> StreamChunks {
+    fn streams(&mut self) -> StreamChunks {
         let Head { id, labels, .. } = &*self.head;
-        StreamChunks { id: *id, labels: labels.clone(), chunks: self.flushing.chunks.clone() }
+        StreamChunks { id: *id, labels: labels.clone(), chunks: std::mem::take(&mut self.flushing.chunks) }
     }
 
     fn bytes(&self) -> u64 {

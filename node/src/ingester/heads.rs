@@ -253,6 +253,16 @@ impl Heads {
         self.len() == 0
     }
 
+    /// Removes those of some heads that hold nothing.
+    pub(super) fn retire(&self, keys: &[HeadKey]) {
+        for key in keys {
+            let mut heads = self.heads.write().expect(POISON);
+            if heads.get(key).is_some_and(|head| head.retire_if_empty()) {
+                heads.remove(key);
+            }
+        }
+    }
+
     /// Removes the heads that hold nothing.
     pub fn retire_empty(&self) {
         self.heads.write().expect(POISON).retain(|_, head| !head.retire_if_empty());

@@ -7,6 +7,7 @@
 //! Two loops drive it: one appends, one looks at the policy and flushes. Both are thin; what decides is in
 //! [`policy`], what keeps in `storage`.
 
+mod backpressure;
 pub mod covered;
 pub mod duty;
 pub mod flush;
@@ -27,6 +28,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
+use futures_util::{StreamExt, stream};
 use grapevine_storage::atom::{PushId, PushSet};
 use grapevine_storage::head::Head;
 use grapevine_storage::index::Index;
@@ -35,16 +37,18 @@ use grapevine_storage::wal::{self, Mark, WalId};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
+use self::backpressure::Backpressure;
 use self::covered::Covered;
 use self::duty::Duty;
-use self::flush::Flusher;
+use self::flush::{Flusher, PACK_STREAMS_MAX};
 use self::followers::Followers;
 use self::heads::{HeadKey, Heads};
 use self::log::{AppendError, GROUP_MAX, Kept, Log, LogSize, Pending};
-use self::policy::{Extent, FlushLimits, HeadStats, decide};
+use self::policy::{Extent, FlushLimits, HeadStats, decide, heads_allowed};
 use self::seal::SealQueue;
 use self::ship::Shipper;
 use self::spool::Spool;
+use crate::allocator;
 use crate::env::Env;
 use crate::exec::Lane;
 use crate::metrics::Metrics;
@@ -62,6 +66,8 @@ const LONG_LOOK: Duration = Duration::from_millis(10);
 const LOOK_REST: u32 = 9;
 /// Open blocks that are sealed in one turn: where there is not room for all, they may be many and small.
 const SEALED_TOGETHER: usize = 16;
+/// Packs of one flush that are under way at once.
+const PACKS_AT_ONCE: usize = 2;
 
 /// What an ingester is told.
 #[derive(Clone, Copy, Debug)]
@@ -93,6 +99,7 @@ pub struct Ingester {
     look: Notify,
     /// Held for as long as a flush runs.
     flushing: tokio::sync::Mutex<()>,
+    backpressure: Backpressure,
     started: Instant,
 }
 
@@ -172,6 +179,7 @@ impl Ingester {
             duty,
             look,
             flushing,
+            backpressure: Backpressure::new(),
             started,
         });
         // Who asks at once must not be told that there is nothing.
@@ -266,10 +274,37 @@ impl Ingester {
     /// Flushes so much of each head; `all` says that it is everything, so that the log can be emptied.
     async fn flush(&self, heads: Vec<(HeadKey, Arc<Head>, Extent)>, all: bool) -> anyhow::Result<()> {
         let _one_at_a_time = self.flushing.lock().await;
-        let flushed = self.flusher.flush(heads).await;
+        let flushed = match heads.len() > PACK_STREAMS_MAX {
+            true => self.flush_many(heads).await,
+            false => self.flusher.flush(heads).await,
+        };
         self.heads.retire_empty();
         self.reclaim(all).await;
         self.shipper.wake();
+        flushed
+    }
+
+    /// Flushes more heads than fit a pack. One pack is compressed while another is indexed, and the memory of its heads is
+    /// free before the last is done.
+    async fn flush_many(&self, heads: Vec<(HeadKey, Arc<Head>, Extent)>) -> anyhow::Result<()> {
+        let mut heads = heads.into_iter().peekable();
+        let packs = std::iter::from_fn(move || {
+            heads.peek()?;
+            Some(self.flush_and_retire(heads.by_ref().take(PACK_STREAMS_MAX).collect()))
+        });
+        let flushed: Vec<_> = stream::iter(packs).buffer_unordered(PACKS_AT_ONCE).collect().await;
+        flushed.into_iter().collect()
+    }
+
+    async fn flush_and_retire(&self, heads: Vec<(HeadKey, Arc<Head>, Extent)>) -> anyhow::Result<()> {
+        let (all, keys) = (self.heads.clone(), Vec::from_iter(heads.iter().map(|(key, ..)| key.clone())));
+        let flushed = self.flusher.flush(heads).await;
+        let retire = move || {
+            all.retire(&keys);
+            allocator::give_back();
+        };
+        self.env.exec.run(Lane::Disk, retire).await;
+        self.backpressure.on_retired();
         flushed
     }
 
@@ -308,6 +343,8 @@ impl Ingester {
         let began = Instant::now();
         let Survey { heads, stats, log } = self.survey().await;
         let took = began.elapsed();
+        let of_others = stats.iter().filter(|head| !head.is_ours).count();
+        let _bound = self.backpressure.bound(heads_allowed(&self.options.flush).saturating_add(of_others));
         // What was left to another node until now, which has gone.
         let in_cluster = self.duty.names_pushes();
         for ((_, head), stats) in heads.iter().zip(&stats).filter(|_| in_cluster) {
@@ -324,7 +361,10 @@ impl Ingester {
                 let (key, head) = heads[*n].clone();
                 (key, head, *extent)
             });
-            if let Err(error) = self.flush(wanted.collect(), false).await {
+            let wanted = wanted.collect();
+            // Else no head would be freed before the last is packed.
+            drop((heads, stats, decision));
+            if let Err(error) = self.flush(wanted, false).await {
                 tracing::error!(
                     error = format!("{error:#}"),
                     "a flush failed; what it took stays in memory and in the log"
@@ -385,6 +425,7 @@ async fn append_all(ingester: &Ingester, mut queue: mpsc::Receiver<Pending>) {
         for head in full.into_iter().filter(|head| ingester.duty.packs(head.id)) {
             ingester.seals.push(head).await;
         }
+        ingester.backpressure.wait(|| ingester.heads.len()).await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! Decides what leaves the heads, and when: the flush policy.
 //!
-//! Four things make a head give up what it holds: compressed blocks that fill their budget, open text that
-//! fills its own, a log that would grow too long to replay, and age. A decider: it sees numbers and says what
+//! Five things make a head give up what it holds: compressed blocks that fill their budget, open text that
+//! fills its own, a log that would grow too long to replay, too many heads, and age. A decider: it sees numbers and says what
 //! is to be done; the flusher does it.
 
 use std::time::Duration;
@@ -76,12 +76,17 @@ const OPEN_TARGET_QUARTERS: u64 = 3;
 /// How many times as long as its own heads a node keeps those that another should have packed.
 const PATIENCE: u32 = 2;
 
+/// A head takes a kilobyte however little it holds. There may be one for so many bytes of the budget for open text, and
+/// so many in any case; fewer would cut streams that go on into tiny chunks.
+const OPEN_BYTES_A_HEAD: u64 = 256;
+const HEADS_ALLOWED_MIN: usize = 1 << 16;
+
 /// Looks at all heads and decides. `wal_bytes` is the log's length, `newest_segment` the one being written.
 pub fn decide(limits: &FlushLimits, heads: &[HeadStats], wal_bytes: u64, newest_segment: u64) -> Decision {
     let mut extents: Vec<Option<Extent>> = vec![None; heads.len()];
     let mut want = |n: usize, extent: Extent| extents[n] = extents[n].max(Some(extent));
 
-    let ours: Vec<HeadStats> = heads.iter().filter(|head| head.is_ours).copied().collect();
+    let ours: Vec<&HeadStats> = heads.iter().filter(|head| head.is_ours).collect();
     if let Some(extent) = sealed_extent(limits, &ours) {
         for (n, head) in heads.iter().enumerate().filter(|(_, head)| head.is_ours) {
             let bytes =
@@ -93,7 +98,8 @@ pub fn decide(limits: &FlushLimits, heads: &[HeadStats], wal_bytes: u64, newest_
     }
     // Heads that are half as old go along, so that quiet streams leave in a few packs, not in one each.
     let is_old = |head: &HeadStats| head.age >= limits.age_max && !head.is_empty();
-    let one_is_old = ours.iter().any(is_old);
+    let age_due = ours.iter().copied().any(is_old).then_some(limits.age_max / 2);
+    let age_due = age_due.into_iter().chain(crowded_out(limits, &ours)).min();
     let segment_cut = |most: u64| (wal_bytes > most).then(|| segment_cut(heads, newest_segment));
     let (own_cut, any_cut) =
         (segment_cut(limits.wal_bytes_max), segment_cut(limits.wal_bytes_max * u64::from(PATIENCE)));
@@ -101,7 +107,7 @@ pub fn decide(limits: &FlushLimits, heads: &[HeadStats], wal_bytes: u64, newest_
         let cut = if head.is_ours { own_cut } else { any_cut };
         let pins_log = cut.is_some_and(|cut| head.oldest_segment <= cut);
         let is_due = match head.is_ours {
-            true => one_is_old && head.age >= limits.age_max / 2,
+            true => age_due.is_some_and(|due| head.age >= due),
             false => head.age >= limits.age_max * PATIENCE,
         };
         if pins_log || is_due {
@@ -114,8 +120,21 @@ pub fn decide(limits: &FlushLimits, heads: &[HeadStats], wal_bytes: u64, newest_
     Decision { seal, flush }
 }
 
+/// How many heads a node may have of the streams that it packs.
+pub(super) fn heads_allowed(limits: &FlushLimits) -> usize {
+    usize::try_from(limits.open_bytes_max / OPEN_BYTES_A_HEAD).unwrap_or(usize::MAX).max(HEADS_ALLOWED_MIN)
+}
+
+/// Where heads are too many, the age from which on they are the older half.
+fn crowded_out(limits: &FlushLimits, heads: &[&HeadStats]) -> Option<Duration> {
+    (heads.len() > heads_allowed(limits)).then(|| {
+        let mut ages: Vec<Duration> = heads.iter().map(|head| head.age).collect();
+        *ages.select_nth_unstable(heads.len() / 2).1
+    })
+}
+
 /// Full chunks alone if they are at least half of what is to go: they have the best filters.
-fn sealed_extent(limits: &FlushLimits, heads: &[HeadStats]) -> Option<Extent> {
+fn sealed_extent(limits: &FlushLimits, heads: &[&HeadStats]) -> Option<Extent> {
     let sealed: u64 = heads.iter().map(|h| h.sealed_bytes).sum();
     let complete: u64 = heads.iter().map(|h| h.complete_bytes).sum();
     match sealed >= limits.sealed_bytes_max {
@@ -207,6 +226,16 @@ mod tests {
     fn an_old_head_goes_whole_and_an_old_empty_one_not_at_all() {
         let old = HeadStats { age: Duration::from_secs(60), ..EMPTY };
         check(&[HeadStats { open_bytes: 1, ..old }, old], 0, &[], &[(0, Extent::Everything)]);
+    }
+
+    #[test]
+    fn of_too_many_heads_the_older_half_goes() {
+        let roomy = FlushLimits { open_bytes_max: 1 << 25, ..LIMITS };
+        let aged = |age| HeadStats { open_bytes: 1, age: Duration::from_micros(age), ..EMPTY };
+        let heads: Vec<HeadStats> = (0..=1 << 17).map(aged).collect();
+        assert_eq!(decide(&roomy, &heads[1..], 0, 9), Decision::default());
+        let older: Vec<_> = (1 << 16..=1 << 17).map(|n| (n, Extent::Everything)).collect();
+        assert!(decide(&roomy, &heads, 0, 9).flush == older);
     }
 
     #[test]

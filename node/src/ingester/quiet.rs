@@ -5,6 +5,7 @@
 use std::fs::File;
 
 use grapevine_storage::index::{DayIndex, PackId};
+use grapevine_storage::pack::reader::FixedFile;
 use grapevine_storage::pack::{PackReader, PackSummary, SharedFilter, shared_filters};
 
 use super::spool::Spool;
@@ -19,7 +20,8 @@ pub fn filters(spool: &Spool, object_key: &str, summary: &PackSummary) -> Vec<Sh
         return Vec::new();
     }
     let make = || {
-        let pack = PackReader::with_footer(File::open(spool.path(object_key))?, summary.footer);
+        let pack =
+            PackReader::with_footer(FixedFile::new(File::open(spool.path(object_key))?)?, summary.footer);
         Ok::<_, anyhow::Error>(shared_filters(&pack, &summary.directory)?)
     };
     make().unwrap_or_else(|error| {

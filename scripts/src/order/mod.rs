@@ -43,6 +43,7 @@ const ORDER: &[&str] = &[
     "pushdown",
     "env",
     "exec",
+    "allocator",
     "planted",
     "tls",
     "manual",

@@ -39,7 +39,6 @@ impl Head {
             return None;
         }
         state.complete(std::mem::take(&mut *building));
-        let state = &mut *state;
         let mut covered = covered.clone();
         covered.merge(&state.covered);
         let is_covered = |origin: &Origin| origin.is_covered(&covered);
@@ -53,7 +52,8 @@ impl Head {
         state.leaving.chunks = state.chunks.drain(..chunks).collect();
         state.leaving.blocks = state.full.drain(..blocks).collect();
         if open {
-            state.leaving.blocks.push(Arc::new(std::mem::take(&mut state.open)));
+            let block = Arc::new(std::mem::take(&mut state.open));
+            state.leaving.blocks.push(block);
         }
         state.leaving.parked = state.parked.drain(..parked).collect();
         state.parked_turn += 1;

@@ -9,17 +9,17 @@ mod extent;
 mod leaving;
 mod origin;
 mod parked;
+mod state;
 
-use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 pub use self::extent::{BlockExtent, HeadSize};
-use self::leaving::Leaving;
 use self::origin::Origin;
 pub use self::origin::{Coverage, Source};
 pub use self::parked::{Packed, Parcel};
 use self::parked::{Parked, unpack};
-use crate::atom::{PushId, PushSet};
+use self::state::State;
+use crate::atom::PushId;
 use crate::entry::EntryRef;
 use crate::pack::limits::BLOCK_TEXT_BYTES;
 use crate::pack::{Append, BlockText, ChunkBuilder, SealedBlock, SealedChunk, Sealer};
@@ -69,30 +69,6 @@ pub struct Head {
     building: Mutex<ChunkBuilder>,
     /// Held by whoever unpacks, so that no two do the same; always before `state`.
     unpacking: Mutex<()>,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    open: FullBlock,
-    /// Waiting for compression, the oldest first.
-    full: VecDeque<Arc<FullBlock>>,
-    /// What of the chunk being built is sealed already, for queries.
-    building_blocks: Vec<SealedBlock>,
-    building_origin: Origin,
-    chunks: Vec<KeptChunk>,
-    /// Taken by a flush that has not ended.
-    flushing: Vec<KeptChunk>,
-    leaving: Leaving,
-    /// As it came, behind all that is in blocks.
-    parked: VecDeque<Arc<Parked>>,
-    /// Counts how often the oldest of `parked` were taken away.
-    parked_turn: u64,
-    /// Pushes that others' packs hold, as the index knows, of which blocks here still have entries.
-    covered: PushSet,
-    /// The pushes of all that is here, once somebody has looked one up; none again when something leaves.
-    named: Option<PushSet>,
-    /// Removed from the map of heads: entries must go to another.
-    retired: bool,
 }
 
 /// What became of an append.
@@ -414,88 +390,6 @@ impl Drop for Appending<'_> {
     fn drop(&mut self) {
         self.note();
         self.state.open.text.trim();
-    }
-}
-
-impl State {
-    /// Something of a push comes in.
-    fn name(&mut self, push: Option<PushId>) {
-        if let (Some(named), Some(push)) = (&mut self.named, push) {
-            named.insert(push);
-        }
-    }
-
-    fn close_open(&mut self) {
-        if !self.open.text.is_empty() {
-            self.full.push_back(Arc::new(std::mem::take(&mut self.open)));
-        }
-    }
-
-    /// Puts blocks in the place of the oldest that are parked.
-    fn unpark(&mut self, parked: usize, blocks: Vec<Arc<FullBlock>>) {
-        self.close_open();
-        self.full.extend(blocks);
-        self.parked.drain(..parked);
-        self.parked_turn += 1;
-    }
-
-    /// All that waits as it came.
-    fn packed(&self) -> impl Iterator<Item = &Arc<Parked>> {
-        self.leaving.parked.iter().chain(&self.parked)
-    }
-
-    fn has_packed(&self) -> bool {
-        self.packed().next().is_some()
-    }
-
-    fn next_to_seal(&self) -> Option<Arc<FullBlock>> {
-        self.full.front().filter(|_| self.leaving.is_empty()).cloned()
-    }
-
-    fn complete(&mut self, building: ChunkBuilder) {
-        self.building_blocks = Vec::new();
-        let origin = std::mem::take(&mut self.building_origin);
-        if let Some(chunk) = building.finish() {
-            self.chunks.reserve_exact(usize::from(self.chunks.is_empty()));
-            self.chunks.push(KeptChunk { chunk, origin });
-        }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.open.text.is_empty()
-            && self.full.is_empty()
-            && self.building_blocks.is_empty()
-            && self.chunks.is_empty()
-            && self.flushing.is_empty()
-            && self.parked.is_empty()
-            && self.leaving.is_empty()
-    }
-
-    /// Chunks that are closed, the oldest first.
-    fn kept(&self) -> impl Iterator<Item = &KeptChunk> {
-        self.leaving.chunks.iter().chain(&self.flushing).chain(&self.chunks)
-    }
-
-    /// Text that is not compressed, the oldest first.
-    fn texts(&self) -> impl Iterator<Item = &BlockText> {
-        let full = self.leaving.blocks.iter().chain(&self.full);
-        full.map(|block| &block.text).chain([&self.open.text])
-    }
-
-    /// Origins of the blocks that no flush has taken, the oldest first.
-    fn origins(&self) -> impl Iterator<Item = &Origin> {
-        let chunks = self.chunks.iter().map(|kept| &kept.origin);
-        let waiting = self.full.iter().map(|block| &block.origin);
-        chunks.chain([&self.building_origin]).chain(waiting).chain([&self.open.origin])
-    }
-
-    /// The pushes that brought it, in order of arrival; one may come several times in a row.
-    fn pushes(&self) -> impl Iterator<Item = PushId> {
-        let parked = |parked: &Arc<Parked>| parked.push();
-        let leaving = self.leaving.origins().flat_map(Origin::pushes);
-        let leaving = leaving.chain(self.leaving.parked.iter().filter_map(parked));
-        let blocks = self.flushing.iter().map(|kept| &kept.origin).chain(self.origins());
-        leaving.chain(blocks.flat_map(Origin::pushes)).chain(self.parked.iter().filter_map(parked))
     }
 }
 

@@ -1,0 +1,68 @@
+//! Holds pushes up while heads are too many and a flush is taking some away.
+//!
+//! They wait for a flush and never for more: one that fails or is given up lets them go on.
+
+use tokio::sync::watch;
+
+/// How many heads there may be before pushes wait.
+#[derive(Debug)]
+pub(super) struct Backpressure(watch::Sender<usize>);
+
+/// Lifts the bound when it is dropped.
+pub(super) struct Bound<'a>(&'a Backpressure);
+
+impl Backpressure {
+    /// Without a bound.
+    pub(super) fn new() -> Self {
+        Backpressure(watch::Sender::new(usize::MAX))
+    }
+
+    /// One at a time.
+    pub(super) fn bound(&self, heads: usize) -> Bound<'_> {
+        self.0.send_replace(heads);
+        Bound(self)
+    }
+
+    /// Heads have gone.
+    pub(super) fn on_retired(&self) {
+        self.0.send_modify(|_| ());
+    }
+
+    /// Returns once the heads, which `heads` counts, are within the bound.
+    pub(super) async fn wait(&self, heads: impl Fn() -> usize) {
+        if heads() > *self.0.borrow() {
+            // It fails only without a sender, and that is `self`.
+            drop(self.0.subscribe().wait_for(|most| heads() <= *most).await);
+        }
+    }
+}
+
+impl Drop for Bound<'_> {
+    fn drop(&mut self) {
+        self.0.0.send_replace(usize::MAX);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+
+    use super::Backpressure;
+
+    #[test]
+    fn pushes_wait_until_heads_have_gone_or_the_flush_is_over() {
+        let (pressure, heads) = (Backpressure::new(), Cell::new(11));
+        assert!(pressure.wait(|| heads.get()).now_or_never().is_some());
+        let bound = pressure.bound(10);
+        let (mut relieved, mut stuck) = (pin!(pressure.wait(|| heads.get())), pin!(pressure.wait(|| 11)));
+        assert!((&mut relieved).now_or_never().is_none());
+        heads.set(10);
+        pressure.on_retired();
+        assert!(relieved.now_or_never().is_some() && (&mut stuck).now_or_never().is_none());
+        drop(bound);
+        assert!(stuck.now_or_never().is_some());
+    }
+}
