@@ -33,9 +33,9 @@ usage: cargo xtask COMMAND
                       what the agent costs at 10,000 lines a second, and how many it can send
   bench --rules N [--mb N] [--binary FILE]
                       push the gigabyte, and have N alerts evaluated each minute
-  bench --needle [--times N] [--hard] [--mb N] [--binary FILE] [--peer URL] [-- SERVE-OPTIONS]
-                      push the same, ask for needles of every shape, print what was read for each; then ask of N
-                      times as much, which takes 20 MB of disk for each gigabyte
+  bench --needle [--merged] [--times N] [--hard] [--mb N] [--binary FILE] [--peer URL] [-- SERVE-OPTIONS]
+                      push the same, ask for needles of every shape, print what was read for each; then ask once it
+                      is merged, or of N times as much, which takes 30 MB of disk for each gigabyte
   bench --streams N [--binary FILE] [--peer URL] [-- SERVE-OPTIONS]
                       push N streams of ten lines, ask three queries
   cluster [--release] start three nodes on this machine, to try things with; Ctrl-C ends them

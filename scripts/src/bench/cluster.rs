@@ -56,7 +56,7 @@ struct Ingested {
 /// Measures both sides and prints tables.
 pub(super) async fn measure(options: &Options) -> Result<()> {
     let folder = tempfile::tempdir().context("make a folder for the data")?;
-    let plan = Plan::new();
+    let plan = Plan::new(options);
     println!("\n## one node and {NODES}: {}", plan.title(options));
     let (one_packs, all_packs) = (folder.path().join("one/packs"), folder.path().join("all/packs"));
     let one = Side { name: "one node", servers: vec![start_one(options, folder.path(), &one_packs).await?] };

@@ -62,6 +62,8 @@ struct Options {
     s3: bool,
     /// Ask once more with nothing in memory.
     cold: bool,
+    /// Push lines of a day that is over, and ask for needles once more when they are merged.
+    merged: bool,
     /// Ask for needles instead of the six queries.
     needle: bool,
     /// Only measure so many streams of a few lines.
@@ -153,6 +155,7 @@ fn read(arguments: &[&str]) -> Result<Options> {
         cluster,
         s3: false,
         cold: false,
+        merged: false,
         needle: false,
         streams: None,
         peer: None,
@@ -177,6 +180,7 @@ fn read(arguments: &[&str]) -> Result<Options> {
             "--hard" => options.shape = Shape::Hard,
             "--s3" => options.s3 = true,
             "--cold" => options.cold = true,
+            "--merged" => options.merged = true,
             "--needle" => options.needle = true,
             "--streams" => options.streams = Some(value()?.parse().context("--streams")?),
             "--cluster" => {}
@@ -196,7 +200,7 @@ fn read(arguments: &[&str]) -> Result<Options> {
             "--peer-pid" => options.peer_pid = Some(value()?.parse().context("--peer-pid")?),
             "--" => options.extra = words.by_ref().map(|w| (*w).to_owned()).collect(),
             _ => bail!(
-                "`{word}` is none of --hard, --s3, --cold, --cluster, --needle, --streams N, --mb N, --binary FILE, --peer URL, --peer-pid N, --rebuild CHUNKS, --join NODES, --death, --rate N, --members N, --old FILE, --upgrade, --agent, --rules N, --times N, -- SERVE-OPTIONS"
+                "`{word}` is none of --hard, --s3, --cold, --cluster, --needle, --merged, --streams N, --mb N, --binary FILE, --peer URL, --peer-pid N, --rebuild CHUNKS, --join NODES, --death, --rate N, --members N, --old FILE, --upgrade, --agent, --rules N, --times N, -- SERVE-OPTIONS"
             ),
         }
     }
@@ -214,6 +218,9 @@ async fn measure(options: &Options) -> Result<()> {
     let binary = &options.binary();
     let store = options.s3.then(|| Store::start(folder.path().join("s3"))).transpose()?;
     let mut extra = store.as_ref().map(Store::arguments).unwrap_or_default();
+    if options.merged {
+        extra.push("--set=housekeeping.delete_after=1s".to_owned());
+    }
     extra.extend_from_slice(&options.extra);
     let data_dir = folder.path().join("grapevine");
     let mut ours = Server::start(binary, data_dir.clone(), &extra).await?;
@@ -224,8 +231,19 @@ async fn measure(options: &Options) -> Result<()> {
     if let Some(store) = store.as_ref().filter(|_| options.needle) {
         needle::requests(&mut ours, store, range).await?;
     }
+    if options.merged {
+        let before = ours.cpu_s();
+        ours.target.merge().await?;
+        ours.target.slice_filters().await?;
+        let cpu = ours.cpu_s().zip(before).map_or(f64::NAN, |(after, before)| after - before);
+        println!(
+            "\n## merged, in {cpu:.0} CPU s: {:.1} MB are stored",
+            stored_bytes(folder.path())? as f64 / 1e6
+        );
+        needle::measure(&ours, needle::needles(), range).await?;
+    }
     if let Some(times) = options.times {
-        multiply::multiply(&mut ours, &data_dir, times).await?;
+        multiply::multiply(&mut ours, &data_dir, times, range.0).await?;
         needle::measure(&ours, rare, range).await?;
     }
     if options.cold {
@@ -253,13 +271,12 @@ struct Asked {
 
 /// Measures all but the cold figures.
 async fn measure_server(name: &str, server: &Server, options: &Options) -> Result<Asked> {
-    let plan = Plan::new();
+    let plan = Plan::new(options);
     let load = plan.load(options)?;
     let questions = questions(one_app(&load));
     println!("\n## {name}: {}", plan.title(options));
     let apps: Vec<String> = load.apps().map(str::to_owned).collect();
     ingest(server, load).await?;
-    server.target.slice_filters().await?;
     let (range, mut rare) = ((plan.start_ns, plan.end_ns), Vec::new());
     match options.rules {
         _ if server.target.is_victoria => victoria::needles(server).await?,
@@ -278,11 +295,13 @@ struct Plan {
 }
 
 impl Plan {
-    /// Until now.
-    fn new() -> Self {
+    /// Until now, or until noon two days ago for lines that are to be merged.
+    fn new(options: &Options) -> Self {
+        const DAY_NS: i64 = 86_400_000_000_000;
         let corpus = root().join("../shared/corpus");
         let corpus = corpus.is_dir().then_some(corpus);
-        let end_ns = wall_now_ns();
+        let now = wall_now_ns();
+        let end_ns = if options.merged { now - now % DAY_NS - DAY_NS * 3 / 2 } else { now };
         Plan { corpus, start_ns: end_ns - (SPAN_S + 60) * 1_000_000_000, end_ns }
     }
 
@@ -355,6 +374,7 @@ async fn push_all(targets: &[Target], load: Load) -> Result<Pushed> {
 }
 
 async fn ingest(server: &Server, load: Load) -> Result<()> {
+    server.target.pause_workers().await;
     let before = server.cpu_s();
     let pushed = push_all(std::slice::from_ref(&server.target), load).await?;
     server.target.flush().await?;
@@ -368,9 +388,21 @@ async fn ingest(server: &Server, load: Load) -> Result<()> {
     if let Some(rss) = server.peak_rss_mib() {
         println!("| peak RSS, MiB | {rss:.0} | ≤ 256 |");
     }
-    if let Some(folder) = &server.data_dir {
-        let scaled = stored_bytes(folder)? as f64 / 1e6 * 1.074 / gb;
-        println!("| stored, MB per 1,074 MB | {scaled:.1} | ≤ 195 |");
+    let stored = |what: &str| {
+        if let Some(folder) = &server.data_dir {
+            println!(
+                "| {what}, MB per 1,074 MB | {:.1} | ≤ 170 |",
+                stored_bytes(folder)? as f64 / 1e6 * 1.074 / gb
+            );
+        }
+        anyhow::Ok(())
+    };
+    stored("stored")?;
+    let before = server.cpu_s();
+    if server.target.slice_filters().await? {
+        let cpu = server.cpu_s().zip(before).map_or(f64::NAN, |(after, before)| after - before);
+        println!("| sidecars, CPU s per GB | {:.2} | |", cpu / gb);
+        stored("stored with them")?;
     }
     Ok(())
 }

@@ -1,24 +1,31 @@
 //! `--needle --times N`: makes a node hold N times the load without storing it.
 //!
-//! Each pack gets further names, hard links, which the index knows under streams of their own. So the index, the sliced filters
+//! Each pack gets further names, hard links, which the index knows under streams of their own. So the index, the sidecars
 //! and all that a query does with them are real, and where a filter says yes real text is read.
 
 use std::fs::File;
 
 use anyhow::{Context, Result};
-use grapevine_storage::index::{Index, IndexOptions, NewPack, PackState};
+use grapevine_storage::index::{Index, IndexOptions, NewPack, PackId, PackState, Sidecar};
 use grapevine_storage::pack::{PackReader, PackSummary};
 use grapevine_storage::stream::{Labels, StreamId};
 use tokio::time::Instant;
 
+use super::needle::LITERALS;
 use super::server::Server;
 
 /// What the figures do not show.
-const NOT_SIMULATED: &str = "Not simulated: the copies have the same filters and the same hour, and their text is in the page \
-    cache. So needles that the load holds, or that pass one of its filters, are left out: they would read N times as much.";
+const NOT_SIMULATED: &str = "Not simulated: the copies have the same filters and the same hour, their inverted indexes are copied \
+    and not made, and their text is in the page cache. So needles that the load holds, or that pass one of its filters, are left \
+    out: they would read N times as much. The others stand in one line of all that is stored.";
 
-/// Stops the server, multiplies what is in its folder, and has it slice the filters.
-pub(super) async fn multiply(server: &mut Server, data_dir: &std::path::Path, times: u32) -> Result<()> {
+/// Stops the server, multiplies what is in its folder, hides needles in a line at a time, ns, and has the filters sliced.
+pub(super) async fn multiply(
+    server: &mut Server,
+    data_dir: &std::path::Path,
+    times: u32,
+    at_ns: i64,
+) -> Result<()> {
     server.stop()?;
     let (index, packs) =
         (Index::open(&data_dir.join("index"), IndexOptions::default())?, data_dir.join("packs"));
@@ -45,6 +52,11 @@ pub(super) async fn multiply(server: &mut Server, data_dir: &std::path::Path, ti
                 // Too large to be merged.
                 pack.record.bytes = pack.record.bytes.max(64 << 20);
                 day.add_pack(&pack)?;
+                let [own, of_copy] =
+                    [id, PackId(content_hash)].map(|id| day.sidecars().path(Sidecar::Inverted, id));
+                if own.exists() {
+                    std::fs::copy(own, of_copy)?;
+                }
             }
             chunks += record.chunks * times;
             text_bytes += record.text_bytes * u64::from(times);
@@ -53,6 +65,10 @@ pub(super) async fn multiply(server: &mut Server, data_dir: &std::path::Path, ti
     drop(index);
     server.launch().await?;
     let began = Instant::now();
+    let line = LITERALS.map(|(_, text)| text).join(" ");
+    let streams = serde_json::json!([{"stream": {"site": "bench"}, "values": [[at_ns.to_string(), line]]}]);
+    server.target.push_json(serde_json::json!({ "streams": streams }).to_string()).await?;
+    server.target.flush().await?;
     server.target.slice_filters().await?;
     let (cpu, wall) = (server.cpu_s().context("the node has ended")?, began.elapsed().as_secs_f64());
     let index = super::stored_bytes(&data_dir.join("index"))? as f64 / 1e9;
@@ -60,6 +76,6 @@ pub(super) async fn multiply(server: &mut Server, data_dir: &std::path::Path, ti
         "\n## the same {times} times: {:.0} GB in {chunks} chunks\n\n{NOT_SIMULATED}",
         text_bytes as f64 / 1e9
     );
-    println!("Start and slicing: {cpu:.0} CPU s, {wall:.0} s. Index with sliced filters: {index:.1} GB.");
+    println!("Start and slicing: {cpu:.0} CPU s, {wall:.0} s. Index with sidecars: {index:.1} GB.");
     Ok(())
 }

@@ -219,15 +219,36 @@ impl Target {
         self.post("/flush", "text/plain", "").await
     }
 
-    /// Has a node slice its filters now rather than within a minute, and merge nothing while it is measured. Other servers
-    /// are left as they are.
-    pub(crate) async fn slice_filters(&self) -> Result<()> {
-        let order = async |order: &str| self.post(&format!("/workers/{order}"), "text/plain", "").await;
-        if order("slice/rate?bytes_per_s=0").await.is_ok() {
-            order("merge/pause").await?;
-            order("slice/run").await?;
+    async fn order(&self, order: &str) -> Result<()> {
+        self.post(&format!("/workers/{order}"), "text/plain", "").await
+    }
+
+    /// Has a node neither merge nor make sidecars until it is told to. Other servers are left as they are.
+    pub(crate) async fn pause_workers(&self) {
+        for order in ["merge/pause", "slice/pause"] {
+            // Other servers refuse it.
+            let _ = self.order(order).await;
         }
-        Ok(())
+    }
+
+    /// Has a node make its sidecars now rather than within a minute, and merge nothing while it is measured. Says whether the
+    /// server is one that has any.
+    pub(crate) async fn slice_filters(&self) -> Result<bool> {
+        let has_any = self.order("slice/resume").await.is_ok();
+        if has_any {
+            self.order("merge/pause").await?;
+            self.order("slice/run").await?;
+        }
+        Ok(has_any)
+    }
+
+    /// Has a node merge what it can and delete what that replaces, which it must be told to keep for a second only.
+    pub(crate) async fn merge(&self) -> Result<()> {
+        self.order("merge/resume").await?;
+        self.order("merge/run").await?;
+        self.flush().await?;
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+        self.order("retention/run").await
     }
 
     /// The value of a metric: of the labels in its name, else the sum over all.

@@ -53,6 +53,7 @@ pub(super) async fn measure(options: &Options, count: usize) -> Result<()> {
 }
 
 async fn measure_server(server: Server, count: usize) -> Result<()> {
+    server.target.pause_workers().await;
     let end_ns = wall_now_ns();
     let start_ns = end_ns - SPAN_NS;
     println!(

@@ -27,7 +27,7 @@ pub(super) async fn measure(options: &Options) -> Result<()> {
     }
     until_active(&servers).await?;
     let (plan, targets): (_, Vec<Target>) =
-        (Plan::new(), servers.iter().map(|one| one.target.clone()).collect());
+        (Plan::new(options), servers.iter().map(|one| one.target.clone()).collect());
     let pushed = push_all(&targets, plan.load(options)?).await?;
     println!("\n## three members that each own all of {}\n", plan.title(options));
     println!("| | | goal |\n| --- | --- | --- |");
