@@ -218,6 +218,9 @@ async fn measure(options: &Options) -> Result<()> {
     let binary = &options.binary();
     let store = options.s3.then(|| Store::start(folder.path().join("s3"))).transpose()?;
     let mut extra = store.as_ref().map(Store::arguments).unwrap_or_default();
+    if options.times.is_some() {
+        extra.extend(multiply::SETTINGS.map(|setting| format!("--set={setting}")));
+    }
     if options.merged {
         extra.push("--set=housekeeping.delete_after=1s".to_owned());
     }

@@ -19,6 +19,10 @@ const NOT_SIMULATED: &str = "Not simulated: the copies have the same filters and
     and not made, and their text is in the page cache. So needles that the load holds, or that pass one of its filters, are left \
     out: they would read N times as much. The others stand in one line of all that is stored.";
 
+/// Sidecars may take nearly all of the disk: the packs that they would be a sixth of are not there.
+pub(super) const SETTINGS: [&str; 3] =
+    ["disk.sliced_filters_percent=90", "disk.refuse_percent=98", "disk.read_only_percent=99"];
+
 /// Stops the server, multiplies what is in its folder, hides needles in a line at a time, ns, and has the filters sliced.
 pub(super) async fn multiply(
     server: &mut Server,
