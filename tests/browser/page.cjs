@@ -94,6 +94,13 @@ async function readLines(page, site) {
     isOver = await page.getByText("There is nothing before this").isVisible();
     (await page.locator(".lines li[data-at]").allInnerTexts()).forEach((line) => seen.add(line));
     await page.keyboard.press("PageDown");
+    // Else two pages may go by between two looks.
+    await page.locator(".scroll").evaluate(async (box) => {
+      for (let [top, frames] = [box.scrollTop, 0]; frames < 4; top = box.scrollTop) {
+        await new Promise(requestAnimationFrame);
+        frames = box.scrollTop === top ? frames + 1 : 0;
+      }
+    });
   }
   const orders = new Set([...seen].map((line) => Number(/order (\d+)/.exec(line)?.[1])));
   assert.deepEqual(Array.from({ length: 500 }, (_, at) => at).filter((at) => !orders.has(at)), [], "each line was in sight once");
