@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use futures_util::future::join_all;
 use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::limits::CONNECTIONS_MAX;
 use grapevine_gossip::rpc::{CallError, Handler, RefusalCode, Reply, Request, Served};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::methods::ALIVE;
 use crate::exec::lock;
@@ -52,6 +53,8 @@ struct Beat {
     asked: Mutex<Option<Instant>>,
     spared_until: Mutex<Option<Instant>>,
     lags: AtomicBool,
+    /// Whether an answer of it was ever waited for: others are merely asked about, this node among them.
+    was_called: AtomicBool,
 }
 
 /// What came of asking last.
@@ -89,10 +92,13 @@ impl Pulse {
         if self.is_silent(peer) {
             return Err("it gives no sign of life".to_owned());
         }
+        self.beat(peer).was_called.store(true, Ordering::Relaxed);
         let silence = async {
             loop {
                 sleep(SIGN_FRESH).await;
-                if let Some(silence) = self.ask(peer).await.filter(|_| !planted::is(Bug::WaitsForTheDead)) {
+                if let Some(silence) =
+                    self.ask_widely(peer).await.filter(|_| !planted::is(Bug::WaitsForTheDead))
+                {
                     return silence;
                 }
             }
@@ -111,11 +117,18 @@ impl Pulse {
         let Some(Sign { at, silence: Some(_) }) = last.filter(|_| !planted::is(Bug::WaitsForTheDead)) else {
             return false;
         };
-        if at.elapsed() >= SIGN_FRESH && beat.asking.try_lock().is_ok() {
+        if at.elapsed() >= SIGN_FRESH {
+            self.probe(peer);
+        }
+        at.elapsed() < SILENT_MAX
+    }
+
+    /// Has a member asked for a sign of life, unless it is being asked.
+    fn probe(self: &Arc<Self>, peer: SocketAddr) {
+        if self.beat(peer).asking.try_lock().is_ok() {
             let this = self.clone();
             tokio::spawn(async move { this.ask(peer).await });
         }
-        at.elapsed() < SILENT_MAX
     }
 
     /// Whether a sign of life is overdue, though not for so long that the member counts as silent.
@@ -123,6 +136,19 @@ impl Pulse {
         let beat = self.beat(peer);
         let is_overdue = lock(&beat.asked).is_some_and(|asked| asked.elapsed() >= SIGN_FRESH);
         is_overdue && beat.asking.try_lock().is_err() && !planted::is(Bug::WaitsForTheDead)
+    }
+
+    /// As [`Self::ask`]; once its sign is overdue all others are asked too. A cut takes several members at once, and who calls
+    /// them in turn would wait for each.
+    async fn ask_widely(self: &Arc<Self>, peer: SocketAddr) -> Option<String> {
+        let mut asking = pin!(self.ask(peer));
+        if let Ok(silence) = timeout(SIGN_FRESH, &mut asking).await {
+            return silence;
+        }
+        let beats = lock(&self.beats).clone();
+        let called = beats.iter().filter(|(_, beat)| beat.was_called.load(Ordering::Relaxed));
+        called.for_each(|(other, _)| self.probe(*other));
+        asking.await
     }
 
     /// Asks a member for a sign of life, unless that was done just now; says why it counts as silent, if it does.
@@ -231,6 +257,17 @@ mod tests {
         let why = here.while_alive(address, pending::<()>()).await.unwrap_err();
         assert!(why.starts_with("it gives no sign of life: "), "{why}");
         assert!(here.is_silent(address), "the next does not begin to wait");
+    }
+
+    #[tokio::test]
+    async fn who_is_cut_off_with_another_is_asked_while_that_one_is_waited_for() {
+        let (_peers, here, _) = member(&ClusterKey::generate().unwrap(), "a");
+        let deaf = [(); 2].map(|()| std::net::UdpSocket::bind("127.0.0.1:0").unwrap());
+        let [one, other] = [&deaf[0], &deaf[1]].map(|socket| socket.local_addr().unwrap());
+        here.while_alive(other, async {}).await.unwrap();
+        here.while_alive(one, pending::<()>()).await.unwrap_err();
+        tokio::task::yield_now().await;
+        assert!(here.beat(other).asked.lock().unwrap().is_some());
     }
 
     #[tokio::test]
