@@ -23,11 +23,10 @@ const ORPHAN_GRACE: i64 = 7 * 86_400 * 1_000_000_000;
 const DAYS_A_ROUND: usize = 8;
 
 impl Reconciler {
-    /// Looks once more through days of which packs are missing: they may have been restored.
+    /// Looks once more through days of which packs are missing: they may have been restored. An operator may wait for this
+    /// round, so it is put off, not left out, while there is something to learn from others.
     pub(super) async fn look_again(&self) -> anyhow::Result<()> {
-        if !self.storage.ownership.is_informed() {
-            return Ok(());
-        }
+        self.until_informed().await;
         self.note_lost_days().await?;
         let days = lock(&self.lacking).in_turn();
         let (worker, mut left, total) = (&self.missing, DAYS_A_ROUND, days.len() as u64);

@@ -13,7 +13,7 @@ use crate::exec::{Lane, lock};
 use crate::metrics::Metrics;
 use crate::workers::worker::Worker;
 
-/// How often a member that has no place in the ring yet looks whether it has.
+/// How often a member that waits for its place in the ring, or for what others know, looks whether it has it.
 const SETTLE_LOOK: Duration = Duration::from_secs(1);
 
 /// Looks for what index and chunk store lack of each other.
@@ -63,8 +63,8 @@ impl Reconciler {
         self.reconciling.progress(total, total);
         let index = self.storage.index.clone();
         self.storage.env.exec.run(Lane::Disk, move || index.finish_search(searches)).await?;
-        while !(lacking.is_empty() || self.storage.ownership.is_informed()) {
-            looks.tick().await;
+        if !lacking.is_empty() {
+            self.until_informed().await;
         }
         for day in lacking {
             let found = self.look_through(day).await?;
@@ -73,5 +73,12 @@ impl Reconciler {
         }
         self.metrics.missing_packs.set(lock(&self.lacking).total());
         Ok(())
+    }
+
+    /// Waits until this node knows which packs others have replaced: before that, it would take them for missing.
+    pub(super) async fn until_informed(&self) {
+        while !self.storage.ownership.is_informed() {
+            tokio::time::sleep(SETTLE_LOOK).await;
+        }
     }
 }

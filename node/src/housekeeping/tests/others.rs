@@ -19,12 +19,14 @@ use crate::workers::Workers;
 struct Keeps {
     reach: Arcs,
     /// A pack of which it has still to learn that another took its place.
-    replaced: Mutex<Option<(Arc<Index>, PackId)>>,
+    replaced: Arc<Mutex<Option<Replaced>>>,
 }
+
+type Replaced = (Arc<Index>, PackId);
 
 impl Keeps {
     fn streams(reach: Arcs) -> Self {
-        Keeps { reach, replaced: Mutex::default() }
+        Keeps { reach, replaced: Arc::default() }
     }
 }
 
@@ -114,8 +116,26 @@ async fn a_pack_that_others_replaced_while_a_member_was_away_is_not_missing() {
     let day = bed.node.index.day(DAY).unwrap().unwrap();
     let (pack, _) = day.read(|snapshot| snapshot.packs()).unwrap().remove(0);
     bed.objects().into_iter().for_each(|object| std::fs::remove_file(object).unwrap());
-    let learns = Mutex::new(Some((bed.node.index.clone(), pack)));
+    let learns = Arc::new(Mutex::new(Some((bed.node.index.clone(), pack))));
     bed.keeper_with(Keeps { reach: vec![(0, u64::MAX)], replaced: learns }).reconcile().await.unwrap();
+    assert_eq!(bed.node.metrics.missing_packs.get(), 0);
+}
+
+#[tokio::test]
+async fn a_look_for_restored_packs_waits_for_what_is_to_be_learnt_and_then_finds_them() {
+    let bed = Bed::new(&[]).await;
+    bed.push(&["a"], "text").await;
+    let object = bed.objects().remove(0);
+    let saved = std::fs::read(&object).unwrap();
+    std::fs::remove_file(&object).unwrap();
+    let keeps = Keeps::streams(vec![(0, u64::MAX)]);
+    let learns = keeps.replaced.clone();
+    let keeper = bed.keeper_with(keeps);
+    keeper.reconcile().await.unwrap();
+    assert_eq!(bed.node.metrics.missing_packs.get(), 1);
+    std::fs::write(&object, saved).unwrap();
+    *learns.lock().unwrap() = Some((bed.node.index.clone(), PackId(2)));
+    keeper.look_again().await.unwrap();
     assert_eq!(bed.node.metrics.missing_packs.get(), 0);
 }
 
