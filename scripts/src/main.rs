@@ -24,9 +24,10 @@ usage: cargo xtask COMMAND
                       push a gigabyte of logs, ask six queries, print what it took; the peer is a Loki or a VictoriaLogs
   bench --cluster [--hard] [--mb N] [--binary FILE] [-- SERVE-OPTIONS]
                       a quarter of that to one node and to three that keep it thrice, side by side
-  bench --death [--members N] [--rate N] [--old FILE] [--binary FILE] [-- SERVE-OPTIONS]
+  bench --death [--members N] [--rate N] [--old FILE [--upgrade]] [--binary FILE] [-- SERVE-OPTIONS]
                       what clients of two members notice when others are killed, stand still, stop, are cut off or
-                      have a full disk, and come back; with --old the others are of that release
+                      have a full disk, and come back; with --old the others are of that release, and with --upgrade
+                      they are upgraded in turn instead
   bench --upgrade [--mb N] [--old FILE] [--binary FILE]
                       push to three members, upgrade one under load, back up and restore; print what each took
   bench --agent [--binary FILE]

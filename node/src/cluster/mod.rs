@@ -12,6 +12,7 @@ mod keeper;
 pub mod message;
 pub mod methods;
 pub mod pulse;
+pub(crate) mod release;
 pub mod report;
 pub mod share;
 mod show;
@@ -119,7 +120,7 @@ impl Cluster {
                 zone: meant.zone,
                 weight: meant.weight,
                 tokens: home.tokens().to_vec(),
-                build: env!("CARGO_PKG_VERSION").to_owned(),
+                build: release::own().to_owned(),
             },
             replicas: meant.replication_factor,
             tuning: Tuning { grace: meant.forget_after, ..Tuning::default() },

@@ -16,10 +16,12 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::limits::CONNECTIONS_MAX;
+use grapevine_gossip::membership::Peer;
 use grapevine_gossip::rpc::{CallError, Handler, RefusalCode, Reply, Request, Served};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::methods::ALIVE;
+use super::release::is_of_first_release;
 use crate::exec::lock;
 use crate::planted::{self, Bug};
 
@@ -34,6 +36,9 @@ const SILENT_MAX: Duration = Duration::from_secs(3);
 const SPARED: Duration = Duration::from_secs(1);
 /// The same once this node has brought it what it lacked: other owners do so within two of their rounds.
 const SPARED_AFTER_LAG: Duration = Duration::from_secs(5);
+/// The same for one of release 0.1.0, which merges all that repair has brought for each query until it is packed: by default
+/// within this time.
+const SPARED_FIRST_RELEASE: Duration = Duration::from_secs(2 * 3600);
 /// Body of the call by which a member says that it stops.
 const I_STOP: &[u8] = b"stopping";
 
@@ -53,6 +58,8 @@ struct Beat {
     asked: Mutex<Option<Instant>>,
     spared_until: Mutex<Option<Instant>>,
     lags: AtomicBool,
+    /// When it was found to lag no more.
+    lagged_until: Mutex<Option<Instant>>,
     /// Whether an answer of it was ever waited for: others are merely asked about, this node among them.
     was_called: AtomicBool,
 }
@@ -183,14 +190,16 @@ impl Pulse {
     pub fn note_lag(&self, peer: SocketAddr, lags: bool) {
         let beat = self.beat(peer);
         if beat.lags.swap(lags, Ordering::Relaxed) && !lags {
-            *lock(&beat.spared_until) = Some(Instant::now() + SPARED_AFTER_LAG);
+            *lock(&beat.lagged_until) = Some(Instant::now());
         }
     }
 
     /// Whether a member is spared.
-    pub fn is_spared(&self, peer: SocketAddr) -> bool {
-        let beat = self.beat(peer);
+    pub fn is_spared(&self, peer: &Peer) -> bool {
+        let beat = self.beat(peer.address);
+        let after_lag = if is_of_first_release(peer) { SPARED_FIRST_RELEASE } else { SPARED_AFTER_LAG };
         beat.lags.load(Ordering::Relaxed)
+            || lock(&beat.lagged_until).is_some_and(|until| until.elapsed() < after_lag)
             || lock(&beat.spared_until).is_some_and(|until| Instant::now() < until)
     }
 
@@ -227,10 +236,11 @@ mod tests {
 
     use grapevine_gossip::endpoint::{Peers, bind_udp};
     use grapevine_gossip::identity::{ClusterKey, Identity};
+    use grapevine_gossip::membership::{Peer, Profile};
     use rustls::time_provider::TimeProvider;
-    use tokio::time::sleep;
+    use tokio::time::{advance, sleep};
 
-    use super::{Lives, Pulse, SIGN_FRESH, SIGN_MAX};
+    use super::{Lives, Pulse, SIGN_FRESH, SIGN_MAX, SPARED_AFTER_LAG, SPARED_FIRST_RELEASE};
     use crate::cluster::methods::{ALIVE, Dispatch};
     use crate::env::{CertificateTime, Env};
 
@@ -268,6 +278,32 @@ mod tests {
         here.while_alive(one, pending::<()>()).await.unwrap_err();
         tokio::task::yield_now().await;
         assert!(here.beat(other).asked.lock().unwrap().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_has_lagged_is_spared_for_a_while_and_for_long_until_it_is_upgraded() {
+        let (_peers, here, address) = member(&ClusterKey::generate().unwrap(), "a");
+        let spared = || {
+            ["0.1.0", "0.1.1"].map(|build| {
+                let profile = Profile { build: build.into(), ..Profile::default() };
+                here.is_spared(&Peer {
+                    id: "b".parse().unwrap(),
+                    incarnation: 1,
+                    address,
+                    profile,
+                    live: true,
+                })
+            })
+        };
+        here.note_lag(address, false);
+        assert_eq!(spared(), [false, false]);
+        here.note_lag(address, true);
+        here.note_lag(address, false);
+        assert_eq!(spared(), [true, true]);
+        advance(SPARED_AFTER_LAG).await;
+        assert_eq!(spared(), [true, false]);
+        advance(SPARED_FIRST_RELEASE).await;
+        assert_eq!(spared(), [false, false]);
     }
 
     #[tokio::test]

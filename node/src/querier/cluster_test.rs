@@ -25,7 +25,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::answer::{Answer, Value};
-use super::freshness::{Doubt, Found, Freshness, NothingUnconfirmed, Unconfirmed};
+use super::freshness::{Doubt, FETCHED_MAX, Found, Freshness, NothingUnconfirmed, Unconfirmed};
 use super::notes::unreached;
 use super::reference_test::{
     Event, LABELS, LOG_QUERIES, METRIC_QUERIES, NOW, START, Stored, asker, check_lines, check_numbers, event,
@@ -438,6 +438,36 @@ async fn every_reader_is_told_what_it_may_lack_before_it_reads() {
     }
     told.sort_by_key(|(node, _)| *node);
     assert_eq!(told, [(0, unconfirmed()), (1, unconfirmed()), (2, unconfirmed())]);
+}
+
+/// Names more pushes than are fetched for a query; a reader that is told of any says so.
+#[derive(Debug)]
+struct Returned(usize);
+
+#[async_trait::async_trait]
+impl Freshness for Returned {
+    async fn unconfirmed(&self, _: &[Arc<str>], _: TimeRange, _: &Spread, _: Instant) -> Found {
+        let push =
+            |sequence| Unconfirmed { doubt: Doubt::Push(PushId { origin: 7, sequence }), holder: id(0) };
+        Found { unconfirmed: (0..=FETCHED_MAX as u64).map(push).collect(), warnings: Vec::new() }
+    }
+
+    async fn catch_up(&self, _: &Share, unconfirmed: &[Unconfirmed], _: Instant) -> Vec<String> {
+        unconfirmed.first().map(|_| format!("{} fetches", id(self.0))).into_iter().collect()
+    }
+}
+
+#[tokio::test]
+async fn a_member_of_the_first_release_is_not_made_to_fetch_much_and_the_answer_says_so() {
+    let tokens = [vec![0], vec![u64::MAX / 2]];
+    let mut cluster = TestCluster::with(&tokens, 1, |node| Arc::new(Returned(node))).await;
+    cluster.push(some_lines(8), None).await;
+    cluster.see(|peer| peer.profile.build = if peer.id == id(1) { "0.1.0" } else { "0.1.1" }.into());
+    let mut answer = cluster.querier(0).lines(&asker(), everything(r#"{app=~".+"}"#, 99)).await.unwrap();
+    answer.warnings.sort();
+    let missing = "`n2` has yet to get what it missed: some of the youngest lines may be missing";
+    assert_eq!(answer.warnings, [missing, "n1 fetches"]);
+    assert_eq!(texts(&answer).len(), 8);
 }
 
 #[tokio::test]

@@ -21,6 +21,9 @@ use crate::cluster::share::Share;
 pub const UNCONFIRMED_MAX: usize = 16_384;
 /// So many are on their way at any time. Of more it pays to find out whether they are lacking at all, and where.
 pub const UNCONFIRMED_USUAL: usize = 64;
+/// Pushes that are fetched for a query. Of ten thousand a second this many are on their way at a time; one that lacks more has
+/// been away, and gets them from the repair of others within seconds.
+pub const FETCHED_MAX: usize = 256;
 
 /// What a reader may lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

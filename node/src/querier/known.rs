@@ -1,7 +1,8 @@
 //! Which lines a tail has told: several owners tell of the same.
 //!
-//! Entries are known by their names, never by their looks, for stages may make two alike. Only where a member of an earlier
-//! release is listened to, which does not name them, lines that look the same are one.
+//! Entries are known by their names, never by their looks, for stages may make two alike. Only where a member of release
+//! 0.1.0 is listened to, which does not name them, lines that look the same are one. Such a member also tells of all that repair
+//! brings it, however long it was away: what it tells of times whose lines are forgotten is left out.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -17,12 +18,54 @@ use crate::planted::{self, Bug};
 /// that gets a push later than that is no longer brought it as news.
 const KNOWN_MIN: usize = 400_000;
 
+/// Streams whose times are kept apart. Those that share a place are as far as the furthest of them.
+const STREAM_PLACES: usize = 4096;
+
 /// The lines that were told last.
 #[derive(Debug, Default)]
 pub(super) struct Known {
-    latest: HashSet<u64>,
-    before: HashSet<u64>,
+    latest: Generation,
+    before: Generation,
+    /// Of the lines that were told and whose looks are not remembered.
+    forgotten: Newest,
     by_looks: Arc<AtomicBool>,
+    /// Whether a line was left out since the last look.
+    has_left_out: bool,
+}
+
+#[derive(Debug, Default)]
+struct Generation {
+    names: HashSet<u64>,
+    newest: Newest,
+    /// Whether a line was left out while this was the latest.
+    has_left_out: bool,
+}
+
+/// The latest timestamp of some lines, for each stream.
+#[derive(Debug)]
+struct Newest(Vec<i64>);
+
+impl Default for Newest {
+    fn default() -> Self {
+        Newest(vec![i64::MIN; STREAM_PLACES])
+    }
+}
+
+impl Newest {
+    fn of(&mut self, line: &LogLine) -> &mut i64 {
+        let mut hasher = Xxh3Default::new();
+        line.labels.stream.iter().for_each(|(name, value)| add_pair(&mut hasher, (name, value)));
+        &mut self.0[hasher.digest() as usize % STREAM_PLACES]
+    }
+
+    fn note(&mut self, line: &LogLine) {
+        let newest = self.of(line);
+        *newest = line.timestamp.max(*newest);
+    }
+
+    fn merge(&mut self, other: &Newest) {
+        self.0.iter_mut().zip(&other.0).for_each(|(own, other)| *own = *other.max(own));
+    }
 }
 
 impl Known {
@@ -33,10 +76,21 @@ impl Known {
 
     /// Whether a line has not been told; `name` is its entry's, or zero.
     pub(super) fn is_new(&mut self, name: u128, line: &LogLine) -> bool {
-        let looks_new = !self.by_looks.load(Ordering::Relaxed) || self.add(looks(line));
+        if name == 0 && line.timestamp <= *self.forgotten.of(line) {
+            self.has_left_out |= !std::mem::replace(&mut self.latest.has_left_out, true);
+            return false;
+        }
+        let by_looks = self.by_looks.load(Ordering::Relaxed);
+        if by_looks { &mut self.latest.newest } else { &mut self.forgotten }.note(line);
+        let looks_new = !by_looks || self.add(looks(line));
         // Both are noted: who comes next may know the other alone.
         let is_new = name == 0 || self.add(name as u64);
         looks_new && is_new || planted::is(Bug::TellsWhatWasTold)
+    }
+
+    /// Whether lines were left out that may not have been told. Says so once for all that is remembered together.
+    pub(super) fn take_left_out(&mut self) -> bool {
+        std::mem::take(&mut self.has_left_out)
     }
 
     /// Whether nobody has said yet that this line was missed.
@@ -49,10 +103,11 @@ impl Known {
     }
 
     fn add(&mut self, name: u64) -> bool {
-        if self.before.contains(&name) || !self.latest.insert(name) {
+        if self.before.names.contains(&name) || !self.latest.names.insert(name) {
             return false;
         }
-        if self.latest.len() >= KNOWN_MIN {
+        if self.latest.names.len() >= KNOWN_MIN {
+            self.forgotten.merge(&self.before.newest);
             self.before = std::mem::take(&mut self.latest);
         }
         true
@@ -116,6 +171,25 @@ mod tests {
         assert!((1..=2 * KNOWN_MIN as u64).all(|name| known.add(name)));
         assert!(!known.add(2 * KNOWN_MIN as u64));
         assert!(known.add(1), "memory is bounded");
+    }
+
+    #[test]
+    fn what_is_told_again_without_a_name_is_left_out_however_long_ago_it_was_told() {
+        let at = |timestamp| LogLine { timestamp, ..line("x") };
+        let mut known = Known::default();
+        // Before that member is heard, and then for longer than is remembered.
+        assert!(known.is_new(1, &at(1)));
+        known.by_looks().store(true, Ordering::Relaxed);
+        assert!(!known.is_new(0, &at(1)) && known.take_left_out());
+        let last = 3 * KNOWN_MIN as i64 / 2;
+        assert!((2..last).all(|n| known.is_new(n as u128, &at(n))) && !known.take_left_out());
+        assert!((1..last).all(|n| !known.is_new(0, &at(n))));
+        assert_eq!([(); 2].map(|()| known.take_left_out()), [true, false]);
+        assert!(known.is_new(0, &at(last)), "it is not older");
+        let late = LogLine { timestamp: 1, ..line("late") };
+        assert!(!known.is_new(0, &late) && known.is_new(u128::MAX, &late), "whoever names it is believed");
+        let labels = LineLabels { stream: Vec::new(), metadata: Vec::new(), parsed: Vec::new() };
+        assert!(known.is_new(0, &LogLine { labels: Arc::new(labels), ..at(1) }), "it is of another stream");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use grapevine_gossip::endpoint::Peers;
@@ -14,13 +15,16 @@ use tokio::time::Instant;
 
 use super::Querier;
 use super::error::QueryError;
-use super::freshness::{Doubt, UNCONFIRMED_MAX, UNCONFIRMED_USUAL};
+use super::freshness::{Doubt, FETCHED_MAX, UNCONFIRMED_MAX, UNCONFIRMED_USUAL};
 use super::notes::Notes;
 use super::question::{Piece, Question, Taken};
 use super::wire::{Frame, Message};
 use crate::cluster::message::{decode, encode};
 use crate::cluster::pulse::Pulse;
 use crate::cluster::share::Share;
+
+/// A reader that takes so long is named in the log.
+const SLOW: Duration = Duration::from_secs(1);
 
 /// Why there is no answer for a share.
 pub(super) enum Fault {
@@ -76,6 +80,8 @@ pub(super) struct Reader {
     pub(super) deadline: Instant,
     /// It has too much to do, and nobody else has all of the share: it is to answer with what it has.
     pub(super) is_pressed: bool,
+    /// It runs release 0.1.0, which never says that it has too much to do.
+    pub(super) fetches_all: bool,
 }
 
 impl Reader {
@@ -87,8 +93,12 @@ impl Reader {
         receiving: &Semaphore,
     ) -> Read<Q::Found> {
         let warnings = self.narrow(querier, question.range(), &mut piece).await;
+        let began = Instant::now();
         let mut outcome = match self.address {
             None => read_here(querier, question, &piece, self.deadline).await,
+            Some(_) if self.fetches_all && pushes(&piece) > FETCHED_MAX => {
+                Err(Fault::Busy("it would first fetch many pushes".to_owned()))
+            }
             Some(address) => {
                 let call = self.call(address, question, &piece, receiving);
                 match &self.pulse {
@@ -99,6 +109,9 @@ impl Reader {
                 }
             }
         };
+        if began.elapsed() >= SLOW {
+            tracing::debug!(node = %self.node, took = ?began.elapsed(), pushes = pushes(&piece), "a reader was slow");
+        }
         if let Ok((_, notes)) = &mut outcome {
             warnings.into_iter().for_each(|text| notes.warnings.add(text));
         }
@@ -111,11 +124,8 @@ impl Reader {
         if self.is_pressed {
             piece.unconfirmed = Arc::default();
         }
-        let doubts = piece.unconfirmed.iter().map(|one| one.doubt);
-        let pushes: BTreeSet<Doubt> =
-            doubts.filter(|doubt| matches!(doubt, Doubt::Push(_) | Doubt::Beyond(_))).collect();
         let mut warnings = Vec::new();
-        if pushes.len() > UNCONFIRMED_USUAL {
+        if pushes(piece) > UNCONFIRMED_USUAL {
             let (tenants, reader) = (&piece.asker.tenants, (self.node.clone(), piece.share.clone()));
             if let Some(found) =
                 querier.freshness().unconfirmed_for(tenants, range, reader, self.deadline).await
@@ -165,6 +175,12 @@ impl Reader {
         let notes = notes.ok_or_else(|| Fault::Reader("it answered without saying what it read".into()))?;
         Ok((found, notes))
     }
+}
+
+/// How many pushes its reader may lack.
+fn pushes(piece: &Piece) -> usize {
+    let doubts = piece.unconfirmed.iter().map(|one| one.doubt);
+    doubts.filter(|doubt| matches!(doubt, Doubt::Push(_) | Doubt::Beyond(_))).collect::<BTreeSet<_>>().len()
 }
 
 fn open<Q: Question>(bytes: &Bytes) -> Result<Frame<Q::Item>, Fault> {

@@ -28,6 +28,7 @@ use super::spread::{Assigned, Spread};
 use super::standby::Standby;
 use super::{Querier, explain};
 use crate::cluster::pulse::Pulse;
+use crate::cluster::release::is_of_first_release;
 use crate::cluster::share::Share;
 use crate::planted::{self, Bug};
 
@@ -67,7 +68,7 @@ impl Fan {
             let Some(pulse) = &pulse else { break };
             if pulse.is_silent(peer.address) {
                 spread.handle_failure(&peer.id, &Share::of([]), "it gives no sign of life");
-            } else if pulse.is_spared(peer.address) {
+            } else if pulse.is_spared(peer) {
                 spread.pass_over(&peer.id, &Share::all());
             }
         }
@@ -144,7 +145,9 @@ impl<'q> Scatter<'q> {
                 let (piece, is_pressed) = (Piece { share, ..piece.clone() }, pressed.contains(&node));
                 let address = address(&node).filter(|_| node != me);
                 let (peers, pulse) = (neighbours.peers(), pulse.clone());
-                let reader = Reader { node, address, peers, pulse, deadline: self.deadline, is_pressed };
+                let (deadline, fetches_all) =
+                    (self.deadline, view.peer(&node).is_some_and(is_of_first_release));
+                let reader = Reader { node, address, peers, pulse, deadline, is_pressed, fetches_all };
                 reading.push(Box::pin(reader.read(self.querier, question, piece, &receiving)));
             }
             if read.is_empty() {

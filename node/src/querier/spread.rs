@@ -11,6 +11,7 @@ use std::sync::Arc;
 use grapevine_gossip::membership::{Peer, State, View};
 use grapevine_gossip::ring::{NodeId, Ring, TokenRange};
 
+use crate::cluster::release::is_of_first_release;
 use crate::cluster::share::Share;
 use crate::planted::{self, Bug};
 
@@ -24,6 +25,8 @@ pub struct Spread {
     live: BTreeSet<NodeId>,
     /// Those that take writes, whether they serve reads or not, and are not heard of: they may hold what nobody else does.
     silent: BTreeSet<NodeId>,
+    /// Those that read only what no other owner can: release 0.1.0 takes several times as long, and after a repair minutes.
+    last_resort: BTreeSet<NodeId>,
     /// Those that have failed since, and how.
     failed: BTreeMap<NodeId, String>,
 }
@@ -50,13 +53,23 @@ impl Spread {
         let live: BTreeSet<NodeId> = live.chain([me.clone()]).collect();
         let takes_writes = view.ring().members().iter().map(|member| member.id.clone());
         let silent = takes_writes.filter(|id| !live.contains(id)).collect();
-        Spread { silent, ..Self::of(me, view.ring_where(serves_reads), replicas, live) }
+        let of_first_release = view.peers().values().filter(|peer| is_of_first_release(peer));
+        let last_resort = of_first_release.map(|peer| peer.id.clone()).collect();
+        Spread { silent, last_resort, ..Self::of(me, view.ring_where(serves_reads), replicas, live) }
     }
 
     fn of(me: NodeId, ring: Ring, replicas: usize, live: BTreeSet<NodeId>) -> Self {
         let silent = ring.members().iter().map(|member| member.id.clone()).filter(|id| !live.contains(id));
         let silent = silent.collect();
-        Spread { me, ring: Arc::new(ring), replicas, live, silent, failed: BTreeMap::new() }
+        Spread {
+            me,
+            ring: Arc::new(ring),
+            replicas,
+            live,
+            silent,
+            last_resort: BTreeSet::new(),
+            failed: BTreeMap::new(),
+        }
     }
 
     /// The ring of those who serve reads.
@@ -86,7 +99,8 @@ impl Spread {
             if !share.holds_token(range.last.0) {
                 continue;
             }
-            let owner = owners.iter().find(|member| self.is_live(&member.id));
+            let live = owners.iter().filter(|member| self.is_live(&member.id));
+            let owner = live.min_by_key(|member| self.last_resort.contains(&member.id));
             let stand_in = || {
                 let mut order = self.ring.preference(range.last, self.replicas);
                 order.find(|member| self.is_live(&member.id))
@@ -218,6 +232,18 @@ mod tests {
     fn peer(n: usize, state: State, token: u64, live: bool) -> Peer {
         let profile = Profile { state, tokens: vec![Token(token)], ..Profile::default() };
         Peer { id: id(n), incarnation: 1, address: ([127, 0, 0, 1], 1).into(), profile, live }
+    }
+
+    #[test]
+    fn a_member_of_the_first_release_reads_only_what_no_other_owner_can() {
+        let of_build = |(n, build): (usize, &str)| {
+            let mut peer = peer(n, State::Active, (n as u64 + 1) * QUARTER, true);
+            peer.profile.build = build.into();
+            peer
+        };
+        let view = View::new(["0.1.1", "0.1.0", "0.1.0"].into_iter().enumerate().map(of_build));
+        let all = Spread::new(id(0), &view, 2).assign(&Share::all());
+        assert_eq!([1, 2, 3].map(|n| read_by(&all, n * QUARTER)), [[id(0)], [id(1)], [id(0)]]);
     }
 
     #[test]

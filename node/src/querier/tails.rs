@@ -37,6 +37,7 @@ use super::sought::log_of;
 use super::wire::SentLevels;
 use crate::cluster::message::{decode, encode};
 use crate::cluster::methods;
+use crate::cluster::release::is_of_first_release;
 use crate::cluster::share::Share;
 use crate::exec::lock;
 use crate::ingester::followers::{Missed, Subscription, TooMany};
@@ -95,6 +96,9 @@ impl Ears {
             let Batch { mut lines, mut missed } = self.heard.recv().await?;
             lines.retain(|(name, line)| self.known.is_new(*name, line));
             missed.retain(|missed| self.known.is_newly_missed(missed));
+            if self.known.take_left_out() {
+                lock(&self.gaps).on_left_out();
+            }
             if !lines.is_empty() || !missed.is_empty() {
                 return Some(Heard::Lines(lines.into_iter().map(|(_, line)| line).collect(), missed));
             }
@@ -350,6 +354,8 @@ impl Keeper {
         let mut listening = Vec::new();
         self.neighbours.unheard().iter().for_each(|member| lock(&self.gaps).on_lost(member));
         for peer in view.peers().values().filter(|peer| peer.id != me) {
+            // Before it is heard: it will tell again what others do meanwhile.
+            self.by_looks.fetch_or(is_of_first_release(peer), Ordering::Relaxed);
             if self.ears.contains_key(&peer.id) || peer.profile.state == State::Left {
                 continue;
             }
@@ -408,5 +414,33 @@ impl Ear {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::sync::Arc;
+
+    use tokio::sync::mpsc;
+
+    use super::{Batch, Ears, Following, Heard, Known};
+    use crate::querier::answer::{LineLabels, LogLine};
+
+    #[tokio::test]
+    async fn a_tail_says_that_it_has_left_out_what_it_cannot_tell_from_lines_it_has_shown() {
+        let (sender, heard) = mpsc::channel(3);
+        let labels = Arc::new(LineLabels { stream: Vec::new(), metadata: Vec::new(), parsed: Vec::new() });
+        for (name, timestamp) in [(1, 5), (0, 5), (0, 6)] {
+            let line = LogLine { timestamp, line: b"text".into(), labels: labels.clone() };
+            sender.send(Batch { lines: vec![(name, line)], missed: Vec::new() }).await.unwrap();
+        }
+        let keeper = tokio::spawn(pending::<()>()).abort_handle();
+        let mut tail =
+            Following::Shared(Ears { heard, known: Known::default(), gaps: Arc::default(), keeper });
+        for (timestamp, warnings) in [(5, 0), (6, 1)] {
+            let Some(Heard::Lines(lines, _)) = tail.next().await else { panic!("a member hears lines") };
+            assert_eq!((lines[0].timestamp, tail.take_warnings().len()), (timestamp, warnings));
+        }
     }
 }

@@ -28,19 +28,17 @@ use super::take::Taker;
 use crate::cluster::Cluster;
 use crate::cluster::message::{decode, encode};
 use crate::cluster::methods::CATCH_UP;
+use crate::cluster::release::is_of_first_release;
 use crate::disk::Gate;
 use crate::env::Env;
 use crate::exec::{Lane, lock};
 use crate::ingester::Ingester;
 use crate::ingester::heads::HeadKey;
 use crate::push::stream_cache::StreamCache;
-use crate::querier::freshness::{Doubt, Moment, Unconfirmed};
+use crate::querier::freshness::{Doubt, FETCHED_MAX, Moment, Unconfirmed};
 
 /// How long a query waits until this node has learnt of packs that it may lack: better an answer that names them than none.
 const LEARN_MAX: Duration = Duration::from_secs(1);
-/// Pushes that are fetched for a query. Of ten thousand a second this many are on their way at a time; one that lacks more has
-/// been away, and gets them from the repair of others within seconds.
-const FETCHED_MAX: usize = 256;
 /// Pushes that are taken in at a time: they share a sync.
 const TAKEN_AT_ONCE: usize = 16;
 
@@ -151,6 +149,9 @@ impl CatchUp {
         }
         let placement = self.owners.placement();
         let peer = placement.view().peer(holder).context("it is no member any more")?;
+        // The start of a member of release 0.1.0 puts all that anybody holds in doubt, and to fetch it takes many seconds.
+        let is_mixed = || placement.view().peers().values().any(is_of_first_release);
+        ensure!(pushes.len() <= FETCHED_MAX || !is_mixed(), "it names `{}` pushes", pushes.len());
         let said = moment.context("it is not known when it said what it has")?;
         let supplied = self.fetch_pushes(peer, PushesOf { pushes: pushes.clone(), said }, deadline);
         let supplied = self.owners.cluster.pulse().while_alive(peer.address, supplied).await;

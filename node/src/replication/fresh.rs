@@ -6,10 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::join_all;
+use grapevine_gossip::membership::Peer;
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_storage::index::{Day, TimeRange};
@@ -23,6 +26,7 @@ use super::pending::Pending;
 use super::spot_check::{Held, SpotChecks};
 use crate::cluster::message::{decode, encode};
 use crate::cluster::methods::UNCONFIRMED;
+use crate::cluster::release::is_of_first_release;
 use crate::cluster::share::Share;
 use crate::env::Env;
 use crate::exec::{Lane, lock};
@@ -38,6 +42,8 @@ use crate::querier::spread::Spread;
 const ASK_MAX: Duration = Duration::from_secs(5);
 /// The same for one that is being brought what it missed: one of release 0.1.0 then has no time for anything else.
 const ASK_SPARED_MAX: Duration = Duration::from_millis(1500);
+/// Once such a one has taken so long it is named in answers without being asked, for so long: a query may ask many times.
+const SLOW: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(3));
 
 /// What the querier asks of replication.
 pub struct Fresh(pub Arc<Replication>);
@@ -102,6 +108,8 @@ pub(super) struct Confirmer {
     /// Packs that some have not heard of.
     pub(super) announcing: Arc<Pending>,
     pub(super) spot_checks: SpotChecks,
+    /// Members that are not asked for a while, and since when.
+    pub(super) slow: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl Confirmer {
@@ -122,13 +130,9 @@ impl Confirmer {
         };
         let mut found = Found::default();
         let Ok(body) = encode(&message) else { return found };
-        let pulse = self.owners.cluster.pulse();
-        let asked = placement.live_or_unplaced_peers().map(|peer| {
-            let most = if pulse.is_spared(peer.address) { ASK_SPARED_MAX } else { ASK_MAX };
-            let deadline = deadline.min(Instant::now() + most);
-            let call = self.owners.cluster.peers().call(peer.address, UNCONFIRMED, body.clone(), deadline);
-            async move { (&peer.id, pulse.while_alive(peer.address, call).await) }
-        });
+        let asked = placement
+            .live_or_unplaced_peers()
+            .map(|peer| self.ask(peer, body.clone(), deadline).map(|answer| (&peer.id, answer)));
         let (own, theirs) = tokio::join!(self.doubted(message), join_all(asked));
         // Each holder of a push, for none need hold all its streams.
         let mut known: BTreeSet<(Doubt, NodeId)> = BTreeSet::new();
@@ -144,10 +148,7 @@ impl Confirmer {
         };
         note(placement.me(), own);
         for (peer, answer) in theirs {
-            match answer
-                .and_then(|answer| answer.map_err(|error| error.to_string()))
-                .and_then(|answer| decode::<Doubtful>(&answer).map_err(|error| error.to_string()))
-            {
+            match answer {
                 Ok(doubtful) => note(peer, doubtful),
                 Err(reason) => {
                     tracing::debug!(%peer, reason, "a member did not say what readers may lack");
@@ -162,6 +163,23 @@ impl Confirmer {
         // Pushes last: should the list be cut, the others weigh more.
         found.unconfirmed = moments.chain(packs).chain(pushes).collect();
         found
+    }
+
+    /// What a member says that readers may lack, or why it does not.
+    async fn ask(&self, peer: &Peer, body: Bytes, deadline: Instant) -> Result<Doubtful, String> {
+        let (cluster, began) = (&self.owners.cluster, Instant::now());
+        let is_spared = cluster.pulse().is_spared(peer);
+        lock(&self.slow).retain(|_, since| since.elapsed() < SLOW.1);
+        if lock(&self.slow).contains_key(&peer.id) {
+            return Err("it is slow to answer while it is brought what it missed".to_owned());
+        }
+        let deadline = deadline.min(began + if is_spared { ASK_SPARED_MAX } else { ASK_MAX });
+        let call = cluster.peers().call(peer.address, UNCONFIRMED, body, deadline);
+        let answer = cluster.pulse().while_alive(peer.address, call).await;
+        if is_spared && is_of_first_release(peer) && began.elapsed() >= SLOW.0 {
+            lock(&self.slow).insert(peer.id.clone(), Instant::now());
+        }
+        decode(&answer?.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
     }
 
     /// Pushes that this node holds and that a reader of their streams is not known to hold, and days of which it has

@@ -19,13 +19,15 @@ const REPLICAS: usize = 3;
 const CALM: Duration = Duration::from_secs(2);
 const AFTER: Duration = Duration::from_secs(30);
 
-/// What happens to the last member.
+/// What happens to a member.
 #[derive(Clone, Copy)]
 enum Fault {
     Signal(Signal),
     /// With as many others as are still fewer than half.
     Cut,
     DiskFull,
+    /// It is stopped, and comes back with the binary that is measured.
+    Upgrade,
 }
 
 /// Each with its seconds, and how it is called.
@@ -37,9 +39,12 @@ const CASES: [(Fault, u64, &str); 5] = [
     (Fault::DiskFull, 30, "full disk, 30 s"),
 ];
 
+/// How long a member is away for its upgrade, s.
+const UPGRADE_S: u64 = 30;
+
 /// A column of the table.
 struct Column {
-    name: &'static str,
+    name: String,
     values: [f64; 6],
 }
 
@@ -53,7 +58,7 @@ const ROWS: [(&str, f64); 6] = [
     ("lines that a tail shows twice", 0.0),
 ];
 
-/// Lets a member go and come back in each way and prints the table.
+/// Lets the last member go and come back in each way, or upgrades the old ones in turn, and prints the table.
 pub(super) async fn measure(options: &Options) -> Result<()> {
     let Options { members, rate, .. } = *options;
     ensure!(members > USED, "it takes {} members at least", USED + 1);
@@ -70,13 +75,19 @@ pub(super) async fn measure(options: &Options) -> Result<()> {
     let (shared, mut clients) = Shared::start(&servers, rate).await;
     let mut columns = Vec::new();
     let (most, others) = cluster.ports.split_at(members / 2 + 1);
-    for (fault, seconds, name) in CASES {
+    let upgrade = |at: usize| (at, (Fault::Upgrade, UPGRADE_S, format!("member {} is upgraded", at + 1)));
+    let cases: Vec<_> = match options.upgrade {
+        true => (USED..members).map(upgrade).collect(),
+        false => CASES.map(|(fault, seconds, name)| (members - 1, (fault, seconds, name.to_owned()))).into(),
+    };
+    for (victim, (fault, seconds, name)) in cases {
         sleep(CALM).await;
-        let victim = &mut servers[members - 1];
+        let victim = &mut servers[victim];
         let first = shared.next_line();
         shared.take_seen();
         match fault {
             Fault::Signal(signal) => victim.signal(signal)?,
+            Fault::Upgrade => victim.signal(Signal::TERM)?,
             Fault::Cut => faults::cut(most, others)?,
             Fault::DiskFull => disk.fill().await?,
         }
@@ -85,6 +96,7 @@ pub(super) async fn measure(options: &Options) -> Result<()> {
         match fault {
             Fault::Signal(Signal::STOP) => victim.signal(Signal::CONT)?,
             Fault::Signal(_) => victim.relaunch().await?,
+            Fault::Upgrade => victim.relaunch_as(options.binary()).await?,
             Fault::Cut => faults::heal()?,
             Fault::DiskFull => disk.relieve()?,
         }
@@ -111,7 +123,7 @@ pub(super) async fn measure(options: &Options) -> Result<()> {
 }
 
 fn print(columns: &[Column]) {
-    let names: Vec<&str> = columns.iter().map(|column| column.name).collect();
+    let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
     println!("| | goal | {} |\n| --- | --- |{}", names.join(" | "), " --- |".repeat(columns.len()));
     for (row, (what, goal)) in ROWS.iter().enumerate() {
         let shown = |value: f64| if *goal > 0.0 { format!("{value:.1}") } else { format!("{value:.0}") };

@@ -9,6 +9,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 /// Ticks of `/proc/PID/stat` in a second: fixed by Linux's user interface.
 const TICKS_PER_S: f64 = 100.0;
+/// How long a request is repeated at least, so that ticks do not show in its mean.
+const TIMED_MIN: std::time::Duration = std::time::Duration::from_millis(500);
 /// How often the server is asked whether it is ready, and how long it may take.
 const READY_POLL_MS: u64 = 50;
 const READY_POLLS_MAX: u32 = 600;
@@ -99,6 +101,11 @@ impl Server {
     /// Ends it as an operator does and starts another binary in its place; other tasks go on meanwhile.
     pub(crate) async fn upgrade(&mut self, binary: String) -> Result<()> {
         self.signal(Signal::TERM)?;
+        self.relaunch_as(binary).await
+    }
+
+    /// Starts another binary in its place once it has ended.
+    pub(crate) async fn relaunch_as(&mut self, binary: String) -> Result<()> {
         self.command.as_mut().context("the server is not ours")?.binary = binary;
         self.relaunch().await
     }
@@ -131,7 +138,7 @@ impl Server {
         Some((ticks(11)? + ticks(12)?) / TICKS_PER_S)
     }
 
-    /// CPU and wall time of a query, ms, on the mean of so many after one that does not count. CPU is no number where the
+    /// CPU and wall time of a query, ms, on the mean of so many at least, after one that does not count. CPU is no number where the
     /// process is not known.
     pub(crate) async fn time(&self, parameters: &[(&str, String)], repeats: u32) -> Result<(f64, f64)> {
         self.time_of("/loki/api/v1/query_range", parameters, repeats).await
@@ -147,12 +154,14 @@ impl Server {
         self.target.text(path, parameters).await?;
         let before = self.cpu_s();
         let began = tokio::time::Instant::now();
-        for _ in 0..repeats {
+        let mut asked = 0;
+        while asked < repeats || began.elapsed() < TIMED_MIN {
             self.target.text(path, parameters).await?;
+            asked += 1;
         }
         let wall = began.elapsed().as_secs_f64();
         let cpu = before.zip(self.cpu_s()).map_or(f64::NAN, |(before, after)| after - before);
-        let each = |seconds: f64| seconds * 1000.0 / f64::from(repeats);
+        let each = |seconds: f64| seconds * 1000.0 / f64::from(asked);
         Ok((each(cpu), each(wall)))
     }
 

@@ -1,13 +1,20 @@
 //! What a reader may lack: it takes it in before it answers, wherever that has gone since it was told of it.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_storage::atom::PushId;
 use grapevine_storage::index::TimeRange;
 use tokio::time::Instant;
 
 use super::{NOW, SOON, STREAMS, Trio, in_heads, in_packs};
+use crate::cluster::methods::{ALIVE, UNCONFIRMED};
+use crate::cluster::pulse::Lives;
+use crate::cluster::release::IS_PRETENDED;
 use crate::cluster::share::Share;
 use crate::push::batch::PushBatch;
-use crate::querier::freshness::{Doubt, Found, Freshness, Moment, Unconfirmed};
+use crate::querier::freshness::{Doubt, FETCHED_MAX, Found, Freshness, Moment, Unconfirmed};
 use crate::querier::spread::Spread;
 use crate::querier::standby::Standby;
 use crate::replication::compare::Elsewhere;
@@ -74,6 +81,48 @@ async fn what_a_member_had_in_an_earlier_life_is_said_to_be_missing() {
     assert_eq!(warnings(&[told(holder.life() - 1), push.clone()]).await, [missing]);
     assert_eq!(warnings(std::slice::from_ref(&push)).await, [missing], "nobody knows when it was said");
     assert_eq!(warnings(&[told(holder.life()), push]).await, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn beside_the_first_release_no_query_fetches_hundreds_of_pushes() {
+    for is_mixed in [false, true] {
+        IS_PRETENDED.set(is_mixed);
+        let trio = Trio::new(true).await;
+        let holder = trio.bed(1).node.cluster.as_ref().unwrap();
+        let pushes = (0..=FETCHED_MAX as u64).map(|sequence| Doubt::Push(PushId { origin: 7, sequence }));
+        let doubts = [Doubt::Before(Moment { life: holder.life(), turn: 0 })].into_iter().chain(pushes);
+        let doubts: Vec<_> = doubts.map(|doubt| Unconfirmed { doubt, holder: holder.me().clone() }).collect();
+        let warnings = trio.fresh(0).catch_up(&Share::all(), &doubts, Instant::now() + SOON).await;
+        assert_eq!(warnings.len(), usize::from(is_mixed), "{warnings:?}");
+    }
+}
+
+/// Counts calls, and answers none.
+struct Stalls(AtomicUsize);
+
+impl Handler for Stalls {
+    fn serve<'a>(&'a self, _: Request, _: &'a mut Reply) -> Served<'a> {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        Box::pin(std::future::pending())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_of_the_first_release_that_catches_up_and_is_slow_is_named_and_not_asked_again_at_once() {
+    IS_PRETENDED.set(true);
+    let trio = Trio::new(true).await;
+    trio.hold_still();
+    let [here, slow] = [0, 1].map(|n| trio.bed(n).node.cluster.clone().unwrap());
+    let stalls = Arc::new(Stalls(AtomicUsize::new(0)));
+    slow.methods().clear();
+    slow.methods().register(&[ALIVE], Arc::new(Lives(slow.pulse().clone())));
+    slow.methods().register(&[UNCONFIRMED], stalls.clone());
+    here.pulse().note_lag(slow.address(), true);
+    for _ in 0..2 {
+        let warnings = trio.doubts_without(1, 0).await.warnings;
+        assert!(warnings.iter().any(|text| text.starts_with("`n1` cannot be reached")), "{warnings:?}");
+    }
+    assert_eq!(stalls.0.load(Ordering::Relaxed), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
