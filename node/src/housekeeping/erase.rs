@@ -309,7 +309,7 @@ impl Deleter {
         let (spool, now) = (self.storage.spool.clone(), self.storage.env.clock.now());
         let sees_all = self.storage.ownership.sees_all();
         let work = move || {
-            let live = index.read(|snapshot| snapshot.contents(id))?;
+            let live = index.read(|snapshot| snapshot.places(id))?;
             let mut live: BTreeSet<StreamId> = live.into_iter().map(|(stream, _)| stream).collect();
             let pack = PackReader::open(File::open(&path)?)?;
             if !sees_all {

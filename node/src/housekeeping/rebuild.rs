@@ -277,8 +277,8 @@ impl Rebuilder {
             index.read(|snapshot| {
                 let mut keys = BTreeSet::new();
                 for (id, record) in snapshot.packs()? {
-                    let mut contents = snapshot.contents(id)?.into_iter();
-                    if record.state == PackState::Shipped && contents.any(|(stream, _)| is_ours(stream)) {
+                    let mut places = snapshot.places(id)?.into_iter();
+                    if record.state == PackState::Shipped && places.any(|(stream, _)| is_ours(stream)) {
                         keys.insert(record.object_key);
                     }
                 }

@@ -133,7 +133,8 @@ impl Announcer {
                 let Some(record) = snapshot.pack(pack)? else { return Ok(None) };
                 let keys = keys.into_iter().chain([record.object_key.clone()]).collect();
                 let covers = covers_of(snapshot, pack, &replaces, |_| true)?;
-                let streams = snapshot.contents(pack)?.into_iter().map(|(stream, _)| stream).collect();
+                let streams =
+                    snapshot.places(pack)?.chunk_by(|a, b| a.0 == b.0).map(|run| run[0].0).collect();
                 let replaces = replaces.iter().map(|id| id.0).collect();
                 let is_shipped = record.state == PackState::Shipped;
                 let announce = Announce { object_key: record.object_key, covers, replaces };

@@ -297,7 +297,7 @@ impl Learner {
                 {
                     continue;
                 }
-                if !snapshot.contents(id)?.iter().any(|(stream, _)| keeps(*stream))
+                if !snapshot.places(id)?.iter().any(|(stream, _)| keeps(*stream))
                     && !is_primary_of(&record.object_key)
                 {
                     continue;

@@ -16,7 +16,7 @@
 
 use bytes::Bytes;
 
-use super::cursor::{Cursor, with_crc};
+use super::cursor::{Cursor, with_crc, without_crc};
 use super::directory::ChunkEntry;
 use super::error::FormatError;
 use super::grams::{GRAM_BITS, GRAMS, GramSet, for_each_number, for_each_sampled};
@@ -24,7 +24,6 @@ use super::sealed::{BlockReader, TextBuffer};
 
 const PART: &str = "filter";
 const HEAD_BYTES: usize = 4;
-const CRC_BYTES: usize = 4;
 
 /// Slots per distinct number.
 const SLOTS_PER_NUMBER: usize = 2;
@@ -52,15 +51,9 @@ impl Filter {
     /// # Errors
     /// If the bytes are not a whole filter.
     pub fn parse(bytes: &Bytes) -> Result<Self, FormatError> {
-        let body_length = bytes.len().checked_sub(CRC_BYTES).filter(|length| *length >= HEAD_BYTES);
-        let body_length = body_length.ok_or_else(|| FormatError::new(PART, 0, "it ends early"))?;
-        let mut cursor = Cursor::new(PART, bytes);
-        let slots = cursor.u32()?;
-        let bits = bytes.slice(HEAD_BYTES..body_length);
-        cursor.take(bits.len())?;
-        if crc32c::crc32c(&bytes[..body_length]) != cursor.u32()? {
-            return Err(FormatError::new(PART, 0, "its CRC does not match"));
-        }
+        let body = without_crc(PART, bytes, 0)?;
+        let slots = Cursor::new(PART, &body).u32()?;
+        let bits = body.slice(HEAD_BYTES..);
         if slots == 0 || slots as usize > GRAMS || bits.len() != (slots as usize).div_ceil(8) {
             return Err(FormatError::new(PART, 0, "its size is impossible"));
         }
@@ -176,7 +169,7 @@ mod tests {
     use proptest::collection::vec;
     use proptest::prelude::{any, prop, prop_assert, proptest};
 
-    use super::{CRC_BYTES, Filter, FilterQuery, HEAD_BYTES, encode, encode_sampled, is_crowded};
+    use super::{Filter, FilterQuery, HEAD_BYTES, encode, encode_sampled, is_crowded};
     use crate::pack::grams::{GramScratch, GramSet};
 
     /// What a reader that knows only the first generation makes of a filter.
@@ -263,9 +256,9 @@ mod tests {
         let text: Vec<u8> = (0..50_000_u32).flat_map(|n| n.wrapping_mul(0x9E37_79B1).to_le_bytes()).collect();
         let mut grams = GramSet::new();
         GramScratch::new().mark(&text, &mut grams);
-        assert_eq!(encode(&grams, 10_000).len(), 1_667 + HEAD_BYTES + CRC_BYTES);
+        assert_eq!(encode(&grams, 10_000).len(), 1_667 + HEAD_BYTES + size_of::<u32>());
         assert!(is_crowded(&grams, 10_000));
-        assert_eq!(encode(&grams, usize::MAX / 8).len(), (1 << 15) + HEAD_BYTES + CRC_BYTES);
+        assert_eq!(encode(&grams, usize::MAX / 8).len(), (1 << 15) + HEAD_BYTES + size_of::<u32>());
     }
 
     #[test]
