@@ -5,6 +5,7 @@ use grapevine_logql::ast::{
 };
 use grapevine_logql::pipeline::{Term, held, split_leading, terms};
 use grapevine_storage::index::{Matcher, Test};
+pub use grapevine_storage::scan::ParsedLabel;
 use grapevine_storage::scan::{LineFilter, Needle, Predicate};
 use grapevine_storage::stream::Labels;
 
@@ -49,15 +50,6 @@ pub fn of_filters(filters: &[AstFilter]) -> Result<Pushed, BadExpression> {
     Ok(Pushed { filter, exact })
 }
 
-/// A value that a query wants a label to have, where a parser may take it from the line.
-#[derive(Clone, Debug)]
-pub struct ParsedLabel {
-    /// The label.
-    pub name: String,
-    /// Passes all lines, and demands of chunks what the lines hold from which the label has that value.
-    pub text: LineFilter,
-}
-
 /// The labels that must have a certain value once the line was parsed as JSON or logfmt.
 ///
 /// # Errors
@@ -78,7 +70,7 @@ pub fn parsed_labels(stages: &[Stage]) -> Result<Vec<ParsedLabel>, BadExpression
     for matcher in found {
         let mut text = of_filters(&[])?.filter;
         text.demand(&[plain_parts(&matcher.value), vec![ESCAPED_ASCII.to_vec()]]);
-        if text.has_demands() {
+        if text.can_rule_out() {
             labels.push(ParsedLabel { name: matcher.name.clone(), text });
         }
     }

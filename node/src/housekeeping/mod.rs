@@ -264,7 +264,7 @@ impl Housekeeper {
                 ingester.wake_shipper();
                 merged
             }),
-            background.slice.keep(Rhythm::every(TIDY_INTERVAL), || self.slice(slice::FILTER_BYTES_MIN)),
+            background.slice.keep(Rhythm::every(TIDY_INTERVAL), || self.slice(self.slicer.least())),
             background.reconcile.keep(RECONCILE, || async {
                 let reconciled = self.reconcile().await;
                 ingester.wake_shipper();

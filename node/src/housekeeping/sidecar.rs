@@ -1,19 +1,22 @@
 //! Makes a sidecar of a pack out of what the chunk store has of it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write};
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use anyhow::Context;
 use grapevine_storage::index::{DayIndex, PackId, PackRecord, Sidecar};
 use grapevine_storage::pack::inverted::{self, InvertedWriter, Row};
+use grapevine_storage::pack::names::NamesWriter;
 use grapevine_storage::pack::{ChunkEntry, Filter, PackSummary, sliced};
 
 use super::storage::Storage;
 use crate::exec::Lane;
 use crate::ingester::quiet::QUIET_CHUNKS_MIN;
-use crate::ingester::spool::SpoolError;
 use crate::workers::worker::Worker;
 
-/// Bytes of blocks that are fetched and listed in one turn, of some 50 ms.
+/// Bytes of blocks or columns that are fetched and listed in one turn, of some 50 ms.
 const TURN_BYTES: u64 = 4 << 20;
 
 /// A sidecar that a pack is worth.
@@ -25,22 +28,43 @@ pub(super) struct Wanted {
     pub(super) day: Arc<DayIndex>,
 }
 
+/// This node's disk did not take a sidecar; the pack is not at fault.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot write `{}`", path.display())]
+pub(super) struct Unwritten {
+    path: PathBuf,
+    source: io::Error,
+}
+
 impl Wanted {
+    /// What the pack says of itself.
+    ///
+    /// # Errors
+    /// The pack cannot be read.
+    pub(super) async fn summary(&self, storage: &Storage) -> anyhow::Result<Arc<PackSummary>> {
+        Ok(Arc::new(storage.tails().summary(&self.record.object_key, Some(self.record.bytes)).await??))
+    }
+
     /// Makes it, at the worker's rate.
     ///
     /// # Errors
-    /// The pack cannot be read, or the sidecar not be written.
-    pub(super) async fn make(self, storage: &Storage, worker: &Worker) -> anyhow::Result<()> {
-        let summary = storage.tails().summary(&self.record.object_key, Some(self.record.bytes)).await??;
+    /// The pack cannot be read, or the sidecar is [`Unwritten`].
+    pub(super) async fn make(
+        self,
+        storage: &Storage,
+        worker: &Worker,
+        summary: Arc<PackSummary>,
+    ) -> anyhow::Result<()> {
         match self.kind {
-            Sidecar::Sliced => self.slice(storage, worker, summary).await,
+            Sidecar::Sliced => self.slice(storage, worker, &summary).await,
             Sidecar::Inverted => self.invert(storage, worker, summary).await,
+            Sidecar::Names => self.list_names(storage, worker, &summary).await,
         }
     }
 
     /// Chunks too small to have a filter get one here, unless they are so many that they share theirs.
-    async fn slice(self, storage: &Storage, worker: &Worker, summary: PackSummary) -> anyhow::Result<()> {
-        let PackSummary { directory, footer, .. } = summary;
+    async fn slice(self, storage: &Storage, worker: &Worker, summary: &PackSummary) -> anyhow::Result<()> {
+        let (directory, footer) = (&summary.directory, summary.footer);
         let takes_quiet =
             directory.chunks().filter(|chunk| chunk.filter.is_none()).count() < QUIET_CHUNKS_MIN;
         let place = |chunk: &ChunkEntry| match chunk.filter {
@@ -68,7 +92,12 @@ impl Wanted {
     }
 
     /// Of the chunks that this node is ever asked for, so that in a cluster each is read as often as it has owners.
-    async fn invert(self, storage: &Storage, worker: &Worker, summary: PackSummary) -> anyhow::Result<()> {
+    async fn invert(
+        self,
+        storage: &Storage,
+        worker: &Worker,
+        summary: Arc<PackSummary>,
+    ) -> anyhow::Result<()> {
         let (exec, this) = (&storage.env.exec, self.clone());
         let begin = move || {
             let own = this.day.read(|snapshot| snapshot.places(this.pack))?;
@@ -99,9 +128,42 @@ impl Wanted {
         Ok(exec.run(Lane::Disk, move || writer.finish()?.keep()).await.map_err(self.unwritten())?)
     }
 
-    /// As an error of this node's disk, which passes.
-    fn unwritten(&self) -> impl Fn(std::io::Error) -> SpoolError + use<> {
+    async fn list_names(
+        self,
+        storage: &Storage,
+        worker: &Worker,
+        summary: &PackSummary,
+    ) -> anyhow::Result<()> {
+        let (exec, area, mut writer) = (&storage.env.exec, summary.footer.columns(), NamesWriter::default());
+        let mut chunks = (0..).zip(summary.directory.chunks()).peekable();
+        while let Some(end) = chunks.peek().map(|(_, chunk)| chunk.columns.offset.saturating_add(TURN_BYTES))
+        {
+            let turn = std::iter::from_fn(|| chunks.next_if(|(_, chunk)| chunk.columns.offset <= end));
+            let turn: Vec<(u32, ChunkEntry)> = turn.map(|(number, chunk)| (number, chunk.clone())).collect();
+            let ranges: Option<Vec<_>> =
+                turn.iter().map(|(_, chunk)| area.file_range_of(chunk.columns)).collect();
+            let ranges = ranges.context("columns lie outside their area")?;
+            let fetched = storage.store.get_ranges(&self.record.object_key, &ranges).await?;
+            let list = move || {
+                for ((number, chunk), bytes) in turn.into_iter().zip(fetched) {
+                    writer.chunk(number, &chunk, &area.piece(&bytes, chunk.columns).unwrap_or_default());
+                }
+                writer
+            };
+            writer = exec.run(Lane::Disk, list).await;
+            worker.spend(ranges.iter().map(|range| range.end - range.start).sum()).await;
+        }
+        let unwritten = self.unwritten();
+        let write = move || {
+            let mut file = self.day.sidecars().create(self.kind, self.pack)?;
+            file.write_all(&writer.finish())?;
+            file.keep()
+        };
+        Ok(exec.run(Lane::Disk, write).await.map_err(unwritten)?)
+    }
+
+    fn unwritten(&self) -> impl Fn(io::Error) -> Unwritten + use<> {
         let path = self.day.sidecars().path(self.kind, self.pack);
-        move |source| SpoolError::Io { action: "write", path: path.clone(), source }
+        move |source| Unwritten { path: path.clone(), source }
     }
 }

@@ -6,17 +6,19 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use grapevine_storage::index::{Index, IndexError, PackId, PackRecord, PackState, Sidecar};
+use grapevine_storage::pack::PackSummary;
 
 use super::compact::is_passing;
-use super::sidecar::Wanted;
+use super::sidecar::{Unwritten, Wanted};
 use super::storage::Storage;
 use crate::config::server::Disk;
 use crate::disk::Usage;
 use crate::exec::{Lane, lock};
 use crate::workers::worker::Worker;
 
-/// Filters of all packs up to which none is sliced, bytes: queries keep them in memory. Some 1.2 GB of text have as many.
-pub(super) const FILTER_BYTES_MIN: u64 = 16 << 20;
+/// Filters of all packs below which none is sliced, bytes: queries keep them in memory. Some 1.2 GB of text have as many.
+/// Not so in a bucket: there a query cannot tell by itself which chunks have structured metadata.
+const FILTER_BYTES_MIN: u64 = 16 << 20;
 /// A pack of fewer chunks is searched as fast without sliced filters.
 const CHUNKS_MIN: u32 = 16;
 /// One of less text is, without an inverted index.
@@ -24,7 +26,7 @@ const TEXT_BYTES_MIN: u64 = 1 << 20;
 /// How far below the first watermark of the disk they stay, percent: they must cost neither a day nor a push.
 const HEADROOM_PERCENT: u8 = 10;
 
-/// Slices filters, and makes inverted indexes.
+/// Makes sidecars, and deletes them.
 #[derive(Debug)]
 pub(super) struct Slicer {
     pub(super) storage: Arc<Storage>,
@@ -51,6 +53,8 @@ impl Candidate {
             }
             // Mostly a fifth of this: one that turned out too large would be deleted, and made again.
             Sidecar::Inverted => record.bytes / 3,
+            // Mostly a few bytes.
+            Sidecar::Names => 4096 + record.footer().columns_bytes / 16,
         })
     }
 }
@@ -59,6 +63,7 @@ fn is_worth(kind: Sidecar, record: &PackRecord) -> bool {
     match kind {
         Sidecar::Sliced => record.chunks >= CHUNKS_MIN,
         Sidecar::Inverted => record.text_bytes >= TEXT_BYTES_MIN,
+        Sidecar::Names => is_worth(Sidecar::Sliced, record) || is_worth(Sidecar::Inverted, record),
     }
 }
 
@@ -72,19 +77,24 @@ fn budget(disk: &Disk, usage: Usage, own: u64) -> u64 {
 }
 
 impl Slicer {
-    /// One round over all days. Nothing is sliced while all filters together have no more than `least` bytes.
+    /// The bytes of all filters below which none is sliced.
+    pub(super) fn least(&self) -> u64 {
+        if self.storage.store.is_directory() { FILTER_BYTES_MIN } else { 0 }
+    }
+
+    /// One round over all days. Nothing is sliced while all filters together have fewer than `least` bytes.
     pub(super) async fn slice(&self, disk: &Disk, least: u64) -> anyhow::Result<()> {
         let (env, index, disk) = (self.storage.env.clone(), self.storage.index.clone(), disk.clone());
         let plan =
             move || make_room(candidates(&index)?, &disk, Usage::of(&env.exec, &env.data_dir, 0)?, least);
         let mut wanted = self.storage.env.exec.run(Lane::Disk, plan).await?;
         wanted.retain(|wanted| !lock(&self.unreadable).contains(&wanted.pack));
-        let total = wanted.len() as u64;
+        let (total, mut known) = (wanted.len() as u64, None);
         for (done, wanted) in (1..).zip(wanted).take_while(|_| !self.worker.is_paused()) {
             let (pack, kind) = (wanted.pack, wanted.kind.name());
-            match wanted.make(&self.storage, &self.worker).await {
+            match self.make(wanted, &mut known).await {
                 Ok(()) => {}
-                Err(error) if is_passing(&error) => return Err(error),
+                Err(error) if is_passing(&error) || error.is::<Unwritten>() => return Err(error),
                 Err(error) => {
                     tracing::info!(%pack, kind, "a sidecar is not made: {error:#}");
                     lock(&self.unreadable).insert(pack);
@@ -93,6 +103,20 @@ impl Slicer {
             self.worker.progress(done, total);
         }
         Ok(())
+    }
+
+    /// `known` is the pack that was read last: its sidecars follow each other.
+    async fn make(
+        &self,
+        wanted: Wanted,
+        known: &mut Option<(PackId, Arc<PackSummary>)>,
+    ) -> anyhow::Result<()> {
+        let summary = match known.take().filter(|(pack, _)| *pack == wanted.pack) {
+            Some((_, summary)) => summary,
+            None => wanted.summary(&self.storage).await?,
+        };
+        *known = Some((wanted.pack, summary.clone()));
+        wanted.make(&self.storage, &self.worker, summary).await
     }
 }
 
@@ -117,7 +141,7 @@ fn candidates(index: &Index) -> anyhow::Result<Vec<Candidate>> {
             kept.into_keys().try_for_each(|pack| day.sidecars().remove(kind, pack))?;
         }
     }
-    all.sort_by_key(|candidate| Reverse(candidate.wanted.record.last_ts));
+    all.sort_by_key(|Candidate { wanted, .. }| (Reverse(wanted.record.last_ts), wanted.pack));
     Ok(all)
 }
 
@@ -127,7 +151,7 @@ fn make_room(all: Vec<Candidate>, disk: &Disk, usage: Usage, least: u64) -> anyh
     let budget = budget(disk, usage, all.iter().filter_map(|candidate| candidate.kept).sum());
     let sliced =
         all.iter().map(|candidate| &candidate.wanted).filter(|wanted| wanted.kind == Sidecar::Sliced);
-    let slices = sliced.map(|wanted| wanted.record.footer().filters_bytes).sum::<u64>() > least;
+    let slices = sliced.map(|wanted| wanted.record.footer().filters_bytes).sum::<u64>() >= least;
     let (mut to_make, mut bytes) = (Vec::new(), 0);
     for candidate in all {
         bytes += candidate.bytes();

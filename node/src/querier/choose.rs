@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use grapevine_logql::ast::{MatchOp, Matcher as AstMatcher};
 use grapevine_ruler::recorded::LABEL as RECORDED;
 use grapevine_storage::index::{Day, Index, Matcher, StreamRef};
-use grapevine_storage::scan::LineFilter;
+use grapevine_storage::scan::{LineFilter, ParsedLabel};
 use grapevine_storage::stream::StreamId;
 
 use super::Querier;
@@ -111,6 +111,7 @@ struct Chooser {
     piece: Piece,
     matchers: Vec<Matcher>,
     sought: LineFilter,
+    parsed: Vec<ParsedLabel>,
 }
 
 impl Chooser {
@@ -120,12 +121,12 @@ impl Chooser {
         span: Span,
         in_place: Option<&mut dyn InPlace>,
     ) -> Result<Chosen, QueryError> {
-        let Chooser { matchers, sought, piece, .. } = self;
+        let Chooser { matchers, sought, parsed, piece, .. } = self;
         let range = span.range();
         let scope = match ids {
             Some(ids) => Scope::Ids(ids),
             // Filters that speak for many chunks are asked this way alone.
-            None if sought.has_demands() || sought.has_keys() => Scope::Few { most: STREAMS_MAX },
+            None if sought.can_rule_out() || !parsed.is_empty() => Scope::Few { most: STREAMS_MAX },
             None => {
                 let most = (self.streams_a_day(span) / SCANNED_FROM_ONE_IN).clamp(BATCH_STREAMS, STREAMS_MAX);
                 Scope::Few { most }
@@ -139,7 +140,7 @@ impl Chooser {
             read.extend(is_read.then_some(stream.id));
             is_read
         };
-        let search = Search { tenant: &tenant, matchers, range, share: &piece.share, sought, scope };
+        let search = Search { tenant: &tenant, matchers, range, share: &piece.share, sought, parsed, scope };
         let mut selection = match search.select(self.ingester.heads(), &self.index, &mut shortcut) {
             Err(QueryError::TooManyStreams) if matches!(search.scope, Scope::Few { .. }) => {
                 let ranges = id_ranges(self.streams_a_day(span).div_ceil(BATCH_STREAMS));
@@ -242,12 +243,13 @@ impl Querier {
         Ok(stretches(self.env.exec.run(Lane::Disk, move || index.days()).await?, span))
     }
 
-    /// Begins to choose what a selector does, of all tenants asked, that may hold lines which are sought.
+    /// Begins to choose what a selector does, of all tenants asked, that may hold lines which are sought and get the parsed labels.
     pub(super) fn choose(
         &self,
         piece: &Piece,
         selector: &[AstMatcher],
         sought: &LineFilter,
+        parsed: &[ParsedLabel],
     ) -> Result<Choice<'_>, QueryError> {
         let (asked, matchers) = compile_for(&piece.asker.tenants, &without_recorded(selector))?;
         let chooser = Chooser {
@@ -257,6 +259,7 @@ impl Querier {
             piece: piece.clone(),
             matchers,
             sought: sought.clone(),
+            parsed: parsed.to_vec(),
         };
         let batches = asked.into_iter().map(|tenant| Batch { tenant, ids: None }).collect();
         Ok(Choice { exec: &self.env.exec, chooser: Arc::new(chooser), batches })

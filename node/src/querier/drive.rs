@@ -200,7 +200,7 @@ fn turn<J: Job>(packs: &Packs, job: &J, queue: &Queue, mut local: J::Local) -> R
 
 /// Whether the filters of chunks can tell a job anything.
 pub(super) fn asks_filters<J: Job>(job: &J) -> bool {
-    job.filter().has_demands() || !job.parsed_labels().is_empty()
+    job.filter().has_demands() || job.parsed_labels().iter().any(|label| label.text.has_demands())
 }
 
 /// Leaves out of a work what filters rule out; says whether anything is left.

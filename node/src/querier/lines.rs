@@ -379,7 +379,7 @@ impl Question for LineQuestion {
         let mut scanners = querier.workers(Scanner::new);
         let (streams_before, mut streams) = (notes.stats.streams, Vec::new());
         for part in querier.stretches(span).await? {
-            let mut choice = querier.choose(piece, &log.selector, &job.filter)?;
+            let mut choice = querier.choose(piece, &log.selector, &job.filter, &job.parsed_labels)?;
             while let Some(mut works) = choice.next(job.still_wanted(part), notes).await? {
                 streams.extend(works.iter().filter(|_| part != span).map(|work| work.stream.id));
                 match span.forward {

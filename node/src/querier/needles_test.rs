@@ -258,30 +258,51 @@ fn json_lines<'a>(labels: &'a [(&'a str, &'a str)], own: &str, metadata: &[(&str
 
 #[tokio::test]
 async fn a_parsed_label_is_looked_for_in_the_chunks_that_may_give_it() {
-    let bed = Testbed::new(NOW, &[]).await;
+    let bed = Testbed::new(NOW, &[("disk.read_only_percent", "100"), ("disk.refuse_percent", "99")]).await;
     let plain = r#"{"user":"nobody"}"#;
-    // Of several one is ruled out at least: what may be spelled otherwise leaves room for chance.
-    let nowhere = [[("app", "a")], [("app", "f")], [("app", "g")], [("app", "h")]];
-    let (in_line, escaped) = ([("app", "b")], [("app", "c")]);
-    let (in_metadata, in_stream) = ([("app", "d")], [("app", "e"), ("user", "visitor-84711")]);
-    for labels in &nowhere {
-        bed.push(&json_lines(labels, plain, &[])).await;
+    let others: Vec<String> = ('f'..='u').map(String::from).collect();
+    for app in &others {
+        bed.push(&json_lines(&[("app", app)], plain, &[("pod", "visitor-84711")])).await;
     }
+    let (in_line, escaped) = ([("app", "b")], [("app", "c")]);
+    let (in_metadata, in_stream) = ([("app", "d")], [("app", "e"), ("guest", "visitor-84711")]);
     for entries in [
-        json_lines(&in_line, r#"{"user":"visitor-84711"}"#, &[]),
+        json_lines(
+            &in_line,
+            r#"{"user":"visitor-84711","guest":"visitor-84711","app":"visitor-84711"}"#,
+            &[],
+        ),
         json_lines(&escaped, r#"{"user":"\u0076isitor-84711"}"#, &[]),
-        json_lines(&in_metadata, "{}", &[("user", "visitor-84711")]),
+        json_lines(&in_metadata, "{}", &[("app", "visitor-84711"), ("user", "visitor-84711")]),
         json_lines(&in_stream, plain, &[]),
     ] {
         bed.push(&entries).await;
     }
     bed.flush().await;
-    let answer = ask(&bed, r#"| json | user="visitor-84711""#, true).await;
-    assert!(answer.stats.chunks_skipped >= 1, "the chunk that has it nowhere was read");
-    let Value::Lines(lines) = answer.value else { panic!("lines were asked for") };
-    let app = |line: &LogLine| line.labels.stream.iter().find(|(name, _)| name == "app").cloned();
-    let apps: BTreeSet<String> = lines.iter().filter_map(app).map(|(_, app)| app).collect();
-    assert_eq!(apps.into_iter().collect::<String>(), "bcde");
+    let look = async |label: &str| {
+        let answer = ask(&bed, &format!(r#"| json | {label}="visitor-84711""#), true).await;
+        let Value::Lines(lines) = answer.value else { panic!("lines were asked for") };
+        let app = |line: &LogLine| line.labels.stream.iter().find(|(name, _)| name == "app").cloned();
+        let apps: BTreeSet<String> = lines.iter().filter_map(app).map(|(_, app)| app).collect();
+        (apps.into_iter().collect::<String>(), answer.stats.chunks, answer.stats.chunks_skipped > 0)
+    };
+    // Each chunk's own filter is asked, and then sidecars; but not about what a stream bears. Three pass by chance.
+    for (is_sliced, looked_up) in [(false, [20, 20, 20]), (true, [6, 20, 6])] {
+        if is_sliced {
+            bed.node.housekeeper.slice(0).await.unwrap();
+        }
+        let found = [look("user").await, look("guest").await, look("app_extracted").await];
+        assert_eq!(found.each_ref().map(|(apps, ..)| apps.as_str()), ["bcd", "be", "bd"]);
+        assert_eq!(found.each_ref().map(|(_, chunks, _)| *chunks), looked_up);
+        assert!(is_sliced || found[0].2, "the chunk that has it nowhere was read");
+    }
+    let count = r#"sum(count_over_time({app=~".+"} | json | user="visitor-84711" [3h]))"#;
+    let counted = bed.get("/loki/api/v1/query", &[("query", count)]).await["data"].take();
+    assert_eq!(counted["result"][0]["value"][1], "3");
+    assert_eq!(counted["stats"]["querier"]["store"]["totalChunksRef"], 6);
+    let folder = bed.dir.path().join(format!("index/{}/names", Day::of(NOW)));
+    std::fs::write(std::fs::read_dir(folder).unwrap().next().unwrap().unwrap().path(), "damaged").unwrap();
+    assert_eq!(look("user").await.0, "bcd");
 }
 
 #[tokio::test]

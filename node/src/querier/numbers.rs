@@ -362,7 +362,7 @@ impl Question for LeafQuestion {
         });
         let local = || LeafLocal { scanner: Scanner::new(), sums: self.nothing(&piece.asker) };
         let (exec, packs, mut locals) = (&querier.env.exec, &querier.packs, querier.workers(local));
-        let mut choice = querier.choose(piece, &leaf.selector, &job.pushed.filter)?;
+        let mut choice = querier.choose(piece, &leaf.selector, &job.pushed.filter, &job.parsed_labels)?;
         let counter = |tenant: &str| Counter {
             job: job.clone(),
             packs: packs.clone(),

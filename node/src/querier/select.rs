@@ -10,7 +10,7 @@ use grapevine_storage::index::{
     Among, ChunkRecord, Day, Index, IndexError, Matcher, PackId, PackRecord, Snapshot, StreamRef, TimeRange,
 };
 use grapevine_storage::pack::{BlockText, SealedBlock};
-use grapevine_storage::scan::LineFilter;
+use grapevine_storage::scan::{LineFilter, ParsedLabel};
 use grapevine_storage::stream::{Labels, StreamId};
 
 use super::asker::TENANT_LABEL;
@@ -89,7 +89,7 @@ pub fn select(
     share: &Share,
 ) -> Result<Selection, QueryError> {
     let all = LineFilter::new(&[]).expect("nothing is wrong with no predicate");
-    Search { tenant, matchers, range, share, sought: &all, scope: Scope::All }.select(
+    Search { tenant, matchers, range, share, sought: &all, parsed: &[], scope: Scope::All }.select(
         heads,
         index,
         &mut |_, _| false,
@@ -118,6 +118,7 @@ pub(super) struct Search<'a> {
     pub(super) range: TimeRange,
     pub(super) share: &'a Share,
     pub(super) sought: &'a LineFilter,
+    pub(super) parsed: &'a [ParsedLabel],
     pub(super) scope: Scope,
 }
 
@@ -173,7 +174,7 @@ impl Search<'_> {
         let (among, left) = match &self.scope {
             Scope::Ids(ids) => (Among::Range(ids.clone()), None),
             scope => {
-                let left = day.left(tenant, range, self.sought)?;
+                let left = day.left(tenant, range, self.sought, self.parsed)?;
                 let ids = day.candidates(tenant, matchers, left.as_ref())?;
                 if matches!(scope, Scope::Few { most } if ids.len() > *most) {
                     return Err(too_many());

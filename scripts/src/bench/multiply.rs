@@ -15,7 +15,7 @@ use super::needle::LITERALS;
 use super::server::Server;
 
 /// What the figures do not show.
-const NOT_SIMULATED: &str = "Not simulated: the copies have the same filters and the same hour, their inverted indexes are copied \
+const NOT_SIMULATED: &str = "Not simulated: the copies have the same filters and the same hour, their other sidecars are copied \
     and not made, and their text is in the page cache. So needles that the load holds, or that pass one of its filters, are left \
     out: they would read N times as much. The others stand in one line of all that is stored.";
 
@@ -56,10 +56,11 @@ pub(super) async fn multiply(
                 // Too large to be merged.
                 pack.record.bytes = pack.record.bytes.max(64 << 20);
                 day.add_pack(&pack)?;
-                let [own, of_copy] =
-                    [id, PackId(content_hash)].map(|id| day.sidecars().path(Sidecar::Inverted, id));
-                if own.exists() {
-                    std::fs::copy(own, of_copy)?;
+                for kind in [Sidecar::Inverted, Sidecar::Names] {
+                    let [own, of_copy] = [id, PackId(content_hash)].map(|id| day.sidecars().path(kind, id));
+                    if own.exists() {
+                        std::fs::copy(own, of_copy)?;
+                    }
                 }
             }
             chunks += record.chunks * times;

@@ -11,7 +11,7 @@ use super::load::{NEEDLE_SUBSTRING, NEEDLE_WORD};
 use super::server::Server;
 use super::store::Store;
 
-/// Times each is asked: enough for the process's clock, which counts 10 ms.
+/// Times each is asked at least.
 pub(super) const REPEATS: u32 = 10;
 
 /// What is sought, and the stage that seeks it.
@@ -36,6 +36,7 @@ pub(super) fn needles() -> Vec<Needle> {
         ("IP address, as `ip()`", r#"|= ip("203.0.113.77")"#),
         ("short word, either case", r#"|~ "(?i)zebra""#),
         ("one of two", r#"|= "zebra crossing" or "InvoiceSender""#),
+        ("label of `logfmt`", r#"| logfmt | class="com.acme.billing.InvoiceSender""#),
         ("Cyrillic, either case", r#"|~ "(?i)ОШИБКА""#),
     ];
     let literals = LITERALS.map(|(name, text)| (name, format!("|= {text:?}")));

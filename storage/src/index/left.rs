@@ -5,9 +5,9 @@ use heed::RoTxn;
 use super::env::Tables;
 use super::packs::{self, PackId, Place};
 use super::sidecars::Sidecars;
-use super::{IndexError, TimeRange, shared};
+use super::{IndexError, TimeRange, postings, shared};
 use crate::pack::Remaining;
-use crate::scan::LineFilter;
+use crate::scan::{LineFilter, ParsedLabel};
 use crate::stream::StreamId;
 
 /// The chunks of a tenant's day that may hold what is sought, by stream.
@@ -39,11 +39,23 @@ pub(super) fn left(
     txn: &RoTxn<'_>,
     sidecars: &Sidecars,
     (tenant, range): (&str, TimeRange),
-    sought: &LineFilter,
+    (sought, parsed): (&LineFilter, &[ParsedLabel]),
 ) -> Result<Option<Left>, IndexError> {
-    if !sought.has_demands() && !sought.has_keys() {
+    // Of a label that some stream bears, each chunk's own filter is asked.
+    let mut of_lines = Vec::new();
+    for label in parsed {
+        of_lines.extend((!postings::has_name(tables.postings, txn, tenant, &label.name)?).then_some(label));
+    }
+    if !sought.can_rule_out() && of_lines.is_empty() {
         return Ok(None);
     }
+    let ask = |pack, sought: &LineFilter, remaining: &mut Remaining| {
+        sidecars.rule_out(pack, sought, remaining);
+        match remaining.count() > 0 && sought.has_demands() {
+            true => shared::rule_out(tables, txn, pack, sought, remaining),
+            false => Ok(()),
+        }
+    };
     let mut wanted = Vec::new();
     packs::each(tables.packs, txn, |id, record| {
         if record.tenant == tenant && record.first_ts <= range.last && range.first <= record.last_ts {
@@ -53,9 +65,12 @@ pub(super) fn left(
     let (mut undecided, mut out, mut is_any_out) = (Vec::new(), 0, false);
     for (id, chunks) in wanted {
         let mut remaining = Remaining::all(chunks);
-        sidecars.rule_out(id, sought, &mut remaining);
-        if remaining.count() > 0 && sought.has_demands() {
-            shared::rule_out(tables, txn, id, sought, &mut remaining)?;
+        ask(id, sought, &mut remaining)?;
+        for label in &of_lines {
+            let Some(with_metadata) = sidecars.chunks_with_metadata(id, &label.name) else { continue };
+            let before = remaining.clone();
+            ask(id, &label.text, &mut remaining)?;
+            with_metadata.iter().for_each(|chunks| remaining.restore(chunks, &before));
         }
         is_any_out |= remaining.count() < chunks;
         match remaining.count() {

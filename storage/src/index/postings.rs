@@ -57,6 +57,11 @@ pub(super) fn of_value<'t>(
     Ok(ids.into_iter().flatten().map(|entry| id_at_end(entry?.1)))
 }
 
+/// Whether any stream bears a label of this name.
+pub(super) fn has_name(table: Table, txn: &RoTxn<'_>, tenant: &str, name: &str) -> Result<bool, IndexError> {
+    Ok(table.prefix_iter(txn, Key::of(tenant)?.name(name).as_bytes())?.next().transpose()?.is_some())
+}
+
 /// Gives each value of a label once, with the key that leads to its streams. The order is that of keys.
 pub(super) fn each_value(
     tables: &Tables,

@@ -5,13 +5,14 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use super::packs::PackId;
 use crate::pack::inverted::InvertedIndex;
 use crate::pack::reader::FixedFile;
 use crate::pack::sliced::SlicedFilters;
-use crate::pack::{PackError, Remaining};
+use crate::pack::{PackError, Remaining, names};
 use crate::scan::LineFilter;
 
 const WRITE_BUFFER_BYTES: usize = 1 << 20;
@@ -23,36 +24,20 @@ pub enum Sidecar {
     Sliced,
     /// Its [inverted index](crate::pack::inverted).
     Inverted,
+    /// The [names of its metadata](crate::pack::names).
+    Names,
 }
 
 impl Sidecar {
-    /// In the order in which they are asked: of a long needle the first leaves nothing, for less.
-    pub const ALL: [Sidecar; 2] = [Sidecar::Sliced, Sidecar::Inverted];
+    /// Every kind.
+    pub const ALL: [Sidecar; 3] = [Sidecar::Sliced, Sidecar::Inverted, Sidecar::Names];
 
     /// The name of their folder.
     pub fn name(self) -> &'static str {
         match self {
             Sidecar::Sliced => "sliced",
             Sidecar::Inverted => "inverted",
-        }
-    }
-
-    fn can_tell(self, sought: &LineFilter) -> bool {
-        match self {
-            Sidecar::Sliced => sought.has_demands(),
-            Sidecar::Inverted => sought.has_keys(),
-        }
-    }
-
-    fn rule_out(
-        self,
-        file: FixedFile,
-        sought: &LineFilter,
-        remaining: &mut Remaining,
-    ) -> Result<(), PackError> {
-        match self {
-            Sidecar::Sliced => sought.ask_sliced(SlicedFilters::open(file)?, remaining),
-            Sidecar::Inverted => sought.ask_inverted(&InvertedIndex::open(file)?, remaining),
+            Sidecar::Names => "names",
         }
     }
 }
@@ -105,16 +90,35 @@ impl Sidecars {
 
     /// Rules out chunks of a pack that surely hold no line which is sought.
     pub fn rule_out(&self, pack: PackId, sought: &LineFilter, remaining: &mut Remaining) {
-        for kind in Sidecar::ALL {
-            if remaining.count() > 0
-                && kind.can_tell(sought)
-                && let Ok(file) = File::open(self.path(kind, pack)).and_then(FixedFile::new)
-                && let Err(error) = kind.rule_out(file, sought, remaining)
-            {
-                let removed = self.remove(kind, pack);
-                tracing::info!(%pack, %error, ?removed, kind = kind.name(), "a sidecar is made anew");
-            }
+        // In this order: of a long needle the first leaves nothing, for less.
+        if remaining.count() > 0 && sought.has_demands() {
+            self.ask(Sidecar::Sliced, pack, |file| sought.ask_sliced(SlicedFilters::open(file)?, remaining));
         }
+        if remaining.count() > 0 && sought.has_keys() {
+            self.ask(Sidecar::Inverted, pack, |file| {
+                sought.ask_inverted(&InvertedIndex::open(file)?, remaining)
+            });
+        }
+    }
+
+    /// The chunks of a pack whose structured metadata may give lines a label; none if that is not known.
+    pub fn chunks_with_metadata(&self, pack: PackId, label: &str) -> Option<Vec<RangeInclusive<u32>>> {
+        self.ask(Sidecar::Names, pack, |file| names::chunks_with(&file, label))
+    }
+
+    /// What a sidecar answers, if it is there and whole.
+    fn ask<T>(
+        &self,
+        kind: Sidecar,
+        pack: PackId,
+        question: impl FnOnce(FixedFile) -> Result<T, PackError>,
+    ) -> Option<T> {
+        let answer = question(File::open(self.path(kind, pack)).and_then(FixedFile::new).ok()?);
+        if let Err(error) = &answer {
+            let removed = self.remove(kind, pack);
+            tracing::info!(%pack, %error, ?removed, kind = kind.name(), "a sidecar is made anew");
+        }
+        answer.ok()
     }
 }
 

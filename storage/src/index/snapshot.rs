@@ -16,7 +16,7 @@ use super::sidecars::Sidecars;
 use super::streams::{self, StreamRecord, StreamRef, StreamValue};
 use super::walk::ChunkWalk;
 use super::{IndexError, TimeRange, codec, flushed, postings};
-use crate::scan::LineFilter;
+use crate::scan::{LineFilter, ParsedLabel};
 use crate::stream::StreamId;
 use crate::wal::{Mark, WalId};
 
@@ -136,7 +136,7 @@ impl Snapshot<'_> {
     }
 
     /// Asks the filters that speak for many chunks at once; none if they rule little out. What they leave may hold
-    /// what is sought.
+    /// what is sought, and give it the parsed labels.
     ///
     /// # Errors
     /// The index cannot be read.
@@ -145,8 +145,9 @@ impl Snapshot<'_> {
         tenant: &str,
         range: TimeRange,
         sought: &LineFilter,
+        parsed: &[ParsedLabel],
     ) -> Result<Option<Left>, IndexError> {
-        left::left(&self.tables, self.txn, self.sidecars, (tenant, range), sought)
+        left::left(&self.tables, self.txn, self.sidecars, (tenant, range), (sought, parsed))
     }
 
     /// One stream, by id.

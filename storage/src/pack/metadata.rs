@@ -173,6 +173,18 @@ impl Metadata {
         Ok(metadata)
     }
 
+    /// The names in a column.
+    pub(super) fn names(bytes: &[u8]) -> Result<Vec<String>, FormatError> {
+        let mut cursor = Cursor::new(PART, bytes);
+        let count = cursor.count(2)?;
+        let name = |_| {
+            let name = cursor.string()?.to_owned();
+            (0..cursor.count(1)?).try_for_each(|_| cursor.string().map(drop))?;
+            Ok(name)
+        };
+        (0..count).map(name).collect()
+    }
+
     fn decode_name(&mut self, cursor: &mut Cursor<'_>) -> Result<(Span, Vec<Span>), FormatError> {
         let name = self.keep(cursor.string()?);
         let values =

@@ -11,7 +11,8 @@
 //! A block's life: [`text`] gathers entries, [`seal`] compresses them, [`mod@settle`] puts blocks that overlap in time
 //! in order, [`writer`] writes packs, [`reader`] and [`sealed`] read them, [`mod@merge`] makes large ones of small ones,
 //! [`mod@sift`] takes entries out of one, [`shared`] makes one filter for many quiet streams, [`sliced`] asks many
-//! filters at once, [`mod@verify`] checks all of one, and [`salvage`] saves what it can of a damaged one.
+//! filters at once, [`inverted`] and [`names`] list what chunks hold, [`mod@verify`] checks all of one, and [`salvage`]
+//! saves what it can of a damaged one.
 
 pub mod area;
 pub mod block;
@@ -27,6 +28,7 @@ pub mod limits;
 mod line_ends;
 pub mod merge;
 pub mod metadata;
+pub mod names;
 pub mod reader;
 mod remaining;
 pub mod salvage;

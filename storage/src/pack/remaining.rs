@@ -39,6 +39,13 @@ impl Remaining {
         }
     }
 
+    /// Takes back what was ruled out of these since `before`.
+    pub(crate) fn restore(&mut self, numbers: &RangeInclusive<u32>, before: &Remaining) {
+        for place in self.places(numbers).filter(|place| before.has(*place as u32)) {
+            self.count += u32::from(std::mem::take(&mut self.is_out[place]));
+        }
+    }
+
     fn places(&self, numbers: &RangeInclusive<u32>) -> Range<usize> {
         let end = (*numbers.end() as usize).saturating_add(1).min(self.is_out.len());
         (*numbers.start() as usize).min(end)..end

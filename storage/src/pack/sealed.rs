@@ -205,6 +205,14 @@ impl BlockReader {
         Metadata::decode(bytes, header.entries as usize)
     }
 
+    /// The names that the metadata of a block's entries have.
+    pub(super) fn metadata_names(&mut self, column: &Column<'_>) -> Result<Vec<String>, FormatError> {
+        if !column.has(PartOf::Metadata) {
+            return Ok(Vec::new());
+        }
+        Metadata::names(column.part(PartOf::Metadata, &mut self.inflater, &mut self.part)?)
+    }
+
     /// Where the lines of the block's text end, into `out`, which is cleared; `false` and nothing there if no line
     /// holds a newline, so that the newlines say it.
     ///

@@ -63,6 +63,15 @@ pub struct LineFilter {
     of_indexes: Vec<Demand<KeyQuery>>,
 }
 
+/// A value that a query wants a label to have, where a parser may take it from the line.
+#[derive(Clone, Debug)]
+pub struct ParsedLabel {
+    /// The label. Where a stream or structured metadata give it, lines need not hold its value.
+    pub name: String,
+    /// Passes all lines, and demands of chunks what the lines hold from which the label has that value.
+    pub text: LineFilter,
+}
+
 impl LineFilter {
     /// Compiles predicates; none at all pass every line.
     ///
@@ -145,6 +154,11 @@ impl LineFilter {
     /// The same of inverted indexes.
     pub fn has_keys(&self) -> bool {
         !self.of_indexes.is_empty()
+    }
+
+    /// Whether either of them can.
+    pub fn can_rule_out(&self) -> bool {
+        self.has_demands() || self.has_keys()
     }
 
     /// Whether a line matches.

@@ -167,7 +167,7 @@ impl Question for PatternQuestion {
         let pipeline = Pipeline::compile(&log.stages, &Wanted::All)
             .map_err(|error| QueryError::Bad(stage_error(&log.stages, &error)))?;
         let filter = pushdown::of_stages(&log.stages)?.filter;
-        let mut works = querier.choose(piece, &log.selector, &filter)?.all(span, notes).await?;
+        let mut works = querier.choose(piece, &log.selector, &filter, &[])?.all(span, notes).await?;
         works.sort_by_key(|work| (work.stream.tenant.clone(), work.stream.id, work.first));
         let one_in = works.iter().map(Work::entries).sum::<u64>().div_ceil(LINES_MAX).max(1);
         let options = OptionsOf::of_piece(piece);

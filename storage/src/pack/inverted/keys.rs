@@ -109,8 +109,8 @@ impl KeySet {
 pub struct KeyQuery(pub(super) Vec<RangeInclusive<u32>>);
 
 impl KeyQuery {
-    /// The keys of a literal, in any case of its ASCII letters. None where it has neither six digits in a row nor two letters
-    /// within four bytes, or is shorter than three.
+    /// The keys of a literal, in any case of its ASCII letters. None where it has neither six digits in a row nor a letter, or is
+    /// shorter than three.
     pub fn of_literal(literal: &[u8]) -> Option<Self> {
         let literal = &literal[..literal.len().min(LITERAL_BYTES_MAX)];
         let is_letter = |byte: &&u8| !matches!(SYMBOLS[usize::from(**byte)], 0 | DIGIT);
@@ -123,7 +123,9 @@ impl KeyQuery {
         let numbers = literal.windows(NUMBER_DIGITS).filter(|gram| gram.iter().all(u8::is_ascii_digit));
         let numbers = numbers.map(|gram| (NUMBER_DIGITS, number_key(gram)..=number_key(gram)));
         let mut asked: Vec<_> = numbers.chain(literal.windows(literal.len().clamp(3, 4)).map(word)).collect();
-        asked.retain(|(weight, _)| *weight >= 2);
+        // Keys of one letter are in most chunks: they are asked for want of better ones.
+        let least = asked.iter().map(|(weight, _)| *weight).max()?.clamp(1, 2);
+        asked.retain(|(weight, _)| *weight >= least);
         asked.sort_by_key(|(weight, keys)| (std::cmp::Reverse(*weight), *keys.start()));
         asked.dedup();
         (!asked.is_empty())

@@ -153,9 +153,15 @@ fn damage_is_noticed_or_changes_no_answer() {
 
 #[test]
 fn what_is_too_short_or_has_no_word_asks_nothing() {
-    for (literal, asks) in
-        [("", false), ("ab", false), ("oom", true), ("12345", false), ("123456", true), ("10.0.0.1", false)]
-    {
+    for (literal, asks) in [
+        ("", false),
+        ("ab", false),
+        ("oom", true),
+        ("12345", false),
+        ("123456", true),
+        ("10.0.0.1", false),
+        (r"\u00", true),
+    ] {
         assert_eq!(KeyQuery::of_literal(literal.as_bytes()).is_some(), asks, "{literal}");
     }
 }
