@@ -35,11 +35,15 @@ pub enum Bug {
     AlertsWithOthers,
     /// Who takes a rule group over knows nothing of its alerts.
     BeginsAlertsAnew,
+    /// After each pack of a large flush its heads go, whatever is in them.
+    RetiresFullHeads,
+    /// A sidecar tells of each chunk what is true of the one before it.
+    MisnumbersChunks,
 }
 
 impl Bug {
     /// All there are.
-    pub const ALL: [Bug; 14] = [
+    pub const ALL: [Bug; 16] = [
         Bug::AnswersUnsynced,
         Bug::AnswersUnheld,
         Bug::ForgetsRepairs,
@@ -54,10 +58,17 @@ impl Bug {
         Bug::HidesGaps,
         Bug::AlertsWithOthers,
         Bug::BeginsAlertsAnew,
+        Bug::RetiresFullHeads,
+        Bug::MisnumbersChunks,
     ];
 }
 
-const _: () = assert!(Bug::BeginsAlertsAnew as usize == Bug::ALL.len(), "the last bug is the last of all");
+const _: () = assert!(Bug::MisnumbersChunks as usize == Bug::ALL.len(), "the last bug is the last of all");
+
+/// A limit, and what stands for it in simulations, which would never reach it.
+pub(crate) const fn limit(real: usize, simulated: usize) -> usize {
+    if cfg!(feature = "planted-bugs") { simulated } else { real }
+}
 
 #[cfg(feature = "planted-bugs")]
 static PLANTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);

@@ -53,7 +53,7 @@ macro_rules! shipped {
 }
 
 /// All that come along.
-pub const SCENARIOS: [Shipped; 19] = shipped![
+pub const SCENARIOS: [Shipped; 20] = shipped![
     "lone-node",
     "three-nodes",
     "five-nodes-two-zones",
@@ -67,6 +67,7 @@ pub const SCENARIOS: [Shipped; 19] = shipped![
     "restart-behind-a-broken-switch",
     "leaves-as-a-switch-breaks",
     "little-memory",
+    "needles-in-many-streams",
     "young-cluster",
     "cut-off-while-joining",
     "one-of-three-goes-and-comes",

@@ -97,8 +97,22 @@ impl Workload {
 
     /// The target of a query for a stream's lines of some time, oldest line first.
     pub fn query_target(stream: u64, time: &Range<i64>, limit: usize) -> String {
-        let Range { start, end } = time;
-        let query = Self::selector(stream);
+        Self::target(&Self::selector(stream), time, limit)
+    }
+
+    /// The target of a query for one line of a stream: by its text, or by a label that is parsed from it.
+    pub(crate) fn needle_target(&self, stream: u64, sequence: u64, is_parsed: bool) -> String {
+        let line = self.entry(stream, sequence).line;
+        let stage = match line.rsplit_once('=') {
+            Some((_, text)) if is_parsed && (1..100).contains(&text.len()) => {
+                format!("logfmt%7Ctext%3D%22{text}%22")
+            }
+            _ => format!("%3D%22sequence%3D{sequence}%20%22"),
+        };
+        Self::target(&format!("{}%7C{stage}", Self::selector(stream)), &Self::ALL, 10)
+    }
+
+    fn target(query: &str, Range { start, end }: &Range<i64>, limit: usize) -> String {
         format!(
             "/loki/api/v1/query_range?query={query}&start={start}&end={end}&limit={limit}&direction=forward"
         )

@@ -56,6 +56,7 @@ fn scenarios_that_come_along_hold_and_replay_event_by_event() {
         ("restart-behind-a-broken-switch", 2),
         ("leaves-as-a-switch-breaks", 2),
         ("little-memory", 1),
+        ("needles-in-many-streams", 1),
         ("young-cluster", 4),
         ("one-of-three-goes-and-comes", 1),
         ("five-are-cut-in-two", 1),
@@ -126,7 +127,7 @@ fn seeds_of_clusters_of_other_sizes_that_once_broke_a_promise_hold() {
 const SEEDS: u64 = 8;
 
 /// Each breaks one rule; see [`grapevine::planted`]. Beside it, faults under which the rule matters.
-const PLANTED: [(&str, &[&str]); 18] = [
+const PLANTED: [(&str, &[&str]); 20] = [
     ("answers-unsynced", &["all-power-lost", "--minutes", "0.5"]),
     ("answers-unheld", &["three-nodes", "--faults", "power,pause", "--events", "30", "--minutes", "1"]),
     ("forgets-repairs", &["three-nodes"]),
@@ -145,6 +146,8 @@ const PLANTED: [(&str, &[&str]); 18] = [
     ("knows-files-by-inode", &["agent-through-rotations"]),
     ("alerts-with-others", &["alerts-as-members-die", "--minutes", "1", "--events", "0"]),
     ("begins-alerts-anew", &["alerts-as-members-die", "--faults", "crash", "--events", "8"]),
+    ("retires-full-heads", &["needles-in-many-streams", "--faults", "disk-full", "--minutes", "0.7"]),
+    ("misnumbers-chunks", &["needles-in-many-streams", "--minutes", "1.5", "--events", "0"]),
 ];
 
 #[test]

@@ -14,6 +14,7 @@ use grapevine_storage::pack::{ChunkEntry, Filter, PackSummary, sliced};
 use super::storage::Storage;
 use crate::exec::Lane;
 use crate::ingester::quiet::QUIET_CHUNKS_MIN;
+use crate::planted::{self, Bug};
 use crate::workers::worker::Worker;
 
 /// Bytes of blocks or columns that are fetched and listed in one turn, of some 50 ms.
@@ -71,8 +72,10 @@ impl Wanted {
             Some(filter) => footer.filters().file_range_of(filter),
             None => takes_quiet.then(|| chunk.file_range()),
         };
-        let placed =
-            (0..).zip(directory.chunks()).filter_map(|(n, chunk)| Some((place(chunk)?, (n, chunk.clone()))));
+        let first = u32::from(planted::is(Bug::MisnumbersChunks));
+        let placed = (first..)
+            .zip(directory.chunks())
+            .filter_map(|(n, chunk)| Some((place(chunk)?, (n, chunk.clone()))));
         let (ranges, chunks): (Vec<_>, Vec<_>) = placed.unzip();
         let fetched = storage.store.get_ranges(&self.record.object_key, &ranges).await?;
         let filter = move |((number, chunk), bytes): ((u32, ChunkEntry), _)| match chunk.filter {

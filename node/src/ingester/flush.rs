@@ -44,9 +44,6 @@ pub struct Flusher {
     duty: Arc<dyn Duty>,
 }
 
-/// Streams that go into one pack at most. A flush holds about a kilobyte for each while it writes and indexes them.
-pub(super) const PACK_STREAMS_MAX: usize = 8 << 10;
-
 /// Heads that one turn on the lane seals, at least; of many, which then hold little each, so many turns are made.
 const TURN_HEADS: usize = 32;
 const TURNS_MAX: usize = 32;
@@ -90,12 +87,10 @@ impl Flusher {
         let mut outcome = Ok(());
         for ((tenant, day), mut heads) in groups {
             heads.sort_by_key(|due| due.head.id);
-            for heads in heads.chunks(PACK_STREAMS_MAX) {
-                self.prepare(heads).await;
-                for taken in take(heads) {
-                    let done = self.pack(&tenant, day, taken).await;
-                    outcome = outcome.and(done);
-                }
+            self.prepare(&heads).await;
+            for taken in take(&heads) {
+                let done = self.pack(&tenant, day, taken).await;
+                outcome = outcome.and(done);
             }
         }
         outcome
@@ -161,10 +156,7 @@ impl Flusher {
         let measure =
             |chunk: &ChunkEntry| (chunk.size(), chunk.blocks.len(), now.saturating_sub(chunk.first()));
         let chunks: Vec<_> = summary.directory.chunks().map(measure).collect();
-        let (pack, covered) = (
-            PackId(summary.content_hash),
-            Covering { log: Vec::new(), pushes: covering.pushes.clone(), ..covering },
-        );
+        let (pack, covers, at) = (PackId(summary.content_hash), covering.pushes.clone(), covering.at);
         let commit = move || {
             super::records::commit(&index, &owner, day, &summary, covering)?;
             let index = index.day_or_create(day)?;
@@ -172,9 +164,9 @@ impl Flusher {
             Ok::<_, IndexError>(())
         };
         self.exec.run(Lane::Disk, commit).await?;
-        for Cover { stream, pushes } in &covered.pushes {
+        for Cover { stream, pushes } in &covers {
             let key = HeadKey { tenant: tenant.clone(), day, id: *stream };
-            self.covered.add(&key, pushes, covered.at);
+            self.covered.add(&key, pushes, at);
         }
         self.duty.on_packed(day, pack);
         self.metrics.packs_written.inc();

@@ -13,6 +13,7 @@ use grapevine_storage::stream::StreamId;
 use grapevine_storage::wal::{Mark, SegmentRef, Sequence, WalId};
 
 use super::waiting::WaitingPush;
+use crate::planted::{self, Bug};
 use crate::push::batch::{DayRun, PushBatch, PushStream};
 use crate::push::error::PushError;
 use crate::push::rejection::stream_limit;
@@ -257,7 +258,8 @@ impl Heads {
     pub(super) fn retire(&self, keys: &[HeadKey]) {
         for key in keys {
             let mut heads = self.heads.write().expect(POISON);
-            if heads.get(key).is_some_and(|head| head.retire_if_empty()) {
+            if heads.get(key).is_some_and(|head| head.retire_if_empty()) || planted::is(Bug::RetiresFullHeads)
+            {
                 heads.remove(key);
             }
         }

@@ -40,7 +40,7 @@ use tokio::time::Instant;
 use self::backpressure::Backpressure;
 use self::covered::Covered;
 use self::duty::Duty;
-use self::flush::{Flusher, PACK_STREAMS_MAX};
+use self::flush::Flusher;
 use self::followers::Followers;
 use self::heads::{HeadKey, Heads};
 use self::log::{AppendError, GROUP_MAX, Kept, Log, LogSize, Pending};
@@ -52,6 +52,7 @@ use crate::allocator;
 use crate::env::Env;
 use crate::exec::Lane;
 use crate::metrics::Metrics;
+use crate::planted;
 use crate::push::batch::PushBatch;
 use crate::push::stream_cache::StreamCache;
 
@@ -66,6 +67,8 @@ const LONG_LOOK: Duration = Duration::from_millis(10);
 const LOOK_REST: u32 = 9;
 /// Open blocks that are sealed in one turn: where there is not room for all, they may be many and small.
 const SEALED_TOGETHER: usize = 16;
+/// Streams that go into one pack at most. A flush holds about a kilobyte for each while it writes and indexes them.
+const PACK_STREAMS_MAX: usize = planted::limit(8 << 10, 24);
 /// Packs of one flush that are under way at once.
 const PACKS_AT_ONCE: usize = 2;
 

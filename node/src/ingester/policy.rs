@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use crate::planted;
+
 /// When to seal and flush.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FlushLimits {
@@ -78,8 +80,8 @@ const PATIENCE: u32 = 2;
 
 /// A head takes a kilobyte however little it holds. There may be one for so many bytes of the budget for open text, and
 /// so many in any case; fewer would cut streams that go on into tiny chunks.
-const OPEN_BYTES_A_HEAD: u64 = 256;
-const HEADS_ALLOWED_MIN: usize = 1 << 16;
+const OPEN_BYTES_A_HEAD: u64 = planted::limit(256, 16 << 10) as u64;
+const HEADS_ALLOWED_MIN: usize = planted::limit(1 << 16, 64);
 
 /// Looks at all heads and decides. `wal_bytes` is the log's length, `newest_segment` the one being written.
 pub fn decide(limits: &FlushLimits, heads: &[HeadStats], wal_bytes: u64, newest_segment: u64) -> Decision {

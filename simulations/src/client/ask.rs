@@ -49,6 +49,9 @@ impl Clients {
             let (Some(node), false) = (self.any_member(&mut random), streams.is_empty()) else { continue };
             let stream = streams[random.below(streams.len() as u64) as usize];
             match random.below(KINDS) {
+                kind if self.scenario.workload.needles && kind % 2 == 1 => {
+                    self.seek(client, node, stream, &mut random).await;
+                }
                 0 | 1 => drop(self.count(client, node, stream).await),
                 2 => drop(self.look_at(client, node, stream).await),
                 _ => self.look_at_some(client, node, stream, &mut random).await,
@@ -59,7 +62,8 @@ impl Clients {
     /// Asks for all lines of one stream and holds the answer against the ledger. Gives them back if it was complete.
     pub(super) async fn look_at(&self, client: &Client, node: usize, stream: u64) -> Option<Vec<Entry>> {
         let owed = self.state().ledger.owed(stream);
-        self.ask_for(client, node, stream, Workload::ALL, owed).await
+        let target = Workload::query_target(stream, &Workload::ALL, QUERY_LIMIT);
+        self.ask_for(client, node, stream, (target, Workload::ALL), owed).await
     }
 
     /// The same with the lines around one of the last: whole streams, over and over, are most of what a run costs.
@@ -72,7 +76,17 @@ impl Clients {
             let time = at - AROUND_NANOS..at + AROUND_NANOS;
             (time.clone(), ledger.owed_within(stream, &time))
         };
-        self.ask_for(client, node, stream, time, owed).await;
+        let target = Workload::query_target(stream, &time, QUERY_LIMIT);
+        self.ask_for(client, node, stream, (target, time), owed).await;
+    }
+
+    /// The same with one line, which is sought by what it says.
+    async fn seek(&self, client: &Client, node: usize, stream: u64, random: &mut Random) {
+        let mut owed = self.state().ledger.owed(stream);
+        let sequence = random.below(owed.last().map_or(1, |last| last + 1));
+        owed.retain(|owed| *owed == sequence);
+        let target = self.lines.needle_target(stream, sequence, random.below(2) == 0);
+        self.ask_for(client, node, stream, (target, Workload::ALL), owed).await;
     }
 
     async fn ask_for(
@@ -80,11 +94,10 @@ impl Clients {
         client: &Client,
         node: usize,
         stream: u64,
-        time: Range<i64>,
+        (target, time): (String, Range<i64>),
         owed: BTreeSet<u64>,
     ) -> Option<Vec<Entry>> {
         let asked = det::elapsed();
-        let target = Workload::query_target(stream, &time, QUERY_LIMIT);
         let response = client.call(server(node), "GET", &target, &[], self.patience()).await;
         let answer = read(response.as_ref(), entries);
         let mut state = self.state();

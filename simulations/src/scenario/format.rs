@@ -154,6 +154,8 @@ pub struct Workload {
     pub patience: Period,
     /// Clients begin with the nodes, and not once those have found together.
     pub at_once: bool,
+    /// Every other question seeks one line by its text.
+    pub needles: bool,
 }
 
 impl Default for Workload {
@@ -167,6 +169,7 @@ impl Default for Workload {
             quiet: Period::ZERO,
             patience: Period::seconds(5),
             at_once: false,
+            needles: false,
         }
     }
 }
