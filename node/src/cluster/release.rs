@@ -1,13 +1,13 @@
 //! Which release a member runs, where that decides what it is asked.
 
-use grapevine_gossip::membership::Peer;
+use grapevine_gossip::membership::{Peer, State};
 
 const FIRST: &str = "0.1.0";
 
 /// Whether a member runs release 0.1.0. It names no entries to tails, tells them of repair, reads slowly, and fetches
-/// for a query whatever it may lack.
+/// for a query whatever it may lack. One that has left runs nothing, however long gossip tells of it.
 pub(crate) fn is_of_first_release(peer: &Peer) -> bool {
-    peer.profile.build == FIRST
+    peer.profile.build == FIRST && peer.profile.state != State::Left
 }
 
 /// The release that this node tells others it runs.
@@ -23,4 +23,27 @@ pub(super) fn own() -> &'static str {
 thread_local! {
     /// Whether members that are opened on this thread say that they run release 0.1.0.
     pub(crate) static IS_PRETENDED: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_gossip::membership::Profile;
+
+    use super::*;
+
+    #[test]
+    fn a_member_that_has_left_runs_no_release() {
+        let runs_it = |state| {
+            let profile = Profile { state, build: FIRST.into(), ..Profile::default() };
+            let address = ([127, 0, 0, 1], 1).into();
+            is_of_first_release(&Peer {
+                id: "n1".parse().unwrap(),
+                incarnation: 1,
+                address,
+                profile,
+                live: true,
+            })
+        };
+        assert_eq!([State::Active, State::Leaving, State::Left].map(runs_it), [true, true, false]);
+    }
 }
