@@ -14,6 +14,7 @@ mod links;
 mod socket;
 mod tie;
 
+use std::time::Duration;
 use std::{
     io,
     net::SocketAddr,
@@ -200,6 +201,11 @@ impl Peers {
     pub fn heard(&self, peer: SocketAddr) -> Option<u64> {
         let connection = lock(&self.shared.links).find(peer).ok()?;
         Some(connection.stats().udp_rx.datagrams)
+    }
+
+    /// How long a packet takes to a peer and back, as QUIC estimates it. None without a connection.
+    pub fn round_trip(&self, peer: SocketAddr) -> Option<Duration> {
+        Some(lock(&self.shared.links).find(peer).ok()?.rtt())
     }
 
     /// How many connections QUIC holds in any state, strangers' handshakes included.

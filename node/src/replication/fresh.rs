@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -22,6 +21,7 @@ use tokio::time::Instant;
 use super::Replication;
 use super::message::{Doubted, Doubtful};
 use super::owners::Owners;
+use super::patience::{Patience, Standing};
 use super::pending::Pending;
 use super::spot_check::{Held, SpotChecks};
 use crate::cluster::message::{decode, encode};
@@ -37,13 +37,6 @@ use crate::querier::freshness::{
 };
 use crate::querier::notes::unreached;
 use crate::querier::spread::Spread;
-
-/// How long a member may take to say what readers may lack.
-const ASK_MAX: Duration = Duration::from_secs(5);
-/// The same for one that is being brought what it missed: one of release 0.1.0 then has no time for anything else.
-const ASK_SPARED_MAX: Duration = Duration::from_millis(1500);
-/// Once such a one has taken so long it is named in answers without being asked, for so long: a query may ask many times.
-const SLOW: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(3));
 
 /// What the querier asks of replication.
 pub struct Fresh(pub Arc<Replication>);
@@ -108,8 +101,7 @@ pub(super) struct Confirmer {
     /// Packs that some have not heard of.
     pub(super) announcing: Arc<Pending>,
     pub(super) spot_checks: SpotChecks,
-    /// Members that are not asked for a while, and since when.
-    pub(super) slow: Mutex<BTreeMap<NodeId, Instant>>,
+    pub(super) patience: Mutex<Patience>,
 }
 
 impl Confirmer {
@@ -168,17 +160,18 @@ impl Confirmer {
     /// What a member says that readers may lack, or why it does not.
     async fn ask(&self, peer: &Peer, body: Bytes, deadline: Instant) -> Result<Doubtful, String> {
         let (cluster, began) = (&self.owners.cluster, Instant::now());
-        let is_spared = cluster.pulse().is_spared(peer);
-        lock(&self.slow).retain(|_, since| since.elapsed() < SLOW.1);
-        if lock(&self.slow).contains_key(&peer.id) {
-            return Err("it is slow to answer while it is brought what it missed".to_owned());
-        }
-        let deadline = deadline.min(began + if is_spared { ASK_SPARED_MAX } else { ASK_MAX });
-        let call = cluster.peers().call(peer.address, UNCONFIRMED, body, deadline);
+        let standing = match (cluster.pulse().is_spared(peer), is_of_first_release(peer)) {
+            (false, _) => Standing::Level,
+            (true, false) => Standing::CatchingUp,
+            (true, true) => {
+                Standing::Swamped { round_trip: cluster.peers().round_trip(peer.address).unwrap_or_default() }
+            }
+        };
+        let wait = lock(&self.patience).wait_for(&peer.id, standing, began);
+        let wait = wait.ok_or("it is slow to answer while it is brought what it missed")?;
+        let call = cluster.peers().call(peer.address, UNCONFIRMED, body, deadline.min(began + wait));
         let answer = cluster.pulse().while_alive(peer.address, call).await;
-        if is_spared && is_of_first_release(peer) && began.elapsed() >= SLOW.0 {
-            lock(&self.slow).insert(peer.id.clone(), Instant::now());
-        }
+        lock(&self.patience).on_waited(&peer.id, standing, began..Instant::now());
         decode(&answer?.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
     }
 

@@ -106,7 +106,7 @@ impl Replication {
             ingester: ingester.clone(),
             announcing: announcing.clone(),
             spot_checks: SpotChecks::new(comparer.clone()),
-            slow: Mutex::default(),
+            patience: Mutex::default(),
         });
         let supplies =
             Supplies { env: env.clone(), cluster: cluster.clone(), ingester: ingester.clone(), cache };

@@ -47,6 +47,7 @@ pub mod message;
 mod methods;
 mod owners;
 pub mod pack_owners;
+mod patience;
 pub mod pending;
 pub mod placement;
 pub mod placements;
