@@ -20,13 +20,14 @@ struct Keeps {
     reach: Arcs,
     /// A pack of which it has still to learn that another took its place.
     replaced: Arc<Mutex<Option<Replaced>>>,
+    never_learns: bool,
 }
 
 type Replaced = (Arc<Index>, PackId);
 
 impl Keeps {
     fn streams(reach: Arcs) -> Self {
-        Keeps { reach, replaced: Arc::default() }
+        Keeps { reach, replaced: Arc::default(), never_learns: false }
     }
 }
 
@@ -52,7 +53,7 @@ impl Ownership for Keeps {
     }
 
     fn is_informed(&self) -> bool {
-        let Some((index, pack)) = self.replaced.lock().unwrap().take() else { return true };
+        let Some((index, pack)) = self.replaced.lock().unwrap().take() else { return !self.never_learns };
         index.day(DAY).unwrap().unwrap().set_gone(&[pack], Some(PackId(1)), 0).unwrap();
         false
     }
@@ -117,7 +118,10 @@ async fn a_pack_that_others_replaced_while_a_member_was_away_is_not_missing() {
     let (pack, _) = day.read(|snapshot| snapshot.packs()).unwrap().remove(0);
     bed.objects().into_iter().for_each(|object| std::fs::remove_file(object).unwrap());
     let learns = Arc::new(Mutex::new(Some((bed.node.index.clone(), pack))));
-    bed.keeper_with(Keeps { reach: vec![(0, u64::MAX)], replaced: learns }).reconcile().await.unwrap();
+    bed.keeper_with(Keeps { replaced: learns, ..Keeps::streams(vec![(0, u64::MAX)]) })
+        .reconcile()
+        .await
+        .unwrap();
     assert_eq!(bed.node.metrics.missing_packs.get(), 0);
 }
 
@@ -137,6 +141,14 @@ async fn a_look_for_restored_packs_waits_for_what_is_to_be_learnt_and_then_finds
     *learns.lock().unwrap() = Some((bed.node.index.clone(), PackId(2)));
     keeper.look_again().await.unwrap();
     assert_eq!(bed.node.metrics.missing_packs.get(), 0);
+}
+
+#[tokio::test]
+async fn a_look_for_restored_packs_says_so_when_nothing_is_ever_learnt() {
+    let bed = Bed::new(&[]).await;
+    let keeper = bed.keeper_with(Keeps { never_learns: true, ..Keeps::streams(vec![]) });
+    let looked = keeper.reconciler.look_again(std::time::Duration::ZERO).await;
+    assert!(looked.unwrap_err().to_string().contains("has yet to learn"));
 }
 
 #[tokio::test]
