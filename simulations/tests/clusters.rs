@@ -147,7 +147,7 @@ const PLANTED: [(&str, &[&str]); 20] = [
     ("alerts-with-others", &["alerts-as-members-die", "--minutes", "1", "--events", "0"]),
     ("begins-alerts-anew", &["alerts-as-members-die", "--faults", "crash", "--events", "8"]),
     ("retires-full-heads", &["needles-in-many-streams", "--faults", "disk-full", "--minutes", "0.7"]),
-    ("misnumbers-chunks", &["needles-in-many-streams", "--minutes", "3.3", "--events", "0"]),
+    ("misnumbers-chunks", &["needles-in-many-streams", "--events", "0"]),
 ];
 
 #[test]
