@@ -341,8 +341,18 @@ impl Ingester {
         Survey { heads, stats, log: size }
     }
 
+    /// Waits for a flush that was asked for: a survey beside it would hold on to the heads that it frees. Meanwhile heads do
+    /// not outgrow what is allowed.
+    async fn until_flushed(&self) {
+        if self.flushing.try_lock().is_err() {
+            let _bound = self.backpressure.bound(heads_allowed(&self.options.flush).max(self.heads.len()));
+            drop(self.flushing.lock().await);
+        }
+    }
+
     /// One look of the policy at the heads, and what it wants done. Says how long the look itself took.
     async fn look(&self) -> Duration {
+        self.until_flushed().await;
         let began = Instant::now();
         let Survey { heads, stats, log } = self.survey().await;
         let took = began.elapsed();

@@ -36,9 +36,14 @@ impl Default for Level {
     }
 }
 
+/// So little text comes out hardly larger at level 1 than at any (2 %), in two thirds of the time.
+const SMALL_TEXT_BYTES: usize = 1536;
+
 /// Seals blocks; one per thread, as it holds libdeflate's tables and half a megabyte of scratch.
 pub struct Sealer {
     compressor: Compressor,
+    /// For text of [`SMALL_TEXT_BYTES`] at most.
+    quick: Compressor,
     grams: GramScratch,
     member: Vec<u8>,
     parts: [Vec<u8>; 3],
@@ -57,9 +62,14 @@ impl std::fmt::Debug for Sealer {
 impl Sealer {
     /// A sealer that compresses at the given level.
     pub fn new(level: Level) -> Self {
-        let level = CompressionLvl::new(level.0).expect("`Level` holds only levels that libdeflate has");
+        let compressor = |level| {
+            Compressor::new(
+                CompressionLvl::new(level).expect("`Level` holds only levels that libdeflate has"),
+            )
+        };
         Sealer {
-            compressor: Compressor::new(level),
+            compressor: compressor(level.0),
+            quick: compressor(level.0.min(1)),
             grams: GramScratch::new(),
             member: Vec::new(),
             parts: Default::default(),
@@ -138,9 +148,10 @@ impl Sealer {
     }
 
     fn member(&mut self, mut header: BlockHeader, text: &[u8]) -> Bytes {
-        let bound = self.compressor.deflate_compress_bound(text.len());
+        let compressor = if text.len() <= SMALL_TEXT_BYTES { &mut self.quick } else { &mut self.compressor };
+        let bound = compressor.deflate_compress_bound(text.len());
         self.member.resize(self.member.len().max(BLOCK_HEADER_BYTES + bound + TRAILER_BYTES), 0);
-        let deflated = self.compressor.deflate_compress(text, &mut self.member[BLOCK_HEADER_BYTES..]);
+        let deflated = compressor.deflate_compress(text, &mut self.member[BLOCK_HEADER_BYTES..]);
         let deflated = deflated.expect("the buffer has the size that libdeflate asks for");
         let trailer = BLOCK_HEADER_BYTES + deflated;
         let end = trailer + TRAILER_BYTES;
