@@ -5,7 +5,7 @@ mod tails;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use grapevine_gossip::endpoint::{Peers, bind_udp};
@@ -25,7 +25,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::answer::{Answer, Value};
-use super::freshness::{Doubt, FETCHED_MAX, Found, Freshness, NothingUnconfirmed, Unconfirmed};
+use super::freshness::{
+    Doubt, FETCHED_MAX, Found, Freshness, NothingUnconfirmed, UNCONFIRMED_USUAL, Unconfirmed,
+};
 use super::notes::unreached;
 use super::reference_test::{
     Event, LABELS, LOG_QUERIES, METRIC_QUERIES, NOW, START, Stored, asker, check_lines, check_numbers, event,
@@ -37,6 +39,7 @@ use super::spread::Spread;
 use super::volume::{Grouping, Totals, Volumes};
 use super::{Asker, LogQuery, Querier};
 use crate::cluster::methods::Dispatch;
+use crate::cluster::pulse::Pulse;
 use crate::cluster::share::Share;
 use crate::env::CertificateTime;
 use crate::testbed::{SECOND, Testbed};
@@ -48,6 +51,7 @@ struct Told {
     view: Arc<watch::Sender<Arc<View>>>,
     replicas: usize,
     peers: Peers,
+    pulse: Arc<OnceLock<Arc<Pulse>>>,
 }
 
 impl Neighbours for Told {
@@ -78,6 +82,10 @@ impl Neighbours for Told {
     fn unheard(&self) -> Vec<NodeId> {
         Vec::new()
     }
+
+    fn pulse(&self) -> Option<Arc<Pulse>> {
+        self.pulse.get().cloned()
+    }
 }
 
 fn id(n: usize) -> NodeId {
@@ -92,6 +100,8 @@ struct TestCluster {
     view: Arc<watch::Sender<Arc<View>>>,
     replicas: usize,
     all: Vec<Stored>,
+    /// Without one, all are waited for.
+    pulse: Arc<OnceLock<Arc<Pulse>>>,
 }
 
 impl TestCluster {
@@ -107,6 +117,7 @@ impl TestCluster {
     ) -> Self {
         let key = ClusterKey::generate().unwrap();
         let view = Arc::new(watch::Sender::new(Arc::default()));
+        let pulse = Arc::<OnceLock<_>>::default();
         let (mut beds, mut all_peers, mut members) = (Vec::new(), Vec::new(), Vec::new());
         for (n, tokens) in tokens.iter().enumerate() {
             let bed = Testbed::new(NOW, &[]).await;
@@ -116,7 +127,8 @@ impl TestCluster {
             methods.register(&Reads::METHODS, Arc::new(Reads::new(&bed.node.querier)));
             let socket = bind_udp(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
             let peers = Peers::open(socket, &identity, time, methods).unwrap();
-            let told = Told { me: id(n), view: view.clone(), replicas, peers: peers.clone() };
+            let told =
+                Told { me: id(n), view: view.clone(), replicas, peers: peers.clone(), pulse: pulse.clone() };
             bed.node.querier.join(Arc::new(told), freshness(n));
             let tokens = tokens.iter().map(|token| Token(*token)).collect();
             let profile = Profile { state: State::Active, tokens, ..Profile::default() };
@@ -127,7 +139,7 @@ impl TestCluster {
         }
         view.send_replace(Arc::new(View::new(members)));
         let alone = Testbed::new(NOW, &[]).await;
-        TestCluster { beds, alone, peers: all_peers, view, replicas, all: Vec::new() }
+        TestCluster { beds, alone, peers: all_peers, view, replicas, all: Vec::new(), pulse }
     }
 
     /// Three members that own about a third each.
@@ -440,34 +452,46 @@ async fn every_reader_is_told_what_it_may_lack_before_it_reads() {
     assert_eq!(told, [(0, unconfirmed()), (1, unconfirmed()), (2, unconfirmed())]);
 }
 
-/// Names more pushes than are fetched for a query; a reader that is told of any says so.
+/// Names so many pushes; a reader that is told of any says so.
 #[derive(Debug)]
-struct Returned(usize);
+struct Returned {
+    node: usize,
+    pushes: usize,
+}
 
 #[async_trait::async_trait]
 impl Freshness for Returned {
     async fn unconfirmed(&self, _: &[Arc<str>], _: TimeRange, _: &Spread, _: Instant) -> Found {
         let push =
             |sequence| Unconfirmed { doubt: Doubt::Push(PushId { origin: 7, sequence }), holder: id(0) };
-        Found { unconfirmed: (0..=FETCHED_MAX as u64).map(push).collect(), warnings: Vec::new() }
+        Found { unconfirmed: (0..self.pushes as u64).map(push).collect(), warnings: Vec::new() }
     }
 
     async fn catch_up(&self, _: &Share, unconfirmed: &[Unconfirmed], _: Instant) -> Vec<String> {
-        unconfirmed.first().map(|_| format!("{} fetches", id(self.0))).into_iter().collect()
+        unconfirmed.first().map(|_| format!("{} fetches", id(self.node))).into_iter().collect()
     }
 }
 
 #[tokio::test]
 async fn a_member_of_the_first_release_is_not_made_to_fetch_much_and_the_answer_says_so() {
-    let tokens = [vec![0], vec![u64::MAX / 2]];
-    let mut cluster = TestCluster::with(&tokens, 1, |node| Arc::new(Returned(node))).await;
-    cluster.push(some_lines(8), None).await;
-    cluster.see(|peer| peer.profile.build = if peer.id == id(1) { "0.1.0" } else { "0.1.1" }.into());
-    let mut answer = cluster.querier(0).lines(&asker(), everything(r#"{app=~".+"}"#, 99)).await.unwrap();
-    answer.warnings.sort();
     let missing = "`n2` has yet to get what it missed: some of the youngest lines may be missing";
-    assert_eq!(answer.warnings, [missing, "n1 fetches"]);
-    assert_eq!(texts(&answer).len(), 8);
+    for (pushes, is_repairing, warnings) in [
+        (FETCHED_MAX, false, ["n1 fetches", "n2 fetches"]),
+        (FETCHED_MAX + 1, false, [missing, "n1 fetches"]),
+        (UNCONFIRMED_USUAL, true, ["n1 fetches", "n2 fetches"]),
+        (UNCONFIRMED_USUAL + 1, true, [missing, "n1 fetches"]),
+    ] {
+        let tokens = [vec![0], vec![u64::MAX / 2]];
+        let mut cluster = TestCluster::with(&tokens, 1, |node| Arc::new(Returned { node, pushes })).await;
+        cluster.push(some_lines(8), None).await;
+        cluster.see(|peer| peer.profile.build = if peer.id == id(1) { "0.1.0" } else { "0.1.1" }.into());
+        let pulse = cluster.pulse.get_or_init(|| Arc::new(Pulse::new(cluster.peers[0].clone())));
+        pulse.note_lag(cluster.peers[1].local_addr().unwrap(), is_repairing);
+        let mut answer = cluster.querier(0).lines(&asker(), everything(r#"{app=~".+"}"#, 99)).await.unwrap();
+        answer.warnings.sort();
+        assert_eq!(answer.warnings, warnings, "{pushes} pushes");
+        assert_eq!(texts(&answer).len(), 8);
+    }
 }
 
 #[tokio::test]

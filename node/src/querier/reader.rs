@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::Querier;
 use super::error::QueryError;
-use super::freshness::{Doubt, FETCHED_MAX, UNCONFIRMED_MAX, UNCONFIRMED_USUAL};
+use super::freshness::{Doubt, UNCONFIRMED_MAX, UNCONFIRMED_USUAL};
 use super::notes::Notes;
 use super::question::{Piece, Question, Taken};
 use super::wire::{Frame, Message};
@@ -80,8 +80,8 @@ pub(super) struct Reader {
     pub(super) deadline: Instant,
     /// It has too much to do, and nobody else has all of the share: it is to answer with what it has.
     pub(super) is_pressed: bool,
-    /// It runs release 0.1.0, which never says that it has too much to do.
-    pub(super) fetches_all: bool,
+    /// The pushes that it may be told to fetch, where it would not say itself that they are too many.
+    pub(super) fetched_max: Option<usize>,
 }
 
 impl Reader {
@@ -96,7 +96,7 @@ impl Reader {
         let began = Instant::now();
         let mut outcome = match self.address {
             None => read_here(querier, question, &piece, self.deadline).await,
-            Some(_) if self.fetches_all && pushes(&piece) > FETCHED_MAX => {
+            Some(_) if self.fetched_max.is_some_and(|most| pushes(&piece) > most) => {
                 Err(Fault::Busy("it would first fetch many pushes".to_owned()))
             }
             Some(address) => {

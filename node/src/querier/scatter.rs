@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::asker::Asker;
 use super::error::QueryError;
-use super::freshness::Unconfirmed;
+use super::freshness::{FETCHED_MAX, UNCONFIRMED_USUAL, Unconfirmed};
 pub use super::neighbours::Neighbours;
 use super::notes::{Notes, unreached};
 use super::question::{Piece, Question};
@@ -55,6 +55,8 @@ struct Fan {
     view: Arc<View>,
     spread: Spread,
     pulse: Option<Arc<Pulse>>,
+    /// The pushes that a reader of release 0.1.0 may be told to fetch. It takes them in one by one, which is slow beside a repair.
+    first_release_fetches: usize,
     /// Ends with the query.
     standby: JoinSet<()>,
 }
@@ -64,15 +66,17 @@ impl Fan {
     fn now(neighbours: Arc<dyn Neighbours>) -> Self {
         let (view, pulse, me) = (neighbours.view(), neighbours.pulse(), neighbours.me());
         let mut spread = Spread::new(me.clone(), &view, neighbours.replication_factor());
+        let mut first_release_fetches = FETCHED_MAX;
         for peer in view.peers().values().filter(|peer| peer.live && peer.id != me) {
             let Some(pulse) = &pulse else { break };
             if pulse.is_silent(peer.address) {
                 spread.handle_failure(&peer.id, &Share::of([]), "it gives no sign of life");
             } else if pulse.is_spared(peer) {
                 spread.pass_over(&peer.id, &Share::all());
+                first_release_fetches = UNCONFIRMED_USUAL;
             }
         }
-        Fan { neighbours, view, spread, pulse, standby: JoinSet::new() }
+        Fan { neighbours, view, spread, pulse, first_release_fetches, standby: JoinSet::new() }
     }
 }
 
@@ -125,11 +129,11 @@ impl<'q> Scatter<'q> {
         };
         let mut found = question.nothing(&self.asker);
         let receiving = Semaphore::new(RECEIVING_MAX);
-        let Fan { neighbours, view, spread, pulse, .. } = fan;
+        let Fan { neighbours, view, spread, pulse, first_release_fetches, .. } = fan;
         let address = |node: &NodeId| view.peer(node).map(|peer| peer.address);
         // Those that are asked although they have too much to do, since nobody else has all of their share.
         let mut pressed: BTreeSet<NodeId> = BTreeSet::new();
-        let me = neighbours.me();
+        let (me, deadline) = (neighbours.me(), self.deadline);
         let mut reading: FuturesUnordered<Reading<'_, Q::Found>> = FuturesUnordered::new();
         let mut assigned = spread.assign(&Share::all());
         let mut read = VecDeque::new();
@@ -145,9 +149,9 @@ impl<'q> Scatter<'q> {
                 let (piece, is_pressed) = (Piece { share, ..piece.clone() }, pressed.contains(&node));
                 let address = address(&node).filter(|_| node != me);
                 let (peers, pulse) = (neighbours.peers(), pulse.clone());
-                let (deadline, fetches_all) =
-                    (self.deadline, view.peer(&node).is_some_and(is_of_first_release));
-                let reader = Reader { node, address, peers, pulse, deadline, is_pressed, fetches_all };
+                let fetched_max =
+                    view.peer(&node).is_some_and(is_of_first_release).then_some(*first_release_fetches);
+                let reader = Reader { node, address, peers, pulse, deadline, is_pressed, fetched_max };
                 reading.push(Box::pin(reader.read(self.querier, question, piece, &receiving)));
             }
             if read.is_empty() {
