@@ -145,6 +145,11 @@ impl Pulse {
         is_overdue && beat.asking.try_lock().is_err() && !planted::is(Bug::WaitsForTheDead)
     }
 
+    /// Whether a member is silent; where a sign of life is overdue, once that is decided.
+    pub(crate) async fn turns_out_silent(self: &Arc<Self>, peer: SocketAddr) -> bool {
+        self.is_silent(peer) || self.is_doubtful(peer) && self.ask(peer).await.is_some()
+    }
+
     /// As [`Self::ask`]; once its sign is overdue all others are asked too. A cut takes several members at once, and who calls
     /// them in turn would wait for each.
     async fn ask_widely(self: &Arc<Self>, peer: SocketAddr) -> Option<String> {
@@ -278,6 +283,18 @@ mod tests {
         here.while_alive(one, pending::<()>()).await.unwrap_err();
         tokio::task::yield_now().await;
         assert!(here.beat(other).asked.lock().unwrap().is_some());
+    }
+
+    #[tokio::test]
+    async fn a_sign_of_life_that_is_overdue_is_waited_out() {
+        let (_peers, here, _) = member(&ClusterKey::generate().unwrap(), "a");
+        let deaf = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let address = deaf.local_addr().unwrap();
+        assert!(!here.turns_out_silent(address).await, "nobody has asked it");
+        here.probe(address);
+        tokio::task::yield_now().await;
+        sleep(SIGN_FRESH).await;
+        assert!(here.turns_out_silent(address).await);
     }
 
     #[tokio::test(start_paused = true)]

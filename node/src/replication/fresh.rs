@@ -124,7 +124,7 @@ impl Confirmer {
         let Ok(body) = encode(&message) else { return found };
         let asked = placement
             .live_or_unplaced_peers()
-            .map(|peer| self.ask(peer, body.clone(), deadline).map(|answer| (&peer.id, answer)));
+            .map(|peer| self.ask(peer, body.clone(), deadline).map(move |answer| (peer, answer)));
         let (own, theirs) = tokio::join!(self.doubted(message), join_all(asked));
         // Each holder of a push, for none need hold all its streams.
         let mut known: BTreeSet<(Doubt, NodeId)> = BTreeSet::new();
@@ -140,11 +140,19 @@ impl Confirmer {
         };
         note(placement.me(), own);
         for (peer, answer) in theirs {
+            // One that has answered and was cut off then is found out while another is waited for. A reader that was sent to it
+            // would have to find that out anew.
+            let answer = match answer {
+                Ok(_) if self.owners.cluster.pulse().turns_out_silent(peer.address).await => {
+                    Err("it has fallen silent since".to_owned())
+                }
+                answer => answer,
+            };
             match answer {
-                Ok(doubtful) => note(peer, doubtful),
+                Ok(doubtful) => note(&peer.id, doubtful),
                 Err(reason) => {
-                    tracing::debug!(%peer, reason, "a member did not say what readers may lack");
-                    found.warnings.push(unreached(peer));
+                    tracing::debug!(peer = %peer.id, reason, "a member did not say what readers may lack");
+                    found.warnings.push(unreached(&peer.id));
                 }
             }
         }

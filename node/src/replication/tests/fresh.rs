@@ -1,14 +1,16 @@
 //! What a reader may lack: it takes it in before it answers, wherever that has gone since it was told of it.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
+use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
 use grapevine_storage::atom::PushId;
 use grapevine_storage::index::TimeRange;
 use tokio::time::Instant;
 
 use super::{NOW, SOON, STREAMS, Trio, in_heads, in_packs};
+use crate::cluster::Cluster;
 use crate::cluster::methods::{ALIVE, UNCONFIRMED};
 use crate::cluster::pulse::Lives;
 use crate::cluster::release::IS_PRETENDED;
@@ -18,7 +20,7 @@ use crate::querier::freshness::{Doubt, FETCHED_MAX, Found, Freshness, Moment, Un
 use crate::querier::spread::Spread;
 use crate::querier::standby::Standby;
 use crate::replication::compare::Elsewhere;
-use crate::replication::fresh::Fresh;
+use crate::replication::fresh::{Admits, Fresh};
 use crate::replication::take::Brought;
 use crate::testbed::SECOND;
 
@@ -95,6 +97,44 @@ async fn beside_the_first_release_no_query_fetches_hundreds_of_pushes() {
         let warnings = trio.fresh(0).catch_up(&Share::all(), &doubts, Instant::now() + SOON).await;
         assert_eq!(warnings.len(), usize::from(is_mixed), "{warnings:?}");
     }
+}
+
+/// Says of a member that it stops, while another has yet to answer.
+struct TakesLeave {
+    member: Arc<Cluster>,
+    from: SocketAddr,
+}
+
+impl Handler for TakesLeave {
+    fn serve<'a>(&'a self, _: Request, _: &'a mut Reply) -> Served<'a> {
+        Box::pin(async {
+            self.member.pulse().take_leave([self.from]).await;
+            Err(Refusal::new(RefusalCode::Unavailable, "gone"))
+        })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_reader_is_sent_to_a_holder_that_has_fallen_silent_since_it_answered() {
+    let trio = Trio::new(true).await;
+    trio.hold_still();
+    trio.push_to_one(1, 0).await;
+    let [here, holder, other] = [0, 1, 2].map(|n| trio.bed(n).node.cluster.clone().unwrap());
+    let names_holder = |found: &Found| found.unconfirmed.iter().any(|one| one.holder == *holder.me());
+    assert!(names_holder(&trio.doubts_without(1, 0).await));
+    let leaves = Arc::new(TakesLeave { member: holder.clone(), from: here.address() });
+    holder.methods().clear();
+    holder.methods().register(&[UNCONFIRMED], Arc::new(Admits(trio.fresh(1).0.confirmer.clone())));
+    holder.methods().register(&[ALIVE], leaves.clone());
+    other.methods().clear();
+    other.methods().register(&[UNCONFIRMED], leaves);
+    let found = trio.doubts_without(1, 0).await;
+    assert!(!names_holder(&found));
+    assert!(
+        found.warnings.iter().any(|text| text.starts_with("`n1` cannot be reached")),
+        "{:?}",
+        found.warnings
+    );
 }
 
 /// Counts calls, and answers none.
