@@ -14,11 +14,11 @@ mod links;
 mod socket;
 mod tie;
 
-use std::time::Duration;
 use std::{
     io,
     net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use bytes::Bytes;
