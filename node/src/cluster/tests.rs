@@ -75,6 +75,16 @@ async fn waits(cluster: &Cluster, why: &str) {
     timeout(Duration::from_secs(60), told).await.expect("it says why");
 }
 
+/// Waits for the port of a node that has stopped: QUIC's tasks let go of it a moment later, and another test may have it for a while.
+async fn until_free(address: SocketAddr) {
+    let free = async {
+        while std::net::UdpSocket::bind(address).is_err() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(Duration::from_secs(180), free).await.expect("the port is given back");
+}
+
 fn placed(view: &View, count: usize) -> bool {
     view.peers().values().filter(|peer| peer.live && !peer.profile.tokens.is_empty()).count() == count
         && view.ring().members().len() == count
@@ -117,8 +127,10 @@ async fn members_find_each_other_and_come_back_with_their_tokens() {
         place.dir = kept.dir;
     }
     let [a, b] = places;
+    until_free(addresses[1]).await;
     let second = b.start().await;
     assert_eq!(second.unheard(), [names[0].clone()], "it knows whom it does not see");
+    until_free(addresses[0]).await;
     let first = a.start().await;
     assert_eq!([first.me(), second.me()], [&names[0], &names[1]]);
     for node in [&first, &second] {
