@@ -230,8 +230,11 @@ async fn a_cluster_whose_certificates_have_all_run_out_starts_by_itself_and_lets
     };
     timeout(Duration::from_secs(60), noted).await.expect("they keep who is there");
     for (node, place) in [(first, &mut a), (second, &mut b)] {
-        place.flags = vec![("cluster.peer_listen".to_owned(), node.address().to_string())];
+        let address = node.address();
+        place.flags = vec![("cluster.peer_listen".to_owned(), address.to_string())];
         node.stop().await;
+        drop(node);
+        until_free(address).await;
     }
     clock.0.fetch_add(TWO_YEARS, Ordering::SeqCst);
     let (first, second) = (start(&a).await, start(&b).await);
