@@ -5,7 +5,7 @@
 //! slots u32 | ceil(slots / 8) bytes, bit n of the filter is bit n % 8 of byte n / 8 | CRC-32C of all before it u32
 //! ```
 //!
-//! Number `g` of 18 bits has the slot `g × slots >> 18`. Slots: 2 per distinct number (39 % come out set), at most
+//! Number `g` of 18 bits has the slot `g × slots >> 18`. Slots: 1.8 per distinct number (43 % come out set), at most
 //! a sixth of the blocks' bytes, less than 2¹⁸. A chunk of less than 64 KiB of text has no filter.
 //!
 //! There are two generations. The first held sampled grams (`grams`) alone. The second holds two numbers of every
@@ -19,14 +19,14 @@ use bytes::Bytes;
 use super::cursor::{Cursor, with_crc, without_crc};
 use super::directory::ChunkEntry;
 use super::error::FormatError;
-use super::grams::{GRAM_BITS, GRAMS, GramSet, for_each_number, for_each_sampled};
+use super::grams::{GRAM_BITS, GRAMS, GramSet, numbers, sampled_numbers};
 use super::sealed::{BlockReader, TextBuffer};
 
 const PART: &str = "filter";
 const HEAD_BYTES: usize = 4;
 
-/// Slots per distinct number.
-const SLOTS_PER_NUMBER: usize = 2;
+/// Slots per distinct number, in tenths.
+const SLOTS_PER_NUMBER_TENTHS: usize = 18;
 /// The filter takes at most one part in this many of the chunk's compressed bytes.
 const SHARE_OF_BLOCKS: usize = 6;
 /// The same for one of sampled grams.
@@ -91,7 +91,7 @@ pub(super) fn slot(gram: u32, slots: u32) -> usize {
 
 /// The slots of a filter of all grams whose blocks take `block_bytes`.
 fn slots_of(grams: &GramSet, block_bytes: usize) -> usize {
-    let wanted = (grams.distinct() * SLOTS_PER_NUMBER).min(block_bytes * 8 / SHARE_OF_BLOCKS);
+    let wanted = (grams.distinct() * SLOTS_PER_NUMBER_TENTHS / 10).min(block_bytes * 8 / SHARE_OF_BLOCKS);
     wanted.min(GRAMS - 1) | 1
 }
 
@@ -145,22 +145,13 @@ impl FilterQuery {
     /// and neither do those of digits and other identifier bytes of less than 6.
     pub fn of_literal(literal: &[u8]) -> Self {
         let literal = &literal[..literal.len().min(QUERY_BYTES_MAX)];
-        let (mut sampled, mut numbers) = (Vec::new(), Vec::new());
-        for_each_sampled(literal, |gram| sampled.push(gram));
-        for_each_number(literal, |number| numbers.push(number));
-        FilterQuery { sampled: distinct(sampled), numbers: distinct(numbers) }
+        FilterQuery { sampled: sampled_numbers(literal), numbers: numbers(literal) }
     }
 
     /// Whether every filter passes it.
     pub fn asks_nothing(&self) -> bool {
         self.numbers.is_empty()
     }
-}
-
-fn distinct(mut numbers: Vec<u32>) -> Box<[u32]> {
-    numbers.sort_unstable();
-    numbers.dedup();
-    numbers.into()
 }
 
 #[cfg(test)]
@@ -170,7 +161,7 @@ mod tests {
     use proptest::prelude::{any, prop, prop_assert, proptest};
 
     use super::{Filter, FilterQuery, HEAD_BYTES, encode, encode_sampled, is_crowded};
-    use crate::pack::grams::{GramScratch, GramSet};
+    use crate::pack::grams::GramSet;
 
     /// What a reader that knows only the first generation makes of a filter.
     fn as_first_readers_see(filter: &Filter) -> Filter {
@@ -179,7 +170,7 @@ mod tests {
 
     fn filter_of(text: &[u8], block_bytes: usize) -> Filter {
         let mut grams = GramSet::new();
-        GramScratch::new().mark(text, &mut grams);
+        grams.add(text);
         Filter::parse(&encode(&grams, block_bytes)).unwrap()
     }
 
@@ -206,7 +197,7 @@ mod tests {
             prop_assert!(filter.holds_all && filter.may_hold(&query));
             prop_assert!(as_first_readers_see(&filter).may_hold(&query));
             let mut sampled = GramSet::new();
-            GramScratch::new().mark_sampled(&text, &mut sampled);
+            sampled.add_sampled(&text);
             let old = Filter::parse(&encode_sampled(&sampled, block_bytes)).unwrap();
             prop_assert!(!old.holds_all && old.may_hold(&query));
         }
@@ -238,7 +229,7 @@ mod tests {
     #[test]
     fn a_text_of_words_does_not_crowd_its_filter() {
         let mut grams = GramSet::new();
-        GramScratch::new().mark(&b"connection refused by the other side\n".repeat(2_000), &mut grams);
+        grams.add(&b"connection refused by the other side\n".repeat(2_000));
         assert!(!is_crowded(&grams, 4_000) && is_crowded(&grams, 10));
     }
 
@@ -255,7 +246,7 @@ mod tests {
     fn size_keeps_to_a_sixth_of_the_blocks() {
         let text: Vec<u8> = (0..50_000_u32).flat_map(|n| n.wrapping_mul(0x9E37_79B1).to_le_bytes()).collect();
         let mut grams = GramSet::new();
-        GramScratch::new().mark(&text, &mut grams);
+        grams.add(&text);
         assert_eq!(encode(&grams, 10_000).len(), 1_667 + HEAD_BYTES + size_of::<u32>());
         assert!(is_crowded(&grams, 10_000));
         assert_eq!(encode(&grams, usize::MAX / 8).len(), (1 << 15) + HEAD_BYTES + size_of::<u32>());
@@ -264,7 +255,7 @@ mod tests {
     #[test]
     fn any_flipped_bit_is_noticed() {
         let mut grams = GramSet::new();
-        GramScratch::new().mark(b"a few words", &mut grams);
+        grams.add(b"a few words");
         let bytes = encode(&grams, 1_000);
         for bit in 0..bytes.len() * 8 {
             let mut bytes = bytes.to_vec();

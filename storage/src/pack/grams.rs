@@ -18,6 +18,8 @@
 //! and of the 6-grams only, wherever two neighbours count, the one with the lesser hash. They are among the numbers
 //! above, so a filter of either generation answers to either.
 
+use super::bitset::BitSet;
+
 /// Bits of a gram's number.
 pub(crate) const GRAM_BITS: u32 = 18;
 /// How many numbers there are.
@@ -30,8 +32,9 @@ const TILE: usize = 512;
 /// A position's number depends on this many bytes beyond it, rounded up.
 const BEYOND: usize = 8;
 
-/// A tile's positions and the one after. (Loops over `0..=TILE` would not vectorise.)
-const AND_NEXT: usize = TILE + 1;
+/// Positions that lie four bytes apart are computed together: their grams are the words of the text as it lies in memory.
+const PHASES: usize = 4;
+const PHASE: usize = TILE / PHASES;
 
 const IDENTIFIER: u8 = 1;
 const DIGIT: u8 = 2;
@@ -45,202 +48,150 @@ const AGAIN: u32 = 0x27D4_EB2F;
 const FOUR_OTHER: u32 = 0x1656_67B1;
 const SIX_OTHER: u32 = 0xCC9E_2D51;
 
-/// The distinct grams of a chunk, one bit each: 32 KiB.
+/// The distinct numbers of a chunk's grams: 32 KiB.
 #[derive(Clone)]
-pub(crate) struct GramSet(Box<[u64; GRAMS / 64]>);
+pub(crate) struct GramSet(BitSet<{ NOTHING as usize / 32 + 1 }>);
 
 impl GramSet {
     pub(crate) fn new() -> Self {
-        GramSet(Box::new([0; GRAMS / 64]))
+        GramSet(BitSet::new())
     }
 
     pub(crate) fn distinct(&self) -> usize {
-        self.0.iter().map(|word| word.count_ones() as usize).sum()
+        self.0.count(0..NOTHING)
     }
 
-    /// The grams in it, ascending.
+    /// The numbers in it, ascending.
     pub(crate) fn iter(&self) -> impl Iterator<Item = u32> + '_ {
-        self.0.iter().enumerate().flat_map(|(n, word)| {
-            let mut left = *word;
-            std::iter::from_fn(move || {
-                let bit = (left != 0).then(|| left.trailing_zeros())?;
-                left &= left - 1;
-                Some(n as u32 * 64 + bit)
-            })
-        })
+        self.0.iter(0..NOTHING)
     }
 
-    /// Adds the grams of a small text.
+    /// Adds both numbers of each gram of a text.
     pub(crate) fn add(&mut self, text: &[u8]) {
-        for_each_number(text, |number| self.insert(number));
+        for_each::<false>(text, |number| self.0.insert(number));
     }
 
-    fn insert(&mut self, gram: u32) {
-        self.0[gram as usize / 64] |= 1 << (gram % 64);
-    }
-}
-
-/// A byte per gram, for one thread to mark blocks with: a byte is stored in one instruction, a bit takes a read
-/// and a write. Twice the size it needs, so that masking an index replaces checking it.
-pub(crate) struct GramScratch(Box<[u8; SCRATCH]>);
-
-const SCRATCH: usize = 2 * GRAMS;
-/// Below this much text, clearing and folding the scratch would cost more than setting bits.
-const SMALL_TEXT: usize = 48 << 10;
-
-impl GramScratch {
-    pub(crate) fn new() -> Self {
-        let zeros = vec![0; SCRATCH].into_boxed_slice();
-        GramScratch(zeros.try_into().expect("the vector has the array's length"))
-    }
-
-    /// Adds the grams of a text to a set.
-    pub(crate) fn mark(&mut self, text: &[u8], set: &mut GramSet) {
-        match text.len() < SMALL_TEXT {
-            true => set.add(text),
-            false => self.mark_of::<false>(text, set),
-        }
-    }
-
-    /// Adds the sampled grams of a text to a set.
-    pub(crate) fn mark_sampled(&mut self, text: &[u8], set: &mut GramSet) {
-        self.mark_of::<true>(text, set);
-    }
-
-    fn mark_of<const SAMPLED: bool>(&mut self, text: &[u8], set: &mut GramSet) {
-        for_each_tile::<SAMPLED>(text, |tile| {
-            for number in tile.as_flattened() {
-                self.0[*number as usize % SCRATCH] = 1;
-            }
-        });
-        self.fold_into(set);
-    }
-
-    fn fold_into(&mut self, set: &mut GramSet) {
-        for (word, marks) in set.0.iter_mut().zip(self.0.as_chunks().0) {
-            *word |= gathered(marks);
-        }
-        self.0[..=GRAMS].fill(0);
+    /// Adds the numbers of its sampled grams.
+    pub(crate) fn add_sampled(&mut self, text: &[u8]) {
+        for_each::<true>(text, |number| self.0.insert(number));
     }
 }
 
-/// Bytes that are 0 or 1 as bits, the first the lowest.
-#[inline]
-pub(super) fn gathered(marks: &[u8; 64]) -> u64 {
-    // Gathers the low bits of eight bytes in the product's top byte.
-    const GATHER: u64 = 0x0102_0408_1020_4080;
-    let eights =
-        marks.as_chunks().0.iter().map(|eight| u64::from_le_bytes(*eight).wrapping_mul(GATHER) >> 56);
-    eights.enumerate().fold(0, |word, (n, bits)| word | bits << (8 * n))
+/// Both numbers of each gram of a short text, ascending and each once.
+pub(crate) fn numbers(text: &[u8]) -> Box<[u32]> {
+    listed::<false>(text)
 }
 
-/// Calls back with both numbers of each gram that counts, repeats included.
-pub(crate) fn for_each_number(text: &[u8], found: impl FnMut(u32)) {
-    each_of::<false>(text, found);
+/// The same of its sampled grams.
+pub(crate) fn sampled_numbers(text: &[u8]) -> Box<[u32]> {
+    listed::<true>(text)
 }
 
-/// Calls back with the number of each sampled gram, in order, repeats included.
-pub(crate) fn for_each_sampled(text: &[u8], found: impl FnMut(u32)) {
-    each_of::<true>(text, found);
+fn listed<const SAMPLED: bool>(text: &[u8]) -> Box<[u32]> {
+    let mut numbers = Vec::new();
+    for_each::<SAMPLED>(text, |number| numbers.extend((number != NOTHING).then_some(number)));
+    numbers.sort_unstable();
+    numbers.dedup();
+    numbers.into()
 }
 
-fn each_of<const SAMPLED: bool>(text: &[u8], mut found: impl FnMut(u32)) {
-    for_each_tile::<SAMPLED>(text, |tile| {
-        tile.as_flattened().iter().filter(|number| **number != NOTHING).for_each(|number| found(*number));
-    });
-}
-
-/// The numbers of a tile's positions: by the one hash, then by the other.
-type Numbers = [[u32; TILE]; 2];
-
-fn for_each_tile<const SAMPLED: bool>(text: &[u8], mut found: impl FnMut(&Numbers)) {
-    let compute = tile_function::<SAMPLED>();
-    let mut numbers = [[NOTHING; TILE]; 2];
-    let mut at = 0;
-    while let Some(window) = text[at..].first_chunk::<{ TILE + BEYOND }>() {
-        compute(window, &mut numbers);
-        found(&numbers);
-        at += TILE;
-    }
-    while at < text.len() {
-        let rest = &text[at..text.len().min(at + TILE + BEYOND)];
-        let mut window = [b'\n'; TILE + BEYOND];
-        window[..rest.len()].copy_from_slice(rest);
-        compute(&window, &mut numbers);
-        found(&numbers);
-        at += TILE;
-    }
-}
-
-type TileFunction = fn(&[u8; TILE + BEYOND], &mut Numbers);
-
-/// The same code compiled twice: the loops vectorise 8 lanes wide with AVX2, and poorly with what every
-/// x86-64 has (no 32-bit multiplication).
-fn tile_function<const SAMPLED: bool>() -> TileFunction {
+/// Calls back with what each position yields, in no order. The same code is compiled twice: its loops vectorise 8 lanes wide with
+/// AVX2, and poorly with what every x86-64 has (no 32-bit multiplication).
+fn for_each<const SAMPLED: bool>(text: &[u8], found: impl FnMut(u32)) {
     #[cfg(target_arch = "x86_64")]
-    if std::arch::is_x86_feature_detected!("avx2") {
-        // SAFETY: the processor was just asked for the one feature that `tile_avx2` needs.
-        return |window, numbers| unsafe { tile_avx2::<SAMPLED>(window, numbers) };
+    if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("bmi2") {
+        // SAFETY: the processor was just asked for the features that `tiles_avx2` needs.
+        return unsafe { tiles_avx2::<SAMPLED>(text, found) };
     }
-    tile::<SAMPLED>
+    tiles::<SAMPLED>(text, found);
 }
 
 #[cfg(target_arch = "x86_64")]
-#[target_feature(enable = "avx2")]
-fn tile_avx2<const SAMPLED: bool>(window: &[u8; TILE + BEYOND], numbers: &mut Numbers) {
-    tile::<SAMPLED>(window, numbers);
+#[target_feature(enable = "avx2,bmi2")]
+fn tiles_avx2<const SAMPLED: bool>(text: &[u8], found: impl FnMut(u32)) {
+    tiles::<SAMPLED>(text, found);
 }
 
 #[inline(always)]
-fn tile<const SAMPLED: bool>(window: &[u8; TILE + BEYOND], numbers: &mut Numbers) {
-    let (mut lower, mut classes) = ([0; TILE + BEYOND], [0; TILE + BEYOND]);
-    for n in 0..TILE + BEYOND {
-        lower[n] = window[n].to_ascii_lowercase();
-        classes[n] = class(lower[n]);
+fn tiles<const SAMPLED: bool>(text: &[u8], mut found: impl FnMut(u32)) {
+    let (mut tile, mut numbers) = (Tile::new(), [[NOTHING; PHASE]; 2]);
+    for at in (0..text.len()).step_by(TILE) {
+        tile.load::<SAMPLED>(&text[at..]);
+        for phase in 0..PHASES {
+            tile.numbers::<SAMPLED>(phase, &mut numbers);
+            for number in numbers[..if SAMPLED { 1 } else { 2 }].as_flattened() {
+                found(*number);
+            }
+        }
     }
-    // Bit 0: begins six identifier bytes at an identifier position; bit 1: identifier position; bit 2: newline.
-    let mut marks = [0_u8; AND_NEXT];
-    for n in 0..AND_NEXT {
-        let all = classes[n] & classes[n + 1] & classes[n + 2] & classes[n + 3];
-        let any = classes[n] | classes[n + 1] | classes[n + 2] | classes[n + 3];
-        let identifier = all & (any >> 1) & 1;
-        let six = identifier & classes[n + 4] & classes[n + 5];
-        marks[n] = six | identifier << 1 | (any & NEWLINE);
+}
+
+/// Some positions of a text. Its masks are all ones or all zeros.
+struct Tile {
+    lower: [u8; TILE + BEYOND],
+    classes: [u8; TILE + BEYOND],
+    /// Where the 6-gram counts.
+    is_six: [u8; TILE + BEYOND],
+    /// Where no gram does.
+    is_nothing: [u8; TILE + BEYOND],
+}
+
+impl Tile {
+    fn new() -> Self {
+        let zeros = [0; TILE + BEYOND];
+        Tile { lower: zeros, classes: zeros, is_six: zeros, is_nothing: zeros }
     }
-    let mut fours = [0_u32; TILE + 4];
-    for n in 0..TILE + 4 {
-        fours[n] = u32::from(lower[n])
-            | u32::from(lower[n + 1]) << 8
-            | u32::from(lower[n + 2]) << 16
-            | u32::from(lower[n + 3]) << 24;
+
+    /// Takes the first positions of a text.
+    #[inline(always)]
+    fn load<const SAMPLED: bool>(&mut self, text: &[u8]) {
+        let Tile { lower, classes, is_six, is_nothing } = self;
+        let length = text.len().min(TILE + BEYOND);
+        lower[..length].copy_from_slice(&text[..length]);
+        lower[length..].fill(b'\n');
+        for n in 0..TILE + BEYOND {
+            lower[n] = lower[n].to_ascii_lowercase();
+            classes[n] = class(lower[n]);
+        }
+        for n in 0..TILE {
+            let all = classes[n] & classes[n + 1] & classes[n + 2] & classes[n + 3];
+            let later = classes[n + 1] | classes[n + 2] | classes[n + 3];
+            let identifier = all & ((classes[n] | later) >> 1) & IDENTIFIER;
+            // Whether the next position begins six identifier bytes as well.
+            let next = if SAMPLED { classes[n + 6] & ((later | classes[n + 4]) >> 1) } else { IDENTIFIER };
+            let six = identifier & classes[n + 4] & classes[n + 5] & next;
+            is_six[n] = six.wrapping_neg();
+            is_nothing[n] =
+                u8::from(((classes[n] | later) & NEWLINE) | (identifier ^ six) != 0).wrapping_neg();
+        }
     }
-    let mut sixes = [0_u32; AND_NEXT];
-    for n in 0..AND_NEXT {
-        sixes[n] = fours[n].wrapping_mul(SIX_LOW) ^ fours[n + 2].wrapping_mul(SIX_HIGH);
+
+    /// What every fourth position from `phase` on yields: by the one hash, then by the other.
+    #[inline(always)]
+    fn numbers<const SAMPLED: bool>(&self, phase: usize, [one, other]: &mut [[u32; PHASE]; 2]) {
+        let [fours, next, third, fourth] = [0, 1, 2, 3].map(|offset| words(&self.lower, phase + offset));
+        let (is_six, is_nothing) = (words(&self.is_six, phase), words(&self.is_nothing, phase));
+        let word = u32::from_le_bytes;
+        let mask = |masks: [u8; 4]| (i32::from_le_bytes(masks) << 24 >> 31) as u32;
+        let hash = |low, high| word(low).wrapping_mul(SIX_LOW) ^ word(high).wrapping_mul(SIX_HIGH);
+        for n in 0..PHASE {
+            let (is_six, is_nothing) = (mask(is_six[n]), mask(is_nothing[n]));
+            let pick = |six: u32, four: u32| {
+                (six & is_six | four & !is_six) >> (32 - GRAM_BITS) & !is_nothing | NOTHING & is_nothing
+            };
+            let (four, six) = (word(fours[n]), hash(fours[n], third[n]));
+            let least = if SAMPLED { six.min(hash(next[n], fourth[n])) } else { six };
+            one[n] = pick((least ^ least >> 15).wrapping_mul(AGAIN), four.wrapping_mul(FOUR));
+            if !SAMPLED {
+                other[n] = pick((six ^ six >> 13).wrapping_mul(SIX_OTHER), four.wrapping_mul(FOUR_OTHER));
+            }
+        }
     }
-    let pick = |n: usize, counts: u8, six: u32, four: u32| {
-        let of_identifier = if counts & 1 != 0 { six } else { NOTHING };
-        let of_line = if marks[n] & 2 != 0 { of_identifier } else { four };
-        if marks[n] & NEWLINE != 0 { NOTHING } else { of_line }
-    };
-    let [one, other] = numbers;
-    for n in 0..TILE {
-        let four = fours[n].wrapping_mul(FOUR) >> (32 - GRAM_BITS);
-        let (hash, counts) = match SAMPLED {
-            true => (sixes[n].min(sixes[n + 1]), marks[n] & marks[n + 1]),
-            false => (sixes[n], marks[n]),
-        };
-        let six = (hash ^ hash >> 15).wrapping_mul(AGAIN) >> (32 - GRAM_BITS);
-        one[n] = pick(n, counts, six, four);
-    }
-    if SAMPLED {
-        return;
-    }
-    for n in 0..TILE {
-        let four = fours[n].wrapping_mul(FOUR_OTHER) >> (32 - GRAM_BITS);
-        let six = (sixes[n] ^ sixes[n] >> 13).wrapping_mul(SIX_OTHER) >> (32 - GRAM_BITS);
-        other[n] = pick(n, marks[n], six, four);
-    }
+}
+
+#[inline(always)]
+fn words(bytes: &[u8; TILE + BEYOND], from: usize) -> &[[u8; 4]; PHASE] {
+    bytes[from..].as_chunks().0.first_chunk().expect("a tile has bytes beyond its positions")
 }
 
 #[inline(always)]
@@ -259,12 +210,12 @@ mod tests {
     use proptest::collection::vec;
     use proptest::prelude::{any, prop, prop_assert, prop_assert_eq, proptest};
 
-    use super::{GRAM_BITS, GramScratch, GramSet, IDENTIFIER, class, for_each_number, for_each_sampled};
+    use super::{GRAM_BITS, GramSet, IDENTIFIER, NOTHING, class, numbers, sampled_numbers, tiles};
 
     const TOP: u32 = 32 - GRAM_BITS;
 
     /// The sampled grams and the numbers of all, by the rules of the module's first page, position by position.
-    fn by_the_book(text: &[u8]) -> (Vec<u32>, BTreeSet<u32>) {
+    fn by_the_book(text: &[u8]) -> (BTreeSet<u32>, BTreeSet<u32>) {
         let text = text.to_ascii_lowercase();
         let identifier_bytes = |at: usize, n: usize| {
             text.get(at..at + n).is_some_and(|gram| gram.iter().all(|byte| class(*byte) & IDENTIFIER != 0))
@@ -274,7 +225,7 @@ mod tests {
         let word = |at: usize| u32::from_le_bytes([text[at], text[at + 1], text[at + 2], text[at + 3]]);
         let six =
             |at: usize| word(at).wrapping_mul(super::SIX_LOW) ^ word(at + 2).wrapping_mul(super::SIX_HIGH);
-        let (mut sampled, mut numbers) = (Vec::new(), BTreeSet::new());
+        let (mut sampled, mut numbers) = (BTreeSet::new(), BTreeSet::new());
         let number = |six: u32| (six ^ six >> 15).wrapping_mul(super::AGAIN) >> TOP;
         for at in 0..text.len().saturating_sub(3) {
             if text[at..at + 4].contains(&b'\n') {
@@ -282,32 +233,21 @@ mod tests {
             }
             if !identifier_position(at) {
                 let four = word(at).wrapping_mul(super::FOUR) >> TOP;
-                sampled.push(four);
+                sampled.insert(four);
                 numbers.extend([four, word(at).wrapping_mul(super::FOUR_OTHER) >> TOP]);
             } else if identifier_bytes(at, 6) {
                 let other = (six(at) ^ six(at) >> 13).wrapping_mul(super::SIX_OTHER) >> TOP;
                 numbers.extend([number(six(at)), other]);
                 if identifier_position(at + 1) && identifier_bytes(at + 1, 6) {
-                    sampled.push(number(six(at).min(six(at + 1))));
+                    sampled.insert(number(six(at).min(six(at + 1))));
                 }
             }
         }
         (sampled, numbers)
     }
 
-    fn grams(text: &[u8]) -> (Vec<u32>, BTreeSet<u32>) {
-        let (mut sampled, mut numbers) = (Vec::new(), BTreeSet::new());
-        for_each_sampled(text, |gram| sampled.push(gram));
-        for_each_number(text, |number| {
-            numbers.insert(number);
-        });
-        (sampled, numbers)
-    }
-
-    fn marked(text: &[u8]) -> BTreeSet<u32> {
-        let mut set = GramSet::new();
-        GramScratch::new().mark(text, &mut set);
-        set.iter().collect()
+    fn grams(text: &[u8]) -> (BTreeSet<u32>, BTreeSet<u32>) {
+        (BTreeSet::from_iter(sampled_numbers(text)), BTreeSet::from_iter(numbers(text)))
     }
 
     #[test]
@@ -319,19 +259,15 @@ mod tests {
     }
 
     #[test]
-    fn large_and_small_texts_are_marked_alike() {
+    fn a_set_holds_what_the_book_says_whatever_the_processor_can() {
         let text: Vec<u8> =
             (0..4_000).flat_map(|n| format!("line {n} of block {:x}\n", n * 7_919).into_bytes()).collect();
-        assert!(text.len() > super::SMALL_TEXT);
-        assert_eq!(marked(&text), by_the_book(&text).1);
-        assert_eq!(marked(&text[..1_000]), by_the_book(&text[..1_000]).1);
-    }
-
-    #[test]
-    fn scratch_is_clean_after_use() {
-        let mut scratch = GramScratch::new();
-        scratch.mark(&vec![b'x'; super::SMALL_TEXT], &mut GramSet::new());
-        assert!(scratch.0.iter().all(|byte| *byte == 0));
+        let (mut sampled, mut all, mut portable) = (GramSet::new(), GramSet::new(), BTreeSet::new());
+        sampled.add_sampled(&text);
+        all.add(&text);
+        tiles::<false>(&text, |number| portable.extend((number != NOTHING).then_some(number)));
+        assert_eq!((sampled.iter().collect(), all.iter().collect()), by_the_book(&text));
+        assert_eq!((portable.len(), Vec::from_iter(portable)), (all.distinct(), all.iter().collect()));
     }
 
     proptest! {

@@ -15,6 +15,7 @@
 //! saves what it can of a damaged one.
 
 pub mod area;
+mod bitset;
 pub mod block;
 pub mod column;
 mod cursor;

@@ -6,7 +6,7 @@ use libdeflater::{CompressionLvl, Compressor};
 use super::block::{BLOCK_HEADER_BYTES, BlockHeader};
 use super::column;
 use super::filter;
-use super::grams::{GramScratch, GramSet};
+use super::grams::GramSet;
 use super::gzip::TRAILER_BYTES;
 use super::limits::{CHUNK_BLOCKS, CHUNK_TEXT_BYTES, FILTER_TEXT_BYTES_MIN};
 use super::sealed::{BlockReader, SealedBlock, TextBuffer};
@@ -29,22 +29,21 @@ impl Level {
     }
 }
 
-/// Level 5.
+/// Level 6.
 impl Default for Level {
     fn default() -> Self {
-        Level(5)
+        Level(6)
     }
 }
 
 /// So little text comes out hardly larger at level 1 than at any (2 %), in two thirds of the time.
 const SMALL_TEXT_BYTES: usize = 1536;
 
-/// Seals blocks; one per thread, as it holds libdeflate's tables and half a megabyte of scratch.
+/// Seals blocks; one per thread, as it holds libdeflate's tables.
 pub struct Sealer {
     compressor: Compressor,
     /// For text of [`SMALL_TEXT_BYTES`] at most.
     quick: Compressor,
-    grams: GramScratch,
     member: Vec<u8>,
     parts: [Vec<u8>; 3],
     deflated: Vec<u8>,
@@ -70,7 +69,6 @@ impl Sealer {
         Sealer {
             compressor: compressor(level.0),
             quick: compressor(level.0.min(1)),
-            grams: GramScratch::new(),
             member: Vec::new(),
             parts: Default::default(),
             deflated: Vec::new(),
@@ -102,7 +100,7 @@ impl Sealer {
         self.duplicates += (block.entries() - text.entries()) as u64;
         let sealed = self.compress(stream, text, block.out_of_order);
         if let Some(sealed) = &sealed {
-            chunk.push(sealed.clone(), kept, &text.text, &mut self.grams);
+            chunk.push(sealed.clone(), kept, &text.text);
         }
         self.hashes = hashes;
         sealed
@@ -111,7 +109,7 @@ impl Sealer {
     /// Adds a block that was sealed before, opened as `text`, to a chunk.
     pub(crate) fn add_sealed(&mut self, sealed: SealedBlock, text: &BlockText, chunk: &mut ChunkBuilder) {
         text.hashes(&mut self.hashes);
-        chunk.push(sealed, &self.hashes, &text.text, &mut self.grams);
+        chunk.push(sealed, &self.hashes, &text.text);
     }
 
     fn compress(
@@ -143,11 +141,13 @@ impl Sealer {
             last,
             stream,
         };
-        let member = self.member(header, &block.text);
-        Some(SealedBlock::from_parts(member, column.into()).expect("the block was put together just now"))
+        // In one allocation: a flush holds thousands of tiny blocks.
+        let mut member = Bytes::from([self.member(header, &block.text), &column].concat());
+        let column = member.split_off(member.len() - column.len());
+        Some(SealedBlock::from_parts(member, column).expect("the block was put together just now"))
     }
 
-    fn member(&mut self, mut header: BlockHeader, text: &[u8]) -> Bytes {
+    fn member(&mut self, mut header: BlockHeader, text: &[u8]) -> &[u8] {
         let compressor = if text.len() <= SMALL_TEXT_BYTES { &mut self.quick } else { &mut self.compressor };
         let bound = compressor.deflate_compress_bound(text.len());
         self.member.resize(self.member.len().max(BLOCK_HEADER_BYTES + bound + TRAILER_BYTES), 0);
@@ -159,7 +159,7 @@ impl Sealer {
         self.member[..BLOCK_HEADER_BYTES].copy_from_slice(&header.to_bytes());
         self.member[trailer..trailer + 4].copy_from_slice(&libdeflater::crc32(text).to_le_bytes());
         self.member[trailer + 4..end].copy_from_slice(&(text.len() as u32).to_le_bytes());
-        Bytes::copy_from_slice(&self.member[..end])
+        &self.member[..end]
     }
 }
 
@@ -209,19 +209,19 @@ impl ChunkBuilder {
         self.text_bytes
     }
 
-    fn push(&mut self, block: SealedBlock, hashes: &[EntryHash], text: &[u8], scratch: &mut GramScratch) {
+    fn push(&mut self, block: SealedBlock, hashes: &[EntryHash], text: &[u8]) {
         assert!(self.blocks.len() < CHUNK_BLOCKS, "a chunk of more than {CHUNK_BLOCKS} blocks");
         hashes.iter().for_each(|hash| self.digest.add(*hash));
         self.text_bytes += text.len();
         if self.text_bytes >= FILTER_TEXT_BYTES_MIN {
-            let grams = self.grams.get_or_insert_with(|| grams_of(&self.blocks, scratch, GramScratch::mark));
+            let grams = self.grams.get_or_insert_with(|| grams_of(&self.blocks, GramSet::add));
             match self.are_sampled {
-                true => scratch.mark_sampled(text, grams),
-                false => scratch.mark(text, grams),
+                true => grams.add_sampled(text),
+                false => grams.add(text),
             }
             if self.blocks.is_empty() && grams.distinct() > CROWDED_BLOCK_NUMBERS {
                 *grams = GramSet::new();
-                scratch.mark_sampled(text, grams);
+                grams.add_sampled(text);
                 self.are_sampled = true;
             }
         }
@@ -241,7 +241,7 @@ impl ChunkBuilder {
         let filter = self.grams.map(|grams| match self.are_sampled {
             true => filter::encode_sampled(&grams, block_bytes),
             false if filter::is_crowded(&grams, block_bytes) => {
-                let sampled = grams_of(&self.blocks, &mut GramScratch::new(), GramScratch::mark_sampled);
+                let sampled = grams_of(&self.blocks, GramSet::add_sampled);
                 filter::encode_sampled(&sampled, block_bytes)
             }
             false => filter::encode(&grams, block_bytes),
@@ -254,15 +254,11 @@ impl ChunkBuilder {
 const CROWDED_BLOCK_NUMBERS: usize = 80_000;
 
 /// The grams of blocks whose text is not at hand any more; it is inflated once more.
-fn grams_of(
-    blocks: &[SealedBlock],
-    scratch: &mut GramScratch,
-    mark: fn(&mut GramScratch, &[u8], &mut GramSet),
-) -> GramSet {
+fn grams_of(blocks: &[SealedBlock], add: fn(&mut GramSet, &[u8])) -> GramSet {
     let (mut grams, mut reader, mut text) = (GramSet::new(), BlockReader::new(), TextBuffer::default());
     for block in blocks {
         reader.inflate(block.member(), &mut text).expect("whoever gave the block had its text in memory");
-        mark(scratch, &text, &mut grams);
+        add(&mut grams, &text);
     }
     grams
 }

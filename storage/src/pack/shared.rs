@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::directory::Directory;
 use super::error::PackError;
 use super::filter;
-use super::grams::{GramScratch, GramSet};
+use super::grams::GramSet;
 use super::limits::FILTER_TEXT_BYTES_MIN;
 use super::reader::{PackReader, ReadAt};
 use super::sealed::{BlockReader, TextBuffer};
@@ -62,12 +62,11 @@ pub fn shared_filters<R: ReadAt>(
 struct Gathered {
     chunks: Option<(u32, u32)>,
     text: Vec<u8>,
-    scratch: GramScratch,
 }
 
 impl Gathered {
     fn new() -> Self {
-        Gathered { chunks: None, text: Vec::new(), scratch: GramScratch::new() }
+        Gathered { chunks: None, text: Vec::new() }
     }
 
     fn add(&mut self, number: u32, text: &[u8]) {
@@ -80,7 +79,7 @@ impl Gathered {
         let chunks = self.chunks.take().filter(|(first, last)| last - first >= SHARED_BY_MIN - 1);
         let shared = chunks.map(|(first, last)| {
             let mut grams = GramSet::new();
-            self.scratch.mark(&self.text, &mut grams);
+            grams.add(&self.text);
             SharedFilter { first, last, filter: filter::encode(&grams, self.text.len()) }
         });
         self.text.clear();

@@ -10,7 +10,7 @@ use proptest::collection::{btree_map, vec};
 use proptest::prelude::{Just, Strategy, any, prop, prop_assert, prop_assert_eq, prop_oneof, proptest};
 
 use super::filter::encode_sampled;
-use super::grams::{GramScratch, GramSet};
+use super::grams::GramSet;
 use super::salvage::{Member, Salvage};
 use super::{
     Append, BlockReader, BlockText, ChunkBuilder, ChunkEntry, Fate, Filter, FilterQuery, Level, PackReader,
@@ -468,7 +468,7 @@ fn log_pack(blocks: &[BlockText], old_filters: bool) -> Bytes {
             let text: Vec<u8> = blocks.iter().flat_map(|block| block.text().to_vec()).collect();
             let bytes = chunk.blocks.iter().map(|block| block.member().len()).sum();
             let mut grams = GramSet::new();
-            GramScratch::new().mark_sampled(&text, &mut grams);
+            grams.add_sampled(&text);
             chunk.filter = Some(encode_sampled(&grams, bytes));
         }
         writer.chunk(id, &labels, &chunk).unwrap();

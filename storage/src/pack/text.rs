@@ -191,9 +191,16 @@ impl BlockText {
     /// The entries in order of time, those of one timestamp in order of arrival, exact duplicates dropped; `None`
     /// if that is what this block is already. `hashes` are those of its entries.
     pub(crate) fn settled(&self, hashes: &[EntryHash]) -> Option<(BlockText, Vec<EntryHash>)> {
+        if self.ascends_strictly() {
+            return None;
+        }
         let order = settled_order(&self.timestamps, |n| hashes[n], self.out_of_order)?;
         let settled = self.in_order(&Vec::from_iter(self.lines()), &order);
         Some((settled, order.iter().map(|n| hashes[*n as usize]).collect()))
+    }
+
+    fn ascends_strictly(&self) -> bool {
+        self.timestamps.is_sorted_by(|one, next| one < next)
     }
 
     /// A copy of these entries; `lines` are the places of all.
@@ -229,7 +236,7 @@ impl BlockText {
 
     /// A copy in order of time and without duplicates: what a query of the open block reads.
     pub fn to_settled(&self) -> BlockText {
-        if self.timestamps.is_sorted_by(|one, next| one < next) {
+        if self.ascends_strictly() {
             return self.clone();
         }
         let (lines, mut pairs) = (Vec::from_iter(self.lines()), Vec::new());

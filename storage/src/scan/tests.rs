@@ -8,7 +8,7 @@ use regex::bytes::Regex;
 
 use super::{LineFilter, LineNumbers, Needle, Predicate, line_offsets, window_lines};
 use crate::pack::filter::{self, Filter};
-use crate::pack::grams::{GramScratch, GramSet};
+use crate::pack::grams::GramSet;
 
 fn regex(pattern: &str) -> Predicate {
     Predicate { negated: false, any_of: vec![Needle::Regex(pattern.to_owned())] }
@@ -87,7 +87,7 @@ fn check_demands(filter: &LineFilter, lines: &[Vec<u8>], some_match: bool) {
 
 fn filter_of(lines: &[Vec<u8>]) -> Filter {
     let mut grams = GramSet::new();
-    GramScratch::new().mark(&lines.join(&b'\n'), &mut grams);
+    grams.add(&lines.join(&b'\n'));
     Filter::parse(&filter::encode(&grams, usize::MAX / 8)).unwrap()
 }
 

@@ -1,24 +1,28 @@
-//! The n-grams that an inverted index lists, each as a number of its own.
+//! The n-grams that an inverted index lists, and their keys.
 //!
-//! Each byte is one of 32 symbols: an ASCII letter of either case is 1 to 26, a digit 27, the first byte `b` of another
-//! character 28 + `b` % 4, a further one 1 + `b` % 26, all else 0. There are two classes of keys:
+//! Each byte is one of 32 symbols: an ASCII letter of either case is 1 to 26, a digit 27, a backslash 28, the first byte `b` of
+//! another character 29 + `b` % 3, a further one 1 + `b` % 26, all else 0. There are two classes of keys:
 //!
 //! - **Words.** Any four bytes in a row, as their symbols, the first in the top five of 20 bits.
-//! - **Numbers.** Any six digits in a row, as 2²⁰ + their value.
+//! - **Numbers.** Any six digits in a row, as 2²⁰ + their value / 4.
 //!
 //! A key depends on its own bytes alone, so a line that holds a literal has all keys of the literal.
 //! **Invariant.** These rules are part of the format.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
-use crate::pack::grams::gathered;
+use crate::pack::bitset::BitSet;
 
 const SYMBOL_BITS: u32 = 5;
 const DIGIT: u8 = 27;
+/// Its own, so that chunks without the escape `\u00` are told exactly: one that has it may spell any value of JSON or logfmt.
+const BACKSLASH: u8 = 28;
 const WORD_KEYS: u32 = 1 << (4 * SYMBOL_BITS);
 const NUMBER_DIGITS: usize = 6;
+/// Neighbouring numbers that share a key. More save bytes and leave more chunks to their filters, which refuse most of those.
+pub(super) const NUMBERS_A_KEY: u32 = 4;
 /// How many keys there are.
-pub(super) const KEYS: u32 = WORD_KEYS + 1_000_000;
+pub(super) const KEYS: u32 = WORD_KEYS + (1_000_000 / NUMBERS_A_KEY).next_multiple_of(32);
 /// The last six symbols, and what they are if all are digits.
 const SIX: u32 = (1 << (6 * SYMBOL_BITS)) - 1;
 const SIX_DIGITS: u32 = SIX / 31 * DIGIT as u32;
@@ -33,8 +37,9 @@ const SYMBOLS: [u8; 256] = {
         symbols[n] = match (n as u8).to_ascii_lowercase() {
             letter @ b'a'..=b'z' => 1 + letter - b'a',
             b'0'..=b'9' => DIGIT,
+            b'\\' => BACKSLASH,
             further @ 0x80..0xC0 => 1 + further % 26,
-            first @ 0xC0.. => 28 + first % 4,
+            first @ 0xC0.. => 29 + first % 3,
             _ => 0,
         };
         n += 1;
@@ -53,6 +58,13 @@ impl Class {
     pub(super) fn of(key: u32) -> Self {
         if key < WORD_KEYS { Class::Words } else { Class::Numbers }
     }
+
+    fn keys(self) -> Range<u32> {
+        match self {
+            Class::Words => 0..WORD_KEYS,
+            Class::Numbers => WORD_KEYS..KEYS,
+        }
+    }
 }
 
 fn word_key(bytes: &[u8]) -> u32 {
@@ -60,47 +72,35 @@ fn word_key(bytes: &[u8]) -> u32 {
 }
 
 fn number_key(digits: &[u8]) -> u32 {
-    WORD_KEYS + digits.iter().fold(0, |value, digit| value * 10 + u32::from(digit - b'0'))
+    WORD_KEYS + digits.iter().fold(0, |value, digit| value * 10 + u32::from(digit - b'0')) / NUMBERS_A_KEY
 }
 
-/// The distinct keys of texts, a byte each: that is stored in one instruction.
-pub(super) struct KeySet(Box<[u8; KEYS as usize]>);
+/// The distinct keys of texts.
+pub(super) struct KeySet(BitSet<{ KEYS as usize / 32 }>);
 
 impl KeySet {
     pub(super) fn new() -> Self {
-        KeySet(vec![0; KEYS as usize].into_boxed_slice().try_into().expect("it has the array's length"))
+        KeySet(BitSet::new())
     }
 
     pub(super) fn add(&mut self, text: &[u8]) {
         let mut last = 0_u32;
         for (at, byte) in text.iter().enumerate() {
             last = last << SYMBOL_BITS | u32::from(SYMBOLS[usize::from(*byte)]);
-            self.0[(last % WORD_KEYS) as usize] = 1;
+            self.0.insert(last % WORD_KEYS);
             if last & SIX == SIX_DIGITS {
-                self.0[number_key(&text[at + 1 - NUMBER_DIGITS..=at]) as usize] = 1;
+                self.0.insert(number_key(&text[at + 1 - NUMBER_DIGITS..=at]));
             }
         }
     }
 
-    /// The keys of a class, ascending; none of them is left in the set.
-    pub(super) fn take(&mut self, class: Class) -> Vec<u32> {
-        const RUN: usize = 64;
-        let range = match class {
-            Class::Words => 0..WORD_KEYS,
-            Class::Numbers => WORD_KEYS..KEYS,
-        };
-        let (mut keys, marks) = (Vec::new(), &mut self.0[range.start as usize..range.end as usize]);
-        for (first, run) in range.step_by(RUN).zip(marks.as_chunks_mut::<RUN>().0) {
-            let mut marked = gathered(run);
-            if marked != 0 {
-                run.fill(0);
-            }
-            while marked != 0 {
-                keys.push(first + marked.trailing_zeros());
-                marked &= marked - 1;
-            }
-        }
-        keys
+    /// The keys of a class, ascending.
+    pub(super) fn of(&self, class: Class) -> Vec<u32> {
+        self.0.iter(class.keys()).collect()
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
     }
 }
 
@@ -132,5 +132,3 @@ impl KeyQuery {
             .then(|| KeyQuery(asked.into_iter().take(ASKED_MAX).map(|(_, keys)| keys).collect()))
     }
 }
-
-const _: () = assert!(KEYS.is_multiple_of(64), "keys are taken 64 at a time");

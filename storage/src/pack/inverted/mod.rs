@@ -1,14 +1,14 @@
-//! The inverted index of a pack: for each short n-gram, exactly which chunks hold it.
+//! The inverted index of a pack: for each short n-gram, which chunks hold it.
 //!
-//! A filter lets one gram in seven pass by chance, and a short word or an order number has but one or two. So their n-grams
-//! ([`keys`]) are listed without hashing, and such a needle opens the chunks that hold it and hardly another.
+//! A filter lets one gram in six pass by chance, and a short word or an order number has but one or two. So their n-grams
+//! ([`keys`]) are listed without hashing, and what such a needle opens follows from how often it occurs, not from how much is stored.
 //!
 //! ```text
 //! file    := segment* | head | bytes of the head u32
-//! segment := bucket × 2,001 | where each starts in the file u64, and where the last ends
+//! segment := bucket × 1,269 | where each starts in the file u64, and where the last ends
 //! bucket  := inflated length varint, deflate (nothing if no key of it occurs) | CRC-32C u32
 //! inflated:= for each of its 1,024 keys: its rows, from 1, each less the one before u8 | 0 u8
-//! head    := "GVI" | version 1 u8 | segments varint | each: start of its table varint, rows u8, row* | CRC-32C u32
+//! head    := "GVI" | version 2 u8 | segments varint | each: start of its table varint, rows u8, row* | CRC-32C u32
 //! row     := first chunk varint | further chunks varint | classes of keys that it is listed under u8
 //! ```
 //!
@@ -28,7 +28,7 @@ use super::directory::Directory;
 use super::limits::BLOCK_TEXT_BYTES;
 
 const PART: &str = "inverted index";
-const MAGIC: &[u8; 4] = b"GVI\x01";
+const MAGIC: &[u8; 4] = b"GVI\x02";
 /// Keys that are compressed together: more save bytes, and each question inflates them all.
 const BUCKET_KEYS: u32 = 1024;
 const BUCKETS: u32 = keys::KEYS.div_ceil(BUCKET_KEYS);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::keys::KeyQuery;
+use super::keys::{KeyQuery, NUMBERS_A_KEY};
 use super::{InvertedIndex, InvertedWriter, ROWS_MAX, rows};
 use crate::entry::EntryRef;
 use crate::pack::{
@@ -74,7 +74,10 @@ fn no_chunk_that_holds_a_needle_is_ruled_out_and_none_that_lacks_a_short_one_is_
         let found = left(&index, texts.len(), literal(&needle.to_ascii_uppercase())).unwrap();
         assert!(found.is_superset(&holding), "{needle:?}");
         if length == 6 && needle.bytes().all(|byte| byte.is_ascii_digit()) {
-            assert_eq!(found, holding, "{needle:?}");
+            let first = needle.parse::<u32>().unwrap() / NUMBERS_A_KEY * NUMBERS_A_KEY;
+            let neighbours = Vec::from_iter((first..first + NUMBERS_A_KEY).map(|n| format!("{n:06}")));
+            let has_one = |n: &usize| neighbours.iter().any(|number| lower[*n].contains(number));
+            assert_eq!(found, (0..texts.len()).filter(has_one).collect(), "{needle:?}");
             exact += 1;
         }
     }
@@ -101,6 +104,13 @@ fn expressions_ask_for_what_each_of_their_matches_holds() {
 }
 
 #[test]
+fn an_escape_is_told_from_text_that_looks_like_it() {
+    let texts =
+        [r#"{"user":"\u0076era"}"#, "user=u00", "gpu00 /u00", r"C:\users", "Größe 00"].map(String::from);
+    assert_eq!(left(&index_of(&texts), texts.len(), literal(r"\u00")).unwrap(), [0].into());
+}
+
+#[test]
 fn random_text_is_not_listed_and_is_left_for_any_word() {
     let mut random = Random(2);
     let noise = (0..40_000).map(|_| char::from(b'a' + random.below(26) as u8)).collect();
@@ -111,11 +121,11 @@ fn random_text_is_not_listed_and_is_left_for_any_word() {
 }
 
 #[test]
-fn a_number_takes_less_than_a_byte_for_each_chunk_that_holds_it() {
+fn a_number_takes_less_than_six_bits_for_each_chunk_that_holds_it() {
     let mut random = Random(4);
     let mut numbers = || (0..8_000).map(|_| format!("{}\n", 100_000 + random.below(200_000))).collect();
     let bytes = index_of(&Vec::from_iter((0..40).map(|_| numbers()))).len();
-    assert!((40 * 4_000..40 * 8_000).contains(&bytes), "{bytes} bytes");
+    assert!((40 * 4_000..40 * 6_000).contains(&bytes), "{bytes} bytes");
 }
 
 #[test]

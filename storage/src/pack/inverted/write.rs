@@ -62,13 +62,14 @@ impl<W: Write> InvertedWriter<W> {
         let inflated = self.add_blocks(members);
         let mut row = Listed { chunks, classes: 0, keys: Vec::new() };
         for class in [Class::Words, Class::Numbers] {
-            let keys = self.keys.take(class);
+            let keys = self.keys.of(class);
             if keys.len() <= (members.len() / 2).clamp(ROW_KEYS.0, ROW_KEYS.1) {
                 row.classes |= class as u8;
                 row.keys.reserve_exact(keys.len());
                 row.keys.extend(keys);
             }
         }
+        self.keys.clear();
         if inflated.is_ok() {
             self.rows.push(row);
         }
