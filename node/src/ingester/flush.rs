@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 use grapevine_storage::head::{Flushing, Head};
-use grapevine_storage::index::{Cover, Day, Index, IndexError, PackId};
+use grapevine_storage::index::{Cover, Day, Index, PackId};
 use grapevine_storage::pack::directory::ChunkEntry;
 use grapevine_storage::pack::limits::CHUNK_BLOCKS;
 use grapevine_storage::pack::{Level, PackSummary, SharedFilter};
@@ -20,7 +20,7 @@ use super::duty::Duty;
 use super::heads::HeadKey;
 use super::policy::Extent;
 use super::quiet;
-use super::records::{Covering, object_key};
+use super::records::{Covering, object_key, spooled};
 use super::seal::SealQueue;
 use super::spool::{Spool, StreamChunks};
 use crate::env::{Env, WallClock};
@@ -157,11 +157,9 @@ impl Flusher {
             |chunk: &ChunkEntry| (chunk.size(), chunk.blocks.len(), now.saturating_sub(chunk.first()));
         let chunks: Vec<_> = summary.directory.chunks().map(measure).collect();
         let (pack, covers, at) = (PackId(summary.content_hash), covering.pushes.clone(), covering.at);
+        // In one transaction: a second would wait for all of the next pack's, and both packs leave a core idle from then on.
         let commit = move || {
-            super::records::commit(&index, &owner, day, &summary, covering)?;
-            let index = index.day_or_create(day)?;
-            quiet::keep(&index, pack, &shared);
-            Ok::<_, IndexError>(())
+            index.day_or_create(day)?.add_pack_sharing(&spooled(&owner, day, &summary, covering), &shared)
         };
         self.exec.run(Lane::Disk, commit).await?;
         for Cover { stream, pushes } in &covers {

@@ -42,9 +42,14 @@ pub fn commit(
     summary: &PackSummary,
     covering: Covering,
 ) -> Result<(), IndexError> {
+    index.day_or_create(day)?.add_pack(&spooled(tenant, day, summary, covering))
+}
+
+/// What the index is told of a pack that was just written to the spool.
+pub(super) fn spooled(tenant: &str, day: Day, summary: &PackSummary, covering: Covering) -> NewPack {
     let key = object_key(tenant, day, summary);
     let marks = marks(&covering.log);
     let mut pack = NewPack::of_summary(tenant, &key, PackState::Spooled, summary, marks);
     pack.covers = (covering.at, covering.pushes);
-    index.day_or_create(day)?.add_pack(&pack)
+    pack
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use smallvec::SmallVec;
+
 use crate::atom::{PushId, PushSet};
 use crate::wal::{Mark, SegmentRef, WalId};
 
@@ -20,18 +22,14 @@ pub struct Source<'a> {
 
 /// Marks of each log that entries came from: one, and more only after a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Coverage(Vec<(WalId, Mark)>);
+pub struct Coverage(SmallVec<[(WalId, Mark); 1]>);
 
 impl Coverage {
     /// Moves the mark of a log forward, never back.
     pub fn extend(&mut self, wal: WalId, mark: Mark) {
         match self.0.iter_mut().find(|(id, _)| *id == wal) {
             Some((_, held)) => *held = mark.max(*held),
-            None => {
-                // One log is the rule; a vector that grows by itself makes room for four.
-                self.0.reserve_exact(1);
-                self.0.push((wal, mark));
-            }
+            None => self.0.push((wal, mark)),
         }
     }
 
@@ -50,7 +48,7 @@ impl Coverage {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Origin {
     coverage: Coverage,
-    segments: Vec<SegmentRef>,
+    segments: SmallVec<[SegmentRef; 1]>,
     /// When the oldest entry arrived, on the caller's monotonic clock.
     since: Option<Duration>,
     /// The pushes that brought its entries, in order of arrival; the first and the last may have entries elsewhere
@@ -63,9 +61,6 @@ impl Origin {
     pub(super) fn note(&mut self, source: &Source<'_>, mark: Mark) {
         self.coverage.extend(source.wal, mark);
         if self.segments.last().is_none_or(|last| last.number() != source.segment.number()) {
-            if self.segments.is_empty() {
-                self.segments.reserve_exact(1);
-            }
             self.segments.push(source.segment.clone());
         }
         self.since.get_or_insert(source.now);

@@ -20,6 +20,7 @@ use super::shared;
 use super::sidecars::Sidecars;
 use super::snapshot::Snapshot;
 use super::streams::{self, StreamRecord};
+use crate::pack::SharedFilter;
 use crate::stream::{Labels, StreamId};
 use crate::wal::WalId;
 
@@ -117,7 +118,19 @@ impl DayIndex {
     /// # Errors
     /// [`IndexError::Invalid`] when the parts contradict one another or the day. Nothing is written then.
     pub fn add_pack(&self, pack: &NewPack) -> Result<(), IndexError> {
-        self.replace_packs(&[], pack, 0)
+        self.add_pack_sharing(pack, &[])
+    }
+
+    /// As [`Self::add_pack`], and keeps the filters that its chunks share in the same transaction.
+    ///
+    /// # Errors
+    /// As [`Self::add_pack`].
+    pub fn add_pack_sharing(&self, pack: &NewPack, filters: &[SharedFilter]) -> Result<(), IndexError> {
+        self.validate(pack)?;
+        self.env.write(|tables, txn| {
+            add(tables, txn, pack, arrival_of(tables, txn, &[], pack.id)?)?;
+            shared::put(tables, txn, pack.id, filters)
+        })
     }
 
     /// Adds streams that were left out of a pack before. Does nothing where the pack is not known (any more).

@@ -22,17 +22,24 @@ impl DayIndex {
     /// # Errors
     /// The index cannot be read or written.
     pub fn share_filters(&self, pack: PackId, filters: &[SharedFilter]) -> Result<(), IndexError> {
-        self.env.write(|tables, txn| {
-            if packs::get(tables.packs, txn, pack)?.is_none() {
-                return Ok(());
-            }
-            for SharedFilter { first, last, filter } in filters {
-                let key = [&pack.key(PREFIX)[..], &first.to_be_bytes()].concat();
-                tables.meta.put(txn, &key, &[&last.to_le_bytes()[..], filter].concat())?;
-            }
-            Ok(())
+        self.env.write(|tables, txn| match packs::get(tables.packs, txn, pack)? {
+            Some(_) => put(tables, txn, pack, filters),
+            None => Ok(()),
         })
     }
+}
+
+pub(super) fn put(
+    tables: &Tables,
+    txn: &mut RwTxn<'_>,
+    pack: PackId,
+    filters: &[SharedFilter],
+) -> Result<(), IndexError> {
+    for SharedFilter { first, last, filter } in filters {
+        let key = [&pack.key(PREFIX)[..], &first.to_be_bytes()].concat();
+        tables.meta.put(txn, &key, &[&last.to_le_bytes()[..], filter].concat())?;
+    }
+    Ok(())
 }
 
 /// Rules out chunks of a pack that surely hold no line which is sought.
