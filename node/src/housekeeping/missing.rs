@@ -7,11 +7,8 @@
 //! Only what bears a pack's name and is none is an orphan: listed, and deleted once it has been seen for a week.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use anyhow::Context;
 use grapevine_storage::index::{Day, IndexError, PackId};
-use tokio::time::timeout;
 
 use super::rebuild::Found;
 use super::reconcile::Reconciler;
@@ -25,16 +22,11 @@ const ORPHAN_GRACE: i64 = 7 * 86_400 * 1_000_000_000;
 /// the day and tenant.
 const DAYS_A_ROUND: usize = 8;
 
-/// How long a round is put off at most; then it fails and says why.
-pub(super) const INFORMED_MAX: Duration = Duration::from_secs(120);
-
 impl Reconciler {
     /// Looks once more through days of which packs are missing: they may have been restored. An operator may wait for this
     /// round, so it is put off, not left out, while there is something to learn from others.
-    pub(super) async fn look_again(&self, put_off_max: Duration) -> anyhow::Result<()> {
-        timeout(put_off_max, self.until_informed()).await.context(
-            "this member has yet to learn from the others which packs there are; `grapevine ring` shows who is there",
-        )?;
+    pub(super) async fn look_again(&self) -> anyhow::Result<()> {
+        self.until_informed().await?;
         self.note_lost_days().await?;
         let days = lock(&self.lacking).in_turn();
         let (worker, mut left, total) = (&self.missing, DAYS_A_ROUND, days.len() as u64);

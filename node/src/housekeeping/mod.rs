@@ -351,6 +351,6 @@ impl Housekeeper {
     }
 
     pub(crate) async fn look_again(&self) -> anyhow::Result<()> {
-        self.reconciler.look_again(missing::INFORMED_MAX).await
+        self.reconciler.look_again().await
     }
 }

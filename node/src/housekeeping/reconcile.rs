@@ -4,6 +4,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use anyhow::Context;
+
 use super::compact::Unmergeable;
 use super::lacking::Lacking;
 use super::rebuild::Rebuilder;
@@ -15,6 +17,8 @@ use crate::workers::worker::Worker;
 
 /// How often a member that waits for its place in the ring, or for what others know, looks whether it has it.
 const SETTLE_LOOK: Duration = Duration::from_secs(1);
+/// How long a round waits for what others know; then it fails and says why.
+const INFORMED_MAX: Duration = Duration::from_secs(120);
 
 /// Looks for what index and chunk store lack of each other.
 #[derive(Debug)]
@@ -64,7 +68,7 @@ impl Reconciler {
         let index = self.storage.index.clone();
         self.storage.env.exec.run(Lane::Disk, move || index.finish_search(searches)).await?;
         if !lacking.is_empty() {
-            self.until_informed().await;
+            self.until_informed().await?;
         }
         for day in lacking {
             let found = self.look_through(day).await?;
@@ -76,9 +80,17 @@ impl Reconciler {
     }
 
     /// Waits until this node knows which packs others have replaced: before that, it would take them for missing.
-    pub(super) async fn until_informed(&self) {
-        while !self.storage.ownership.is_informed() {
-            tokio::time::sleep(SETTLE_LOOK).await;
-        }
+    ///
+    /// # Errors
+    /// That takes longer than [`INFORMED_MAX`].
+    pub(super) async fn until_informed(&self) -> anyhow::Result<()> {
+        let informed = async {
+            while !self.storage.ownership.is_informed() {
+                tokio::time::sleep(SETTLE_LOOK).await;
+            }
+        };
+        tokio::time::timeout(INFORMED_MAX, informed).await.context(
+            "this member has yet to learn from the others which packs there are; `grapevine ring` shows who is there",
+        )
     }
 }

@@ -147,7 +147,8 @@ async fn a_look_for_restored_packs_waits_for_what_is_to_be_learnt_and_then_finds
 async fn a_look_for_restored_packs_says_so_when_nothing_is_ever_learnt() {
     let bed = Bed::new(&[]).await;
     let keeper = bed.keeper_with(Keeps { never_learns: true, ..Keeps::streams(vec![]) });
-    let looked = keeper.reconciler.look_again(std::time::Duration::ZERO).await;
+    tokio::time::pause();
+    let looked = keeper.look_again().await;
     assert!(looked.unwrap_err().to_string().contains("has yet to learn"));
 }
 
