@@ -16,7 +16,7 @@ use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_storage::index::{Day, TimeRange};
 use grapevine_storage::stream::StreamId;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::Replication;
 use super::message::{Doubted, Doubtful};
@@ -126,6 +126,11 @@ impl Confirmer {
             .live_or_unplaced_peers()
             .map(|peer| self.ask(peer, body.clone(), deadline).map(move |answer| (peer, answer)));
         let (own, theirs) = tokio::join!(self.doubted(message), join_all(asked));
+        let theirs = join_all(theirs.into_iter().map(|(peer, answer)| async move {
+            let is_gone = answer.is_ok() && self.has_fallen_silent(peer, deadline).await;
+            (peer, if is_gone { Err("it has fallen silent since".to_owned()) } else { answer })
+        }))
+        .await;
         // Each holder of a push, for none need hold all its streams.
         let mut known: BTreeSet<(Doubt, NodeId)> = BTreeSet::new();
         let mut packs: BTreeSet<(NodeId, Day)> = BTreeSet::new();
@@ -140,14 +145,6 @@ impl Confirmer {
         };
         note(placement.me(), own);
         for (peer, answer) in theirs {
-            // One that has answered and was cut off then is found out while another is waited for. A reader that was sent to it
-            // would have to find that out anew.
-            let answer = match answer {
-                Ok(_) if self.owners.cluster.pulse().turns_out_silent(peer.address).await => {
-                    Err("it has fallen silent since".to_owned())
-                }
-                answer => answer,
-            };
             match answer {
                 Ok(doubtful) => note(&peer.id, doubtful),
                 Err(reason) => {
@@ -163,6 +160,12 @@ impl Confirmer {
         // Pushes last: should the list be cut, the others weigh more.
         found.unconfirmed = moments.chain(packs).chain(pushes).collect();
         found
+    }
+
+    /// Whether one that has answered was cut off then, and is found out while another is waited for. A reader that was sent to it
+    /// would have to find that out anew.
+    async fn has_fallen_silent(&self, peer: &Peer, deadline: Instant) -> bool {
+        timeout_at(deadline, self.owners.cluster.pulse().turns_out_silent(peer.address)).await.unwrap_or(true)
     }
 
     /// What a member says that readers may lack, or why it does not.
