@@ -345,6 +345,11 @@ mod tests {
         Ok(text)
     }
 
+    /// Of an empty text snappy writes no byte.
+    fn that_write(text: &str) -> impl Iterator<Item = Packing> {
+        ALL.into_iter().filter(move |packing| *packing != Packing::Snappy || !text.is_empty())
+    }
+
     #[test]
     fn members_that_stand_one_after_the_other_are_one_text() {
         for packing in
@@ -376,10 +381,10 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
         fn text_is_known_and_read_however_it_is_packed(
-            words in prop::collection::vec("[a-z]{1,8}", 1..3000), cut in 1..40usize,
+            words in prop::collection::vec("[a-z]{1,8}", 0..3000), cut in 1..40usize,
         ) {
             let text = words.join(" ");
-            for packing in ALL {
+            for packing in that_write(&text) {
                 let bytes = packed(packing, text.as_bytes());
                 prop_assert_eq!(Packing::of(&bytes), Some(packing));
                 prop_assert_eq!(Packing::named(&packing.to_string()).is_some(), packing != Packing::Snappy);
@@ -392,9 +397,9 @@ mod tests {
 
         #[test]
         fn damage_is_an_error_and_never_a_panic(
-            text in "[a-c]{1,300}", changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
+            text in "[a-c]{0,300}", changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
         ) {
-            for packing in ALL {
+            for packing in that_write(&text) {
                 let mut bytes = packed(packing, text.as_bytes());
                 for (at, byte) in &changes {
                     let at = at.index(bytes.len());

@@ -290,19 +290,19 @@ async fn a_parsed_label_is_looked_for_in_the_chunks_that_may_give_it() {
         (apps.into_iter().collect::<String>(), answer.stats.chunks, answer.stats.chunks_skipped > 0)
     };
     // Each chunk's own filter is asked, and then sidecars; but not about what a stream bears.
-    for (is_sliced, are_all_looked_up) in [(false, [true; 3]), (true, [false, true, false])] {
+    for (is_sliced, looked_up) in [(false, [23; 3]), (true, [6, 23, 6])] {
         if is_sliced {
             bed.node.housekeeper.slice(0).await.unwrap();
         }
         let found = [look("user").await, look("guest").await, look("app_extracted").await];
         assert_eq!(found.each_ref().map(|(apps, ..)| apps.as_str()), ["bcdvwx", "be", "bdvwx"]);
-        assert_eq!(found.each_ref().map(|(_, chunks, _)| *chunks >= 16), are_all_looked_up);
+        assert_eq!(found.each_ref().map(|(_, chunks, _)| *chunks), looked_up);
         assert!(is_sliced || found[0].2, "the chunk that has it nowhere was read");
     }
     let count = r#"sum(count_over_time({app=~".+"} | json | user="visitor-84711" [3h]))"#;
     let counted = bed.get("/loki/api/v1/query", &[("query", count)]).await["data"].take();
     assert_eq!(counted["result"][0]["value"][1], "6");
-    assert!(counted["stats"]["querier"]["store"]["totalChunksRef"].as_u64().unwrap() < 16);
+    assert_eq!(counted["stats"]["querier"]["store"]["totalChunksRef"], 6);
     let folder = bed.dir.path().join(format!("index/{}/names", Day::of(NOW)));
     std::fs::write(std::fs::read_dir(folder).unwrap().next().unwrap().unwrap().path(), "damaged").unwrap();
     assert_eq!(look("user").await.0, "bcdvwx");
