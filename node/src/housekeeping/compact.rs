@@ -43,7 +43,7 @@ const HOT_MERGED_BYTES_MAX: u64 = SMALL_BYTES - HOT_SMALL_BYTES;
 const SMALL_PACKS_MIN: usize = 8;
 /// How long after its end a day is taken to be written: heads flush by age before.
 const SETTLED_AFTER_NS: i64 = 3 * 3_600_000_000_000;
-/// How hard the text of a day that is over is compressed: 7 % smaller than when it came, at three times the CPU time, once.
+/// How hard the text of a day that is over is compressed: 4 % smaller than when it came, at twice the CPU time, once.
 const COLD_LEVEL: u8 = 8;
 
 /// A pack as far as the decision is concerned.
