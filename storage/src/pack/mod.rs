@@ -37,6 +37,7 @@ pub mod seal;
 pub mod sealed;
 pub mod settle;
 pub mod shared;
+mod short;
 pub mod sift;
 pub mod sliced;
 pub mod text;

@@ -11,7 +11,7 @@ use super::gzip::TRAILER_BYTES;
 use super::limits::{CHUNK_BLOCKS, CHUNK_TEXT_BYTES, FILTER_TEXT_BYTES_MIN};
 use super::sealed::{BlockReader, SealedBlock, TextBuffer};
 use super::text::BlockText;
-use super::{line_ends, timestamps};
+use super::{line_ends, short, timestamps};
 use crate::entry::{Digest, EntryHash};
 use crate::stream::StreamId;
 
@@ -151,7 +151,8 @@ impl Sealer {
         let compressor = if text.len() <= SMALL_TEXT_BYTES { &mut self.quick } else { &mut self.compressor };
         let bound = compressor.deflate_compress_bound(text.len());
         self.member.resize(self.member.len().max(BLOCK_HEADER_BYTES + bound + TRAILER_BYTES), 0);
-        let deflated = compressor.deflate_compress(text, &mut self.member[BLOCK_HEADER_BYTES..]);
+        let out = &mut self.member[BLOCK_HEADER_BYTES..][..bound];
+        let deflated = short::deflate(text, out).map_or_else(|| compressor.deflate_compress(text, out), Ok);
         let deflated = deflated.expect("the buffer has the size that libdeflate asks for");
         let trailer = BLOCK_HEADER_BYTES + deflated;
         let end = trailer + TRAILER_BYTES;
