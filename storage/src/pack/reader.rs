@@ -188,6 +188,11 @@ impl<R: ReadAt> PackReader<R> {
             .collect())
     }
 
+    /// The members of neighbouring chunks, in one read.
+    pub(super) fn members_within(&self, range: Range<u64>) -> Result<Bytes, PackError> {
+        read(&self.source, range)
+    }
+
     /// The columns of a chunk, block after block; [`ChunkEntry::column_range`] says which bytes are whose.
     ///
     /// # Errors

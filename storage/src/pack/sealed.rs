@@ -7,6 +7,7 @@ use libdeflater::Decompressor;
 
 use super::block::{BLOCK_HEADER_BYTES, BLOCK_OVERHEAD_BYTES, BlockHeader};
 use super::column::{Column, PartOf};
+use super::cursor::Cursor;
 use super::error::FormatError;
 use super::gzip;
 use super::limits::BLOCK_TEXT_BYTES_MAX;
@@ -158,6 +159,22 @@ impl BlockReader {
             ));
         }
         Ok(header)
+    }
+
+    /// Inflates members that follow one another, each in turn into `text`, and visits their texts.
+    pub(super) fn for_each_text(
+        &mut self,
+        members: &[u8],
+        text: &mut TextBuffer,
+        mut visit: impl FnMut(&[u8]),
+    ) -> Result<(), FormatError> {
+        let mut cursor = Cursor::new("chunk", members);
+        while cursor.remaining() > 0 {
+            let header = BlockHeader::parse(&members[cursor.position()..])?;
+            self.inflate(cursor.take(header.member_length as usize)?, text)?;
+            visit(text);
+        }
+        Ok(())
     }
 
     /// Unpacks the timestamps of a block into `out`, which is cleared. No text is touched.

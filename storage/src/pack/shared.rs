@@ -7,9 +7,11 @@
 //! They are no part of the pack, whose format is older than they are: an index keeps them, and does without where they have
 //! not been made.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
-use super::directory::Directory;
+use super::directory::{ChunkEntry, Directory};
 use super::error::PackError;
 use super::filter;
 use super::grams::GramSet;
@@ -18,7 +20,7 @@ use super::reader::{PackReader, ReadAt};
 use super::sealed::{BlockReader, TextBuffer};
 
 /// Fewer chunks than this are as soon read as asked about.
-const SHARED_BY_MIN: u32 = 8;
+const SHARED_BY_MIN: usize = 8;
 
 /// The filter of a run of chunks that have none of their own.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,52 +41,36 @@ pub fn shared_filters<R: ReadAt>(
     pack: &PackReader<R>,
     directory: &Directory,
 ) -> Result<Vec<SharedFilter>, PackError> {
-    let (mut reader, mut text) = (BlockReader::new(), TextBuffer::default());
-    let (mut filters, mut gathered) = (Vec::new(), Gathered::new());
-    for (number, chunk) in (0..).zip(directory.chunks()) {
-        if chunk.filter.is_some() {
-            filters.extend(gathered.finish());
-            continue;
-        }
-        for member in pack.members(chunk)? {
-            reader.inflate(&member, &mut text).map_err(|error| error.within(chunk.start))?;
-            gathered.add(number, &text);
-        }
-        if gathered.text.len() >= FILTER_TEXT_BYTES_MIN {
-            filters.extend(gathered.finish());
-        }
-    }
-    filters.extend(gathered.finish());
-    Ok(filters)
+    let (mut reader, mut buffer, mut text) = (BlockReader::new(), TextBuffer::default(), Vec::new());
+    let chunks: Vec<&ChunkEntry> = directory.chunks().collect();
+    let filter = |run: Range<usize>| {
+        let members = chunks[run.start].start..chunks[run.end - 1].file_range().end;
+        text.clear();
+        reader
+            .for_each_text(&pack.members_within(members.clone())?, &mut buffer, |own| text.extend(own))
+            .map_err(|error| error.within(members.start))?;
+        let mut grams = GramSet::new();
+        grams.add(&text);
+        let (first, last) = (run.start as u32, run.end as u32 - 1);
+        Ok(SharedFilter { first, last, filter: filter::encode(&grams, text.len()) })
+    };
+    runs(&chunks).into_iter().filter(|run| run.len() >= SHARED_BY_MIN).map(filter).collect()
 }
 
-/// What neighbours hold together.
-struct Gathered {
-    chunks: Option<(u32, u32)>,
-    text: Vec<u8>,
-}
-
-impl Gathered {
-    fn new() -> Self {
-        Gathered { chunks: None, text: Vec::new() }
+/// The numbers of neighbours that have no filter; a run ends once its text is worth one.
+fn runs(chunks: &[&ChunkEntry]) -> Vec<Range<usize>> {
+    let (mut runs, mut text_bytes) = (Vec::<Range<usize>>::new(), 0);
+    for (number, chunk) in chunks.iter().enumerate().filter(|(_, chunk)| chunk.filter.is_none()) {
+        match runs.last_mut().filter(|run| run.end == number && text_bytes < FILTER_TEXT_BYTES_MIN as u64) {
+            Some(run) => run.end += 1,
+            None => {
+                runs.push(number..number + 1);
+                text_bytes = 0;
+            }
+        }
+        text_bytes += chunk.text_bytes();
     }
-
-    fn add(&mut self, number: u32, text: &[u8]) {
-        let (first, _) = *self.chunks.get_or_insert((number, number));
-        self.chunks = Some((first, number));
-        self.text.extend_from_slice(text);
-    }
-
-    fn finish(&mut self) -> Option<SharedFilter> {
-        let chunks = self.chunks.take().filter(|(first, last)| last - first >= SHARED_BY_MIN - 1);
-        let shared = chunks.map(|(first, last)| {
-            let mut grams = GramSet::new();
-            grams.add(&self.text);
-            SharedFilter { first, last, filter: filter::encode(&grams, self.text.len()) }
-        });
-        self.text.clear();
-        shared
-    }
+    runs
 }
 
 #[cfg(test)]

@@ -94,9 +94,13 @@ impl KeySet {
         }
     }
 
+    pub(super) fn count(&self, class: Class) -> usize {
+        self.0.count(class.keys())
+    }
+
     /// The keys of a class, ascending.
-    pub(super) fn of(&self, class: Class) -> Vec<u32> {
-        self.0.iter(class.keys()).collect()
+    pub(super) fn of(&self, class: Class) -> impl Iterator<Item = u32> + '_ {
+        self.0.iter(class.keys())
     }
 
     pub(super) fn clear(&mut self) {

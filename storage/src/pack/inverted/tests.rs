@@ -58,7 +58,7 @@ fn texts(count: usize, random: &mut Random) -> Vec<String> {
 }
 
 #[test]
-fn no_chunk_that_holds_a_needle_is_ruled_out_and_none_that_lacks_a_short_one_is_left() {
+fn no_chunk_that_holds_a_needle_is_ruled_out_and_a_short_one_leaves_only_those_with_its_keys() {
     let mut random = Random(1);
     let texts = texts(ROWS_MAX + 45, &mut random);
     let (index, lower) =

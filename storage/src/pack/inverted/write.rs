@@ -8,8 +8,8 @@ use libdeflater::{CompressionLvl, Compressor};
 
 use super::keys::{Class, KeySet};
 use super::{BUCKET_KEYS, BUCKETS, MAGIC, ROWS_MAX};
-use crate::pack::cursor::{Cursor, put_varint, with_crc};
-use crate::pack::{BlockHeader, BlockReader, FormatError, TextBuffer};
+use crate::pack::cursor::{put_varint, with_crc};
+use crate::pack::{BlockReader, FormatError, TextBuffer};
 
 /// Keys of all rows at which a segment is written: four bytes of memory each. More make fewer segments to ask.
 const SEGMENT_KEYS: usize = 3 << 20;
@@ -59,14 +59,14 @@ impl<W: Write> InvertedWriter<W> {
         chunks: RangeInclusive<u32>,
         members: &[u8],
     ) -> io::Result<Result<(), FormatError>> {
-        let inflated = self.add_blocks(members);
+        let inflated = self.reader.for_each_text(members, &mut self.text, |text| self.keys.add(text));
         let mut row = Listed { chunks, classes: 0, keys: Vec::new() };
         for class in [Class::Words, Class::Numbers] {
-            let keys = self.keys.of(class);
-            if keys.len() <= (members.len() / 2).clamp(ROW_KEYS.0, ROW_KEYS.1) {
+            let count = self.keys.count(class);
+            if count <= (members.len() / 2).clamp(ROW_KEYS.0, ROW_KEYS.1) {
                 row.classes |= class as u8;
-                row.keys.reserve_exact(keys.len());
-                row.keys.extend(keys);
+                row.keys.reserve_exact(count);
+                row.keys.extend(self.keys.of(class));
             }
         }
         self.keys.clear();
@@ -78,16 +78,6 @@ impl<W: Write> InvertedWriter<W> {
             self.write_segment()?;
         }
         Ok(inflated)
-    }
-
-    fn add_blocks(&mut self, members: &[u8]) -> Result<(), FormatError> {
-        let mut cursor = Cursor::new("chunk", members);
-        while cursor.remaining() > 0 {
-            let header = BlockHeader::parse(&members[cursor.position()..])?;
-            self.reader.inflate(cursor.take(header.member_length as usize)?, &mut self.text)?;
-            self.keys.add(&self.text);
-        }
-        Ok(())
     }
 
     /// Writes what is left, and gives back the output, flushed.
