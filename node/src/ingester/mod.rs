@@ -68,9 +68,9 @@ const LOOK_REST: u32 = 9;
 /// Open blocks that are sealed in one turn: where there is not room for all, they may be many and small.
 const SEALED_TOGETHER: usize = 16;
 /// Streams that go into one pack at most. A flush holds about a kilobyte for each while it writes and indexes them.
-const PACK_STREAMS_MAX: usize = planted::limit(8 << 10, 24);
-/// Packs of one flush that are under way at once.
-const PACKS_AT_ONCE: usize = 2;
+const PACK_STREAMS_MAX: usize = planted::limit(4 << 10, 24);
+/// Packs of one flush that are under way at once: one is compressed, one indexed, and one waits for the disk.
+const PACKS_AT_ONCE: usize = 3;
 
 /// What an ingester is told.
 #[derive(Clone, Copy, Debug)]

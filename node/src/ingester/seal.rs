@@ -82,21 +82,27 @@ impl SealQueue {
         let (level, metrics) = (self.level, self.metrics.clone());
         let work = move || {
             for (head, extent) in heads {
-                match extent {
-                    Extent::Everything => head.close_open(),
-                    Extent::SealedBlocks | Extent::CompleteChunks => head.unpack(),
-                }
-                let seal = |sealer: &mut Sealer| (head.seal_waiting(sealer), sealer.take_duplicates());
+                let seal = |sealer: &mut Sealer| (seal(&head, extent, sealer), sealer.take_duplicates());
                 let (bytes, duplicates) = with_sealer(level, seal);
                 metrics.compressed_bytes.inc_by(bytes);
                 metrics.duplicates.inc_by(duplicates);
-                if extent >= Extent::SealedBlocks {
-                    head.complete_chunk();
-                }
             }
         };
         self.exec.run(Lane::Seal, work).await;
     }
+}
+
+/// Seals and closes so much of a head; says how many bytes of text that compressed.
+fn seal(head: &Head, extent: Extent, sealer: &mut Sealer) -> u64 {
+    if extent == Extent::Everything {
+        return head.seal_all(sealer);
+    }
+    head.unpack();
+    let bytes = head.seal_waiting(sealer);
+    if extent == Extent::SealedBlocks {
+        head.complete_chunk();
+    }
+    bytes
 }
 
 #[cfg(test)]

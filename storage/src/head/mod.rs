@@ -22,6 +22,7 @@ use self::state::State;
 use crate::atom::PushId;
 use crate::entry::EntryRef;
 use crate::pack::limits::BLOCK_TEXT_BYTES;
+use crate::pack::text::QUIET_TEXT_BYTES;
 use crate::pack::{Append, BlockText, ChunkBuilder, SealedBlock, SealedChunk, Sealer};
 use crate::spare::Spare;
 use crate::stream::{Labels, StreamId};
@@ -210,6 +211,25 @@ impl Head {
     pub fn complete_chunk(&self) {
         let mut building = self.building();
         self.state().complete(std::mem::take(&mut *building));
+    }
+
+    /// Closes the open block, compresses all that waits and closes the chunk: a flush wants everything. Says how many bytes of
+    /// text it compressed.
+    pub fn seal_all(&self, sealer: &mut Sealer) -> u64 {
+        let mut state = self.state();
+        let bytes = state.open.text.text_bytes();
+        // A few lines are sealed in microseconds, less than it takes to keep them visible at each step.
+        if bytes <= QUIET_TEXT_BYTES && state.is_open_next() {
+            let (mut open, mut chunk) = (std::mem::take(&mut state.open), ChunkBuilder::new());
+            sealer.seal(self.id, &open.text, &mut chunk);
+            state.keep(chunk, std::mem::take(&mut open.origin));
+            return bytes as u64;
+        }
+        drop(state);
+        self.close_open();
+        let bytes = self.seal_waiting(sealer);
+        self.complete_chunk();
+        bytes
     }
 
     /// Takes out all chunks that are closed; none if there are none, or if a flush is under way.

@@ -99,7 +99,20 @@ impl State {
     pub(super) fn complete(&mut self, building: ChunkBuilder) {
         self.building_blocks = Vec::new();
         let origin = std::mem::take(&mut self.building_origin);
-        if let Some(chunk) = building.finish() {
+        self.keep(building, origin);
+    }
+
+    /// Whether all but the open block is in closed chunks, and nothing is about to be let go.
+    pub(super) fn is_open_next(&self) -> bool {
+        self.full.is_empty()
+            && self.building_blocks.is_empty()
+            && self.parked.is_empty()
+            && self.leaving.is_empty()
+    }
+
+    /// Closes a chunk, if it holds anything, behind the others.
+    pub(super) fn keep(&mut self, chunk: ChunkBuilder, origin: Origin) {
+        if let Some(chunk) = chunk.finish() {
             let chunks = &mut self.chunks;
             chunks.reserve_exact(usize::from(chunks.is_empty()));
             chunks.push(KeptChunk { chunk, origin });
@@ -107,13 +120,7 @@ impl State {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.open.text.is_empty()
-            && self.full.is_empty()
-            && self.building_blocks.is_empty()
-            && self.chunks.is_empty()
-            && self.flushing.is_empty()
-            && self.parked.is_empty()
-            && self.leaving.is_empty()
+        self.open.text.is_empty() && self.is_open_next() && self.chunks.is_empty() && self.flushing.is_empty()
     }
 
     /// Chunks that are closed, the oldest first.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use proptest::prelude::{ProptestConfig, prop, prop_assert_eq, proptest};
 
-use super::{Appended, BlockExtent, Coverage, Head, Packed, Parcel, Snapshot, Source};
+use super::{Appended, BlockExtent, Coverage, Flushing, Head, Packed, Parcel, Snapshot, Source};
 use crate::atom::PushId;
 use crate::entry::EntryRef;
 use crate::pack::limits::BLOCK_TEXT_BYTES;
@@ -182,6 +182,47 @@ fn append_push(head: &Head, n: u64, timestamps: std::ops::Range<i64>) {
 fn seal(head: &Head) {
     head.seal_waiting(&mut Sealer::new(Level::default()));
     head.complete_chunk();
+}
+
+#[test]
+fn sealing_all_takes_a_few_open_lines_behind_whatever_came_before() {
+    let before: [fn(&Head); 5] = [
+        |_| (),
+        |head| append_push(head, 1, 0..3),
+        |head| assert!(park(head, 1, 0, 0..3)),
+        |head| {
+            append_push(head, 1, 0..3);
+            head.close_open();
+            head.seal_waiting(&mut Sealer::new(Level::default()));
+        },
+        |head| {
+            append(head, 0, b"early");
+            head.close_open();
+        },
+    ];
+    for (case, before) in before.into_iter().enumerate() {
+        let (head, mut sealer) = (head(), Sealer::new(Level::default()));
+        before(&head);
+        append(&head, 7, b"late");
+        let (expected, open) = (all(&head), head.size().open_bytes);
+        assert_eq!(head.seal_all(&mut sealer), open, "{case}");
+        let Flushing { chunks, coverage, .. } = head.begin_flush().unwrap();
+        let sealed = chunks.into_iter().flat_map(|chunk| chunk.blocks).collect();
+        assert_eq!(timestamps(&Snapshot { sealed, open: Vec::new() }), expected, "{case}");
+        assert_eq!(marks(&coverage), [(7, 1)], "{case}");
+        head.end_flush(true);
+        assert!(head.retire_if_empty(), "{case}");
+    }
+}
+
+#[test]
+fn sealing_all_passes_neither_what_is_parked_nor_what_may_leave() {
+    let (head, mut sealer) = (head(), Sealer::new(Level::default()));
+    assert!(park(&head, 1, 0, 0..1));
+    assert!(head.seal_all(&mut sealer) > 0 && !head.has_parked());
+    head.begin_leaving(&[push(1)].into_iter().collect()).unwrap();
+    append(&head, 7, b"late");
+    assert_eq!(head.seal_all(&mut sealer), 0);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! An open block: lines, timestamps and metadata as they arrive, until a seal compresses them.
 
+use std::cell::LazyCell;
 use std::mem::size_of;
 use std::ops::Range;
 
@@ -10,7 +11,7 @@ use super::metadata::Metadata;
 use crate::entry::{EntryHash, EntryRef};
 
 /// Text of a stream that is taken for quiet: what it has room for beyond that is a good part of what it takes.
-const QUIET_TEXT_BYTES: usize = 4 << 10;
+pub(crate) const QUIET_TEXT_BYTES: usize = 4 << 10;
 
 /// Entries of one stream in order of arrival, their lines terminated by `\n` in one text.
 #[derive(Clone, Debug, Default)]
@@ -191,16 +192,9 @@ impl BlockText {
     /// The entries in order of time, those of one timestamp in order of arrival, exact duplicates dropped; `None`
     /// if that is what this block is already. `hashes` are those of its entries.
     pub(crate) fn settled(&self, hashes: &[EntryHash]) -> Option<(BlockText, Vec<EntryHash>)> {
-        if self.ascends_strictly() {
-            return None;
-        }
         let order = settled_order(&self.timestamps, |n| hashes[n], self.out_of_order)?;
         let settled = self.in_order(&Vec::from_iter(self.lines()), &order);
         Some((settled, order.iter().map(|n| hashes[*n as usize]).collect()))
-    }
-
-    fn ascends_strictly(&self) -> bool {
-        self.timestamps.is_sorted_by(|one, next| one < next)
     }
 
     /// A copy of these entries; `lines` are the places of all.
@@ -236,10 +230,7 @@ impl BlockText {
 
     /// A copy in order of time and without duplicates: what a query of the open block reads.
     pub fn to_settled(&self) -> BlockText {
-        if self.ascends_strictly() {
-            return self.clone();
-        }
-        let (lines, mut pairs) = (Vec::from_iter(self.lines()), Vec::new());
+        let (lines, mut pairs) = (LazyCell::new(|| Vec::from_iter(self.lines())), Vec::new());
         let hash = |n: usize| {
             pairs.clear();
             pairs.extend(self.metadata.pairs(n));
@@ -258,6 +249,9 @@ fn settled_order(
     mut hash: impl FnMut(usize) -> EntryHash,
     out_of_order: bool,
 ) -> Option<Vec<u32>> {
+    if timestamps.is_sorted_by(|one, next| one < next) {
+        return None;
+    }
     let mut order: Vec<u32> = (0..timestamps.len() as u32).collect();
     if out_of_order {
         order.sort_by_key(|n| timestamps[*n as usize]);
