@@ -14,7 +14,7 @@ use grapevine_storage::chunk_store::StoreError;
 use grapevine_storage::index::{Day, DayIndex, IndexError, NewPack, PackId, PackRecord, PackState};
 use grapevine_storage::pack::merge::MergeError;
 use grapevine_storage::pack::writer::WriteError;
-use grapevine_storage::pack::{Level, PackReader};
+use grapevine_storage::pack::{Level, PackReader, SharedFilter};
 use grapevine_storage::stream::StreamId;
 
 use super::doubled;
@@ -126,6 +126,14 @@ pub(super) fn runs(mut packs: Vec<Candidate>, bytes_max: u64) -> Vec<Batch> {
     runs
 }
 
+/// A pack that was made of others, as the index is to be told of it.
+#[derive(Debug)]
+pub(super) struct Merged {
+    pub(super) old: Vec<PackId>,
+    pub(super) pack: NewPack,
+    pub(super) shared: Vec<SharedFilter>,
+}
+
 /// Merges packs.
 #[derive(Debug)]
 pub(super) struct Merger {
@@ -213,8 +221,8 @@ impl Merger {
 
     async fn merge(&self, day: Day, batch: Batch) -> anyhow::Result<()> {
         let (count, now) = (batch.len() as u64, self.storage.env.clock.now());
-        self.merge_into(day, batch, move |index, old, pack| {
-            index.replace_packs(old, pack, now)?;
+        self.merge_into(day, batch, move |index, Merged { old, pack, shared }| {
+            index.put_pack(old, pack, shared, now)?;
             Ok(true)
         })
         .await?;
@@ -227,7 +235,7 @@ impl Merger {
         &self,
         day: Day,
         batch: Batch,
-        commit: impl FnOnce(&DayIndex, &[PackId], &NewPack) -> anyhow::Result<bool> + Send + 'static,
+        commit: impl FnOnce(&DayIndex, &Merged) -> anyhow::Result<bool> + Send + 'static,
     ) -> anyhow::Result<()> {
         let mut copies = Vec::new();
         let merged = self.merge_copies(day, batch, commit, &mut copies).await;
@@ -240,7 +248,7 @@ impl Merger {
         &self,
         day: Day,
         batch: Batch,
-        commit: impl FnOnce(&DayIndex, &[PackId], &NewPack) -> anyhow::Result<bool> + Send + 'static,
+        commit: impl FnOnce(&DayIndex, &Merged) -> anyhow::Result<bool> + Send + 'static,
         copies: &mut Vec<PathBuf>,
     ) -> anyhow::Result<()> {
         let Some(index) = self.storage.open(day).await? else { return Ok(()) };
@@ -274,9 +282,8 @@ impl Merger {
             let mut pack = NewPack::of_summary(tenant, &key, PackState::Spooled, &summary, Vec::new());
             let old: Vec<PackId> = batch.iter().map(|pack| pack.id).collect();
             pack.covers = doubled::covers_of(&index, &old)?;
-            let is_indexed = commit(&index, &old, &pack)?;
-            quiet::keep(&index, pack.id, &shared);
-            Ok::<_, anyhow::Error>(is_indexed.then_some(pack.id))
+            let id = pack.id;
+            Ok::<_, anyhow::Error>(commit(&index, &Merged { old, pack, shared })?.then_some(id))
         };
         if let Some(by) = self.storage.env.exec.run(lane, work).await? {
             self.storage.ownership.on_replaced(day, by);

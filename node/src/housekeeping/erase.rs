@@ -27,8 +27,8 @@ use crate::deletes::matcher::{Deletion, Eraser};
 use crate::deletes::{DeleteError, DeleteRequest, Deletes};
 use crate::disk::{DiskGate, Watermark};
 use crate::exec::{Lane, lock};
-use crate::ingester::Ingester;
 use crate::ingester::records::object_key;
+use crate::ingester::{Ingester, quiet};
 use crate::metrics::Metrics;
 use crate::workers::worker::Worker;
 
@@ -329,7 +329,7 @@ impl Deleter {
             };
             let key = object_key(&record.tenant, day, &summary);
             let pack = NewPack::of_summary(&record.tenant, &key, PackState::Spooled, &summary, Vec::new());
-            index.replace_packs(&[id], &pack, now)?;
+            index.put_pack(&[id], &pack, &quiet::filters(&spool, &key, &summary), now)?;
             Ok(Some((pack.id, true)))
         };
         let left = self.storage.env.exec.run(Lane::Seal, work).await?;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use grapevine_storage::index::{Day, DayIndex, IndexError, MadeAnew, NewPack, PackId, PackRecord, PackState};
 
-use super::compact::{Batch, Candidate, Merger, is_passing};
+use super::compact::{Batch, Candidate, Merged, Merger, is_passing};
 use super::storage::Storage;
 use crate::deletes::Deletes;
 use crate::exec::Lane;
@@ -122,14 +122,14 @@ impl Restorer {
         batch.sort_by_key(|pack| (pack.record.first_ts, pack.id));
         let (spool, deletes) = (self.storage.spool.clone(), self.deletes.clone());
         self.merger
-            .merge_into(day, batch, move |index, old, pack| {
+            .merge_into(day, batch, move |index, merged| {
                 let tenant = &lost.record.tenant;
                 // Who came after a request was carried out knows of it by its name alone.
                 let was_erased = index.was_erased(tenant)? || deletes.concern(tenant, day);
                 let left_out = LeftOut { expired, was_erased };
-                let is_new = commit(index, &lost, old, pack, left_out, now)?;
+                let is_new = commit(index, &lost, merged, left_out, now)?;
                 if !is_new {
-                    spool.remove(&pack.record.object_key)?;
+                    spool.remove(&merged.pack.record.object_key)?;
                 }
                 Ok(is_new)
             })
@@ -217,8 +217,7 @@ struct LeftOut {
 fn commit(
     index: &DayIndex,
     lost: &Lost,
-    old: &[PackId],
-    pack: &NewPack,
+    Merged { old, pack, shared }: &Merged,
     LeftOut { expired, was_erased }: LeftOut,
     now: i64,
 ) -> anyhow::Result<bool> {
@@ -243,10 +242,10 @@ fn commit(
     }
     if is_whole {
         let replaced: Vec<PackId> = old.iter().copied().chain([lost.id]).chain(beside).collect();
-        index.replace_packs(&replaced, pack, now)?;
+        index.put_pack(&replaced, pack, shared, now)?;
         index.give_up_objects(&keys_of(lost, old), now)?;
     } else {
-        index.replace_packs(beside.as_slice(), pack, now)?;
+        index.put_pack(beside.as_slice(), pack, shared, now)?;
         index.note_made_anew(lost.id, &lost.tried(Some(pack.id)))?;
     }
     Ok(true)

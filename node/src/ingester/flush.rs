@@ -159,7 +159,7 @@ impl Flusher {
         let (pack, covers, at) = (PackId(summary.content_hash), covering.pushes.clone(), covering.at);
         // In one transaction: a second would wait for all of the next pack's, and both packs leave a core idle from then on.
         let commit = move || {
-            index.day_or_create(day)?.add_pack_sharing(&spooled(&owner, day, &summary, covering), &shared)
+            index.day_or_create(day)?.put_pack(&[], &spooled(&owner, day, &summary, covering), &shared, now)
         };
         self.exec.run(Lane::Disk, commit).await?;
         for Cover { stream, pushes } in &covers {

@@ -4,7 +4,6 @@
 
 use std::fs::File;
 
-use grapevine_storage::index::{DayIndex, PackId};
 use grapevine_storage::pack::reader::FixedFile;
 use grapevine_storage::pack::{PackReader, PackSummary, SharedFilter, shared_filters};
 
@@ -28,14 +27,4 @@ pub fn filters(spool: &Spool, object_key: &str, summary: &PackSummary) -> Vec<Sh
         tracing::warn!(error = format!("{error:#}"), object_key, "filters of quiet streams cannot be made");
         Vec::new()
     })
-}
-
-/// Gives them to the index, which knows the pack.
-pub fn keep(index: &DayIndex, pack: PackId, filters: &[SharedFilter]) {
-    if filters.is_empty() {
-        return;
-    }
-    if let Err(error) = index.share_filters(pack, filters) {
-        tracing::warn!(%error, %pack, "filters of quiet streams cannot be kept");
-    }
 }

@@ -35,6 +35,7 @@ pub fn marks(log: &[(StreamId, Coverage)]) -> Vec<FlushMark> {
 ///
 /// # Errors
 /// Those of the index; nothing is visible then.
+#[deprecated(note = "give `NewPack::of_summary` to `DayIndex::put_pack`, which keeps shared filters too")]
 pub fn commit(
     index: &Index,
     tenant: &str,

@@ -140,6 +140,23 @@ async fn needles_of_every_shape_are_found_wherever_they_are() {
 }
 
 #[tokio::test]
+async fn quiet_streams_share_filters_after_a_merge_and_after_a_deletion() {
+    let bed = Testbed::new(NOW, &[]).await;
+    fill(&bed, QUIET).await;
+    let looked_at = async || ask(&bed, r#"|= "certificate expired""#, true).await.stats.streams;
+    bed.set_clock(NOW + DAY);
+    bed.node.housekeeper.compact().await.unwrap();
+    assert_eq!(bed.node.metrics.packs_merged.get(), 2);
+    assert!(looked_at().await < 100, "merged");
+    bed.flush().await;
+    bed.node.deletes.create("fake", r#"{pod="14"}"#, 0, NOW).await.unwrap();
+    bed.set_clock(NOW + 3 * DAY);
+    bed.node.housekeeper.erase(&bed.node.ingester).await.unwrap();
+    assert_eq!(bed.node.metrics.packs_erased.get(), 1);
+    assert!(looked_at().await < 100, "sifted");
+}
+
+#[tokio::test]
 async fn sliced_filters_spare_chunks_change_no_answer_and_follow_their_packs() {
     let bed = Testbed::new(NOW, &[("disk.read_only_percent", "100"), ("disk.refuse_percent", "99")]).await;
     let (all, housekeeper) = (fill(&bed, 40).await, &bed.node.housekeeper);

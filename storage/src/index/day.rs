@@ -118,19 +118,7 @@ impl DayIndex {
     /// # Errors
     /// [`IndexError::Invalid`] when the parts contradict one another or the day. Nothing is written then.
     pub fn add_pack(&self, pack: &NewPack) -> Result<(), IndexError> {
-        self.add_pack_sharing(pack, &[])
-    }
-
-    /// As [`Self::add_pack`], and keeps the filters that its chunks share in the same transaction.
-    ///
-    /// # Errors
-    /// As [`Self::add_pack`].
-    pub fn add_pack_sharing(&self, pack: &NewPack, filters: &[SharedFilter]) -> Result<(), IndexError> {
-        self.validate(pack)?;
-        self.env.write(|tables, txn| {
-            add(tables, txn, pack, arrival_of(tables, txn, &[], pack.id)?)?;
-            shared::put(tables, txn, pack.id, filters)
-        })
+        self.put_pack(&[], pack, &[], 0)
     }
 
     /// Adds streams that were left out of a pack before. Does nothing where the pack is not known (any more).
@@ -148,10 +136,26 @@ impl DayIndex {
     /// Puts one pack in the place of others, as after a merge: no reader sees an entry twice or not at all. The
     /// others' objects are [given up](Self::given_up) at the moment `now`.
     pub fn replace_packs(&self, old: &[PackId], pack: &NewPack, now: i64) -> Result<(), IndexError> {
+        self.put_pack(old, pack, &[], now)
+    }
+
+    /// As [`Self::replace_packs`], of any number of them, and keeps the filters that the pack's chunks share in the same
+    /// transaction.
+    ///
+    /// # Errors
+    /// As [`Self::add_pack`].
+    pub fn put_pack(
+        &self,
+        old: &[PackId],
+        pack: &NewPack,
+        filters: &[SharedFilter],
+        now: i64,
+    ) -> Result<(), IndexError> {
         self.validate(pack)?;
         self.env.write(|tables, txn| {
             let arrival = arrival_of(tables, txn, old, pack.id)?;
             add(tables, txn, pack, arrival)?;
+            shared::put(tables, txn, pack.id, filters)?;
             for &id in old.iter().filter(|&&id| id != pack.id) {
                 give_up(tables, txn, id, now, pack.id)?;
             }

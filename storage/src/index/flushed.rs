@@ -65,9 +65,10 @@ pub(super) fn raise(
     tenant: &str,
     mark: &FlushMark,
 ) -> Result<(), IndexError> {
-    if get(table, txn, mark.wal_id, tenant, mark.stream)? < mark.through {
-        let key = key(mark.wal_id, tenant, mark.stream)?;
-        table.put(txn, key.as_bytes(), &encode(mark.through))?;
+    let (key, value) = (key(mark.wal_id, tenant, mark.stream)?, encode(mark.through));
+    let known = table.get_or_put(txn, key.as_bytes(), &value)?.map(decode).transpose()?;
+    if known.is_some_and(|known| known < mark.through) {
+        table.put(txn, key.as_bytes(), &value)?;
     }
     Ok(())
 }

@@ -7,27 +7,13 @@ use bytes::Bytes;
 use heed::{RoTxn, RwTxn};
 
 use super::IndexError;
-use super::day::DayIndex;
 use super::env::Tables;
-use super::packs::{self, PackId};
+use super::packs::PackId;
 use crate::pack::shared::SharedFilter;
 use crate::pack::{Filter, Remaining};
 use crate::scan::LineFilter;
 
 const PREFIX: &[u8] = b"shared/";
-
-impl DayIndex {
-    /// Keeps the filters that chunks of a pack share. Does nothing where the pack is not known (any more).
-    ///
-    /// # Errors
-    /// The index cannot be read or written.
-    pub fn share_filters(&self, pack: PackId, filters: &[SharedFilter]) -> Result<(), IndexError> {
-        self.env.write(|tables, txn| match packs::get(tables.packs, txn, pack)? {
-            Some(_) => put(tables, txn, pack, filters),
-            None => Ok(()),
-        })
-    }
-}
 
 pub(super) fn put(
     tables: &Tables,

@@ -101,15 +101,17 @@ pub(super) fn put(
     let key = Key::of(tenant)?.stream(record.id);
     let labels = record.labels.iter().collect();
     let mut value = StreamValue { first_ts: record.first_ts, last_ts: record.last_ts, labels };
-    match tables.streams.get(txn, key.as_bytes())?.map(codec::decode::<StreamValue<'_>>).transpose()? {
-        Some(old) if old.first_ts <= value.first_ts && old.last_ts >= value.last_ts => return Ok(()),
-        Some(old) => {
-            value.first_ts = value.first_ts.min(old.first_ts);
-            value.last_ts = value.last_ts.max(old.last_ts);
-        }
-        None => postings::add(tables.postings, txn, tenant, record.id, &record.labels)?,
+    let encoded = codec::encode(&value)?;
+    let known = tables.streams.get_or_put(txn, key.as_bytes(), &encoded)?;
+    let Some(known) = known.map(codec::decode::<StreamValue<'_>>).transpose()? else {
+        return postings::add(tables.postings, txn, tenant, record.id, &record.labels);
+    };
+    if known.first_ts > value.first_ts || known.last_ts < value.last_ts {
+        value.first_ts = value.first_ts.min(known.first_ts);
+        value.last_ts = value.last_ts.max(known.last_ts);
+        tables.streams.put(txn, key.as_bytes(), &codec::encode(&value)?)?;
     }
-    Ok(tables.streams.put(txn, key.as_bytes(), &codec::encode(&value)?)?)
+    Ok(())
 }
 
 /// Removes a stream and its postings.
