@@ -17,8 +17,8 @@ use crate::workers::worker::Worker;
 
 /// How often a member that waits for its place in the ring, or for what others know, looks whether it has it.
 const SETTLE_LOOK: Duration = Duration::from_secs(1);
-/// How long a round waits for what others know; then it fails and says why.
-const INFORMED_MAX: Duration = Duration::from_secs(120);
+/// How long a round waits for either; then it fails and says why.
+const SETTLE_MAX: Duration = Duration::from_secs(120);
 
 /// Looks for what index and chunk store lack of each other.
 #[derive(Debug)]
@@ -41,10 +41,11 @@ impl Reconciler {
     /// Looks through the whole chunk store and the spool for what the index does not know; then sees to what it knows and is
     /// gone, once it is sure that others did not replace it.
     pub(super) async fn reconcile(&self) -> anyhow::Result<()> {
-        let mut looks = tokio::time::interval(SETTLE_LOOK);
-        while !self.storage.ownership.is_settled() {
-            looks.tick().await;
-        }
+        until(
+            || self.storage.ownership.is_settled(),
+            "has no place in the ring yet, or has not heard of the others",
+        )
+        .await?;
         lock(&self.rebuilder.partial).clear();
         lock(&self.unmergeable).clear();
         if self.storage.index.is_unsure() {
@@ -82,15 +83,23 @@ impl Reconciler {
     /// Waits until this node knows which packs others have replaced: before that, it would take them for missing.
     ///
     /// # Errors
-    /// That takes longer than [`INFORMED_MAX`].
+    /// That takes longer than [`SETTLE_MAX`].
     pub(super) async fn until_informed(&self) -> anyhow::Result<()> {
-        let informed = async {
-            while !self.storage.ownership.is_informed() {
-                tokio::time::sleep(SETTLE_LOOK).await;
-            }
-        };
-        tokio::time::timeout(INFORMED_MAX, informed).await.context(
-            "this member has yet to learn from the others which packs there are; `grapevine ring` shows who is there",
+        until(
+            || self.storage.ownership.is_informed(),
+            "has yet to learn from the others which packs there are",
         )
+        .await
     }
+}
+
+/// Waits until something holds of this member, or says what holds `instead`.
+async fn until(holds: impl Fn() -> bool, instead: &str) -> anyhow::Result<()> {
+    let wait = async {
+        while !holds() {
+            tokio::time::sleep(SETTLE_LOOK).await;
+        }
+    };
+    let why = || format!("this member {instead}; `grapevine ring` shows who is there");
+    tokio::time::timeout(SETTLE_MAX, wait).await.with_context(why)
 }

@@ -21,13 +21,14 @@ struct Keeps {
     /// A pack of which it has still to learn that another took its place.
     replaced: Arc<Mutex<Option<Replaced>>>,
     never_learns: bool,
+    never_settles: bool,
 }
 
 type Replaced = (Arc<Index>, PackId);
 
 impl Keeps {
     fn streams(reach: Arcs) -> Self {
-        Keeps { reach, replaced: Arc::default(), never_learns: false }
+        Keeps { reach, replaced: Arc::default(), never_learns: false, never_settles: false }
     }
 }
 
@@ -49,7 +50,7 @@ impl Ownership for Keeps {
     }
 
     fn is_settled(&self) -> bool {
-        true
+        !self.never_settles
     }
 
     fn is_informed(&self) -> bool {
@@ -150,6 +151,20 @@ async fn a_look_for_restored_packs_says_so_when_nothing_is_ever_learnt() {
     tokio::time::pause();
     let looked = keeper.look_again().await;
     assert!(looked.unwrap_err().to_string().contains("has yet to learn"));
+}
+
+#[tokio::test]
+async fn a_round_says_what_it_waited_for_in_vain_and_takes_no_pack_for_missing() {
+    let bed = Bed::new(&[]).await;
+    bed.push(&["a"], "text").await;
+    bed.objects().into_iter().for_each(|object| std::fs::remove_file(object).unwrap());
+    tokio::time::pause();
+    for (never_settles, said) in [(true, "has no place in the ring"), (false, "has yet to learn")] {
+        let keeps = Keeps { never_settles, never_learns: true, ..Keeps::streams(vec![(0, u64::MAX)]) };
+        let error = bed.keeper_with(keeps).reconcile().await.unwrap_err().to_string();
+        assert!(error.contains(said), "{error}");
+        assert_eq!(bed.node.metrics.missing_packs.get(), 0);
+    }
 }
 
 #[tokio::test]
