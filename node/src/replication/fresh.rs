@@ -164,7 +164,7 @@ impl Confirmer {
 
     /// Whether one that has answered was cut off then, and is found out while another is waited for. A reader that was sent to it
     /// would have to find that out anew.
-    async fn has_fallen_silent(&self, peer: &Peer, deadline: Instant) -> bool {
+    pub(super) async fn has_fallen_silent(&self, peer: &Peer, deadline: Instant) -> bool {
         timeout_at(deadline, self.owners.cluster.pulse().turns_out_silent(peer.address)).await.unwrap_or(true)
     }
 

@@ -251,9 +251,15 @@ async fn a_lone_survivor_takes_pushes_and_the_others_get_them_when_they_come_bac
         trio.start(n, left).await;
     }
     trio.until("each node holds all lines", |node| in_heads(node) == STREAMS as u64).await;
-    let metrics = &trio.bed(0).node.metrics;
-    let line = format!("grapevine_repaired_bytes_total {}", metrics.repaired_bytes.get());
-    assert!(metrics.repaired_bytes.get() > 0 && metrics.text().contains(&line), "{}", metrics.text());
+    // They are counted once the answer is back, which is later.
+    let survivor = &trio.bed(0).node.metrics;
+    let shown = || {
+        survivor
+            .text()
+            .lines()
+            .find_map(|line| line.strip_prefix("grapevine_repaired_bytes_total ")?.parse().ok())
+    };
+    trio.until("the survivor shows the bytes that it brought", |_| shown() > Some(0_u64)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

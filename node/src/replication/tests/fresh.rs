@@ -148,6 +148,28 @@ impl Handler for Stalls {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_whose_sign_of_life_is_overdue_at_the_deadline_is_not_waited_for() {
+    let trio = Trio::new(true).await;
+    let [here, mute] = [0, 1].map(|n| trio.bed(n).node.cluster.clone().unwrap());
+    let (confirmer, view) = (trio.fresh(0).0.confirmer.clone(), here.view());
+    let peer = &view.peers()[mute.me()];
+    assert!(!confirmer.has_fallen_silent(peer, Instant::now()).await);
+    mute.methods().clear();
+    mute.methods().register(&[ALIVE], Arc::new(Stalls(AtomicUsize::new(0))));
+    let overdue = async {
+        while !here.pulse().is_doubtful(peer.address) {
+            tokio::task::yield_now().await;
+        }
+        // Who waits finds that it lives, since its packets come.
+        assert!(confirmer.has_fallen_silent(peer, Instant::now()).await);
+    };
+    tokio::select! {
+        silence = here.pulse().while_alive(peer.address, std::future::pending::<()>()) => panic!("{silence:?}"),
+        () = overdue => {}
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_of_the_first_release_that_catches_up_and_is_slow_is_named_and_not_asked_again_at_once() {
     IS_PRETENDED.set(true);
     let trio = Trio::new(true).await;
