@@ -82,8 +82,8 @@ impl SealQueue {
         let (level, metrics) = (self.level, self.metrics.clone());
         let work = move || {
             for (head, extent) in heads {
-                let seal = |sealer: &mut Sealer| (seal(&head, extent, sealer), sealer.take_duplicates());
-                let (bytes, duplicates) = with_sealer(level, seal);
+                let turn = |sealer: &mut Sealer| (seal(&head, extent, sealer), sealer.take_duplicates());
+                let (bytes, duplicates) = with_sealer(level, turn);
                 metrics.compressed_bytes.inc_by(bytes);
                 metrics.duplicates.inc_by(duplicates);
             }
