@@ -32,6 +32,7 @@ pub mod metadata;
 pub mod names;
 pub mod reader;
 mod remaining;
+mod row;
 pub mod salvage;
 pub mod seal;
 pub mod sealed;

@@ -7,16 +7,15 @@
 //! They are no part of the pack, whose format is older than they are: an index keeps them, and does without where they have
 //! not been made.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 
-use super::directory::{ChunkEntry, Directory};
+use super::directory::Directory;
 use super::error::PackError;
 use super::filter;
 use super::grams::GramSet;
 use super::limits::FILTER_TEXT_BYTES_MIN;
 use super::reader::{PackReader, ReadAt};
+use super::row::{self, Row};
 use super::sealed::{BlockReader, TextBuffer};
 
 /// Fewer chunks than this are as soon read as asked about.
@@ -42,35 +41,18 @@ pub fn shared_filters<R: ReadAt>(
     directory: &Directory,
 ) -> Result<Vec<SharedFilter>, PackError> {
     let (mut reader, mut buffer, mut text) = (BlockReader::new(), TextBuffer::default(), Vec::new());
-    let chunks: Vec<&ChunkEntry> = directory.chunks().collect();
-    let filter = |run: Range<usize>| {
-        let members = chunks[run.start].start..chunks[run.end - 1].file_range().end;
+    let filter = |Row { chunks, members }| {
         text.clear();
         reader
             .for_each_text(&pack.members_within(members.clone())?, &mut buffer, |own| text.extend(own))
             .map_err(|error| error.within(members.start))?;
         let mut grams = GramSet::new();
         grams.add(&text);
-        let (first, last) = (run.start as u32, run.end as u32 - 1);
+        let (first, last) = chunks.into_inner();
         Ok(SharedFilter { first, last, filter: filter::encode(&grams, text.len()) })
     };
-    runs(&chunks).into_iter().filter(|run| run.len() >= SHARED_BY_MIN).map(filter).collect()
-}
-
-/// The numbers of neighbours that have no filter; a run ends once its text is worth one.
-fn runs(chunks: &[&ChunkEntry]) -> Vec<Range<usize>> {
-    let (mut runs, mut text_bytes) = (Vec::<Range<usize>>::new(), 0);
-    for (number, chunk) in chunks.iter().enumerate().filter(|(_, chunk)| chunk.filter.is_none()) {
-        match runs.last_mut().filter(|run| run.end == number && text_bytes < FILTER_TEXT_BYTES_MIN as u64) {
-            Some(run) => run.end += 1,
-            None => {
-                runs.push(number..number + 1);
-                text_bytes = 0;
-            }
-        }
-        text_bytes += chunk.text_bytes();
-    }
-    runs
+    let rows = row::cut(directory, FILTER_TEXT_BYTES_MIN, |chunk| chunk.filter.is_none());
+    rows.into_iter().filter(|row| row.chunks.clone().count() >= SHARED_BY_MIN).map(filter).collect()
 }
 
 #[cfg(test)]

@@ -20,12 +20,12 @@ mod read;
 mod tests;
 mod write;
 
-use std::ops::{Range, RangeInclusive};
-
 pub use self::read::InvertedIndex;
 pub use self::write::InvertedWriter;
 use super::directory::Directory;
 use super::limits::BLOCK_TEXT_BYTES;
+use super::row;
+pub use super::row::Row;
 
 const PART: &str = "inverted index";
 const MAGIC: &[u8; 4] = b"GVI\x02";
@@ -35,30 +35,7 @@ const BUCKETS: u32 = keys::KEYS.div_ceil(BUCKET_KEYS);
 /// Rows of a segment: each is named in a byte.
 const ROWS_MAX: usize = u8::MAX as usize;
 
-/// Neighbouring chunks that the index does not tell apart.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Row {
-    /// Their numbers in the pack.
-    pub chunks: RangeInclusive<u32>,
-    /// Where their blocks lie in it.
-    pub members: Range<u64>,
-}
-
 /// Cuts a pack into rows, each of a block's worth of text at least but for the last.
 pub fn rows(directory: &Directory) -> Vec<Row> {
-    let (mut rows, mut text_bytes) = (Vec::<Row>::new(), 0);
-    for (number, chunk) in (0..).zip(directory.chunks()) {
-        match rows.last_mut().filter(|_| text_bytes < BLOCK_TEXT_BYTES as u64) {
-            Some(row) => {
-                row.chunks = *row.chunks.start()..=number;
-                row.members.end = chunk.file_range().end;
-            }
-            None => {
-                rows.push(Row { chunks: number..=number, members: chunk.file_range() });
-                text_bytes = 0;
-            }
-        }
-        text_bytes += chunk.text_bytes();
-    }
-    rows
+    row::cut(directory, BLOCK_TEXT_BYTES, |_| true)
 }

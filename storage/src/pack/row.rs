@@ -1,0 +1,40 @@
+//! Neighbouring chunks of a pack that a filter or an index takes for one.
+
+use std::ops::{Range, RangeInclusive};
+
+use super::directory::{ChunkEntry, Directory};
+
+/// Neighbouring chunks that are not told apart.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Row {
+    /// Their numbers in the pack.
+    pub chunks: RangeInclusive<u32>,
+    /// Where their blocks lie in it.
+    pub members: Range<u64>,
+}
+
+/// Cuts the chunks that are wanted into rows. One ends once it has so much text, or before a chunk that is not wanted.
+pub(super) fn cut(
+    directory: &Directory,
+    text_bytes_min: usize,
+    is_wanted: fn(&ChunkEntry) -> bool,
+) -> Vec<Row> {
+    let (mut rows, mut text_bytes) = (Vec::<Row>::new(), 0);
+    for (number, chunk) in (0..).zip(directory.chunks()).filter(|(_, chunk)| is_wanted(chunk)) {
+        match rows
+            .last_mut()
+            .filter(|row| row.chunks.end() + 1 == number && text_bytes < text_bytes_min as u64)
+        {
+            Some(row) => {
+                row.chunks = *row.chunks.start()..=number;
+                row.members.end = chunk.file_range().end;
+            }
+            None => {
+                rows.push(Row { chunks: number..=number, members: chunk.file_range() });
+                text_bytes = 0;
+            }
+        }
+        text_bytes += chunk.text_bytes();
+    }
+    rows
+}
