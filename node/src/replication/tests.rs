@@ -253,13 +253,11 @@ async fn a_lone_survivor_takes_pushes_and_the_others_get_them_when_they_come_bac
     trio.until("each node holds all lines", |node| in_heads(node) == STREAMS as u64).await;
     // They are counted once the answer is back, which is later.
     let survivor = &trio.bed(0).node.metrics;
-    let shown = || {
-        survivor
-            .text()
-            .lines()
-            .find_map(|line| line.strip_prefix("grapevine_repaired_bytes_total ")?.parse().ok())
+    let is_shown = |bytes: u64| {
+        bytes > 0 && survivor.text().contains(&format!("grapevine_repaired_bytes_total {bytes}"))
     };
-    trio.until("the survivor shows the bytes that it brought", |_| shown() > Some(0_u64)).await;
+    trio.until("the survivor shows the bytes that it brought", |_| is_shown(survivor.repaired_bytes.get()))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
