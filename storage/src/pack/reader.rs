@@ -176,18 +176,6 @@ impl<R: ReadAt> PackReader<R> {
         Ok(Some(Filter::parse(&bytes).map_err(|error| error.within(range.offset))?))
     }
 
-    /// The gzip members of a chunk's blocks, in one read.
-    ///
-    /// # Errors
-    /// If they cannot be read.
-    pub fn members(&self, chunk: &ChunkEntry) -> Result<Vec<Bytes>, PackError> {
-        let all = read(&self.source, chunk.file_range())?;
-        let ranges = (0..chunk.blocks.len()).filter_map(|block| chunk.block_range(block));
-        Ok(ranges
-            .map(|range| all.slice((range.start - chunk.start) as usize..(range.end - chunk.start) as usize))
-            .collect())
-    }
-
     /// The members of neighbouring chunks, in one read.
     pub(super) fn members_within(&self, range: Range<u64>) -> Result<Bytes, PackError> {
         read(&self.source, range)
