@@ -23,6 +23,7 @@ pub mod manual;
 pub mod metrics;
 pub mod node;
 pub mod planted;
+mod problems;
 pub mod push;
 pub mod pushdown;
 pub mod querier;

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use crate::config::keys::values;
 use crate::config::units::{ByteSize, Period};
 use crate::limits::{Limits, TenantLimits};
+use crate::problems::{ProblemLabel, Problems};
 use crate::version::LOKI_VERSION;
 
 /// Labels of request metrics.
@@ -151,6 +152,8 @@ fn seconds() -> Histogram {
     Histogram::new(exponential_buckets(0.001, 2.0, 16))
 }
 
+const PROBLEMS_HELP: &str = "Number of open problems that `grapevine doctor` reports for this node, by kind";
+
 macro_rules! metrics {
     ($($(#[doc = $doc:literal])+ $field:ident: $kind:ty = $make:expr, $name:literal;)+) => {
         /// Every metric of a node. Cheap to share; each is counted without a lock.
@@ -159,6 +162,9 @@ macro_rules! metrics {
             registry: Registry,
             /// Lets one line about refusals into the log a second.
             pub discard_log: LogGate,
+            /// The problems that need an operator.
+            #[cfg_attr(not(test), allow(dead_code, reason = "no part reports a problem yet"))]
+            pub(crate) problems: Problems,
             $($(#[doc = $doc])+ pub $field: $kind,)+
         }
 
@@ -170,7 +176,10 @@ macro_rules! metrics {
                     let $field: $kind = $make;
                     registry.register($name, concat!($($doc),+).trim().trim_end_matches('.'), $field.clone());
                 )+
-                let metrics = Metrics { registry, discard_log: LogGate::default(), $($field,)+ };
+                let open = Family::<ProblemLabel, Gauge>::default();
+                registry.register("grapevine_problems", PROBLEMS_HELP, open.clone());
+                let problems = Problems::new(open);
+                let metrics = Metrics { registry, discard_log: LogGate::default(), problems, $($field,)+ };
                 let build = BuildLabel { version: env!("CARGO_PKG_VERSION"), loki: LOKI_VERSION };
                 metrics.build_info.get_or_create(&build).set(1);
                 Arc::new(metrics)
@@ -406,7 +415,11 @@ mod tests {
         assert!(names.len() > 25, "both were read: {names:?}");
         for name in names {
             let own = name.trim_end_matches("_total").trim_end_matches("_bucket");
-            assert!(there_are.contains(&format!(", {own:?};")), "{name}");
+            let is_registered = |form: String| there_are.contains(&form);
+            assert!(
+                is_registered(format!(", {own:?};")) || is_registered(format!("register({own:?}")),
+                "{name}"
+            );
         }
     }
 }
