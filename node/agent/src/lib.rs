@@ -18,6 +18,7 @@ pub mod flags;
 pub mod journal;
 pub mod labels;
 pub mod limits;
+pub mod loss;
 pub mod metrics;
 pub mod planted;
 pub mod receipt;

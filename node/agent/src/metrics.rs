@@ -4,10 +4,12 @@
 //! because the library used elsewhere writes OpenMetrics, in which a counter must end in `_total` and these need not.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use grapevine_logql::quote::quote;
+
+use crate::loss::{Loss, Warnings};
 
 /// What kind of number a metric is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +58,7 @@ known! {
     JOURNAL_ERRORS = Counter "promtail_journal_target_parsing_errors_total" "Entries of the journal that were left out.";
     DOCKER_ENTRIES = Counter "promtail_docker_target_entries_total" "Lines that were read of containers.";
     DOCKER_ERRORS = Counter "promtail_docker_target_parsing_errors_total" "Lines of containers that could not be read.";
+    INPUT_LOSSES = Counter "grapevine_input_losses_total" "Number of times that input was dropped or altered, by effect and reason.";
     BUILD_INFO = Gauge "promtail_build_info" "The version, as a label.";
 }
 
@@ -110,6 +113,7 @@ struct Family {
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
     families: Arc<Mutex<BTreeMap<String, Family>>>,
+    warnings: Warnings,
 }
 
 impl Metrics {
@@ -120,6 +124,13 @@ impl Metrics {
     /// Adds to one of the agent's own metrics.
     pub fn add(&self, known: &Known, labels: &[(&str, &str)], value: f64) {
         self.change_known(known, labels, Change::Add(value));
+    }
+
+    /// Counts `count` cases of dropped or altered input and logs a rate-limited warning. `source` names the file or
+    /// sender, and `detail` is added to the warning unless it is empty.
+    pub fn report(&self, loss: &Loss, source: &str, count: u64, detail: &dyn Display) {
+        self.add(&INPUT_LOSSES, &[("effect", loss.effect.name()), ("reason", loss.reason)], count as f64);
+        self.warnings.warn(loss, source, count, detail);
     }
 
     /// Sets one of the agent's own metrics.
