@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-use crate::run::{command, output, present, run, target_dir, tools_dir};
+use crate::run::{command, output, run, target_dir, tools_dir};
 use crate::{order, tidy, tools};
 
 /// Who must not know whom: the first package must not depend on the second.
@@ -112,13 +112,23 @@ fn docs() -> Result<()> {
     run(command("cargo", &arguments).env("RUSTDOCFLAGS", "-D warnings"))
 }
 
-/// Licences, bans and sources; where the tool is installed, since building it takes longer than the check.
+/// Checks licences, bans and sources. Advisories are left out, because they need a database from the network.
 fn deny() -> Result<()> {
-    if !present("cargo-deny") {
-        eprintln!("cargo-deny is not installed: licences, bans and sources go unchecked");
+    let Some(program) = tools::cargo_deny() else {
+        let problem = "cargo-deny is not installed; run `cargo xtask tools`";
+        ensure!(!is_ci(), "{problem}");
+        eprintln!("SKIPPED licences, bans and sources: {problem}");
         return Ok(());
-    }
-    cargo(&["deny", "--offline", "check", "bans", "licenses", "sources"])
+    };
+    // It reads the manifests of all locked packages, including those that this platform does not build.
+    cargo(&["fetch", "--locked"])?;
+    let arguments = ["--locked", "--offline", "check", "bans", "licenses", "sources"];
+    run(&mut command(&program.to_string_lossy(), &arguments))
+}
+
+/// Whether this is a CI run, in which nothing may be skipped.
+fn is_ci() -> bool {
+    std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()))
 }
 
 fn arrows() -> Result<()> {

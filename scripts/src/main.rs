@@ -45,7 +45,7 @@ usage: cargo xtask COMMAND
                       one, back up, wipe, restore, and count every line
   package [--only amd64|arm64] [--binary FILE]
                       make packages for apt and dnf, a tarball and an OCI image, into target/package
-  tools               fetch what the tests need: Debian packages, client libraries, an S3 server
+  tools               fetch what the tests need: Debian packages, client libraries, an S3 server, cargo-deny
 ";
 
 fn main() -> ExitCode {

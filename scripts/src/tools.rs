@@ -7,7 +7,7 @@ use anyhow::Result;
 use crate::run::{command, present, run, tools_dir};
 
 /// A program that the tests start, and the Debian package that brings it.
-const PACKAGES: [(&str, &str); 25] = [
+const PACKAGES: &[(&str, &str)] = &[
     ("python3", "python3"),
     ("zgrep", "gzip"),
     ("curl", "curl"),
@@ -35,14 +35,14 @@ const PACKAGES: [(&str, &str); 25] = [
     ("strip", "binutils"),
 ];
 /// Client libraries that push to a running node in the tests, and a mail server.
-const PYTHON_CLIENTS: [&str; 4] = [
+const PYTHON_CLIENTS: &[&str] = &[
     "aiosmtpd==1.4.6",
     "python-logging-loki==0.3.1",
     "opentelemetry-sdk==1.45.2",
     "opentelemetry-exporter-otlp-proto-http==1.45.2",
 ];
 /// The same for Node.js; what looks at pages in a browser; and what `node/page` is made with and of.
-const NODE_PACKAGES: [&str; 9] = [
+const NODE_PACKAGES: &[&str] = &[
     "winston@3.19.0",
     "winston-loki@6.1.7",
     "playwright-core@1.60.0",
@@ -55,10 +55,12 @@ const NODE_PACKAGES: [&str; 9] = [
 ];
 /// A real S3 server, small enough to build in CI.
 const S3_SERVER: (&str, &str) = ("s3s-fs", "0.14.1");
+/// Checks the licences, bans and sources of `deny.toml`.
+const CARGO_DENY: (&str, &str) = ("cargo-deny", "0.19.0");
 
 /// Debian packages whose programs the tests start by themselves. They are unpacked and not installed: that would start
 /// them as services, open to the network. Each with a file that it brings.
-const UNPACKED: [(&str, &str); 7] = [
+const UNPACKED: &[(&str, &str)] = &[
     ("prometheus", "usr/bin/prometheus"),
     ("prometheus-alertmanager", "usr/bin/prometheus-alertmanager"),
     ("logrotate", "usr/sbin/logrotate"),
@@ -72,13 +74,13 @@ const UNPACKED: [(&str, &str); 7] = [
 pub(crate) fn install() -> Result<()> {
     let tools = tools_dir();
     std::fs::create_dir_all(&tools)?;
-    // The one is compiled while the others wait for the network and the disk.
+    // Crates are compiled while the other steps wait for the network and the disk.
     std::thread::scope(|scope| {
-        let server = scope.spawn(|| s3_server(&tools));
+        let compiled = scope.spawn(|| crates(&tools));
         debian(&tools.join("debian"))?;
         python_clients(&tools)?;
         node_packages(&tools)?;
-        server.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        compiled.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
 
@@ -107,7 +109,7 @@ fn debian(unpacked: &Path) -> Result<()> {
 
 fn unpack(to: &Path) -> Result<()> {
     std::fs::create_dir_all(to)?;
-    let packages = UNPACKED.map(|(package, _)| package);
+    let packages = UNPACKED.iter().map(|(package, _)| package);
     run(command("apt-get", &["download", "-q"]).args(packages).current_dir(to))?;
     for entry in std::fs::read_dir(to)? {
         let path = entry?.path();
@@ -135,8 +137,7 @@ fn python_clients(tools: &Path) -> Result<()> {
         run(command("python3", &["-m", "venv"]).arg(&venv))?;
     }
     let pip = venv.join("bin/pip");
-    let arguments =
-        [&["install", "--quiet", "--disable-pip-version-check"], PYTHON_CLIENTS.as_slice()].concat();
+    let arguments = [&["install", "--quiet", "--disable-pip-version-check"], PYTHON_CLIENTS].concat();
     run(&mut command(&pip.to_string_lossy(), &arguments))
 }
 
@@ -149,18 +150,34 @@ fn node_packages(tools: &Path) -> Result<()> {
         return Ok(());
     }
     std::fs::create_dir_all(&prefix)?;
-    let arguments = [&["install", "--no-audit", "--no-fund", "--silent"], NODE_PACKAGES.as_slice()].concat();
+    let arguments = [&["install", "--no-audit", "--no-fund", "--silent"], NODE_PACKAGES].concat();
     run(command("npm", &arguments).arg("--prefix").arg(&prefix))
 }
 
-fn s3_server(tools: &Path) -> Result<()> {
-    let (name, version) = S3_SERVER;
+/// The `cargo-deny` that `install` built, or else the one on the `PATH`.
+pub(crate) fn cargo_deny() -> Option<PathBuf> {
+    let (name, _) = CARGO_DENY;
+    let built = tools_dir().join("bin").join(name);
+    if built.is_file() { Some(built) } else { present(name).then(|| name.into()) }
+}
+
+/// Builds the tools that come as Rust crates.
+fn crates(tools: &Path) -> Result<()> {
+    cargo_install(tools, S3_SERVER, &["--features", "binary"])?;
+    if cargo_deny().is_none() {
+        cargo_install(tools, CARGO_DENY, &[])?;
+    }
+    Ok(())
+}
+
+/// Builds a crate's program into `tools/bin`, without optimisation, which would take longer than the program ever runs.
+fn cargo_install(tools: &Path, (name, version): (&str, &str), options: &[&str]) -> Result<()> {
     if tools.join("bin").join(name).is_file() {
         return Ok(());
     }
-    let arguments = ["install", name, "--version", version, "--locked", "--features", "binary", "--debug"];
-    let mut cargo = command("cargo", &arguments);
+    let mut cargo = command("cargo", &["install", name, "--version", version, "--locked", "--debug"]);
     run(cargo
+        .args(options)
         .env("CARGO_PROFILE_DEV_DEBUG", "0")
         .arg("--root")
         .arg(tools)

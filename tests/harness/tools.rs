@@ -19,9 +19,26 @@ pub fn tool(path: &str) -> Option<PathBuf> {
     None
 }
 
-/// Says that a test proves nothing here, and why: past the capture of passing tests' output.
+/// Reports that a test cannot run on this machine, bypassing the capture of test output. Under `CI=true` the test fails
+/// instead.
 pub fn skipped(why: &str) {
+    skip_or_fail(why, std::env::var("CI").ok().as_deref());
+}
+
+/// `ci` is the value of the environment variable `CI`.
+fn skip_or_fail(why: &str, ci: Option<&str>) {
+    assert!(!is_ci(ci), "a test must not be skipped under CI=true: {why}");
     let name = std::thread::current().name().unwrap_or_default().to_owned();
     // Whoever closed standard error does not want to know.
     let _ = writeln!(std::io::stderr(), "SKIPPED {name}: {why}");
+}
+
+fn is_ci(value: Option<&str>) -> bool {
+    value.is_some_and(|value| !["", "0", "false"].contains(&value))
+}
+
+#[test]
+#[should_panic(expected = "must not be skipped under CI=true: no mount")]
+fn a_test_that_cannot_run_fails_under_ci() {
+    skip_or_fail("no mount", Some("true"));
 }
