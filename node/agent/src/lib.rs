@@ -9,6 +9,7 @@ pub mod clock;
 pub mod command;
 pub mod config;
 pub mod discovery;
+pub mod distinct;
 pub mod docker;
 pub mod entry;
 pub mod exec;
