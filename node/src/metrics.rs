@@ -219,6 +219,12 @@ metrics! {
     wal_bytes: Gauge = Gauge::default(), "grapevine_wal_bytes";
     /// Syncs of the write-ahead log.
     wal_syncs: Counter = Counter::default(), "grapevine_wal_syncs";
+    /// Segments of the write-ahead log in which acknowledged records were found damaged or missing.
+    wal_corruptions: Counter = Counter::default(), "loki_ingester_wal_corruptions";
+    /// Damaged or missing packs that were replaced with a verified copy from another node.
+    repaired_packs: Counter = Counter::default(), "grapevine_repaired_packs";
+    /// Completed scrub passes.
+    scrub_passes: Counter = Counter::default(), "grapevine_scrub_passes";
     /// Exact duplicates dropped before they were compressed.
     duplicates: Counter = Counter::default(), "grapevine_duplicate_lines";
     /// Packs written.

@@ -114,6 +114,14 @@ table! {
         /// How long an object outlives its place in the index. Less frees the disk sooner; longer than any query may
         /// run, or one that found the object there fails to read it and says so.
         delete_after: Period = Period::seconds(15 * 60),
+        /// Uptime between the starts of two scrub passes. A pass verifies the index, the sidecars and the packs, and
+        /// repairs damage. 0 turns scheduled passes off.
+        scrub_interval: Period = Period::seconds(7 * 24 * 3600),
+        /// Maximum number of bytes that the scrub reads per second. 0 means no limit.
+        scrub_rate_max: ByteSize = ByteSize(16 << 20),
+        /// Number of scrub passes over which the packs in an S3 bucket are spread, to limit the transfer cost. With 1,
+        /// every pass downloads all packs. With 0, scheduled passes download none.
+        scrub_bucket_passes: u32 = 12,
     }
 }
 
