@@ -48,6 +48,8 @@ pub struct Distributor {
     in_flight: InFlight,
     late: OnceLock<Arc<LateLines>>,
     stored: Stored,
+    /// `cluster.write_acks`, if a strict quorum requires more than the one copy that a node without a cluster can store.
+    unreachable_quorum: OnceLock<usize>,
 }
 
 /// Memory that pushes under way may take, one permit a KiB: bodies, and what is decoded and waits for the log.
@@ -127,6 +129,7 @@ impl Distributor {
             in_flight,
             late,
             stored: Stored::default(),
+            unreachable_quorum: OnceLock::new(),
         }
     }
 
@@ -136,6 +139,16 @@ impl Distributor {
     /// If they are noted elsewhere already.
     pub fn note_late_lines(&self, late: Arc<LateLines>) {
         assert!(self.late.set(late).is_ok(), "late lines are noted in one place");
+    }
+
+    /// Applies `cluster.strict_quorum` to a node without a cluster: if it requires several copies, all pushes are rejected.
+    pub(crate) fn apply_strict_quorum(&self, cluster: &crate::config::cluster::Cluster) {
+        if cluster.strict_quorum && cluster.write_acks > 1 && self.replication.is_none() {
+            tracing::warn!(
+                "cluster.strict_quorum is set, but this node belongs to no cluster; rejecting all pushes"
+            );
+            self.unreachable_quorum.get_or_init(|| cluster.write_acks);
+        }
     }
 
     /// Waits until there is room for a body of so many bytes; hold what is returned for as long as the body.
@@ -204,6 +217,9 @@ impl Distributor {
     ) -> Result<(), PushError> {
         if let Some((why, _)) = self.disk.closed() {
             return Err(PushError::new(ErrorCode::RateLimited, why));
+        }
+        if let Some(required) = self.unreachable_quorum.get() {
+            return Err(crate::replication::deliver::no_quorum(1, *required));
         }
         let this = self.clone();
         let owner = tenant.clone();

@@ -169,6 +169,7 @@ impl Node {
             disk.clone(),
             config.head.inflight_size_max.0,
         ));
+        distributor.apply_strict_quorum(&config.cluster);
         let packs = Arc::new(Packs::new(store.clone(), spool.clone()));
         let querier = Arc::new(Querier::new(
             env.clone(),

@@ -25,6 +25,8 @@ pub const ANNOUNCE: Method = first(4);
 pub const PACK: Method = first(5);
 /// Which pushes do you hold that may not be complete?
 pub const UNCONFIRMED: Method = first(6);
+/// Like [`UNCONFIRMED`], and the response also says how long ago the node last handed data off to another node's pack.
+pub const UNCONFIRMED_TIMED: Method = first(45);
 /// Which packs do you know?
 pub const PACK_SETS: Method = first(7);
 /// Find these lines.
@@ -67,13 +69,14 @@ pub const GROWTH: Method = first(33);
 pub const STAND_BY: Method = first(34);
 
 /// All methods.
-pub const ALL: [Method; 26] = [
+pub const ALL: [Method; 27] = [
     REPLICATE,
     COMPARE,
     CATCH_UP,
     ANNOUNCE,
     PACK,
     UNCONFIRMED,
+    UNCONFIRMED_TIMED,
     PACK_SETS,
     READ_LINES,
     READ_LEAF,

@@ -59,6 +59,7 @@ pub struct Cluster {
     settings: Settings,
     replication_factor: usize,
     write_acks: usize,
+    strict_quorum: bool,
     exec: Exec,
     time: CertificateTime,
     peers: Peers,
@@ -130,6 +131,7 @@ impl Cluster {
             settings,
             replication_factor: meant.replication_factor,
             write_acks: meant.write_acks,
+            strict_quorum: config.cluster.strict_quorum,
             exec: env.exec.clone(),
             time,
             pulse: Arc::new(Pulse::new(peers.clone())),
@@ -228,6 +230,11 @@ impl Cluster {
     /// How many of them must have a push before it is answered.
     pub fn write_acks(&self) -> usize {
         self.write_acks
+    }
+
+    /// Whether a push needs [`Cluster::write_acks`] copies even if fewer nodes are alive.
+    pub fn has_strict_quorum(&self) -> bool {
+        self.strict_quorum
     }
 
     /// Why the node has no place in the ring yet; none once it has.

@@ -37,9 +37,13 @@ table! {
         /// On how many nodes each line is kept until it is in the chunk store, and who answer for it. More survive
         /// more losses and cost as much more traffic and memory. The same on all nodes.
         replication_factor: usize = 3,
-        /// How many nodes must have a push durably before it is answered. Fewer answer sooner, and lose lines if
-        /// all of them are lost before the others have them; where fewer live, these few are enough.
+        /// How many nodes must store a push durably before it is acknowledged. A lower value reduces write latency, but
+        /// data is lost if all acknowledging nodes fail before it reaches the others. If fewer nodes are alive, the push
+        /// is acknowledged once all live ones have it, unless `strict_quorum` is set.
         write_acks: usize = 2,
+        /// Never acknowledge a push with fewer than `write_acks` durable copies: reject it with 503, which clients
+        /// retry. Writes then stop while too few nodes are reachable. Set it on every node.
+        strict_quorum: bool = false,
         /// How long a node that is not heard of stays a member. Longer leaves a machine more time to restart
         /// before others take over what it owns; shorter restores the number of replicas sooner.
         forget_after: Period = Period::seconds(15 * 60),

@@ -162,11 +162,12 @@ impl Flusher {
             index.day_or_create(day)?.put_pack(&[], &spooled(&owner, day, &summary, covering), &shared, now)
         };
         self.exec.run(Lane::Disk, commit).await?;
+        // First: a query that sees the turn after this flush must also see that the pack is unannounced.
+        self.duty.on_packed(day, pack);
         for Cover { stream, pushes } in &covers {
             let key = HeadKey { tenant: tenant.clone(), day, id: *stream };
             self.covered.add(&key, pushes, at);
         }
-        self.duty.on_packed(day, pack);
         self.metrics.packs_written.inc();
         self.metrics.chunks_flushed.inc_by(chunks.len() as u64);
         for ((entries, bytes), blocks, age) in chunks {

@@ -124,6 +124,13 @@ impl Deliverer {
         let (replicas, acks) = (cluster.replication_factor(), cluster.write_acks());
         let mut quorum = Quorum::new(replicas, acks, streams.iter().copied(), candidates(&placement));
         quorum.on_members(self.members());
+        if cluster.has_strict_quorum() {
+            quorum.make_strict();
+        }
+        // Before anything is written: otherwise each retry of the client would leave another copy on this node.
+        if let Some(live) = quorum.too_few_candidates() {
+            return Err(no_quorum(live, acks));
+        }
         let exec = &self.env.exec;
         let (whole, batch) = exec.run(Lane::Decode, move || (batch.to_wal(), batch)).await;
         let mut delivery = Delivery {
@@ -334,11 +341,23 @@ impl Delivery {
 
     fn refusal(&self) -> PushError {
         let (held, wanted) = self.quorum.shortest();
+        if let Some(live) = self.quorum.too_few_candidates() {
+            return no_quorum(live, wanted);
+        }
         let why = self.last.as_ref().map_or_else(String::new, |last| format!(": {}", last.reason));
         let text = format!("`{held}` of `{wanted}` members took the push, try again{why}");
         let full = self.last.as_ref().is_some_and(|last| last.full);
         PushError::new(if full { ErrorCode::RateLimited } else { ErrorCode::Unavailable }, text)
     }
+}
+
+/// The error for a push that a strict quorum rejects because only `live` nodes can store it.
+pub(crate) fn no_quorum(live: usize, required: usize) -> PushError {
+    let text = format!(
+        "not enough nodes for a write quorum: {live} available, but cluster.write_acks is {required} and \
+         cluster.strict_quorum is set; retry later"
+    );
+    PushError::new(ErrorCode::Unavailable, text)
 }
 
 fn has_no_room(error: &CallError) -> bool {

@@ -2,7 +2,8 @@
 //!
 //! The streams of a push that have the same candidates form a group. Each group goes to its first candidates, as many as
 //! there are to be replicas; one that fails is replaced by the next. A group is safe once enough members hold it
-//! durably: `write_acks`, or all that live where they are fewer. A decider: it sees answers and says who comes next.
+//! durably: `write_acks`, or all that live where they are fewer, unless the quorum is strict. A decider: it sees answers and
+//! says who comes next.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +30,8 @@ pub struct Quorum {
     write_acks: usize,
     /// How many members there are for sure, whoever seems to be gone.
     members: usize,
+    /// Whether `write_acks` copies are required however few members there are.
+    is_strict: bool,
     groups: Vec<Group>,
     failed: BTreeSet<NodeId>,
 }
@@ -55,7 +58,7 @@ impl Quorum {
             held: BTreeSet::new(),
         };
         let groups = groups.into_iter().map(group).collect();
-        Quorum { replicas, write_acks, members: 1, groups, failed: BTreeSet::new() }
+        Quorum { replicas, write_acks, members: 1, is_strict: false, groups, failed: BTreeSet::new() }
     }
 
     /// Whom to send to now: as many as are wished for and can be had, without those asked before.
@@ -107,9 +110,21 @@ impl Quorum {
         self.members = members;
     }
 
+    /// Requires `write_acks` copies however few members are alive.
+    pub(super) fn make_strict(&mut self) {
+        self.is_strict = true;
+    }
+
+    /// The number of live candidates, if the quorum is strict and they are too few to reach it.
+    pub(super) fn too_few_candidates(&self) -> Option<usize> {
+        let short = self.groups.iter().filter(|group| group.candidates.len() < self.wanted(group));
+        short.map(|group| group.candidates.len()).min().filter(|_| self.is_strict)
+    }
+
     /// How many members must hold a group.
     fn wanted(&self, group: &Group) -> usize {
-        self.write_acks.min(group.candidates.len().max(self.members)).min(self.replicas).max(1)
+        let available = if self.is_strict { usize::MAX } else { group.candidates.len().max(self.members) };
+        self.write_acks.min(available).min(self.replicas).max(1)
     }
 
     /// Those that failed are tried again.
@@ -210,6 +225,22 @@ mod tests {
         assert!(!quorum.is_safe());
         assert_eq!(quorum.shortest(), (1, 2));
         quorum.on_members(1);
+        assert!(quorum.is_safe());
+    }
+
+    #[test]
+    fn a_strict_quorum_is_not_lowered_when_the_other_members_turn_out_to_be_gone() {
+        let mut quorum = quorum("abc", "abc");
+        quorum.make_strict();
+        assert_eq!(quorum.too_few_candidates(), None);
+        quorum.poll_sends();
+        quorum.on_held(&id("a"));
+        quorum.on_candidates(|_| ids("a"));
+        assert!(!quorum.is_safe());
+        assert_eq!((quorum.shortest(), quorum.too_few_candidates()), ((1, 2), Some(1)));
+        quorum.on_candidates(|_| ids("ac"));
+        assert_eq!(text(&quorum.poll_sends()), "c12 ");
+        quorum.on_held(&id("c"));
         assert!(quorum.is_safe());
     }
 
