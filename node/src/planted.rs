@@ -39,11 +39,17 @@ pub enum Bug {
     RetiresFullHeads,
     /// A sidecar tells of each chunk what is true of the one before it.
     MisnumbersChunks,
+    /// A state file is used although its checksum does not match.
+    SkipsStateChecksum,
+    /// Retention acts on the wall clock without waiting for a jump to be confirmed.
+    TrustsTheClock,
+    /// Two nodes with the same identity both keep running.
+    IgnoresClones,
 }
 
 impl Bug {
     /// All there are.
-    pub const ALL: [Bug; 16] = [
+    pub const ALL: [Bug; 19] = [
         Bug::AnswersUnsynced,
         Bug::AnswersUnheld,
         Bug::ForgetsRepairs,
@@ -60,10 +66,13 @@ impl Bug {
         Bug::BeginsAlertsAnew,
         Bug::RetiresFullHeads,
         Bug::MisnumbersChunks,
+        Bug::SkipsStateChecksum,
+        Bug::TrustsTheClock,
+        Bug::IgnoresClones,
     ];
 }
 
-const _: () = assert!(Bug::MisnumbersChunks as usize == Bug::ALL.len(), "the last bug is the last of all");
+const _: () = assert!(Bug::IgnoresClones as usize == Bug::ALL.len(), "the last bug is the last of all");
 
 /// A limit, and what stands for it in simulations, which would never reach it.
 pub(crate) const fn limit(real: usize, simulated: usize) -> usize {
