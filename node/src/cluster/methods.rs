@@ -67,6 +67,14 @@ pub const FACTS: Method = first(32);
 pub const GROWTH: Method = first(33);
 /// You may be about to read these streams in the place of another.
 pub const STAND_BY: Method = first(34);
+/// Returns the node's wall time and its confirmed time.
+pub(crate) const CLOCK: Method = first(35);
+/// Returns the node's name.
+pub(crate) const IDENTIFY: Method = first(36);
+/// Returns the node's open problems.
+pub(crate) const PROBLEMS: Method = first(37);
+/// Stops reporting a permanently lost node.
+pub(crate) const FORGET: Method = first(38);
 
 /// All methods.
 pub const ALL: [Method; 27] = [

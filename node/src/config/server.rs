@@ -114,6 +114,10 @@ table! {
         /// How long an object outlives its place in the index. Less frees the disk sooner; longer than any query may
         /// run, or one that found the object there fails to read it and says so.
         delete_after: Period = Period::seconds(15 * 60),
+        /// Maximum uptime that retention waits before it accepts a jump of the clock, or the time that the node was
+        /// switched off. It waits for a tenth of the jump, or for this long if that is shorter. A lower value frees the
+        /// disk sooner after a long downtime, and leaves less time to notice a wrong clock before data is deleted.
+        clock_jump_delay: Period = Period::seconds(72 * 3600),
         /// Uptime between the starts of two scrub passes. A pass verifies the index, the sidecars and the packs, and
         /// repairs damage. 0 turns scheduled passes off.
         scrub_interval: Period = Period::seconds(7 * 24 * 3600),
