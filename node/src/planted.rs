@@ -21,6 +21,10 @@ pub enum Bug {
     LetsGoUnindexed,
     /// Nobody is asked, before a query reads, what its readers may lack.
     DoubtsNothing,
+    /// A query asks the nodes only once what its readers may lack, even if a push moved into a pack meanwhile.
+    AsksReplicasOnce,
+    /// `cluster.strict_quorum` has no effect.
+    IgnoresStrictQuorum,
     /// An answer does not name members that could not be asked.
     KeepsSilent,
     /// A range is read by two of its owners, and both count.
@@ -49,7 +53,7 @@ pub enum Bug {
 
 impl Bug {
     /// All there are.
-    pub const ALL: [Bug; 19] = [
+    pub const ALL: [Bug; 21] = [
         Bug::AnswersUnsynced,
         Bug::AnswersUnheld,
         Bug::ForgetsRepairs,
@@ -57,6 +61,8 @@ impl Bug {
         Bug::ReadsUnlearnt,
         Bug::LetsGoUnindexed,
         Bug::DoubtsNothing,
+        Bug::AsksReplicasOnce,
+        Bug::IgnoresStrictQuorum,
         Bug::KeepsSilent,
         Bug::ReadsTwice,
         Bug::WaitsForTheDead,

@@ -112,7 +112,7 @@ impl Quorum {
 
     /// Requires `write_acks` copies however few members are alive.
     pub(super) fn make_strict(&mut self) {
-        self.is_strict = true;
+        self.is_strict = !planted::is(Bug::IgnoresStrictQuorum);
     }
 
     /// The number of live candidates, if the quorum is strict and they are too few to reach it.
