@@ -43,6 +43,16 @@ pub enum Bug {
     RetiresFullHeads,
     /// A sidecar tells of each chunk what is true of the one before it.
     MisnumbersChunks,
+    /// The scrub reads packs but ignores their damage.
+    ScrubsNothing,
+    /// A damaged pack is not fetched from a replica.
+    RepairsNothing,
+    /// A query omits the warning about a chunk that it could not read.
+    HidesDamagedPacks,
+    /// A repair does not verify the copy that another node sends.
+    AcceptsDamagedCopies,
+    /// Acknowledged records that the replay of the WAL could not read are not reported.
+    HidesWalLoss,
     /// A state file is used although its checksum does not match.
     SkipsStateChecksum,
     /// Retention acts on the wall clock without waiting for a jump to be confirmed.
@@ -53,7 +63,7 @@ pub enum Bug {
 
 impl Bug {
     /// All there are.
-    pub const ALL: [Bug; 21] = [
+    pub const ALL: [Bug; 26] = [
         Bug::AnswersUnsynced,
         Bug::AnswersUnheld,
         Bug::ForgetsRepairs,
@@ -72,6 +82,11 @@ impl Bug {
         Bug::BeginsAlertsAnew,
         Bug::RetiresFullHeads,
         Bug::MisnumbersChunks,
+        Bug::ScrubsNothing,
+        Bug::RepairsNothing,
+        Bug::HidesDamagedPacks,
+        Bug::AcceptsDamagedCopies,
+        Bug::HidesWalLoss,
         Bug::SkipsStateChecksum,
         Bug::TrustsTheClock,
         Bug::IgnoresClones,
