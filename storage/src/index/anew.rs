@@ -5,12 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use heed::RwTxn;
-
 use super::IndexError;
 use super::day::DayIndex;
-use super::env::Tables;
 use super::packs::PackId;
+use super::table::{Tables, WriteTxn};
 
 /// Before the id of a pack that is lost; the value is the ids of what was tried.
 const ANEW_PREFIX: &[u8] = b"anew/";
@@ -57,7 +55,7 @@ impl DayIndex {
 }
 
 /// Of a pack that nobody wants any more.
-pub(super) fn forget(tables: &Tables, txn: &mut RwTxn<'_>, id: PackId) -> Result<(), IndexError> {
+pub(super) fn forget(tables: &Tables, txn: &mut WriteTxn<'_>, id: PackId) -> Result<(), IndexError> {
     Ok(tables.meta.delete(txn, &id.key(ANEW_PREFIX)).map(drop)?)
 }
 

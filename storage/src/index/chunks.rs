@@ -1,11 +1,11 @@
 //! The chunks of a day: where each lies in its pack, and what a query must know to pass it over.
 
 use bincode::{Decode, Encode};
-use heed::{RoTxn, RwTxn};
+use heed::RoTxn;
 
-use super::env::Table;
 use super::keys::{Key, unordered};
 use super::packs::PackId;
+use super::table::{Table, WriteTxn};
 use super::{IndexError, codec};
 use crate::entry::Digest;
 use crate::stream::StreamId;
@@ -89,7 +89,7 @@ fn key(tenant: &str, stream: StreamId, first_ts: i64, pack: PackId, number: u32)
 
 pub(super) fn put(
     table: Table,
-    txn: &mut RwTxn<'_>,
+    txn: &mut WriteTxn<'_>,
     tenant: &str,
     stream: StreamId,
     chunk: &ChunkRecord,
@@ -111,7 +111,7 @@ pub(super) fn put(
 
 pub(super) fn delete(
     table: Table,
-    txn: &mut RwTxn<'_>,
+    txn: &mut WriteTxn<'_>,
     tenant: &str,
     pack: PackId,
     place: &super::packs::Place,

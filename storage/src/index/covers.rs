@@ -2,12 +2,12 @@
 //! entries they need not keep, and need not send to each other. Kept for hours, not for ever: without it an owner that
 //! was away that long merely stores some entries a second time, which are one when read.
 
-use heed::{RoTxn, RwTxn};
+use heed::RoTxn;
 
 use super::IndexError;
-use super::env::Table;
 use super::keys::Key;
 use super::packs::PackId;
+use super::table::{Table, WriteTxn};
 use crate::atom::PushSet;
 use crate::stream::StreamId;
 
@@ -44,7 +44,7 @@ fn key(pack: PackId, stream: StreamId) -> Key {
 /// value := version u8 | when i64 | tenant length u8 | tenant | set
 pub(super) fn put(
     table: Table,
-    txn: &mut RwTxn<'_>,
+    txn: &mut WriteTxn<'_>,
     pack: PackId,
     (tenant, at): (&str, i64),
     cover: &Cover,
@@ -126,7 +126,7 @@ fn corrupt() -> IndexError {
 }
 
 /// Forgets the covers of packs that were indexed before a moment. Returns how many there were.
-pub(super) fn forget(table: Table, txn: &mut RwTxn<'_>, before: i64) -> Result<usize, IndexError> {
+pub(super) fn forget(table: Table, txn: &mut WriteTxn<'_>, before: i64) -> Result<usize, IndexError> {
     let mut old = Vec::new();
     for entry in table.iter(txn)? {
         let (key, value) = entry?;

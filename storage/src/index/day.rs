@@ -2,32 +2,35 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-
-use heed::RwTxn;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use super::IndexError;
 use super::anew;
 use super::calendar::Day;
 use super::chunks::{self, ChunkRecord};
 use super::covers::{self, Cover};
-use super::env::{Env, Tables};
+use super::env::Env;
 use super::flushed::{self, FlushMark};
 use super::gone;
 use super::lost;
+use super::overview::DayOverview;
 use super::packs::{self, PackId, PackRecord, PackState, Place};
+use super::pool::Pool;
 use super::reach::{self, Arcs};
 use super::shared;
 use super::sidecars::Sidecars;
 use super::snapshot::Snapshot;
 use super::streams::{self, StreamRecord};
+use super::table::{Tables, WriteTxn};
 use crate::pack::SharedFilter;
 use crate::stream::{Labels, StreamId};
 use crate::wal::WalId;
 
 const SCHEMA_KEY: &[u8] = b"schema";
-const INCOMPLETE_KEY: &[u8] = b"incomplete";
+pub(super) const INCOMPLETE_KEY: &[u8] = b"incomplete";
 /// Before the key of an object that is to be deleted; the value is when it was given up, ns, little endian.
-const GIVEN_UP_PREFIX: &[u8] = b"given up/";
+pub(super) const GIVEN_UP_PREFIX: &[u8] = b"given up/";
 /// Raised when tables or keys change. The index is a cache, so any other version is rebuilt, not migrated.
 const SCHEMA: &[u8] = &[1];
 
@@ -73,15 +76,21 @@ pub struct NewStream {
 }
 
 /// The index of one UTC day. Calls block: LMDB reads from disk, and a write syncs it.
+///
+/// Holding one keeps no file open: the day is mapped when a transaction needs it.
 pub struct DayIndex {
     day: Day,
-    pub(super) env: Env,
+    pub(super) env: Arc<Env>,
     sidecars: Sidecars,
+    /// The last overview, and the revision that it describes.
+    overview: Mutex<Option<(u64, Arc<DayOverview>)>>,
+    /// The revision at which a rebuild was last completed.
+    pub(super) completed_at: AtomicU64,
 }
 
 impl DayIndex {
-    pub(super) fn open(day: Day, path: &Path, map_bytes: usize) -> Result<Self, IndexError> {
-        let env = Env::open(path, map_bytes)?;
+    pub(super) fn open(day: Day, path: &Path, map_bytes: usize, pool: Arc<Pool>) -> Result<Self, IndexError> {
+        let env = Env::open_in(pool, path, map_bytes)?;
         env.write(|tables, txn| match tables.meta.get(txn, SCHEMA_KEY)? {
             Some(SCHEMA) => Ok(()),
             Some(other) => Err(IndexError::Corrupt {
@@ -90,7 +99,32 @@ impl DayIndex {
             }),
             None => Ok(tables.meta.put(txn, SCHEMA_KEY, SCHEMA)?),
         })?;
-        Ok(DayIndex { day, env, sidecars: Sidecars::of_day(path) })
+        let (overview, completed_at) = Default::default();
+        let index = DayIndex { day, env, sidecars: Sidecars::of_day(path), overview, completed_at };
+        // The day is mapped now, and may not be when the overview is first needed.
+        index.overview()?;
+        Ok(index)
+    }
+
+    /// A number that changes whenever the day is written or replaced. It is unique within one [`Index`](super::Index).
+    pub fn revision(&self) -> u64 {
+        self.env.revision()
+    }
+
+    /// Counts of what the day holds. Opens the day only if it has changed since the last call.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn overview(&self) -> Result<Arc<DayOverview>, IndexError> {
+        self.env.ensure_usable()?;
+        let cache = || self.overview.lock().unwrap_or_else(PoisonError::into_inner);
+        let revision = self.revision();
+        if let Some((_, overview)) = cache().as_ref().filter(|(cached, _)| *cached == revision) {
+            return Ok(overview.clone());
+        }
+        let overview = Arc::new(self.env.read(DayOverview::read)?);
+        *cache() = Some((revision, overview.clone()));
+        Ok(overview)
     }
 
     /// Which day it is.
@@ -189,6 +223,9 @@ impl DayIndex {
     /// The keys of objects that no query needs any more, and when each was given up (ns since 1970): to be deleted
     /// once queries that began before are over. Survives a restart.
     pub fn given_up(&self) -> Result<Vec<(String, i64)>, IndexError> {
+        if !self.overview()?.has_given_up {
+            return Ok(Vec::new());
+        }
         self.env.read(|tables, txn| {
             let mut all = Vec::new();
             for entry in tables.meta.prefix_iter(txn, GIVEN_UP_PREFIX)? {
@@ -238,7 +275,7 @@ impl DayIndex {
     /// # Errors
     /// The index cannot be read.
     pub fn reach(&self) -> Result<Option<Arcs>, IndexError> {
-        self.env.read(reach::get)
+        Ok(self.overview()?.reach.clone())
     }
 
     /// Notes that every pack among `seen` has been added with all its streams within these arcs. Where packs are known
@@ -322,18 +359,26 @@ impl DayIndex {
 
     /// Whether a rebuild was begun and not finished, so that packs may be missing.
     pub fn is_incomplete(&self) -> Result<bool, IndexError> {
-        self.env.read(|tables, txn| Ok(tables.meta.get(txn, INCOMPLETE_KEY)?.is_some()))
+        Ok(self.overview()?.is_incomplete)
     }
 
     /// Notes that packs may be missing, or that none is any more. Survives a restart.
     pub fn set_incomplete(&self, incomplete: bool) -> Result<(), IndexError> {
-        self.env.write(|tables, txn| {
+        if !incomplete {
+            // The first store covers queries that look between the commit and the second.
+            self.completed_at.store(u64::MAX, Ordering::SeqCst);
+        }
+        let written = self.env.write(|tables, txn| {
             match incomplete {
                 true => tables.meta.put(txn, INCOMPLETE_KEY, &[])?,
                 false => drop(tables.meta.delete(txn, INCOMPLETE_KEY)?),
             }
             Ok(())
-        })
+        });
+        if !incomplete {
+            self.completed_at.store(self.revision(), Ordering::SeqCst);
+        }
+        written
     }
 
     pub(super) fn close(&self) {
@@ -372,7 +417,7 @@ impl std::fmt::Debug for DayIndex {
 }
 
 /// The arrival of a pack: its own if it is known, else that of the first pack it replaces, else the next.
-fn arrival_of(tables: &Tables, txn: &RwTxn<'_>, old: &[PackId], new: PackId) -> Result<u64, IndexError> {
+fn arrival_of(tables: &Tables, txn: &WriteTxn<'_>, old: &[PackId], new: PackId) -> Result<u64, IndexError> {
     if let Some(known) = packs::get(tables.packs, txn, new)? {
         return Ok(known.arrival);
     }
@@ -392,7 +437,7 @@ fn given_up_key(object_key: &str) -> Vec<u8> {
 
 fn give_up(
     tables: &Tables,
-    txn: &mut RwTxn<'_>,
+    txn: &mut WriteTxn<'_>,
     id: PackId,
     now: i64,
     by: PackId,
@@ -407,7 +452,7 @@ fn give_up(
     Ok(true)
 }
 
-fn add(tables: &Tables, txn: &mut RwTxn<'_>, pack: &NewPack, arrival: u64) -> Result<(), IndexError> {
+fn add(tables: &Tables, txn: &mut WriteTxn<'_>, pack: &NewPack, arrival: u64) -> Result<(), IndexError> {
     let tenant = &pack.record.tenant;
     // The same bytes may come again: what was given up under this name is wanted now.
     tables.meta.delete(txn, &given_up_key(&pack.record.object_key))?;

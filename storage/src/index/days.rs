@@ -1,17 +1,20 @@
-//! All days of the index: opened when first asked for, set aside when corrupt, dropped by retention.
+//! All days of the index: verified when first asked for, set aside when corrupt, dropped by retention.
+//!
+//! The index keeps a small handle for each day that was asked for. `pool` limits how many of them have files open.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::IndexError;
 use super::calendar::Day;
 use super::day::{DayIndex, NewPack};
-use super::env;
+use super::env::Env;
+use super::pool::Pool;
 use super::search::Search;
+use super::{IndexError, file_system, tombstones};
 use crate::durable;
 
 /// Corrupt copies of one day that are kept for inspection; the next one is deleted instead.
@@ -20,6 +23,8 @@ const MAX_SET_ASIDE: u32 = 3;
 const DROPPED_SUFFIX: &str = ".dropped";
 /// The folder of a day that is being made.
 const NEW_SUFFIX: &str = ".new";
+/// The folder of a day that is complete on disk and about to replace another.
+const REPLACEMENT_SUFFIX: &str = ".replacement";
 
 /// How the index is kept.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +60,16 @@ pub struct Rebuilt {
     pub chunks: u64,
 }
 
+/// The result of [`Index::verify`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Verification {
+    /// The size of the file, if it is intact.
+    pub bytes: u64,
+    /// Whether the day was damaged. It has been set aside and must be rebuilt.
+    pub is_damaged: bool,
+}
+
 /// The index of a node. Dropping it closes all days, also for those who still hold one.
 #[derive(Debug)]
 pub struct Index {
@@ -62,6 +77,9 @@ pub struct Index {
     options: IndexOptions,
     open: Mutex<BTreeMap<Day, Arc<DayIndex>>>,
     set_aside: Mutex<Vec<SetAside>>,
+    damaged: AtomicU64,
+    without_tombstones: Mutex<BTreeSet<Day>>,
+    pool: Arc<Pool>,
     is_unsure: AtomicBool,
     search: Search,
 }
@@ -71,16 +89,41 @@ impl Index {
     /// removes days that were not made whole. Opens no day.
     pub fn open(root: &Path, options: IndexOptions) -> Result<Self, IndexError> {
         durable::create_dir_all(root).map_err(|error| IndexError::io("create", root, error))?;
-        let (open, set_aside, is_unsure) = Default::default();
-        let search = Search::open(root);
-        let index = Index { root: root.to_owned(), options, open, set_aside, is_unsure, search };
-        index.judge(env::network_fuse(root))?;
+        let index = Index {
+            root: root.to_owned(),
+            options,
+            open: Mutex::default(),
+            set_aside: Mutex::default(),
+            damaged: AtomicU64::default(),
+            without_tombstones: Mutex::default(),
+            pool: Arc::default(),
+            is_unsure: AtomicBool::default(),
+            search: Search::open(root),
+        };
+        index.judge(file_system::network_fuse(root))?;
         for name in index.names()? {
             if [DROPPED_SUFFIX, NEW_SUFFIX].iter().any(|suffix| name.ends_with(suffix)) {
                 index.remove(&root.join(name))?;
+            } else if let Some(day) = name.strip_suffix(REPLACEMENT_SUFFIX).and_then(|day| day.parse().ok()) {
+                index.finish_replacement(day)?;
             }
         }
         Ok(index)
+    }
+
+    /// Keeps the lock files of days in `/dev/shm` if possible, so that reading a day writes nothing to the disk.
+    #[must_use]
+    pub fn with_locks_in_memory(self, enabled: bool) -> Self {
+        self.pool.locks_in_memory.store(enabled, Ordering::Relaxed);
+        self
+    }
+
+    /// Injects a bug for the simulator to find: checksums are not compared.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_checksums_skipped(self, skipped: bool) -> Self {
+        self.pool.skips_checksums.store(skipped, Ordering::Relaxed);
+        self
     }
 
     /// Refuses to begin on a network file system behind FUSE. An index that is there already, since earlier releases let it
@@ -97,9 +140,13 @@ impl Index {
 
     /// The days that exist, ascending.
     pub fn days(&self) -> Result<Vec<Day>, IndexError> {
-        let mut days: Vec<Day> = self.names()?.iter().filter_map(|name| name.parse().ok()).collect();
-        days.sort_unstable();
-        Ok(days)
+        // With the lock held no day is between two renames. A day whose folder was deleted by hand is still listed, so that
+        // it is rebuilt instead of being left out of results.
+        let open = self.lock();
+        let names = self.names()?;
+        let stored = names.iter().filter_map(|name| name.trim_end_matches(REPLACEMENT_SUFFIX).parse().ok());
+        let days: BTreeSet<Day> = stored.chain(open.keys().copied()).collect();
+        Ok(days.into_iter().collect())
     }
 
     /// Whether days may be missing altogether: nobody could tell yet what is stored.
@@ -141,16 +188,18 @@ impl Index {
 
     /// A day, if it exists. A corrupt one is set aside and an empty, incomplete one takes its place.
     pub fn day(&self, day: Day) -> Result<Option<Arc<DayIndex>>, IndexError> {
+        self.verify_if_changed(day)?;
         let mut open = self.lock();
         match open.get(&day) {
             Some(found) => Ok(Some(found.clone())),
-            None if !self.path(day).is_dir() => Ok(None),
+            None if !self.path(day).is_dir() && !self.replacement(day).is_dir() => Ok(None),
             None => self.open_day(&mut open, day).map(Some),
         }
     }
 
     /// A day, created if need be. A corrupt one is set aside and an empty, incomplete one takes its place.
     pub fn day_or_create(&self, day: Day) -> Result<Arc<DayIndex>, IndexError> {
+        self.verify_if_changed(day)?;
         let mut open = self.lock();
         match open.get(&day) {
             Some(found) => Ok(found.clone()),
@@ -158,27 +207,92 @@ impl Index {
         }
     }
 
+    /// Reads a day from the disk again and verifies it, whether it is open or not. Its transactions wait meanwhile.
+    /// A corrupt day is set aside and an empty, incomplete one takes its place.
+    ///
+    /// # Errors
+    /// The day cannot be opened or replaced.
+    pub fn verify(&self, day: Day) -> Result<Verification, IndexError> {
+        let reports = || {
+            let set_aside = self.set_aside.lock().unwrap_or_else(PoisonError::into_inner);
+            set_aside.iter().filter(|report| report.day == day).count()
+        };
+        let before = reports();
+        let Some(index) = self.day(day)? else { return Ok(Verification::default()) };
+        match index.env.verify() {
+            Ok(bytes) => Ok(Verification { bytes, is_damaged: reports() > before }),
+            Err(IndexError::Closed) => Ok(Verification::default()),
+            Err(IndexError::Corrupt { .. }) => {
+                self.verify_if_changed(day).map(|()| Verification { bytes: 0, is_damaged: true })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Advances the index's clock; to be called every ten seconds. Closes the files of days that have been idle for twelve
+    /// calls, and retries failed writes of tombstone copies.
+    pub fn tick(&self) {
+        self.pool.tick();
+        let days: Vec<_> = self.lock().values().cloned().collect();
+        days.iter().for_each(|day| day.env.retry_copy());
+    }
+
+    /// How often the files of a day were opened.
+    pub fn opens(&self) -> u64 {
+        self.pool.opens.load(Ordering::Relaxed)
+    }
+
+    /// How many corrupt days were set aside.
+    pub fn damaged_days(&self) -> u64 {
+        self.damaged.load(Ordering::Relaxed)
+    }
+
+    /// The days that were replaced since the index was opened and whose copy of the tombstones was unreadable too.
+    /// Their rebuild may index packs that had been replaced or deleted.
+    pub fn days_without_tombstones(&self) -> BTreeSet<Day> {
+        self.without_tombstones().clone()
+    }
+
+    /// Marks the present moment, for [`Self::completed_since`].
+    pub fn moment(&self) -> u64 {
+        self.pool.next_number()
+    }
+
+    /// The days whose rebuild was completed after a moment. A read that began before it may have missed packs.
+    pub fn completed_since(&self, moment: u64) -> Vec<Day> {
+        let open = self.lock();
+        let completed = open.values().filter(|day| day.completed_at.load(Ordering::SeqCst) > moment);
+        completed.map(|day| day.day()).collect()
+    }
+
+    /// Replaces a day with an empty, incomplete one that keeps its tombstones. Rebuild it afterwards.
+    ///
+    /// # Errors
+    /// The new day cannot be written; the old one stays.
+    pub fn clear_day(&self, day: Day) -> Result<(), IndexError> {
+        // Opening the day also brings the copy of its tombstones up to date.
+        self.day_or_create(day)?;
+        let mut open = self.lock();
+        close(&mut open, day);
+        self.replace(day, None)?;
+        self.open_day(&mut open, day).map(drop)
+    }
+
     /// Closes a day and deletes its folder. Returns whether it existed.
     pub fn drop_day(&self, day: Day) -> Result<bool, IndexError> {
         let mut open = self.lock();
         close(&mut open, day);
-        let (path, doomed) = (self.path(day), self.root.join(format!("{day}{DROPPED_SUFFIX}")));
-        if doomed.is_dir() {
-            self.remove(&doomed)?; // A drop before this one did not get to its end.
+        self.without_tombstones().remove(&day);
+        self.finish_replacement(day)?;
+        if !self.path(day).exists() {
+            return Ok(false);
         }
-        match fs::rename(&path, &doomed) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-            renamed => renamed.map_err(|error| IndexError::io("rename", &path, error))?,
-        }
-        self.remove(&doomed).map(|()| true)
+        self.discard(day).map(|()| true)
     }
 
     /// Moves a day out of the way that turned out to be corrupt while in use.
     pub fn set_aside(&self, day: Day, reason: String) -> Result<(), IndexError> {
-        let mut open = self.lock();
-        close(&mut open, day);
-        self.replace(day, reason)?;
-        self.open_day(&mut open, day).map(drop)
+        self.replace_corrupt(&mut self.lock(), day, reason)
     }
 
     /// The days set aside since the last call: rebuild each.
@@ -196,9 +310,8 @@ impl Index {
         day: Day,
         packs: impl IntoIterator<Item = Result<NewPack, E>>,
     ) -> Result<Rebuilt, E> {
-        self.drop_day(day)?;
+        self.clear_day(day)?;
         let index = self.day_or_create(day)?;
-        index.set_incomplete(true)?;
         let mut rebuilt = Rebuilt::default();
         for pack in packs {
             let pack = pack?;
@@ -210,16 +323,53 @@ impl Index {
         Ok(rebuilt)
     }
 
+    /// Replaces a day that is known to be damaged, or that fails verification after something else wrote to its file.
+    fn verify_if_changed(&self, day: Day) -> Result<(), IndexError> {
+        let Some(index) = self.lock().get(&day).cloned() else { return Ok(()) };
+        match index.env.verify_if_changed() {
+            Err(error @ IndexError::Corrupt { .. }) => {
+                let mut open = self.lock();
+                match open.get(&day).is_some_and(|current| Arc::ptr_eq(current, &index)) {
+                    true => self.replace_corrupt(&mut open, day, error.to_string()),
+                    false => Ok(()), // Another thread was here first.
+                }
+            }
+            Err(IndexError::Closed) => Ok(()),
+            verified => verified,
+        }
+    }
+
+    fn replace_corrupt(
+        &self,
+        open: &mut BTreeMap<Day, Arc<DayIndex>>,
+        day: Day,
+        reason: String,
+    ) -> Result<(), IndexError> {
+        // The handle stays until the day is replaced, so that after a failure the next call tries again.
+        if let Some(index) = open.get(&day) {
+            index.env.note_damage(IndexError::Corrupt { what: "index file", reason: reason.clone() });
+            index.close();
+        }
+        self.replace(day, Some(reason))?;
+        open.remove(&day);
+        self.open_day(open, day).map(drop)
+    }
+
     fn open_day(
         &self,
         open: &mut BTreeMap<Day, Arc<DayIndex>>,
         day: Day,
     ) -> Result<Arc<DayIndex>, IndexError> {
         let path = self.path(day);
-        let index = match self.open_or_make(day, &path) {
+        self.finish_replacement(day)?;
+        if !path.is_dir() {
+            self.rename(&self.make(day, None)?, &path)?;
+        }
+        let open_it = || DayIndex::open(day, &path, self.options.map_bytes, self.pool.clone());
+        let index = match open_it() {
             Err(error @ IndexError::Corrupt { .. }) => {
-                self.replace(day, error.to_string())?;
-                DayIndex::open(day, &path, self.options.map_bytes)?
+                self.replace(day, Some(error.to_string()))?;
+                open_it()?
             }
             opened => opened?,
         };
@@ -232,47 +382,84 @@ impl Index {
         Ok(index)
     }
 
-    fn open_or_make(&self, day: Day, path: &Path) -> Result<DayIndex, IndexError> {
-        if !path.is_dir() {
-            let new = self.make(day, false)?;
-            fs::rename(&new, path).map_err(|error| IndexError::io("rename", &new, error))?;
-        }
-        DayIndex::open(day, path, self.options.map_bytes)
-    }
-
     /// A new day is made under another name: one that a full disk or a crash left short is never taken for a day.
-    fn make(&self, day: Day, is_incomplete: bool) -> Result<PathBuf, IndexError> {
+    /// If it replaces a day, it gets that day's tombstones and is marked as incomplete.
+    fn make(&self, day: Day, tombstones: Option<&tombstones::Entries>) -> Result<PathBuf, IndexError> {
         let new = self.root.join(format!("{day}{NEW_SUFFIX}"));
         if new.is_dir() {
             self.remove(&new)?; // It was not made whole.
         }
-        let index = DayIndex::open(day, &new, self.options.map_bytes)?;
-        if is_incomplete {
-            index.set_incomplete(true)?;
+        Env::create(&new, self.options.map_bytes)?;
+        let index = DayIndex::open(day, &new, self.options.map_bytes, Arc::default())?;
+        if let Some(entries) = tombstones {
+            index.env.write(|tables, txn| {
+                entries.iter().try_for_each(|(key, value)| tables.meta.put(txn, key, value))?;
+                Ok(tables.meta.put(txn, super::day::INCOMPLETE_KEY, &[])?)
+            })?;
         }
         index.close();
         self.sync(&new)?;
         Ok(new)
     }
 
-    /// Puts an empty, incomplete day in the place of a corrupt one. Where there is no room for it the corrupt one stays, and
-    /// is told of again: a day that is not there would be missing from answers without a word.
-    fn replace(&self, day: Day, reason: String) -> Result<(), IndexError> {
-        let new = self.make(day, true)?;
-        self.move_aside(day, reason)?;
-        fs::rename(&new, self.path(day)).map_err(|error| IndexError::io("rename", &new, error))
+    /// Puts an empty, incomplete day with the same tombstones in the place of a closed one, which is set aside if `damage`
+    /// is given. Where there is no room for it the old one stays, and is reported again: a day that is not there would
+    /// be missing from results without a warning.
+    fn replace(&self, day: Day, damage: Option<String>) -> Result<(), IndexError> {
+        self.finish_replacement(day)?;
+        let (path, replacement) = (self.path(day), self.replacement(day));
+        let tombstones = tombstones::load(&path)?;
+        let has_tombstones = tombstones.is_some();
+        self.rename(&self.make(day, Some(&tombstones.unwrap_or_default()))?, &replacement)?;
+        self.sync(&self.root)?;
+        match damage {
+            Some(reason) => self.move_aside(day, reason)?,
+            None => self.discard(day)?,
+        }
+        if !has_tombstones {
+            self.without_tombstones().insert(day);
+        }
+        self.rename(&replacement, &path)
+    }
+
+    /// Completes a replacement that was interrupted after the old day was moved, and abandons any other.
+    fn finish_replacement(&self, day: Day) -> Result<(), IndexError> {
+        let (path, replacement) = (self.path(day), self.replacement(day));
+        if !replacement.is_dir() {
+            return Ok(());
+        }
+        if !path.is_dir() {
+            return self.rename(&replacement, &path);
+        }
+        // Renamed first, so that half of it is never taken for a replacement.
+        let abandoned = self.root.join(format!("{day}{NEW_SUFFIX}"));
+        if abandoned.is_dir() {
+            self.remove(&abandoned)?;
+        }
+        self.rename(&replacement, &abandoned)?;
+        self.remove(&abandoned)
+    }
+
+    /// Deletes the folder of a day, under another name so that a crash leaves no part of it behind as a day.
+    fn discard(&self, day: Day) -> Result<(), IndexError> {
+        let doomed = self.root.join(format!("{day}{DROPPED_SUFFIX}"));
+        if doomed.is_dir() {
+            self.remove(&doomed)?; // A drop before this one did not get to its end.
+        }
+        self.rename(&self.path(day), &doomed)?;
+        self.remove(&doomed)
     }
 
     fn move_aside(&self, day: Day, reason: String) -> Result<(), IndexError> {
         let path = self.path(day);
         let places = (1..=MAX_SET_ASIDE).map(|n| self.root.join(format!("{day}.corrupt-{n}")));
-        let moved_to = places.into_iter().find(|place| !place.exists());
+        let moved_to = places.into_iter().find(|place| !place.exists()).filter(|_| path.exists());
         match &moved_to {
-            Some(place) => {
-                fs::rename(&path, place).map_err(|error| IndexError::io("rename", &path, error))?
-            }
-            None => self.remove(&path)?,
+            Some(place) => self.rename(&path, place)?,
+            None if path.exists() => self.discard(day)?,
+            None => {}
         }
+        self.damaged.fetch_add(1, Ordering::Relaxed);
         tracing::error!(%day, %reason, ?moved_to, "a day of the index is corrupt and was set aside");
         let mut list = self.set_aside.lock().unwrap_or_else(PoisonError::into_inner);
         list.push(SetAside { day, moved_to, reason });
@@ -288,6 +475,18 @@ impl Index {
 
     fn remove(&self, path: &Path) -> Result<(), IndexError> {
         fs::remove_dir_all(path).map_err(|error| IndexError::io("delete", path, error))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> Result<(), IndexError> {
+        fs::rename(from, to).map_err(|error| IndexError::io("rename", from, error))
+    }
+
+    fn replacement(&self, day: Day) -> PathBuf {
+        self.root.join(format!("{day}{REPLACEMENT_SUFFIX}"))
+    }
+
+    fn without_tombstones(&self) -> MutexGuard<'_, BTreeSet<Day>> {
+        self.without_tombstones.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn sync(&self, path: &Path) -> Result<(), IndexError> {

@@ -1,60 +1,79 @@
-//! One LMDB environment: opening it where that is safe, growing it, and closing it while others may still
+//! One LMDB environment: verifying and mapping it on demand, growing it, and closing it while others may still
 //! hold on to it.
 //!
 //! Commits are durable (LMDB's default: data pages synced, then the meta page). `MDB_WRITEMAP` is not used: a
 //! stray store through the map could then damage the file, and simulated power losses could not see the writes.
+//!
+//! The file is verified before it is mapped, and again before a transaction if anything else has written to it. Once damage
+//! is found, every call fails with [`IndexError::Corrupt`], and [`Index`](super::Index) replaces the day.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{PoisonError, RwLock};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
 
-use heed::types::Bytes;
-use heed::{CommitOrAbort, Database, DatabaseFlags, EnvOpenOptions, RoTxn, RwTxn, WithoutTls};
+use heed::{EnvOpenOptions, RoTxn, WithoutTls};
 
-use super::{IndexError, lock_file, verify};
+use super::checksum::Checksum;
+use super::file_system::refuse_network_file_system;
+use super::pool::{Mapped, Pool};
+use super::table::{TABLES, Tables, WriteTxn};
+use super::verify::{self, Checks};
+use super::{IndexError, consistency, lock_file, tombstones};
 
-/// A table: keys and values are bytes, laid out by `keys` and `codec`.
-pub(super) type Table = Database<'static, Bytes, Bytes>;
-
+/// LMDB's file in the folder of a day.
+pub(super) const DATA_FILE: &str = "data.mdb";
 /// Reads at one time in one environment; each takes a slot of 64 bytes in its lock file.
 const MAX_READERS: u32 = 1024;
 /// A map is doubled when it is full, up to here. No day's index comes near: 100,000 streams take some 100 MB.
 const MAX_MAP_BYTES: usize = 64 << 30;
-
-/// The tables of a day.
-#[derive(Clone, Copy)]
-pub(super) struct Tables {
-    pub(super) meta: Table,
-    pub(super) streams: Table,
-    pub(super) postings: Table,
-    pub(super) chunks: Table,
-    pub(super) packs: Table,
-    pub(super) contents: Table,
-    pub(super) flushed: Table,
-    pub(super) covers: Table,
-}
-
-/// Names on disk, and whether a key has many values, all of one length.
-const TABLES: [(&str, bool); 8] = [
-    ("meta", false),
-    ("streams", false),
-    ("postings", true),
-    ("chunks", false),
-    ("packs", false),
-    ("contents", true),
-    ("flushed", false),
-    ("covers", false),
-];
+/// A file up to this size is verified every time it is mapped, which takes about a millisecond.
+const ALWAYS_VERIFIED_BYTES: u64 = 1 << 20;
+/// A larger file that is unchanged is mapped again without verification for this many ticks of the pool. Otherwise a query
+/// over more days than the pool holds would read each file several times.
+const TRUSTED_TICKS: u64 = 360;
 
 /// An environment that can be closed under its users: they then get [`IndexError::Closed`].
 pub(super) struct Env {
     path: PathBuf,
+    data_path: PathBuf,
     map_bytes: usize,
-    /// Held shared by every transaction, alone to grow the map, to open it anew or to close: LMDB allows none of them while
-    /// a transaction runs. None once it is closed, or while it cannot be opened anew.
+    pool: Arc<Pool>,
+    me: Weak<Env>,
+    /// Held shared by every transaction, and exclusively to map, grow or unmap the file: LMDB allows none of them while
+    /// a transaction runs. `None` while the file is not mapped.
     gate: RwLock<Option<Open>>,
-    is_closed: AtomicBool,
+    /// Held from the start of a write transaction until `state` and the copy of the tombstones describe its result.
+    writer: Mutex<()>,
+    state: Mutex<State>,
+    revision: AtomicU64,
+}
+
+#[derive(Default)]
+struct State {
+    is_closed: bool,
+    /// What is damaged, and how.
+    damage: Option<(&'static str, String)>,
+    /// The result of the last verification or commit.
+    checksum: Checksum,
+    /// The file as this process last verified or wrote it. `None` forces a verification.
+    stamp: Option<Stamp>,
+    /// The tick of the last verification.
+    verified_at: Option<u64>,
+    is_writing: bool,
+    /// Set by a failed commit, which may leave its trees in the older meta page, until a commit succeeds.
+    commit_failed: bool,
+    /// Set while the copy of the tombstones is out of date.
+    copy_is_stale: bool,
+    last_use: (u64, u64),
+}
+
+/// The attributes of a file that every write changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Stamp {
+    inode: u64,
+    bytes: u64,
+    times: [i64; 4],
 }
 
 struct Open {
@@ -63,10 +82,36 @@ struct Open {
 }
 
 impl Env {
-    /// Opens or creates the environment in a directory.
-    pub(super) fn open(path: &Path, map_bytes: usize) -> Result<Self, IndexError> {
-        let gate = RwLock::new(Some(Open::at(path, map_bytes)?));
-        Ok(Env { path: path.to_owned(), map_bytes, gate, is_closed: AtomicBool::new(false) })
+    /// Opens or creates an environment that belongs to no index.
+    #[cfg(test)]
+    pub(super) fn open(path: &Path, map_bytes: usize) -> Result<Arc<Self>, IndexError> {
+        if !path.join(DATA_FILE).exists() {
+            Env::create(path, map_bytes)?;
+        }
+        Env::open_in(Arc::default(), path, map_bytes)
+    }
+
+    /// Creates a directory with an empty environment.
+    pub(super) fn create(path: &Path, map_bytes: usize) -> Result<(), IndexError> {
+        std::fs::create_dir_all(path).map_err(|error| IndexError::io("create", path, error))?;
+        Open::at(path, map_bytes, false).map(drop)
+    }
+
+    /// Verifies and opens the environment in a directory.
+    pub(super) fn open_in(pool: Arc<Pool>, path: &Path, map_bytes: usize) -> Result<Arc<Self>, IndexError> {
+        let env = Arc::new_cyclic(|me| Env {
+            path: path.to_owned(),
+            data_path: path.join(DATA_FILE),
+            map_bytes,
+            revision: AtomicU64::new(pool.next_number()),
+            pool,
+            me: me.clone(),
+            gate: RwLock::default(),
+            writer: Mutex::default(),
+            state: Mutex::default(),
+        });
+        env.reload()?;
+        Ok(env)
     }
 
     /// Runs a function on one snapshot. It must not start another transaction on the same environment: a
@@ -75,74 +120,227 @@ impl Env {
         &self,
         read: impl FnOnce(&Tables, &RoTxn<'_>) -> Result<R, IndexError>,
     ) -> Result<R, IndexError> {
-        let gate = self.gate.read().unwrap_or_else(PoisonError::into_inner);
-        if let Some(open) = gate.as_ref() {
+        loop {
+            let gate = self.enter()?;
+            let Some(open) = gate.as_ref() else { continue };
             let begun = open.env.read_txn();
-            if !is_stuck(&begun) {
-                let txn = begun?;
-                return read(&open.tables, &txn);
+            if is_stuck(&begun) {
+                self.on_stuck();
+                continue;
             }
+            let txn = begun?;
+            return read(&open.tables, &txn).map_err(|error| self.note_damage(error));
         }
-        drop(gate);
-        self.open_anew()?;
-        self.read(read)
     }
 
     /// Runs a function in one write transaction, which an error undoes. When the map is full, the function
     /// runs again in a larger one.
     pub(super) fn write<R>(
         &self,
-        mut write: impl FnMut(&Tables, &mut RwTxn<'_>) -> Result<R, IndexError>,
+        mut write: impl FnMut(&Tables, &mut WriteTxn<'_>) -> Result<R, IndexError>,
     ) -> Result<R, IndexError> {
         loop {
-            let gate = self.gate.read().unwrap_or_else(PoisonError::into_inner);
-            let begun = gate.as_ref().map(|open| (open, open.env.write_txn()));
-            let Some((open, begun)) = begun.filter(|(_, begun)| !is_stuck(begun)) else {
-                drop(gate);
-                self.open_anew()?;
-                continue;
-            };
-            let mut txn = begun?;
-            let written = write(&open.tables, &mut txn);
-            let full_at = match written.and_then(|done| txn.commit().map(|()| done).map_err(IndexError::from))
-            {
-                Err(IndexError::MapFull { .. }) => open.env.info().map_size,
-                done => return done,
-            };
-            drop(gate);
-            self.grow(full_at)?;
+            let gate = self.enter()?;
+            let Some(open) = gate.as_ref() else { continue };
+            match self.transact(open, &mut write) {
+                Err(IndexError::Lmdb(heed::Error::Mdb(heed::MdbError::Panic))) => self.on_stuck(),
+                Err(IndexError::MapFull { .. }) => {
+                    let full_at = open.env.info().map_size;
+                    drop(gate);
+                    self.grow(full_at)?;
+                }
+                done => return done.map_err(|error| self.note_damage(error)),
+            }
+        }
+    }
+
+    /// A number that changes with every commit.
+    pub(super) fn revision(&self) -> u64 {
+        self.revision.load(Ordering::SeqCst)
+    }
+
+    /// Fails if the environment is closed or known to be damaged.
+    pub(super) fn ensure_usable(&self) -> Result<(), IndexError> {
+        self.state().ensure_usable()
+    }
+
+    /// Verifies the file if anything else has written to it. Does not map a file that is unchanged.
+    pub(super) fn verify_if_changed(&self) -> Result<(), IndexError> {
+        if self.is_unchanged()? { Ok(()) } else { self.reload() }
+    }
+
+    /// Reads the file from the disk again and verifies it. Returns its size.
+    pub(super) fn verify(&self) -> Result<u64, IndexError> {
+        let mut gate = self.exclusive();
+        self.ensure_usable()?;
+        *gate = None;
+        self.state().stamp = None;
+        // The page cache would hide damage on the disk. If it cannot be dropped, the cached pages are verified.
+        if let Ok(file) = std::fs::File::open(&self.data_path) {
+            let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+        }
+        *gate = Some(self.load().map_err(|error| self.note_damage(error))?);
+        Ok(self.state().stamp.map_or(0, |stamp| stamp.bytes))
+    }
+
+    /// Writes the copy of the tombstones if an earlier attempt failed.
+    pub(super) fn retry_copy(&self) {
+        if self.state().copy_is_stale
+            && let Ok(gate) = self.enter()
+            && let Some(open) = gate.as_ref()
+        {
+            let _writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+            self.copy_tombstones(open);
         }
     }
 
     /// Closes the environment once running transactions are done; later ones are refused.
     pub(super) fn close(&self) {
-        let mut gate = self.gate.write().unwrap_or_else(PoisonError::into_inner);
-        self.is_closed.store(true, Ordering::Relaxed);
-        gate.take();
+        let mut gate = self.exclusive();
+        self.state().is_closed = true;
+        *gate = None;
     }
 
-    /// After the write of a meta page has failed, as on a full disk, LMDB refuses everything until the environment is opened
-    /// anew. The file is as the last commit left it.
-    fn open_anew(&self) -> Result<(), IndexError> {
-        let mut gate = self.gate.write().unwrap_or_else(PoisonError::into_inner);
-        if self.is_closed.load(Ordering::Relaxed) {
-            return Err(IndexError::Closed);
+    /// Marks the environment as damaged if that is what the error says. Returns the error.
+    pub(super) fn note_damage(&self, error: IndexError) -> IndexError {
+        if let IndexError::Corrupt { what, reason } = &error {
+            self.state().damage.get_or_insert_with(|| (*what, reason.clone()));
         }
-        if gate.as_ref().is_some_and(|open| !is_stuck(&open.env.read_txn())) {
-            return Ok(()); // Another was here first.
+        error
+    }
+
+    /// Returns the gate, held shared, once the file is verified and mapped.
+    fn enter(&self) -> Result<RwLockReadGuard<'_, Option<Open>>, IndexError> {
+        loop {
+            let gate = self.gate.read().unwrap_or_else(PoisonError::into_inner);
+            if self.is_unchanged()? && gate.is_some() {
+                self.touch();
+                return Ok(gate);
+            }
+            drop(gate);
+            self.reload()?;
         }
-        tracing::warn!(path = %self.path.display(), "a write to the index failed; it is opened anew");
-        gate.take();
-        *gate = Some(Open::at(&self.path, self.map_bytes)?);
+    }
+
+    fn is_unchanged(&self) -> Result<bool, IndexError> {
+        let state = self.state();
+        state.ensure_usable()?;
+        Ok(state.is_writing || state.stamp.is_some() && state.stamp == Stamp::of(&self.data_path))
+    }
+
+    fn reload(&self) -> Result<(), IndexError> {
+        let mut gate = self.exclusive();
+        if self.is_unchanged()? && gate.is_some() {
+            return Ok(()); // Another thread was here first.
+        }
+        *gate = None;
+        *gate = Some(self.load().map_err(|error| self.note_damage(error))?);
         Ok(())
     }
 
-    fn grow(&self, full_at: usize) -> Result<(), IndexError> {
-        let gate = self.gate.write().unwrap_or_else(PoisonError::into_inner);
-        let open = gate.as_ref().ok_or(IndexError::Closed)?;
-        if open.env.info().map_size > full_at {
-            return Ok(()); // Another writer was here first.
+    /// Verifies and maps the file. The caller holds the gate exclusively.
+    fn load(&self) -> Result<Open, IndexError> {
+        let (stamp, now) = (Stamp::of(&self.data_path), self.pool.ticks());
+        let (is_trusted, known, commit_failed) = {
+            let state = self.state();
+            let is_recent = state.verified_at.is_some_and(|at| now < at + TRUSTED_TICKS);
+            let is_large = stamp.is_some_and(|stamp| stamp.bytes > ALWAYS_VERIFIED_BYTES);
+            let is_trusted = is_recent && is_large && stamp == state.stamp && !state.commit_failed;
+            (is_trusted, state.checksum, state.commit_failed)
+        };
+        if is_trusted {
+            return self.map();
         }
+        let checks = Checks {
+            checksum: !self.pool.skips_checksums.load(Ordering::Relaxed),
+            older_meta_page: !commit_failed,
+            known,
+        };
+        let verified = verify::verify(&self.data_path, checks)?;
+        let mut open = self.map()?;
+        if !verified.has_checksum {
+            let txn = open.env.read_txn()?;
+            consistency::check(&open.tables, &txn)?;
+        }
+        if verified.checksum != known {
+            self.revision.store(self.pool.next_number(), Ordering::SeqCst);
+        }
+        {
+            let mut state = self.state();
+            (state.checksum, state.stamp, state.verified_at) = (verified.checksum, stamp, Some(now));
+        }
+        // A new file gets its checksum with its first entry.
+        if !verified.has_checksum && verified.checksum.sum != 0 || commit_failed {
+            let store = |_: &Tables, txn: &mut WriteTxn<'_>| {
+                txn.store_checksum();
+                Ok(())
+            };
+            // The day must stay readable on a full disk. The next commit stores the checksum.
+            if let Err(error) = self.transact(&open, store) {
+                tracing::debug!(path = %self.path.display(), %error, "failed to store the index checksum");
+                drop(open);
+                open = self.map()?;
+            }
+        }
+        self.copy_tombstones(&open);
+        Ok(open)
+    }
+
+    fn map(&self) -> Result<Open, IndexError> {
+        self.touch();
+        self.pool.admit(self.me.clone());
+        Open::at(&self.path, self.map_bytes, self.pool.locks_in_memory.load(Ordering::Relaxed))
+    }
+
+    fn transact<R>(
+        &self,
+        open: &Open,
+        write: impl FnOnce(&Tables, &mut WriteTxn<'_>) -> Result<R, IndexError>,
+    ) -> Result<R, IndexError> {
+        let _writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut txn = WriteTxn::new(open.env.write_txn()?, self.state().checksum.sum);
+        self.state().is_writing = true;
+        let written = write(&open.tables, &mut txn);
+        let reaches_commit = written.is_ok();
+        let committed = written.and_then(|done| Ok((done, txn.commit(&open.tables)?)));
+        let mut state = self.state();
+        (state.is_writing, state.stamp) = (false, Stamp::of(&self.data_path));
+        state.commit_failed |= reaches_commit && committed.is_err();
+        let (done, commit) = committed?;
+        if let Some(commit) = commit {
+            (state.checksum, state.commit_failed) = (commit.checksum, false);
+            drop(state);
+            self.revision.store(self.pool.next_number(), Ordering::SeqCst);
+            if commit.changes_tombstones {
+                self.copy_tombstones(open);
+            }
+        }
+        Ok(done)
+    }
+
+    /// A failure does not fail the transaction, which is durable already; [`Self::retry_copy`] tries again.
+    fn copy_tombstones(&self, open: &Open) {
+        let txn = open.env.read_txn().map_err(IndexError::from);
+        let saved = txn.and_then(|txn| tombstones::save(&self.path, &open.tables.meta, &txn));
+        let was_stale = std::mem::replace(&mut self.state().copy_is_stale, saved.is_err());
+        if let Some(error) = saved.err().filter(|_| !was_stale) {
+            let path = self.path.display();
+            tracing::warn!(%path, %error, "failed to write the second copy of the index's tombstones; retrying");
+        }
+    }
+
+    /// After the write of a meta page has failed, as on a full disk, LMDB refuses everything until the environment is
+    /// reopened. The file is as the last commit left it.
+    fn on_stuck(&self) {
+        tracing::warn!(path = %self.path.display(), "a write to the index failed; it is opened anew");
+        self.state().stamp = None;
+    }
+
+    fn grow(&self, full_at: usize) -> Result<(), IndexError> {
+        let gate = self.exclusive();
+        let Some(open) = gate.as_ref().filter(|open| open.env.info().map_size <= full_at) else {
+            return Ok(()); // Another writer was here first, or the file was unmapped.
+        };
         if full_at >= MAX_MAP_BYTES {
             return Err(IndexError::MapFull { limit: MAX_MAP_BYTES });
         }
@@ -150,111 +348,67 @@ impl Env {
         // SAFETY: every transaction holds the gate shared, and this thread holds it alone.
         Ok(unsafe { open.env.resize(full_at * 2) }?)
     }
+
+    fn touch(&self) {
+        self.state().last_use = (self.pool.next_number(), self.pool.ticks());
+    }
+
+    fn exclusive(&self) -> RwLockWriteGuard<'_, Option<Open>> {
+        self.gate.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Mapped for Env {
+    fn last_use(&self) -> (u64, u64) {
+        self.state().last_use
+    }
+
+    fn try_unmap(&self) -> bool {
+        self.gate.try_write().map(|mut gate| *gate = None).is_ok()
+    }
+}
+
+impl State {
+    fn ensure_usable(&self) -> Result<(), IndexError> {
+        match &self.damage {
+            Some((what, reason)) => Err(IndexError::Corrupt { what, reason: reason.clone() }),
+            None if self.is_closed => Err(IndexError::Closed),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Stamp {
+    fn of(path: &Path) -> Option<Self> {
+        let file = std::fs::metadata(path).ok()?;
+        let times = [file.mtime(), file.mtime_nsec(), file.ctime(), file.ctime_nsec()];
+        Some(Stamp { inode: file.ino(), bytes: file.len(), times })
+    }
 }
 
 impl Open {
-    fn at(path: &Path, map_bytes: usize) -> Result<Self, IndexError> {
-        std::fs::create_dir_all(path).map_err(|error| IndexError::io("create", path, error))?;
+    fn at(path: &Path, map_bytes: usize, lock_in_memory: bool) -> Result<Self, IndexError> {
         refuse_network_file_system(path)?;
-        verify::verify(&path.join("data.mdb"))?;
-        let place = lock_file::prepare(path).map_err(|error| IndexError::io("prepare", path, error))?;
+        let place = lock_file::prepare(path, lock_in_memory);
+        let place = place.map_err(|error| IndexError::io("prepare", path, error))?;
         let mut options = EnvOpenOptions::new().read_txn_without_tls();
-        options.map_size(map_bytes.next_multiple_of(page_bytes())).max_dbs(TABLES.len() as u32);
-        options.max_readers(MAX_READERS);
+        options.map_size(map_bytes.next_multiple_of(rustix::param::page_size()));
+        options.max_dbs(TABLES.len() as u32).max_readers(MAX_READERS);
         // SAFETY: the file lies on a local file system, its lock file is left to LMDB once it is open, no unsafe flags
         // are set, and nothing but this process writes to the directory.
         let env = unsafe { options.open(place.path()) }?;
-        let tables = create_tables(&env)?;
+        let tables = Tables::open(&env)?;
         Ok(Open { env, tables })
     }
 }
 
-/// Whether LMDB refuses to begin a transaction until the environment is opened anew.
+/// Whether LMDB refuses to begin a transaction until the environment is reopened.
 fn is_stuck<T>(begun: &heed::Result<T>) -> bool {
     matches!(begun, Err(heed::Error::Mdb(heed::MdbError::Panic)))
-}
-
-fn create_tables(env: &heed::Env<WithoutTls>) -> Result<Tables, IndexError> {
-    let txn = env.write_txn()?;
-    let created = env.create_databases_and_commit(txn, |opener, txn| {
-        let mut tables = Vec::with_capacity(TABLES.len());
-        for (name, many) in TABLES {
-            let mut options = opener.database_options().types::<Bytes, Bytes>();
-            options.name(name);
-            if many {
-                options.flags(DatabaseFlags::DUP_SORT | DatabaseFlags::DUP_FIXED);
-            }
-            tables.push(options.create(txn)?);
-        }
-        let tables: [_; TABLES.len()] = tables.try_into().map_err(|_| heed::MdbError::Problem)?;
-        Ok::<_, heed::Error>(CommitOrAbort::<_, ()>::Commit(tables))
-    })?;
-    let CommitOrAbort::Commit(tables) = created else { unreachable!("the closure above always commits") };
-    let [meta, streams, postings, chunks, packs, contents, flushed, covers] = tables;
-    Ok(Tables { meta, streams, postings, chunks, packs, contents, flushed, covers })
-}
-
-fn page_bytes() -> usize {
-    rustix::param::page_size()
-}
-
-/// LMDB shares its file and locks through memory maps, which network file systems do not keep coherent.
-fn refuse_network_file_system(path: &Path) -> Result<(), IndexError> {
-    let stat = rustix::fs::statfs(path).map_err(|error| IndexError::io("examine", path, error.into()))?;
-    match network_file_system(stat.f_type as u64) {
-        None => Ok(()),
-        Some(name) => Err(IndexError::NetworkFileSystem { path: path.to_owned(), name }),
-    }
-}
-
-/// The name of a network file system by its magic number (`statfs(2)`, `linux/magic.h`).
-fn network_file_system(magic: u64) -> Option<&'static str> {
-    match magic & 0xFFFF_FFFF {
-        0x6969 => Some("nfs"),
-        0x517B => Some("smb"),
-        0xFF53_4D42 => Some("cifs"),
-        0xFE53_4D42 => Some("smb2"),
-        0x00C3_6400 => Some("ceph"),
-        0x0102_1997 => Some("9p"),
-        0x5346_414F | 0x6B41_4653 => Some("afs"),
-        0x7375_7245 => Some("coda"),
-        0x0BD0_0BD0 => Some("lustre"),
-        0x4750_4653 => Some("gpfs"),
-        _ => None,
-    }
-}
-
-/// Network file systems that run through FUSE, where the system's magic number is that of local ones.
-const NETWORK_FUSE: [&str; 14] = [
-    "sshfs",
-    "glusterfs",
-    "juicefs",
-    "ceph-fuse",
-    "mfs",
-    "lizardfs",
-    "s3fs",
-    "s3ql",
-    "goofys",
-    "gcsfuse",
-    "blobfuse2",
-    "rclone",
-    "seaweedfs",
-    "curlftpfs",
-];
-
-/// The network file system that a folder lies on, if it is one that runs through FUSE.
-pub fn network_fuse(folder: &Path) -> Option<&'static str> {
-    let device = std::fs::metadata(folder).ok()?.dev();
-    let device = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
-    network_fuse_of(&std::fs::read_to_string("/proc/self/mountinfo").ok()?, &device)
-}
-
-/// Finds a device in what `proc(5)` calls `mountinfo`: number, parent, device, …, `-`, type.
-fn network_fuse_of(mounts: &str, device: &str) -> Option<&'static str> {
-    let is_there = |line: &&str| line.split(' ').nth(2) == Some(device);
-    let (_, kind) = mounts.lines().find(is_there)?.split_once(" - fuse.")?;
-    let kind = kind.split(' ').next()?;
-    NETWORK_FUSE.into_iter().find(|known| *known == kind)
 }
 
 #[cfg(test)]
@@ -262,7 +416,7 @@ mod tests {
     use std::os::fd::{FromRawFd, IntoRawFd, OwnedFd, RawFd};
     use std::path::Path;
 
-    use super::{Env, network_file_system, network_fuse_of};
+    use super::Env;
     use crate::index::IndexError;
 
     const PAGE: usize = 4096;
@@ -349,6 +503,7 @@ mod tests {
         assert_eq!(count(&env), 1, "reads go on");
         put(b"after").unwrap();
         assert_eq!(count(&env), 2);
+        env.verify().unwrap();
     }
 
     #[test]
@@ -360,24 +515,5 @@ mod tests {
         assert!(matches!(env.read(|_, _| Ok(())), Err(IndexError::Closed)));
         assert!(matches!(env.write(|_, _| Ok(())), Err(IndexError::Closed)));
         Env::open(dir.path(), 1 << 20).map(|env| count(&env)).unwrap();
-    }
-
-    #[test]
-    fn network_file_systems_behind_fuse_are_known_by_their_type() {
-        let mounts = "22 1 0:20 / / rw - ext4 /dev/vda rw\n\
-                      41 22 0:50 / /mnt/a rw,nosuid shared:9 - fuse.sshfs host:/x rw\n\
-                      42 22 0:51 / /mnt/b rw - fuse.fuse-overlayfs none rw\n43 22 0:5";
-        let found = ["0:20", "0:50", "0:51", "0:5", "0:52"].map(|device| network_fuse_of(mounts, device));
-        assert_eq!(found, [None, Some("sshfs"), None, None, None]);
-    }
-
-    #[test]
-    fn network_file_systems_are_known_and_local_ones_pass() {
-        for (magic, name) in [(0x6969, "nfs"), (0xFE53_4D42, "smb2"), (0xFFFF_FFFF_FF53_4D42, "cifs")] {
-            assert_eq!(network_file_system(magic), Some(name));
-        }
-        for local in [0xEF53, 0x5846_5342, 0x9123_683E, 0x0102_1994] {
-            assert_eq!(network_file_system(local), None);
-        }
     }
 }

@@ -1,11 +1,11 @@
 //! Flush marks: through which record of a write-ahead log a stream's entries of the day are in packs. Written
 //! in the transaction that indexes the pack, so that a replay never doubles a head nor loses one.
 
-use heed::{RoTxn, RwTxn};
+use heed::RoTxn;
 
 use super::IndexError;
-use super::env::Table;
 use super::keys::Key;
+use super::table::{Table, WriteTxn};
 use crate::stream::StreamId;
 use crate::wal::{Mark, Sequence, WalId};
 
@@ -36,7 +36,7 @@ fn encode(through: Mark) -> [u8; VALUE_BYTES] {
     bytes
 }
 
-fn decode(bytes: &[u8]) -> Result<Mark, IndexError> {
+pub(super) fn decode(bytes: &[u8]) -> Result<Mark, IndexError> {
     match bytes.split_first() {
         Some((&VERSION, value)) if bytes.len() == VALUE_BYTES => {
             let sequence = Sequence(u64::from_le_bytes(std::array::from_fn(|n| value[n])));
@@ -61,7 +61,7 @@ pub(super) fn get(
 /// Raises a mark; a lower one changes nothing.
 pub(super) fn raise(
     table: Table,
-    txn: &mut RwTxn<'_>,
+    txn: &mut WriteTxn<'_>,
     tenant: &str,
     mark: &FlushMark,
 ) -> Result<(), IndexError> {
@@ -74,7 +74,7 @@ pub(super) fn raise(
 }
 
 /// Removes the marks of every log but these.
-pub(super) fn keep_only(table: Table, txn: &mut RwTxn<'_>, logs: &[WalId]) -> Result<usize, IndexError> {
+pub(super) fn keep_only(table: Table, txn: &mut WriteTxn<'_>, logs: &[WalId]) -> Result<usize, IndexError> {
     let mut dead = Vec::new();
     for entry in table.iter(txn)? {
         let key = entry?.0;

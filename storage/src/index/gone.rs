@@ -3,11 +3,11 @@
 //! Kept in the table `meta`, each under its id. Two members may merge the same packs, each without knowing of the other;
 //! then two packs hold what was in them, and both are remembered.
 
-use heed::{RoTxn, RwTxn};
+use heed::RoTxn;
 
 use super::IndexError;
-use super::env::Tables;
 use super::packs::PackId;
+use super::table::{Tables, WriteTxn};
 
 /// Before the id of a pack that is gone; the value is the ids of the packs that took its place, or zeros.
 const GONE_PREFIX: &[u8] = b"gone/";
@@ -38,7 +38,12 @@ pub(super) fn is_noted(tables: &Tables, txn: &RoTxn<'_>, id: PackId) -> Result<b
 }
 
 /// Notes that a pack is gone and another, or [`PackId::NONE`], took its place.
-pub(super) fn note(tables: &Tables, txn: &mut RwTxn<'_>, id: PackId, by: PackId) -> Result<(), IndexError> {
+pub(super) fn note(
+    tables: &Tables,
+    txn: &mut WriteTxn<'_>,
+    id: PackId,
+    by: PackId,
+) -> Result<(), IndexError> {
     let before =
         tables.meta.get(txn, &id.key(GONE_PREFIX))?.unwrap_or_default().as_chunks::<ID_BYTES>().0.to_vec();
     let by = by.0.to_be_bytes();
@@ -53,7 +58,7 @@ pub(super) fn note(tables: &Tables, txn: &mut RwTxn<'_>, id: PackId, by: PackId)
 }
 
 /// Of a pack that is there after all.
-pub(super) fn forget(tables: &Tables, txn: &mut RwTxn<'_>, id: PackId) -> Result<(), IndexError> {
+pub(super) fn forget(tables: &Tables, txn: &mut WriteTxn<'_>, id: PackId) -> Result<(), IndexError> {
     Ok(tables.meta.delete(txn, &id.key(GONE_PREFIX)).map(drop)?)
 }
 

@@ -2,9 +2,9 @@
 
 use heed::RoTxn;
 
-use super::env::Tables;
 use super::packs::{self, PackId, Place};
 use super::sidecars::Sidecars;
+use super::table::Tables;
 use super::{IndexError, TimeRange, postings, shared};
 use crate::pack::Remaining;
 use crate::scan::{LineFilter, ParsedLabel};

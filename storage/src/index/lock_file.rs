@@ -5,6 +5,9 @@
 //! memory. LMDB looks for it beside the data, so it is given a folder in `/dev/shm` with a link to the data, which goes as
 //! soon as both files are open. Rejected: telling btrfs to write the file in place, which it only does for maps since
 //! Linux 6.17. The lock is this process's own either way: others are kept out by the lock of the data directory.
+//!
+//! A node keeps its lock files in memory on other file systems too, where it can: then reading a day writes nothing to
+//! the disk, and no damage on the disk reaches the lock.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -43,11 +46,12 @@ impl Drop for Place {
 }
 
 /// Prepares the lock file of an environment. Nobody has it open, unless the file is prepared already.
-pub(super) fn prepare(folder: &Path) -> io::Result<Place> {
+pub(super) fn prepare(folder: &Path, prefers_memory: bool) -> io::Result<Place> {
     let copies_on_write = rustix::fs::statfs(folder)?.f_type as u64 & 0xFFFF_FFFF == BTRFS;
-    if copies_on_write {
+    if copies_on_write || prefers_memory {
         match in_memory(folder, Path::new(MEMORY)) {
             Ok(place) => return Ok(place),
+            Err(_) if !copies_on_write => {}
             Err(error) => tracing::warn!(
                 %error, folder = %folder.display(),
                 "no lock file can be made in `{MEMORY}`: the node will end when this disk, a btrfs, is full"
@@ -103,7 +107,7 @@ mod tests {
         let path = dir.path().join("lock.mdb");
         // As LMDB leaves it, with holes.
         std::fs::File::create(&path).unwrap().set_len(65_000).unwrap();
-        prepare(dir.path()).unwrap();
+        prepare(dir.path(), false).unwrap();
         let made = path.metadata().unwrap();
         assert!(made.len() == BYTES as u64 && made.blocks() * 512 >= BYTES as u64, "{made:?}");
         let env = Env::open(dir.path(), 1 << 20).unwrap();

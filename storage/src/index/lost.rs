@@ -3,16 +3,14 @@
 //!
 //! Kept in the table `meta`, each under its id. A pack that is indexed after all, or given up, is not lost any more.
 
-use heed::RwTxn;
-
 use super::IndexError;
 use super::day::DayIndex;
-use super::env::Tables;
 use super::gone;
 use super::packs::PackId;
+use super::table::{Tables, WriteTxn};
 
 /// Before the id of a pack that is lost; the value is its key in the chunk store.
-const LOST_PREFIX: &[u8] = b"lost/";
+pub(super) const LOST_PREFIX: &[u8] = b"lost/";
 
 impl DayIndex {
     /// The packs that are nowhere to be had, by id, and their keys in the chunk store.
@@ -20,6 +18,9 @@ impl DayIndex {
     /// # Errors
     /// The index cannot be read.
     pub fn lost(&self) -> Result<Vec<(PackId, String)>, IndexError> {
+        if !self.overview()?.has_lost {
+            return Ok(Vec::new());
+        }
         self.env.read(|tables, txn| {
             let mut all = Vec::new();
             for entry in tables.meta.prefix_iter(txn, LOST_PREFIX)? {
@@ -52,7 +53,7 @@ impl DayIndex {
 }
 
 /// Of a pack that is there after all, or that nobody wants any more.
-pub(super) fn forget(tables: &Tables, txn: &mut RwTxn<'_>, id: PackId) -> Result<(), IndexError> {
+pub(super) fn forget(tables: &Tables, txn: &mut WriteTxn<'_>, id: PackId) -> Result<(), IndexError> {
     Ok(tables.meta.delete(txn, &id.key(LOST_PREFIX)).map(drop)?)
 }
 

@@ -6,8 +6,8 @@
 use heed::RoTxn;
 use regex::Regex;
 
-use super::env::Tables;
 use super::streams::{self, StreamValue};
+use super::table::Tables;
 use super::{IndexError, postings};
 use crate::stream::StreamId;
 

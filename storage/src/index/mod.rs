@@ -1,12 +1,13 @@
 //! The index: which streams there are, where their chunks lie, and how far heads are flushed.
 //!
-//! It is a cache: everything but the flush marks can be rebuilt from packs, and without the marks a restart
-//! merely replays more of the write-ahead log. Each UTC day has an LMDB environment of its own
+//! Streams, chunks and packs can be rebuilt from packs. Tombstones cannot, and have a second copy. Without the flush marks
+//! a restart merely replays more of the write-ahead log. Each UTC day has an LMDB environment of its own
 //! (`index/2026-11-23/`), so that retention deletes a folder: start at [`Index`].
 //!
 //! ```text
 //! table    | key                                   | value
 //! meta     | "schema", "incomplete"                | version u8; none
+//!          | "checksum"                            | transaction ID, sum of all other entries
 //!          | "lost/" pack, "orphan/" object key    | object key; when it was seen first
 //!          | "erased/" tenant, "anew/" pack        | none; packs
 //!          | "shared/" pack, no                    | last no, filter of chunks
@@ -24,13 +25,18 @@
 
 mod anew;
 mod calendar;
+mod checksum;
 mod chunks;
 mod codec;
+mod consistency;
 mod covers;
+#[cfg(test)]
+mod damage_tests;
 mod day;
 mod days;
 mod env;
 mod erased;
+mod file_system;
 mod flushed;
 mod gone;
 mod keys;
@@ -39,7 +45,9 @@ mod lock_file;
 mod lost;
 mod matcher;
 mod orphans;
+mod overview;
 mod packs;
+mod pool;
 mod postings;
 mod reach;
 mod search;
@@ -48,8 +56,10 @@ mod sidecars;
 mod snapshot;
 mod streams;
 mod summary;
+mod table;
 #[cfg(test)]
 mod tests;
+mod tombstones;
 mod verify;
 mod walk;
 
@@ -61,12 +71,13 @@ pub use self::calendar::{Day, NotADay};
 pub use self::chunks::{BlockRecord, ChunkRecord, Extent};
 pub use self::covers::{Cover, KnownCover};
 pub use self::day::{DayIndex, NewPack, NewStream};
-pub use self::days::{Index, IndexOptions, Rebuilt, SetAside};
-pub use self::env::network_fuse;
+pub use self::days::{Index, IndexOptions, Rebuilt, SetAside, Verification};
+pub use self::file_system::network_fuse;
 pub use self::flushed::FlushMark;
 pub use self::keys::MAX_TENANT_BYTES;
 pub use self::left::Left;
 pub use self::matcher::{Matcher, Test};
+pub use self::overview::DayOverview;
 pub use self::packs::{PackId, PackRecord, PackState};
 pub use self::reach::{Arcs, difference, holds, intersection};
 pub use self::sidecars::{NewSidecar, Sidecar, Sidecars};

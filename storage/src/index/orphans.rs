@@ -7,7 +7,7 @@ use super::IndexError;
 use super::day::DayIndex;
 
 /// Before the key of an object; the value is when it was seen first, ns since 1970, little endian.
-const ORPHAN_PREFIX: &[u8] = b"orphan/";
+pub(super) const ORPHAN_PREFIX: &[u8] = b"orphan/";
 
 impl DayIndex {
     /// Notes which orphans there are at the moment `now`, and forgets all others. Returns when each was seen first.
@@ -15,6 +15,9 @@ impl DayIndex {
     /// # Errors
     /// The index cannot be read or written.
     pub fn note_orphans(&self, object_keys: &[String], now: i64) -> Result<Vec<(String, i64)>, IndexError> {
+        if object_keys.is_empty() && !self.overview()?.has_orphans {
+            return Ok(Vec::new());
+        }
         self.env.write(|tables, txn| {
             let mut known = Vec::new();
             for entry in tables.meta.prefix_iter(txn, ORPHAN_PREFIX)? {

@@ -4,11 +4,11 @@
 use std::fmt;
 
 use bincode::{Decode, Encode};
-use heed::{RoTxn, RwTxn};
+use heed::RoTxn;
 
 use super::chunks::Extent;
-use super::env::{Table, Tables};
 use super::keys::{Key, ordered, unordered};
+use super::table::{Table, Tables, WriteTxn};
 use super::{IndexError, chunks, codec, streams};
 use crate::stream::StreamId;
 
@@ -91,7 +91,7 @@ pub(super) struct Place {
 const PLACE_BYTES: usize = 28;
 
 impl Place {
-    fn encode(&self) -> [u8; PLACE_BYTES] {
+    pub(super) fn encode(&self) -> [u8; PLACE_BYTES] {
         let mut bytes = [0; PLACE_BYTES];
         bytes[..16].copy_from_slice(&self.stream.0.to_be_bytes());
         bytes[16..24].copy_from_slice(&ordered(self.first_ts));
@@ -122,7 +122,7 @@ pub(super) fn get(table: Table, txn: &RoTxn<'_>, id: PackId) -> Result<Option<Pa
 
 pub(super) fn put(
     table: Table,
-    txn: &mut RwTxn<'_>,
+    txn: &mut WriteTxn<'_>,
     id: PackId,
     record: &PackRecord,
 ) -> Result<(), IndexError> {
@@ -149,7 +149,7 @@ pub(super) fn each(
 /// Remembers that a pack brought a chunk.
 pub(super) fn add_place(
     table: Table,
-    txn: &mut RwTxn<'_>,
+    txn: &mut WriteTxn<'_>,
     id: PackId,
     place: &Place,
 ) -> Result<(), IndexError> {
@@ -176,7 +176,7 @@ pub(super) fn each_place(
 /// Removes a pack, its chunks, and the streams that have no chunk left. Returns what it was.
 pub(super) fn delete(
     tables: &Tables,
-    txn: &mut RwTxn<'_>,
+    txn: &mut WriteTxn<'_>,
     id: PackId,
 ) -> Result<Option<PackRecord>, IndexError> {
     let Some(record) = get(tables.packs, txn, id)? else { return Ok(None) };
@@ -202,7 +202,7 @@ pub(super) fn delete(
 /// Removes a stream and its chunks; their packs stay. Returns whether it was there.
 pub(super) fn hide_stream(
     tables: &Tables,
-    txn: &mut RwTxn<'_>,
+    txn: &mut WriteTxn<'_>,
     tenant: &str,
     stream: StreamId,
 ) -> Result<bool, IndexError> {

@@ -5,22 +5,22 @@
 
 use std::collections::BTreeSet;
 
-use heed::{RoTxn, RwTxn};
+use heed::RoTxn;
 
 use super::IndexError;
-use super::env::{Table, Tables};
 use super::keys::{Key, KeyText, split_text};
 use super::streams::{self, id_at_end};
+use super::table::{Table, Tables, WriteTxn};
 use crate::stream::{Labels, StreamId};
 
 /// The keys of all labels.
-fn keys(tenant: &str, labels: &Labels) -> impl Iterator<Item = Result<Key, IndexError>> {
+pub(super) fn keys(tenant: &str, labels: &Labels) -> impl Iterator<Item = Result<Key, IndexError>> {
     labels.iter().map(move |(name, value)| Ok(Key::of(tenant)?.name(name).value(value)))
 }
 
 pub(super) fn add(
     table: Table,
-    txn: &mut RwTxn<'_>,
+    txn: &mut WriteTxn<'_>,
     tenant: &str,
     id: StreamId,
     labels: &Labels,
@@ -33,7 +33,7 @@ pub(super) fn add(
 
 pub(super) fn remove(
     table: Table,
-    txn: &mut RwTxn<'_>,
+    txn: &mut WriteTxn<'_>,
     tenant: &str,
     id: StreamId,
     labels: &Labels,

@@ -5,10 +5,8 @@
 //! Kept in the table `meta`, as pairs of the first and the last token of each arc, little endian; where there is nothing,
 //! nothing was ever left out.
 
-use heed::RwTxn;
-
 use super::IndexError;
-use super::env::Tables;
+use super::table::{Tables, WriteTxn};
 
 const REACH_KEY: &[u8] = b"reach";
 
@@ -26,14 +24,18 @@ pub(super) fn get(tables: &Tables, txn: &heed::RoTxn<'_>) -> Result<Option<Arcs>
     Ok(Some(pairs.iter().map(|pair| (token(&pair[..8]), token(&pair[8..]))).collect()))
 }
 
-pub(super) fn put(tables: &Tables, txn: &mut RwTxn<'_>, arcs: &[(u64, u64)]) -> Result<(), IndexError> {
+pub(super) fn put(tables: &Tables, txn: &mut WriteTxn<'_>, arcs: &[(u64, u64)]) -> Result<(), IndexError> {
     let bytes: Vec<u8> =
         arcs.iter().flat_map(|(first, last)| [first.to_le_bytes(), last.to_le_bytes()]).flatten().collect();
     Ok(tables.meta.put(txn, REACH_KEY, &bytes)?)
 }
 
 /// Of what was left out of a pack: nothing beyond these arcs may be relied on from now on.
-pub(super) fn narrow(tables: &Tables, txn: &mut RwTxn<'_>, within: &[(u64, u64)]) -> Result<(), IndexError> {
+pub(super) fn narrow(
+    tables: &Tables,
+    txn: &mut WriteTxn<'_>,
+    within: &[(u64, u64)],
+) -> Result<(), IndexError> {
     let known = get(tables, txn)?;
     let left = known.as_ref().map_or_else(|| within.to_vec(), |known| intersection(known, within));
     match known.is_some_and(|known| known == left) {

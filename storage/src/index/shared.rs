@@ -4,11 +4,11 @@
 //! endian, and the filter. An index without them, as one that was made anew from packs, finds the same and takes longer.
 
 use bytes::Bytes;
-use heed::{RoTxn, RwTxn};
+use heed::RoTxn;
 
 use super::IndexError;
-use super::env::Tables;
 use super::packs::PackId;
+use super::table::{Tables, WriteTxn};
 use crate::pack::shared::SharedFilter;
 use crate::pack::{Filter, Remaining};
 use crate::scan::LineFilter;
@@ -17,7 +17,7 @@ const PREFIX: &[u8] = b"shared/";
 
 pub(super) fn put(
     tables: &Tables,
-    txn: &mut RwTxn<'_>,
+    txn: &mut WriteTxn<'_>,
     pack: PackId,
     filters: &[SharedFilter],
 ) -> Result<(), IndexError> {
@@ -53,7 +53,7 @@ pub(super) fn rule_out(
 }
 
 /// Of a pack that nobody wants any more.
-pub(super) fn forget(tables: &Tables, txn: &mut RwTxn<'_>, pack: PackId) -> Result<(), IndexError> {
+pub(super) fn forget(tables: &Tables, txn: &mut WriteTxn<'_>, pack: PackId) -> Result<(), IndexError> {
     let mut keys = Vec::new();
     for entry in tables.meta.prefix_iter(txn, &pack.key(PREFIX))? {
         keys.push(entry?.0.to_vec());

@@ -7,13 +7,13 @@ use heed::RoTxn;
 
 use super::chunks::{self, ChunkRecord};
 use super::covers::{self, KnownCover};
-use super::env::Tables;
 use super::keys::Key;
 use super::left::{self, Left};
 use super::matcher::{Matcher, NARROW_ABOVE, all_match, candidates, narrow};
 use super::packs::{self, PackId, PackRecord};
 use super::sidecars::Sidecars;
 use super::streams::{self, StreamRecord, StreamRef, StreamValue};
+use super::table::Tables;
 use super::walk::ChunkWalk;
 use super::{IndexError, TimeRange, codec, flushed, postings};
 use crate::scan::{LineFilter, ParsedLabel};

@@ -1,10 +1,10 @@
 //! The streams of a day: labels by id, and the span of time in which each has chunks.
 
 use bincode::{BorrowDecode, Encode};
-use heed::{RoTxn, RwTxn};
+use heed::RoTxn;
 
-use super::env::{Table, Tables};
 use super::keys::Key;
+use super::table::{Table, Tables, WriteTxn};
 use super::{IndexError, codec, postings};
 use crate::stream::{Labels, StreamId};
 
@@ -94,7 +94,7 @@ pub(super) fn ids(table: Table, txn: &RoTxn<'_>, tenant: &str) -> Result<Vec<Str
 /// Adds a stream, or widens the span of one that is there.
 pub(super) fn put(
     tables: &Tables,
-    txn: &mut RwTxn<'_>,
+    txn: &mut WriteTxn<'_>,
     tenant: &str,
     record: &StreamRecord,
 ) -> Result<(), IndexError> {
@@ -117,7 +117,7 @@ pub(super) fn put(
 /// Removes a stream and its postings.
 pub(super) fn delete(
     tables: &Tables,
-    txn: &mut RwTxn<'_>,
+    txn: &mut WriteTxn<'_>,
     tenant: &str,
     id: StreamId,
 ) -> Result<(), IndexError> {

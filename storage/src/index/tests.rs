@@ -44,10 +44,10 @@ fn chunk(pack: u128, number: u32, first: i64, last: i64) -> ChunkRecord {
             first_ts: at(first),
             last_ts: at(last),
         }],
-        columns: Extent::default(),
+        columns: Extent { offset: 0, length: 9 },
         filter: Extent::default(),
         digest: Digest { count: 3, xor: 1 },
-        text_bytes: 400,
+        text_bytes: 300,
     }
 }
 

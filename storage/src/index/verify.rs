@@ -1,17 +1,20 @@
 //! Reads an LMDB file as LMDB would, without trusting it.
 //!
 //! LMDB believes every page number and offset in its file: a damaged one ends the process by a signal or an
-//! assertion, at the start of each process anew. So before a file is mapped, each page that its trees reach is
-//! read here and checked: page numbers, page kinds, bounds of every node, order of keys. The layout is that of
-//! LMDB 0.9 (`mdb.c`: `MDB_meta`, `MDB_page`, `MDB_node`, `MDB_db`) on a 64-bit little-endian machine. A walk
-//! costs one read of each page, some 30 ms for 100 MB in the page cache.
+//! assertion, at every start. So before a file is mapped, each page that its trees reach is read here. The entries
+//! must add up to the `checksum`. What is not an entry must be the only value that fits the rest: page kinds, flags,
+//! bounds, depths and counts, the order of keys and branch separators, and a free list of exactly the unused pages.
+//! The layout is that of LMDB 0.9 (`mdb.c`: `MDB_meta`, `MDB_page`, `MDB_node`, `MDB_db`) on a 64-bit little-endian machine.
 
+use std::cmp::Ordering;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::IndexError;
+use super::checksum::{self, Checksum, KeyHash};
+use super::table::{self, TABLES};
 
 const MAGIC: u32 = 0xBEEF_C0DE;
 const DATA_VERSION: u32 = 1;
@@ -21,9 +24,11 @@ const TREE_BYTES: usize = 48;
 const META_BYTES: usize = 152;
 const META_PAGES: u64 = 2;
 /// `CURSOR_STACK` of LMDB.
-const MAX_DEPTH: usize = 32;
+const MAX_DEPTH: u16 = 32;
 /// No page number: the tree is empty.
 const NO_PAGE: u64 = u64::MAX;
+/// The last pages of a file may be free without ever having been written. One transaction leaves fewer than this.
+const UNWRITTEN_PAGES_MAX: u64 = 1 << 20;
 
 const BRANCH: u16 = 0x01;
 const LEAF: u16 = 0x02;
@@ -36,144 +41,331 @@ const SUBPAGE: u16 = 0x40;
 const BIG_DATA: u16 = 0x01;
 const SUB_DATA: u16 = 0x02;
 const DUP_DATA: u16 = 0x04;
+const DUP_TREE: u16 = DUP_DATA | SUB_DATA;
+
+const DUP_SORT: u16 = 0x04;
+const INTEGER_KEY: u16 = 0x08;
+const DUP_FIXED: u16 = 0x10;
 
 /// What is wrong, as a sentence of the kind "page 7 …".
 type Fault = String;
 
-/// Checks the file. One that does not exist or is empty is sound: LMDB will fill it.
+/// What to check besides the structure.
+#[derive(Clone, Copy)]
+pub(super) struct Checks {
+    pub(super) checksum: bool,
+    /// Whether the older meta page must not lead to a later transaction than the newer one.
+    pub(super) older_meta_page: bool,
+    /// What this process last verified or wrote. The file must not be older, nor differ at the same transaction.
+    pub(super) known: Checksum,
+}
+
+/// A file that passed.
+pub(super) struct VerifiedFile {
+    /// Its last transaction, and the sum of its entries.
+    pub(super) checksum: Checksum,
+    /// False if the last transaction stored no checksum, so that only the structure could be checked.
+    pub(super) has_checksum: bool,
+}
+
+/// Checks the file.
 ///
 /// # Errors
 /// [`IndexError::Corrupt`] names the first fault found.
-pub(super) fn verify(path: &Path) -> Result<(), IndexError> {
+pub(super) fn verify(path: &Path, checks: Checks) -> Result<VerifiedFile, IndexError> {
+    let corrupt = |reason| IndexError::Corrupt { what: "index file", reason };
     let failed = |error| IndexError::io("read", path, error);
+    // LMDB would take a missing or empty file for a new one, and the day's packs would be forgotten without a warning.
     let file = match File::open(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(corrupt("it is missing".into())),
         opened => opened.map_err(failed)?,
     };
-    let bytes = file.metadata().map_err(failed)?.len();
-    if bytes == 0 {
-        // LMDB would take it for a new one, and a day's packs would be forgotten without a word.
-        let reason = "it is empty".to_owned();
-        return Err(IndexError::Corrupt { what: "index file", reason });
+    match file.metadata().map_err(failed)?.len() {
+        0 => Err(corrupt("it is empty".into())),
+        // Other machines have another layout, which is not verified.
+        _ if cfg!(not(all(target_pointer_width = "64", target_endian = "little"))) => {
+            Ok(VerifiedFile { checksum: checks.known, has_checksum: true })
+        }
+        bytes => check(&file, bytes, checks).map_err(corrupt),
     }
-    if cfg!(not(all(target_pointer_width = "64", target_endian = "little"))) {
-        return Ok(());
-    }
-    let checked = Walk::start(&file, bytes).and_then(|(mut walk, roots)| {
-        roots.into_iter().try_for_each(|(root, ordered)| walk.tree(root, ordered, 0))
-    });
-    checked.map_err(|reason| IndexError::Corrupt { what: "index file", reason })
 }
+
+fn check(file: &File, bytes: u64, checks: Checks) -> Result<VerifiedFile, Fault> {
+    let (newer, older) = read_meta_pages(file)?;
+    let (page_bytes, txn_id) = (newer.free.width, newer.txn_id);
+    let written = bytes / page_bytes as u64;
+    if !(META_PAGES - 1..written + UNWRITTEN_PAGES_MAX).contains(&newer.last_page) {
+        return Err(format!("its last page is `{}`", newer.last_page));
+    }
+    let pages = newer.last_page + 1;
+    let seen = vec![0; (pages / 64 + 1) as usize];
+    let mut walk = Walk { file, page_bytes, written, pages, seen, sum: 0, stored: None, last_freed_by: 0 };
+    walk.tree(Kind::Free, &newer.free)?;
+    walk.tree(Kind::Main, &newer.main)?;
+    if walk.seen.iter().map(|word| u64::from(word.count_ones())).sum::<u64>() + META_PAGES != pages {
+        return Err("some of its pages are neither used nor free".into());
+    }
+    // Every transaction but the first frees pages, under its own ID. That identifies a snapshot whatever its meta page says.
+    if walk.last_freed_by != txn_id && (walk.last_freed_by, txn_id) != (0, 1) {
+        return Err(format!("transaction {} is labelled as transaction {txn_id}", walk.last_freed_by));
+    }
+    let older_id = walk.last_key(&older.free).filter(|_| checks.older_meta_page).unwrap_or(0);
+    let latest = older_id.max(checks.known.txn_id);
+    if latest > txn_id {
+        return Err(format!("it has fallen back from transaction {latest} to {txn_id}"));
+    }
+    let checksum = Checksum { txn_id, sum: walk.sum };
+    let stored = walk.stored.map(|bytes| Checksum::decode(&bytes).ok_or("its checksum record is damaged"));
+    let stored = stored.transpose()?.filter(|stored| stored.txn_id >= txn_id);
+    let known = Some(checks.known).filter(|known| known.txn_id == txn_id);
+    if checks.checksum && stored.into_iter().chain(known).any(|expected| expected != checksum) {
+        return Err("its entries do not match its checksum".into());
+    }
+    Ok(VerifiedFile { checksum, has_checksum: stored.is_some() })
+}
+
+/// `MDB_db`: the description of a tree.
+struct Tree {
+    /// The size of each value in a tree of values. In the free list it is the size of a page.
+    width: usize,
+    flags: u16,
+    depth: u16,
+    entries: u64,
+    root: u64,
+}
+
+impl Tree {
+    fn at(bytes: &[u8]) -> Self {
+        let (flags, depth) = (u16_at(bytes, 4), u16_at(bytes, 6));
+        Tree {
+            width: u32_at(bytes, 0) as usize,
+            flags,
+            depth,
+            entries: u64_at(bytes, 32),
+            root: u64_at(bytes, 40),
+        }
+    }
+}
+
+/// What a tree holds.
+#[derive(Clone, Copy)]
+enum Kind {
+    /// Lists of free pages, by the ID of the transaction that freed them.
+    Free,
+    /// The tables, by name.
+    Main,
+    /// The table at this position.
+    Table(usize),
+    /// The many values of one key, each of this size.
+    Values(KeyHash, usize),
+}
+
+impl Kind {
+    fn flags(self) -> u16 {
+        match self {
+            Kind::Free => INTEGER_KEY,
+            Kind::Table(position) if TABLES[position].1 => DUP_SORT | DUP_FIXED,
+            Kind::Main | Kind::Table(_) => 0,
+            Kind::Values(..) => DUP_FIXED,
+        }
+    }
+
+    fn compare(self, a: &[u8], b: &[u8]) -> Ordering {
+        match self {
+            Kind::Free => a.iter().rev().cmp(b.iter().rev()),
+            _ => a.cmp(b),
+        }
+    }
+}
+
+/// The keys that the branches above allow in a page: from the first, and below the second.
+type Bounds<'k> = (Option<&'k [u8]>, Option<&'k [u8]>);
 
 struct Walk<'a> {
     file: &'a File,
     page_bytes: usize,
+    /// Number of pages in the file.
+    written: u64,
+    /// Number of pages that are used or free.
     pages: u64,
     /// One bit per page: a page that two nodes point to is a fault, and a loop would be endless.
     seen: Vec<u64>,
+    sum: u64,
+    /// The checksum record.
+    stored: Option<Vec<u8>>,
+    /// The last key of the free list.
+    last_freed_by: u64,
 }
 
-impl<'a> Walk<'a> {
-    /// Reads both meta pages. Returns the roots of the newer one's trees: free list (whose keys are numbers,
-    /// not in byte order) and main tree.
-    fn start(file: &'a File, bytes: u64) -> Result<(Self, [(u64, bool); 2]), Fault> {
-        let first = read_meta(file, 0)?;
-        let page_bytes = u32_at(&first, PAGE_HEADER + 24) as usize;
-        if !page_bytes.is_power_of_two() || !(512..=65536).contains(&page_bytes) {
-            return Err(format!("its page size is `{page_bytes}`"));
+impl Walk<'_> {
+    /// Returns the number of entries.
+    fn tree(&mut self, kind: Kind, tree: &Tree) -> Result<u64, Fault> {
+        let is_empty = tree.root == NO_PAGE;
+        if tree.flags != kind.flags() || tree.depth > MAX_DEPTH || is_empty != (tree.depth == 0) {
+            return Err(format!("the tree at page {} has impossible flags or depth", tree.root));
         }
-        let second = read_meta(file, page_bytes as u64)?;
-        let newer = if txn_id(&second) > txn_id(&first) { second } else { first };
-        let pages = bytes / page_bytes as u64;
-        let seen = vec![0; (pages / 64 + 1) as usize];
-        let root = |tree: usize| u64_at(&newer, PAGE_HEADER + 24 + tree * TREE_BYTES + TREE_BYTES - 8);
-        Ok((Walk { file, page_bytes, pages, seen }, [(root(0), false), (root(1), true)]))
+        let entries = if is_empty { 0 } else { self.subtree(kind, tree.root, tree.depth, (None, None))? };
+        match entries == tree.entries {
+            true => Ok(entries),
+            false => {
+                Err(format!("the tree at page {} has {entries} entries, not {}", tree.root, tree.entries))
+            }
+        }
     }
 
-    fn tree(&mut self, root: u64, ordered: bool, depth: usize) -> Result<(), Fault> {
-        if root == NO_PAGE {
-            return Ok(());
+    fn subtree(&mut self, kind: Kind, number: u64, depth: u16, bounds: Bounds<'_>) -> Result<u64, Fault> {
+        self.mark(number)?;
+        let page = self.page(number)?;
+        let expected = match kind {
+            _ if depth > 1 => BRANCH,
+            Kind::Values(..) => LEAF | LEAF2,
+            _ => LEAF,
+        };
+        if u16_at(&page, 10) != expected {
+            return Err(format!("page {number} is of kind `{:#x}`", u16_at(&page, 10)));
         }
-        if depth > 2 * MAX_DEPTH {
-            return Err(format!("page {root} lies too deep"));
+        if let (Kind::Values(key, width), 1) = (kind, depth) {
+            return self.values(key, &page, width, bounds, number);
         }
-        let page = self.page(root)?;
-        let flags = u16_at(&page, 10) & !DIRTY;
-        if flags == LEAF | LEAF2 {
-            return check_fixed_leaf(&page, root);
+        let nodes =
+            nodes(&page, expected == BRANCH).ok_or_else(|| format!("page {number} has impossible bounds"))?;
+        // The first key of a branch is not used.
+        let keys = nodes[usize::from(depth > 1)..].iter().map(|node| node.key);
+        if matches!(kind, Kind::Free) && keys.clone().any(|key| key.len() != 8) {
+            return Err(format!("page {number} has a key that is not a number"));
         }
-        if flags != BRANCH && flags != LEAF {
-            return Err(format!("page {root} is of kind `{flags:#x}`"));
+        check_order(kind, keys, bounds, number)?;
+        let mut entries = 0;
+        for (at, node) in nodes.iter().enumerate() {
+            entries += match depth {
+                1 => self.entry(kind, node, number)?,
+                _ => {
+                    let from = if at == 0 { bounds.0 } else { Some(node.key) };
+                    let below = nodes.get(at + 1).map(|next| next.key).or(bounds.1);
+                    self.subtree(kind, node.child(), depth - 1, (from, below))?
+                }
+            };
         }
-        let nodes = nodes(&page, root)?;
-        let first = usize::from(flags == BRANCH); // The first key of a branch is not used.
-        if ordered && !nodes[first.min(nodes.len())..].is_sorted_by(|a, b| a.key < b.key) {
-            return Err(format!("page {root} has keys out of order"));
+        Ok(entries)
+    }
+
+    /// Checks a node of a leaf. Returns the number of its values.
+    fn entry(&mut self, kind: Kind, node: &Node<'_>, number: u64) -> Result<u64, Fault> {
+        let invalid = || format!("page {number} has an entry with impossible flags or size");
+        let has_many = kind.flags() & DUP_SORT != 0;
+        match (kind, node.flags) {
+            (Kind::Main, SUB_DATA) if node.data.len() == TREE_BYTES => {
+                let position = TABLES.iter().position(|(name, _)| name.as_bytes() == node.key);
+                let position = position.ok_or_else(|| format!("page {number} names an unknown table"))?;
+                self.tree(Kind::Table(position), &Tree::at(node.data)).map(|_| 1)
+            }
+            (Kind::Table(position), DUP_TREE) if has_many && node.data.len() == TREE_BYTES => {
+                let tree = Tree::at(node.data);
+                self.tree(Kind::Values(KeyHash::of(position, node.key), tree.width), &tree)
+            }
+            (Kind::Table(position), DUP_DATA) if has_many && node.data.len() >= PAGE_HEADER => {
+                if u16_at(node.data, 10) != LEAF | LEAF2 | DIRTY | SUBPAGE {
+                    return Err(invalid());
+                }
+                let width = usize::from(u16_at(node.data, 8));
+                self.values(KeyHash::of(position, node.key), node.data, width, (None, None), number)
+            }
+            (Kind::Free | Kind::Table(_), 0) => self.value(kind, node.key, node.data).map(|()| 1),
+            (Kind::Free | Kind::Table(_), BIG_DATA) if !has_many => {
+                let value = self.overflow(u64_at(node.data, 0), node.low as usize)?;
+                self.value(kind, node.key, &value).map(|()| 1)
+            }
+            _ => Err(invalid()),
         }
-        for node in nodes {
-            match flags {
-                BRANCH => self.tree(node.child(), ordered, depth + 1)?,
-                _ => self.leaf_node(&page, root, &node, ordered, depth)?,
+    }
+
+    fn value(&mut self, kind: Kind, key: &[u8], value: &[u8]) -> Result<(), Fault> {
+        match kind {
+            Kind::Table(table::META) if key == checksum::KEY => self.stored = Some(value.to_vec()),
+            Kind::Table(position) => {
+                self.sum = self.sum.wrapping_add(KeyHash::of(position, key).entry(value))
+            }
+            _ => {
+                self.last_freed_by = u64_at(key, 0);
+                let mut numbers = value.as_chunks().0.iter().map(|number| u64::from_le_bytes(*number));
+                let count = numbers.next().filter(|count| *count <= numbers.len() as u64);
+                let count = count.filter(|_| self.last_freed_by > 0).ok_or("its free list is damaged")?;
+                numbers.take(count as usize).try_for_each(|number| self.mark(number))?;
             }
         }
         Ok(())
     }
 
-    fn leaf_node(
+    /// Checks a page, or a part of one, that holds values of one size and nothing else. Returns their number.
+    fn values(
         &mut self,
+        key: KeyHash,
         page: &[u8],
+        width: usize,
+        bounds: Bounds<'_>,
         number: u64,
-        node: &Node<'_>,
-        ordered: bool,
-        depth: usize,
-    ) -> Result<(), Fault> {
-        let outside = || format!("page {number} has a value that reaches beyond it");
-        let length = node.length();
-        let inline = if node.flags & BIG_DATA != 0 { 8 } else { length };
-        let data = page.get(node.data..node.data.saturating_add(inline)).ok_or_else(outside)?;
-        if node.flags & BIG_DATA != 0 {
-            return self.overflow(u64_at(data, 0), length);
+    ) -> Result<u64, Fault> {
+        let [stated, lower, upper] = [8, 12, 14].map(|at| usize::from(u16_at(page, at)));
+        let count = lower.saturating_sub(PAGE_HEADER) / 2;
+        let end = PAGE_HEADER + count * stated;
+        let fits = upper.checked_sub(lower).is_some_and(|free| end + free == page.len());
+        if !fits || count == 0 || width == 0 || stated != width || lower % 2 != 0 {
+            return Err(format!("page {number} has a list of values with impossible bounds"));
         }
-        if node.flags & SUB_DATA != 0 {
-            if length != TREE_BYTES {
-                return Err(format!("page {number} has a subtree of `{length}` bytes"));
-            }
-            return self.tree(u64_at(data, TREE_BYTES - 8), ordered, depth + 1);
-        }
-        if node.flags & DUP_DATA != 0 {
-            if data.len() < PAGE_HEADER || u16_at(data, 10) & SUBPAGE == 0 {
-                return Err(format!("page {number} has a list of values that is none"));
-            }
-            return check_fixed_leaf(data, number);
-        }
-        Ok(())
+        let values = page[PAGE_HEADER..end].chunks_exact(width);
+        check_order(Kind::Values(key, width), values.clone(), bounds, number)?;
+        self.sum = values.fold(self.sum, |sum, value| sum.wrapping_add(key.entry(value)));
+        Ok(count as u64)
     }
 
-    fn overflow(&mut self, number: u64, length: usize) -> Result<(), Fault> {
+    /// Reads a value that has pages of its own.
+    fn overflow(&mut self, number: u64, length: usize) -> Result<Vec<u8>, Fault> {
         let page = self.page(number)?;
         let pages = u64::from(u32_at(&page, 12));
         let fits = (PAGE_HEADER + length) as u64 <= pages * self.page_bytes as u64;
-        if u16_at(&page, 10) & OVERFLOW == 0 || !fits || number + pages > self.pages {
+        if u16_at(&page, 10) != OVERFLOW || !fits || number + pages > self.written {
             return Err(format!("page {number} does not hold a value of `{length}` bytes"));
         }
-        (number + 1..number + pages).try_for_each(|next| self.mark(next))
+        (number..number + pages).try_for_each(|next| self.mark(next))?;
+        self.read(number, PAGE_HEADER, length)
     }
 
-    fn page(&mut self, number: u64) -> Result<Vec<u8>, Fault> {
-        if !(META_PAGES..self.pages).contains(&number) {
-            return Err(format!("page {number} of `{}` is asked for", self.pages));
+    /// The last key of a free list that is not verified. Returns `None` if it is empty or unreadable.
+    fn last_key(&self, free: &Tree) -> Option<u64> {
+        let mut number = free.root;
+        for _ in 0..MAX_DEPTH {
+            let page = self.page(number).ok()?;
+            let is_branch = u16_at(&page, 10) == BRANCH;
+            let last = nodes(&page, is_branch)?.pop()?;
+            if !is_branch {
+                return last.key.try_into().ok().map(u64::from_le_bytes);
+            }
+            number = last.child();
         }
-        self.mark(number)?;
-        let mut page = vec![0; self.page_bytes];
-        let read = self.file.read_exact_at(&mut page, number * self.page_bytes as u64);
-        read.map_err(|error| format!("page {number} cannot be read: {error}"))?;
+        None
+    }
+
+    fn page(&self, number: u64) -> Result<Vec<u8>, Fault> {
+        if !(META_PAGES..self.written).contains(&number) {
+            return Err(format!("page {number} of `{}` is asked for", self.written));
+        }
+        let page = self.read(number, 0, self.page_bytes)?;
         match u64_at(&page, 0) {
             stated if stated == number => Ok(page),
             stated => Err(format!("page {number} says it is page `{stated}`")),
         }
     }
 
+    fn read(&self, number: u64, offset: usize, length: usize) -> Result<Vec<u8>, Fault> {
+        let mut bytes = vec![0; length];
+        let read = self.file.read_exact_at(&mut bytes, number * self.page_bytes as u64 + offset as u64);
+        read.map(|()| bytes).map_err(|error| format!("page {number} cannot be read: {error}"))
+    }
+
     fn mark(&mut self, number: u64) -> Result<(), Fault> {
+        if !(META_PAGES..self.pages).contains(&number) {
+            return Err(format!("page {number} of `{}` is asked for", self.pages));
+        }
         let (word, bit) = (&mut self.seen[(number / 64) as usize], 1 << (number % 64));
         if *word & bit != 0 {
             return Err(format!("page {number} is used twice"));
@@ -183,74 +375,90 @@ impl<'a> Walk<'a> {
     }
 }
 
+fn check_order<'k>(
+    kind: Kind,
+    keys: impl Iterator<Item = &'k [u8]> + Clone,
+    (from, below): Bounds<'_>,
+    number: u64,
+) -> Result<(), Fault> {
+    let (first, last) = (keys.clone().next(), keys.clone().last());
+    let is_ordered = keys.is_sorted_by(|a, b| kind.compare(a, b).is_lt())
+        && from.zip(first).is_none_or(|(from, first)| kind.compare(from, first).is_le())
+        && last.zip(below).is_none_or(|(last, below)| kind.compare(last, below).is_lt());
+    if is_ordered { Ok(()) } else { Err(format!("page {number} has keys out of order")) }
+}
+
 /// An entry of a branch or leaf page.
 struct Node<'a> {
+    /// The size of the value, or the low bits of the child's page number.
     low: u32,
     flags: u16,
     key: &'a [u8],
-    /// Where its data begins in the page.
-    data: usize,
+    /// The value, or the number of its first page. Empty in a branch.
+    data: &'a [u8],
 }
 
 impl Node<'_> {
     fn child(&self) -> u64 {
         u64::from(self.low) | u64::from(self.flags) << 32
     }
-
-    fn length(&self) -> usize {
-        self.low as usize
-    }
 }
 
-fn nodes(page: &[u8], number: u64) -> Result<Vec<Node<'_>>, Fault> {
-    let (lower, upper) = (u16_at(page, 12) as usize, u16_at(page, 14) as usize);
-    if lower < PAGE_HEADER || lower > upper || upper > page.len() {
-        return Err(format!("page {number} has impossible bounds"));
+/// Returns `None` unless there are nodes and they fill the page from its upper bound to its end.
+fn nodes(page: &[u8], is_branch: bool) -> Option<Vec<Node<'_>>> {
+    let (lower, upper) = (usize::from(u16_at(page, 12)), usize::from(u16_at(page, 14)));
+    if lower <= PAGE_HEADER || lower % 2 != 0 || lower > upper || upper > page.len() {
+        return None;
     }
-    let pointers = page[PAGE_HEADER..lower].chunks_exact(2);
-    pointers
-        .map(|at| node(page, u16_at(at, 0) as usize))
-        .collect::<Option<_>>()
-        .ok_or_else(|| format!("page {number} has a key that reaches beyond it"))
+    let (mut nodes, mut end) = (Vec::with_capacity((lower - PAGE_HEADER) / 2), upper);
+    for at in (PAGE_HEADER..lower).step_by(2).map(|pointer| usize::from(u16_at(page, pointer))) {
+        let (header, rest) = page.get(at..).filter(|_| at >= upper)?.split_at_checked(NODE_HEADER)?;
+        let (low, flags) = (u32_at(header, 0), u16_at(header, 4));
+        let (key, rest) = rest.split_at_checked(usize::from(u16_at(header, 6)))?;
+        let data = match flags & BIG_DATA {
+            _ if is_branch => &[],
+            0 => rest.get(..low as usize)?,
+            _ => rest.get(..8)?,
+        };
+        end += (NODE_HEADER + key.len() + data.len()).next_multiple_of(2);
+        nodes.push(Node { low, flags, key, data });
+    }
+    (end == page.len()).then_some(nodes)
 }
 
-fn node(page: &[u8], at: usize) -> Option<Node<'_>> {
-    let header = page.get(at..at + NODE_HEADER).filter(|_| at >= PAGE_HEADER)?;
-    let data = at + NODE_HEADER + u16_at(header, 6) as usize;
-    Some(Node {
-        low: u32_at(header, 0),
-        flags: u16_at(header, 4),
-        key: page.get(at + NODE_HEADER..data)?,
-        data,
-    })
+/// `MDB_meta`: where the trees of one transaction begin.
+struct MetaPage {
+    free: Tree,
+    main: Tree,
+    last_page: u64,
+    txn_id: u64,
 }
 
-/// A page, or a part of one, that holds values of one length and nothing else.
-fn check_fixed_leaf(page: &[u8], number: u64) -> Result<(), Fault> {
-    let (width, lower) = (u16_at(page, 8) as usize, u16_at(page, 12) as usize);
-    let count = lower.checked_sub(PAGE_HEADER).map(|bytes| bytes / 2);
-    let end = count.map(|count| PAGE_HEADER + count * width);
-    if width == 0 || u16_at(page, 10) & LEAF2 == 0 || end.is_none_or(|end| end > page.len()) {
-        return Err(format!("page {number} has a list of values that reaches beyond it"));
+/// Returns the newer meta page and the older one. Transactions write them in turn, an even ID to the first.
+fn read_meta_pages(file: &File) -> Result<(MetaPage, MetaPage), Fault> {
+    let first = read_meta_page(file, 0)?;
+    let page_bytes = first.free.width;
+    if !page_bytes.is_power_of_two() || !(512..=65536).contains(&page_bytes) {
+        return Err(format!("its page size is `{page_bytes}`"));
     }
-    match page[PAGE_HEADER..end.unwrap_or(PAGE_HEADER)].chunks_exact(width).is_sorted_by(|a, b| a < b) {
-        true => Ok(()),
-        false => Err(format!("page {number} has values out of order")),
+    let second = read_meta_page(file, page_bytes as u64)?;
+    let ids = (first.txn_id, second.txn_id);
+    let alternate = ids.0 % 2 == 0 && ids.0.abs_diff(ids.1) == 1 || ids == (0, 0);
+    if !alternate || second.free.width != page_bytes {
+        return Err("its meta pages do not belong together".into());
     }
+    Ok(if ids.1 > ids.0 { (second, first) } else { (first, second) })
 }
 
-fn read_meta(file: &File, offset: u64) -> Result<[u8; META_BYTES], Fault> {
+fn read_meta_page(file: &File, offset: u64) -> Result<MetaPage, Fault> {
     let mut meta = [0; META_BYTES];
     file.read_exact_at(&mut meta, offset).map_err(|_| "it ends within its first two pages".to_owned())?;
     let (kind, magic, version) = (u16_at(&meta, 10), u32_at(&meta, 16), u32_at(&meta, 20));
     if kind != META || magic != MAGIC || version != DATA_VERSION {
         return Err(format!("its meta page at `{offset}` is not one of LMDB 0.9"));
     }
-    Ok(meta)
-}
-
-fn txn_id(meta: &[u8]) -> u64 {
-    u64_at(meta, PAGE_HEADER + 128)
+    let (free, main) = (Tree::at(&meta[40..]), Tree::at(&meta[40 + TREE_BYTES..]));
+    Ok(MetaPage { free, main, last_page: u64_at(&meta, 136), txn_id: u64_at(&meta, 144) })
 }
 
 fn u16_at(bytes: &[u8], at: usize) -> u16 {
@@ -272,8 +480,14 @@ mod tests {
     use proptest::prelude::{ProptestConfig, proptest};
     use tempfile::TempDir;
 
-    use super::verify;
+    use super::Checks;
+    use crate::index::IndexError;
     use crate::index::env::Env;
+
+    fn verify(path: &std::path::Path) -> Result<(), IndexError> {
+        let checks = Checks { checksum: true, older_meta_page: true, known: Default::default() };
+        super::verify(path, checks).map(drop)
+    }
 
     /// A file with every kind of page: branches, overflow pages, lists of values in pages of their own and
     /// within others.
@@ -299,10 +513,10 @@ mod tests {
     }
 
     #[test]
-    fn sound_and_missing_files_pass_and_empty_ones_do_not() {
+    fn sound_files_pass_and_missing_and_empty_ones_do_not() {
         let (dir, path, _) = sample();
         verify(&path).unwrap();
-        verify(&dir.path().join("absent")).unwrap();
+        verify(&dir.path().join("absent")).unwrap_err();
         std::fs::write(dir.path().join("empty"), "").unwrap();
         assert!(verify(&dir.path().join("empty")).is_err());
     }

@@ -6,9 +6,9 @@ use std::vec::Drain;
 use heed::RoTxn;
 
 use super::chunks::{self, ChunkRecord};
-use super::env::Table;
 use super::keys::{Key, unordered};
 use super::left::Left;
+use super::table::Table;
 use super::{IndexError, TimeRange};
 use crate::stream::StreamId;
 

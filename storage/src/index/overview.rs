@@ -1,0 +1,63 @@
+//! Counts about a day that stay in memory while the day is closed, so that periodic work need not open every day.
+
+use std::collections::BTreeSet;
+
+use heed::RoTxn;
+
+use super::packs::{self, PackState};
+use super::reach::{self, Arcs};
+use super::table::Tables;
+use super::{IndexError, day, lost, orphans};
+
+/// What a day holds, in counts. Its size does not depend on the number of packs or streams.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DayOverview {
+    /// Number of packs.
+    pub packs: u64,
+    /// Number of packs that are in the spool.
+    pub spooled_packs: u64,
+    /// Total size of the packs.
+    pub pack_bytes: u64,
+    /// Number of entries in the packs.
+    pub entries: u64,
+    /// Number of streams.
+    pub streams: u64,
+    /// The tenants that have packs, sorted.
+    pub tenants: Box<[Box<str>]>,
+    /// Whether the index records which pushes any pack covers.
+    pub has_covers: bool,
+    pub(super) is_incomplete: bool,
+    pub(super) has_given_up: bool,
+    pub(super) has_lost: bool,
+    pub(super) has_orphans: bool,
+    pub(super) reach: Option<Arcs>,
+}
+
+impl DayOverview {
+    pub(super) fn read(tables: &Tables, txn: &RoTxn<'_>) -> Result<Self, IndexError> {
+        let has = |prefix: &[u8]| -> Result<bool, IndexError> {
+            Ok(tables.meta.prefix_iter(txn, prefix)?.next().transpose()?.is_some())
+        };
+        let mut overview = DayOverview {
+            streams: tables.streams.len(txn)?,
+            has_covers: !tables.covers.is_empty(txn)?,
+            is_incomplete: has(day::INCOMPLETE_KEY)?,
+            has_given_up: has(day::GIVEN_UP_PREFIX)?,
+            has_lost: has(lost::LOST_PREFIX)?,
+            has_orphans: has(orphans::ORPHAN_PREFIX)?,
+            reach: reach::get(tables, txn)?,
+            ..DayOverview::default()
+        };
+        let mut tenants = BTreeSet::new();
+        packs::each(tables.packs, txn, |_, record| {
+            overview.packs += 1;
+            overview.spooled_packs += u64::from(record.state == PackState::Spooled);
+            overview.pack_bytes = overview.pack_bytes.saturating_add(record.bytes);
+            overview.entries = overview.entries.saturating_add(record.entries);
+            tenants.insert(record.tenant.into_boxed_str());
+        })?;
+        overview.tenants = tenants.into_iter().collect();
+        Ok(overview)
+    }
+}
