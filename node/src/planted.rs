@@ -59,11 +59,13 @@ pub enum Bug {
     TrustsTheClock,
     /// Two nodes with the same identity both keep running.
     IgnoresClones,
+    /// The checksum of the index is not compared, so damaged entries are used.
+    SkipsIndexChecksum,
 }
 
 impl Bug {
     /// All there are.
-    pub const ALL: [Bug; 26] = [
+    pub const ALL: [Bug; 27] = [
         Bug::AnswersUnsynced,
         Bug::AnswersUnheld,
         Bug::ForgetsRepairs,
@@ -90,10 +92,11 @@ impl Bug {
         Bug::SkipsStateChecksum,
         Bug::TrustsTheClock,
         Bug::IgnoresClones,
+        Bug::SkipsIndexChecksum,
     ];
 }
 
-const _: () = assert!(Bug::IgnoresClones as usize == Bug::ALL.len(), "the last bug is the last of all");
+const _: () = assert!(Bug::SkipsIndexChecksum as usize == Bug::ALL.len(), "the last bug is the last of all");
 
 /// A limit, and what stands for it in simulations, which would never reach it.
 pub(crate) const fn limit(real: usize, simulated: usize) -> usize {
