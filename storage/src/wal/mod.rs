@@ -20,6 +20,8 @@
 //! flush mark of the first use would hide records of the second.
 
 mod contents;
+mod loss;
+mod marker;
 mod record;
 mod replay;
 mod segment;
@@ -33,6 +35,7 @@ use std::path::{Path, PathBuf};
 use crate::durable;
 
 pub use self::contents::Contents;
+pub use self::loss::Loss;
 pub use self::record::MAX_RECORD_BYTES;
 pub use self::replay::{Damage, MAX_DAMAGES, Record, Replayed, replay, scan};
 pub use self::segment::{SegmentNumber, SegmentRef};

@@ -3,7 +3,8 @@
 //! Where bytes are no valid record, the reader looks for the next magic whose header (and payload) checksums
 //! hold. If there is one, the bytes between are damage: reported and stepped over. If there is none, the rest
 //! of the segment is a torn end, what a crash leaves of writes that were never acknowledged: reported, and in
-//! the youngest segment cut off. Neither stops a node from starting.
+//! the youngest segment cut off. Neither stops a node from starting. [`Loss`] reports the part of either that
+//! was acknowledged.
 
 use std::collections::BTreeSet;
 use std::fs::OpenOptions;
@@ -11,6 +12,8 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use super::loss::{Loss, LossCounter, SECTOR_BYTES};
+use super::marker::{self, Marker};
 use super::record::{self, Header, HeaderError};
 use super::segment::{self, SegmentHeader};
 use super::window::Window;
@@ -60,6 +63,8 @@ pub struct Replayed {
     pub skipped_bytes: u64,
     /// Where those were: the first [`MAX_DAMAGES`] places.
     pub damages: Vec<Damage>,
+    /// The segments in which acknowledged records are damaged or missing.
+    pub losses: Vec<Loss>,
     pub(super) segments: Vec<(SegmentRef, u64)>,
     pub(super) wal_ids: BTreeSet<WalId>,
 }
@@ -81,8 +86,12 @@ pub fn replay<E: From<WalError>>(
     for &number in &numbers {
         let mut reader = SegmentReader::open(dir, number)?;
         let guard = SegmentRef::new(number);
+        // A release without markers may have deleted a segment and used its number again.
+        let is_current = |marker: &Marker| reader.wal_id.is_none_or(|id| id == marker.wal_id);
+        let mut lost = LossCounter::new(Marker::read(dir, number).filter(is_current));
         while let Some(found) = reader.next(&mut payload)? {
             if let Some(damage) = found.damage {
+                lost.add(damage, reader.is_corrupted(&found)?);
                 replayed.note(damage);
             }
             let Some(header) = found.record else { break };
@@ -92,9 +101,17 @@ pub fn replay<E: From<WalError>>(
             on_record(Record { wal_id, sequence, kind, payload: &payload, segment: &guard })?;
         }
         replayed.wal_ids.extend(reader.wal_id);
+        replayed.losses.extend(lost.finish(number, reader.wal_id, reader.window.file_bytes));
         let is_youngest = Some(&number) == numbers.last();
         let bytes = if is_youngest { reader.cut_torn_end()? } else { reader.window.file_bytes };
         replayed.segments.push((guard, bytes));
+    }
+    for number in segment::list_files(dir, marker::EXTENSION)? {
+        if numbers.binary_search(&number).is_err() {
+            replayed.losses.extend(LossCounter::new(Marker::read(dir, number)).finish(number, None, 0));
+            // The writer deletes the marker like that of any other segment.
+            replayed.segments.push((SegmentRef::new(number), 0));
+        }
     }
     Ok(replayed)
 }
@@ -128,7 +145,7 @@ pub(super) fn scan_segment(
     reader.offset = reader.offset.max(bytes.start);
     let (guard, mut payload) = (SegmentRef::new(number), Vec::new());
     while reader.offset < bytes.end
-        && let Some(Found { damage: None, record: Some(header) }) = reader.next(&mut payload)?
+        && let Some(Found { damage: None, record: Some(header), .. }) = reader.next(&mut payload)?
     {
         let Header { kind, sequence, wal_id, .. } = header;
         if !on_record(Record { wal_id, sequence, kind, payload: &payload, segment: &guard }, reader.offset) {
@@ -163,6 +180,8 @@ impl Replayed {
 struct Found {
     damage: Option<Damage>,
     record: Option<Header>,
+    /// The part of the damage that the file contains in full. A record that the end of the file cuts off is not.
+    complete: Range<u64>,
 }
 
 struct SegmentReader {
@@ -226,6 +245,11 @@ impl SegmentReader {
             bytes: at - offset,
             torn: record.is_none(),
         });
+        let complete = match first {
+            Tried::BadPayload { end } => offset..end,
+            Tried::BadHeader if record.is_some() => offset..at,
+            Tried::BadHeader | Tried::Record(_) => offset..offset,
+        };
         match &record {
             Some(header) => {
                 self.offset = at + (record::HEADER_BYTES + payload.len()) as u64;
@@ -237,7 +261,21 @@ impl SegmentReader {
                 self.torn_at = Some(offset);
             }
         }
-        Ok(Some(Found { damage, record }))
+        Ok(Some(Found { damage, record, complete }))
+    }
+
+    /// Whether damage has a shape that no crash leaves: all of its bytes are there, and no sector is blank.
+    fn is_corrupted(&self, found: &Found) -> Result<bool, WalError> {
+        let (mut at, mut sector) = (found.complete.start, Vec::new());
+        while at < found.complete.end {
+            let end = found.complete.end.min((at / SECTOR_BYTES + 1) * SECTOR_BYTES);
+            self.window.read(at, (end - at) as usize, &mut sector).map_err(|error| self.unreadable(error))?;
+            if sector.iter().all(|byte| *byte == 0) {
+                return Ok(false);
+            }
+            at = end;
+        }
+        Ok(!found.complete.is_empty())
     }
 
     /// The first valid record at or after an offset, and where it begins; the end of the file if there is none.

@@ -13,7 +13,7 @@ const VERSION: u8 = 1;
 pub(super) const HEADER_BYTES: usize = 44;
 /// The digits of a segment's number in its name: all of a u64, so that names sort as numbers do.
 const NUMBER_DIGITS: usize = 20;
-const SUFFIX: &str = ".wal";
+const EXTENSION: &str = "wal";
 
 /// Numbers the segments of a directory; ascends over restarts and wal ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -82,23 +82,28 @@ impl SegmentHeader {
 }
 
 pub(super) fn path_of(dir: &Path, number: SegmentNumber) -> PathBuf {
-    dir.join(format!("{:0NUMBER_DIGITS$}{SUFFIX}", number.0))
+    dir.join(format!("{:0NUMBER_DIGITS$}.{EXTENSION}", number.0))
 }
 
 /// The segments in a directory, in order. Files of other names are none of the log's business.
 pub(super) fn list(dir: &Path) -> Result<Vec<SegmentNumber>, WalError> {
+    list_files(dir, EXTENSION)
+}
+
+/// The numbers of the files with an extension, in order.
+pub(super) fn list_files(dir: &Path, extension: &str) -> Result<Vec<SegmentNumber>, WalError> {
     let failed = |error| WalError::io("list", dir, error);
     let mut numbers = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name();
-        numbers.extend(name.to_str().and_then(number_of));
+        numbers.extend(name.to_str().and_then(|name| number_of(name, extension)));
     }
     numbers.sort_unstable();
     Ok(numbers)
 }
 
-fn number_of(name: &str) -> Option<SegmentNumber> {
-    let digits = name.strip_suffix(SUFFIX)?;
+fn number_of(name: &str, extension: &str) -> Option<SegmentNumber> {
+    let digits = name.strip_suffix(extension)?.strip_suffix('.')?;
     let all_digits = digits.len() == NUMBER_DIGITS && digits.bytes().all(|b| b.is_ascii_digit());
     digits.parse().ok().filter(|_| all_digits).map(SegmentNumber)
 }
@@ -145,7 +150,7 @@ mod tests {
         #[test]
         fn arbitrary_bytes_never_panic(bytes in any::<[u8; HEADER_BYTES]>(), name in ".*") {
             prop_assert!(SegmentHeader::decode(&bytes).is_ok());
-            number_of(&name);
+            number_of(&name, "wal");
         }
     }
 

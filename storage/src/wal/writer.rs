@@ -11,10 +11,12 @@
 //! Rebello et al., "Can Applications Recover from fsync Failures?", ATC '20). Only a new write to another file
 //! tells whether the disk works again.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, IoSlice, Write};
 use std::path::{Path, PathBuf};
 
+use super::marker::{self, Marker};
 use super::record::{self, Header, MAX_RECORD_BYTES};
 use super::segment::{self, SegmentHeader};
 use super::{Replayed, SegmentNumber, SegmentRef, Sequence, WalError, WalId, sync_dir};
@@ -64,6 +66,8 @@ pub struct Writer {
     /// Sealed since the last sync: closed for appends, not yet durable.
     unsynced: Vec<(SegmentNumber, File)>,
     sealed: Vec<Sealed>,
+    /// The markers of the segments that this writer created.
+    markers: BTreeMap<SegmentNumber, Marker>,
 }
 
 /// The segment that appends go to.
@@ -99,10 +103,11 @@ impl Writer {
             wal_id,
             options,
             next_sequence: Sequence(1),
-            next_segment: SegmentNumber(last.map_or(1, |last| last + 1)),
+            next_segment: SegmentNumber(last.map_or(1, |last| last.saturating_add(1))),
             active: None,
             unsynced: Vec::new(),
             sealed,
+            markers: BTreeMap::new(),
         })
     }
 
@@ -156,14 +161,40 @@ impl Writer {
         }
     }
 
+    /// Reports the time range of the entries in the record that was just appended. If the record is lost,
+    /// [`Loss::timestamps`](super::Loss::timestamps) contains that range.
+    pub fn add_timestamps(&mut self, first: i64, last: i64) {
+        if let Some(marker) = self.markers.values_mut().next_back() {
+            let (from, to) = marker.timestamps.unwrap_or((first, last));
+            marker.timestamps = Some((from.min(first), to.max(last)));
+        }
+    }
+
+    /// Durably records that a recently synced record has no copy on another node. That record is in one of the two
+    /// newest segments.
+    ///
+    /// # Errors
+    /// A marker cannot be written or synced.
+    pub fn mark_sole_copy(&mut self) -> Result<(), WalError> {
+        for (number, marker) in self.markers.iter_mut().rev().take(2).filter(|(_, m)| !m.has_sole_copy) {
+            let marked = Marker { has_sole_copy: true, ..*marker };
+            let written = marked.write(&self.dir, *number).and_then(|file| file.sync_data());
+            written.map_err(|error| WalError::io("write", &marker::path_of(&self.dir, *number), error))?;
+            sync_dir(&self.dir)?;
+            *marker = marked;
+        }
+        Ok(())
+    }
+
     /// Makes every record appended so far durable.
     ///
     /// # Errors
     /// Nothing appended since the last successful sync may be acknowledged, now or later.
     pub fn sync(&mut self) -> Result<(), WalError> {
         let synced = self.sync_files();
-        if synced.is_err() {
-            self.seal();
+        match synced {
+            Ok(()) => self.advance_markers(),
+            Err(_) => self.seal(),
         }
         // On failure too: what was not acknowledged now never will be, so there is nothing left to sync.
         self.unsynced.clear();
@@ -189,12 +220,13 @@ impl Writer {
     /// # Errors
     /// A segment that could not be deleted stays, and is tried again next time.
     pub fn reclaim(&mut self) -> Result<Reclaimed, WalError> {
+        let unused = self.remove_unused_markers()?;
         let mut reclaimed = Reclaimed::default();
         let mut failure = None;
         let (dir, unsynced) = (&self.dir, &mut self.unsynced);
         self.sealed.retain_mut(|segment| {
             let number = segment.guard.number();
-            if failure.is_some() || !segment.guard.is_last() {
+            if failure.is_some() || !unused.contains(&number) {
                 return true;
             }
             let path = segment::path_of(dir, number);
@@ -234,11 +266,46 @@ impl Writer {
         self.next_segment.0.checked_sub(1).map(SegmentNumber)
     }
 
+    /// Records the new length of the segments that were just synced. A failure only leaves a marker out of date.
+    fn advance_markers(&mut self) {
+        let is_unsynced = |number| self.unsynced.iter().any(|(unsynced, _)| *unsynced == number);
+        let sealed = self.sealed.iter().map(|segment| (segment.guard.number(), segment.bytes));
+        let active = self.active.iter().filter(|active| active.dirty);
+        let active = active.map(|active| (active.guard.number(), active.bytes));
+        for (number, bytes) in sealed.filter(|(number, _)| is_unsynced(*number)).chain(active) {
+            let Some(marker) = self.markers.get_mut(&number) else { continue };
+            marker.bytes = bytes;
+            if let Err(error) = marker.write(&self.dir, number) {
+                tracing::debug!(segment = number.0, %error, "failed to update the marker of a WAL segment");
+            }
+        }
+    }
+
+    /// Returns the segments that can be deleted, after durably deleting their markers: a marker without its segment
+    /// means that the segment was lost.
+    fn remove_unused_markers(&mut self) -> Result<BTreeSet<SegmentNumber>, WalError> {
+        let mut unused = BTreeSet::new();
+        for segment in &mut self.sealed {
+            let number = segment.guard.number();
+            if segment.guard.is_last() {
+                let failed = |error| WalError::io("delete", &marker::path_of(&self.dir, number), error);
+                marker::remove(&self.dir, number).map_err(failed)?;
+                self.markers.remove(&number);
+                unused.insert(number);
+            }
+        }
+        if !unused.is_empty() {
+            sync_dir(&self.dir)?;
+        }
+        Ok(unused)
+    }
+
     fn create_segment(&mut self) -> Result<Active, WalError> {
         let header =
             SegmentHeader { number: self.next_segment, wal_id: self.wal_id, first: self.next_sequence };
         let file = segment::create(&self.dir, header)?;
-        self.next_segment.0 += 1;
+        self.next_segment.0 = self.next_segment.0.saturating_add(1);
+        self.markers.insert(header.number, Marker::new(self.wal_id));
         let guard = SegmentRef::new(header.number);
         Ok(Active { file, guard, bytes: segment::HEADER_BYTES as u64, dirty: false })
     }
