@@ -75,7 +75,8 @@ pub struct Area {
 impl Area {
     /// Where it ends in the file.
     pub fn end(&self) -> u64 {
-        self.start + self.length + self.length.div_ceil(DATA_BYTES) * AROUND_DATA
+        // A footer from a damaged index can hold any numbers. Readers reject ranges beyond the end of the file.
+        self.start.saturating_add(self.length).saturating_add(self.length.div_ceil(DATA_BYTES) * AROUND_DATA)
     }
 
     /// All of it.
@@ -90,11 +91,12 @@ impl Area {
         if piece.length == 0 {
             return Some(self.start..self.start);
         }
-        Some(self.file_offset(piece.offset)..self.file_offset(end - 1) + 1)
+        Some(self.file_offset(piece.offset)?..self.file_offset(end - 1)?.checked_add(1)?)
     }
 
-    fn file_offset(&self, offset: u64) -> u64 {
-        self.start + offset / DATA_BYTES * SLICE_BYTES + BEFORE_DATA + offset % DATA_BYTES
+    fn file_offset(&self, offset: u64) -> Option<u64> {
+        let slice = (offset / DATA_BYTES).checked_mul(SLICE_BYTES)?;
+        self.start.checked_add(slice)?.checked_add(BEFORE_DATA + offset % DATA_BYTES)
     }
 
     /// The bytes of a piece, given those of its [range in the file](Area::file_range_of). Without a copy unless
@@ -131,7 +133,7 @@ impl Area {
         let mut at = 0;
         for number in 0..self.length.div_ceil(DATA_BYTES) {
             let rest = file_bytes.get(at..).unwrap_or_default();
-            let slice = Slice::parse(rest).map_err(|error| error.within(self.start + at as u64))?;
+            let slice = Slice::parse(rest).map_err(|error| error.within(self.start).within(at as u64))?;
             let expected = DATA_BYTES.min(self.length - number * DATA_BYTES);
             if slice.kind != self.kind
                 || u64::from(slice.number) != number
@@ -273,7 +275,7 @@ impl Footer {
 
     /// Bytes of the whole pack.
     pub fn pack_bytes(&self) -> u64 {
-        self.directory().end() + FOOTER_BYTES as u64
+        self.directory().end().saturating_add(FOOTER_BYTES as u64)
     }
 }
 

@@ -80,20 +80,23 @@ pub struct BlockEntry {
 impl ChunkEntry {
     /// Where its blocks lie in the file.
     pub fn file_range(&self) -> Range<u64> {
-        self.start..self.start + self.blocks.iter().map(|block| u64::from(block.member_bytes)).sum::<u64>()
+        let bytes = self.blocks.iter().map(|block| u64::from(block.member_bytes)).sum();
+        self.start..self.start.saturating_add(bytes)
     }
 
     /// Where one of its blocks lies in the file.
     pub fn block_range(&self, block: usize) -> Option<Range<u64>> {
         let before: u64 = self.blocks.get(..block)?.iter().map(|block| u64::from(block.member_bytes)).sum();
-        let start = self.start + before;
-        Some(start..start + u64::from(self.blocks.get(block)?.member_bytes))
+        let start = self.start.checked_add(before)?;
+        Some(start..start.checked_add(u64::from(self.blocks.get(block)?.member_bytes))?)
     }
 
-    /// Where the column of one of its blocks lies within the bytes of its [`columns`](ChunkEntry::columns).
+    /// Where the column of one of its blocks lies within the bytes of its [`columns`](ChunkEntry::columns). `None` if
+    /// there is no such block, or if its column extends beyond those bytes.
     pub fn column_range(&self, block: usize) -> Option<Range<usize>> {
-        let start: usize = self.blocks.get(..block)?.iter().map(|block| block.column_bytes as usize).sum();
-        Some(start..start + self.blocks.get(block)?.column_bytes as usize)
+        let start: u64 = self.blocks.get(..block)?.iter().map(|block| u64::from(block.column_bytes)).sum();
+        let end = start + u64::from(self.blocks.get(block)?.column_bytes);
+        (end <= u64::from(self.columns.length)).then_some(start as usize..end as usize)
     }
 
     /// The earliest timestamp.

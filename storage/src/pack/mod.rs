@@ -65,4 +65,6 @@ pub use verify::verify;
 pub use writer::{PackSummary, PackWriter};
 
 #[cfg(test)]
+mod damage_test;
+#[cfg(test)]
 mod tests;

@@ -211,7 +211,9 @@ impl<R: ReadAt> PackReader<R> {
             .map(|n| {
                 let range = chunk.block_range(n).ok_or_else(outside)?;
                 let member = members.slice((range.start - start) as usize..(range.end - start) as usize);
-                let column = columns.slice(chunk.column_range(n).ok_or_else(outside)?);
+                let misplaced =
+                    || FormatError::new("chunk", 0, "a column is out of bounds").within(chunk.start);
+                let column = columns.slice(chunk.column_range(n).ok_or_else(misplaced)?);
                 let block =
                     SealedBlock::from_parts(member, column).map_err(|error| error.within(range.start))?;
                 let (header, entry) = (block.header(), &chunk.blocks[n]);
@@ -246,7 +248,9 @@ impl<R: ReadAt> PackReader<R> {
 }
 
 pub(super) fn read(source: &impl ReadAt, range: Range<u64>) -> Result<Bytes, PackError> {
-    let length = range.end - range.start;
+    let Some(length) = range.end.checked_sub(range.start) else {
+        return Err(FormatError::new("pack", 0, "a range ends before it starts").within(range.start).into());
+    };
     let failed = |source| PackError::Read { offset: range.start, length, source };
     let total = source.length().map_err(failed)?;
     if range.end > total {

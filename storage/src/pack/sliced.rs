@@ -118,6 +118,18 @@ impl<R: ReadAt> SlicedFilters<R> {
         Ok(SlicedFilters { source, chunks, head_bytes, band_bytes, bands: BTreeMap::new() })
     }
 
+    /// Reads the whole file and verifies every checksum.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is damaged.
+    pub fn verify(mut self) -> Result<(), PackError> {
+        for band in 0..BANDS {
+            self.band(band)?;
+            self.bands.clear();
+        }
+        Ok(())
+    }
+
     /// Keeps those of some of its chunks that may hold what the query asks for.
     pub(crate) fn narrow(
         &mut self,

@@ -14,6 +14,7 @@
 use super::block::Unit;
 use super::cursor::{Cursor, put_varint};
 use super::error::FormatError;
+use super::limits::BLOCK_ENTRIES_MAX;
 
 const GROUP: usize = 64;
 const PART: &str = "timestamps";
@@ -144,6 +145,9 @@ impl<'a> Groups<'a> {
 /// result ascends.
 pub(crate) fn decode(bytes: &[u8], entries: usize, out: &mut Vec<i64>) -> Result<(), FormatError> {
     out.clear();
+    if entries > BLOCK_ENTRIES_MAX {
+        return Err(FormatError::new("timestamps", 0, "the number of entries is impossible"));
+    }
     out.reserve(entries);
     let mut groups = Groups::new(bytes, entries)?;
     while let Some(group) = groups.next()? {

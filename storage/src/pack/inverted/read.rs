@@ -5,7 +5,7 @@ use std::ops::{Range, RangeInclusive};
 use libdeflater::Decompressor;
 
 use super::keys::{Class, KeyQuery};
-use super::{BUCKET_KEYS, MAGIC, PART, ROWS_MAX};
+use super::{BUCKET_KEYS, BUCKETS, MAGIC, PART, ROWS_MAX};
 use crate::pack::cursor::{Cursor, without_crc};
 use crate::pack::reader::read;
 use crate::pack::{FormatError, PackError, ReadAt, Remaining};
@@ -54,6 +54,20 @@ impl<R: ReadAt> InvertedIndex<R> {
         }
         let head = without_crc(PART, &read(&source, end - head_bytes..end)?, 0)?;
         Ok(InvertedIndex { segments: segments(&head)?, source })
+    }
+
+    /// Reads the whole file and verifies every checksum. A damaged offset fails the checksum of its bucket.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is damaged.
+    pub fn verify(&self) -> Result<(), PackError> {
+        for entry in &self.segments {
+            let segment = Segment { source: &self.source, entry };
+            for bucket in 0..BUCKETS {
+                without_crc(PART, &read(&self.source, segment.place(bucket)?)?, bucket + 1)?;
+            }
+        }
+        Ok(())
     }
 
     /// Rules out the chunks of those rows that `narrow` takes out, segment by segment, of the rows that remain.
