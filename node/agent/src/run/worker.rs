@@ -166,6 +166,11 @@ impl Fan {
 
     /// Gives lines on. Where there is one destination whoever sends them waits; of several none waits long for another.
     pub async fn give(&self, lines: Vec<Arrived>) {
+        self.give_with_metadata(lines, &[]).await;
+    }
+
+    /// Like [`Self::give`], with the structured metadata of each line.
+    pub(crate) async fn give_with_metadata(&self, lines: Vec<Arrived>, metadata: &[Vec<(String, String)>]) {
         let first = self.shared.stamps.take(self.shared.clock.now(), lines.len());
         let entry = |(stamp, line): (i64, &Arrived)| Entry {
             labels: line.labels.clone(),
@@ -174,7 +179,11 @@ impl Fan {
             ..Entry::default()
         };
         for worker in &self.workers {
-            let entries: Vec<Entry> = (first..).zip(&lines).map(entry).collect();
+            let mut entries: Vec<Entry> = (first..).zip(&lines).map(entry).collect();
+            entries
+                .iter_mut()
+                .zip(metadata)
+                .for_each(|(entry, metadata)| entry.metadata.clone_from(metadata));
             let count = entries.len() as f64;
             let given = if self.workers.len() == 1 {
                 worker.send(entries).await.is_ok()
