@@ -5,8 +5,10 @@
 //! simulation the work runs where it is, which keeps one seed at one order of events.
 
 use std::any::Any;
+use std::fmt;
 use std::panic;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -43,6 +45,8 @@ pub struct Exec {
     places: Option<Arc<[Arc<Semaphore>; LANES.len()]>>,
     cores: usize,
     disk_bytes: Option<u64>,
+    /// Set only by the simulator.
+    slow_disk: Option<Arc<SlowDisk>>,
 }
 
 impl Exec {
@@ -55,18 +59,24 @@ impl Exec {
             Lane::Decode | Lane::Seal | Lane::Scan => cores,
         };
         let places = LANES.map(|lane| Arc::new(Semaphore::new(places(lane))));
-        Exec { places: Some(Arc::new(places)), cores, disk_bytes: None }
+        Exec { places: Some(Arc::new(places)), cores, disk_bytes: None, slow_disk: None }
     }
 
     /// Everything in place, on the caller's thread: for simulations.
     pub fn inline() -> Self {
-        Exec { places: None, cores: 1, disk_bytes: None }
+        Exec { places: None, cores: 1, disk_bytes: None, slow_disk: None }
     }
 
     /// The same over a disk of this size that is never seen to fill up: a simulated one lies in a folder where others write
     /// too.
     pub fn over_disk(self, bytes: u64) -> Self {
         Exec { disk_bytes: Some(bytes), ..self }
+    }
+
+    /// Delays inline work by the latency of a simulated disk.
+    pub fn with_disk_latency(self, latency: Arc<dyn DiskLatency>) -> Self {
+        let places = LANES.map(|lane| Arc::new(Semaphore::new(SlowDisk::places(lane))));
+        Exec { slow_disk: Some(Arc::new(SlowDisk { latency, places })), ..self }
     }
 
     /// The size of the disk, where the file system is not to be asked.
@@ -91,22 +101,68 @@ impl Exec {
         R: Send + 'static,
         F: FnOnce() -> R + Send + 'static,
     {
-        let Some(places) = &self.places else { return work() };
-        let done = on_thread(&places[lane as usize], Box::new(move || Box::new(work()))).await;
+        let (places, latency) = match (&self.places, &self.slow_disk) {
+            (Some(places), _) => (&places[lane as usize], None),
+            (None, Some(disk)) if disk.delays(lane) => {
+                (&disk.places[lane as usize], Some(disk.latency.next()))
+            }
+            (None, _) => return work(),
+        };
+        let done = on_thread(places, latency, Box::new(move || Box::new(work()))).await;
         *done.downcast().expect("it is what the work returned")
+    }
+}
+
+/// The latency of a simulated disk.
+pub trait DiskLatency: Send + Sync + fmt::Debug {
+    /// Whether the disk is slow at the moment.
+    fn is_slow(&self) -> bool;
+
+    /// How long the next piece of work takes.
+    fn next(&self) -> Duration;
+}
+
+/// The queues of a simulated disk, one for each lane.
+#[derive(Debug)]
+struct SlowDisk {
+    latency: Arc<dyn DiskLatency>,
+    places: [Arc<Semaphore>; LANES.len()],
+}
+
+impl SlowDisk {
+    fn places(lane: Lane) -> usize {
+        if lane == Lane::Log { 1 } else { DISK_PLACES }
+    }
+
+    /// Whether new work must queue. After the disk recovers, work still must not overtake what is queued.
+    fn delays(&self, lane: Lane) -> bool {
+        let is_busy = self.places[lane as usize].available_permits() < Self::places(lane);
+        lane != Lane::Decode && (self.latency.is_slow() || is_busy)
     }
 }
 
 /// Of one type for all work: for each of its own the runtime's code for a task would be compiled anew, hundreds of times.
 type Done = Box<dyn Any + Send>;
 
-async fn on_thread(places: &Arc<Semaphore>, work: Box<dyn FnOnce() -> Done + Send>) -> Done {
-    let start = move |place| {
-        tokio::task::spawn_blocking(move || {
+/// With a simulated `latency`, a task that sleeps before and after the work takes the place of the thread.
+async fn on_thread(
+    places: &Arc<Semaphore>,
+    latency: Option<Duration>,
+    work: Box<dyn FnOnce() -> Done + Send>,
+) -> Done {
+    let start = move |place| match latency {
+        None => tokio::task::spawn_blocking(move || {
             let result = work();
             drop(place);
             result
-        })
+        }),
+        Some(latency) => tokio::spawn(async move {
+            tokio::time::sleep(latency / 2).await;
+            let result = work();
+            tokio::time::sleep(latency / 2).await;
+            drop(place);
+            result
+        }),
     };
     let done = match places.clone().try_acquire_owned() {
         Ok(place) => start(place).await,

@@ -3,8 +3,10 @@
 
 mod alarm;
 mod ask;
+mod expiring;
 mod measure;
 mod push;
+mod saved;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -35,8 +37,12 @@ const COUNTS_MAX: usize = 200;
 /// How far a run is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
+    /// Clients store the data that must exist before the first fault.
+    Preparing,
     /// Faults happen. What is asked may fail, but no answer may be wrong.
     Faults,
+    /// The faults are over, and clients are idle while the nodes repair damage.
+    Repairing,
     /// All faults are over: everything must work again.
     Recovering,
     /// It does.
@@ -71,6 +77,10 @@ struct State {
     /// When something was last wrong with each node, with the store in the last place.
     trouble: Vec<Option<Duration>>,
     counts: Counts,
+    /// Whether data may have been destroyed, so that results may stay partial.
+    accepts_partial: bool,
+    /// How far the true time is ahead of the simulated time, ns.
+    switched_off: i64,
 }
 
 /// What was done, in numbers.
@@ -105,8 +115,9 @@ impl Clients {
     pub fn new(scenario: Arc<Scenario>, alerts: Alerts, seed: u64) -> Self {
         let lines = Workload { seed };
         let nodes = &scenario.nodes;
+        let prepares = scenario.expect.state || scenario.expect.expiry_within.is_some();
         let state = State {
-            phase: Phase::Faults,
+            phase: if prepares { Phase::Preparing } else { Phase::Faults },
             ledger: Ledger::new(lines, scenario.expect.ties),
             violations: Vec::new(),
             told: BTreeSet::new(),
@@ -114,6 +125,8 @@ impl Clients {
             members: (0..nodes.len()).filter(|node| !nodes[*node].spare).collect(),
             trouble: vec![None; nodes.len() + 1],
             counts: Counts::default(),
+            accepts_partial: false,
+            switched_off: 0,
         };
         Clients { scenario, lines, alerts, collected: Default::default(), state: Arc::new(Mutex::new(state)) }
     }
@@ -142,6 +155,15 @@ impl Clients {
     pub fn note_trouble(&self, node: usize) {
         self.state().trouble[node] = Some(det::elapsed());
         self.alerts.note_trouble(node);
+    }
+
+    /// Data may have been destroyed: from now on, a result with a warning need not become complete.
+    pub(crate) fn accept_partial_results(&self) {
+        self.state().accepts_partial = true;
+    }
+
+    pub(crate) fn accepts_partial_results(&self) -> bool {
+        self.state().accepts_partial
     }
 
     /// Promises that were broken so far.
@@ -206,6 +228,11 @@ impl Clients {
 
     /// Pushes and asks through all phases. Never ends.
     pub async fn run(&self, client: Client) {
+        if self.phase() == Phase::Preparing {
+            self.save_state(&client).await;
+            self.push_expiring(&client).await;
+            self.enter(Phase::Faults);
+        }
         let pushers = (0..self.pushers()).map(|pusher| self.push_all(&client, pusher));
         // What is still under way when the faults end is finished first: pushes of one stream never overlap, so
         // that it is known in which order they came.
@@ -213,6 +240,7 @@ impl Clients {
             join_all(pushers),
             self.ask_all(&client),
             self.alarm_all(&client),
+            self.watch_expiring(&client),
             self.wait_for(Phase::Recovering),
         );
         self.recover(&client).await;
@@ -248,6 +276,10 @@ impl Clients {
     async fn look_at_all(&self, client: &Client) {
         while self.scenario.expect.agent && !self.has_collected(client).await {
             sleep(4 * AGAIN).await;
+        }
+        self.check_saved_state(client).await;
+        for node in self.members() {
+            self.check_expiring(client, node).await;
         }
         let streams = self.state().ledger.streams();
         let members = self.members();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::client::Clients;
 use crate::host::Cluster;
 use crate::net::Weather;
+use crate::scenario::format::StoreKind;
 use crate::store::{FaultyStore, StoreFaults};
 use crate::timeline::{self, Stretch};
 
@@ -30,6 +31,10 @@ pub enum Effect {
     Partition(Vec<(usize, usize)>),
     /// These disks are full.
     DiskFull(Vec<usize>),
+    /// So many reads in a thousand fail on these disks.
+    ReadErrors(Vec<usize>, u64),
+    /// These disks have this latency.
+    SlowDisk(Vec<usize>, Duration),
 }
 
 /// All that are on.
@@ -39,13 +44,15 @@ pub struct Effects {
     /// The stores as they are in good times, by node.
     stores: Vec<FaultyStore>,
     good: StoreFaults,
+    /// A private store is on its node's disk, and shares that disk's faults.
+    kind: StoreKind,
 }
 
 impl Effects {
     /// None is on; each node has a way to a store.
-    pub fn new(stores: Vec<FaultyStore>, good: StoreFaults) -> Self {
+    pub fn new(stores: Vec<FaultyStore>, good: StoreFaults, kind: StoreKind) -> Self {
         stores.iter().for_each(|store| store.set(|faults| *faults = good));
-        Effects { on: Vec::new(), stores, good }
+        Effects { on: Vec::new(), stores, good, kind }
     }
 
     /// Whether none is on.
@@ -122,6 +129,12 @@ impl Effects {
                 (Stretch::Partition, nodes, format!("nothing passes from and to {pairs:?}"))
             }
             Effect::DiskFull(nodes) => (Stretch::DiskFull, nodes.clone(), "the disk is full".into()),
+            Effect::ReadErrors(nodes, permille) => {
+                (Stretch::BadDisk, nodes.clone(), format!("{permille} ‰ of reads fail"))
+            }
+            Effect::SlowDisk(nodes, latency) => {
+                (Stretch::BadDisk, nodes.clone(), format!("the disk takes {latency:?}"))
+            }
         }
     }
 
@@ -131,6 +144,8 @@ impl Effects {
         let mut worse = vec![Weather::default(); self.stores.len() + 1];
         let mut stores = vec![self.good; self.stores.len()];
         let mut full = vec![false; self.stores.len()];
+        let mut unreadable = vec![0; self.stores.len()];
+        let mut slow = vec![Duration::ZERO; self.stores.len()];
         for (_, effect) in &self.on {
             match effect {
                 Effect::StoreOut(nodes) => nodes.iter().for_each(|node| stores[*node].out = true),
@@ -149,6 +164,18 @@ impl Effects {
                     pairs.iter().for_each(|(from, to)| network.set_blocked(*from, *to, true));
                 }
                 Effect::DiskFull(nodes) => nodes.iter().for_each(|node| full[*node] = true),
+                Effect::ReadErrors(nodes, permille) => {
+                    nodes.iter().for_each(|node| unreadable[*node] += permille)
+                }
+                Effect::SlowDisk(nodes, latency) => nodes.iter().for_each(|node| slow[*node] += *latency),
+            }
+        }
+        for (node, store) in stores.iter_mut().enumerate() {
+            cluster.disk(node).set(|faults| faults.failing_reads_permille = unreadable[node]);
+            cluster.disk(node).latency().set(slow[node]);
+            if self.kind == StoreKind::Private {
+                store.fail_reads_permille = unreadable[node];
+                store.latency += slow[node];
             }
         }
         worse.into_iter().enumerate().for_each(|(host, worse)| network.set_worse(host, worse));

@@ -27,7 +27,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::det;
-use crate::disk::Disk;
+use crate::disk::{Disk, Latency};
 use crate::net::{LATENCY_MIN, Network};
 use crate::random::Random;
 use crate::trace;
@@ -57,6 +57,8 @@ pub struct Birth {
     pub incarnation: u64,
     /// Its own folder.
     pub data_dir: PathBuf,
+    /// How slow its disk is.
+    pub latency: Arc<Latency>,
     /// Its wall clock.
     pub clock: Arc<HostClock>,
     /// The links to the others.
@@ -211,6 +213,7 @@ impl Cluster {
             host,
             incarnation: node.incarnation,
             data_dir: node.disk.data_dir(),
+            latency: node.disk.latency(),
             clock: Arc::clone(&node.clock),
             network,
             seed,

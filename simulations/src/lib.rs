@@ -21,6 +21,7 @@ pub mod net;
 pub mod page;
 pub mod random;
 pub mod report;
+pub mod rot;
 pub mod run;
 pub mod scale;
 pub mod scenario;

@@ -133,6 +133,9 @@ struct What {
     /// Which faults are drawn from the seed, instead of those of the scenario.
     #[arg(long, value_delimiter = ',', value_enum)]
     faults: Option<Vec<Kind>>,
+    /// Let each seed use its own random subset of the fault kinds.
+    #[arg(long)]
+    swarm: bool,
     /// How many faults are drawn.
     #[arg(long)]
     events: Option<usize>,
@@ -164,6 +167,7 @@ impl What {
         option("--events", self.events.map(|events| events.to_string()));
         option("--dies-at", self.dies_at.map(|operations| operations.to_string()));
         option("--canary", self.canary.map(|canary| canary.to_string()));
+        arguments.extend(self.swarm.then(|| "--swarm".to_owned()));
         arguments.into_iter().map(OsString::from).collect()
     }
 
@@ -174,6 +178,7 @@ impl What {
             nodes: self.nodes,
             length: seconds.transpose().context("read --minutes")?,
             kinds: self.faults.clone(),
+            swarm: self.swarm,
             events: self.events,
             skip: skip.to_vec(),
             dies_at: self.dies_at,

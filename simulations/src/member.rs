@@ -118,7 +118,8 @@ fn membership(scenario: &Scenario, node: usize, seed: u64) -> Vec<(&'static str,
     let present = (0..scenario.nodes.len()).filter(|node| !scenario.nodes[*node].spare);
     let first = present.clone().next().unwrap_or(0);
     let seeds: Vec<String> = if node == first { vec![peer(node)] } else { present.map(peer).collect() };
-    let plan = &scenario.nodes[node];
+    // A clone differs from its original only in its address.
+    let plan = &scenario.nodes[scenario.nodes[node].clone_of.unwrap_or(node)];
     vec![
         ("cluster.join", format!("{}@{}", ClusterKey::from_bytes(key).expose(), seeds.join(","))),
         ("cluster.peer_listen", peer(node)),
@@ -160,9 +161,10 @@ async fn serve(
     config: Config,
     Onlookers { nodes, tails, alerts }: Onlookers,
 ) -> Result<()> {
-    let Birth { host, data_dir, clock, network, seed, mut orders, .. } = birth;
+    let Birth { host, data_dir, latency, clock, network, seed, mut orders, .. } = birth;
     let net = Arc::new(SimulatedNet { network: network.clone(), host });
-    let env = Env { clock, net, exec: Exec::inline().over_disk(DISK_BYTES), data_dir, seed };
+    let exec = Exec::inline().over_disk(DISK_BYTES).with_disk_latency(latency);
+    let env = Env { clock, net, exec, data_dir, seed };
     let retries = StoreOptions { seed, ..StoreOptions::default() };
     let store = ChunkStore::from_object_store(Arc::new(store), retries);
     let (node, loops) = Node::open(env, config, store).await?;

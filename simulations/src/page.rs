@@ -31,13 +31,15 @@ td:first-child { text-align: right; font-variant-numeric: tabular-nums; white-sp
 tr.Fault td { color: #9a5b00 } tr.Objection td, tr.Error td { color: #b3261e } tr.Stored td { color: #1c7c4a } tr.Warning td { color: #7a6a00 }
 ";
 
-const STRETCHES: [(Stretch, &str, &str); 6] = [
+const STRETCHES: [(Stretch, &str, &str); 8] = [
     (Stretch::Down, "#c9372c", "down"),
     (Stretch::Paused, "#8592a2", "suspended"),
     (Stretch::Partition, "#7a4fbf", "cut off from some"),
     (Stretch::Weather, "#3d8bd4", "bad links"),
     (Stretch::Store, "#b8860b", "chunk store out or slow"),
     (Stretch::DiskFull, "#d9730d", "disk full"),
+    (Stretch::BadDisk, "#8a5a44", "disk slow or unreadable"),
+    (Stretch::WrongClock, "#0f8b8d", "wrong clock"),
 ];
 const MARKS: [(Mark, &str, &str); 5] = [
     (Mark::Stored, "#1c9a5b", "a pack is stored"),

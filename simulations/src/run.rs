@@ -5,9 +5,12 @@
 //! After a quiet while the store is weighed. Last, all power goes once more, and what is left on disks and in the store
 //! must still be everything.
 
+mod clocks;
+mod clones;
+mod damage;
 mod inflict;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +28,7 @@ use crate::logs;
 use crate::member::{self, Nodes, Onlookers};
 use crate::net::Network;
 use crate::report::Outcome;
+use crate::rot::Rot;
 use crate::scenario::format::StoreKind;
 use crate::scenario::{Options, Scenario};
 use crate::schedule::Event;
@@ -126,6 +130,13 @@ struct Run {
     watch: Watch,
     /// When all had found together, from which on faults are counted.
     began: Duration,
+    /// When the faults ended.
+    healed: Duration,
+    rot: Rot,
+    /// Nodes whose data may be damaged, so that a warning about them is true.
+    damaged: BTreeSet<usize>,
+    /// Parts of error messages that the faults so far justify.
+    expected_errors: BTreeSet<&'static str>,
 }
 
 /// What the harness knows of a node.
@@ -137,6 +148,8 @@ struct Member {
     stopping: Option<(Vec<usize>, Duration)>,
     leaving: bool,
     paused_until: Duration,
+    /// How far its wall clock is from the true time, ns.
+    skew: i64,
     /// How long it is down, and how much of what is not synced stays, should the disk die.
     dies: (Duration, u64),
 }
@@ -145,6 +158,8 @@ struct Member {
 enum Due {
     Start(usize),
     Upgrade(Vec<usize>, Duration),
+    CorrectClock(usize),
+    DestroyClone(usize),
 }
 
 impl Run {
@@ -191,7 +206,7 @@ impl Run {
             });
         }
         options.canary.into_iter().for_each(Canary::plant);
-        let effects = Effects::new(stores.clone(), good_store(&scenario, options));
+        let effects = Effects::new(stores.clone(), good_store(&scenario, options), scenario.store.kind);
         let member = |node: usize| Member { belongs: !scenario.nodes[node].spare, ..Member::default() };
         let mut members: Vec<Member> = (0..count).map(member).collect();
         if let Some(operations) = options.dies_at {
@@ -217,6 +232,10 @@ impl Run {
             look_at,
             watch,
             began: Duration::ZERO,
+            healed: Duration::ZERO,
+            rot: Rot::new(seed),
+            damaged: BTreeSet::new(),
+            expected_errors: BTreeSet::new(),
         })
     }
 
@@ -226,17 +245,21 @@ impl Run {
         if !self.scenario.workload.at_once {
             self.settle(bound)?;
         }
-        self.began = self.cluster.now();
         self.cluster.start(self.scenario.clients())?;
+        self.until(Phase::Faults, bound, "the data that is stored before the faults")?;
+        self.began = self.cluster.now();
         self.agent.iter_mut().for_each(|agent| agent.begin(self.began));
         while self.cluster.now() < self.began + self.scenario.length {
             self.begin_faults()?;
             self.step()?;
         }
         self.heal()?;
+        self.await_repair()?;
+        self.clients.enter(Phase::Recovering);
         self.until(Phase::Recovered, bound, "pushes, complete answers and a flush")?;
         self.settle(bound)?;
         self.clients.hold_tails(&self.tails, self.began);
+        self.await_expiry()?;
         self.weigh()?;
         if self.scenario.expect.alerts {
             self.alerts.judge().iter().for_each(|wrong| self.clients.tell(wrong));
@@ -292,6 +315,9 @@ impl Run {
         let quiet = self.scenario.expect.quiet.0;
         self.pass(quiet)?;
         let Some(most) = self.scenario.expect.amplification else { return Ok(()) };
+        if self.rot.has_damaged_packs() {
+            return Ok(()); // The lines of a damaged pack cannot be counted.
+        }
         let Weight { factor, surplus } = health::weigh(&self.stores[0], quiet, &self.nodes, &self.clients)?;
         self.weight = Some(factor);
         if factor > most {
@@ -344,6 +370,7 @@ impl Run {
         if let Err(error) = &result {
             state(Some(node), &format!("ended: {error:#}"));
             self.clients.node_ended();
+            self.restore_state_files(node, &format!("{error:#}"))?;
         } else if leaving {
             state(Some(node), "has left");
             self.clients.set_member(node, false);
@@ -408,6 +435,14 @@ impl Run {
         self.due = later;
         over.into_iter().try_for_each(|(_, due)| match due {
             Due::Start(node) => self.start(node),
+            Due::CorrectClock(node) => {
+                self.correct_clock(node);
+                Ok(())
+            }
+            Due::DestroyClone(host) => {
+                self.destroy_clone(host);
+                Ok(())
+            }
             Due::Upgrade(mut nodes, apart) => {
                 if nodes.is_empty() {
                     return Ok(());
@@ -428,6 +463,17 @@ impl Run {
 
     fn note_trouble(&mut self) {
         self.effects.note_trouble(&self.clients);
+        self.damaged.iter().for_each(|node| self.clients.note_trouble(*node));
+        for (_, due) in &self.due {
+            match due {
+                Due::CorrectClock(node) => self.clients.note_trouble(*node),
+                Due::DestroyClone(host) => {
+                    let original = self.scenario.nodes[*host].clone_of;
+                    original.into_iter().chain([*host]).for_each(|node| self.clients.note_trouble(node));
+                }
+                Due::Start(_) | Due::Upgrade(..) => {}
+            }
+        }
         let now = self.cluster.now();
         for node in 0..self.members.len() {
             let paused = self.members[node].paused_until > now;
@@ -443,7 +489,10 @@ impl Run {
     /// Ends all faults at once.
     fn heal(&mut self) -> Result<()> {
         state(None, "all faults end");
+        self.healed = self.cluster.now();
         self.effects.end_all(&self.cluster);
+        self.destroy_clones();
+        (0..self.members.len()).for_each(|node| self.correct_clock(node));
         self.agent.iter_mut().for_each(|agent| agent.heal(&self.cluster));
         for (node, member) in self.members.iter_mut().enumerate() {
             if member.leaving {
@@ -452,14 +501,13 @@ impl Run {
             }
             member.paused_until = Duration::ZERO;
             self.cluster.resume(node);
-            self.cluster.set_skew(node, 0);
             self.cluster.disk(node).set(|faults| {
                 (faults.dies_in, faults.room) = (None, None);
                 (faults.failing_syncs, faults.failing_writes) = (0, 0);
             });
         }
         self.note_trouble();
-        self.clients.enter(Phase::Recovering);
+        self.clients.enter(Phase::Repairing);
         self.start_all()
     }
 
@@ -470,7 +518,8 @@ impl Run {
         let has = |line: &logs::Line, part: &String| line.text.contains(part.as_str());
         let mut unexpected: BTreeMap<String, usize> = BTreeMap::new();
         for line in lines.iter().filter(|line| line.is_error) {
-            if !expect.errors.iter().chain(&expect.messages).any(|part| has(line, part)) {
+            let is_justified = self.expected_errors.iter().any(|part| line.text.contains(part));
+            if !is_justified && !expect.errors.iter().chain(&expect.messages).any(|part| has(line, part)) {
                 *unexpected.entry(line.text.clone()).or_default() += 1;
             }
         }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use grapevine::config::units::Period;
 
 use self::format::{Expect, File, Generator, Kind, Store, Workload};
 use crate::canary::Canary;
@@ -27,6 +28,8 @@ pub struct Options {
     pub length: Option<Duration>,
     /// Which faults are drawn, if not those the scenario says.
     pub kinds: Option<Vec<Kind>>,
+    /// Whether each seed uses its own subset of the fault kinds, even if the scenario does not ask for it.
+    pub swarm: bool,
     /// How many faults are drawn, if not as many as the scenario says.
     pub events: Option<usize>,
     /// Faults to leave out, by number.
@@ -87,6 +90,8 @@ pub struct NodePlan {
     pub weight: u16,
     /// Whether it is not there from the beginning.
     pub spare: bool,
+    /// For the host on which a clone runs: the node that it copies.
+    pub clone_of: Option<usize>,
     /// Keys of its configuration with their values, as for `--set`.
     pub config: BTreeMap<String, String>,
 }
@@ -139,14 +144,25 @@ impl Scenario {
         self.nodes.len() > 1
     }
 
+    /// The retention period of the first node; none if lines are kept indefinitely.
+    pub(crate) fn retention(&self) -> Option<Duration> {
+        let period: Period = self.nodes.first()?.config.get("limits.retention_period")?.parse().ok()?;
+        (!period.is_zero()).then_some(period.0)
+    }
+
     /// Fixed faults and drawn ones, numbered in order of time, without those to skip.
     fn schedule(&mut self, mut fixed: Vec<(Duration, Fault)>, generator: &Generator, options: &Options) {
         let minutes = self.length.as_secs_f64() / 60.0;
         let count = options.events.unwrap_or((generator.per_minute * minutes).round() as usize);
         let present = (0..self.nodes.len()).filter(|node| !self.nodes[*node].spare).collect();
-        let keep = self.replication_factor.min(self.nodes.len());
-        let actors = Actors { nodes: self.nodes.len(), present, keep };
-        fixed.extend(schedule::draw(options.seed, &actors, &generator.kinds, count, self.length));
+        let clones = self.nodes.iter().filter(|node| node.clone_of.is_some()).count();
+        let keep = self.replication_factor.min(self.nodes.len() - clones);
+        let actors = Actors { nodes: self.nodes.len(), clones, present, keep };
+        let kinds = match generator.swarm {
+            true => schedule::swarm(options.seed, &generator.kinds),
+            false => generator.kinds.clone(),
+        };
+        fixed.extend(schedule::draw(options.seed, &actors, &kinds, count, self.length));
         fixed.sort_by_key(|(at, _)| *at);
         let events = fixed.into_iter().enumerate().map(|(number, (at, fault))| Event { number, at, fault });
         self.events = events.filter(|event| !options.skip.contains(&event.number)).collect();

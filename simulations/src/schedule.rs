@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::random::Random;
-use crate::scenario::format::Kind;
+use crate::scenario::format::{Kind, Target};
 
 /// Something that goes wrong with nodes, their disks, their links or their chunk store. Nodes by number; the
 /// clients' machine comes after the last node.
@@ -48,6 +48,18 @@ pub enum Fault {
     Leave { nodes: Vec<usize> },
     /// Nodes are stopped in good order and started again, one after the other.
     Upgrade { nodes: Vec<usize>, apart: Duration },
+    /// Wall clocks are wrong for a while. With `down`, the nodes lose power and start with the wrong time.
+    WrongClock { nodes: Vec<usize>, nanos: i64, length: Duration, down: Option<Duration> },
+    /// All nodes lose power, and this much true time passes before they start again.
+    SwitchedOff { length: Duration },
+    /// Bits flip in one file of each node. With `down`, the nodes are killed first.
+    Rot { nodes: Vec<usize>, target: Target, bits: u32, down: Option<Duration> },
+    /// So many disk reads in a thousand fail.
+    ReadErrors { nodes: Vec<usize>, permille: u64, length: Duration },
+    /// Disk work takes about this long.
+    SlowDisk { nodes: Vec<usize>, latency: Duration, length: Duration },
+    /// Copies of these nodes run beside them.
+    Clone { nodes: Vec<usize>, length: Duration },
 }
 
 /// A fault at a time.
@@ -72,6 +84,8 @@ impl fmt::Display for Event {
 pub struct Actors {
     /// Nodes, spare ones included; the clients come after them.
     pub nodes: usize,
+    /// How many of `nodes`, the last ones, are hosts for clones.
+    pub clones: usize,
     /// Nodes that are there from the beginning.
     pub present: BTreeSet<usize>,
     /// So many nodes stay, whoever leaves.
@@ -93,8 +107,22 @@ pub fn draw(
     let mut times: Vec<Duration> =
         (0..events).map(|_| millis(&mut random, 500, length.as_millis() as u64)).collect();
     times.sort_unstable();
-    let mut artist = Artist { random, actors: actors.clone(), present: actors.present.clone() };
+    let mut artist =
+        Artist { random, actors: actors.clone(), present: actors.present.clone(), rotting: None };
     times.into_iter().filter_map(|at| Some((at, artist.fault(kinds)?))).collect()
+}
+
+/// A random subset of the kinds that is not empty. Without the other kinds in their way, rare combinations of faults become
+/// likely (Groce et al.: "Swarm Testing", ISSTA 2012).
+pub fn swarm(seed: u64, kinds: &[Kind]) -> Vec<Kind> {
+    let mut random = Random::of_part(seed, "swarm");
+    let distinct: BTreeSet<Kind> = kinds.iter().copied().collect();
+    loop {
+        let chosen: BTreeSet<Kind> = distinct.iter().copied().filter(|_| random.permille(500)).collect();
+        if !chosen.is_empty() || kinds.is_empty() {
+            return kinds.iter().copied().filter(|kind| chosen.contains(kind)).collect();
+        }
+    }
 }
 
 fn millis(random: &mut Random, least: u64, most: u64) -> Duration {
@@ -106,6 +134,8 @@ struct Artist {
     actors: Actors,
     /// Who is a member after all that was drawn.
     present: BTreeSet<usize>,
+    /// The one node whose packs and WAL rot, so that other replicas survive.
+    rotting: Option<usize>,
 }
 
 impl Artist {
@@ -135,7 +165,53 @@ impl Artist {
             Kind::Join => return self.join(),
             Kind::Leave => return self.leave(node),
             Kind::Upgrade => Fault::Upgrade { nodes, apart: down },
+            Kind::Rot => {
+                let targets = [Target::Pack, Target::Sidecar, Target::Index, Target::Wal, Target::State];
+                let target = targets[self.random.below(targets.len() as u64) as usize];
+                self.rot(node, target, down)
+            }
+            Kind::RotPack => self.rot(node, Target::Pack, down),
+            Kind::RotSidecar => self.rot(node, Target::Sidecar, down),
+            Kind::RotIndex => self.rot(node, Target::Index, down),
+            Kind::RotWal => self.rot(node, Target::Wal, down),
+            Kind::RotState => self.rot(node, Target::State, down),
+            Kind::ReadError => {
+                let permille = [20, 200, 1000][self.random.below(3) as usize];
+                Fault::ReadErrors { nodes, permille, length }
+            }
+            Kind::SlowDisk => {
+                let most = [20, 200, 2000][self.random.below(3) as usize];
+                Fault::SlowDisk { nodes, latency: millis(&mut self.random, 2, most), length: length * 2 }
+            }
+            Kind::WrongClock => self.wrong_clock(nodes, length, down),
+            Kind::Clone => Fault::Clone { nodes, length: length * 2 },
         })
+    }
+
+    fn rot(&mut self, node: usize, target: Target, down: Duration) -> Fault {
+        // Some files are read only at startup.
+        let (node, restart_permille) = match target {
+            Target::Pack | Target::Spool => (*self.rotting.get_or_insert(node), 200),
+            Target::Wal => (*self.rotting.get_or_insert(node), 1000),
+            Target::Sidecar => (node, 200),
+            Target::Index => (node, 500),
+            Target::State => (node, 1000),
+        };
+        // Most pages of an LMDB file are old versions, in which a flipped bit has no effect.
+        let most = if target == Target::Index { 24 } else { 2 };
+        let (bits, restarts) = (self.random.within(1..=most) as u32, self.random.permille(restart_permille));
+        Fault::Rot { nodes: vec![node], target, bits, down: restarts.then_some(down) }
+    }
+
+    /// On one node or on all, by up to an hour, a day, two months or ten years, and more often ahead than behind.
+    fn wrong_clock(&mut self, one: Vec<usize>, length: Duration, down: Duration) -> Fault {
+        let nodes = if self.random.permille(400) { (0..self.actors.nodes).collect() } else { one };
+        let most = [3600, 86_400, 60 * 86_400, 3650 * 86_400][self.random.below(4) as usize];
+        let nanos = self.random.within(60..=most) as i64 * 1_000_000_000;
+        let nanos = if self.random.permille(350) { -nanos } else { nanos };
+        // Long enough, at times, to include a round of retention.
+        let length = if self.random.permille(300) { length * 10 } else { length };
+        Fault::WrongClock { nodes, nanos, length, down: self.random.permille(500).then_some(down) }
     }
 
     fn member(&mut self) -> Option<usize> {
@@ -190,7 +266,7 @@ impl Artist {
     }
 
     fn join(&mut self) -> Option<Fault> {
-        let node = (0..self.actors.nodes).find(|node| !self.present.contains(node))?;
+        let node = (0..self.actors.nodes - self.actors.clones).find(|node| !self.present.contains(node))?;
         self.present.insert(node);
         Some(Fault::Join { nodes: vec![node] })
     }
@@ -217,13 +293,13 @@ mod tests {
 
     use clap::ValueEnum;
 
-    use super::{Actors, Fault, draw};
+    use super::{Actors, Fault, draw, swarm};
     use crate::scenario::format::Kind;
 
     const MINUTE: Duration = Duration::from_secs(60);
 
     fn actors() -> Actors {
-        Actors { nodes: 5, present: (0..4).collect(), keep: 3 }
+        Actors { nodes: 5, clones: 0, present: (0..4).collect(), keep: 3 }
     }
 
     #[test]
@@ -241,7 +317,28 @@ mod tests {
             .flat_map(|seed| draw(seed, &actors(), Kind::value_variants(), 20, MINUTE))
             .map(|(_, fault)| format!("{fault:?}").split(' ').next().unwrap_or_default().to_owned())
             .collect();
-        assert_eq!(kinds.len(), 14, "{kinds:?}");
+        assert_eq!(kinds.len(), 19, "{kinds:?}");
+    }
+
+    #[test]
+    fn a_swarm_covers_every_subset_but_the_empty_one_and_keeps_the_weights() {
+        let kinds = [Kind::Crash, Kind::Rot, Kind::Crash, Kind::Clone];
+        let subsets: BTreeSet<Vec<Kind>> = (0..100).map(|seed| swarm(seed, &kinds)).collect();
+        assert_eq!(subsets.len(), 7, "{subsets:?}");
+        assert!(subsets.contains(&vec![Kind::Crash, Kind::Crash]) && !subsets.contains(&Vec::new()));
+        assert_eq!(swarm(1, &[]), []);
+    }
+
+    #[test]
+    fn packs_and_wal_rot_on_one_node_only() {
+        for seed in 0..20 {
+            let faults = draw(seed, &actors(), &[Kind::RotPack, Kind::RotWal], 30, MINUTE);
+            let nodes = faults.into_iter().flat_map(|(_, fault)| match fault {
+                Fault::Rot { nodes, .. } => nodes,
+                other => panic!("{other:?} was not requested"),
+            });
+            assert_eq!(nodes.collect::<BTreeSet<_>>().len(), 1);
+        }
     }
 
     #[test]

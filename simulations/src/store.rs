@@ -37,6 +37,8 @@ pub struct StoreFaults {
     pub fail_before_permille: u64,
     /// So many in a thousand do what was asked, and fail.
     pub fail_after_permille: u64,
+    /// So many reads in a thousand fail, on top of the other failures.
+    pub fail_reads_permille: u64,
     /// Every request fails.
     pub out: bool,
     /// Listings leave out what was put within this time.
@@ -116,6 +118,25 @@ impl FaultyStore {
         Ok(contents)
     }
 
+    /// All objects by key, read without faults or delay.
+    pub(crate) fn objects(&self) -> BTreeMap<String, Bytes> {
+        let contents = in_memory(self.contents());
+        contents.into_iter().map(|(key, bytes)| (key.to_string(), bytes)).collect()
+    }
+
+    /// Overwrites an object without faults or delay.
+    pub(crate) fn overwrite(&self, key: &str, bytes: Bytes) {
+        in_memory(self.objects.memory.put(&Path::from(key), bytes.into()));
+    }
+
+    /// Replaces all objects without faults or delay.
+    pub(crate) fn replace_all(&self, objects: BTreeMap<String, Bytes>) {
+        for key in self.objects().into_keys() {
+            in_memory(self.objects.memory.delete(&Path::from(key)));
+        }
+        objects.into_iter().for_each(|(key, bytes)| self.overwrite(&key, bytes));
+    }
+
     /// Changes what is wrong with it.
     pub fn set(&self, change: impl FnOnce(&mut StoreFaults)) {
         change(&mut self.state().faults);
@@ -144,6 +165,12 @@ impl FaultyStore {
         if fate == Fate::FailsBefore { Err(failure("the request was not carried out")) } else { Ok(fate) }
     }
 
+    fn read_fails(&self) -> bool {
+        let mut state = self.state();
+        let permille = state.faults.fail_reads_permille;
+        permille > 0 && state.random.permille(permille)
+    }
+
     fn put_at(&self) -> MutexGuard<'_, BTreeMap<Path, Duration>> {
         self.objects.put_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -153,6 +180,13 @@ impl FaultyStore {
         let put_at = self.put_at().get(key).copied().unwrap_or_default();
         lag.is_zero() || put_at + lag <= det::elapsed()
     }
+}
+
+fn in_memory<T>(request: impl Future<Output = Result<T>>) -> T {
+    request
+        .now_or_never()
+        .expect("the in-memory store does not wait")
+        .expect("the in-memory store does not fail")
 }
 
 fn failure(why: &'static str) -> object_store::Error {
@@ -189,6 +223,9 @@ impl ObjectStore for FaultyStore {
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         let fate = self.begin("get", location).await?;
+        if self.read_fails() {
+            return Err(failure("Input/output error"));
+        }
         fate.end(self.objects.memory.get_opts(location, options).await?)
     }
 

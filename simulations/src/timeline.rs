@@ -55,6 +55,10 @@ pub enum Stretch {
     Weather,
     /// It is cut off from some others.
     Partition,
+    /// Its disk is slow or fails to read.
+    BadDisk,
+    /// Its wall clock is wrong.
+    WrongClock,
 }
 
 /// A moment.

@@ -34,7 +34,14 @@ impl Clients {
     }
 
     /// Posts something to one member after the other until one takes it.
-    async fn must(&self, client: &Client, random: &mut Random, target: &str, body: &[u8], status: u16) {
+    pub(super) async fn must(
+        &self,
+        client: &Client,
+        random: &mut Random,
+        target: &str,
+        body: &[u8],
+        status: u16,
+    ) {
         loop {
             if let Some(node) = self.any_member(random) {
                 let answer = client.call(server(node), "POST", target, body, self.patience()).await;

@@ -136,7 +136,7 @@ impl Clients {
         true
     }
 
-    /// Asks how many lines one stream has and holds the answer against the ledger. True if it was complete.
+    /// Asks how many lines one stream has and checks the result against the ledger. True if it need not be repeated.
     pub(super) async fn count(&self, client: &Client, node: usize, stream: u64) -> bool {
         let owed = self.state().ledger.owed(stream).len() as u64;
         let asked = det::elapsed();
@@ -154,7 +154,15 @@ impl Clients {
         if let Some(violation) = state.ledger.verify_count(stream, least, answer.result) {
             state.tell(&format!("{violation} (asked of node {node})"));
         }
-        complete
+        complete || state.accepts_partial
+    }
+
+    /// The value of an instant query, if the node returns a complete result.
+    pub(super) async fn complete_count(&self, client: &Client, node: usize, target: &str) -> Option<u64> {
+        let response = client.call(server(node), "GET", target, &[], self.patience()).await;
+        read(response.as_ref(), number)
+            .filter(|answer| answer.warnings.is_empty())
+            .map(|answer| answer.result)
     }
 
     /// Asks one node for a stream's lines and one for a measure of it over time, until a simple reference makes the same
@@ -171,6 +179,10 @@ impl Clients {
             {
                 let mut state = self.state();
                 let answer = state.judge(answer, node, asked, &what, response.as_ref(), self);
+                let is_partial = |answer: &Answer<_>| lines.is_none() || !answer.warnings.is_empty();
+                if state.accepts_partial && answer.as_ref().is_some_and(is_partial) {
+                    return;
+                }
                 if let Some((lines, answer)) = lines.zip(answer.filter(|answer| answer.warnings.is_empty())) {
                     let expected = measure.of(stream, &lines);
                     if answer.result == expected {

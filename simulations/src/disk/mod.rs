@@ -3,12 +3,13 @@
 //! The C library's functions that change files are overridden at link level (`shim`), so that LMDB and the
 //! standard library need no seam. While a node runs, its [`Disk`] hears of every write, sync and change of
 //! names; when the power goes, it takes back what was not synced (`contents`, `names`). It can also fill up,
-//! fail, and die at a chosen operation.
+//! fail to read or write, be slow (`latency`), and die at a chosen operation. [`crate::rot`] flips bits in its files.
 //!
-//! Not modelled: stores through memory maps (nobody writes through one), reads that fail or lie, and folders
+//! Not modelled: stores through memory maps (nobody writes through one), failing reads through memory maps, and folders
 //! removed whole (durable at once).
 
 mod contents;
+mod latency;
 mod names;
 mod shim;
 
@@ -19,11 +20,13 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use rustix::fs::{FileType, Stat};
 use rustix::io::Errno;
 
 use self::contents::{Change, Changes};
+pub use self::latency::Latency;
 use self::names::Names;
 use crate::random::Random;
 use crate::trace;
@@ -52,6 +55,8 @@ pub struct Faults {
     pub failing_syncs: u32,
     /// So many writes fail.
     pub failing_writes: u32,
+    /// So many reads in a thousand fail.
+    pub failing_reads_permille: u64,
     /// Canary: a sync says yes and does nothing, as where a node acknowledges before it syncs.
     pub syncs_lie: bool,
     /// Canary: syncing a folder does nothing, as where a node forgets it.
@@ -68,6 +73,7 @@ struct State {
     root: PathBuf,
     random: Random,
     faults: Faults,
+    latency: Arc<Latency>,
     dead: bool,
     operations: u64,
     files: BTreeMap<FileId, Logged>,
@@ -110,6 +116,7 @@ impl Disk {
             root: root.to_owned(),
             random: Random::of_part(seed, &format!("disk {node}")),
             faults: Faults::default(),
+            latency: Arc::new(Latency::new(Random::of_part(seed, &format!("latency {node}")))),
             dead: false,
             operations: 0,
             files: BTreeMap::new(),
@@ -125,6 +132,40 @@ impl Disk {
     /// Changes what is wrong with the disk.
     pub fn set(&self, change: impl FnOnce(&mut Faults)) {
         change(&mut self.0.borrow_mut().faults);
+    }
+
+    /// How slow the disk is.
+    pub fn latency(&self) -> Arc<Latency> {
+        Arc::clone(&self.0.borrow().latency)
+    }
+
+    /// The files of the data directory, relative to it and sorted.
+    pub(crate) fn files(&self) -> io::Result<Vec<PathBuf>> {
+        let (root, mut paths) = (self.data_dir(), BTreeMap::new());
+        paths_below(&root, &mut paths)?;
+        let relative = |path: &PathBuf| path.strip_prefix(&root).ok().map(Path::to_owned);
+        let mut files: Vec<PathBuf> = paths.values().filter_map(relative).collect();
+        files.sort();
+        Ok(files)
+    }
+
+    /// Empties the disk. Its node must be down.
+    pub(crate) fn wipe(&self) -> io::Result<()> {
+        self.lose_power(0)?;
+        fs::remove_dir_all(self.data_dir())?;
+        fs::create_dir(self.data_dir())
+    }
+
+    /// Replaces the contents with a snapshot of another disk, whose node may be running.
+    pub(crate) fn copy_from(&self, original: &Disk) -> io::Result<()> {
+        self.wipe()?;
+        // Closing LMDB's lock file would release the locks of the original, which runs in this process too.
+        for file in original.files()?.iter().filter(|file| !file.ends_with("lock.mdb")) {
+            let copy = self.data_dir().join(file);
+            copy.parent().map_or(Ok(()), fs::create_dir_all)?;
+            fs::copy(original.data_dir().join(file), copy)?;
+        }
+        Ok(())
     }
 
     /// Whether the power went at a chosen operation: the node must not run on.
@@ -210,6 +251,16 @@ impl State {
         }
         *room -= grows - missing;
         Ok(written as usize)
+    }
+
+    /// Decides whether a read fails. Files on other file systems, such as `/proc`, are not on this disk.
+    fn read_fails(&mut self, file: &Stat) -> bool {
+        let is_here = FileId::of_path(&self.root).is_some_and(|root| root.0 == file.st_dev);
+        let fails = is_here && self.random.permille(self.faults.failing_reads_permille);
+        if fails {
+            trace::event("read error", self.node, &[]);
+        }
+        fails
     }
 
     fn changes(&mut self, file: FileId) -> &mut Changes {
@@ -423,6 +474,21 @@ mod tests {
             file.write_all_at(b"ab", 0).expect("overwriting needs no room");
             file.set_len(3).unwrap();
             file.write_all_at(b"45", 3).expect("what was cut off is room again");
+        });
+    }
+
+    #[test]
+    fn reads_fail_only_while_the_fault_lasts_and_only_on_this_disk() {
+        let bench = bench(1);
+        bench.disk.during(|| {
+            let file = named(&bench);
+            file.write_all_at(b"text", 0).unwrap();
+            bench.disk.set(|faults| faults.failing_reads_permille = 1000);
+            assert_eq!(file.read_at(&mut [0; 4], 0).unwrap_err().raw_os_error(), Some(libc::EIO));
+            assert!(fs::read(bench.disk.data_dir().join("file")).is_err());
+            assert!(fs::read("/proc/self/status").is_ok());
+            bench.disk.set(|faults| faults.failing_reads_permille = 0);
+            assert_eq!(left(&bench), b"text");
         });
     }
 

@@ -1,9 +1,9 @@
-//! The C library's functions that change files, as the linker finds them before its own.
+//! The C library's functions that read and change files, as the linker finds them before its own.
 //!
 //! Each asks the current node's disk first; without one it passes on. The calls below are made with `rustix`,
 //! which on Linux talks to the kernel itself, so that none comes back here.
 
-use std::ffi::{CStr, OsStr, c_char, c_int, c_void};
+use std::ffi::{CStr, OsStr, c_char, c_int, c_long, c_void};
 use std::io::{self, IoSlice};
 use std::os::fd::{BorrowedFd, IntoRawFd};
 use std::os::unix::ffi::OsStrExt;
@@ -167,6 +167,52 @@ unsafe extern "C" fn pwritev(fd: c_int, vectors: *const iovec, count: c_int, off
 unsafe extern "C" fn pwritev64(fd: c_int, vectors: *const iovec, count: c_int, offset: off_t) -> ssize_t {
     // SAFETY: the caller's promise is passed on.
     unsafe { write_vectors(fd, vectors, count, Some(offset as u64)) }
+}
+
+/// Whether this read is to fail.
+fn read_fails(fd: c_int) -> bool {
+    let fails = |disk: &mut State| {
+        // SAFETY: whoever calls the C library vouches for the descriptor.
+        let stat = || regular(fd, unsafe { borrow(fd) }.ok()?);
+        disk.faults.failing_reads_permille > 0 && stat().is_some_and(|stat| disk.read_fails(&stat))
+    };
+    Disk::with(fails).unwrap_or(false)
+}
+
+/// `read(2)`.
+///
+/// # Safety
+/// `buffer` must be writable for `count` bytes.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn read(fd: c_int, buffer: *mut c_void, count: size_t) -> ssize_t {
+    if read_fails(fd) {
+        return answer(Err(Errno::IO));
+    }
+    // SAFETY: these are the arguments of this system call, and the caller vouches for the buffer.
+    unsafe { libc::syscall(libc::SYS_read, c_long::from(fd), buffer, count) as ssize_t }
+}
+
+/// `pread(2)`.
+///
+/// # Safety
+/// `buffer` must be writable for `count` bytes.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pread(fd: c_int, buffer: *mut c_void, count: size_t, offset: off_t) -> ssize_t {
+    if read_fails(fd) {
+        return answer(Err(Errno::IO));
+    }
+    // SAFETY: these are the arguments of this system call, and the caller vouches for the buffer.
+    unsafe { libc::syscall(libc::SYS_pread64, c_long::from(fd), buffer, count, offset) as ssize_t }
+}
+
+/// `pread64(2)`.
+///
+/// # Safety
+/// `buffer` must be writable for `count` bytes.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pread64(fd: c_int, buffer: *mut c_void, count: size_t, offset: off_t) -> ssize_t {
+    // SAFETY: the caller's promise is passed on.
+    unsafe { pread(fd, buffer, count, offset) }
 }
 
 fn resize(fd: c_int, length: off_t) -> Result<c_int, Errno> {

@@ -35,9 +35,7 @@ impl Run {
             }
             Fault::Crash { nodes, down } => {
                 for node in self.of_those_that_belong(nodes) {
-                    self.nodes.let_go(node);
-                    self.cluster.crash(node);
-                    self.crashed(node, "crash", Some(down));
+                    self.kill(node, Some(down));
                 }
             }
             Fault::Pause { nodes, length } => nodes.into_iter().for_each(|node| {
@@ -46,9 +44,30 @@ impl Run {
                 timeline::open(Stretch::Paused, node, "suspended");
             }),
             Fault::ClockJump { nodes, nanos } => nodes.into_iter().for_each(|node| {
-                self.cluster.set_skew(node, nanos);
+                self.set_clock(node, nanos);
                 self.clients.note_trouble(node);
             }),
+            Fault::WrongClock { nodes, nanos, length, down } => {
+                self.wrong_clock(nodes, nanos, length, down)?
+            }
+            Fault::SwitchedOff { length } => self.switch_off(length)?,
+            Fault::Rot { nodes, target, bits, down } => {
+                for node in self.of_those_that_belong(nodes) {
+                    self.rot(node, target, bits, down)?;
+                }
+            }
+            Fault::ReadErrors { nodes, permille, length } => {
+                self.expected_errors.insert("Input/output error");
+                self.effects.begin(now + length, Effect::ReadErrors(nodes, permille), &self.cluster);
+            }
+            Fault::SlowDisk { nodes, latency, length } => {
+                self.effects.begin(now + length, Effect::SlowDisk(nodes, latency), &self.cluster);
+            }
+            Fault::Clone { nodes, length } => {
+                for node in self.of_those_that_belong(nodes) {
+                    self.start_clone(node, length)?;
+                }
+            }
             Fault::DiskFull { nodes, room, length } => {
                 self.effects.begin(now + length, Effect::DiskFull(nodes.clone()), &self.cluster);
                 nodes.iter().for_each(|node| self.cluster.disk(*node).set(|faults| faults.room = Some(room)));
@@ -80,7 +99,14 @@ impl Run {
         Ok(())
     }
 
-    fn of_those_that_belong(&self, nodes: Vec<usize>) -> Vec<usize> {
+    /// Kills a node's process, and restarts it after `down`.
+    pub(super) fn kill(&mut self, node: usize, down: Option<Duration>) {
+        self.nodes.let_go(node);
+        self.cluster.crash(node);
+        self.crashed(node, "crash", down);
+    }
+
+    pub(super) fn of_those_that_belong(&self, nodes: Vec<usize>) -> Vec<usize> {
         nodes.into_iter().filter(|node| self.members[*node].belongs).collect()
     }
 

@@ -207,6 +207,44 @@ pub enum Kind {
     Leave,
     /// A node is stopped in good order and started again.
     Upgrade,
+    /// Bits flip in a pack, a sidecar, the index, the WAL or a state file.
+    Rot,
+    /// Bits flip in a pack in the chunk store.
+    RotPack,
+    /// Bits flip in a sidecar.
+    RotSidecar,
+    /// Bits flip in the index.
+    RotIndex,
+    /// Bits flip in the write-ahead log, and the node restarts.
+    RotWal,
+    /// Bits flip in a state file, and the node restarts.
+    RotState,
+    /// Reads from a disk fail.
+    ReadError,
+    /// A disk is slow.
+    SlowDisk,
+    /// The clock of one node or of all is wrong by minutes to years, and is corrected later.
+    WrongClock,
+    /// A copy of a node's data directory runs beside the original.
+    Clone,
+}
+
+/// The files that bit rot damages.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "kebab-case")]
+pub enum Target {
+    /// A pack in the node's chunk store, which may be the shared one.
+    Pack,
+    /// A pack that waits for its upload.
+    Spool,
+    /// A sidecar.
+    Sidecar,
+    /// The LMDB file of a day.
+    Index,
+    /// A segment of the write-ahead log.
+    Wal,
+    /// Any other file of the data directory: rules, searches, delete requests, the node's identity.
+    State,
 }
 
 /// Faults drawn from the seed.
@@ -217,6 +255,8 @@ pub struct Generator {
     pub kinds: Vec<Kind>,
     /// How many a simulated minute.
     pub per_minute: f64,
+    /// Swarm testing: each seed uses its own random subset of `kinds`.
+    pub swarm: bool,
 }
 
 /// Which nodes: names, zones as `zone:kitchen`, `all`, or `clients`.
@@ -238,8 +278,25 @@ pub enum Fault {
     },
     /// Suspends machines.
     Pause { at: Period, nodes: Nodes, length: Period },
-    /// Sets wall clocks wrong by so much, as in `-5m`.
-    Clock { at: Period, nodes: Nodes, by: String },
+    /// Sets wall clocks wrong by so much, as in `-5m` or `2y`. They are corrected after `length`, or when all faults end.
+    Clock { at: Period, nodes: Nodes, by: String, length: Option<Period> },
+    /// Cuts the power of all nodes for a time that may be days or years. Their clocks are right when they start again.
+    SwitchedOff { at: Period, length: Period },
+    /// Flips bits in one file of each node. With `down`, the node is killed first and restarts after that time.
+    Rot {
+        at: Period,
+        nodes: Nodes,
+        target: Target,
+        #[serde(default = "one")]
+        bits: u32,
+        down: Option<Period>,
+    },
+    /// The fraction `failures` of disk reads fails. A private chunk store is on the same disk.
+    ReadError { at: Period, nodes: Nodes, failures: f64, length: Period },
+    /// Each piece of disk work takes between half and one and a half times `latency`.
+    SlowDisk { at: Period, nodes: Nodes, latency: Period, length: Period },
+    /// Starts a copy of each node's disk on another host, named as in `n1-clone`, and destroys it after `length`.
+    Clone { at: Period, nodes: Nodes, length: Period },
     /// Leaves so much room on disks.
     DiskFull { at: Period, nodes: Nodes, room: ByteSize, length: Period },
     /// Lets so many syncs and writes fail.
@@ -282,6 +339,10 @@ pub enum Fault {
     Upgrade { at: Period, nodes: Nodes, apart: Period },
 }
 
+fn one() -> u32 {
+    1
+}
+
 /// Between which lines of one timestamp the order of arrival is checked.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
@@ -311,6 +372,14 @@ pub struct Expect {
     pub alerts: bool,
     /// Whether there is a machine with an agent, each line of whose logs arrives once. Faults may last four minutes at most.
     pub agent: bool,
+    /// Whether clients save a rule group, a search and a delete request, which every node must return unchanged at the end.
+    pub state: bool,
+    /// Damaged packs are repaired within this time after the faults end, and results are complete again. Without it, results
+    /// may stay partial, with a warning, after bit rot in a pack or the WAL.
+    pub repair_within: Option<Period>,
+    /// Clients push lines to the oldest day that `limits.retention_period` keeps. These must stay until they expire by the
+    /// true time, and be deleted within this time after they expired and the faults ended.
+    pub expiry_within: Option<Period>,
     /// How strictly order is checked.
     pub ties: Ties,
     /// Time without pushes before the store is weighed; needed for `amplification`.
@@ -330,6 +399,9 @@ impl Default for Expect {
             answers_within: None,
             pushes_within: None,
             agent: false,
+            state: false,
+            repair_within: None,
+            expiry_within: None,
             tails: false,
             alerts: false,
             ties: Ties::default(),

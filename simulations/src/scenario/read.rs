@@ -16,14 +16,25 @@ const NODES_MAX: usize = 100;
 const CLIENTS: &str = "clients";
 /// What the node is called that joins where a scenario has none for it.
 const SPARE: &str = "spare";
+/// The workload writes to today and yesterday, so this retention keeps its lines for more than a day.
+const WORKLOAD_AGE: Duration = Duration::from_secs(2 * 86_400);
+/// Keeps the wall clock within what 64 bits of nanoseconds can hold.
+const SWITCHED_OFF_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
+/// Bits that one fault flips at most.
+const BITS_MAX: u32 = 10_000;
 
 pub(super) fn scenario(name: &str, mut file: File, options: &Options) -> Result<Scenario> {
     let mut nodes = nodes(&file, options.nodes)?;
     if let Some(kinds) = &options.kinds {
         make_room(&mut nodes, kinds, file.cluster.replication_factor)?;
     }
+    let draws_clones = options.kinds.as_ref().unwrap_or(&file.faults.kinds).contains(&Kind::Clone);
+    if draws_clones || file.fault.iter().any(|fault| matches!(fault, format::Fault::Clone { .. })) {
+        add_clone_hosts(&mut nodes)?;
+    }
     let names = Names(&nodes);
     let fixed = file.fault.iter().map(|fault| names.fault(fault)).collect::<Result<Vec<_>>>()?;
+    file.faults.swarm = options.swarm || (file.faults.swarm && options.kinds.is_none());
     if let Some(kinds) = &options.kinds {
         file.faults.kinds.clone_from(kinds);
         if file.faults.per_minute == 0.0 {
@@ -55,8 +66,44 @@ pub(super) fn scenario(name: &str, mut file: File, options: &Options) -> Result<
         events: Vec::new(),
         nodes,
     };
+    check_retention(&scenario, &fixed)?;
     scenario.schedule(fixed, &file.faults, options);
     Ok(scenario)
+}
+
+/// The lines of the workload must not expire during a run, or the checker would report them as lost.
+fn check_retention(scenario: &Scenario, fixed: &[(Duration, Fault)]) -> Result<()> {
+    let off = fixed.iter().map(|(_, fault)| match fault {
+        Fault::SwitchedOff { length } => *length,
+        _ => Duration::ZERO,
+    });
+    let off = off.fold(Duration::ZERO, Duration::saturating_add);
+    ensure!(off <= SWITCHED_OFF_MAX, "`switched-off` faults may last 100 years in total");
+    let Some(retention) = scenario.retention() else {
+        ensure!(
+            scenario.expect.expiry_within.is_none(),
+            "`expect.expiry_within` needs `config.limits.retention_period`"
+        );
+        return Ok(());
+    };
+    let least = WORKLOAD_AGE.saturating_add(scenario.length).saturating_add(off);
+    ensure!(
+        retention >= least,
+        "`config.limits.retention_period` is too short: the workload's lines must be kept for {}",
+        Period(least)
+    );
+    Ok(())
+}
+
+/// Adds one host for each node, on which its clone can run.
+fn add_clone_hosts(nodes: &mut Vec<NodePlan>) -> Result<()> {
+    ensure!(nodes.len() > 1, "the fault `clone` needs a cluster of at least two nodes");
+    for original in 0..nodes.len() {
+        let name = format!("{}-clone", nodes[original].name);
+        ensure!(nodes.iter().all(|node| node.name != name), "the name `{name}` is reserved for a clone");
+        nodes.push(NodePlan { name, spare: true, clone_of: Some(original), ..nodes[original].clone() });
+    }
+    Ok(())
 }
 
 /// The nodes named, or as many as asked for: of more than there are, zones and weights come again in turn.
@@ -70,6 +117,7 @@ fn nodes(file: &File, count: Option<usize>) -> Result<Vec<NodePlan>> {
             zone: node.zone.clone(),
             weight: node.weight,
             spare: node.spare,
+            clone_of: None,
             config: config.clone(),
         };
         match node.count {
@@ -198,6 +246,14 @@ impl Names<'_> {
         Ok(numbers)
     }
 
+    /// The same without the hosts of clones.
+    fn originals(&self, nodes: &Nodes) -> Result<Vec<usize>> {
+        let mut numbers = self.nodes(nodes)?;
+        numbers.retain(|node| self.0[*node].clone_of.is_none());
+        ensure!(!numbers.is_empty(), "a clone cannot join, leave or be cloned");
+        Ok(numbers)
+    }
+
     fn fault(&self, fault: &format::Fault) -> Result<(Duration, Fault)> {
         use format::Fault as Written;
         Ok(match fault {
@@ -211,9 +267,29 @@ impl Names<'_> {
             Written::Pause { at, nodes, length } => {
                 (at.0, Fault::Pause { nodes: self.nodes(nodes)?, length: length.0 })
             }
-            Written::Clock { at, nodes, by } => {
+            Written::Clock { at, nodes, by, length } => {
                 let nanos = signed(by).with_context(|| format!("`fault.by` = `{by}`"))?;
-                (at.0, Fault::ClockJump { nodes: self.nodes(nodes)?, nanos })
+                let nodes = self.nodes(nodes)?;
+                match length {
+                    None => (at.0, Fault::ClockJump { nodes, nanos }),
+                    Some(length) => (at.0, Fault::WrongClock { nodes, nanos, length: length.0, down: None }),
+                }
+            }
+            Written::SwitchedOff { at, length } => (at.0, Fault::SwitchedOff { length: length.0 }),
+            Written::Rot { at, nodes, target, bits, down } => {
+                ensure!((1..=BITS_MAX).contains(bits), "`fault.bits` = `{bits}` must be 1 to {BITS_MAX}");
+                let (nodes, down) = (self.nodes(nodes)?, down.map(|down| down.0));
+                (at.0, Fault::Rot { nodes, target: *target, bits: *bits, down })
+            }
+            Written::ReadError { at, nodes, failures, length } => {
+                let (nodes, permille) = (self.nodes(nodes)?, permille("fault.failures", *failures)?);
+                (at.0, Fault::ReadErrors { nodes, permille, length: length.0 })
+            }
+            Written::SlowDisk { at, nodes, latency, length } => {
+                (at.0, Fault::SlowDisk { nodes: self.nodes(nodes)?, latency: latency.0, length: length.0 })
+            }
+            Written::Clone { at, nodes, length } => {
+                (at.0, Fault::Clone { nodes: self.originals(nodes)?, length: length.0 })
             }
             Written::DiskFull { at, nodes, room, length } => {
                 (at.0, Fault::DiskFull { nodes: self.nodes(nodes)?, room: room.0, length: length.0 })
@@ -241,8 +317,8 @@ impl Names<'_> {
                 let (from, to) = (self.numbers(from)?, self.numbers(to)?);
                 (at.0, Fault::Partition { from, to, one_way: *one_way, length: length.0 })
             }
-            Written::Join { at, nodes } => (at.0, Fault::Join { nodes: self.nodes(nodes)? }),
-            Written::Leave { at, nodes } => (at.0, Fault::Leave { nodes: self.nodes(nodes)? }),
+            Written::Join { at, nodes } => (at.0, Fault::Join { nodes: self.originals(nodes)? }),
+            Written::Leave { at, nodes } => (at.0, Fault::Leave { nodes: self.originals(nodes)? }),
             Written::Upgrade { at, nodes, apart } => {
                 (at.0, Fault::Upgrade { nodes: self.nodes(nodes)?, apart: apart.0 })
             }
@@ -335,6 +411,17 @@ mod tests {
         assert!(error(3, Kind::Leave).contains("none of `3` nodes may leave"));
     }
 
+    #[test]
+    fn clones_get_hosts_that_never_join_as_spares() {
+        let text = "about = 'x'\nlength = '5m'\n[[node]]\nname = 'n'\ncount = 2";
+        let options = Options { kinds: Some(vec![Kind::Clone, Kind::Join]), ..Options::default() };
+        let scenario = read(text, &options).unwrap();
+        let names: Vec<&str> = scenario.nodes.iter().map(|node| node.name.as_str()).collect();
+        assert_eq!(names, ["n1", "n2", "spare", "n1-clone", "n2-clone", "spare-clone"]);
+        let joins = scenario.events.iter().filter(|event| matches!(event.fault, Fault::Join { .. }));
+        assert_eq!(Vec::from_iter(joins.map(|event| &event.fault)), [&Fault::Join { nodes: vec![2] }]);
+    }
+
     fn check_error(text: &str, part: &str) {
         let error = format!("{:#}", read(text, &Options::default()).unwrap_err());
         assert!(error.contains(part), "{text}: {error}");
@@ -371,5 +458,14 @@ mod tests {
         check_error(&fault("kind = 'crash'\nnodes = ['a']"), "missing field `down`");
         check_error(&fault("kind = 'crash'\nnodes = ['a']\ndown = '1s'\nup = 5"), "unknown field `up`");
         check_error(&fault("kind = 'clock'\nnodes = ['a']\nby = 'x'"), "`fault.by` = `x`");
+        check_error(&fault("kind = 'rot'\nnodes = ['a']\ntarget = 'ram'"), "unknown variant `ram`");
+        check_error(&fault("kind = 'rot'\nnodes = ['a']\ntarget = 'wal'\nbits = 0"), "must be 1 to");
+        check_error(&fault("kind = 'clone'\nnodes = ['a']\nlength = '1s'"), "needs a cluster");
+        check_error(
+            &format!("{node}[expect]\nexpiry_within = '1m'"),
+            "needs `config.limits.retention_period`",
+        );
+        let off = fault("kind = 'switched-off'\nlength = '29d'\n[config.limits]\nretention_period = '30d'");
+        check_error(&off, "must be kept for 31d1m");
     }
 }

@@ -1,0 +1,83 @@
+//! Bit rot during a run, and the check that it is repaired.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::{Run, state};
+use crate::rot::indexed_packs;
+use crate::scenario::format::{StoreKind, Target};
+
+/// Parts of the error messages that a node may log about damaged data.
+const DAMAGE_ERRORS: [&str; 3] = ["damage", "corrupt", "checksum"];
+/// How often the damaged packs are compared with their originals.
+const REPAIR_POLL: Duration = Duration::from_secs(2);
+
+impl Run {
+    pub(super) fn rot(
+        &mut self,
+        node: usize,
+        target: Target,
+        bits: u32,
+        down: Option<Duration>,
+    ) -> Result<()> {
+        let running = self.nodes.get(node).filter(|_| target == Target::Pack);
+        let indexed = running.map(|node| indexed_packs(&node)).unwrap_or_default();
+        if down.is_some() {
+            self.kill(node, down);
+        }
+        let done = match target {
+            Target::Pack => self.rot.damage_pack(node, &self.stores[node], &indexed, bits),
+            _ => self.rot.damage_file(node, self.cluster.disk(node), target, bits).context("flip bits")?,
+        };
+        let Some(done) = done else {
+            state(Some(node), "has no such file to damage");
+            return Ok(());
+        };
+        state(Some(node), &done);
+        self.expected_errors.extend(DAMAGE_ERRORS);
+        self.damaged.insert(node);
+        if matches!(target, Target::Pack | Target::Spool | Target::Wal) {
+            if self.scenario.store.kind == StoreKind::Shared {
+                self.damaged.extend(0..self.members.len());
+            }
+            if self.scenario.expect.repair_within.is_none() {
+                self.clients.accept_partial_results();
+            }
+        }
+        Ok(())
+    }
+
+    /// A node may refuse to start with a damaged state file, if its error names the file. The operator then restores it.
+    pub(super) fn restore_state_files(&mut self, node: usize, error: &str) -> Result<()> {
+        for file in
+            self.rot.restore_named(node, self.cluster.disk(node), error).context("restore a state file")?
+        {
+            state(Some(node), &format!("the operator restores `{}`", file.display()));
+        }
+        Ok(())
+    }
+
+    /// Runs until every damaged pack is repaired. Clients are idle meanwhile, so the nodes must find the damage themselves.
+    pub(super) fn await_repair(&mut self) -> Result<()> {
+        if let Some(bound) = self.scenario.expect.repair_within {
+            while let Some(problem) = self.unrepaired() {
+                ensure!(self.cluster.now() < self.healed + bound.0, "not within {bound}: {problem}");
+                self.pass(REPAIR_POLL)?;
+            }
+        }
+        if !self.clients.accepts_partial_results() {
+            self.damaged.clear();
+        }
+        Ok(())
+    }
+
+    fn unrepaired(&self) -> Option<String> {
+        self.belonging().into_iter().find_map(|number| {
+            let name = &self.scenario.nodes[number].name;
+            let Some(node) = self.nodes.get(number) else { return Some(format!("`{name}` is not up")) };
+            let key = self.rot.unrepaired(number, &node, &self.stores[number])?;
+            Some(format!("`{name}` has not repaired the pack `{key}`"))
+        })
+    }
+}
