@@ -61,11 +61,13 @@ pub enum Bug {
     IgnoresClones,
     /// The checksum of the index is not compared, so damaged entries are used.
     SkipsIndexChecksum,
+    /// A query that is cancelled does not release its memory.
+    LeaksCancelledQueries,
 }
 
 impl Bug {
     /// All there are.
-    pub const ALL: [Bug; 27] = [
+    pub const ALL: [Bug; 28] = [
         Bug::AnswersUnsynced,
         Bug::AnswersUnheld,
         Bug::ForgetsRepairs,
@@ -93,10 +95,12 @@ impl Bug {
         Bug::TrustsTheClock,
         Bug::IgnoresClones,
         Bug::SkipsIndexChecksum,
+        Bug::LeaksCancelledQueries,
     ];
 }
 
-const _: () = assert!(Bug::SkipsIndexChecksum as usize == Bug::ALL.len(), "the last bug is the last of all");
+const _: () =
+    assert!(Bug::LeaksCancelledQueries as usize == Bug::ALL.len(), "the last bug is the last of all");
 
 /// A limit, and what stands for it in simulations, which would never reach it.
 pub(crate) const fn limit(real: usize, simulated: usize) -> usize {

@@ -30,8 +30,8 @@ use self::http::{Http, HttpWritten};
 use self::keys::Table as KeyTable;
 use self::rules::{Rules, RulesWritten};
 use self::server::{
-    ChunkStore, Disk, DiskWritten, Head, HeadWritten, Housekeeping, HousekeepingWritten, Log, LogWritten, S3,
-    S3Written, Server, ServerWritten, Wal, WalWritten,
+    ChunkStore, Disk, DiskWritten, Head, HeadWritten, Housekeeping, HousekeepingWritten, Log, LogWritten,
+    Memory, MemoryWritten, S3, S3Written, Server, ServerWritten, Wal, WalWritten,
 };
 use crate::limits::{Limits, LimitsWritten, TenantLimits};
 
@@ -60,6 +60,8 @@ pub struct Config {
     pub wal: Wal,
     /// The heads.
     pub head: Head,
+    /// The memory budget.
+    pub memory: Memory,
     /// The disk.
     pub disk: Disk,
     /// What is done with packs when no one asks.
@@ -96,6 +98,7 @@ struct Written {
     s3: S3Written,
     wal: WalWritten,
     head: HeadWritten,
+    memory: MemoryWritten,
     disk: DiskWritten,
     housekeeping: HousekeepingWritten,
     rules: RulesWritten,
@@ -160,6 +163,7 @@ pub fn tables() -> Vec<KeyTable> {
         S3::table(),
         Wal::table(),
         Head::table(),
+        Memory::table(),
         Disk::table(),
         Housekeeping::table(),
         Rules::table(),
@@ -219,6 +223,7 @@ impl Config {
             s3: written.s3.over(&S3::default()),
             wal: written.wal.over(&Wal::default()),
             head: written.head.over(&Head::default()),
+            memory: written.memory.over(&Memory::default()),
             disk: written.disk.over(&Disk::default()),
             housekeeping: written.housekeeping.over(&Housekeeping::default()),
             rules: written.rules.over(&Rules::default()),
@@ -267,6 +272,10 @@ impl Config {
             if size < units::ByteSize::mib(1) {
                 return value(format!("`{key}` = `{size}` is too small: `1MB` at least"));
             }
+        }
+        let (budget, least) = (self.memory.budget, units::ByteSize::mib(16));
+        if budget.0 != 0 && budget < least {
+            return value(format!("`memory.budget` = `{budget}` is too small: `{least}` at least"));
         }
         self.limits.validate().map_err(|error| ConfigError::Value(format!("limits: {error}")))?;
         self.tenants.iter().try_for_each(|(name, tenant)| {

@@ -84,6 +84,16 @@ table! {
 }
 
 table! {
+    /// The memory that the node may use.
+    "memory": MemoryWritten => Memory {
+        /// The budget that queries, pushes, heads, caches and compactions share. 0, the default, takes the lowest of the
+        /// cgroup limit, `RLIMIT_DATA`, half of `RLIMIT_AS` and three quarters of the RAM. One query may use three eighths
+        /// of it. Below 2GB it also lowers the sizes in `[head]` that are left at their defaults.
+        budget: ByteSize = ByteSize(0),
+    }
+}
+
+table! {
     /// What happens as the disk fills up, step by step; a full disk never stops a node from starting or
     /// answering.
     "disk": DiskWritten => Disk {
