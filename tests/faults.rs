@@ -198,21 +198,13 @@ fn a_kill_loses_nothing_where_packs_are_in_s3() {
     load.check_all(&clients);
 }
 
-/// A node whose wall clock is so far off.
-fn with_clock(serve: Serve, off: &str) -> Serve {
-    serve
-        .variable("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1")
-        .variable("FAKETIME", off)
-        .variable("FAKETIME_DONT_FAKE_MONOTONIC", "1")
-}
-
 #[test]
 fn a_cluster_that_was_switched_off_for_two_years_starts_by_itself_and_lets_no_stranger_in() {
     let (site, load) = (Site::new(), Load::new(41, STREAMS));
     let nodes = site.three();
     load.during(&[nodes[0].client().clone()], || load.go_on(SOME));
     nodes.into_iter().for_each(|node| node.kill());
-    let later = |serve| with_clock(serve, "+731d").listing("").start_listening();
+    let later = |serve: Serve| serve.with_clock("+731d").listing("").start_listening();
     let nodes = [1, 2, 3].map(|number| later(site.serve(number)));
     let other = Site::new();
     let token = format!("{}@{}", other.token().split('@').next().unwrap(), site.address(1));
@@ -224,7 +216,7 @@ fn a_cluster_that_was_switched_off_for_two_years_starts_by_itself_and_lets_no_st
 
 #[test]
 fn a_node_whose_clock_is_an_hour_off_takes_part() {
-    let fleet = Fleet::new(3).with(2, |serve| with_clock(serve, "+1h")).start_all();
+    let fleet = Fleet::new(3).with(2, |serve| serve.with_clock("+1h")).start_all();
     let (load, clients) = (Load::new(40, STREAMS), fleet.clients(1..=3));
     load.during(&clients, || {
         load.go_on(SOME);

@@ -24,6 +24,8 @@ mod browser;
 mod bucket_keys;
 /// Real clients from PyPI, npm and crates.io.
 mod clients;
+/// Retention under wrong clocks.
+mod clocks;
 /// Nodes that find each other, and those that are refused.
 mod cluster;
 /// Syslog and the journal's uploader, without an agent.
@@ -40,6 +42,8 @@ mod demo;
 mod departure;
 /// Full disks and read-only ones.
 mod disk;
+/// Missing, forgotten and cloned nodes.
+mod doctor;
 /// Who gets in: TLS, passwords, tokens.
 mod doors;
 /// What real Loki answered, asked of a real node.

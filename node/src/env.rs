@@ -21,6 +21,12 @@ use crate::exec::Exec;
 pub trait WallClock: Send + Sync + fmt::Debug {
     /// Nanoseconds since 1970-01-01 UTC. May jump either way.
     fn now(&self) -> i64;
+
+    /// The latest time that has certainly been reached; never later than [`WallClock::now`]. Every decision that deletes
+    /// something because of its age uses this time, so that a wrong clock deletes nothing.
+    fn confirmed(&self) -> i64 {
+        self.now()
+    }
 }
 
 /// The operating system's clock.

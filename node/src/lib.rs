@@ -7,6 +7,7 @@ mod allocator;
 pub mod api;
 pub mod capacity;
 pub mod cli;
+mod clock;
 pub mod cluster;
 pub mod config;
 pub mod deletes;
@@ -31,6 +32,7 @@ pub mod replication;
 pub mod ruler;
 pub mod rules;
 pub mod searches;
+mod state_file;
 pub mod syslog;
 pub mod tenant;
 #[cfg(test)]

@@ -163,7 +163,6 @@ macro_rules! metrics {
             /// Lets one line about refusals into the log a second.
             pub discard_log: LogGate,
             /// The problems that need an operator.
-            #[cfg_attr(not(test), allow(dead_code, reason = "no part reports a problem yet"))]
             pub(crate) problems: Problems,
             $($(#[doc = $doc])+ pub $field: $kind,)+
         }

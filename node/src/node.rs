@@ -14,6 +14,7 @@ use grapevine_storage::pack::Level;
 pub use self::running::{Rounds, begin, run};
 use crate::access::Access;
 use crate::capacity::{Grows, Teller};
+use crate::clock::GuardedClock;
 use crate::cluster::invited::Host;
 use crate::cluster::pulse::Lives;
 use crate::cluster::status::StatusHandler;
@@ -24,8 +25,10 @@ use crate::deletes::Deletes;
 use crate::disk::DiskGate;
 use crate::distributor::Distributor;
 use crate::doctor::Doctor;
+use crate::doctor::checkup::Checkup;
 use crate::env::Env;
 use crate::exec::Lane;
+use crate::housekeeping::clock_check::ClockHandler;
 use crate::housekeeping::ownership::{Everything, Ownership};
 use crate::housekeeping::storage::Storage;
 use crate::housekeeping::{Housekeeper, rebuild};
@@ -60,6 +63,8 @@ pub struct Node {
     /// What it was told as it started; [`Node::in_effect`] is what holds now.
     pub config: Config,
     in_effect: RwLock<Arc<Config>>,
+    /// The clock of `env`.
+    clock: Arc<GuardedClock>,
     /// The limits of its tenants.
     pub limits: Arc<TenantLimits>,
     /// What it counts.
@@ -101,7 +106,8 @@ impl Node {
     ///
     /// # Errors
     /// Directories that cannot be used. Damage is not an error.
-    pub async fn open(env: Env, config: Config, store: ChunkStore) -> anyhow::Result<(Arc<Self>, Loops)> {
+    pub async fn open(mut env: Env, config: Config, store: ChunkStore) -> anyhow::Result<(Arc<Self>, Loops)> {
+        let clock = GuardedClock::install(&mut env).await;
         let metrics = Metrics::new();
         let (workers, disk) = (Workers::new(metrics.clone()), Arc::new(DiskGate::default()));
         let limits = Arc::new(config.tenant_limits());
@@ -131,7 +137,7 @@ impl Node {
         )
         .await?;
         let me = cluster.as_ref().map(|cluster| cluster.me().as_str());
-        let retention = Arc::new(Retention::new(&limits)?);
+        let retention = Arc::new(Retention::new(&limits)?.confirmed_by(env.clock.clone()));
         let deletes = Deletes::open(env.clone(), limits.clone(), retention.clone(), me).await?;
         let deletes = Arc::new(deletes);
         // Of a node that stands alone nobody has done with anything before.
@@ -194,7 +200,7 @@ impl Node {
         })
         .await?;
         let ownership = ownership(placements.as_ref(), &announcing, &config);
-        let housekeeper = Arc::new(Housekeeper::over(
+        let housekeeper = Housekeeper::over(
             Storage::new(env.clone(), index.clone(), store.clone(), spool, ownership),
             &config,
             retention,
@@ -202,11 +208,13 @@ impl Node {
             disk.clone(),
             &workers,
             metrics.clone(),
-        ));
+        );
+        let housekeeper = Arc::new(housekeeper.checking(clock.clone(), cluster.clone(), &config));
         let node = Arc::new(Node {
             access: open_access(&env, &config).await?,
             housekeeper,
             env,
+            clock,
             in_effect: RwLock::new(Arc::new(config.clone())),
             config,
             limits,
@@ -234,6 +242,11 @@ impl Node {
         Doctor { env: self.env.clone(), config: self.in_effect(), store: self.store.clone() }
     }
 
+    /// Collects the problems of this node.
+    pub(crate) fn checkup(&self) -> Checkup {
+        Checkup { metrics: self.metrics.clone(), workers: self.workers.clone() }
+    }
+
     /// From now on it answers the other members of its cluster, and asks them.
     fn take_part(self: &Arc<Self>) {
         let Some(cluster) = &self.cluster else { return };
@@ -243,10 +256,13 @@ impl Node {
         let grows: Arc<dyn Grows> = self.clone();
         cluster.methods().register(&[methods::GROWTH], Arc::new(Teller(Arc::downgrade(&grows))));
         cluster.methods().register(&[methods::FACTS], Arc::new(self.doctor()));
+        cluster.methods().register(&[methods::PROBLEMS], Arc::new(self.checkup()));
+        cluster.methods().register(&[methods::CLOCK], Arc::new(ClockHandler(self.clock.clone())));
         cluster.methods().register(&[methods::ALIVE], Arc::new(Lives(cluster.pulse().clone())));
         if let Some(replication) = &self.replication {
             self.querier.join(cluster.clone(), Arc::new(Fresh(replication.clone())));
             cluster.start();
+            cluster.run_beside(self.checkup().watch_forgotten(Arc::downgrade(cluster)));
             cluster.run_beside(replication.clone().run());
         }
     }

@@ -16,13 +16,13 @@ const PER_KIND_MAX: usize = 1000;
 
 /// Labels of the metric `grapevine_problems`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct ProblemLabel {
+pub(crate) struct ProblemLabel {
     /// The kind of problem, such as `damaged_pack`.
-    pub kind: &'static str,
+    pub(crate) kind: &'static str,
 }
 
 /// One open problem.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, bincode::Encode, bincode::Decode)]
 pub(crate) struct Problem {
     /// What is wrong, as a sentence without a final period.
     pub(crate) description: String,
@@ -39,7 +39,6 @@ pub(crate) struct Problems {
     gauge: Family<ProblemLabel, Gauge>,
 }
 
-#[cfg_attr(not(test), allow(dead_code, reason = "no part reports a problem yet"))]
 impl Problems {
     /// An empty list that keeps `gauge` up to date.
     pub(crate) fn new(gauge: Family<ProblemLabel, Gauge>) -> Self {
@@ -66,6 +65,14 @@ impl Problems {
         let was_open = of_kind.remove(subject).is_some();
         self.publish(kind, of_kind.len());
         was_open
+    }
+
+    /// Replaces all problems of one kind.
+    pub(crate) fn replace(&self, kind: &'static str, problems: impl Iterator<Item = (String, Problem)>) {
+        let problems: BTreeMap<String, Problem> = problems.take(PER_KIND_MAX).collect();
+        let mut open = self.lock();
+        self.publish(kind, problems.len());
+        open.insert(kind, problems);
     }
 
     /// The open problems, grouped by kind and ordered by subject.

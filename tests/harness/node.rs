@@ -65,6 +65,13 @@ impl Serve {
         self
     }
 
+    /// With a wall clock that is off by so much, such as `+1h`.
+    pub fn with_clock(self, offset: &str) -> Self {
+        self.variable("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1")
+            .variable("FAKETIME", offset)
+            .variable("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+    }
+
     /// Lists lines of trouble that are expected: those that contain this.
     pub fn listing(mut self, text: &str) -> Self {
         self.listed.push(text.to_owned());

@@ -249,5 +249,5 @@ fn read(chitchat: &Chitchat) -> View {
             live: id == me || live.contains(id),
         })
     };
-    View::new(chitchat.node_states().iter().filter_map(peer))
+    View::with_clones(chitchat.node_states().iter().filter_map(peer).collect())
 }

@@ -45,6 +45,7 @@ impl Peer {
 pub struct View {
     peers: BTreeMap<NodeId, Peer>,
     ring: Arc<Ring>,
+    clones: Vec<Peer>,
 }
 
 impl Default for View {
@@ -68,7 +69,21 @@ impl View {
             peers.pop_last();
         }
         let ring = Arc::new(ring_of(&peers, |peer| peer.profile.state != State::Left));
-        Self { peers, ring }
+        Self { peers, ring, clones: Vec::new() }
+    }
+
+    /// Like [`View::new`], and also notes the clones among the incarnations that do not count.
+    pub fn with_clones(mut lives: Vec<Peer>) -> Self {
+        let view = Self::new(lives.iter().cloned());
+        lives
+            .retain(|life| life.live && view.peer(&life.id).is_some_and(|peer| peer.address != life.address));
+        Self { clones: lives, ..view }
+    }
+
+    /// Incarnations that still seem alive although another one at a different address has taken their place: a second
+    /// process with a copy of the node's data directory, or for a few seconds a node that moved.
+    pub fn clones(&self) -> &[Peer] {
+        &self.clones
     }
 
     /// The members by name.
@@ -160,6 +175,19 @@ mod tests {
         let view = View::new([peer(2, State::Active, 7), peer(1, State::Left, 9)]);
         assert_eq!(view.ring().members()[0].tokens, [Token(7)]);
         assert!(View::new([peer(2, State::Left, 7), peer(1, State::Active, 9)]).ring().is_empty());
+    }
+
+    #[test]
+    fn only_a_live_incarnation_at_another_address_is_a_clone() {
+        let peer = |incarnation, port, live| Peer {
+            id: "a".parse().unwrap(),
+            incarnation,
+            address: ([127, 0, 0, 1], port).into(),
+            profile: Profile::default(),
+            live,
+        };
+        let lives = vec![peer(4, 1, true), peer(3, 1, true), peer(2, 2, true), peer(1, 3, false)];
+        assert_eq!(View::with_clones(lives).clones(), [peer(2, 2, true)]);
     }
 
     #[test]

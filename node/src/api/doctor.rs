@@ -10,6 +10,14 @@ use super::respond;
 use crate::cluster::Cluster;
 use crate::doctor::Doctor;
 use crate::env::Env;
+use crate::node::Node;
+
+/// Returns what [`examine`] finds, and the problems that the nodes themselves have detected.
+pub(super) async fn diagnose(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response {
+    let (doctor, checkup, cluster) = (node.doctor(), node.checkup(), node.cluster.as_deref());
+    let (of_hosts, of_nodes) = tokio::join!(doctor.examine(cluster), checkup.findings(cluster));
+    respond::json(&node.env.exec, &headers, &[of_hosts, of_nodes].concat()).await
+}
 
 /// Looks at all members of the cluster. It puts a small object into a shared chunk store, and deletes it.
 pub async fn examine(

@@ -4,6 +4,7 @@ pub mod alerts;
 pub mod auth;
 pub mod body;
 pub mod capacity;
+mod clock;
 pub mod cross_site;
 pub mod cursor;
 pub mod delete;

@@ -3,9 +3,10 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use axum::extract::State;
+use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{Html, IntoResponse, Response};
+use grapevine_gossip::ring::NodeId;
 use serde_json::json;
 
 use super::error::ApiError;
@@ -17,6 +18,7 @@ use crate::cluster::report::{MemberReport, Report};
 use crate::cluster::status::{Holds, Transfer, statuses};
 use crate::config::Config;
 use crate::env::Env;
+use crate::node::Node;
 
 /// What Loki says where nodes do not gossip; programs look for it.
 const NO_MEMBERLIST: &str = "This instance doesn't use memberlist.";
@@ -192,6 +194,27 @@ fn escaped(text: &str) -> String {
         }
     }
     out
+}
+
+/// `POST /ring/forget/{name}`: stops reporting a node that was forgotten and will not return.
+pub(super) async fn forget(
+    State(node): State<Arc<Node>>,
+    Path(name): Path<String>,
+) -> Result<StatusCode, ApiError> {
+    let cluster = node.cluster.as_ref().ok_or_else(|| ApiError::new(StatusCode::CONFLICT, ALONE))?;
+    let name = NodeId::new(&name).map_err(|error| ApiError::bad(format!("invalid node name: {error}\n")))?;
+    if cluster.view().peer(&name).is_some() || cluster.unheard().contains(&name) {
+        let text = format!(
+            "node `{name}` is still in the ring; it drops out after `cluster.forget_after` of downtime\n"
+        );
+        return Err(ApiError::new(StatusCode::CONFLICT, text));
+    }
+    let dismissed = cluster.dismiss(&name).await;
+    node.checkup().report_forgotten(cluster);
+    match dismissed.map_err(|error| ApiError::internal(format!("{error:#}\n")))? {
+        true => Ok(StatusCode::NO_CONTENT),
+        false => Err(ApiError::new(StatusCode::NOT_FOUND, format!("no forgotten node is named `{name}`\n"))),
+    }
 }
 
 #[cfg(test)]

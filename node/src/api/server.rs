@@ -15,7 +15,7 @@ use super::rebinding::Names;
 pub use super::request::{Tenants, UrlParams};
 use super::state::ApiState;
 use super::{
-    alerts, auth, capacity, cross_site, delete, detected, doctor, ingest, legacy, ops, page, patterns,
+    alerts, auth, capacity, clock, cross_site, delete, detected, doctor, ingest, legacy, ops, page, patterns,
     prefix, published, query, rebinding, ring, rules, searches, tail, upload, volume, workers,
 };
 use crate::access::Access;
@@ -104,7 +104,10 @@ fn routes() -> Router<ApiState> {
         .route("/searches", get(searches::list))
         .route("/searches/{name}", put(searches::save).delete(searches::forget))
         .route("/capacity", get(capacity::capacity))
-        .route("/doctor", post(doctor::examine))
+        .route("/doctor", post(doctor::diagnose))
+        .route("/clock", get(clock::status))
+        .route("/clock/confirm", post(clock::confirm))
+        .route("/ring/forget/{name}", post(ring::forget))
         .route("/services", get(ops::services))
         .route("/log_level", get(ops::log_level).post(ops::set_log_level))
         .merge(ring_routes())

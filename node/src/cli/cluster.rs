@@ -9,7 +9,10 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use grapevine_gossip::identity::{ClusterKey, Invitation, JoinToken};
+use grapevine_gossip::ring::NodeId;
 
+use super::arguments::ClientArgs;
+use super::client::Client;
 use super::exit::{Exit, ExitError};
 use super::lock::lock;
 use super::output::out;
@@ -48,6 +51,17 @@ enum ClusterCommand {
     Invite(InviteArgs),
     /// Print the join token of the cluster to which a data directory belongs.
     Token(KeyArgs),
+    /// Stop reporting a node that dropped out of the ring and will not return.
+    Forget(ForgetArgs),
+}
+
+/// Which node to forget.
+#[derive(Debug, Args)]
+struct ForgetArgs {
+    /// The node's name, as `grapevine doctor` shows it.
+    node: NodeId,
+    #[command(flatten)]
+    client: ClientArgs,
 }
 
 /// Whose key.
@@ -139,6 +153,10 @@ pub async fn run(args: ClusterArgs) -> Result<Exit> {
         ClusterCommand::Join(args) => join::run(args).await,
         ClusterCommand::Invite(args) => invite(&args),
         ClusterCommand::Token(args) => token(&args),
+        ClusterCommand::Forget(ForgetArgs { node, client }) => {
+            Client::new(&client)?.post(&format!("/ring/forget/{node}"), "text/plain", Vec::new()).await?;
+            Ok(Exit::Done)
+        }
     }
 }
 

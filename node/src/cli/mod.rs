@@ -6,6 +6,7 @@ pub mod arguments;
 pub mod backup;
 pub mod capacity;
 pub mod client;
+pub mod clock;
 pub mod cluster;
 mod collect;
 pub mod config;
@@ -76,6 +77,8 @@ pub enum Command {
     Ring(ring::RingArgs),
     /// Find what is wrong with the machines that nodes run on, with the commands that mend it.
     Doctor(doctor::DoctorArgs),
+    /// Show the time that retention acts on, or confirm the clock after a jump.
+    Clock(clock::ClockArgs),
     /// Show how many days the disks last, and what a shorter retention would give.
     Capacity(capacity::CapacityArgs),
     /// Put this machine in the place of a member that is gone for good.

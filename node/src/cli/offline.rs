@@ -9,6 +9,7 @@ use grapevine_storage::index::{Index, IndexOptions};
 use super::lock::lock;
 use super::owner::Owner;
 use super::sources::ConfigArgs;
+use crate::clock::GuardedClock;
 use crate::cluster::home;
 use crate::config::Config;
 use crate::deletes::Deletes;
@@ -55,12 +56,13 @@ pub(super) async fn open_with(config: &Config) -> Result<Stopped> {
         dir.display()
     );
     let (_owner, _lock) = (Owner::of(&dir), lock(&dir)?);
-    let env = Env::system(dir.clone());
+    let mut env = Env::system(dir.clone());
+    GuardedClock::install(&mut env).await;
     let store = open_store(config, env.seed, |name| std::env::var(name).ok())?;
     let index = Arc::new(Index::open(&dir.join("index"), IndexOptions::default())?);
     let spool = Spool::open(&dir.join("spool"))?;
     let limits = Arc::new(config.tenant_limits());
-    let retention = Arc::new(Retention::new(&limits)?);
+    let retention = Arc::new(Retention::new(&limits)?.confirmed_by(env.clock.clone()));
     let deletes = Arc::new(Deletes::open(env.clone(), limits, retention.clone(), None).await?);
     let is_member = home::key(&dir)?.is_some();
     let metrics = Metrics::new();

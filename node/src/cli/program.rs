@@ -6,9 +6,9 @@ use std::process::ExitCode;
 
 use super::exit::{self, Exit};
 use super::{
-    Cli, Command, agent, alert, backup, capacity, cluster, config, demo, doctor, fsck, generate, hash, help,
-    index, labels, leave, output, pack, push, query, replace, restore, ring, rules, serve, tail, upgrade,
-    workers,
+    Cli, Command, agent, alert, backup, capacity, clock, cluster, config, demo, doctor, fsck, generate, hash,
+    help, index, labels, leave, output, pack, push, query, replace, restore, ring, rules, serve, tail,
+    upgrade, workers,
 };
 use clap::Parser;
 
@@ -53,6 +53,7 @@ async fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Agent(args) => agent::run(args).await,
         Command::Ring(args) => ring::run(args).await,
         Command::Doctor(args) => doctor::run(args).await,
+        Command::Clock(args) => clock::run(args).await,
         Command::Capacity(args) => capacity::run(args).await,
         Command::Replace(args) => replace::run(args).await,
         Command::Backup(args) => backup::run(args).await,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use futures_util::future::OptionFuture;
 use tokio::sync::oneshot;
 
 use super::cluster::MemberArgs;
@@ -148,9 +149,11 @@ async fn serve_with(
         collecting.stop().await;
         served
     };
+    let superseded = OptionFuture::from(node.cluster.as_ref().map(|cluster| cluster.superseded()));
     let ended = tokio::select! {
         ended = run_node(&node, loops, served) => ended,
         () = hurried(ends) => Ok(()),
+        Some(reason) = superseded => Err(anyhow::Error::msg(reason)),
     };
     watching.into_iter().for_each(|task| task.abort());
     ended

@@ -1,12 +1,14 @@
 //! What a member keeps of itself in `DATA/cluster/`, so that it comes back as who it was.
 //!
 //! `key` is the cluster's key as it is written in join tokens; `member.json` the name, the counter of lives and the
-//! tokens; `seeds.json` where members were last reached; `others.json` who belonged when the node was last up. The key
-//! is written last: where it is, the rest is.
+//! tokens; `seeds.json` where members were last reached; `others.json` who belonged when the node was last up;
+//! `forgotten.json` the nodes that dropped out of the ring; `addresses.json` where this identity has run. The key is written
+//! last: where it is, the rest is.
 
 mod files;
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use grapevine_gossip::identity::{ClusterKey, IdentityError, JoinToken};
@@ -110,6 +112,8 @@ pub struct Home {
     tokens: Vec<Token>,
     seeds: Vec<String>,
     others: BTreeSet<NodeId>,
+    forgotten: BTreeSet<NodeId>,
+    addresses: Vec<SocketAddr>,
 }
 
 impl Home {
@@ -145,8 +149,10 @@ impl Home {
         };
         let given = wish.join.map(|join| join.seeds).unwrap_or_default();
         let seeds = bounded(given.into_iter().chain(read_seeds(&dir)));
-        let others = read_others(&dir);
-        let home = Self { dir, key, name, incarnation, tokens, seeds, others };
+        let (others, forgotten) = (read_names(&others_path(&dir)), read_names(&forgotten_path(&dir)));
+        let addresses =
+            read_addresses(&addresses_path(&dir)).iter().filter_map(|text| text.parse().ok()).collect();
+        let home = Self { dir, key, name, incarnation, tokens, seeds, others, forgotten, addresses };
         home.write_record()?;
         home.write_seeds()?;
         if kept.is_none() {
@@ -218,10 +224,44 @@ impl Home {
         if self.others == others {
             return Ok(());
         }
-        let names = others.iter().map(NodeId::to_string).collect();
-        write_json(&others_path(&self.dir), &Others { version: VERSION, names })?;
+        write_names(&others_path(&self.dir), &others)?;
         self.others = others;
         Ok(())
+    }
+
+    /// The nodes that dropped out of the ring without leaving.
+    pub(super) fn forgotten(&self) -> &BTreeSet<NodeId> {
+        &self.forgotten
+    }
+
+    /// Stores the nodes that dropped out of the ring without leaving.
+    pub(super) fn keep_forgotten(&mut self, forgotten: BTreeSet<NodeId>) -> Result<(), FileError> {
+        write_names(&forgotten_path(&self.dir), &forgotten)?;
+        let others = self.others.difference(&forgotten).cloned().collect();
+        self.forgotten = forgotten;
+        self.keep_others(others)
+    }
+
+    /// Where this node last ran, and where another instance of it was seen.
+    pub(super) fn addresses(&self) -> &[SocketAddr] {
+        &self.addresses
+    }
+
+    /// Stores where instances of this node run.
+    pub(super) fn keep_addresses(&mut self, addresses: Vec<SocketAddr>) -> Result<(), FileError> {
+        if self.addresses != addresses {
+            let texts = addresses.iter().map(SocketAddr::to_string).collect();
+            write_json(&addresses_path(&self.dir), &Seeds { version: VERSION, addresses: texts })?;
+            self.addresses = addresses;
+        }
+        Ok(())
+    }
+
+    /// Stores the address of another instance of this node, and makes the next incarnation higher than that instance's.
+    pub(super) fn note_instance(&mut self, address: SocketAddr, incarnation: u64) -> Result<(), FileError> {
+        self.keep_addresses([self.addresses.as_slice(), &[address]].concat())?;
+        self.incarnation = self.incarnation.max(incarnation);
+        self.write_record()
     }
 
     fn write_record(&self) -> Result<(), FileError> {
@@ -324,6 +364,14 @@ fn others_path(dir: &Path) -> PathBuf {
     dir.join("others.json")
 }
 
+fn forgotten_path(dir: &Path) -> PathBuf {
+    dir.join("forgotten.json")
+}
+
+fn addresses_path(dir: &Path) -> PathBuf {
+    dir.join("addresses.json")
+}
+
 /// The first of them, each once.
 fn bounded(seeds: impl Iterator<Item = String>) -> Vec<String> {
     let mut kept: Vec<String> = Vec::new();
@@ -362,13 +410,20 @@ fn read_record(dir: &Path) -> Result<Option<Recorded>, FileError> {
 
 /// Where members were last reached.
 fn read_seeds(dir: &Path) -> Vec<String> {
-    let kept = read_or_none(&seeds_path(dir)).filter(|seeds: &Seeds| seeds.version == VERSION);
+    read_addresses(&seeds_path(dir))
+}
+
+fn read_addresses(path: &Path) -> Vec<String> {
+    let kept = read_or_none(path).filter(|seeds: &Seeds| seeds.version == VERSION);
     kept.map(|seeds| seeds.addresses).unwrap_or_default()
 }
 
-/// Who belonged beside this member.
-fn read_others(dir: &Path) -> BTreeSet<NodeId> {
-    let kept = read_or_none(&others_path(dir)).filter(|others: &Others| others.version == VERSION);
+fn write_names(path: &Path, names: &BTreeSet<NodeId>) -> Result<(), FileError> {
+    write_json(path, &Others { version: VERSION, names: names.iter().map(NodeId::to_string).collect() })
+}
+
+fn read_names(path: &Path) -> BTreeSet<NodeId> {
+    let kept = read_or_none(path).filter(|others: &Others| others.version == VERSION);
     kept.into_iter().flat_map(|others| others.names).filter_map(|name| name.parse().ok()).collect()
 }
 
@@ -475,6 +530,9 @@ mod tests {
             open(dir.path(), wish(Some(1)));
             let path = dir.path().join("cluster").join(file);
             std::fs::write(&path, text).unwrap();
+            if file != "key" {
+                std::fs::write(path.with_extension("json.copy"), text).unwrap();
+            }
             Home::open(dir.path(), wish(None)).map(|_| ()).map_err(|error| (error.to_string(), path))
         };
         for (file, text) in [

@@ -77,7 +77,7 @@ pub(crate) const PROBLEMS: Method = first(37);
 pub(crate) const FORGET: Method = first(38);
 
 /// All methods.
-pub const ALL: [Method; 27] = [
+pub const ALL: [Method; 31] = [
     REPLICATE,
     COMPARE,
     CATCH_UP,
@@ -105,6 +105,10 @@ pub const ALL: [Method; 27] = [
     FACTS,
     GROWTH,
     STAND_BY,
+    CLOCK,
+    IDENTIFY,
+    PROBLEMS,
+    FORGET,
 ];
 
 /// Leads calls to those who answer them.

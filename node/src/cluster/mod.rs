@@ -6,6 +6,8 @@
 //! **Invariant.** A node without a key, in its directory or in a join token, opens no port for peers.
 
 mod awake;
+mod clone;
+mod forgotten;
 pub mod home;
 pub mod invited;
 mod keeper;
@@ -43,6 +45,8 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use self::awake::Awake;
+use self::clone::IdentifyHandler;
+use self::forgotten::{ForgetHandler, Roster};
 use self::home::{Home, HomeError, Wish};
 use self::methods::Dispatch;
 use self::pulse::Pulse;
@@ -75,6 +79,9 @@ pub struct Cluster {
     heard: AtomicBool,
     unheard: Unheard,
     awake: Mutex<Awake>,
+    roster: Mutex<Roster>,
+    /// Why this node must stop, once another instance of it has taken its place.
+    superseded: watch::Sender<Option<String>>,
 }
 
 /// What there is once gossip was started.
@@ -107,6 +114,9 @@ impl Cluster {
         let seeds = resolve(&*env.net, home.seeds(), local).await;
         let ip = advertised(&*env.net, &meant, &seeds)?;
         let advertise = SocketAddr::new(ip, local.port());
+        let home = claim_identity(env, &peers, home, &meant, advertise).await?;
+        methods.register(&[methods::IDENTIFY], Arc::new(IdentifyHandler(home.name().clone())));
+        let roster = Roster { present: home.others().clone(), forgotten: home.forgotten().clone() };
         let own = advertise.to_string();
         let knew_others = home.seeds().iter().any(|seed| *seed != own);
         let unheard = Unheard::new(home.others().iter().cloned(), meant.forget_after);
@@ -145,6 +155,8 @@ impl Cluster {
             heard: AtomicBool::new(false),
             unheard,
             awake: Mutex::new(Awake::new(Instant::now())),
+            roster: Mutex::new(roster),
+            superseded: watch::Sender::new(None),
         })))
     }
 
@@ -155,6 +167,17 @@ impl Cluster {
         lock(&self.running).keeper = Some(keeper.abort_handle());
         self.run_beside(keeper::renew(Arc::downgrade(self)));
         self.run_beside(keeper::look(Arc::downgrade(self)));
+        self.run_beside(clone::watch(Arc::downgrade(self)));
+        self.run_beside(forgotten::watch(Arc::downgrade(self)));
+        self.methods.register(&[methods::FORGET], Arc::new(ForgetHandler(Arc::downgrade(self))));
+    }
+
+    /// Completes, with the reason, once another instance of this node has taken its place in the cluster. The node has
+    /// then closed its connections to the others, and must be stopped without a flush.
+    pub async fn superseded(&self) -> String {
+        let mut reason = self.superseded.subscribe();
+        let reason = reason.wait_for(Option::is_some).await.expect("`self` holds the sender");
+        reason.clone().unwrap_or_default()
     }
 
     /// Runs something beside gossip, for as long as that runs.
@@ -358,6 +381,22 @@ async fn open_home(env: &Env, meant: &Meant) -> Result<Option<Home>, HomeError> 
     };
     let dir = env.data_dir.clone();
     env.exec.run(Lane::Disk, move || Home::open(&dir, wish)).await
+}
+
+/// Checks that this node does not already run elsewhere, and records its address for the next start.
+async fn claim_identity(
+    env: &Env,
+    peers: &Peers,
+    mut home: Home,
+    meant: &Meant,
+    own: SocketAddr,
+) -> Result<Home> {
+    // A cloned host inherits a configured address, which then leads to the original.
+    let is_foreign = meant.advertise.is_some() && env.net.route(own).is_ok_and(|local| local != own.ip());
+    let mut addresses = home.addresses().to_vec();
+    addresses.retain(|address| *address != own || is_foreign);
+    clone::ensure_not_running(peers, home.name(), &addresses).await?;
+    Ok(env.exec.run(Lane::Disk, move || home.keep_addresses(vec![own]).map(|()| home)).await?)
 }
 
 fn machine() -> String {

@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use anyhow::Context;
-use grapevine_storage::durable;
 use serde::{Deserialize, Serialize};
 
 use super::Status;
 use super::request::{DeleteRequest, Requests};
+use crate::state_file;
 
 const VERSION: u32 = 2;
 /// Bytes of the file: far more than so many requests take.
@@ -53,10 +53,9 @@ impl First {
 /// # Errors
 /// The file cannot be read, is damaged, or is of a version from the future.
 pub fn read(path: &Path, me: &str) -> anyhow::Result<Requests> {
-    let text = durable::read(path, FILE_BYTES_MAX).with_context(|| format!("read `{}`", path.display()))?;
-    let Some(text) = text else { return Ok(Requests::new()) };
-    let requests = understand(&text, me).with_context(|| format!("understand `{}`", path.display()))?;
-    Ok(requests.into_iter().map(|request| (request.name(), request)).collect())
+    let requests = state_file::load(path, FILE_BYTES_MAX, |text| understand(text, me));
+    let requests = requests.with_context(|| format!("read `{}`", path.display()))?;
+    Ok(requests.into_iter().flatten().map(|request| (request.name(), request)).collect())
 }
 
 fn understand(text: &[u8], me: &str) -> anyhow::Result<Vec<DeleteRequest>> {
@@ -79,7 +78,7 @@ fn understand(text: &[u8], me: &str) -> anyhow::Result<Vec<DeleteRequest>> {
 /// Those of the file system; then the file is as it was.
 pub fn write(path: &Path, requests: &Requests) -> anyhow::Result<()> {
     let text = serde_json::to_vec(&Written { version: VERSION, requests: requests.values().collect() })?;
-    durable::replace(path, &text).with_context(|| format!("write `{}`", path.display()))
+    state_file::write(path, &text).with_context(|| format!("write `{}`", path.display()))
 }
 
 #[cfg(test)]

@@ -250,11 +250,11 @@ impl Deletes {
     /// The requests that can no longer be taken back and are to be carried out, or to be carried out again on what turns
     /// up late.
     pub fn due(&self) -> Vec<DeleteRequest> {
-        let now = self.env.clock.now();
+        let (now, confirmed) = (self.env.clock.now(), self.env.clock.confirmed());
         let state = self.state.read().expect(POISON);
         let is_due = |request: &&DeleteRequest| {
             now < hides_until(request, &state.members, self.late)
-                && now.saturating_sub(request.created_at) > self.cancel_period(&request.tenant)
+                && confirmed.saturating_sub(request.created_at) > self.cancel_period(&request.tenant)
                 && self.limits.of(&request.tenant).deletion_mode == DeletionMode::FilterAndDelete
         };
         state.requests.values().filter(is_due).cloned().collect()

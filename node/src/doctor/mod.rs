@@ -4,6 +4,7 @@
 //! [`findings`] decides; the rest gathers.
 
 mod certificate;
+pub(crate) mod checkup;
 pub mod facts;
 
 use std::sync::Arc;
@@ -86,7 +87,7 @@ impl Doctor {
         let build = env!("CARGO_PKG_VERSION").to_owned();
         let (name, address) = match cluster {
             Some(cluster) => (cluster.me().to_string(), cluster.address().to_string()),
-            None => (rustix::system::uname().nodename().to_string_lossy().into_owned(), String::new()),
+            None => (host_name(), String::new()),
         };
         let mut seen = vec![Seen { name, address, build, told: Ok(Some((own, 0))) }];
         if let Some(cluster) = cluster {
@@ -151,6 +152,10 @@ impl Doctor {
         let behind = facts.now.saturating_sub(sent).min(0);
         Ok(Some((facts, ahead.saturating_add(behind))))
     }
+}
+
+fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 /// What is wrong with these members at `now`, seconds since 1970.

@@ -17,6 +17,7 @@
 //! them. What decides is in plain functions that see records and the time: [`retention`], [`compact::plan`],
 //! [`disk_space::day_to_give_up`], [`progress::Progress`]. What waits is a [`Worker`]'s round.
 
+pub(crate) mod clock_check;
 pub mod compact;
 pub mod disk_space;
 mod doubled;
@@ -56,8 +57,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use grapevine_storage::index::Day;
 
+use self::clock_check::ClockCheck;
 use self::compact::{Merger, Unmergeable};
 use self::disk_space::DiskSpace;
 use self::erase::Deleter;
@@ -71,6 +74,8 @@ use self::restored::Restorer;
 use self::retention::Retention;
 use self::slice::Slicer;
 use self::storage::Storage;
+use crate::clock::GuardedClock;
+use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::config::latest::TooOften;
 use crate::deletes::Deletes;
@@ -105,6 +110,8 @@ pub struct Housekeeper {
     rebuilder: Arc<Rebuilder>,
     reconciler: Reconciler,
     background: Background,
+    /// None in commands that work on a stopped node.
+    clock_check: Option<ClockCheck>,
 }
 
 /// Who does what.
@@ -228,7 +235,32 @@ impl Housekeeper {
             merger,
             rebuilder,
             background,
+            clock_check: None,
         }
+    }
+
+    /// Also advances the confirmed time of `clock`.
+    pub(crate) fn checking(
+        self,
+        clock: Arc<GuardedClock>,
+        cluster: Option<Arc<Cluster>>,
+        config: &Config,
+    ) -> Self {
+        let clock_check = ClockCheck {
+            clock,
+            cluster,
+            rebuilder: self.rebuilder.clone(),
+            retention: self.expiry.retention.clone(),
+            delay_max: config.housekeeping.clock_jump_delay.into(),
+            metrics: self.expiry.metrics.clone(),
+            saved_at: Default::default(),
+        };
+        Housekeeper { clock_check: Some(clock_check), ..self }
+    }
+
+    /// The task that advances the confirmed time.
+    pub(crate) fn clock_check(&self) -> Option<&ClockCheck> {
+        self.clock_check.as_ref()
     }
 
     /// Goes by another configuration from now on, and all who share its retention by another one.
@@ -237,6 +269,8 @@ impl Housekeeper {
     /// That was done too often.
     pub fn reload(&self, old: &Config, new: &Config, retention: &Retention) -> Result<(), TooOften> {
         self.expiry.reload(retention, new.housekeeping.delete_after)?;
+        let delay = new.housekeeping.clock_jump_delay;
+        self.clock_check.iter().try_for_each(|check| check.delay_max.replace(delay))?;
         let rate = new.housekeeping.merge_rate_max;
         // An operator may have set another one since, for as long as the node runs.
         if rate != old.housekeeping.merge_rate_max {
@@ -250,6 +284,7 @@ impl Housekeeper {
     pub async fn run(&self, ingester: &Ingester) {
         let (background, storage) = (&self.background, &self.storage);
         tokio::join!(
+            OptionFuture::from(self.clock_check.as_ref().map(ClockCheck::run)),
             background.disk.keep(Rhythm::every(DISK_INTERVAL), || self.disk_space.watch_disk()),
             background.relief.keep(Rhythm::every(DISK_INTERVAL), || storage.alone(self.relieve())),
             background.mend.keep(Rhythm::every(MEND_INTERVAL), || storage.alone(self.mend())),
@@ -282,7 +317,9 @@ impl Housekeeper {
     /// days that are stored and have none. Takes only so long; what is left goes on behind open doors, and answers
     /// say what they lack: a store is never taken for empty because it was not looked through yet.
     pub async fn prepare(&self) {
-        self.rebuilder.prepare().await;
+        // Before the first push, so that a new node is still empty when it looks for evidence of the time.
+        let check = OptionFuture::from(self.clock_check.as_ref().map(ClockCheck::check_at_start));
+        tokio::join!(check, self.rebuilder.prepare());
     }
 
     /// One round of merging over all days. Between two batches others have their turn; what they left is planned anew.

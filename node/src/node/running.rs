@@ -32,6 +32,8 @@ pub async fn begin(node: &Arc<Node>, loops: Loops, rounds: Rounds) -> JoinSet<()
             async move { Box::pin(node.housekeeper.run(&node.ingester)).await }
         });
         working.spawn(node.ruler.clone().run());
+    } else {
+        node.clock.trust();
     }
     working
 }

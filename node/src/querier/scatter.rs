@@ -107,6 +107,12 @@ impl<'q> Scatter<'q> {
                         .into(),
                 );
             }
+            for clone in fan.view.clones().iter().filter(|_| !planted::is(Bug::IgnoresClones)) {
+                let name = &clone.id;
+                notes.warnings.add(format!(
+                    "node `{name}` runs at two addresses; results may be missing recent entries"
+                ));
+            }
             // Whoever is in the view by now is asked, or named as silent.
             let unheard = unheard.iter().filter(|member| fan.view.peer(member).is_none());
             unheard.for_each(|member| notes.warnings.add(unreached(member)));

@@ -24,6 +24,8 @@ pub struct Confirmed {
 #[derive(Debug, Default)]
 struct Member {
     incarnation: u64,
+    /// Whether two processes run under its name: one may then hold what is noted here while the other is read.
+    is_cloned: bool,
     pushes: PushSet,
 }
 
@@ -33,10 +35,14 @@ impl Confirmed {
         if self.ring.replace(ring) != Some(ring) {
             self.members.clear();
         }
-        self.members
-            .retain(|id, member| view.peer(id).is_some_and(|peer| peer.incarnation == member.incarnation));
+        let is_cloned = |id: &NodeId| view.clones().iter().any(|clone| clone.id == *id);
+        self.members.retain(|id, member| {
+            view.peer(id).is_some_and(|peer| peer.incarnation == member.incarnation)
+                && is_cloned(id) == member.is_cloned
+        });
         for peer in view.peers().values() {
-            let member = || Member { incarnation: peer.incarnation, pushes: PushSet::default() };
+            let (incarnation, is_cloned) = (peer.incarnation, is_cloned(&peer.id));
+            let member = || Member { incarnation, is_cloned, pushes: PushSet::default() };
             self.members.entry(peer.id.clone()).or_insert_with(member);
         }
     }

@@ -11,11 +11,11 @@ use bincode::config::{Configuration, Limit, LittleEndian, Varint};
 use grapevine_gossip::ring::NodeId;
 use grapevine_ruler::facts::{Fact, Facts, Key, What};
 use grapevine_ruler::fingerprint;
-use grapevine_storage::durable;
 use tokio::sync::Notify;
 
 use crate::env::Env;
 use crate::exec::Lane;
+use crate::state_file;
 
 /// The first byte of the file.
 const VERSION: u8 = 2;
@@ -54,7 +54,7 @@ impl KnownAlerts {
             tracing::warn!(error = format!("{error:#}"), "what was known of alerts is lost: they begin anew");
             Facts::default()
         });
-        facts.forget(env.clock.now());
+        facts.forget(env.clock.confirmed());
         KnownAlerts {
             me: fingerprint(&env.seed),
             env,
@@ -145,7 +145,7 @@ impl KnownAlerts {
             return Ok(());
         }
         let was_urgent = self.urgent.swap(false, Ordering::AcqRel);
-        let now = self.env.clock.now();
+        let now = self.env.clock.confirmed();
         let facts: Vec<(Key, Fact)> = {
             let mut facts = self.facts.write().unwrap_or_else(PoisonError::into_inner);
             facts.forget(now);
@@ -155,7 +155,7 @@ impl KnownAlerts {
         let saved = self.env.exec.run(Lane::Disk, move || {
             let mut bytes = vec![VERSION];
             bincode::encode_into_std_write(&facts, &mut bytes, CONFIG)?;
-            durable::replace(&path, &bytes).with_context(|| format!("write `{}`", path.display()))
+            state_file::write(&path, &bytes).with_context(|| format!("write `{}`", path.display()))
         });
         let saved = saved.await;
         if saved.is_err() {
@@ -182,14 +182,15 @@ impl KnownAlerts {
 }
 
 fn read(path: &std::path::Path) -> Result<Facts> {
-    let bytes =
-        durable::read(path, FILE_BYTES_MAX as u64).with_context(|| format!("read `{}`", path.display()))?;
-    let Some(bytes) = bytes else { return Ok(Facts::default()) };
+    let facts = state_file::load(path, FILE_BYTES_MAX as u64, parse);
+    Ok(facts.with_context(|| format!("read `{}`", path.display()))?.unwrap_or_default())
+}
+
+fn parse(bytes: &[u8]) -> Result<Facts> {
     let Some((&VERSION, rest)) = bytes.split_first() else {
-        anyhow::bail!("`{}` is of another version than {VERSION}", path.display());
+        anyhow::bail!("its version is not {VERSION}");
     };
-    let (facts, _): (Vec<(Key, Fact)>, _) = bincode::decode_from_slice(rest, CONFIG)
-        .with_context(|| format!("understand `{}`", path.display()))?;
+    let (facts, _): (Vec<(Key, Fact)>, _) = bincode::decode_from_slice(rest, CONFIG)?;
     Ok(Facts::new(facts))
 }
 
@@ -215,8 +216,14 @@ mod tests {
         let again = open().await;
         assert_eq!(again.look(Clone::clone), alerts.look(Clone::clone));
         assert_eq!(again.look(|facts| facts.told(&told(0).0).unwrap().at), 1);
-        for damaged in [&b""[..], b"\x01\xff\xff\xff\xff\xff\xff", b"\x07"] {
+        let damages = [&b""[..], b"\x01\xff\xff\xff\xff\xff\xff", b"\x07"];
+        for damaged in damages {
             std::fs::write(dir.path().join("alerts.bin"), damaged).unwrap();
+            assert_eq!(open().await.look(Clone::clone), alerts.look(Clone::clone), "{damaged:?}");
+        }
+        for damaged in damages {
+            std::fs::write(dir.path().join("alerts.bin"), damaged).unwrap();
+            std::fs::write(dir.path().join("alerts.bin.copy"), damaged).unwrap();
             assert!(open().await.look(|facts| facts.is_empty()), "{damaged:?}");
         }
     }

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use anyhow::Context;
-use grapevine_storage::durable;
 use serde::{Deserialize, Serialize};
 
 use super::kept::{Groups, Kept, Name};
+use crate::state_file;
 
 const VERSION: u32 = 1;
 /// Bytes of the file: far more than all groups take.
@@ -29,9 +29,8 @@ struct Written {
 /// # Errors
 /// The file cannot be read, is damaged, or is of a version from the future.
 pub fn read(path: &Path) -> anyhow::Result<Groups> {
-    let text = durable::read(path, FILE_BYTES_MAX).with_context(|| format!("read `{}`", path.display()))?;
-    let Some(text) = text else { return Ok(Groups::new()) };
-    parse(&text).with_context(|| format!("understand `{}`; mend it, or set it aside", path.display()))
+    let failed = || format!("read `{}`; restore it from a backup, or move it away", path.display());
+    Ok(state_file::load(path, FILE_BYTES_MAX, parse).with_context(failed)?.unwrap_or_default())
 }
 
 fn parse(text: &[u8]) -> anyhow::Result<Groups> {
@@ -48,7 +47,7 @@ fn parse(text: &[u8]) -> anyhow::Result<Groups> {
 /// Those of the file system; then the file is as it was.
 pub fn write(path: &Path, groups: Groups) -> anyhow::Result<()> {
     let text = serde_json::to_vec(&Written { version: VERSION, groups: groups.into_iter().collect() })?;
-    durable::replace(path, &text).with_context(|| format!("write `{}`", path.display()))
+    state_file::write(path, &text).with_context(|| format!("write `{}`", path.display()))
 }
 
 #[cfg(test)]

@@ -7,13 +7,13 @@ use std::sync::{Arc, RwLock};
 
 use anyhow::{Context, ensure};
 use bincode::{Decode, Encode};
-use grapevine_storage::durable;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::env::Env;
 use crate::exec::Lane;
 use crate::rules::kept::merge;
+use crate::state_file;
 
 /// Searches of all tenants, those that were forgotten included: all are written whenever one changes.
 pub const SEARCHES_MAX: usize = 5_000;
@@ -142,17 +142,18 @@ impl Searches {
 }
 
 fn read(path: &Path) -> anyhow::Result<Known> {
-    let shown = path.display();
-    let text = durable::read(path, FILE_BYTES_MAX).with_context(|| format!("read `{shown}`"))?;
-    let Some(text) = text else { return Ok(Known::new()) };
-    let written: Written = serde_json::from_slice(&text)
-        .with_context(|| format!("understand `{shown}`; mend it, or set it aside"))?;
+    let failed = || format!("read `{}`; restore it from a backup, or move it away", path.display());
+    Ok(state_file::load(path, FILE_BYTES_MAX, parse).with_context(failed)?.unwrap_or_default())
+}
+
+fn parse(text: &[u8]) -> anyhow::Result<Known> {
+    let written: Written = serde_json::from_slice(text)?;
     let version = written.version;
-    ensure!(version == VERSION, "`{shown}` is of version `{version}`, this release reads {VERSION}");
+    ensure!(version == VERSION, "it is of version `{version}`, this release reads {VERSION}");
     Ok(written.searches.into_iter().collect())
 }
 
 fn write(path: &Path, known: Known) -> anyhow::Result<()> {
     let text = serde_json::to_vec(&Written { version: VERSION, searches: known.into_iter().collect() })?;
-    durable::replace(path, &text).with_context(|| format!("write `{}`", path.display()))
+    state_file::write(path, &text).with_context(|| format!("write `{}`", path.display()))
 }

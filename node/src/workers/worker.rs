@@ -127,6 +127,11 @@ impl Worker {
         }
     }
 
+    /// Whether its failures are normal while other nodes come and go.
+    pub(crate) fn is_forgiving(&self) -> bool {
+        self.forgiving
+    }
+
     /// What it tells of itself now.
     pub fn report(&self) -> Report {
         let (paused, bytes_per_s) = (self.is_paused(), lock(&self.pace).bytes_per_s());

@@ -7,6 +7,8 @@ use grapevine_storage::durable;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::state_file::{self, StateError};
+
 /// Bytes of a file: some times what the most tokens and seeds take.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -44,13 +46,19 @@ pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
 }
 
 pub(super) fn write_json(path: &Path, value: &impl Serialize) -> Result<(), FileError> {
-    write(path, &serde_json::to_vec_pretty(value).expect("texts and numbers can be written as JSON"))
+    let text = serde_json::to_vec_pretty(value).expect("texts and numbers can be written as JSON");
+    state_file::write(path, &text).map_err(io("write", path))
 }
 
 /// What it says; none if there is no file.
 pub(super) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, FileError> {
-    let Some(text) = read(path)? else { return Ok(None) };
-    serde_json::from_str(&text).map(Some).map_err(|error| damaged(path, &error))
+    // Without repair: commands read these files beside a running node, which rewrites them as it starts.
+    state_file::read(path, FILE_BYTES_MAX, |text| Ok(serde_json::from_slice(text)?)).map_err(|error| {
+        match error {
+            StateError::Io(source) => io("read", path)(source),
+            StateError::Invalid(error) => damaged(path, &error),
+        }
+    })
 }
 
 /// Its text; none if there is no file.

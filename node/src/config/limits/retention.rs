@@ -5,6 +5,7 @@
 //! rules, labels, days and the time, and says what has expired.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use grapevine_logql::parse::parse_matchers;
 use grapevine_storage::index::{Day, Matcher};
@@ -12,6 +13,7 @@ use grapevine_storage::stream::Labels;
 
 use super::{Limits, TenantLimits};
 use crate::config::latest::{Latest, TooOften};
+use crate::env::WallClock;
 use crate::pushdown::{compile, matches};
 
 /// A selector in `retention_stream` that cannot be used.
@@ -26,7 +28,11 @@ pub struct BadSelector {
 
 /// The rules of all tenants.
 #[derive(Debug, Default)]
-pub struct Retention(Latest<Book>);
+pub struct Retention {
+    book: Latest<Book>,
+    /// Its confirmed time limits every `now` that is passed in.
+    clock: Option<Arc<dyn WallClock>>,
+}
 
 /// Which rules are whose.
 #[derive(Clone, Debug, Default)]
@@ -60,7 +66,17 @@ impl Retention {
     pub fn new(limits: &TenantLimits) -> Result<Self, BadSelector> {
         let own = limits.overridden().map(|(tenant, limits)| Ok((tenant.to_owned(), Rules::new(limits)?)));
         let book = Book { everyone: Rules::new(limits.everyone())?, own: own.collect::<Result<_, _>>()? };
-        Ok(Retention(Latest::from(book)))
+        Ok(Retention { book: Latest::from(book), clock: None })
+    }
+
+    /// Lets nothing expire that has not expired by the confirmed time of `clock`.
+    pub(crate) fn confirmed_by(self, clock: Arc<dyn WallClock>) -> Self {
+        Retention { clock: Some(clock), ..self }
+    }
+
+    /// Whether anything of any tenant ever expires.
+    pub(crate) fn is_configured(&self) -> bool {
+        self.book.everyone.is_limited() || self.book.own.values().any(Rules::is_limited)
     }
 
     /// Lets other rules hold from now on, for all who have these.
@@ -68,40 +84,43 @@ impl Retention {
     /// # Errors
     /// That was done too often.
     pub fn replace(&self, retention: &Retention) -> Result<(), TooOften> {
-        self.0.replace(Book::clone(&retention.0))
+        self.book.replace(Book::clone(&retention.book))
     }
 
     /// Whether what a stream holds of a day is to be gone at `now`.
     pub fn is_expired(&self, tenant: &str, labels: &Labels, day: Day, now: i64) -> bool {
-        self.of(tenant).period(labels).is_some_and(|period| is_over(day, period, now))
+        self.of(tenant).period(labels).is_some_and(|period| is_over(day, period, self.confirmed(now)))
     }
 
     /// The first moment of the oldest day of which a stream's entries are kept at `now`; none if all are.
     pub fn oldest_kept(&self, tenant: &str, labels: &Labels, now: i64) -> Option<i64> {
         let period = self.of(tenant).period(labels)?;
-        Some(*Day::of(now.saturating_sub(period)).timestamps().start())
+        Some(*Day::of(self.confirmed(now).saturating_sub(period)).timestamps().start())
     }
 
     /// Whether all that a tenant may hold of a day is to be gone at `now`, whatever its streams are.
     pub fn is_day_expired(&self, tenant: &str, day: Day, now: i64) -> bool {
-        self.of(tenant).longest().is_some_and(|period| is_over(day, period, now))
+        self.of(tenant).longest().is_some_and(|period| is_over(day, period, self.confirmed(now)))
     }
 
     /// Whether anything of a tenant ever expires.
     pub fn is_limited(&self, tenant: &str) -> bool {
-        let rules = self.of(tenant);
-        rules.period.is_some() || !rules.streams.is_empty()
+        self.of(tenant).is_limited()
     }
 
     /// How many of a tenant's periods have passed a day: as long as that is the same, no more of the day has expired.
     pub fn periods_passed(&self, tenant: &str, day: Day, now: i64) -> usize {
-        let rules = self.of(tenant);
+        let (rules, now) = (self.of(tenant), self.confirmed(now));
         let periods = rules.streams.iter().map(|rule| rule.period).chain(rules.period);
         periods.filter(|period| is_over(day, *period, now)).count()
     }
 
+    fn confirmed(&self, now: i64) -> i64 {
+        self.clock.as_ref().map_or(now, |clock| clock.confirmed().min(now))
+    }
+
     fn of(&self, tenant: &str) -> &Rules {
-        let book: &Book = &self.0;
+        let book: &Book = &self.book;
         book.own.get(tenant).unwrap_or(&book.everyone)
     }
 }
@@ -118,6 +137,10 @@ impl Rules {
         streams.sort_by_key(|rule| std::cmp::Reverse(rule.priority));
         let period = (!limits.retention_period.is_zero()).then(|| limits.retention_period.nanos());
         Ok(Rules { period, streams })
+    }
+
+    fn is_limited(&self) -> bool {
+        self.period.is_some() || !self.streams.is_empty()
     }
 
     fn period(&self, labels: &Labels) -> Option<i64> {

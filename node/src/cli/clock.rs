@@ -1,0 +1,34 @@
+//! `grapevine clock`: shows the time that retention acts on, and confirms the clock after a jump.
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+
+use super::arguments::ClientArgs;
+use super::client::Client;
+use super::exit::Exit;
+use super::output::print;
+use crate::housekeeping::clock_check::ClockStatus;
+
+/// Arguments of `grapevine clock`.
+#[derive(Debug, Args)]
+pub struct ClockArgs {
+    #[command(subcommand)]
+    command: ClockCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum ClockCommand {
+    /// Show the node's clock and the confirmed time that retention acts on.
+    Show(ClientArgs),
+    /// Confirm that the node's clock is right. Retention then deletes what has expired by that clock, on all nodes.
+    Confirm(ClientArgs),
+}
+
+pub(super) async fn run(args: ClockArgs) -> Result<Exit> {
+    let ClockStatus { now, confirmed } = match args.command {
+        ClockCommand::Show(client) => Client::new(&client)?.get("/clock", &[]).await?,
+        ClockCommand::Confirm(client) => Client::new(&client)?.order("/clock/confirm").await?,
+    };
+    print(format!("clock      {now}\nconfirmed  {}\n", confirmed.as_deref().unwrap_or("not yet")))?;
+    Ok(Exit::Done)
+}
