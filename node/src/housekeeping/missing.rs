@@ -120,7 +120,8 @@ impl Reconciler {
         let keys: Vec<String> = found.into_iter().map(|(key, _)| key).collect();
         let (count, now) = (keys.len(), self.storage.env.clock.now());
         let seen = self.storage.env.exec.run(Lane::Disk, move || index.note_orphans(&keys, now)).await?;
-        let due = seen.into_iter().filter(|(_, since)| now.saturating_sub(*since) >= ORPHAN_GRACE);
+        let confirmed = self.storage.env.clock.confirmed();
+        let due = seen.into_iter().filter(|(_, since)| confirmed.saturating_sub(*since) >= ORPHAN_GRACE);
         for (key, _) in due.filter(|(key, _)| self.storage.ownership.deletes(key)) {
             tracing::warn!(key, "an object that is no pack has been there for a week and is deleted");
             self.storage.store.delete(&key).await?;

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use grapevine_storage::durable;
 use grapevine_storage::index::Index;
 
 use super::background::Background;
@@ -15,6 +14,7 @@ use super::learnt::Members;
 use super::owners::Owners;
 use crate::env::Env;
 use crate::exec::{Lane, lock};
+use crate::state_file;
 
 /// Bytes of the file at most: far more names than there can be members.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -58,7 +58,7 @@ impl LastHolders {
         }
         if former != members {
             let (path, names) = (self.holders_path(), members.clone());
-            let write = move || durable::replace(&path, &text(&names));
+            let write = move || state_file::write(&path, &text(&names));
             self.env.exec.run(Lane::Disk, write).await.context("note who is there")?;
         }
         let is_any_gone = former.difference(&members).next().is_some();
@@ -93,11 +93,12 @@ fn text(members: &Members) -> Vec<u8> {
 }
 
 fn read(path: &Path) -> Result<Members> {
-    let content =
-        durable::read(path, FILE_BYTES_MAX).with_context(|| format!("read `{}`", path.display()))?;
-    let content = content.unwrap_or_default();
     // A name that cannot be read is one that is not there any more.
-    Ok(String::from_utf8_lossy(&content).lines().filter_map(|name| name.parse().ok()).collect())
+    let parse = |text: &[u8]| {
+        Ok(String::from_utf8_lossy(text).lines().filter_map(|name| name.parse().ok()).collect())
+    };
+    let members = state_file::load(path, FILE_BYTES_MAX, parse);
+    Ok(members.with_context(|| format!("read `{}`", path.display()))?.unwrap_or_default())
 }
 
 #[cfg(test)]
