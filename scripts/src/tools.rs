@@ -53,6 +53,8 @@ const NODE_PACKAGES: &[&str] = &[
     "uplot@1.6.32",
     "marked@18.4.2",
 ];
+/// A real Kubernetes API server and its database, from conda-forge: Debian has no such package.
+const KUBERNETES: [&str; 2] = ["kubernetes-server=1.34", "etcd"];
 /// A real S3 server, small enough to build in CI.
 const S3_SERVER: (&str, &str) = ("s3s-fs", "0.14.1");
 /// Checks the licences, bans and sources of `deny.toml`.
@@ -80,6 +82,7 @@ pub(crate) fn install() -> Result<()> {
         debian(&tools.join("debian"))?;
         python_clients(&tools)?;
         node_packages(&tools)?;
+        kubernetes(&tools.join("kubernetes"))?;
         compiled.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
@@ -129,6 +132,22 @@ pub(crate) fn bare_debian() -> Result<PathBuf> {
         std::fs::rename(begun, &root)?;
     }
     Ok(root)
+}
+
+/// Without micromamba the directory stays empty, and the test that needs it is skipped.
+fn kubernetes(prefix: &Path) -> Result<()> {
+    if prefix.join("bin/kube-apiserver").is_file() {
+        return Ok(());
+    }
+    if !present("micromamba") {
+        eprintln!("micromamba is not installed, so the agent is not tested against a Kubernetes API server");
+        return Ok(std::fs::create_dir_all(prefix)?);
+    }
+    if prefix.is_dir() {
+        std::fs::remove_dir_all(prefix)?;
+    }
+    let create = ["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"];
+    run(command("micromamba", &create).arg(prefix).args(KUBERNETES))
 }
 
 fn python_clients(tools: &Path) -> Result<()> {
