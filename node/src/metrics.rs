@@ -42,6 +42,15 @@ pub struct Discard {
     pub tenant: String,
 }
 
+/// Labels of input that was dropped or altered.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct LossLabel {
+    /// `dropped` or `altered`.
+    pub effect: &'static str,
+    /// The cause.
+    pub reason: &'static str,
+}
+
 /// Labels of what belongs to a tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Tenant {
@@ -202,6 +211,10 @@ metrics! {
     discarded_lines: Family<Discard, Counter> = Family::default(), "loki_discarded_samples";
     /// Bytes of lines refused.
     discarded_bytes: Family<Discard, Counter> = Family::default(), "loki_discarded_bytes";
+    /// Syslog messages and journal entries that were dropped or altered, by reason.
+    input_losses: Family<LossLabel, Counter> = Family::default(), "grapevine_input_losses";
+    /// Journal uploads that are open.
+    journal_uploads: Gauge = Gauge::default(), "grapevine_journal_uploads";
     /// Streams that have something in memory.
     memory_streams: Gauge = Gauge::default(), "loki_ingester_memory_streams";
     /// Chunks in memory, those that are not full yet among them.
