@@ -279,6 +279,8 @@ metrics! {
     worker_bytes: Family<HousekeepingLabel, Counter> = Family::default(), "grapevine_worker_bytes";
     /// Days given up because they were past retention or the disk was full.
     days_dropped: Counter = Counter::default(), "grapevine_days_dropped";
+    /// Days whose index was found damaged and was set aside to be rebuilt.
+    index_days_damaged: Counter = Counter::default(), "grapevine_index_damaged_days";
     /// Packs that took part in a merge or a rewrite.
     packs_merged: Counter = Counter::default(), "grapevine_packs_merged";
     /// Packs written anew without lines that were to be deleted.
