@@ -24,6 +24,7 @@ pub mod metrics;
 pub mod planted;
 pub mod receipt;
 pub mod relabel;
+mod response;
 pub mod run;
 pub mod send;
 pub mod stages;

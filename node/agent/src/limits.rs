@@ -18,7 +18,7 @@ pub const BATCH_BYTES_MAX: usize = 64 << 20;
 /// outage holds in memory, times the size of a batch.
 pub const BATCHES_WAITING_MAX: usize = 4;
 
-/// Batches on their way to one destination at the same time: enough to keep a line of some delay busy.
+/// Batches on their way to a Grapevine node at the same time: enough to keep a line of some delay busy.
 pub const BATCHES_SENT_AT_ONCE: usize = 2;
 
 /// Bytes on disk, for each destination, of lines that came by themselves and that it has not taken. Beyond them senders wait,

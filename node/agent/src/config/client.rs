@@ -5,9 +5,12 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
 use url::Url;
 
+use super::ignored::report_ignored;
 use crate::flags::Flags;
 use crate::labels::Labels;
 use crate::yaml::{Node, Problem, Section, Unknown};
@@ -52,6 +55,19 @@ pub enum Login {
     Basic(String, Secret),
     /// The value of `Authorization` behind its kind, as in `Bearer TOKEN`.
     Token(String, Secret),
+}
+
+impl Login {
+    /// The value of `Authorization`. A file that holds it is read each time, since it may have changed.
+    pub(crate) fn header(&self) -> io::Result<Option<String>> {
+        Ok(match self {
+            Login::None => None,
+            Login::Basic(name, password) => {
+                Some(format!("Basic {}", STANDARD.encode(format!("{name}:{}", password.read()?))))
+            }
+            Login::Token(kind, token) => Some(format!("{kind} {}", token.read()?)),
+        })
+    }
 }
 
 /// How a store is known, and the agent to it.
@@ -111,7 +127,9 @@ pub struct Client {
 pub(super) fn read_all(root: &Section<'_>, flags: &Flags) -> Result<Vec<Client>, Problem> {
     let mut clients = Vec::new();
     for node in root.get("clients").map_or(&[][..], Node::items) {
-        clients.push(read(&Section::new("clients", node, root.remarks())?, flags)?);
+        let section = Section::new("clients", node, root.remarks())?;
+        clients.push(read(&section, flags)?);
+        section.end(Unknown::IsRemarked)?;
     }
     if let Some(node) = root.get("client") {
         let section = Section::new("client", node, root.remarks())?;
@@ -119,6 +137,7 @@ pub(super) fn read_all(root: &Section<'_>, flags: &Flags) -> Result<Vec<Client>,
         if section.find("url").is_some() || section.find("urls").is_some() {
             clients.push(read(&section, flags)?);
         }
+        section.end(Unknown::IsRemarked)?;
     }
     if let Some(url) = &flags.client_url {
         let urls = vec![address(url).map_err(|message| Problem::new(0, format!("-client.url {message}")))?];
@@ -175,8 +194,11 @@ fn read(section: &Section<'_>, flags: &Flags) -> Result<Client, Problem> {
     let backoff = section.section("backoff_config")?;
     let min = backoff.duration("min_period")?.or(backoff.duration("minbackoff")?);
     let max = backoff.duration("max_period")?.or(backoff.duration("maxbackoff")?);
-    // Lines stay in their files, so nothing is given up after some tries.
-    let _ = (backoff.text("max_retries")?, backoff.text("maxretries")?);
+    report_ignored(
+        &backoff,
+        &["max_retries", "maxretries"],
+        "a batch is retried until the store accepts or rejects it",
+    );
     backoff.end(Unknown::Matters)?;
     let proxy = section.text("proxy_url")?.filter(|url| !url.is_empty());
     let proxy =
@@ -184,7 +206,7 @@ fn read(section: &Section<'_>, flags: &Flags) -> Result<Client, Problem> {
     let client = Client {
         name: section.text("name")?.unwrap_or_default(),
         login: login(section)?,
-        tls: tls(&section.section("tls_config")?)?,
+        tls: tls(section.section("tls_config")?)?,
         tenant: section.text("tenant_id")?.filter(|tenant| !tenant.is_empty()),
         external_labels: section.labels("external_labels")?,
         headers: section.labels("headers")?,
@@ -196,11 +218,13 @@ fn read(section: &Section<'_>, flags: &Flags) -> Result<Client, Problem> {
         proxy,
         ..default
     };
-    for name in
-        ["follow_redirects", "enable_http2", "no_proxy", "proxy_from_environment", "stream_lag_labels"]
-    {
-        section.find(name);
-    }
+    report_ignored(section, &["follow_redirects"], "only the redirects 307 and 308 are followed");
+    report_ignored(
+        section,
+        &["no_proxy", "proxy_from_environment"],
+        "without `proxy_url` the proxy variables always apply",
+    );
+    report_ignored(section, &["enable_http2", "stream_lag_labels"], "the agent has no such feature");
     Ok(finish(urls, client, flags))
 }
 
@@ -260,7 +284,7 @@ fn secret(section: &Section<'_>, text: &'static str, file: &'static str) -> Resu
     Ok(text.or(file))
 }
 
-fn login(section: &Section<'_>) -> Result<Login, Problem> {
+pub(super) fn login(section: &Section<'_>) -> Result<Login, Problem> {
     if section.get("oauth2").is_some() {
         let message =
             "`oauth2` is not built; have another program fetch tokens, and write `bearer_token_file`";
@@ -287,19 +311,16 @@ fn login(section: &Section<'_>) -> Result<Login, Problem> {
 }
 
 /// Reads how a server and the agent prove who they are.
-pub(super) fn tls(section: &Section<'_>) -> Result<Tls, Problem> {
+pub(super) fn tls(section: Section<'_>) -> Result<Tls, Problem> {
     let tls = Tls {
-        authorities: secret(section, "ca", "ca_file")?,
-        certificate: secret(section, "cert", "cert_file")?,
-        key: secret(section, "key", "key_file")?,
+        authorities: secret(&section, "ca", "ca_file")?,
+        certificate: secret(&section, "cert", "cert_file")?,
+        key: secret(&section, "key", "key_file")?,
         trusts_anyone: section.truth("insecure_skip_verify")?.unwrap_or(false),
     };
-    if section.text("server_name")?.is_some_and(|name| !name.is_empty()) {
-        let message = "`server_name` is passed over: the certificate must be for the host in the address";
-        section.remarks().add(section.line, message);
-    }
-    section.find("min_version");
-    section.find("max_version");
+    report_ignored(&section, &["server_name"], "the certificate must be for the host in the address");
+    report_ignored(&section, &["min_version", "max_version"], "TLS 1.2 and 1.3 are always used");
+    section.end(Unknown::IsRemarked)?;
     Ok(tls)
 }
 

@@ -127,7 +127,7 @@ fn read_source(section: &Section<'_>) -> Result<Option<Source>, Problem> {
     sources.extend(syslog.map(Source::Syslog));
     sources.extend((!docker.is_empty()).then_some(Source::Docker(docker)));
     if sources.len() > 1 {
-        let message = "a job reads one source, here the files; write another job for each of the others";
+        let message = "a job reads only one source, the first of files, journal, syslog and Docker; write a job for each";
         section.remarks().add(section.line, message);
     }
     Ok(sources.into_iter().next().or(unbuilt.then_some(Source::None)))

@@ -4,6 +4,7 @@
 //! passed over is passed over with a remark; what would lose lines is refused, with what to write instead.
 
 mod client;
+mod ignored;
 mod job;
 mod source;
 
@@ -15,6 +16,7 @@ pub use client::{Backoff, Client, Login, Secret, Tls};
 pub use job::{Job, Source};
 pub use source::{Docker, FileDiscovery, Files, Journal, Kubernetes, Syslog, read_targets};
 
+use self::ignored::report_ignored;
 use crate::flags::Flags;
 use crate::yaml::{self, Node, Problem, Remarks, Section, Unknown};
 
@@ -89,27 +91,27 @@ fn read_document(document: &Node, flags: &Flags, remarks: &Remarks) -> Result<Co
     }
     let target = root.section("target_config")?;
     let scan_period = target.duration("sync_period")?;
-    target.truth("stdin")?;
+    if target.truth("stdin")? == Some(true) && !flags.stdin {
+        report_ignored(&target, &["stdin"], "start the agent with `-stdin`");
+    }
     target.end(Unknown::Matters)?;
-    let (server, log_level) = read_server(&root.section("server")?, flags)?;
+    let (server, log_level) = read_server(root.section("server")?, flags)?;
     let config = Config {
         server,
         log_level,
         clients,
-        positions: read_positions(&root.section("positions")?, flags)?,
+        positions: read_positions(root.section("positions")?, flags)?,
         jobs,
         scan_period: flags.scan_period.or(scan_period).unwrap_or(Duration::from_secs(10)),
         limits: read_limits(&root)?,
     };
-    // What the agent has no use for.
-    for name in ["tracing", "options", "global", "wal"] {
-        root.get(name);
-    }
+    report_ignored(&root, &["tracing", "options", "global"], "the agent has no such feature");
+    report_ignored(&root, &["wal"], "batches are always written to disk before they are sent");
     root.end(Unknown::Matters)?;
     Ok(config)
 }
 
-fn read_server(section: &Section<'_>, flags: &Flags) -> Result<(Option<Server>, Option<String>), Problem> {
+fn read_server(section: Section<'_>, flags: &Flags) -> Result<(Option<Server>, Option<String>), Problem> {
     let level = flags.log_level.clone().or(section.text("log_level")?);
     let port = flags.http_port.or(section.number("http_listen_port")?);
     let address = flags.http_address.clone().or(section.text("http_listen_address")?);
@@ -126,16 +128,20 @@ fn read_server(section: &Section<'_>, flags: &Flags) -> Result<(Option<Server>, 
     };
     let is_off = flags.server_disable.or(section.truth("disable")?).unwrap_or(false);
     let server = Server { listen: SocketAddr::new(ip, port.unwrap_or(80)), is_chosen: port.is_some() };
+    report_ignored(&section, &["grpc_listen_port", "grpc_listen_address"], "the agent has no gRPC server");
+    section.end(Unknown::IsRemarked)?;
     Ok(((!is_off).then_some(server), level))
 }
 
-fn read_positions(section: &Section<'_>, flags: &Flags) -> Result<Positions, Problem> {
+fn read_positions(section: Section<'_>, flags: &Flags) -> Result<Positions, Problem> {
     let path = flags.positions_file.clone().or(section.text("filename")?.map(PathBuf::from));
     let period = flags.positions_period.or(section.duration("sync_period")?);
+    let ignores_damage = section.truth("ignore_invalid_yaml")?.unwrap_or(false);
+    section.end(Unknown::IsRemarked)?;
     Ok(Positions {
         path: path.unwrap_or_else(|| PathBuf::from("/var/log/positions.yaml")),
         period: period.filter(|period| !period.is_zero()).unwrap_or(Duration::from_secs(10)),
-        ignores_damage: section.truth("ignore_invalid_yaml")?.unwrap_or(false),
+        ignores_damage,
     })
 }
 
@@ -193,6 +199,34 @@ mod tests {
         let (_, remarks) =
             with_client("scrape_configs:\n- job_name: a\n  colour: red\n  static_configs: []").unwrap();
         assert_eq!((remarks[0].line, remarks.len()), (4, 1), "{remarks:?}");
+    }
+
+    #[test]
+    fn every_setting_without_an_effect_is_reported() {
+        let job = |source: &str| format!("scrape_configs: [{{job_name: a, {source}}}]");
+        let client = |setting: &str| format!("clients: [{{url: 'http://h/push', {setting}}}]");
+        for (text, name) in [
+            ("server: {grpc_listen_port: 0}".to_owned(), "grpc_listen_port"),
+            ("server: {http_path_prefix: /x}".to_owned(), "http_path_prefix"),
+            ("positions: {colour: red}".to_owned(), "colour"),
+            ("wal: {enabled: true}".to_owned(), "wal"),
+            ("target_config: {stdin: true}".to_owned(), "stdin"),
+            (client("colour: red"), "colour"),
+            (client("backoff_config: {max_retries: 3}"), "max_retries"),
+            (client("tls_config: {ca_flie: x}"), "ca_flie"),
+            (job("docker_sd_configs: [{port: 80}]"), "port"),
+            (job("journal: {matches: _systemd_unit=a}"), "_systemd_unit=a"),
+            (job("kubernetes_sd_configs: [{role: pod, colour: red}]"), "colour"),
+            (job("kubernetes_sd_configs: [{role: pod, namespaces: {name: [a]}}]"), "name"),
+            (job("kubernetes_sd_configs: [{role: pod, selectors: [{role: node, label: a}]}]"), "node"),
+            (job("kubernetes_sd_configs: [{role: pod, kubeconfig_file: f, api_server: h}]"), "api_server"),
+        ] {
+            let (_, remarks) = with_client(&text).unwrap();
+            assert!(
+                remarks.len() == 1 && remarks[0].message.contains(&format!("`{name}`")),
+                "{text}: {remarks:?}"
+            );
+        }
     }
 
     #[test]

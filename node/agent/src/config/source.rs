@@ -1,8 +1,11 @@
 //! Where a job's lines come from, as a configuration says it.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
-use super::client::{Tls, tls};
+use super::client::{Login, Tls, login, tls};
+use super::ignored::report_ignored;
+use crate::journal::matches::OR;
 use crate::labels::Labels;
 use crate::yaml::{Node, Problem, Remarks, Section, Unknown};
 
@@ -37,6 +40,18 @@ pub struct Kubernetes {
     pub namespaces: Vec<String>,
     /// Selectors of pods: by label and by field.
     pub selectors: Vec<(String, String)>,
+    /// Whether the agent's own namespace is read, in addition to `namespaces`.
+    pub own_namespace: bool,
+    /// Whether pods get the labels of their node.
+    pub attaches_node: bool,
+    /// A kubeconfig file that replaces `api_server`, `login`, `tls` and `proxy`.
+    pub kubeconfig: Option<PathBuf>,
+    /// The credentials; the pod's token if there are none.
+    pub login: Login,
+    /// The certificates; the cluster's authority if there is none.
+    pub tls: Tls,
+    /// The URL of an HTTP proxy.
+    pub proxy: Option<String>,
 }
 
 /// Groups of targets: labels that they have in common, and an address each.
@@ -98,16 +113,47 @@ impl Kubernetes {
                 .add(node.line, format!("pods have log files, `{role}` has none: this target is not read"));
             return Ok(None);
         }
-        let namespaces = section.section("namespaces")?.texts("names")?;
         let mut selectors = Vec::new();
         for node in section.get("selectors").map_or(&[][..], Node::items) {
             let selector = Section::new("selectors", node, remarks)?;
-            selectors.push((
-                selector.text("label")?.unwrap_or_default(),
-                selector.text("field")?.unwrap_or_default(),
-            ));
+            let (label, field) = (selector.text("label")?, selector.text("field")?);
+            match selector.text("role")?.filter(|role| role != "pod") {
+                Some(role) => {
+                    remarks.add(node.line, format!("the selector for the role `{role}` has no effect"))
+                }
+                None => selectors.push((label.unwrap_or_default(), field.unwrap_or_default())),
+            }
+            selector.end(Unknown::IsRemarked)?;
         }
-        Ok(Some(Kubernetes { api_server: section.text("api_server")?, namespaces, selectors }))
+        let (namespaces, metadata) = (section.section("namespaces")?, section.section("attach_metadata")?);
+        let given = |name| Ok::<_, Problem>(section.text(name)?.filter(|text| !text.is_empty()));
+        let kubernetes = Kubernetes {
+            api_server: given("api_server")?,
+            namespaces: namespaces.texts("names")?,
+            selectors,
+            own_namespace: namespaces.truth("own_namespace")?.unwrap_or(false),
+            attaches_node: metadata.truth("node")?.unwrap_or(false),
+            kubeconfig: given("kubeconfig_file")?.map(PathBuf::from),
+            login: login(&section)?,
+            tls: tls(section.section("tls_config")?)?,
+            proxy: given("proxy_url")?,
+        };
+        if kubernetes.kubeconfig.is_some() {
+            let replaced = [
+                "api_server",
+                "basic_auth",
+                "authorization",
+                "bearer_token",
+                "bearer_token_file",
+                "tls_config",
+                "proxy_url",
+            ];
+            report_ignored(&section, &replaced, "`kubeconfig_file` takes its place");
+        }
+        [namespaces, metadata, section]
+            .into_iter()
+            .try_for_each(|section| section.end(Unknown::IsRemarked))?;
+        Ok(Some(kubernetes))
     }
 }
 
@@ -122,7 +168,8 @@ pub struct Journal {
     pub json: bool,
     /// Labels of all lines.
     pub labels: Labels,
-    /// Fields that entries must have, with their values.
+    /// Fields that entries must have, with their values. Values of one field are alternatives, and so are the lists
+    /// before and after a `+`.
     pub matches: Vec<(String, String)>,
 }
 
@@ -131,15 +178,20 @@ impl Journal {
         let section = Section::new("journal", node, remarks)?;
         let matches = section.text("matches")?.unwrap_or_default();
         let pair = |text: &str| {
-            let pair = text.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
-            pair.ok_or_else(|| Problem::new(node.line, format!("`{text}` of `matches` is no FIELD=value")))
+            let invalid = || Problem::new(node.line, format!("invalid match `{text}`; write FIELD=value"));
+            let (name, value) =
+                if text == OR { (OR, "") } else { text.split_once('=').ok_or_else(invalid)? };
+            if name.bytes().any(|byte| byte.is_ascii_lowercase()) {
+                remarks.add(node.line, format!("`{text}` matches nothing: journal fields are in upper case"));
+            }
+            Ok((name.to_owned(), value.to_owned()))
         };
         let journal = Journal {
             path: section.text("path")?.filter(|path| !path.is_empty()),
             max_age: section.duration("max_age")?.unwrap_or(Duration::from_secs(7 * 3600)),
             json: section.truth("json")?.unwrap_or(false),
             labels: section.labels("labels")?,
-            matches: matches.split_whitespace().map(pair).collect::<Result<_, _>>()?,
+            matches: matches.split_whitespace().map(pair).collect::<Result<_, Problem>>()?,
         };
         section.end(Unknown::Matters)?;
         Ok(journal)
@@ -198,7 +250,7 @@ impl Syslog {
             keeps_message: section.truth("use_rfc5424_message")?.unwrap_or(false),
             is_old: format == "rfc3164",
             bytes_max: section.bytes("max_message_length")?.filter(|bytes| *bytes > 0).unwrap_or(64 << 10),
-            tls: tls(&section.section("tls_config")?)?,
+            tls: tls(section.section("tls_config")?)?,
         };
         section.end(Unknown::Matters)?;
         Ok(syslog)
@@ -237,13 +289,15 @@ impl Docker {
             host: host.unwrap_or_else(|| "unix:///var/run/docker.sock".into()),
             period: section.duration("refresh_interval")?.unwrap_or(Duration::from_secs(60)),
             filters,
-            tls: tls(&section.section("tls_config")?)?,
+            tls: tls(section.section("tls_config")?)?,
         };
-        for name in
-            ["port", "host_networking_host", "match_first_network", "follow_redirects", "enable_http2"]
-        {
-            section.find(name);
-        }
+        let why = "the agent reads logs and does not connect to containers";
+        report_ignored(&section, &["port", "host_networking_host", "match_first_network"], why);
+        report_ignored(
+            &section,
+            &["follow_redirects", "enable_http2"],
+            "the agent's HTTP client has no such option",
+        );
         section.end(Unknown::Matters)?;
         Ok(docker)
     }

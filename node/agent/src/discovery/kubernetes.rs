@@ -1,105 +1,26 @@
-//! Pods of this machine, asked of the cluster's API server, with the labels that Prometheus gives them.
+//! The labels that Prometheus gives a pod and its node.
 
-use std::path::Path;
-use std::time::Duration;
-
-use anyhow::{Context, Result, bail};
 use serde_json::Value;
-use tokio::time::sleep;
 
-use super::Changes;
-use crate::config::{Kubernetes, Secret, Tls};
 use crate::labels::{Labels, to_name_part};
-use crate::send::push::{client_builder, with_tls};
 
-/// What a pod is given to talk to the API server.
-const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-/// How often pods are asked for. A short-lived one leaves its files for longer than that.
-const PERIOD: Duration = Duration::from_secs(5);
-/// How long an answer may take.
-const TIMEOUT: Duration = Duration::from_secs(30);
-/// Pods in one answer.
-const PAGE: usize = 500;
-
-/// Follows the pods of a host.
-pub(super) async fn follow(config: Kubernetes, host: String, place: usize, changes: Changes) {
-    let (mut known, mut was_wrong) = (Vec::new(), false);
-    loop {
-        match find(&config, &host).await {
-            Ok(targets) => {
-                was_wrong = false;
-                if targets != known {
-                    known.clone_from(&targets);
-                    if changes.send((place, targets)).await.is_err() {
-                        return;
-                    }
-                }
-            }
-            Err(error) if !was_wrong => {
-                was_wrong = true;
-                tracing::error!("pods cannot be found; it is tried again: {error:#}");
-            }
-            Err(_) => {}
-        }
-        sleep(PERIOD).await;
-    }
+/// The labels of a node, for `attach_metadata`.
+pub(super) fn node_labels(node: &Value) -> Labels {
+    let name = ("node_name".to_owned(), text(&node["metadata"]["name"]));
+    let labels = metadata_labels("node", &node["metadata"]).into_iter().chain([name]);
+    labels.map(|(name, value)| (format!("__meta_kubernetes_{name}"), value)).collect()
 }
 
-async fn find(config: &Kubernetes, host: &str) -> Result<Vec<Labels>> {
-    let base = match &config.api_server {
-        Some(url) => url.trim_end_matches('/').to_owned(),
-        None => {
-            let variable = |name| std::env::var(name).context("this is no pod, and no `api_server` is named");
-            let (server, port) = (variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);
-            if server.contains(':') {
-                format!("https://[{server}]:{port}")
-            } else {
-                format!("https://{server}:{port}")
-            }
-        }
-    };
-    let authorities = Path::new(ACCOUNT).join("ca.crt");
-    let tls =
-        Tls { authorities: authorities.exists().then_some(Secret::File(authorities)), ..Tls::default() };
-    let client = with_tls(client_builder().timeout(TIMEOUT), &tls)?.build()?;
-    // The token is renewed while the pod lives.
-    let token = tokio::fs::read_to_string(Path::new(ACCOUNT).join("token")).await.ok();
-
-    let spaces = if config.namespaces.is_empty() {
-        vec!["/api/v1/pods".to_owned()]
-    } else {
-        config.namespaces.iter().map(|name| format!("/api/v1/namespaces/{name}/pods")).collect()
-    };
-    let (label, field) = config.selectors.first().cloned().unwrap_or_default();
-    let here = format!("spec.nodeName={host}");
-    let field = if field.is_empty() || field.contains(&here) { here } else { format!("{field},{here}") };
-    let mut targets = Vec::new();
-    for space in spaces {
-        let mut next = String::new();
-        loop {
-            let parameters = [
-                ("fieldSelector", field.clone()),
-                ("labelSelector", label.clone()),
-                ("limit", PAGE.to_string()),
-                ("continue", next),
-            ];
-            let mut request = client.get(format!("{base}{space}")).query(&parameters);
-            if let Some(token) = &token {
-                request = request.bearer_auth(token.trim());
-            }
-            let answer = request.send().await.with_context(|| format!("ask `{base}` for pods"))?;
-            if !answer.status().is_success() {
-                bail!("`{base}{space}` says {}; may the service account list pods?", answer.status());
-            }
-            let page: Value = answer.json().await.context("read the list of pods")?;
-            page["items"].as_array().into_iter().flatten().for_each(|pod| targets.extend(targets_of(pod)));
-            next = page["metadata"]["continue"].as_str().unwrap_or_default().to_owned();
-            if next.is_empty() {
-                break;
-            }
+/// Two labels for each label and annotation of an object, without their prefix.
+fn metadata_labels(object: &str, metadata: &Value) -> Vec<(String, String)> {
+    let mut labels = Vec::new();
+    for (kind, name) in [("labels", "label"), ("annotations", "annotation")] {
+        for (key, value) in metadata[kind].as_object().into_iter().flatten() {
+            labels.push((format!("{object}_{name}_{}", to_name_part(key)), text(value)));
+            labels.push((format!("{object}_{name}present_{}", to_name_part(key)), "true".into()));
         }
     }
-    Ok(targets)
+    labels
 }
 
 fn text(value: &Value) -> String {
@@ -107,7 +28,7 @@ fn text(value: &Value) -> String {
 }
 
 /// A target for each port of each container of a pod, one for a container without ports.
-fn targets_of(pod: &Value) -> Vec<Labels> {
+pub(super) fn targets_of(pod: &Value) -> Vec<Labels> {
     let (metadata, spec, status) = (&pod["metadata"], &pod["spec"], &pod["status"]);
     let address = text(&status["podIP"]);
     let mut common = Labels::new();
@@ -127,11 +48,8 @@ fn targets_of(pod: &Value) -> Vec<Labels> {
         .map(|ready| text(&ready["status"]))
         .next();
     put("pod_ready", ready.unwrap_or_else(|| "unknown".into()).to_lowercase());
-    for (kind, name) in [("labels", "label"), ("annotations", "annotation")] {
-        for (key, value) in metadata[kind].as_object().into_iter().flatten() {
-            put(&format!("pod_{name}_{}", to_name_part(key)), text(value));
-            put(&format!("pod_{name}present_{}", to_name_part(key)), "true".into());
-        }
+    for (name, value) in metadata_labels("pod", metadata) {
+        put(&name, value);
     }
     let mut owners = metadata["ownerReferences"].as_array().into_iter().flatten();
     if let Some(owner) = owners.find(|owner| owner["controller"] == true) {

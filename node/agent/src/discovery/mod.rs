@@ -1,6 +1,8 @@
 //! Which files a job reads: its own targets, those that files list, those of pods; all by the job's rules.
 
+mod api_server;
 pub mod kubernetes;
+mod pod_watch;
 
 use std::sync::Arc;
 
@@ -8,11 +10,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use self::pod_watch::Scope;
 use crate::config::{FileDiscovery, Files, Job};
 use crate::files::Target;
 use crate::files::disk::Disk;
 use crate::files::pattern::Pattern;
 use crate::labels::{Labels, visible};
+use crate::loss::{Effect, Loss, Warnings};
 use crate::relabel::{Rule, relabel};
 use crate::yaml::{self, Remarks};
 
@@ -48,14 +52,16 @@ pub fn start(
     }
     // Each finder has a place of its own in what is found.
     let mut found = vec![files.targets.clone()];
-    found.resize(1 + files.discovery.len() + files.kubernetes.len(), Vec::new());
+    found.resize(1 + files.discovery.len(), Vec::new());
     let (changes, mut changed) = tokio::sync::mpsc::channel::<(usize, Vec<Labels>)>(16);
     for (at, discovery) in files.discovery.iter().enumerate() {
         tasks.spawn(follow_files(discovery.clone(), disk.clone(), 1 + at, changes.clone()));
     }
-    for (at, pods) in files.kubernetes.iter().enumerate() {
-        let place = 1 + files.discovery.len() + at;
-        tasks.spawn(kubernetes::follow(pods.clone(), host.clone(), place, changes.clone()));
+    for pods in &files.kubernetes {
+        for scope in Scope::of(pods) {
+            tasks.spawn(pod_watch::follow(pods.clone(), scope, host.clone(), found.len(), changes.clone()));
+            found.push(Vec::new());
+        }
     }
     tasks.spawn(async move {
         while let Some((place, targets)) = changed.recv().await {
@@ -76,9 +82,15 @@ type Changes = tokio::sync::mpsc::Sender<(usize, Vec<Labels>)>;
 /// How often files that list targets are looked at; their period is for those whose changes go unnoticed.
 const FILES_PERIOD: std::time::Duration = std::time::Duration::from_secs(5);
 
+const UNREADABLE_TARGETS: Loss = Loss {
+    effect: Effect::Dropped,
+    reason: "targets_unreadable",
+    message: "failed to read a file that lists targets; keeping the previous targets",
+};
+
 async fn follow_files(discovery: FileDiscovery, disk: Arc<dyn Disk>, place: usize, changes: Changes) {
     let period = discovery.period.min(FILES_PERIOD);
-    let mut known = Vec::new();
+    let (mut known, warnings) = (Vec::new(), Warnings::default());
     loop {
         let (files, disk) = (discovery.files.clone(), disk.clone());
         let read = tokio::task::spawn_blocking(move || read_files(&files, &*disk)).await;
@@ -90,7 +102,7 @@ async fn follow_files(discovery: FileDiscovery, disk: Arc<dyn Disk>, place: usiz
                     return;
                 }
             }
-            Ok(Err(error)) => tracing::warn!(error, "targets stay as they are"),
+            Ok(Err(error)) => warnings.warn(&UNREADABLE_TARGETS, &discovery.files.join(", "), 1, &error),
             _ => {}
         }
         sleep(period).await;

@@ -6,6 +6,13 @@ use jiff::Timestamp;
 
 use crate::limits::LINE_BYTES_MAX;
 
+/// The size at which Docker cuts a line into pieces, each of which it sends with the line's timestamp.
+const PIECE_BYTES: usize = 16 << 10;
+/// The sizes at which Podman cuts a line of a terminal: those of the terminal's buffer and of its own.
+const PODMAN_PIECE_BYTES: [usize; 3] = [4095, 4096, 8192];
+/// The stream on which the daemon reports its own errors.
+const DAEMON_ERRORS: u8 = 3;
+
 /// A line of a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
@@ -38,12 +45,27 @@ pub struct Frames {
     frame: (bool, Bytes),
     /// What has no line end yet, of each stream.
     pieces: [Option<(i64, BytesMut)>; 2],
+    /// Whether the daemon is Podman, whose pieces of one line may have different timestamps.
+    is_podman: bool,
+    /// What the daemon reported instead of lines.
+    error: Option<String>,
 }
 
 impl Frames {
     /// Of a container with a terminal, or without.
     pub fn new(has_terminal: bool) -> Frames {
-        Frames { has_terminal, buffer: BytesMut::new(), frame: (false, Bytes::new()), pieces: [None, None] }
+        let (buffer, frame, pieces) = Default::default();
+        Frames { has_terminal, buffer, frame, pieces, is_podman: false, error: None }
+    }
+
+    /// For Podman, which gives each piece of a line the time at which it was written.
+    pub(super) fn expect_podman(&mut self) {
+        self.is_podman = true;
+    }
+
+    /// The error with which the daemon ended the log, if any.
+    pub(super) fn take_error(&mut self) -> Option<String> {
+        self.error.take()
     }
 
     /// Adds what came.
@@ -68,22 +90,24 @@ impl Frames {
 
     /// What is left when the log has ended: lines without an end.
     pub fn rest(&mut self) -> Vec<Line> {
-        let pieces = [false, true].into_iter().zip(std::mem::take(&mut self.pieces));
-        let line = |(is_error, piece): (bool, Option<(i64, BytesMut)>)| {
-            piece.map(|(timestamp, text)| Line { is_error, timestamp, text: text.freeze() })
-        };
-        pieces.filter_map(line).collect()
+        if self.has_terminal && !self.buffer.is_empty() {
+            self.buffer.extend_from_slice(b"\n");
+        }
+        let mut lines: Vec<Line> = std::iter::from_fn(|| self.next_line()).collect();
+        for (is_error, piece) in [false, true].into_iter().zip(std::mem::take(&mut self.pieces)) {
+            lines.extend(piece.map(|(timestamp, text)| Line { is_error, timestamp, text: text.freeze() }));
+        }
+        lines
     }
 
-    /// A stream and what was written to it; with a terminal whole lines.
+    /// A stream and what was written to it; with a terminal a line or a piece of one.
     fn next_frame(&mut self) -> Option<(bool, Bytes)> {
         if self.has_terminal {
-            let end = memchr::memrchr(b'\n', &self.buffer)? + 1;
-            return Some((false, self.buffer.split_to(end).freeze()));
+            return Some((false, self.next_of_terminal()?));
         }
         let header = self.buffer.get(..8)?;
-        let is_error = header[0] == 2;
-        let length = u32::from_be_bytes([header[4], header[5], header[6], header[7]]) as usize;
+        let (stream, length) =
+            (header[0], u32::from_be_bytes([header[4], header[5], header[6], header[7]]) as usize);
         if length > LINE_BYTES_MAX {
             // No daemon sends such frames; this is something else.
             self.has_terminal = true;
@@ -93,39 +117,68 @@ impl Frames {
             return None;
         }
         self.buffer.advance(8);
-        Some((is_error, self.buffer.split_to(length).freeze()))
+        let frame = self.buffer.split_to(length).freeze();
+        if stream == DAEMON_ERRORS {
+            self.error = Some(String::from_utf8_lossy(&frame).trim().to_owned());
+            return Some((false, Bytes::new()));
+        }
+        Some((stream == 2, frame))
     }
 
-    /// `TIME TEXT`, with a line end or as a piece of a longer line, whose pieces have one time.
+    /// With a terminal there are no frames: a piece ends at a line break, or where the line's timestamp is repeated.
+    fn next_of_terminal(&mut self) -> Option<Bytes> {
+        let line_end = memchr::memchr(b'\n', &self.buffer).map(|end| end + 1);
+        let line = &self.buffer[..line_end.unwrap_or(self.buffer.len())];
+        let sizes: &[usize] = if self.is_podman { &PODMAN_PIECE_BYTES } else { &[PIECE_BYTES] };
+        let piece_end = split_time(line).and_then(|(time, length)| {
+            let next_time = |end: usize| Some(split_time(line.get(end..)?)?.0);
+            let is_end = |end: &usize| next_time(*end).is_some_and(|next| next == time || self.is_podman);
+            sizes.iter().map(|size| length + size).find(is_end)
+        });
+        let end = piece_end.or(line_end).or((line.len() >= LINE_BYTES_MAX).then_some(line.len()))?;
+        Some(self.buffer.split_to(end).freeze())
+    }
+
+    /// `TIME TEXT`, with a line end or as a piece of a longer line.
     fn take(&mut self, is_error: bool, part: Bytes) -> Option<Line> {
         let has_end = part.ends_with(b"\n");
-        let stamp = part.iter().position(|byte| *byte == b' ');
-        let time = stamp.and_then(|end| std::str::from_utf8(&part[..end]).ok()?.parse::<Timestamp>().ok());
-        let time = time.and_then(|time| i64::try_from(time.as_nanosecond()).ok());
-        let text = part.slice(time.and(stamp).map_or(0, |end| end + 1)..);
-        let text = text
-            .slice(..text.len() - text.iter().rev().take_while(|byte| matches!(byte, b'\r' | b'\n')).count());
+        let (time, length) = split_time(&part).unzip();
+        let text = part.slice(length.unwrap_or(0)..);
         let piece = &mut self.pieces[usize::from(is_error)];
         let Some((begun, mut before)) = piece.take() else {
             let timestamp = time.unwrap_or(0);
-            if has_end {
-                return Some(Line { is_error, timestamp, text });
+            if has_end || text.len() >= LINE_BYTES_MAX {
+                return Some(Line { is_error, timestamp, text: without_line_end(text) });
             }
             *piece = Some((timestamp, BytesMut::from(&text[..])));
             return None;
         };
-        if time.is_some_and(|time| time != begun) {
+        let is_continued = self.is_podman || !before.is_empty() && before.len() % PIECE_BYTES == 0;
+        if !is_continued && time.is_some_and(|time| time != begun) {
             // The end of the line before never came.
             self.frame.1 = Bytes::from([&part[..], &self.frame.1].concat());
             return Some(Line { is_error, timestamp: begun, text: before.freeze() });
         }
         before.extend_from_slice(&text);
+        // The position must pass the last piece, or that piece would be read again as a line of its own.
+        let timestamp = time.unwrap_or(begun);
         if has_end || before.len() >= LINE_BYTES_MAX {
-            return Some(Line { is_error, timestamp: begun, text: before.freeze() });
+            return Some(Line { is_error, timestamp, text: without_line_end(before.freeze()) });
         }
-        *piece = Some((begun, before));
+        *piece = Some((timestamp, before));
         None
     }
+}
+
+/// The timestamp at the start of a piece, and its length with the space after it.
+fn split_time(piece: &[u8]) -> Option<(i64, usize)> {
+    let end = piece.iter().take(64).position(|byte| *byte == b' ')?;
+    let time = std::str::from_utf8(&piece[..end]).ok()?.parse::<Timestamp>().ok()?;
+    Some((i64::try_from(time.as_nanosecond()).ok()?, end + 1))
+}
+
+fn without_line_end(text: Bytes) -> Bytes {
+    text.slice(..text.len() - text.iter().rev().take_while(|byte| matches!(byte, b'\r' | b'\n')).count())
 }
 
 #[cfg(test)]
@@ -190,6 +243,26 @@ mod tests {
             (false, 6, "last"),
         ];
         check(false, &log.concat(), &expected);
+    }
+
+    #[test]
+    fn a_long_line_of_a_terminal_has_no_timestamps_in_its_middle_and_a_last_one_needs_no_end() {
+        let piece = "x".repeat(16 << 10);
+        let log = format!("{TIME} {piece}{TIME} {piece}{TIME} end\r\n{TIME} {piece}{TIME} \r\n{TIME} last");
+        let long = format!("{piece}{piece}end");
+        check(true, log.as_bytes(), &[(false, 5, &long), (false, 5, &piece), (false, 5, "last")]);
+    }
+
+    #[test]
+    fn an_error_of_the_daemon_is_not_a_line() {
+        let log =
+            [frame(1, &format!("{TIME} one\n")), frame(3, "Error grabbing logs: invalid character\n\n")]
+                .concat();
+        check(false, &log, &[(false, 5, "one")]);
+        let mut frames = Frames::new(false);
+        frames.add(&log);
+        frames.rest();
+        assert_eq!(frames.take_error().as_deref(), Some("Error grabbing logs: invalid character"));
     }
 
     #[test]

@@ -6,11 +6,14 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 
+use super::losses::{BAD_FIELD, DAMAGED_ENTRY, NOT_UTF8};
 use super::packing::{Packing, TEXT_BYTES_MAX, unpack};
 use crate::files::disk::{OpenFile, read_full};
+use crate::loss::Loss;
 
 const SIGNATURE: &[u8; 8] = b"LPKSHHRH";
 /// Flags of a file that a reader must know: compression, hashes with a key, and small pointers.
@@ -38,6 +41,8 @@ const FIELDS_KEPT_MAX: usize = 4096;
 const FIELD_KEPT_BYTES: usize = 512;
 /// Entries looked up at once in their array.
 const ITEMS: usize = 64;
+/// No object starts beyond this offset; the limit keeps sums of damaged offsets from overflowing.
+const OFFSET_MAX: u64 = 1 << 48;
 
 /// Which entry it is, in any file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,6 +69,17 @@ pub struct JournalEntry {
     /// Its fields; of several of one name the last.
     pub fields: BTreeMap<String, String>,
 }
+
+/// An entry together with the fields that it has more than once.
+#[derive(Debug)]
+pub(super) struct Record {
+    pub(super) entry: JournalEntry,
+    /// The values that a later one of the same name replaced in the entry's fields.
+    pub(super) repeated: Vec<(String, String)>,
+}
+
+/// Is called for everything that is dropped or altered, with the cause.
+type Report<'r> = &'r mut dyn FnMut(&Loss, &dyn Display);
 
 /// A file, and how far its entries were read.
 #[derive(Debug)]
@@ -127,6 +143,9 @@ impl JournalFile {
     }
 
     fn bytes(&mut self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+        if offset > OFFSET_MAX {
+            return Err(damaged("an offset is out of range"));
+        }
         let mut bytes = vec![0; length];
         let read = read_full(&mut *self.file, &mut bytes, offset)?;
         bytes.truncate(read);
@@ -144,7 +163,7 @@ impl JournalFile {
         if header.first() != Some(&ENTRY_ARRAY) {
             return Err(damaged("a list of entries is none"));
         }
-        Ok(number(&header, 8).saturating_sub(24) / self.item_bytes())
+        Ok(number(&header, 8).min(OFFSET_MAX).saturating_sub(24) / self.item_bytes())
     }
 
     fn item_bytes(&self) -> u64 {
@@ -181,35 +200,57 @@ impl JournalFile {
 
     /// The next entries, as many as are found at once; none if there is no further one yet.
     pub fn next_entries(&mut self) -> io::Result<Vec<JournalEntry>> {
-        if !self.step()? {
-            return Ok(Vec::new());
+        let mut warn = |loss: &Loss, error: &dyn Display| tracing::warn!(%error, "{}", loss.message);
+        while let Some(records) = self.next_records(&mut warn)? {
+            if !records.is_empty() {
+                return Ok(records.into_iter().map(|record| record.entry).collect());
+            }
         }
-        let left = self.room(self.array)? - self.read;
-        let items = self.items(self.array, self.read, ITEMS.min(usize::try_from(left).unwrap_or(ITEMS)))?;
-        let mut entries = Vec::with_capacity(items.len());
-        for item in items.into_iter().take_while(|item| *item != 0) {
-            match self.entry(item) {
-                Ok(entry) => entries.push(entry),
-                // What a power cut left of one entry does not hide the others.
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    tracing::warn!(%error, "an entry of the journal is left out");
-                }
+        Ok(Vec::new())
+    }
+
+    /// The next entries, without the damaged ones; `None` if there is no further one yet.
+    pub(super) fn next_records(&mut self, report: Report<'_>) -> io::Result<Option<Vec<Record>>> {
+        if !self.step()? {
+            return Ok(None);
+        }
+        let left = self.room(self.array)?.saturating_sub(self.read);
+        let mut items =
+            self.items(self.array, self.read, ITEMS.min(usize::try_from(left).unwrap_or(ITEMS)))?;
+        // Empty slots at the end are not written yet. Those before a used one were lost in a power cut.
+        items.truncate(items.iter().rposition(|item| *item != 0).map_or(0, |last| last + 1));
+        if items.is_empty() {
+            return Ok(None);
+        }
+        let mut records = Vec::with_capacity(items.len());
+        for item in &items {
+            match self.record(*item, report) {
+                Ok(record) => records.push(record),
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => report(&DAMAGED_ENTRY, &error),
                 Err(error) => return Err(error),
             }
-            self.read += 1;
         }
-        Ok(entries)
+        self.read += items.len() as u64;
+        Ok(Some(records))
     }
 
     /// Passes over entries at the beginning that are of no use; they are in the order of their time and number.
     pub fn skip(&mut self, is_old: &dyn Fn(&Place) -> bool) -> io::Result<()> {
+        self.count_skip(is_old).map(drop)
+    }
+
+    /// Like [`Self::skip`], and returns the number of skipped entries. Damage may end the search early.
+    pub(super) fn count_skip(&mut self, is_old: &dyn Fn(&Place) -> bool) -> io::Result<u64> {
+        let mut skipped = 0;
         while self.step()? {
             let room = self.room(self.array)?;
-            // Entries that are not there yet are not old.
+            // Entries that are damaged or not there yet are not old.
             let is_old_at = |file: &mut Self, at: u64| -> io::Result<bool> {
-                match file.items(file.array, at, 1)?.first() {
-                    None | Some(0) => Ok(false),
-                    Some(item) => Ok(is_old(&file.place(*item)?.0)),
+                let item = file.items(file.array, at, 1).map(|items| items.first().copied().unwrap_or(0));
+                match item.and_then(|item| file.place(item)) {
+                    Ok((place, _)) => Ok(is_old(&place)),
+                    Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(false),
+                    Err(error) => Err(error),
                 }
             };
             let (mut low, mut high) = (self.read, room);
@@ -217,12 +258,13 @@ impl JournalFile {
                 let middle = low + (high - low) / 2;
                 if is_old_at(self, middle)? { low = middle + 1 } else { high = middle }
             }
+            skipped += low - self.read;
             self.read = low;
             if low < room {
                 break;
             }
         }
-        Ok(())
+        Ok(skipped)
     }
 
     /// Which entry is there, and the bytes that name its fields.
@@ -248,20 +290,27 @@ impl JournalFile {
         Ok((place, bytes.split_off(HEAD.min(bytes.len()))))
     }
 
-    fn entry(&mut self, offset: u64) -> io::Result<JournalEntry> {
+    fn record(&mut self, offset: u64, report: Report<'_>) -> io::Result<Record> {
         let (place, items) = self.place(offset)?;
-        let mut fields = BTreeMap::new();
+        let (mut fields, mut repeated) = (BTreeMap::new(), Vec::new());
         // Full pointers have a hash behind them.
         for item in items.chunks_exact(if self.is_compact { 4 } else { 16 }) {
             let width = if self.is_compact { 4 } else { 8 };
             let offset = item[..width].iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte));
-            let (name, value) = &*self.field(offset)?;
-            fields.insert(name.clone(), value.clone());
+            match self.field(offset, report) {
+                Ok(field) => {
+                    let (name, value) = &*field;
+                    repeated
+                        .extend(fields.insert(name.clone(), value.clone()).map(|old| (name.clone(), old)));
+                }
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => report(&BAD_FIELD, &error),
+                Err(error) => return Err(error),
+            }
         }
-        Ok(JournalEntry { place, fields })
+        Ok(Record { entry: JournalEntry { place, fields }, repeated })
     }
 
-    fn field(&mut self, offset: u64) -> io::Result<Arc<(String, String)>> {
+    fn field(&mut self, offset: u64, report: Report<'_>) -> io::Result<Arc<(String, String)>> {
         if let Some(field) = self.fields.get(&offset) {
             return Ok(field.clone());
         }
@@ -272,6 +321,7 @@ impl JournalFile {
             return Err(damaged("a field is none"));
         }
         if length > FIELD_BYTES_MAX {
+            report(&BAD_FIELD, &format_args!("it has {length} bytes"));
             return Ok(Arc::new(("_TOO_LARGE".into(), format!("{length} bytes"))));
         }
         let length = usize::try_from(length).unwrap_or(usize::MAX);
@@ -279,15 +329,19 @@ impl JournalFile {
             bytes = self.bytes(offset, length)?;
         }
         let payload = bytes.get(start..length).ok_or_else(|| damaged("a field is cut off"))?;
+        let unpack = |packing| unpack(packing, payload).map_err(|error| damaged(&error.to_string()));
         let payload = match bytes[1] & 7 {
             0 => Cow::Borrowed(payload),
-            1 => Cow::Owned(unpack(Packing::Xz, payload)?),
-            2 => Cow::Owned(unpack(Packing::Lz4, payload)?),
-            4 => Cow::Owned(unpack(Packing::Zstd, payload)?),
+            1 => Cow::Owned(unpack(Packing::Xz)?),
+            2 => Cow::Owned(unpack(Packing::Lz4)?),
+            4 => Cow::Owned(unpack(Packing::Zstd)?),
             _ => return Err(damaged("a field is compressed in a way that this release does not know")),
         };
         let text = String::from_utf8_lossy(&payload);
         let (name, value) = text.split_once('=').ok_or_else(|| damaged("a field has no name"))?;
+        if matches!(text, Cow::Owned(_)) && name == "MESSAGE" {
+            report(&NOT_UTF8, &"");
+        }
         let field = Arc::new((name.to_owned(), value.to_owned()));
         if payload.len() <= FIELD_KEPT_BYTES {
             if self.fields.len() >= FIELDS_KEPT_MAX {

@@ -1,6 +1,6 @@
 //! The positions of all sources, written down now and then and at the end.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -15,6 +15,11 @@ use crate::receipt::{Ledger, Origin, Receipts};
 pub trait Kept: Debug + Send + Sync {
     /// Adds what it knows: for the agent, and for Promtail.
     fn keep(&self, progress: &mut Progress, known: &mut BTreeMap<String, String>);
+
+    /// The name of its cursor, if it is one.
+    fn cursor_name(&self) -> Option<&str> {
+        None
+    }
 }
 
 /// The files of a job, shared by who reads them and who writes positions down.
@@ -59,6 +64,17 @@ impl Cursor {
         Cursor { name, state: Mutex::new(state), for_promtail }
     }
 
+    /// With the number of the line at its place.
+    pub(crate) fn numbered(self, number: u64) -> Cursor {
+        self.lock().settled.1 = number;
+        self
+    }
+
+    /// The number of the last line that is done with.
+    pub(crate) fn number(&self) -> u64 {
+        self.settled().1
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no one panics with a cursor locked")
     }
@@ -86,6 +102,10 @@ impl Cursor {
 }
 
 impl Kept for Cursor {
+    fn cursor_name(&self) -> Option<&str> {
+        Some(&self.name)
+    }
+
     fn keep(&self, progress: &mut Progress, known: &mut BTreeMap<String, String>) {
         let (place, number) = self.settled();
         progress.numbers.insert(self.name.clone(), number);
@@ -105,6 +125,8 @@ pub struct Book {
     /// Held while positions are written, so that none take the place of later ones.
     writing: Mutex<()>,
     sources: Mutex<Vec<(String, Arc<dyn Kept>)>>,
+    /// The cursors of `before` whose source is gone, with their destination.
+    retired: Mutex<BTreeSet<(String, String)>>,
 }
 
 impl Book {
@@ -114,7 +136,13 @@ impl Book {
     /// It cannot be understood.
     pub fn open(path: PathBuf, ignores_damage: bool) -> Result<Book> {
         let before = Positions::load(&path, ignores_damage)?;
-        Ok(Book { path, before, writing: Mutex::default(), sources: Mutex::default() })
+        Ok(Book {
+            path,
+            before,
+            writing: Mutex::default(),
+            sources: Mutex::default(),
+            retired: Mutex::default(),
+        })
     }
 
     /// How far a destination had got.
@@ -133,10 +161,24 @@ impl Book {
         own.or_else(|| self.before.known.get(name)).cloned()
     }
 
+    /// The number of the line at that place, or 0.
+    pub(crate) fn number(&self, client: &str, name: &str) -> u64 {
+        self.before.clients.get(client).and_then(|progress| progress.numbers.get(name)).copied().unwrap_or(0)
+    }
+
     /// Keeps the positions of a source from now on.
     pub fn add(&self, client: &str, source: Arc<dyn Kept>) {
         let mut sources = self.sources.lock().expect("no one panics with the sources locked");
         sources.push((client.to_owned(), source));
+    }
+
+    /// Drops the cursor of a source that is gone, such as a container that was removed.
+    pub(crate) fn retire(&self, client: &str, name: &str) {
+        let mut sources = self.sources.lock().expect("no one panics with the sources locked");
+        sources.retain(|(owner, source)| owner != client || source.cursor_name() != Some(name));
+        if self.cursor(client, name).is_some() {
+            self.retired.lock().expect("no one panics with this locked").insert((client.into(), name.into()));
+        }
     }
 
     /// Where positions are written.
@@ -170,6 +212,13 @@ impl Book {
             let is_there = !name.starts_with('/') || std::fs::exists(name).unwrap_or(true);
             if is_there && !positions.known.contains_key(name) {
                 positions.known.insert(name.clone(), place.clone());
+            }
+        }
+        for (client, name) in &*self.retired.lock().expect("no one panics with this locked") {
+            positions.known.remove(name);
+            if let Some(progress) = positions.clients.get_mut(client) {
+                progress.cursors.remove(name);
+                progress.numbers.remove(name);
             }
         }
         positions.save(&self.path)?;
@@ -215,5 +264,10 @@ mod tests {
         book.save().unwrap();
         let book = Book::open(path, false).unwrap();
         assert_eq!(book.cursor("other", "cursor-x").as_deref(), Some("3"));
+
+        book.add("store", cursor);
+        book.retire("store", "cursor-x");
+        let written = book.save().unwrap();
+        assert!(written.known.is_empty() && written.clients["store"].cursors.is_empty(), "{written:?}");
     }
 }

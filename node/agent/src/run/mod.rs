@@ -264,7 +264,7 @@ impl Agent {
     }
 
     fn worker(&self, job: &Job, sink: Sink) -> Result<Worker> {
-        Ok(Worker::new(self.shared.clone(), job.pipeline()?, sink))
+        Ok(Worker::new(self.shared.clone(), job.pipeline()?, sink).limited(self.config.limits))
     }
 
     /// A worker that is sent lines.

@@ -8,11 +8,29 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use crate::clock::{Clock, Stamps};
+use crate::config::Limits;
 use crate::entry::Entry;
 use crate::labels::{Labels, to_selector};
+use crate::loss::{Effect, Loss};
 use crate::metrics::{DROPPED_ENTRIES, Metrics};
 use crate::send::Lane;
 use crate::stages::{Now, Pipeline};
+
+const QUEUE_FULL: Loss = Loss {
+    effect: Effect::Dropped,
+    reason: "queue_full",
+    message: "dropped received lines for a destination whose queue is full",
+};
+const TOO_LONG: Loss = Loss {
+    effect: Effect::Dropped,
+    reason: "line_too_long",
+    message: "dropped a line that is longer than `max_line_size`",
+};
+const TRUNCATED: Loss = Loss {
+    effect: Effect::Altered,
+    reason: "line_truncated",
+    message: "truncated a line to `max_line_size`",
+};
 
 /// What all parts of an agent share.
 #[derive(Clone, Debug)]
@@ -71,18 +89,45 @@ pub struct Worker {
     pub shared: Shared,
     pipeline: Pipeline,
     sink: Sink,
+    /// The limit on the length of lines, for sources that do not apply it themselves.
+    limits: Limits,
 }
 
 impl Worker {
     /// A worker with stages of its own.
     pub fn new(shared: Shared, pipeline: Pipeline, sink: Sink) -> Worker {
-        Worker { shared, pipeline, sink }
+        Worker { shared, pipeline, sink, limits: Limits::default() }
+    }
+
+    /// Applies `limits_config` to the lines that it is given.
+    pub(super) fn limited(mut self, limits: Limits) -> Worker {
+        if let Some((rate, burst)) = limits.rate {
+            self.pipeline.hold_to(rate, burst, limits.drops);
+        }
+        Worker { limits, ..self }
+    }
+
+    /// Truncates or drops a line that is too long. Returns whether it is kept.
+    fn fit(&self, entry: &mut Entry, bytes_max: usize) -> bool {
+        if entry.line.len() <= bytes_max {
+            return true;
+        }
+        let loss = if self.limits.cuts { &TRUNCATED } else { &TOO_LONG };
+        self.shared.metrics.report(loss, &to_selector(&entry.labels), 1, &"");
+        entry.line.truncate(bytes_max);
+        if !self.limits.cuts {
+            std::mem::take(&mut entry.receipts).settle();
+        }
+        self.limits.cuts
     }
 
     /// Takes lines through the stages, and waits until there is room for what comes out.
     pub async fn give(&mut self, mut entries: Vec<Entry>) {
         if let Sink::Lane(lane) = &self.sink {
             lane.leave_out_returning(&mut entries);
+        }
+        if let Some(bytes_max) = self.limits.line_bytes {
+            entries.retain_mut(|entry| self.fit(entry, bytes_max));
         }
         let (out, pause) = if self.pipeline.is_empty() {
             (entries, Duration::ZERO)
@@ -191,10 +236,8 @@ impl Fan {
                 timeout(SLOWEST, worker.send(entries)).await.is_ok_and(|sent| sent.is_ok())
             };
             if !given {
-                tracing::error!(
-                    lines = count,
-                    "a destination is full: lines that are kept nowhere else are lost to it"
-                );
+                let source = lines.first().map(|line| to_selector(&line.labels)).unwrap_or_default();
+                self.shared.metrics.report(&QUEUE_FULL, &source, lines.len() as u64, &"");
                 self.shared.metrics.add(&DROPPED_ENTRIES, &[("reason", "queue_full")], count);
             }
         }

@@ -3,7 +3,7 @@
 //! A lane holds a few batches; then its readers wait, and the lines stay where they are: in their files. One that is for
 //! what is kept nowhere else is a spool: it writes each batch down at once, up to a bound, and sends them in their order.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -14,7 +14,7 @@ use tokio::time::{Duration, Instant, sleep, sleep_until};
 
 use super::batch::{Batch, halves};
 use super::batcher::{Batcher, Settings};
-use super::encoding::unpack;
+use super::encoding::{Encoding, unpack};
 use super::outbox::{Found, Manifest, Outbox};
 use super::returning::Returning;
 use super::{Answer, Retry, Store};
@@ -22,10 +22,22 @@ use crate::config::{Backoff, Client};
 use crate::entry::Entry;
 use crate::exec::Exec;
 use crate::limits::{BATCH_BYTES_MAX, BATCHES_SENT_AT_ONCE};
+use crate::loss::{Effect, Loss};
 use crate::metrics::{
     BATCH_RETRIES, DROPPED_BYTES, DROPPED_ENTRIES, ENCODED_BYTES, Metrics, SENT_BYTES, SENT_ENTRIES,
 };
 use crate::receipt::Receipts;
+
+const REJECTED: Loss = Loss {
+    effect: Effect::Dropped,
+    reason: "rejected_by_store",
+    message: "the store rejected lines of a batch",
+};
+const UNREADABLE: Loss = Loss {
+    effect: Effect::Dropped,
+    reason: "batch_unreadable",
+    message: "dropped a batch that could not be read back from the disk",
+};
 
 /// The way to one destination.
 #[derive(Debug)]
@@ -181,12 +193,19 @@ impl Lane {
         let mut sending = JoinSet::new();
         let mut ready =
             std::mem::take(&mut *self.found.lock().expect("no one panics with what was found locked"));
-        let sent_at_once = if self.spool.is_some() { 1 } else { BATCHES_SENT_AT_ONCE };
+        // The batches that are being sent, numbered in the order in which they left.
+        let (mut in_flight, mut next) = (BTreeSet::new(), 0);
         loop {
-            while sending.len() < sent_at_once
+            while in_flight.first().is_none_or(|oldest| next < oldest + self.window())
                 && let Some(parcel) = ready.pop_front()
             {
-                sending.spawn(self.clone().send(parcel));
+                let send = self.clone().send(parcel);
+                sending.spawn(async move {
+                    send.await;
+                    next
+                });
+                in_flight.insert(next);
+                next += 1;
             }
             let is_ending = *end.borrow();
             let has_room = self.has_room(&ready);
@@ -206,10 +225,19 @@ impl Lane {
             tokio::select! {
                 () = self.work.notified(), if has_room => {}
                 () = sleep_until(due), if has_room => {}
-                Some(_) = sending.join_next(), if !sending.is_empty() => {}
+                Some(sent) = sending.join_next(), if !sending.is_empty() => match sent {
+                    Ok(number) => drop(in_flight.remove(&number)),
+                    Err(error) => return tracing::error!(%error, "stopped sending"),
+                },
                 _ = end.changed(), if !is_ending => {}
             }
         }
+    }
+
+    /// How far ahead of the oldest unfinished batch another may be sent. Loki rejects lines that arrive too long after
+    /// newer ones, so batches go one at a time, except to Grapevine, which is the store that asks for gzip.
+    fn window(&self) -> usize {
+        if self.spool.is_none() && self.store.encoding() == Encoding::Gzip { BATCHES_SENT_AT_ONCE } else { 1 }
     }
 
     /// Whether another batch may be made ready: one while others are on their way, or as many as the spool holds.
@@ -325,7 +353,13 @@ impl Lane {
             Ok(packed) => Some(packed.into()),
             Err(error) => {
                 let reason = error.to_string();
-                self.dropped(&parcel.manifest, parcel.manifest.entries, parcel.manifest.bytes, &reason);
+                self.dropped(
+                    &UNREADABLE,
+                    &parcel.manifest,
+                    parcel.manifest.entries,
+                    parcel.manifest.bytes,
+                    &reason,
+                );
                 None
             }
         }
@@ -338,7 +372,7 @@ impl Lane {
         let host = &labels[..1];
         let mut retry = Retry::new(self.backoff, manifest.oldest.unsigned_abs() ^ manifest.bytes as u64);
         // A store may take less at once than we send: the rest follows in parts.
-        let mut bodies = vec![packed];
+        let (mut bodies, mut lost) = (vec![packed], 0);
         while let Some(body) = bodies.last() {
             let reason = match self.store.push(tenant, body.clone()).await {
                 Answer::Taken => {
@@ -353,36 +387,38 @@ impl Lane {
                         Some((first, second)) => {
                             bodies.extend([second, first].map(|half| self.store.encoding().pack(&half)))
                         }
-                        None => self.dropped(manifest, 1, whole.len(), &reason),
+                        None => lost += self.dropped(&REJECTED, manifest, 1, whole.len(), &reason),
                     }
                     continue;
                 }
                 Answer::Refused(reason) => {
-                    self.dropped(manifest, manifest.entries, manifest.bytes, &reason);
+                    lost += self.dropped(&REJECTED, manifest, manifest.entries, manifest.bytes, &reason);
                     bodies.pop();
                     continue;
                 }
                 Answer::Limited(reason) if self.drops_when_limited => {
-                    self.dropped(manifest, manifest.entries, manifest.bytes, &reason);
+                    lost += self.dropped(&REJECTED, manifest, manifest.entries, manifest.bytes, &reason);
                     bodies.pop();
                     continue;
                 }
                 Answer::Limited(reason) | Answer::Later(reason) => reason,
             };
             let wait = retry.wait();
-            tracing::warn!(host = self.host, %reason, wait_s = wait.as_secs_f64(), "lines wait; they are sent again");
+            tracing::warn!(host = self.host, %reason, wait_s = wait.as_secs_f64(), "failed to send a batch; retrying");
             self.metrics.add(&BATCH_RETRIES, &labels, 1.0);
             sleep(wait).await;
         }
-        self.metrics.add(&SENT_ENTRIES, host, manifest.entries as f64);
+        self.metrics.add(&SENT_ENTRIES, host, manifest.entries.saturating_sub(lost) as f64);
     }
 
-    fn dropped(&self, manifest: &Manifest, entries: usize, bytes: usize, reason: &str) {
-        tracing::error!(host = self.host, reason, entries, "the store refuses lines for good");
+    /// Reports lines that will not be delivered, and returns their number.
+    fn dropped(&self, loss: &Loss, manifest: &Manifest, entries: usize, bytes: usize, reason: &str) -> usize {
+        self.metrics.report(loss, &self.host, entries as u64, &reason);
         let labels =
             [("host", self.host.as_str()), ("tenant", manifest.tenant.as_deref().unwrap_or_default())];
         self.metrics.add(&DROPPED_ENTRIES, &labels, entries as f64);
         self.metrics.add(&DROPPED_BYTES, &labels, bytes as f64);
+        entries
     }
 
     /// Lines that are ready to be sent, or on their way.

@@ -9,6 +9,7 @@ mod lane;
 pub mod outbox;
 pub mod push;
 pub mod returning;
+mod verdict;
 
 use std::fmt::Debug;
 use std::sync::Arc;

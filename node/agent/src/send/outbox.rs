@@ -106,8 +106,9 @@ impl Outbox {
             let manifest = match read(&path, |manifest| !is_sent && !manifest.lines.is_empty()) {
                 Ok((manifest, _)) => manifest,
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    // It is sent only once it is whole, so its lines are still where they came from.
-                    tracing::debug!(path = %path.display(), %error, "a batch was not written to its end");
+                    // It is sent only once it is whole, so lines of files are still where they came from.
+                    let message = "removed a damaged batch; lines that were received by syslog are lost, others are read again";
+                    tracing::warn!(path = %path.display(), %error, "{message}");
                     fs::remove_file(&path)?;
                     continue;
                 }

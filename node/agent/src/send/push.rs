@@ -5,24 +5,26 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use reqwest::header::{
     ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
+    LOCATION,
 };
+use reqwest::redirect::Policy;
 use reqwest::{Certificate, ClientBuilder, Identity, Proxy, StatusCode};
 use url::Url;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::encoding::{Encoding, unpack};
+use super::verdict::Reply;
 use super::{Answer, Store, Stores};
 use crate::config::{Client, Login, Tls};
 use crate::exec::Exec;
 use crate::metrics::{Metrics, REQUEST_DURATION};
+use crate::response::excerpt;
 
-/// Bytes of an answer that are told in messages.
-const REASON_BYTES_MAX: usize = 1024;
+/// Maximum number of redirects that one request follows.
+const REDIRECTS_MAX: usize = 5;
 
 /// What the agent calls itself.
 pub const USER_AGENT: &str = concat!("grapevine-agent/", env!("CARGO_PKG_VERSION"));
@@ -93,7 +95,17 @@ impl Http {
             let value = HeaderValue::from_str(value).with_context(wrong)?;
             headers.insert(HeaderName::from_bytes(name.as_bytes()).with_context(wrong)?, value);
         }
-        let builder = client_builder().user_agent(USER_AGENT).timeout(client.timeout);
+        // Other redirects turn the push into a GET without the lines.
+        let redirects = Policy::custom(|attempt| {
+            let keeps_body =
+                matches!(attempt.status(), StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
+            if keeps_body && attempt.previous().len() <= REDIRECTS_MAX {
+                attempt.follow()
+            } else {
+                attempt.stop()
+            }
+        });
+        let builder = client_builder().user_agent(USER_AGENT).timeout(client.timeout).redirect(redirects);
         let mut builder = with_tls(builder.default_headers(headers), &client.tls)?;
         if let Some(proxy) = &client.proxy {
             builder = builder.proxy(Proxy::all(proxy.clone()).context("use `proxy_url`")?);
@@ -108,33 +120,74 @@ impl Http {
         })
     }
 
-    /// The value of `Authorization`; a file that holds it may have changed.
-    fn authorization(&self) -> std::io::Result<Option<String>> {
-        Ok(match &self.login {
-            Login::None => None,
-            Login::Basic(name, password) => {
-                Some(format!("Basic {}", STANDARD.encode(format!("{name}:{}", password.read()?))))
-            }
-            Login::Token(kind, token) => Some(format!("{kind} {}", token.read()?)),
-        })
+    /// Pushes a body, and rejects it only if the lines are the cause.
+    async fn deliver(&self, url: &Url, tenant: Option<&str>, body: Bytes) -> Result<Answer, String> {
+        let reply = self.post(url, tenant, body.clone()).await?;
+        if !reply.is_unexplained() {
+            return Ok(reply.answer());
+        }
+        // A wrong path or scheme gets a 400 from some servers. If a push without lines fails too, that is the case.
+        if self.post(url, tenant, self.encoding().pack(&[])).await?.is_from_push_api() {
+            return Ok(self.post(url, tenant, body).await?.answer());
+        }
+        let text = &reply.text[..reply.text.floor_char_boundary(200)];
+        Err(format!("{}: {text}; the scheme or path of `{url}` seems to be wrong", reply.status))
+    }
+
+    /// Sends one request. An error says why there is no usable response.
+    async fn post(&self, url: &Url, tenant: Option<&str>, body: Bytes) -> Result<Reply, String> {
+        let wanted = self.encoding();
+        let body = match Encoding::of(&body) == wanted {
+            true => body,
+            false => Exec::Threads.run(move || unpack(&body).map_or(body, |plain| wanted.pack(&plain))).await,
+        };
+        let is_gzip = Encoding::of(&body) == Encoding::Gzip;
+        let request = self.client.post(url.clone()).header(CONTENT_TYPE, "application/x-protobuf");
+        let mut request =
+            request.header("Idempotency-Key", format!("\"{:032x}\"", xxh3_128(&body))).body(body);
+        if is_gzip {
+            request = request.header(CONTENT_ENCODING, "gzip");
+        }
+        if let Some(login) =
+            self.login.header().map_err(|error| format!("failed to read the credentials: {error}"))?
+        {
+            request = request.header(AUTHORIZATION, login);
+        }
+        if let Some(tenant) = tenant {
+            request = request.header("X-Scope-OrgID", tenant);
+        }
+        let start = tokio::time::Instant::now();
+        let sent = request.send().await;
+        let status = sent.as_ref().map_or("-1".to_owned(), |answer| answer.status().as_u16().to_string());
+        let labels = [("status_code", status.as_str()), ("host", url.host_str().unwrap_or_default())];
+        self.metrics.observe(&REQUEST_DURATION, &labels, start.elapsed().as_secs_f64());
+
+        let response = sent.map_err(|error| unreachable(url, &error))?;
+        let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
+        let status = response.status();
+        let takes_gzip =
+            header(ACCEPT_ENCODING).is_some_and(|all| all.split(',').any(|one| one.trim() == "gzip"));
+        self.takes_gzip.store(takes_gzip, Ordering::Relaxed);
+        if is_gzip && !takes_gzip && status.is_client_error() {
+            return Err(format!("{status}, from a server that may not accept gzip"));
+        }
+        let is_html = header(CONTENT_TYPE).is_some_and(|kind| kind.contains("html"));
+        let location = match status.is_redirection() {
+            true => header(LOCATION).map(str::to_owned),
+            false => (response.url() != url).then(|| response.url().to_string()),
+        };
+        Ok(Reply { status, is_html, location, text: excerpt(response).await })
     }
 }
 
-impl Answer {
-    /// What an answer of HTTP means for the lines.
-    pub fn of(status: StatusCode, text: &str) -> Answer {
-        let cut = text.trim();
-        let reason = format!("{status}: {}", &cut[..cut.floor_char_boundary(REASON_BYTES_MAX)]);
-        match status.as_u16() {
-            200..=299 => Answer::Taken,
-            413 => Answer::TooLarge(reason),
-            429 => Answer::Limited(reason),
-            // Lines that break a rule do so at every try; the store has kept the others.
-            400 | 422 => Answer::Refused(reason),
-            // A wrong password or path is mended some day, and the lines are still there.
-            _ => Answer::Later(reason),
-        }
+fn unreachable(url: &Url, error: &reqwest::Error) -> String {
+    let mut cause: &dyn Error = error;
+    while let Some(deeper) = cause.source() {
+        cause = deeper;
     }
+    let is_plain = url.scheme() == "https" && cause.to_string().contains("corrupt message");
+    let hint = if is_plain { "; the server does not seem to use TLS, try http://" } else { "" };
+    format!("failed to reach `{url}`: {cause}{hint}")
 }
 
 /// Stores that are reached over the network.
@@ -156,54 +209,7 @@ impl Store for Http {
     async fn push(&self, tenant: Option<&str>, body: Bytes) -> Answer {
         let at = self.current.load(Ordering::Relaxed);
         let url = &self.urls[at % self.urls.len()];
-        let request = self.client.post(url.clone()).header(CONTENT_TYPE, "application/x-protobuf");
-        let wanted = self.encoding();
-        let body = match Encoding::of(&body) == wanted {
-            true => body,
-            false => Exec::Threads.run(move || unpack(&body).map_or(body, |plain| wanted.pack(&plain))).await,
-        };
-        let is_gzip = Encoding::of(&body) == Encoding::Gzip;
-        let mut request =
-            request.header("Idempotency-Key", format!("\"{:032x}\"", xxh3_128(&body))).body(body);
-        if is_gzip {
-            request = request.header(CONTENT_ENCODING, "gzip");
-        }
-        match self.authorization() {
-            Ok(Some(login)) => request = request.header(AUTHORIZATION, login),
-            Ok(None) => {}
-            Err(error) => return Answer::Later(format!("cannot read what to log in with: {error}")),
-        }
-        if let Some(tenant) = tenant {
-            request = request.header("X-Scope-OrgID", tenant);
-        }
-        let start = tokio::time::Instant::now();
-        let sent = request.send().await;
-        let status = sent.as_ref().map_or("-1".to_owned(), |answer| answer.status().as_u16().to_string());
-        let host = url.host_str().unwrap_or_default();
-        let labels = [("status_code", status.as_str()), ("host", host)];
-        self.metrics.observe(&REQUEST_DURATION, &labels, start.elapsed().as_secs_f64());
-        let answer = match sent {
-            Ok(sent) => {
-                let status = sent.status();
-                let accepted = sent.headers().get(ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
-                let takes_gzip = accepted.is_some_and(|all| all.split(',').any(|one| one.trim() == "gzip"));
-                self.takes_gzip.store(takes_gzip, Ordering::Relaxed);
-                if is_gzip && !takes_gzip && !status.is_success() {
-                    return Answer::Later(format!("{status}, from a server that may not take gzip"));
-                }
-                Answer::of(
-                    status,
-                    &if status.is_success() { String::new() } else { sent.text().await.unwrap_or_default() },
-                )
-            }
-            Err(error) => {
-                let mut cause: &dyn Error = &error;
-                while let Some(deeper) = cause.source() {
-                    cause = deeper;
-                }
-                Answer::Later(format!("cannot reach {host}: {cause}"))
-            }
-        };
+        let answer = self.deliver(url, tenant, body).await.unwrap_or_else(Answer::Later);
         if matches!(answer, Answer::Later(_)) {
             self.current.store(at + 1, Ordering::Relaxed);
         }
@@ -213,18 +219,72 @@ impl Store for Http {
 
 #[cfg(test)]
 mod tests {
-    use reqwest::StatusCode;
+    use axum::Router;
+    use axum::http::{StatusCode, header};
+    use axum::response::{Html, IntoResponse};
+    use axum::routing::any;
+    use bytes::Bytes;
 
-    use crate::send::Answer;
+    use super::Http;
+    use crate::config::Client;
+    use crate::metrics::Metrics;
+    use crate::send::encoding::Encoding;
+    use crate::send::{Answer, Store};
 
-    #[test]
-    fn only_lines_that_never_will_be_taken_are_given_up() {
-        let kind = |status: u16| Answer::of(StatusCode::from_u16(status).unwrap(), "why");
-        assert_eq!(kind(204), Answer::Taken);
-        assert_eq!(kind(400), Answer::Refused("400 Bad Request: why".into()));
-        for status in [401, 403, 404, 500, 502, 503, 302] {
-            assert!(matches!(kind(status), Answer::Later(_)), "{status}");
+    /// What becomes of a batch that is pushed to a path of a server that responds in many ways.
+    async fn push(scheme: &str, path: &str) -> Answer {
+        let redirect = |status: u16, to: &'static str| {
+            any(move || async move { (StatusCode::from_u16(status).unwrap(), [(header::LOCATION, to)]) })
+        };
+        let picky = |body: Bytes| async move {
+            match body.len() {
+                1 => (StatusCode::UNPROCESSABLE_ENTITY, "error at least one valid stream is required")
+                    .into_response(),
+                _ => (StatusCode::BAD_REQUEST, "a rule that nobody has heard of").into_response(),
+            }
+        };
+        let routes = Router::new()
+            .route("/push", any(async || StatusCode::NO_CONTENT))
+            .route("/login", any(async || Html("<form>Sign in</form>")))
+            .route("/plain-login", any(async || "Sign in"))
+            .route("/302", redirect(302, "/login"))
+            .route("/307", redirect(307, "/plain-login"))
+            .route("/moved", redirect(308, "/push"))
+            .route(
+                "/old",
+                any(async || (StatusCode::BAD_REQUEST, "entry for stream '{a=\"b\"}' has timestamp too old")),
+            )
+            .route("/picky", any(picky))
+            .fallback(async || (StatusCode::BAD_REQUEST, "unsupported path requested"));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("{scheme}://{}{path}", listener.local_addr().unwrap()).parse().unwrap();
+        tokio::spawn(async { axum::serve(listener, routes).await });
+        let store = Http::new(&Client { urls: vec![url], ..Client::default() }, Metrics::default()).unwrap();
+        store.push(None, Encoding::Snappy.pack(b"lines")).await
+    }
+
+    #[tokio::test]
+    async fn lines_are_kept_and_the_cause_is_named_if_the_url_leads_to_no_push_api() {
+        for (scheme, path, cause) in [
+            ("http", "/wrong", "unsupported path requested; the scheme or path"),
+            ("http", "/302", "redirected to `/login`"),
+            ("http", "/307", "/plain-login"),
+            ("http", "/login", "web page"),
+            ("https", "/push", "try http://"),
+        ] {
+            let answer = push(scheme, path).await;
+            assert!(matches!(&answer, Answer::Later(reason) if reason.contains(cause)), "{path}: {answer:?}");
         }
-        assert!(matches!(kind(429), Answer::Limited(_)) && matches!(kind(413), Answer::TooLarge(_)));
+    }
+
+    #[tokio::test]
+    async fn a_push_api_decides_whether_lines_are_accepted() {
+        assert_eq!(
+            [push("http", "/push").await, push("http", "/moved").await],
+            [Answer::Taken, Answer::Taken]
+        );
+        for path in ["/old", "/picky"] {
+            assert!(matches!(push("http", path).await, Answer::Refused(_)), "{path}");
+        }
     }
 }

@@ -82,6 +82,25 @@ async fn what_is_too_large_is_sent_in_parts() {
     assert!(is_settled && taken == 2 && bodies.len() == 3);
 }
 
+#[tokio::test(start_paused = true)]
+async fn no_batch_overtakes_one_that_is_retried() {
+    let store = Scripted::default();
+    store.answers.lock().unwrap().extend(vec![Answer::Later("away".into()); 3]);
+    let client = Client { batch_bytes: 1, ..Client::default() };
+    let lane = Arc::new(Lane::new(&client, Arc::new(store.clone()), Metrics::default()));
+    let (end, ending) = watch::channel(false);
+    let running = tokio::spawn(lane.clone().run(ending));
+    for number in 0..10_u8 {
+        lane.add(vec![Entry { line: vec![b'0' + number].into(), ..Entry::default() }]).await;
+    }
+    end.send(true).unwrap();
+    running.await.unwrap();
+    let bodies = store.bodies.lock().unwrap().clone();
+    let lines =
+        bodies.iter().map(|(_, body)| snap::raw::Decoder::new().decompress_vec(body).unwrap().pop().unwrap());
+    assert_eq!(String::from_utf8(lines.collect()).unwrap(), "0000123456789");
+}
+
 #[test]
 fn waits_grow_up_to_their_bound() {
     let backoff = Backoff { min: Duration::from_secs(1), max: Duration::from_secs(5) };

@@ -1,0 +1,158 @@
+//! Reads the log of one container.
+
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail};
+use serde_json::Value;
+use tokio::sync::mpsc;
+
+use super::api::Api;
+use super::frame::{self, Frames, Line};
+use super::resume::{NewLine, Resume};
+use crate::entry::Entry;
+use crate::labels::Labels;
+use crate::limits::LINE_BYTES_MAX;
+use crate::loss::{Effect, Loss};
+use crate::metrics::{DOCKER_ENTRIES, DOCKER_ERRORS};
+use crate::run::book::Cursor;
+use crate::run::worker::Shared;
+
+const NO_TIMESTAMP: Loss = Loss {
+    effect: Effect::Altered,
+    reason: "docker_no_timestamp",
+    message: "a container's line has no timestamp; using the time of reading",
+};
+const SPLIT: Loss = Loss {
+    effect: Effect::Altered,
+    reason: "line_split",
+    message: "split a container's line that is longer than 4 MiB",
+};
+
+/// What was found when a log was read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// The container was running. The flag says whether it had new lines.
+    Running(bool),
+    /// The container has stopped, and its log is read to the end.
+    Stopped,
+    /// The container's log driver keeps no log.
+    NoLog,
+}
+
+/// The state of one container's log.
+#[derive(Debug)]
+pub(super) struct Log {
+    pub(super) id: String,
+    pub(super) name: String,
+    /// The labels of standard output and standard error; none for one that the rules drop.
+    pub(super) streams: [Option<Arc<Labels>>; 2],
+    /// A container that stopped before this time is not read; nanoseconds since the Unix epoch.
+    pub(super) stopped_after: i64,
+    cursor: Arc<Cursor>,
+    resume: Resume,
+    /// When the container had stopped, as of the last time that its log was read to the end.
+    read_until: Option<Value>,
+}
+
+impl Log {
+    pub(super) fn new(id: String, cursor: Arc<Cursor>) -> Log {
+        let latest = cursor.reached().map_or(0, |place| frame::place_to_nanos(&place));
+        let resume = Resume::at(latest, cursor.number());
+        Log {
+            name: id.clone(),
+            id,
+            streams: [None, None],
+            stopped_after: 0,
+            cursor,
+            resume,
+            read_until: None,
+        }
+    }
+
+    /// Whether any of its lines has been read.
+    pub(super) fn has_lines(&self) -> bool {
+        self.resume.latest() > 0
+    }
+
+    /// Reads from the last position until the log ends.
+    pub(super) async fn read(
+        &mut self,
+        api: &Api,
+        shared: &Shared,
+        out: &mpsc::Sender<Vec<Entry>>,
+    ) -> Result<Outcome> {
+        let about = api.inspect(&self.id).await?;
+        if about["HostConfig"]["LogConfig"]["Type"] == "none" {
+            return Ok(Outcome::NoLog);
+        }
+        let finished = (about["State"]["Running"] == false).then(|| about["State"]["FinishedAt"].clone());
+        if let Some(at) = &finished
+            && (self.read_until == finished || !self.has_lines() && is_before(at, self.stopped_after))
+        {
+            return Ok(Outcome::Stopped);
+        }
+        let before = self.resume.number();
+        self.resume.restart();
+        let mut log = api.log(&self.id, &frame::nanos_to_place(self.resume.latest())).await?;
+        let mut frames = Frames::new(about["Config"]["Tty"] == true);
+        if log.headers().contains_key("Libpod-Api-Version") {
+            frames.expect_podman();
+        }
+        while let Some(bytes) = log.chunk().await.context("read the log")? {
+            frames.add(&bytes);
+            let lines = std::iter::from_fn(|| frames.next_line()).collect();
+            self.give(lines, shared, out).await?;
+        }
+        self.give(frames.rest(), shared, out).await?;
+        if let Some(error) = frames.take_error() {
+            bail!("the daemon reported: {error}");
+        }
+        self.read_until = finished;
+        Ok(match self.read_until {
+            Some(_) => Outcome::Stopped,
+            None => Outcome::Running(self.resume.number() != before),
+        })
+    }
+
+    async fn give(
+        &mut self,
+        lines: Vec<Line>,
+        shared: &Shared,
+        out: &mpsc::Sender<Vec<Entry>>,
+    ) -> Result<()> {
+        let mut new = Vec::with_capacity(lines.len());
+        for mut line in lines {
+            if line.timestamp == 0 {
+                shared.metrics.add(&DOCKER_ERRORS, &[], 1.0);
+                shared.metrics.report(&NO_TIMESTAMP, &self.name, 1, &"");
+                line.timestamp = shared.stamps.take(shared.clock.now(), 1);
+                new.push((0, line));
+            } else if let Some(NewLine { number, timestamp }) = self.resume.admit(line.timestamp) {
+                new.push((number, Line { timestamp, ..line }));
+            }
+        }
+        if new.is_empty() {
+            return Ok(());
+        }
+        let stretch = self.cursor.open(frame::nanos_to_place(self.resume.latest()), self.resume.number());
+        let mut entries = Vec::with_capacity(new.len());
+        for (number, line) in new {
+            let Some(labels) = self.streams[usize::from(line.is_error)].clone() else { continue };
+            if line.text.len() >= LINE_BYTES_MAX {
+                shared.metrics.report(&SPLIT, &self.name, 1, &"");
+            }
+            entries.push(Entry::new(labels, line.timestamp, line.text, stretch.line(number)));
+        }
+        stretch.settle();
+        shared.metrics.add(&DOCKER_ENTRIES, &[], entries.len() as f64);
+        if !entries.is_empty() {
+            out.send(entries).await.context("pass lines to the stages")?;
+        }
+        Ok(())
+    }
+}
+
+fn is_before(time: &Value, nanos: i64) -> bool {
+    let time = time.as_str().and_then(|text| text.parse::<jiff::Timestamp>().ok());
+    time.is_some_and(|time| time.as_nanosecond() < i128::from(nanos))
+}

@@ -1,0 +1,253 @@
+//! All files of a journal, read as one log while journald creates, rotates and deletes them.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+
+use super::file::{JournalEntry, JournalFile, Place, Record};
+use super::losses::{DAMAGED_FILE, NO_JOURNAL, TOO_OLD, UNREADABLE};
+use crate::files::disk::{Disk, FileId, Stat};
+use crate::metrics::Metrics;
+
+/// The persistent and the volatile journal of a host.
+const SYSTEM: [&str; 2] = ["/var/log/journal", "/run/log/journal"];
+/// Number of entries that are remembered, to recognize them in a file that appears later.
+const RECENT_MAX: usize = 8192;
+
+#[derive(Debug)]
+enum State {
+    Reading(Box<Reading>),
+    /// Read to its end.
+    Done,
+    /// Its header was unusable when it had this size and time. journald may still have been creating it.
+    Invalid(Stat),
+}
+
+#[derive(Debug)]
+struct Reading {
+    path: String,
+    file: JournalFile,
+    ahead: VecDeque<Record>,
+    /// Entries up to this one are skipped. The search for it stops early where it meets damage.
+    after: Option<Place>,
+    /// Whether the file appeared after reading began, so that it may be a copy of entries that were read elsewhere.
+    is_late: bool,
+    /// Whether its name is gone. It is still read to its end.
+    is_deleted: bool,
+}
+
+/// The entries that were read last.
+#[derive(Debug, Default)]
+struct Recent {
+    order: VecDeque<Place>,
+    known: BTreeSet<(u64, u64)>,
+}
+
+/// All files of a journal.
+#[derive(Debug)]
+pub struct Directory {
+    paths: Vec<String>,
+    files: BTreeMap<FileId, State>,
+    /// The directories that were listed, with their modification times.
+    listed: Vec<(String, Option<i64>)>,
+    /// Entries up to this one have been read; those after it are unread or in `recent`.
+    after: Option<Place>,
+    recent: Recent,
+    /// Older entries are left out; microseconds since the Unix epoch.
+    since: u64,
+    metrics: Metrics,
+}
+
+impl Directory {
+    /// The journal in a directory, or the host's own, from an entry and a time on.
+    pub fn new(path: Option<&str>, after: Option<Place>, since: u64) -> Directory {
+        let paths = path.map_or_else(|| SYSTEM.map(str::to_owned).to_vec(), |path| vec![path.to_owned()]);
+        let (files, listed, recent, metrics) = Default::default();
+        Directory { paths, files, listed, after, recent, since, metrics }
+    }
+
+    /// Counts skipped entries in these metrics.
+    pub(super) fn reporting_to(self, metrics: Metrics) -> Directory {
+        Directory { metrics, ..self }
+    }
+
+    /// Lowers the time before which entries are left out, as after the clock was set back.
+    pub(super) fn reach_back_to(&mut self, since: u64) {
+        self.since = self.since.min(since);
+    }
+
+    /// Whether a file was created or renamed since [`Self::look`].
+    pub(super) fn has_changed(&self, disk: &dyn Disk) -> bool {
+        self.listed.iter().any(|(path, modified)| disk.stat(path).ok().map(|stat| stat.modified) != *modified)
+    }
+
+    /// Looks for files, in the directory and in its subdirectories for each machine.
+    pub fn look(&mut self, disk: &dyn Disk) {
+        let mut there = BTreeSet::new();
+        for path in self.find(disk) {
+            // It was renamed just now, and is found under its new name.
+            let Ok(stat) = disk.stat(&path) else { continue };
+            there.insert(stat.id);
+            if self
+                .files
+                .get(&stat.id)
+                .is_some_and(|state| !matches!(state, State::Invalid(old) if *old != stat))
+            {
+                continue;
+            }
+            match self.open(disk, &path) {
+                Ok(state) => drop(self.files.insert(stat.id, state)),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    if !is_being_created(disk, &path, stat) {
+                        self.metrics.report(&DAMAGED_FILE, &path, 1, &error);
+                    }
+                    self.files.insert(stat.id, State::Invalid(stat));
+                }
+                Err(error) => self.metrics.report(&UNREADABLE, &path, 1, &error),
+            }
+        }
+        if there.is_empty() {
+            self.metrics.report(&NO_JOURNAL, &self.paths.join(", "), 1, &"check `path` and its permissions");
+        }
+        self.files.retain(|id, state| match state {
+            State::Reading(reading) => {
+                reading.is_deleted = !there.contains(id);
+                true
+            }
+            State::Done | State::Invalid(_) => there.contains(id),
+        });
+    }
+
+    fn find(&mut self, disk: &dyn Disk) -> Vec<String> {
+        self.listed.clear();
+        let mut found = Vec::new();
+        for directory in self.paths.clone() {
+            let directory = directory.trim_end_matches('/');
+            for name in self.list(disk, directory) {
+                let path = format!("{directory}/{name}");
+                if is_journal(&name) {
+                    found.push(path);
+                } else if name.len() >= 32 && name.as_bytes()[..32].iter().all(u8::is_ascii_hexdigit) {
+                    let names = self.list(disk, &path).into_iter().filter(|name| is_journal(name));
+                    found.extend(names.map(|name| format!("{path}/{name}")));
+                }
+            }
+        }
+        found
+    }
+
+    fn list(&mut self, disk: &dyn Disk, directory: &str) -> Vec<String> {
+        self.listed.push((directory.to_owned(), disk.stat(directory).ok().map(|stat| stat.modified)));
+        disk.list(directory).unwrap_or_else(|error| {
+            // Most hosts have only one of the two default directories.
+            if error.kind() != io::ErrorKind::NotFound {
+                self.metrics.report(&UNREADABLE, directory, 1, &error);
+            }
+            Vec::new()
+        })
+    }
+
+    /// Opens a file at the first entry that is wanted.
+    fn open(&self, disk: &dyn Disk, path: &str) -> io::Result<State> {
+        let mut file = JournalFile::open(disk.open(path)?)?;
+        let (after, since) = (self.after, self.since);
+        file.count_skip(&|place| after.is_some_and(|after| after.covers(place)))?;
+        let too_old = file.count_skip(&|place| place.realtime < since)?;
+        // On a first start `max_age` merely says where to begin.
+        if too_old > 0 && after.is_some() {
+            self.metrics.report(&TOO_OLD, path, too_old, &"");
+        }
+        let (path, is_late) = (path.to_owned(), !self.recent.order.is_empty());
+        let reading = Reading { path, file, ahead: VecDeque::new(), after, is_late, is_deleted: false };
+        Ok(State::Reading(Box::new(reading)))
+    }
+
+    /// The next entry of all files.
+    pub fn read(&mut self) -> Option<JournalEntry> {
+        self.next_record().map(|record| record.entry)
+    }
+
+    /// The next entry of all files, with the fields that it has more than once.
+    pub(super) fn next_record(&mut self) -> Option<Record> {
+        loop {
+            for state in self.files.values_mut() {
+                if let State::Reading(reading) = state
+                    && !reading.refill(&self.metrics)
+                {
+                    *state = State::Done;
+                }
+            }
+            let readings = self.files.values_mut().filter_map(|state| match state {
+                State::Reading(reading) => Some((reading.ahead.front()?.entry.place, reading)),
+                State::Done | State::Invalid(_) => None,
+            });
+            let (place, first) = readings.reduce(|a, b| if b.0.covers(&a.0) { a } else { b })?;
+            let record = first.ahead.pop_front()?;
+            // journald copies the volatile journal to the persistent one, and rsync replaces files by copies.
+            if !self.recent.known.insert((place.realtime, place.hash))
+                && first.is_late
+                && self.is_copy(&place)
+            {
+                continue;
+            }
+            self.recent.order.push_back(place);
+            if self.recent.order.len() > RECENT_MAX
+                && let Some(oldest) = self.recent.order.pop_front()
+            {
+                self.recent.known.remove(&(oldest.realtime, oldest.hash));
+                self.after = Some(oldest);
+            }
+            return Some(record);
+        }
+    }
+
+    /// Whether an entry with the time and hash of a recent one is that entry, and not an equal line of the same moment.
+    fn is_copy(&self, place: &Place) -> bool {
+        let mut equal = self
+            .recent
+            .order
+            .iter()
+            .rev()
+            .filter(|old| (old.realtime, old.hash) == (place.realtime, place.hash));
+        equal.any(|old| old.numbered_by != place.numbered_by || old.number == place.number)
+    }
+}
+
+impl Reading {
+    /// Reads ahead if nothing is waiting. Returns false once the file has no more entries to give.
+    fn refill(&mut self, metrics: &Metrics) -> bool {
+        let mut is_final = self.is_deleted;
+        while self.ahead.is_empty() {
+            match self.file.next_records(&mut |loss, error| metrics.report(loss, &self.path, 1, error)) {
+                Ok(Some(records)) => {
+                    let is_old =
+                        |record: &Record| self.after.is_some_and(|after| after.covers(&record.entry.place));
+                    self.ahead.extend(records.into_iter().skip_while(is_old));
+                    self.after = self.after.filter(|_| self.ahead.is_empty());
+                }
+                Ok(None) if is_final => return false,
+                // Entries may have been added just before it was archived.
+                Ok(None) if self.file.is_archived().unwrap_or(false) => is_final = true,
+                Ok(None) => break,
+                Err(error) if error.kind() == io::ErrorKind::InvalidData || self.is_deleted => {
+                    metrics.report(&DAMAGED_FILE, &self.path, 1, &error);
+                    return false;
+                }
+                Err(error) => {
+                    metrics.report(&UNREADABLE, &self.path, 1, &error);
+                    break;
+                }
+            }
+        }
+        true
+    }
+}
+
+/// Whether journald has not written the header of a new file yet. A file that stays so gets a name that ends in `~`.
+fn is_being_created(disk: &dyn Disk, path: &str, stat: Stat) -> bool {
+    stat.size == 0 || disk.stat(path).is_ok_and(|now| now != stat)
+}
+
+fn is_journal(name: &str) -> bool {
+    name.ends_with(".journal") || name.ends_with(".journal~")
+}

@@ -1,0 +1,29 @@
+//! The ways in which journal entries are dropped or altered.
+
+use crate::loss::{Effect, Loss};
+
+const fn dropped(reason: &'static str, message: &'static str) -> Loss {
+    Loss { effect: Effect::Dropped, reason, message }
+}
+
+const fn altered(reason: &'static str, message: &'static str) -> Loss {
+    Loss { effect: Effect::Altered, reason, message }
+}
+
+pub(super) const NO_JOURNAL: Loss = dropped("journal_not_found", "found no journal files to read");
+pub(super) const UNREADABLE: Loss = dropped("journal_unreadable", "failed to read the journal; retrying");
+pub(super) const DAMAGED_FILE: Loss =
+    dropped("journal_file_damaged", "skipped the rest of a damaged journal file");
+pub(super) const DAMAGED_ENTRY: Loss = dropped("journal_entry_damaged", "skipped a damaged journal entry");
+pub(super) const TOO_OLD: Loss =
+    dropped("journal_max_age", "skipped journal entries that were not sent yet but are older than `max_age`");
+pub(super) const NO_MESSAGE: Loss = dropped(
+    "journal_no_message",
+    "skipped a journal entry without a MESSAGE field; `json: true` sends all fields",
+);
+pub(super) const NO_LABELS: Loss =
+    dropped("journal_no_labels", "skipped a journal entry that has no labels; set `labels` in the job");
+pub(super) const BAD_FIELD: Loss =
+    altered("journal_field_unreadable", "left out a field of a journal entry that is damaged or too large");
+pub(super) const NOT_UTF8: Loss =
+    altered("journal_invalid_utf8", "replaced bytes that are not UTF-8 in a journal message");
