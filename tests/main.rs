@@ -82,6 +82,8 @@ mod readme;
 mod refusals;
 /// A node with Loki's limits and tenants, for the exams and the tails.
 mod served;
+/// The agent against journald, Podman and a Kubernetes API server.
+mod sources;
 /// Noise and strangers at a member's port.
 mod strangers;
 /// The unit under a booted systemd.
