@@ -12,44 +12,6 @@ use anyhow::{Context, Result, ensure};
 use self::map::Map;
 use crate::run::root;
 
-/// The folders and files of `node/src` from the top: each imports only what stands after it. ARCHITECTURE.md shows the
-/// same order, and says why.
-const ORDER: &[&str] = &[
-    "cli",
-    "api",
-    "node",
-    "doctor",
-    "capacity",
-    "ruler",
-    "syslog",
-    "distributor",
-    "replication",
-    "housekeeping",
-    "querier",
-    "deletes",
-    "searches",
-    "rules",
-    "ingester",
-    "cluster",
-    "tenant",
-    "journal",
-    "push",
-    "logging",
-    "workers",
-    "disk",
-    "access",
-    "metrics",
-    "config",
-    "pushdown",
-    "env",
-    "exec",
-    "allocator",
-    "planted",
-    "tls",
-    "manual",
-    "version",
-];
-
 /// What breaks the order and has to be mended: who imports what. A pair that no longer does has to go from this list.
 const BROKEN: &[(&str, &str)] = &[];
 
@@ -65,19 +27,23 @@ type Arrows = BTreeMap<String, BTreeSet<String>>;
 /// Checks the node's sources.
 pub(crate) fn check() -> Result<()> {
     let arrows = Map::read(&root().join("node/src"))?.arrows()?;
-    let mut complaints = folders(&arrows, ORDER, BROKEN);
+    let document = std::fs::read_to_string(root().join("ARCHITECTURE.md")).context("read ARCHITECTURE.md")?;
+    let order =
+        stated_order(&document).context("ARCHITECTURE.md has no paragraph that starts with `cli` ·")?;
+    let mut complaints = folders(&arrows, &order, BROKEN);
     complaints.extend(circles(&arrows));
     for sources in OTHER_SOURCES {
         let found = circles(&Map::read(&root().join(sources))?.arrows()?);
         complaints.extend(found.into_iter().map(|circle| format!("{sources}: {circle}")));
     }
-    let stated = ORDER.iter().map(|folder| format!("`{folder}`")).collect::<Vec<_>>().join(" · ");
-    let document = std::fs::read_to_string(root().join("ARCHITECTURE.md")).context("read ARCHITECTURE.md")?;
-    if !document.split_whitespace().collect::<Vec<_>>().join(" ").contains(&stated) {
-        complaints.push(format!("ARCHITECTURE.md states another order of folders than {stated}"));
-    }
     ensure!(complaints.is_empty(), "imports point up, or in circles:\n{}", complaints.join("\n"));
     Ok(())
+}
+
+/// The folders and files of `node/src` from the top, as ARCHITECTURE.md lists them: each imports only what comes after it.
+fn stated_order(document: &str) -> Option<Vec<&str>> {
+    let list = document.split("\n\n").find(|paragraph| paragraph.starts_with("`cli` ·"))?;
+    Some(list.split('`').skip(1).step_by(2).collect())
 }
 
 /// The folder, or the file of the first level, that a file belongs to.
