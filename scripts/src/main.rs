@@ -9,6 +9,8 @@ mod order;
 #[cfg(feature = "nodes")]
 mod packages;
 mod run;
+#[cfg(feature = "nodes")]
+mod soak;
 mod tidy;
 mod tools;
 
@@ -45,6 +47,12 @@ usage: cargo xtask COMMAND
                       one, back up, wipe, restore, and count every line
   package [--only amd64|arm64] [--binary FILE]
                       make packages for apt and dnf, a tarball and an OCI image, into target/package
+  soak [--duration 1h] [--rate 1000] [--seed 1] [--faults LIST] [--binary FILE] [--old FILE] [-- SERVE-OPTIONS]
+                      run three nodes under writes, queries, alerts, retention and random faults; check every
+                      acknowledged line; print memory, file descriptors and disk use over time. LIST is `none` or some of
+                      kill,restart,pause,flip-pack,flip-index,lose-index,backup (the default) and kill-all; with --old
+                      the third node runs that binary
+  tidy                check only the house rules and the order of imports, which compiles nothing
   tools               fetch what the tests need: Debian packages, client libraries, an S3 server, cargo-deny
 ";
 
@@ -58,8 +66,9 @@ fn main() -> ExitCode {
         ["check", "--install", "--seeds", seeds] => {
             tools::install().and_then(|()| check::check()).and_then(|()| check::simulate(seeds))
         }
-        ["bench" | "cluster" | "package", ..] => with_nodes(&words),
+        ["bench" | "cluster" | "package" | "soak", ..] => with_nodes(&words),
         ["fleet", machines, old @ ..] if old.len() <= 1 => check::fleet(machines, old.first().copied()),
+        ["tidy"] => tidy::check().and_then(|()| order::check()),
         ["tools"] => tools::install(),
         ["help" | "--help" | "-h"] => {
             print!("{HELP}");
@@ -83,6 +92,7 @@ fn main() -> ExitCode {
 fn with_nodes(words: &[&str]) -> anyhow::Result<()> {
     match words {
         ["bench", options @ ..] => bench::bench(options),
+        ["soak", options @ ..] => soak::soak(options),
         ["package", options @ ..] => packages::package(options),
         [_, options @ ..] => cluster::cluster(options),
         [] => Ok(()),

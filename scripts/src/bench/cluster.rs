@@ -97,7 +97,7 @@ async fn start_all(options: &Options, folder: &Path, packs: &Path) -> Result<Vec
 }
 
 /// Waits until all servers, and nobody else, are active members that all see.
-pub(super) async fn until_active(servers: &[Server]) -> Result<()> {
+pub(crate) async fn until_active(servers: &[Server]) -> Result<()> {
     let nodes = servers.len() as f64;
     let whole = [(r#"grapevine_members{state="active"}"#, nodes), ("grapevine_members_live", nodes)];
     wait_until(servers, &whole).await

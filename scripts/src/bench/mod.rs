@@ -12,7 +12,7 @@
 
 mod agent;
 mod clients;
-mod cluster;
+pub(crate) mod cluster;
 mod cold;
 mod death;
 mod faults;
@@ -22,7 +22,7 @@ mod multiply;
 mod needle;
 mod rebuild;
 mod rules;
-mod server;
+pub(crate) mod server;
 mod store;
 mod streams;
 mod upgrade;
@@ -328,7 +328,7 @@ fn source(corpus: Option<&PathBuf>) -> &'static str {
 }
 
 #[expect(clippy::disallowed_methods, reason = "a benchmark of real processes lives in real time")]
-fn wall_now_ns() -> i64 {
+pub(crate) fn wall_now_ns() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
 }

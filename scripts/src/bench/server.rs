@@ -1,7 +1,7 @@
 //! The server under test: its process, what it has used, and HTTP to it.
 
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 use reqwest::Client;
@@ -13,7 +13,7 @@ const TICKS_PER_S: f64 = 100.0;
 const TIMED_MIN: std::time::Duration = std::time::Duration::from_millis(500);
 /// How often the server is asked whether it is ready, and how long it may take.
 const READY_POLL_MS: u64 = 50;
-const READY_POLLS_MAX: u32 = 600;
+const READY_POLLS_MAX: u32 = 2400;
 
 /// Where a Loki-compatible server listens. Cheap to clone.
 #[derive(Clone)]
@@ -89,6 +89,16 @@ impl Server {
     pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
         let child = self.child.as_ref().context("a server that is not ours cannot be stopped")?;
         Ok(kill_process(Pid::from_child(child), signal)?)
+    }
+
+    /// The ID of its process, if that is known.
+    pub(crate) fn pid(&self) -> Option<u32> {
+        self.pid
+    }
+
+    /// How its process exited; none while it runs.
+    pub(crate) fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
+        Ok(self.child.as_mut().context("the server is not ours")?.try_wait()?)
     }
 
     /// Starts it again once it has ended.
