@@ -1,5 +1,7 @@
 //! One suite for every kind of store, and a store that fails on demand.
 
+mod s3_server;
+
 use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -110,22 +112,27 @@ async fn prefix_of_a_bucket_conforms() {
     conforms(store).await;
 }
 
-/// Runs where `GRAPEVINE_TEST_S3` names an endpoint, with `AWS_*` for the rest and an empty bucket
-/// `grapevine-test` (or what `GRAPEVINE_TEST_S3_BUCKET` says).
+/// Runs against the server that `cargo xtask tools` installs. To test another, set `GRAPEVINE_TEST_S3` to its endpoint, with
+/// `AWS_*` for the rest and an empty bucket `grapevine-test` (or what `GRAPEVINE_TEST_S3_BUCKET` says).
 #[tokio::test]
 async fn s3_conforms() {
     let env = |name: &str| std::env::var(name).ok();
-    let Some(endpoint) = env("GRAPEVINE_TEST_S3") else { return };
-    let options = S3Options {
+    let mut options = S3Options {
         bucket: env("GRAPEVINE_TEST_S3_BUCKET").unwrap_or_else(|| "grapevine-test".into()),
         prefix: "conformance".into(),
-        endpoint: Some(endpoint),
+        endpoint: env("GRAPEVINE_TEST_S3"),
         path_style: true,
         allow_http: true,
         ..S3Options::default()
     };
-    let location = StoreLocation::S3(options.or_from_env(env));
-    conforms(ChunkStore::open(&location, StoreOptions::default()).unwrap()).await;
+    let _server = if options.endpoint.is_some() {
+        options = options.or_from_env(env);
+        None
+    } else {
+        let Some(server) = s3_server::S3Server::start(&mut options).await else { return };
+        Some(server)
+    };
+    conforms(ChunkStore::open(&StoreLocation::S3(options), StoreOptions::default()).unwrap()).await;
 }
 
 #[tokio::test]
