@@ -48,6 +48,11 @@ pub fn relabel(mut labels: Labels, rules: &[Rule]) -> Option<Labels> {
 }
 
 impl Rule {
+    /// Whether `label` is one of the rule's source labels.
+    pub(crate) fn reads(&self, label: &str) -> bool {
+        self.sources.iter().any(|source| source == label)
+    }
+
     fn read(node: &Node, remarks: &Remarks) -> Result<Rule, Problem> {
         let section = Section::new("relabel_configs", node, remarks)?;
         let written = section.text("action")?.unwrap_or_default();

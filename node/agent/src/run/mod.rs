@@ -250,12 +250,13 @@ impl Agent {
                 let workers = workers.collect::<Result<_>>()?;
                 let fan = Fan::new(self.shared.clone(), workers);
                 let mut listening = JoinSet::new();
-                Receiver::new(syslog.clone(), job.rules.clone(), fan).start(&mut listening).await?;
+                let receiver = Receiver::new(syslog.clone(), job.rules.clone(), fan);
+                receiver.start_until(self.end.clone(), &mut listening).await?;
                 let mut end = self.end.clone();
                 self.sources.spawn(async move {
                     // An error means that there is no agent any more.
                     let _ = end.wait_for(|ended| *ended).await;
-                    listening.shutdown().await;
+                    crate::syslog::listen::finish(&mut listening, END_WAIT / 2).await;
                 });
             }
             Source::None => {}

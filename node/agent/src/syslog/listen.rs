@@ -1,132 +1,184 @@
-//! Listens for messages of syslog: datagrams, and streams with TLS or without. What becomes of them is another's business.
+//! Receives syslog over UDP, TCP and TLS, and passes the frames to a [`Take`].
 
-use std::fmt::Debug;
+mod tcp;
+mod udp;
+
+use std::fmt::{Debug, Display};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::{TcpListener, UdpSocket};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 
-use super::frame::Frames;
+use super::frame::Frame;
+use crate::loss::{Effect, Loss, Warnings};
 
-/// Connections at the same time; more wait.
-const CONNECTIONS_MAX: usize = 1000;
-/// How long a stream is silent before what it has sent is a whole message.
-const QUIET: Duration = Duration::from_millis(100);
-/// Bytes read of a connection at once.
-const READ_BYTES: usize = 16 << 10;
-/// Bytes of a datagram.
-const DATAGRAM_BYTES: usize = 64 << 10;
-/// Datagrams that wait while others are taken; what comes then waits in the system's buffer, or is lost.
-const DATAGRAMS_MAX: usize = 4000;
-/// Datagrams that are taken at once.
-const LOT: usize = 1000;
+/// Default maximum number of open connections.
+const CONNECTIONS_MAX: usize = 2000;
+/// The pause after a socket error.
+const ERROR_PAUSE: Duration = Duration::from_millis(100);
+/// During shutdown, a socket counts as drained after this much silence.
+const DRAIN_SILENCE: Duration = Duration::from_millis(50);
+/// During shutdown, sockets are read for at most this long.
+const DRAIN_MAX: Duration = Duration::from_secs(1);
 
-/// Who takes messages, each with the address that it came from. Until it is done no more is read of a stream.
-#[async_trait::async_trait]
-pub trait Take: Debug + Send + Sync + 'static {
-    /// Takes some.
-    async fn take(&self, messages: Vec<(IpAddr, Bytes)>);
+const SHUTDOWN: Loss = Loss {
+    effect: Effect::Dropped,
+    reason: "shutdown",
+    message: "dropped syslog messages that were in flight at shutdown",
+};
+const OTHER_PROTOCOL: Loss = Loss {
+    effect: Effect::Dropped,
+    reason: "not_syslog",
+    message: "dropped binary data that was sent to the syslog port",
+};
+const SOCKET_ERROR: Loss = Loss {
+    effect: Effect::Dropped,
+    reason: "socket_error",
+    message: "failed to receive syslog; messages may be lost",
+};
+
+/// How frames arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transport {
+    /// Over a connection, whose sender waits while the frames are processed.
+    Tcp,
+    /// As datagrams. All senders share one queue, which overflows if processing waits.
+    Udp,
 }
 
-/// What is taken of senders.
+/// Processes messages, each with its sender's address. A connection is not read until the call returns.
+#[async_trait::async_trait]
+pub trait Take: Debug + Send + Sync + 'static {
+    /// Processes whole messages.
+    async fn take(&self, messages: Vec<(IpAddr, Bytes)>);
+
+    /// Processes frames. The default passes their contents to [`Take::take`].
+    async fn take_frames(&self, frames: Vec<(IpAddr, Frame)>, _transport: Transport) {
+        self.take(frames.into_iter().map(|(sender, frame)| (sender, frame.bytes)).collect()).await;
+    }
+
+    /// Reports input that was dropped or altered. The default only logs it.
+    fn report(&self, loss: &Loss, source: &str, count: u64, detail: &dyn Display) {
+        static WARNINGS: LazyLock<Warnings> = LazyLock::new(Warnings::default);
+        WARNINGS.warn(loss, source, count, detail);
+    }
+}
+
+/// Limits for senders.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// Bytes of a message.
+    /// Maximum length of a message. Longer messages are split.
     pub message_bytes: usize,
-    /// How long a connection may be silent.
+    /// How long a connection is silent before TCP keepalive probes start.
     pub idle: Duration,
 }
 
-/// Takes datagrams until it is dropped.
-pub async fn datagrams(socket: UdpSocket, bounds: Bounds, taker: Arc<dyn Take>) {
-    let (sender, mut waiting) = mpsc::channel(DATAGRAMS_MAX);
-    let receive = async {
-        let mut buffer = vec![0; DATAGRAM_BYTES];
-        loop {
-            match socket.recv_from(&mut buffer).await {
-                Ok((length, peer)) => {
-                    let text = buffer[..length.min(bounds.message_bytes)].trim_ascii_end();
-                    if sender.send((peer.ip(), Bytes::copy_from_slice(text))).await.is_err() {
-                        return;
-                    }
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "a datagram of syslog is lost");
-                    sleep(QUIET).await;
-                }
-            }
-        }
-    };
-    let hand_on = async {
-        let mut lot = Vec::new();
-        while waiting.recv_many(&mut lot, LOT).await > 0 {
-            taker.take(std::mem::take(&mut lot)).await;
-        }
-    };
-    tokio::join!(receive, hand_on);
+/// Reads sockets.
+#[derive(Clone, Debug)]
+pub struct Listener {
+    bounds: Bounds,
+    taker: Arc<dyn Take>,
+    connections_max: usize,
+    stop: Option<watch::Receiver<bool>>,
 }
 
-/// Takes connections until it is dropped.
+impl Listener {
+    /// A listener that runs until its future is dropped.
+    pub fn new(bounds: Bounds, taker: Arc<dyn Take>) -> Listener {
+        Listener { bounds, taker, connections_max: CONNECTIONS_MAX, stop: None }
+    }
+
+    /// Sets the maximum number of open connections. Further connections wait.
+    #[must_use]
+    pub fn with_connections_max(self, connections_max: usize) -> Listener {
+        Listener { connections_max, ..self }
+    }
+
+    /// When `stop` becomes true or its sender is dropped, the listener processes what has arrived and returns.
+    #[must_use]
+    pub fn until(self, stop: watch::Receiver<bool>) -> Listener {
+        Listener { stop: Some(stop), ..self }
+    }
+
+    fn shutdown(&self) -> Shutdown {
+        Shutdown { stop: self.stop.clone(), deadline: None }
+    }
+}
+
+/// Waits up to `wait` for listeners that were told to stop, and then cancels them. They report what they drop.
+pub async fn finish(tasks: &mut JoinSet<()>, wait: Duration) {
+    let _ = timeout(wait, async { while tasks.join_next().await.is_some() {} }).await;
+    tasks.shutdown().await;
+}
+
+/// Receives datagrams until the future is dropped.
+pub async fn datagrams(socket: UdpSocket, bounds: Bounds, taker: Arc<dyn Take>) {
+    Listener::new(bounds, taker).datagrams(socket).await;
+}
+
+/// Accepts connections until the future is dropped.
 pub async fn connections(
     listener: TcpListener,
     acceptor: Option<TlsAcceptor>,
     bounds: Bounds,
     taker: Arc<dyn Take>,
 ) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let mut connections = JoinSet::new();
-    loop {
-        while connections.try_join_next().is_some() {}
-        let Ok(place) = places.clone().acquire_owned().await else { return };
-        let (stream, peer) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                tracing::warn!(%error, "a sender of syslog was not let in");
-                sleep(QUIET).await;
-                continue;
+    Listener::new(bounds, taker).connections(listener, acceptor).await;
+}
+
+/// Why a socket is no longer read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stopped {
+    Drained,
+    /// The sender was still sending at the deadline.
+    Busy,
+}
+
+/// Tracks the shutdown of one socket.
+struct Shutdown {
+    stop: Option<watch::Receiver<bool>>,
+    deadline: Option<Instant>,
+}
+
+impl Shutdown {
+    /// Waits for `input`. After the stop signal it waits only briefly, so that buffered input is still read.
+    async fn read<T>(&mut self, input: impl Future<Output = T>) -> Result<T, Stopped> {
+        let Some(stop) = &mut self.stop else { return Ok(input.await) };
+        tokio::pin!(input);
+        if self.deadline.is_none() {
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => {}
+                input = &mut input => return Ok(input),
             }
-        };
-        let (taker, acceptor) = (taker.clone(), acceptor.clone());
-        connections.spawn(async move {
-            match acceptor {
-                None => read(stream, peer.ip(), bounds, &*taker).await,
-                Some(acceptor) => match timeout(bounds.idle, acceptor.accept(stream)).await {
-                    Ok(Ok(stream)) => read(stream, peer.ip(), bounds, &*taker).await,
-                    Ok(Err(error)) => tracing::warn!(%error, %peer, "no TLS with this sender of syslog"),
-                    Err(_) => {}
-                },
-            }
-            drop(place);
-        });
+        }
+        if Instant::now() > *self.deadline.get_or_insert_with(|| Instant::now() + DRAIN_MAX) {
+            return Err(Stopped::Busy);
+        }
+        timeout(DRAIN_SILENCE, input).await.map_err(|_| Stopped::Drained)
     }
 }
 
-async fn read(mut stream: impl AsyncRead + Unpin, peer: IpAddr, bounds: Bounds, taker: &dyn Take) {
-    let mut frames = Frames::new(bounds.message_bytes);
-    loop {
-        let is_waiting = !frames.buffer().is_empty();
-        frames.buffer().reserve(READ_BYTES);
-        let wait = if is_waiting { QUIET } else { bounds.idle };
-        let ends = match timeout(wait, stream.read_buf(frames.buffer())).await {
-            Ok(Ok(0) | Err(_)) => None,
-            Ok(Ok(_)) => Some(false),
-            Err(_) if is_waiting => Some(true),
-            Err(_) => return,
-        };
-        let messages = std::iter::from_fn(|| frames.next(ends.unwrap_or(true)));
-        let messages: Vec<_> = messages.map(|message| (peer, message)).collect();
-        if !messages.is_empty() {
-            taker.take(messages).await;
-        }
-        if ends.is_none() {
-            return;
+/// Reports the messages that a task holds when it is cancelled.
+struct InFlight<'l> {
+    taker: &'l dyn Take,
+    source: &'l str,
+    count: usize,
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        if self.count > 0 {
+            self.taker.report(&SHUTDOWN, self.source, self.count as u64, &"");
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

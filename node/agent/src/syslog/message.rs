@@ -1,9 +1,10 @@
-//! A message of syslog: what its header says, and its text (RFC 5424 and 3164).
+//! Parses a syslog message into its header and its text (RFC 5424 and RFC 3164).
+//!
+//! Many senders follow neither RFC. Only what is certainly a header is removed from the text.
 
-use std::sync::LazyLock;
+use std::net::IpAddr;
 
-use grapevine_logql::lines::DateLayout;
-
+use super::time::{self, Stamp};
 use crate::labels::Labels;
 
 const SEVERITIES: [&str; 8] =
@@ -36,177 +37,271 @@ const FACILITIES: [&str; 24] = [
     "local7",
 ];
 
-/// A message.
+/// Words that start a text and are neither a host nor a program: log levels, and the prefixes of event formats.
+const KEYWORDS: [&str; 15] = [
+    "trace", "debug", "info", "notice", "warn", "warning", "err", "error", "crit", "critical", "fatal",
+    "alert", "emerg", "cef", "leef",
+];
+/// Words that often start a sentence. They count as a host name only if a tag follows.
+const SENTENCE_STARTS: [&str; 12] = [
+    "the",
+    "last",
+    "user",
+    "login",
+    "link",
+    "port",
+    "interface",
+    "connection",
+    "session",
+    "failed",
+    "started",
+    "starting",
+];
+/// Maximum length of a tag, and of the process ID in it.
+const TAG_BYTES_MAX: usize = 64;
+const HOST_BYTES_MAX: usize = 255;
+
+/// A parsed message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message {
-    /// How grave it is, and what it is about: `severity`, `facility`, `hostname`, `app_name`, `proc_id`, `msg_id`.
+    /// The header fields that are present: `severity`, `facility`, `hostname`, `app_name`, `proc_id` and `msg_id`.
     pub header: Labels,
-    /// Its time, ns since the Unix epoch.
+    /// The timestamp in nanoseconds since the Unix epoch, if there is a possible one.
     pub time: Option<i64>,
-    /// Structured data: an element, a name, a value.
+    /// Structured data: element ID, parameter name and value.
     pub data: Vec<(String, String, String)>,
-    /// Its text; none if there is nothing behind the header.
+    /// The text. A message without one has its structured data or message ID here, or else `None`.
     pub text: Option<String>,
 }
 
-static RFC3339: LazyLock<DateLayout> = LazyLock::new(|| layout("2006-01-02T15:04:05.999999999Z07:00"));
-static STAMP: LazyLock<DateLayout> = LazyLock::new(|| layout("Jan _2 15:04:05"));
-
-fn layout(text: &str) -> DateLayout {
-    DateLayout::new(text, Some("Local")).expect("the machine's own zone is always known")
-}
-
-/// Reads a message of either kind; none if it has no priority. `now` is for dates without a year.
-pub fn read(text: &str, now: i64) -> Option<Message> {
-    let (priority, rest) = text.strip_prefix('<')?.split_once('>')?;
-    let priority = priority.parse::<usize>().ok().filter(|_| priority.len() <= 3)?;
-    let mut message = Message::default();
-    let mut put = |name: &str, value: &str| {
+impl Message {
+    fn put(&mut self, name: &str, value: &str) {
         if !value.is_empty() && value != "-" {
-            message.header.insert(name.to_owned(), value.to_owned());
+            self.header.insert(name.to_owned(), value.to_owned());
         }
+    }
+}
+
+/// Parses a message in either format. Returns `None` if it has no priority. `now` completes dates without a year.
+pub fn read(text: &str, now: i64) -> Option<Message> {
+    parse(text, now).map(|(message, _)| message)
+}
+
+/// Like [`read`], and also returns the timestamp as it was written.
+pub(super) fn parse(text: &str, now: i64) -> Option<(Message, Option<&str>)> {
+    let (priority, rest) = text.strip_prefix('<')?.split_once('>')?;
+    let priority = priority.parse::<usize>().ok().filter(|_| priority.len() <= 3 && is_number(priority))?;
+    let mut message = Message::default();
+    message.put("severity", SEVERITIES[priority % 8]);
+    message.put("facility", FACILITIES.get(priority / 8)?);
+    let (stamp, text) = rfc5424(rest, &mut message, now)
+        .or_else(|| cisco(rest, &mut message, now))
+        .unwrap_or_else(|| rfc3164(rest, &mut message, now));
+    message.time = stamp.and_then(|stamp| stamp.time);
+    message.text = (!text.is_empty()).then(|| text.to_owned());
+    Some((message, stamp.map(|stamp| stamp.text)))
+}
+
+/// The timestamp and the text of a message.
+type Parts<'t> = (Option<Stamp<'t>>, &'t str);
+
+/// `1 TIME HOST APP PROCID MSGID DATA TEXT`, with `-` for a missing field.
+fn rfc5424<'t>(text: &'t str, message: &mut Message, now: i64) -> Option<Parts<'t>> {
+    let (written, rest) = text.strip_prefix("1 ")?.split_once(' ')?;
+    let stamp = match time::read(written, now).filter(|stamp| stamp.rest.is_empty()) {
+        None if written == "-" => None,
+        None if written.split_once('-').is_some_and(|(year, _)| year.len() == 4 && is_number(year)) => {
+            Some(Stamp { text: written, time: None, rest: "" })
+        }
+        stamp => Some(stamp?),
     };
-    put("severity", SEVERITIES[priority % 8]);
-    put("facility", FACILITIES.get(priority / 8)?);
-    match rest.strip_prefix("1 ") {
-        Some(rest) => read_new(rest, &mut message, now).map(|()| message),
-        None => {
-            read_old(rest, &mut message, now);
-            Some(message)
+    let (host, rest) = rest.split_once(' ')?;
+    let (app, from_process) = rest.split_once(' ')?;
+    message.put("hostname", host);
+    message.put("app_name", app);
+    let (process, from_id) = word(from_process);
+    let (id, from_data) = word(from_id);
+    let Some((data, text)) = structured_data(from_data) else {
+        // The sender left out fields, so the words in their places may be text.
+        let has_process = id == "-" || process == "-" || is_number(process);
+        if has_process {
+            message.put("proc_id", process);
         }
-    }
+        let text = if id == "-" {
+            from_data
+        } else if has_process {
+            from_id
+        } else {
+            from_process
+        };
+        return Some((stamp, without_mark(text)));
+    };
+    message.put("proc_id", process);
+    message.put("msg_id", id);
+    let text = match without_mark(text) {
+        "" if !data.is_empty() => &from_data[..=from_data.rfind(']').unwrap_or_default()],
+        "" if id != "-" => id,
+        text => text,
+    };
+    message.data = data;
+    Some((stamp, text))
 }
 
-/// `TIME HOST APP PROCESS ID DATA TEXT`, with `-` for what is not known.
-fn read_new(rest: &str, message: &mut Message, now: i64) -> Option<()> {
-    let mut parts = rest.splitn(6, ' ');
-    message.time = RFC3339.read(parts.next()?, now);
-    for name in ["hostname", "app_name", "proc_id", "msg_id"] {
-        let value = parts.next()?;
-        if value != "-" {
-            message.header.insert(name.into(), value.into());
-        }
-    }
-    let rest = read_data(parts.next()?, &mut message.data)?;
-    let text = rest.strip_prefix(' ').map(|text| text.strip_prefix('\u{feff}').unwrap_or(text));
-    message.text = text.map(str::to_owned);
-    Some(())
-}
+type Data = Vec<(String, String, String)>;
 
-/// `-`, or `[id name="value" …]` one after another; gives what follows.
-fn read_data<'t>(text: &'t str, data: &mut Vec<(String, String, String)>) -> Option<&'t str> {
-    if let Some(rest) = text.strip_prefix('-') {
-        return Some(rest);
+/// Reads `-`, or elements of the form `[id name="value"]`, and returns the text after them. An element without
+/// parameters, such as `[main]`, is text.
+fn structured_data(text: &str) -> Option<(Data, &str)> {
+    let mut data = Data::new();
+    if let ("-", rest) = word(text) {
+        return Some((data, rest));
     }
     let mut rest = text;
-    while let Some(element) = rest.strip_prefix('[') {
-        let end = element.find([' ', ']'])?;
-        let id = &element[..end];
-        rest = &element[end..];
-        while let Some(pair) = rest.strip_prefix(' ') {
-            let (name, value) = pair.split_once("=\"")?;
-            let mut unescaped = String::new();
-            let mut chars = value.char_indices();
-            let end = loop {
-                match chars.next()? {
-                    (at, '"') => break at,
-                    (_, '\\') => match chars.next()?.1 {
-                        c @ ('"' | '\\' | ']') => unescaped.push(c),
-                        c => unescaped.extend(['\\', c]),
-                    },
-                    (_, c) => unescaped.push(c),
-                }
-            };
-            data.push((id.to_owned(), name.to_owned(), unescaped));
-            rest = &value[end + 1..];
-        }
-        rest = rest.strip_prefix(']')?;
+    while let Some((parameters, after)) = element(rest) {
+        data.extend(parameters);
+        rest = after;
     }
-    (rest.len() < text.len()).then_some(rest)
+    (!data.is_empty()).then(|| (data, rest.strip_prefix(' ').unwrap_or(rest)))
 }
 
-/// `Jan  2 15:04:05 HOST APP[PROCESS]: TEXT`, of which devices leave out what they like.
-fn read_old(rest: &str, message: &mut Message, now: i64) {
-    let mut rest = rest.trim_start();
-    let stamp = rest.get(..15).and_then(|stamp| STAMP.read(stamp, now)).map(|time| (time, 15));
-    let end = rest.find(' ').unwrap_or(rest.len());
-    let dated = stamp.or_else(|| RFC3339.read(&rest[..end], now).map(|time| (time, end)));
-    if let Some((time, end)) = dated {
-        message.time = Some(time);
-        rest = rest[end..].trim_start();
-        // Without a date there is no telling a host from the first word.
-        if let Some((host, behind)) =
-            rest.split_once(' ').filter(|(host, _)| !host.ends_with(':') && !host.contains('['))
-        {
-            message.header.insert("hostname".into(), host.into());
-            rest = behind;
-        }
+fn element(text: &str) -> Option<(Data, &str)> {
+    let is_name =
+        |name: &str| (1..=TAG_BYTES_MAX).contains(&name.len()) && !name.contains([' ', '=', ']', '"']);
+    let inner = text.strip_prefix('[')?;
+    let (id, mut rest) = inner.split_at(inner.find(' ')?);
+    let mut data = Data::new();
+    while let Some(parameter) = rest.strip_prefix(' ') {
+        let (name, value) = parameter.split_once("=\"").filter(|(name, _)| is_name(id) && is_name(name))?;
+        let mut unescaped = String::new();
+        let mut chars = value.char_indices();
+        let end = loop {
+            match chars.next()? {
+                (at, '"') => break at,
+                (_, '\\') => match chars.next()?.1 {
+                    c @ ('"' | '\\' | ']') => unescaped.push(c),
+                    c => unescaped.extend(['\\', c]),
+                },
+                (_, c) => unescaped.push(c),
+            }
+        };
+        data.push((id.to_owned(), name.to_owned(), unescaped));
+        rest = &value[end + 1..];
     }
-    let tag = rest.find([':', '[', ' ']).unwrap_or(0);
-    let (name, behind) = rest.split_at(tag);
-    let process = behind.strip_prefix('[').and_then(|inner| inner.split_once(']'));
-    let (process, behind) = process.map_or((None, behind), |(id, behind)| (Some(id), behind));
-    if let Some(text) = behind.strip_prefix(':').filter(|_| !name.is_empty()) {
-        message.header.insert("app_name".into(), name.into());
-        if let Some(process) = process {
-            message.header.insert("proc_id".into(), process.into());
+    Some((data, rest.strip_prefix(']')?))
+}
+
+/// Cisco IOS and NX-OS: `COUNTER: HOST: SEQUENCE: *TIME: %FACILITY-5-EVENT: TEXT`, where each part before the event is
+/// optional. The host and the time are read, and everything stays in the text.
+fn cisco<'t>(text: &'t str, message: &mut Message, now: i64) -> Option<Parts<'t>> {
+    let (mut rest, mut host) = (text, None);
+    let has_counter = text.split_once(": ").is_some_and(|(first, _)| is_number(first));
+    for _ in 0..4 {
+        let unmarked = rest.trim_start_matches([' ', ':', '*', '.']);
+        if let Some(stamp) = time::read(unmarked, now) {
+            let has_prefix = unmarked.len() < text.trim_start().len();
+            if !has_counter && !(has_prefix && stamp.rest.starts_with(": %")) {
+                return None;
+            }
+            message.put("hostname", host.unwrap_or_default());
+            return Some((Some(stamp), text));
         }
-        rest = text.strip_prefix(' ').unwrap_or(text);
+        let Some((field, after)) = rest.split_once(": ") else { break };
+        if host.is_none() && is_host(field) {
+            host = Some(field);
+        } else if !is_number(field) && !field.is_empty() {
+            break;
+        }
+        rest = after;
     }
-    message.text = (!rest.is_empty()).then(|| rest.to_owned());
+    None
+}
+
+/// `TIME HOST TAG[PID]: TEXT`, where each part before the text is optional.
+fn rfc3164<'t>(text: &'t str, message: &mut Message, now: i64) -> Parts<'t> {
+    let stamp = time::read(text.trim_start_matches(' '), now);
+    // Without a timestamp, a host name cannot be distinguished from the first word of the text.
+    let rest = stamp.map_or(text, |stamp| after_host(stamp.rest, message));
+    let Some(tag) = tag(rest) else { return (stamp, rest) };
+    message.put("app_name", tag.name);
+    message.put("proc_id", tag.process.unwrap_or_default());
+    // In a message without any other header, `word: ` may just as well be the start of a sentence.
+    let is_certain = stamp.is_some() || tag.process.is_some();
+    (stamp, if is_certain && !tag.text.is_empty() { tag.text } else { rest })
+}
+
+/// Reads the host name after a timestamp, if there is one, and returns the rest.
+fn after_host<'t>(text: &'t str, message: &mut Message) -> &'t str {
+    if let Some(rest) = text.strip_prefix(':') {
+        return rest.strip_prefix(' ').unwrap_or(rest);
+    }
+    let text = text.trim_start_matches(' ');
+    let (host, rest) = word(text);
+    // Cisco ASA puts a colon after the host name.
+    let asa = match host.strip_suffix(':') {
+        Some(host) => Some((host, rest)).filter(|_| rest.starts_with("%ASA-") || rest.starts_with("%FTD-")),
+        None => rest.strip_prefix(": ").map(|rest| (host, rest)),
+    };
+    let (host, rest) = asa.unwrap_or((host, rest));
+    let before_tag = |rest: &'t str| Some(rest.trim_start_matches(' ')).filter(|rest| tag(rest).is_some());
+    // UniFi gateways repeat the host name.
+    let tagged = before_tag(rest).or_else(|| before_tag(rest.strip_prefix(host)?.strip_prefix(' ')?));
+    if !is_host(host) || rest.is_empty() || tagged.is_none() && is_one_of(host, &SENTENCE_STARTS) {
+        return text;
+    }
+    message.put("hostname", host);
+    tagged.unwrap_or(rest)
+}
+
+struct Tag<'t> {
+    name: &'t str,
+    process: Option<&'t str>,
+    text: &'t str,
+}
+
+/// `name: ` or `name[pid]:`. The space distinguishes a tag from a URL, a MAC address or `CEF:0`.
+fn tag(text: &str) -> Option<Tag<'_>> {
+    let is_name = |c: char| c.is_ascii_alphanumeric() || "_-./()@+".contains(c);
+    let (name, rest) = text.split_at(text.find(|c| !is_name(c))?);
+    if name.len() > TAG_BYTES_MAX || !name.contains(|c: char| c.is_ascii_alphabetic()) {
+        return None;
+    }
+    if let Some(rest) = rest.strip_prefix('[') {
+        let (process, text) = rest.split_once("]:")?;
+        let is_process = (1..=TAG_BYTES_MAX).contains(&process.len()) && process.chars().all(is_name);
+        let tag = Tag { name, process: Some(process), text: text.strip_prefix(' ').unwrap_or(text) };
+        return (is_process && (is_number(process) || !is_one_of(name, &KEYWORDS))).then_some(tag);
+    }
+    let text = if rest == ":" { "" } else { rest.strip_prefix(": ")? };
+    (!is_one_of(name, &KEYWORDS)).then_some(Tag { name, process: None, text })
+}
+
+/// Whether a word can be a host name or an IP address. syslog-ng writes chains such as `source@host/relay`.
+fn is_host(word: &str) -> bool {
+    let is_name = word.len() <= HOST_BYTES_MAX
+        && word.starts_with(char::is_alphanumeric)
+        && word.chars().all(|c| c.is_alphanumeric() || "._-@/".contains(c))
+        && word.contains(char::is_alphabetic)
+        && !is_one_of(word, &KEYWORDS);
+    is_name || word.parse::<IpAddr>().is_ok()
+}
+
+fn is_one_of(word: &str, words: &[&str]) -> bool {
+    words.iter().any(|known| known.eq_ignore_ascii_case(word))
+}
+
+fn is_number(word: &str) -> bool {
+    !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// The first word, and the text after the space that ends it.
+fn word(text: &str) -> (&str, &str) {
+    text.split_once(' ').unwrap_or((text, ""))
+}
+
+/// The text without a byte order mark.
+fn without_mark(text: &str) -> &str {
+    text.strip_prefix('\u{feff}').unwrap_or(text)
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::prelude::proptest;
-
-    use super::read;
-
-    /// The header as `name=value` in a row, and the text.
-    #[track_caller]
-    fn check(text: &str, header: &str, expected: &str) {
-        let message = read(text, 1_700_000_000_000_000_000).unwrap();
-        let found: Vec<_> = message.header.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        assert_eq!((found.join(" ").as_str(), message.text.as_deref().unwrap_or("none")), (header, expected));
-    }
-
-    #[test]
-    fn new_messages_are_read() {
-        check(
-            "<14>1 2023-11-14T22:13:20Z nas smbd 42 ID7 [ex@1 k=\"v\"] session closed",
-            "app_name=smbd facility=user hostname=nas msg_id=ID7 proc_id=42 severity=informational",
-            "session closed",
-        );
-        check("<165>1 - - - - - - \u{feff}x", "facility=local4 severity=notice", "x");
-        check("<165>1 - - - - - -", "facility=local4 severity=notice", "none");
-        let message = read("<0>1 2023-11-14T22:13:20.5Z - - - - [a b=\"\\\"\\]\" c=\"\"][d] t", 0).unwrap();
-        assert_eq!(message.time, Some(1_700_000_000_500_000_000));
-        let data: Vec<_> =
-            message.data.iter().map(|(id, name, value)| format!("{id}.{name}={value}")).collect();
-        assert_eq!(data, ["a.b=\"]", "a.c="]);
-    }
-
-    #[test]
-    fn old_messages_are_read_with_what_devices_leave_out() {
-        let su = "app_name=su facility=auth hostname=host severity=critical";
-        check("<34>Oct 11 22:14:15 host su: 'su root' failed", su, "'su root' failed");
-        check("<34>Oct  1 22:14:15 host su[7]: x", &su.replace("severity", "proc_id=7 severity"), "x");
-        check("<34>su: x", "app_name=su facility=auth severity=critical", "x");
-        check("<34>link up on port 1", "facility=auth severity=critical", "link up on port 1");
-        check("<34>2023-11-14T22:13:20Z host su: x", su, "x");
-    }
-
-    #[test]
-    fn what_has_no_priority_is_no_message() {
-        for text in ["", "x", "<>1 x", "<999>1 x", "<12", "<14>1 x", "<14>1 - - - - - [a"] {
-            assert_eq!(read(text, 0), None, "{text}");
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn no_text_makes_it_panic(text in r#"(<1[0-9]>)?(1 )?(- ){0,5}[\[\]a="\\: é<>0-9-]{0,30}"#) {
-            let _ = read(&text, 0);
-        }
-    }
-}
+mod tests;

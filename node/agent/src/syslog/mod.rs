@@ -1,124 +1,306 @@
-//! Lines that come by syslog: over TCP, with TLS or without, and as datagrams.
+//! The syslog source: receives messages over UDP, TCP or TLS, labels them and passes them to the job's workers.
 
 pub mod frame;
 pub mod listen;
 pub mod message;
+pub mod names;
+pub mod record;
+mod time;
+pub mod tls;
 
+use std::fmt::Display;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
 use tokio::net::{TcpListener, UdpSocket};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
-use self::listen::{Bounds, Take, connections, datagrams};
+use self::frame::Frame;
+use self::listen::{Bounds, Listener, Take, Transport};
+use self::names::{Names, TOO_MANY_NAMES};
+use self::record::{EMPTY, IMPOSSIBLE_TIMESTAMP, ORIGINAL_TIMESTAMP, Record};
 use crate::config::{Syslog, Tls};
-use crate::labels::visible;
+use crate::distinct::{self, DistinctTimes};
+use crate::labels::{Labels, visible};
+use crate::loss::Loss;
 use crate::metrics::{SYSLOG_EMPTY, SYSLOG_ENTRIES, SYSLOG_ERRORS};
 use crate::relabel::{Rule, relabel};
 use crate::run::worker::{Arrived, Fan};
 
-/// A source of syslog.
+const HOST: &str = "__syslog_message_hostname";
+const APP: &str = "__syslog_message_app_name";
+const CONNECTION_HOST: &str = "__syslog_connection_hostname";
+/// Maximum number of host names of one sender, which may be a relay, and of app names of one host.
+const HOSTS_MAX: usize = 5000;
+const APPS_MAX: usize = 500;
+/// How far a timestamp may be in the future, in nanoseconds. Loki and Grapevine reject later ones by default.
+const FUTURE_MAX: i64 = 600_000_000_000;
+
+type Metadata = Vec<(String, String)>;
+
+/// A syslog source.
 #[derive(Debug)]
 pub struct Receiver {
     config: Syslog,
     rules: Arc<[Rule]>,
     fan: Fan,
+    /// Whether a rule reads [`CONNECTION_HOST`].
+    needs_connection_host: bool,
+    names: Mutex<Names>,
+    times: Mutex<DistinctTimes>,
 }
 
 impl Receiver {
-    /// Receives for these workers.
+    /// A source that passes its lines to `fan`.
     pub fn new(config: Syslog, rules: Arc<[Rule]>, fan: Fan) -> Receiver {
-        Receiver { config, rules, fan }
+        let needs_connection_host = rules.iter().any(|rule| rule.reads(CONNECTION_HOST));
+        let names = Mutex::new(Names::new(HOSTS_MAX, APPS_MAX));
+        Receiver { config, rules, fan, needs_connection_host, names, times: Mutex::default() }
     }
 
-    /// Begins to listen; the task runs until it is dropped.
+    /// Starts listening. The task runs until it is dropped.
     ///
     /// # Errors
-    /// The address is taken, or a certificate cannot be read.
+    /// The address is in use, or a certificate cannot be read.
     pub async fn start(self, tasks: &mut JoinSet<()>) -> Result<()> {
-        let listen = &self.config.listen;
-        let wrong = || format!("listen for syslog on `{listen}`");
-        let bounds = Bounds { message_bytes: self.config.bytes_max, idle: self.config.idle_timeout };
-        let address = if listen.starts_with(':') { format!("0.0.0.0{listen}") } else { listen.clone() };
-        if self.config.is_udp {
-            let socket = UdpSocket::bind(address).await.with_context(wrong)?;
-            tasks.spawn(datagrams(socket, bounds, Arc::new(self)));
-            return Ok(());
+        self.listen(tasks, |listener| listener).await
+    }
+
+    /// Like [`Self::start`], but when `stop` becomes true the task processes what has arrived and ends.
+    pub(crate) async fn start_until(
+        self,
+        stop: watch::Receiver<bool>,
+        tasks: &mut JoinSet<()>,
+    ) -> Result<()> {
+        self.listen(tasks, |listener| listener.until(stop)).await
+    }
+
+    async fn listen(
+        self,
+        tasks: &mut JoinSet<()>,
+        configure: impl FnOnce(Listener) -> Listener,
+    ) -> Result<()> {
+        let config = self.config.clone();
+        let listen = &config.listen;
+        if self.needs_connection_host {
+            tracing::warn!(
+                listen,
+                "{CONNECTION_HOST} is set to the sender's IP address; the agent does no reverse DNS lookup"
+            );
         }
-        let acceptor = acceptor(&self.config.tls).context("read `tls_config` of `syslog`")?;
-        let listener = TcpListener::bind(address).await.with_context(wrong)?;
-        tasks.spawn(connections(listener, acceptor, bounds, Arc::new(self)));
+        let wrong = || format!("listen for syslog on `{listen}`");
+        let bounds = Bounds { message_bytes: config.bytes_max, idle: config.idle_timeout };
+        let address = if listen.starts_with(':') { format!("0.0.0.0{listen}") } else { listen.clone() };
+        let listener = configure(Listener::new(bounds, Arc::new(self)));
+        if config.is_udp {
+            if config.tls.certificate.is_some() {
+                tracing::warn!(listen, "tls_config is ignored because listen_protocol is udp");
+            }
+            tasks.spawn(listener.datagrams(UdpSocket::bind(address).await.with_context(wrong)?));
+        } else {
+            let acceptor = acceptor(&config.tls).context("read `tls_config` of `syslog`")?;
+            tasks
+                .spawn(listener.connections(TcpListener::bind(address).await.with_context(wrong)?, acceptor));
+        }
         Ok(())
     }
 
-    /// What is sent of a message; none if it has no text, or a rule drops it.
-    fn line(&self, message: &[u8], peer: IpAddr) -> Option<Arrived> {
-        let (text, shared) = (String::from_utf8_lossy(message), self.fan.shared());
-        let mut labels = self.config.labels.clone();
-        labels.insert("__syslog_connection_ip_address".into(), peer.to_canonical().to_string());
-        let read = message::read(&text, shared.clock.now());
-        let (timestamp, line) = match read {
-            Some(message) => {
-                for (name, value) in message.header {
-                    labels.insert(format!("__syslog_message_{name}"), value);
-                }
-                for (id, name, value) in message.data.into_iter().filter(|_| self.config.labels_data) {
-                    labels.insert(format!("__syslog_message_sd_{}_{name}", id.replace('@', "_")), value);
-                }
-                let line = if self.config.keeps_message { Some(text.to_string()) } else { message.text };
-                (message.time.filter(|_| self.config.keeps_time), line)
-            }
-            // Nothing says that it is worth less than others.
-            None => {
-                shared.metrics.add(&SYSLOG_ERRORS, &[], 1.0);
-                (None, (!text.is_empty()).then(|| text.to_string()))
-            }
-        };
-        let Some(line) = line else {
-            shared.metrics.add(&SYSLOG_EMPTY, &[], 1.0);
+    /// The line of a frame. Returns `None` if it has no text, or if a relabeling rule drops it.
+    fn line(&self, frame: &Frame, sender: IpAddr, now: i64) -> Option<(Arrived, Metadata)> {
+        let metrics = &self.fan.shared().metrics;
+        let Record { message, written_time, has_header } = Record::read(frame, sender, now, self);
+        let address = sender.to_string();
+        if !has_header && !frame.bytes.is_empty() {
+            metrics.add(&SYSLOG_ERRORS, &[], 1.0);
+        }
+        let keeps_header = self.config.keeps_message && has_header;
+        let Some(line) =
+            (if keeps_header { Some(record::decode(&frame.bytes).into_owned()) } else { message.text })
+        else {
+            metrics.add(&SYSLOG_EMPTY, &[], 1.0);
+            self.report(&EMPTY, &address, 1, &"");
             return None;
         };
-        let labels = visible(relabel(labels, &self.rules)?);
-        shared.metrics.add(&SYSLOG_ENTRIES, &[], 1.0);
-        Some(Arrived { labels: Arc::new(labels), timestamp, line: line.into() })
+        let mut labels = self.config.labels.clone();
+        labels.insert("__syslog_connection_ip_address".into(), address.clone());
+        if self.needs_connection_host {
+            labels.insert(CONNECTION_HOST.into(), address.clone());
+        }
+        for (name, value) in message.header {
+            labels.insert(format!("__syslog_message_{name}"), value);
+        }
+        for (id, name, value) in message.data.into_iter().filter(|_| self.config.labels_data) {
+            labels.insert(format!("__syslog_message_sd_{}_{name}", id.replace('@', "_")), value);
+        }
+        let (labels, mut metadata) = self.relabel(labels, sender, now)?;
+        let mut timestamp = None;
+        if let Some(written) = written_time.filter(|_| self.config.keeps_time) {
+            if let Some(time) = message.time.filter(|time| *time <= now.saturating_add(FUTURE_MAX)) {
+                let mut times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
+                timestamp = Some(times.assign(distinct::key(&labels, b""), time));
+            } else {
+                self.report(&IMPOSSIBLE_TIMESTAMP, &address, 1, &written);
+                metadata.push((ORIGINAL_TIMESTAMP.to_owned(), written));
+            }
+        }
+        Some((Arrived { labels: Arc::new(labels), timestamp, line: line.into() }, metadata))
+    }
+
+    /// Applies the job's rules. Labels that come from a host or app name beyond the sender's limit become metadata.
+    fn relabel(&self, labels: Labels, sender: IpAddr, now: i64) -> Option<(Labels, Metadata)> {
+        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let (host, app) = (labels.get(HOST), labels.get(APP));
+        let excess_host = host.filter(|host| !names.admit_host(sender, host, now));
+        let scope = host.filter(|_| excess_host.is_none()).map_or("", String::as_str);
+        let excess_app = app.filter(|app| !names.admit_app(sender, scope, app, now));
+        drop(names);
+        if excess_host.is_none() && excess_app.is_none() {
+            return Some((visible(relabel(labels, &self.rules)?), Metadata::new()));
+        }
+        let full = visible(relabel(labels.clone(), &self.rules)?);
+        let mut reduced = labels.clone();
+        if excess_host.is_some() {
+            reduced.insert(HOST.into(), sender.to_string());
+        }
+        if excess_app.is_some() {
+            reduced.remove(APP);
+        }
+        // Whether the line is kept depends on the real names alone.
+        let mut reduced = relabel(reduced, &self.rules).map(visible).unwrap_or_else(|| {
+            let mut others = full.clone();
+            others.retain(|_, value| ![excess_host, excess_app].contains(&Some(&*value)));
+            others
+        });
+        if reduced.is_empty() && !full.is_empty() {
+            reduced.insert("job".into(), "syslog".into());
+        }
+        let moved = full.into_iter().filter(|(name, value)| reduced.get(name) != Some(value));
+        let metadata: Metadata = moved.map(|(name, value)| (format!("original_{name}"), value)).collect();
+        if let Some((name, value)) = metadata.first() {
+            self.report(&TOO_MANY_NAMES, &sender.to_string(), 1, &format_args!("{name}={value:.100}"));
+        }
+        Some((reduced, metadata))
     }
 }
 
 #[async_trait::async_trait]
 impl Take for Receiver {
     async fn take(&self, messages: Vec<(IpAddr, Bytes)>) {
-        let lines = messages.into_iter().filter_map(|(peer, message)| self.line(&message, peer));
-        let lines: Vec<Arrived> = lines.collect();
+        let frames = messages.into_iter().map(|(sender, bytes)| (sender.to_canonical(), bytes.into()));
+        self.take_frames(frames.collect(), Transport::Tcp).await;
+    }
+
+    async fn take_frames(&self, frames: Vec<(IpAddr, Frame)>, _: Transport) {
+        let shared = self.fan.shared();
+        let now = shared.clock.now();
+        let (lines, metadata): (Vec<Arrived>, Vec<Metadata>) =
+            frames.into_iter().filter_map(|(sender, frame)| self.line(&frame, sender, now)).unzip();
         if !lines.is_empty() {
-            self.fan.give(lines).await;
+            shared.metrics.add(&SYSLOG_ENTRIES, &[], lines.len() as f64);
+            self.fan.give_with_metadata(lines, &metadata).await;
         }
+    }
+
+    fn report(&self, loss: &Loss, source: &str, count: u64, detail: &dyn Display) {
+        self.fan.shared().metrics.report(loss, source, count, detail);
     }
 }
 
-/// Takes encrypted connections, if there is a certificate for them.
+/// The TLS acceptor, if a certificate is configured.
 fn acceptor(tls: &Tls) -> Result<Option<TlsAcceptor>> {
-    let (Some(certificate), Some(key)) = (&tls.certificate, &tls.key) else { return Ok(None) };
-    crate::send::push::install_crypto();
-    let chain =
-        CertificateDer::pem_slice_iter(certificate.read()?.as_bytes()).collect::<Result<Vec<_>, _>>()?;
-    let key = PrivateKeyDer::from_pem_slice(key.read()?.as_bytes())?;
-    let builder = ServerConfig::builder();
-    let builder = match &tls.authorities {
-        None => builder.with_no_client_auth(),
-        Some(authorities) => {
-            let mut roots = RootCertStore::empty();
-            for certificate in CertificateDer::pem_slice_iter(authorities.read()?.as_bytes()) {
-                roots.add(certificate?)?;
-            }
-            builder.with_client_cert_verifier(WebPkiClientVerifier::builder(Arc::new(roots)).build()?)
-        }
+    let (Some(certificate), Some(key)) = (&tls.certificate, &tls.key) else {
+        let is_unset = tls.certificate.is_none() && tls.key.is_none() && tls.authorities.is_none();
+        anyhow::ensure!(is_unset, "TLS needs both `cert_file` and `key_file`");
+        return Ok(None);
     };
-    Ok(Some(TlsAcceptor::from(Arc::new(builder.with_single_cert(chain, key)?))))
+    let authorities = tls.authorities.as_ref().map(|authorities| authorities.read()).transpose()?;
+    tls::acceptor(&certificate.read()?, &key.read()?, authorities.as_deref()).map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use bytes::Bytes;
+    use tokio::sync::mpsc;
+
+    use super::listen::Take;
+    use super::{APPS_MAX, Receiver};
+    use crate::clock::Clock;
+    use crate::config::{Syslog, Tls};
+    use crate::entry::Entry;
+    use crate::metrics::Metrics;
+    use crate::relabel::read_rules;
+    use crate::run::worker::{Fan, Shared};
+    use crate::yaml::{self, Remarks};
+
+    /// 2023-11-14T22:13:20Z
+    const NOW: i64 = 1_700_000_000_000_000_000;
+
+    #[derive(Debug)]
+    struct FixedClock;
+
+    impl Clock for FixedClock {
+        fn now(&self) -> i64 {
+            NOW
+        }
+    }
+
+    /// The entries of some messages, and the number of alterations that were reported for `reason`.
+    async fn receive(messages: Vec<Bytes>, reason: &str) -> (Vec<Entry>, Option<f64>) {
+        let config = Syslog {
+            listen: String::new(),
+            is_udp: false,
+            idle_timeout: Duration::ZERO,
+            labels: [("job".to_owned(), "devices".to_owned())].into(),
+            labels_data: false,
+            keeps_time: true,
+            keeps_message: false,
+            is_old: false,
+            bytes_max: 8192,
+            tls: Tls::default(),
+        };
+        let rules = yaml::read("- {source_labels: [__syslog_message_app_name], target_label: app}").unwrap();
+        let rules = read_rules(Some(&rules), &Remarks::default()).unwrap();
+        let (metrics, (worker, mut entries)) = (Metrics::default(), mpsc::channel(1));
+        let shared = Shared { clock: Arc::new(FixedClock), stamps: Arc::default(), metrics: metrics.clone() };
+        let receiver = Receiver::new(config, rules.into(), Fan::new(shared, vec![worker]));
+        receiver.take(messages.into_iter().map(|message| ([10, 0, 0, 7].into(), message)).collect()).await;
+        let labels = [("effect", "altered"), ("reason", reason)];
+        (entries.recv().await.unwrap(), metrics.value("grapevine_input_losses_total", &labels))
+    }
+
+    #[tokio::test]
+    async fn equal_lines_get_distinct_times_and_impossible_times_become_metadata() {
+        let times =
+            ["2023-11-14T22:13:10Z", "2023-11-14T22:13:11Z", "2023-11-14T22:13:10Z", "2023-11-15T00:13:20Z"];
+        let messages = times.map(|time| Bytes::from(format!("<14>1 {time} h a - - - same")));
+        let (entries, reported) = receive(messages.into(), "impossible_timestamp").await;
+        let offsets: Vec<i64> = entries.iter().map(|entry| entry.timestamp - NOW).collect();
+        assert_eq!(offsets, [-10_000_000_000, -9_000_000_000, -9_999_999_999, 3]);
+        assert_eq!(entries[3].metadata, [("original_timestamp".to_owned(), times[3].to_owned())]);
+        assert_eq!(reported, Some(1.0));
+    }
+
+    #[tokio::test]
+    async fn ids_in_the_app_name_create_a_limited_number_of_streams() {
+        let messages = (1000..2000).map(|id| Bytes::from(format!("<14>1 - h job-{id} - - - x")));
+        let (entries, reported) = receive(messages.collect(), "too_many_names").await;
+        let streams: BTreeSet<_> = entries.iter().map(|entry| entry.labels.clone()).collect();
+        assert_eq!((entries.len(), streams.len(), reported), (1000, APPS_MAX / 5 + 1, Some(900.0)));
+        assert_eq!(entries[999].metadata, [("original_app".to_owned(), "job-1999".to_owned())]);
+    }
+
+    #[tokio::test]
+    async fn bytes_that_are_not_utf8_are_kept_and_reported() {
+        let (entries, reported) =
+            receive(vec![Bytes::from_static(b"<14>K\xFChlung \xC3\xA4")], "invalid_utf8").await;
+        assert_eq!((&entries[0].line[..], reported), ("Kühlung ä".as_bytes(), Some(1.0)));
+    }
 }
