@@ -23,7 +23,11 @@ struct Running(Child);
 impl Running {
     /// Stops it with SIGTERM, so that an agent writes its positions.
     fn stop(mut self) {
-        rustix::process::kill_process(rustix::process::Pid::from_child(&self.0), rustix::process::Signal::TERM).unwrap();
+        rustix::process::kill_process(
+            rustix::process::Pid::from_child(&self.0),
+            rustix::process::Signal::TERM,
+        )
+        .unwrap();
         assert!(self.0.wait().unwrap().success());
     }
 }
@@ -155,8 +159,10 @@ fn containers_are_read_to_their_end_whenever_they_ran() {
     let agent = bench.agent(job.clone());
     until("the agent", || bench.path("positions.yaml").exists().then_some(()));
 
+    // The daemon receives the long line in pieces.
     let long = format!("{}7", "0".repeat(19_999));
-    let script = "echo same; echo same; printf '%020000d\\n' 7; printf 'no end'";
+    let script = "echo same; echo same; for piece in 1 2 3 4 5 6 7 8 9; do printf %02000d 0; sleep 0.1; done
+        printf '%02000d\\n' 7; printf 'no end'";
     run("plain", &[], script);
     run("terminal", &["--tty"], script);
     run("silent", &["--log-driver", "none"], "echo nothing");
@@ -186,17 +192,19 @@ fn api_server(programs: &Path, dir: &Path) -> ([Daemon; 2], String) {
     fs::write(dir.join("account.key"), key.serialize_pem()).unwrap();
     fs::write(dir.join("account.pub"), key.public_key_pem()).unwrap();
     let mut server = Command::new(programs.join("kube-apiserver"));
-    server.current_dir(dir).args([format!("--etcd-servers={store}"), format!("--secure-port={port}")]).args([
-        "--bind-address=127.0.0.1",
-        "--advertise-address=127.0.0.1",
-        "--endpoint-reconciler-type=none",
-        "--cert-dir=certificates",
-        "--token-auth-file=tokens.csv",
-        "--disable-admission-plugins=ServiceAccount",
-        "--service-account-issuer=test",
-        "--service-account-key-file=account.pub",
-        "--service-account-signing-key-file=account.key",
-    ]);
+    server.current_dir(dir).args([format!("--etcd-servers={store}"), format!("--secure-port={port}")]).args(
+        [
+            "--bind-address=127.0.0.1",
+            "--advertise-address=127.0.0.1",
+            "--endpoint-reconciler-type=none",
+            "--cert-dir=certificates",
+            "--token-auth-file=tokens.csv",
+            "--disable-admission-plugins=ServiceAccount",
+            "--service-account-issuer=test",
+            "--service-account-key-file=account.pub",
+            "--service-account-signing-key-file=account.key",
+        ],
+    );
     ([Daemon::start(&mut server, port), etcd], format!("https://127.0.0.1:{port}"))
 }
 
@@ -210,12 +218,22 @@ fn pods_of_this_node_and_namespace_are_watched_with_a_kubeconfig() {
     let (_servers, url) = api_server(&programs, bench.dir.path());
     let curl = |path: &str, body: Option<Value>| {
         let mut curl = Command::new("curl");
-        curl.args(["-fs", "--noproxy", "*", "-H", "Authorization: Bearer secret", "-H", "Content-Type: application/json"]);
+        curl.args([
+            "-fs",
+            "--noproxy",
+            "*",
+            "-H",
+            "Authorization: Bearer secret",
+            "-H",
+            "Content-Type: application/json",
+        ]);
         curl.arg("--cacert").arg(bench.path("certificates/apiserver.crt")).arg(format!("{url}{path}"));
-        let output = curl.args(body.iter().flat_map(|body| ["-d".to_owned(), body.to_string()])).output().unwrap();
+        let output =
+            curl.args(body.iter().flat_map(|body| ["-d".to_owned(), body.to_string()])).output().unwrap();
         output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
     };
-    let create = |path: &str, body: Value| until(path, || curl(&format!("/api/v1/{path}"), Some(body.clone())));
+    let create =
+        |path: &str, body: Value| until(path, || curl(&format!("/api/v1/{path}"), Some(body.clone())));
     let pod = |namespace: &str, name: &str, node: &str| {
         fs::write(bench.path(&format!("{name}.log")), format!("{name}\n")).unwrap();
         let spec = json!({"nodeName": node, "containers": [{"name": "app", "image": "app"}]});
@@ -256,6 +274,7 @@ fn pods_of_this_node_and_namespace_are_watched_with_a_kubeconfig() {
         let parts = [r#"resource="pods""#, r#"scope="namespace""#, r#"verb="LIST""#];
         line.starts_with("apiserver_request_total") && parts.iter().all(|part| line.contains(part))
     };
-    let lists: Vec<&str> = metrics.lines().filter(is_list).filter_map(|line| line.rsplit(' ').next()).collect();
+    let lists: Vec<&str> =
+        metrics.lines().filter(is_list).filter_map(|line| line.rsplit(' ').next()).collect();
     assert_eq!(lists, ["1"], "{}", fs::read_to_string(bench.path("agent.log")).unwrap());
 }

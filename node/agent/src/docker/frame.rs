@@ -8,8 +8,10 @@ use crate::limits::LINE_BYTES_MAX;
 
 /// The size at which Docker cuts a line into pieces, each of which it sends with the line's timestamp.
 const PIECE_BYTES: usize = 16 << 10;
-/// The sizes at which Podman cuts a line of a terminal: those of the terminal's buffer and of its own.
-const PODMAN_PIECE_BYTES: [usize; 3] = [4095, 4096, 8192];
+/// Podman cuts the output of a terminal wherever a read ends. A timestamp this far into a piece is taken to be Podman's,
+/// if it is at most [`PODMAN_PIECE_NANOS`] later; one closer to the start is more likely the program's own.
+const PODMAN_PIECE_BYTES_MIN: usize = 1024;
+const PODMAN_PIECE_NANOS: i64 = 2_000_000_000;
 /// The stream on which the daemon reports its own errors.
 const DAEMON_ERRORS: u8 = 3;
 
@@ -129,11 +131,17 @@ impl Frames {
     fn next_of_terminal(&mut self) -> Option<Bytes> {
         let line_end = memchr::memchr(b'\n', &self.buffer).map(|end| end + 1);
         let line = &self.buffer[..line_end.unwrap_or(self.buffer.len())];
-        let sizes: &[usize] = if self.is_podman { &PODMAN_PIECE_BYTES } else { &[PIECE_BYTES] };
         let piece_end = split_time(line).and_then(|(time, length)| {
-            let next_time = |end: usize| Some(split_time(line.get(end..)?)?.0);
-            let is_end = |end: &usize| next_time(*end).is_some_and(|next| next == time || self.is_podman);
-            sizes.iter().map(|size| length + size).find(is_end)
+            let next_at = |end: usize| split_time(line.get(end..)?).filter(|next| next.1 == length);
+            if !self.is_podman {
+                return Some(length + PIECE_BYTES)
+                    .filter(|end| next_at(*end).is_some_and(|next| next.0 == time));
+            }
+            let from = length + PODMAN_PIECE_BYTES_MIN;
+            // Timestamps begin with the year and a hyphen.
+            let mut starts = memchr::memmem::find_iter(line.get(from..)?, &line[..5]).map(|at| from + at);
+            let is_soon = |next: i64| (0..=PODMAN_PIECE_NANOS).contains(&next.saturating_sub(time));
+            starts.find(|end| next_at(*end).is_some_and(|next| is_soon(next.0)))
         });
         let end = piece_end.or(line_end).or((line.len() >= LINE_BYTES_MAX).then_some(line.len()))?;
         Some(self.buffer.split_to(end).freeze())
