@@ -1,15 +1,18 @@
-//! The index is a cache: deleted or overwritten with noise it is rebuilt from packs, and no answer lacks a line.
+//! A deleted or damaged index is rebuilt from packs, and no result lacks a line. Old days cost no descriptors and no writes.
 
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use tempfile::TempDir;
 
-use crate::harness::Random;
 use crate::harness::client::{Client, forward};
+use crate::harness::cluster::{Site, agreed, grapevine};
 use crate::harness::files::files;
+use crate::harness::http::Request;
 use crate::harness::node::Serve;
-use crate::harness::push::Form;
+use crate::harness::push::{Form, Push};
 use crate::harness::workload::{END, START, Workload};
+use crate::harness::{Random, until};
 
 const WORKLOAD: Workload = Workload { seed: 51 };
 const STREAMS: usize = 3;
@@ -74,4 +77,91 @@ fn an_index_overwritten_with_noise_is_rebuilt_and_every_answer_is_complete() {
 #[test]
 fn an_index_cut_to_nothing_is_rebuilt_and_every_answer_is_complete() {
     rebuilt_after(|index| files(index).iter().for_each(|file| std::fs::write(file, "").unwrap()));
+}
+
+/// Changes the label value `load` to `loae` wherever the index has it. LMDB's structure stays valid.
+fn flip_a_label(index: &Path) {
+    let data = files(index).into_iter().find(|file| file.ends_with("data.mdb")).unwrap();
+    let (bytes, file) =
+        (std::fs::read(&data).unwrap(), std::fs::File::options().write(true).open(data).unwrap());
+    let places: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"load")).collect();
+    assert!(!places.is_empty());
+    places.into_iter().for_each(|at| file.write_all_at(b"e", at as u64 + 3).unwrap());
+}
+
+/// Returns true once a query has all lines. Until then it must have a warning.
+fn is_complete(client: &Client) -> bool {
+    let lines = client.lines(&forward(r#"{service_name="load",stream="0"}"#, START, END));
+    if lines.warnings.is_empty() {
+        WORKLOAD.check(0, &lines.all(), 0, LINES, LINES);
+    }
+    lines.warnings.is_empty()
+}
+
+#[test]
+fn a_flipped_bit_is_found_by_fsck_and_by_a_running_node() {
+    let dir = TempDir::new().unwrap();
+    let (data, index) = (dir.path().to_str().unwrap(), dir.path().join("index"));
+    let node = Serve::on(dir.path()).listing("index").start();
+    push(&node, 0);
+    node.flush();
+    assert!(is_complete(&node));
+    flip_a_label(&index);
+    is_complete(&node);
+    node.send(Request::post("/workers/mend/run", "")).unwrap().expect(200);
+    assert!(is_complete(&node));
+    assert_eq!(node.metric("grapevine_index_damaged_days_total"), 1.0);
+    assert!(node.stop().success());
+
+    flip_a_label(&index.join("2026-01-01"));
+    let found = grapevine(&["fsck", "--data-dir", data]);
+    let said = String::from_utf8_lossy(&found.stdout) + String::from_utf8_lossy(&found.stderr);
+    assert!(found.status.code() == Some(5) && said.contains("its index was damaged"), "{said}");
+    assert!(is_complete(&Serve::on(dir.path()).start()));
+}
+
+#[test]
+fn a_flipped_bit_in_the_index_of_every_node_of_a_cluster_is_repaired() {
+    let site = Site::new();
+    let nodes = site.three();
+    push(&nodes[0], 0);
+    nodes.iter().for_each(|node| node.flush());
+    for (number, node) in (1..).zip(&nodes) {
+        let index = site.data_dir(number).join("index/2026-01-01/data.mdb");
+        let has_streams = || std::fs::read(&index).ok()?.windows(4).any(|text| text == b"load").then_some(());
+        until("the packs in every index", has_streams);
+        node.flush();
+    }
+    nodes.into_iter().for_each(|node| node.kill());
+    (1..=3).for_each(|number| flip_a_label(&site.data_dir(number).join("index")));
+    let nodes = [1, 2, 3].map(|number| site.serve(number).listing("index").start());
+    agreed(&nodes);
+    for node in &nodes {
+        until("a complete result", || is_complete(node).then_some(()));
+        until("the metric", || (node.metric("grapevine_index_damaged_days_total") == 1.0).then_some(()));
+    }
+}
+
+#[test]
+fn many_days_take_few_descriptors_and_idle_workers_do_not_write_to_them() {
+    const DAYS: i64 = 120;
+    const DAY: i64 = 86_400_000_000_000;
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).set("limits.max_query_length", "0s").start();
+    let lines = (0..DAYS).rev().map(|day| (START - day * DAY, "served".to_owned())).collect();
+    node.push(Form::Protobuf, &[Push::new([("app", "shop")], lines)]);
+    node.flush();
+    assert_eq!(node.lines(&forward(r#"{app="shop"}"#, START - DAYS * DAY, END)).all().len(), DAYS as usize);
+    let descriptors = std::fs::read_dir(format!("/proc/{}/fd", node.pid())).unwrap().count();
+    assert!(descriptors <= 200, "{descriptors} descriptors");
+
+    let modified = || -> Vec<_> {
+        let files = files(&dir.path().join("index"));
+        files.iter().map(|file| file.metadata().unwrap().modified().unwrap()).collect()
+    };
+    let before = modified();
+    for worker in ["mend", "retention", "merge", "slice", "reconcile", "missing"] {
+        node.send(Request::post(&format!("/workers/{worker}/run"), "")).unwrap().expect(200);
+    }
+    assert!(modified() == before);
 }

@@ -271,8 +271,13 @@ impl Node {
 /// The index, and the spool, of which the index knows all.
 async fn open_index_and_spool(env: &Env) -> anyhow::Result<(Arc<Index>, Spool)> {
     let [index_dir, spool_dir] = ["index", "spool"].map(|name| env.data_dir.join(name));
+    // The simulator treats every file that a node writes as part of its disk.
+    let has_memory_files = !env.exec.is_inline();
     let open = move || {
-        let index = Arc::new(Index::open(&index_dir, IndexOptions::default())?);
+        let index = Index::open(&index_dir, IndexOptions::default())?.with_locks_in_memory(has_memory_files);
+        let index = Arc::new(
+            index.with_checksums_skipped(crate::planted::is(crate::planted::Bug::SkipsIndexChecksum)),
+        );
         let spool = Spool::open(&spool_dir)?;
         rebuild::settle_spool(&index, &spool)?;
         Ok((index, spool))

@@ -36,6 +36,8 @@ struct Finding {
 
 const RUN_FIX: &str = "`grapevine fsck --fix` mends it, as does starting the node";
 const REBUILD: &str = "`grapevine index rebuild` mends it, as does starting the node";
+const NO_TOMBSTONES: &str =
+    "deleted lines reappear if their old packs are still stored; check that day after the rebuild";
 const NO_PACK: &str = "no query needs it; a node deletes what bears a pack's name once it has seen it for a week, the rest is yours";
 const REPLACED: &str = "no query needs it; it is safe to delete";
 const KEPT: &str = "keep it: starting the node makes of such packs what that one held";
@@ -51,12 +53,22 @@ pub async fn run(args: FsckArgs) -> Result<Exit> {
     let stopped = open(&args.config).await?;
     let (mut packs, mut wrong, mut of_others, mut needless) = (0, 0, 0, 0);
     for day in stopped.keeper.stored_days().await? {
+        // Opening a day verifies its checksum, and replaces a damaged index with an empty one.
+        stopped.index.day(day)?;
+        let damage = stopped.index.take_set_aside().pop().map(|aside| aside.reason);
         // A member takes in what is its own of a pack, which only the others can tell it.
         if args.fix && !stopped.is_member {
             let found = stopped.keeper.reconcile_day(day).await?;
             found.added.iter().for_each(|key| tell(format_args!("{day}: mended: `{key}` is indexed now")));
         }
-        let checked = check_day(&stopped, day, args.deep).await?;
+        let mut checked = check_day(&stopped, day, args.deep).await?;
+        if let Some(reason) = damage {
+            tell(format_args!("{day}: its index was damaged and has been set aside: {reason}"));
+        }
+        if stopped.index.days_without_tombstones().contains(&day) {
+            let what = "the copy of its tombstones is missing or damaged too".to_owned();
+            checked.findings.push(Finding { what, mends: NO_TOMBSTONES });
+        }
         (packs, wrong) = (packs + checked.packs, wrong + checked.findings.len());
         (of_others, needless) = (of_others + checked.of_others, needless + checked.needless.len());
         for Finding { what, mends } in checked.findings.into_iter().chain(checked.needless) {

@@ -57,7 +57,9 @@ async fn rebuild(args: RebuildArgs) -> Result<Exit> {
     };
     let mut exit = Exit::Done;
     for day in days {
-        let found = stopped.keeper.rebuild_day(day).await?;
+        // The tombstones stay, so that packs that were deleted or replaced are not indexed again.
+        stopped.index.clear_day(day)?;
+        let found = stopped.keeper.reconcile_day(day).await?;
         tell(format_args!("{day}: {} packs", found.added.len()));
         for (key, why) in found.unreadable {
             tell(format_args!("  `{key}` is left out: {why}"));

@@ -20,7 +20,7 @@ use grapevine_storage::stream::StreamId;
 use super::doubled;
 use super::judge::Judged;
 use super::rebuild::is_of_the_pack;
-use super::storage::Storage;
+use super::storage::{Storage, fingerprint};
 use crate::disk::{DiskGate, Watermark};
 use crate::exec::{Lane, lock};
 use crate::ingester::quiet;
@@ -196,6 +196,21 @@ impl Merger {
 
     async fn batches(&self, day: Day) -> anyhow::Result<Vec<Batch>> {
         let Some(index) = self.storage.open(day).await? else { return Ok(Vec::new()) };
+        let (cache, is_over) = (&self.storage.caches.compacted, is_over(day, self.storage.env.clock.now()));
+        let inputs =
+            |owners| fingerprint((owners, is_over, self.judged.fingerprint(day), &*lock(&self.unmergeable)));
+        let (version, inputs) = (cache.version(&index), self.storage.ownership.version().map(inputs));
+        if inputs.is_some() && cache.get(version) == inputs {
+            return Ok(Vec::new());
+        }
+        let batches = self.plan_day(index, day).await?;
+        if let Some(inputs) = inputs.filter(|_| batches.is_empty()) {
+            cache.put(version, inputs);
+        }
+        Ok(batches)
+    }
+
+    async fn plan_day(&self, index: Arc<DayIndex>, day: Day) -> anyhow::Result<Vec<Batch>> {
         let sees_all = self.storage.ownership.sees_all();
         let of_day = index.clone();
         let mut packs = self.storage.env.exec.run(Lane::Disk, move || candidates(&of_day, sees_all)).await?;

@@ -99,8 +99,7 @@ pub fn sizes(index: &Index) -> Result<Vec<(Day, u64)>, IndexError> {
     let mut sizes = Vec::new();
     for day in index.days()? {
         let Some(open) = index.day(day)? else { continue };
-        let packs = open.read(|snapshot| snapshot.packs())?;
-        sizes.push((day, packs.iter().map(|(_, record)| record.bytes).sum()));
+        sizes.push((day, open.overview()?.pack_bytes));
     }
     Ok(sizes)
 }

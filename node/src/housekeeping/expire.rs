@@ -8,7 +8,7 @@ use grapevine_storage::index::{Among, Day, DayIndex, IndexError, PackId, StreamR
 use grapevine_storage::stream::StreamId;
 
 use super::judge::Judged;
-use super::storage::Storage;
+use super::storage::{Storage, fingerprint};
 use crate::config::latest::{Latest, TooOften};
 use crate::config::units::Period;
 use crate::exec::Lane;
@@ -34,6 +34,7 @@ impl Expiry {
     pub(super) fn reload(&self, retention: &Retention, delete_after: Period) -> Result<(), TooOften> {
         self.retention.replace(retention)?;
         self.judged.forget();
+        self.storage.caches.expired.clear();
         self.delete_after.replace(delete_after)
     }
 
@@ -56,6 +57,7 @@ impl Expiry {
     async fn expire_day(&self, day: Day) -> anyhow::Result<()> {
         let now = self.storage.env.clock.now();
         let Some(index) = self.storage.open(day).await? else { return Ok(()) };
+        let version = self.storage.caches.expired.version(&index);
         let tenants = {
             let index = index.clone();
             self.storage.env.exec.run(Lane::Disk, move || tenants(&index)).await?
@@ -67,6 +69,26 @@ impl Expiry {
             // A tenant that the index does not know yet may keep its entries longer.
             return self.drop_day(day, |tenant| self.retention.is_day_expired(tenant, day, now)).await;
         }
+        let passed: Vec<_> =
+            tenants.iter().map(|tenant| self.retention.periods_passed(tenant, day, now)).collect();
+        let inputs = |owners| fingerprint((owners, passed, self.judged.fingerprint(day)));
+        let inputs = self.storage.ownership.version().map(inputs);
+        if inputs.is_some() && self.storage.caches.expired.get(version) == inputs {
+            return Ok(());
+        }
+        self.expire_streams(index, tenants, now).await?;
+        inputs.into_iter().for_each(|inputs| self.storage.caches.expired.put(version, inputs));
+        Ok(())
+    }
+
+    /// Hides the expired streams of a day, and gives up the packs that have no other stream.
+    async fn expire_streams(
+        &self,
+        index: Arc<DayIndex>,
+        tenants: BTreeSet<String>,
+        now: i64,
+    ) -> anyhow::Result<()> {
+        let day = index.day();
         for tenant in tenants.into_iter().filter(|tenant| self.retention.is_limited(tenant)) {
             let expired = self.expired_streams(index.clone(), tenant.clone(), now).await?;
             if !expired.is_empty() {
@@ -162,8 +184,7 @@ impl Expiry {
 }
 
 fn tenants(day: &DayIndex) -> Result<BTreeSet<String>, IndexError> {
-    let packs = day.read(|snapshot| snapshot.packs())?;
-    Ok(packs.into_iter().map(|(_, record)| record.tenant).collect())
+    Ok(day.overview()?.tenants.iter().map(|tenant| tenant.to_string()).collect())
 }
 
 /// Removes the packs all of whose streams are hidden.

@@ -20,7 +20,7 @@ const READS_MAX: usize = 8;
 const PACKS_A_ROUND: usize = 256;
 
 /// What was found out about a pack.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Verdict {
     /// How many of the tenant's periods had passed the pack's day.
     passed: usize,
@@ -36,6 +36,13 @@ impl Judged {
     /// Compressed bytes of a pack's text that have not expired; the most there can be where that is not known.
     pub(super) fn live_bytes(&self, day: Day, id: PackId) -> u64 {
         lock(&self.0).get(&(day, id)).map_or(u64::MAX, |verdict| verdict.live_bytes)
+    }
+
+    /// A hash of the verdicts about a day's packs.
+    pub(super) fn fingerprint(&self, day: Day) -> u64 {
+        let verdicts = lock(&self.0);
+        let of_day: Vec<_> = verdicts.range((day, PackId(0))..=(day, PackId(u128::MAX))).collect();
+        super::storage::fingerprint(of_day)
     }
 
     /// Judges all anew: what expires when has changed.

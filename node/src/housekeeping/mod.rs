@@ -89,7 +89,8 @@ use crate::workers::worker::{Rhythm, Worker};
 
 /// How often the disk is looked at: a fast writer fills some 100 MB in this time.
 const DISK_INTERVAL: Duration = Duration::from_secs(5);
-/// How often days that lost their index are looked for, beyond those noticed by a query: one file read a day.
+/// How often days that lost their index are looked for, beyond those noticed by a query: one `stat` a day.
+/// It is also the tick by which the index closes idle days.
 const MEND_INTERVAL: Duration = Duration::from_secs(10);
 /// How often retention, merges and deletions have their turn, and days that lack packs are looked through again.
 const TIDY_INTERVAL: Duration = Duration::from_secs(60);
@@ -189,6 +190,8 @@ impl Housekeeper {
             partial: Default::default(),
             foreign: Default::default(),
             mending: background.mend.clone(),
+            reported: Default::default(),
+            metrics: metrics.clone(),
             reconciling: background.reconcile.clone(),
         });
         let restorer = Restorer {

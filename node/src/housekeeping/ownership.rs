@@ -33,6 +33,12 @@ pub trait Ownership: Send + Sync + fmt::Debug {
     /// The tokens of the streams that the index is to hold; none if it is to hold all.
     fn reach(&self) -> Option<Arcs>;
 
+    /// A number that changes whenever [`Self::tends`] or [`Self::packs`] may change. With `None`, workers look at every day
+    /// in every round.
+    fn version(&self) -> Option<u64> {
+        None
+    }
+
     /// A pack took the place of others.
     fn on_replaced(&self, day: Day, by: PackId);
 
@@ -74,6 +80,10 @@ impl Ownership for Everything {
 
     fn reach(&self) -> Option<Arcs> {
         None
+    }
+
+    fn version(&self) -> Option<u64> {
+        Some(0)
     }
 
     fn on_replaced(&self, _: Day, _: PackId) {}

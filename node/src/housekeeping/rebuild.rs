@@ -6,6 +6,10 @@
 //!
 //! So an object that no index knows is taken in, not deleted: it may be all that is left of someone's lines. What the
 //! index knows and the store has no more, and what is no pack, is the business of `missing`.
+//!
+//! A damaged index keeps its tombstones, so a rebuild indexes neither packs with deleted lines nor compacted ones.
+
+mod tombstones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -13,23 +17,29 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures_util::future::join_all;
-use grapevine_storage::index::{Day, DayIndex, Index, IndexError, NewPack, PackState, holds};
+use grapevine_storage::index::{Day, DayIndex, Index, IndexError, NewPack, PackId, PackState, holds};
 use grapevine_storage::pack::{PackError, PackSummary};
 use grapevine_storage::stream::StreamId;
 
+use self::tombstones::Tombstones;
 use super::foreign::Foreign;
-use super::storage::Storage;
+use super::storage::{Storage, fingerprint};
 use super::tails::tail_bytes;
 use crate::exec::{Lane, lock};
 use crate::ingester::pack_name::PackName;
 use crate::ingester::spool::Spool;
 use crate::limits::retention::Retention;
+use crate::metrics::Metrics;
+use crate::problems::Problem;
 use crate::workers::worker::Worker;
 
 /// Packs whose tails are read at a time.
 const READS_MAX: usize = 8;
 /// How long a start may be held up by an index that must be rebuilt.
 const PREPARE_MAX: Duration = Duration::from_secs(60);
+/// The kind of problem for what a rebuild could not recover.
+const INDEX_STATE_LOST: &str = "index_state_lost";
+
 /// What reconciling a day found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
@@ -44,7 +54,7 @@ pub struct Found {
 }
 
 /// A pack that is stored.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 struct Stored {
     key: String,
     /// Its size; none for one in the spool.
@@ -52,6 +62,7 @@ struct Stored {
 }
 
 /// What is stored of a day, beside what its index knows.
+#[derive(Default)]
 struct Compared {
     /// What the index does not know.
     unknown: Vec<Stored>,
@@ -74,32 +85,76 @@ pub(super) struct Rebuilder {
     pub(super) mending: Arc<Worker>,
     /// Whose rate reading packs keeps to.
     pub(super) reconciling: Arc<Worker>,
+    /// Days with an open problem of the kind [`INDEX_STATE_LOST`].
+    pub(super) reported: Mutex<BTreeSet<Day>>,
+    pub(super) metrics: Arc<Metrics>,
 }
 
 impl Rebuilder {
-    /// Rebuilds the days whose index was found corrupt or is incomplete.
+    /// Rebuilds the days whose index was found corrupt or is incomplete, and closes idle days.
     pub(super) async fn mend(&self) -> anyhow::Result<()> {
+        let index = self.storage.index.clone();
+        let look = move || {
+            index.tick();
+            let days = index.days()?;
+            let is_incomplete = |day| index.day(day)?.map_or(Ok(false), |day| day.is_incomplete());
+            let states: Vec<_> = days.iter().map(|day| is_incomplete(*day)).collect();
+            Ok::<_, IndexError>((days, states))
+        };
+        let (days, states) = self.storage.env.exec.run(Lane::Disk, look).await?;
+        self.storage.caches.retain(&days);
+        self.report_damage(&days);
         // Until it is known what is this member's, nothing is: its answers say what they may lack.
         if !self.storage.ownership.is_settled() {
             return Ok(());
         }
+        // One day that cannot be opened does not hold up the others.
+        let mut outcome = Ok(());
+        for (day, is_incomplete) in days.into_iter().zip(states) {
+            match is_incomplete {
+                // What cannot be read now is tried again when all is reconciled.
+                Ok(true) if !lock(&self.partial).contains(&day) => {
+                    let found = self.reconcile_day(day).await?;
+                    let (packs, unreadable) = (found.added.len(), found.unreadable.len());
+                    tracing::info!(%day, packs, unreadable, "the index of a day has been rebuilt");
+                    self.mending.progress(1, 1);
+                }
+                Ok(_) => {}
+                Err(error) => outcome = outcome.and(Err(error)),
+            }
+        }
+        Ok(outcome?)
+    }
+
+    /// Counts the days that were set aside, and reports those whose tombstones are lost. `days` are all days, sorted.
+    fn report_damage(&self, days: &[Day]) {
         for aside in self.storage.index.take_set_aside() {
             tracing::warn!(day = %aside.day, reason = aside.reason, "the index of a day is rebuilt from its packs");
+            self.metrics.index_days_damaged.inc();
+            lock(&self.partial).remove(&aside.day);
         }
-        for day in self.storage.days().await? {
-            // What cannot be read now is tried again when all is reconciled.
-            if lock(&self.partial).contains(&day) {
-                continue;
-            }
-            let Some(index) = self.storage.open(day).await? else { continue };
-            if self.storage.env.exec.run(Lane::Disk, move || index.is_incomplete()).await? {
-                let found = self.reconcile_day(day).await?;
-                let (packs, unreadable) = (found.added.len(), found.unreadable.len());
-                tracing::info!(%day, packs, unreadable, "the index of a day has been rebuilt");
-                self.mending.progress(1, 1);
-            }
+        for day in self.storage.index.days_without_tombstones() {
+            let what = "its tombstones were unreadable too, so deleted lines reappear if their old packs are still stored";
+            self.report(day, what);
         }
-        Ok(())
+        lock(&self.reported).retain(|day| {
+            let exists = days.binary_search(day).is_ok();
+            if !exists {
+                self.metrics.problems.clear(INDEX_STATE_LOST, &day.to_string());
+            }
+            exists
+        });
+    }
+
+    fn report(&self, day: Day, what: &str) {
+        if lock(&self.reported).insert(day) {
+            tracing::warn!(%day, "the index of a day cannot be rebuilt in full: {what}");
+            let description = format!(
+                "the index of {day} was rebuilt, but {what}; check that day, then restart the node to clear this problem"
+            );
+            let problem = Problem { description, fix: "systemctl restart grapevine".to_owned() };
+            self.metrics.problems.report(INDEX_STATE_LOST, &day.to_string(), problem);
+        }
     }
 
     /// As [`super::Housekeeper::prepare`].
@@ -181,7 +236,8 @@ impl Rebuilder {
 
     /// Adds every pack of a day that is stored and that the index does not know; what was added stays if it fails.
     pub(super) async fn reconcile_day(&self, day: Day) -> anyhow::Result<Found> {
-        let Compared { unknown, missing, replaced } = self.compared(day).await?;
+        let index = self.storage.open(day).await?;
+        let Compared { unknown, missing, replaced } = self.compared_if_changed(day, index.as_deref()).await?;
         let mut found = Found { missing, replaced, ..Found::default() };
         let mut unknown = unknown.into_iter();
         loop {
@@ -221,21 +277,42 @@ impl Rebuilder {
         found.unreadable.sort_unstable();
         // Otherwise answers go on to say that lines may be missing.
         match found.unreadable.is_empty() {
-            true => self.set_complete(day).await?,
+            true => self.set_complete(index).await?,
             false => drop(lock(&self.partial).insert(day)),
         }
         Ok(found)
     }
 
-    async fn set_complete(&self, day: Day) -> anyhow::Result<()> {
-        let Some(index) = self.storage.open(day).await? else { return Ok(()) };
+    /// `index` is the day as it was before the store was listed. If it has been replaced since, the new one stays incomplete.
+    async fn set_complete(&self, index: Option<Arc<DayIndex>>) -> anyhow::Result<()> {
+        let Some(index) = index else { return Ok(()) };
         let set = move || if index.is_incomplete()? { index.set_incomplete(false) } else { Ok(()) };
-        Ok(self.storage.env.exec.run(Lane::Disk, set).await?)
+        match self.storage.env.exec.run(Lane::Disk, set).await {
+            Err(IndexError::Closed) => Ok(()),
+            set => Ok(set?),
+        }
     }
 
-    /// Sets what is stored of a day beside what its index knows.
-    async fn compared(&self, day: Day) -> anyhow::Result<Compared> {
-        let shipped_before = self.shipped(day).await?;
+    /// As [`Self::compared`], but does not open a day that matched the store last time if neither has changed.
+    async fn compared_if_changed(&self, day: Day, index: Option<&DayIndex>) -> anyhow::Result<Compared> {
+        let cache = &self.storage.caches.reconciled;
+        let (version, reach) = (index.map(|index| cache.version(index)), self.storage.ownership.reach());
+        if let Some(listing) = version.and_then(|version| cache.get(version))
+            && listing == fingerprint((fingerprint(self.stored(day).await?), &reach))
+        {
+            return Ok(Compared::default());
+        }
+        let (compared, listing) = self.compared(day).await?;
+        let matches =
+            compared.unknown.is_empty() && compared.missing.is_empty() && compared.replaced.is_empty();
+        if let Some(version) = version.filter(|_| matches) {
+            cache.put(version, fingerprint((listing, &reach)));
+        }
+        Ok(compared)
+    }
+
+    /// The packs of a day in the spool and in the chunk store.
+    async fn stored(&self, day: Day) -> anyhow::Result<Vec<Stored>> {
         let of_day = |key: &str| PackName::parse(key).is_some_and(|name| name.day == day);
         let spooled = self.spooled().await?.into_iter().filter(|key| of_day(key));
         let mut stored: Vec<Stored> = spooled.map(|key| Stored { key, bytes: None }).collect();
@@ -244,13 +321,27 @@ impl Rebuilder {
             let packs = listed.into_iter().filter(|object| of_day(&object.key));
             stored.extend(packs.map(|object| Stored { key: object.key, bytes: Some(object.bytes) }));
         }
+        Ok(stored)
+    }
+
+    /// Sets what is stored of a day beside what its index knows. Also returns the fingerprint of what is stored.
+    async fn compared(&self, day: Day) -> anyhow::Result<(Compared, u64)> {
+        let shipped_before = self.shipped(day).await?;
+        let mut stored = self.stored(day).await?;
+        let listing = fingerprint(&stored);
         let index = self.storage.index.clone();
         let look = move || {
             let is_whole =
                 index.day(day)?.map_or(Ok(false), |day| day.is_incomplete().map(|lacks| !lacks))?;
             Ok::<_, IndexError>((known(&index, day)?, is_whole))
         };
-        let (known, is_whole) = self.storage.env.exec.run(Lane::Disk, look).await?;
+        let (mut known, is_whole) = self.storage.env.exec.run(Lane::Disk, look).await?;
+        if !is_whole {
+            for key in self.last_copies(day, &stored).await? {
+                known.keys.remove(&key);
+                PackName::parse(&key).and_then(|name| known.gone.remove(&name.content_hash));
+            }
+        }
         let there = stored.iter().filter(|stored| stored.bytes.is_some());
         let there: BTreeSet<&str> = there.map(|stored| stored.key.as_str()).collect();
         // Those known before the store was listed and still: what was shipped or given up meanwhile is in order.
@@ -264,7 +355,37 @@ impl Rebuilder {
         let (reach, foreign) = (self.storage.ownership.reach(), lock(&self.foreign));
         let is_foreign = |name: PackName<'_>| foreign.is_known(&reach, name.content_hash);
         stored.retain(|stored| !PackName::parse(&stored.key).is_some_and(is_foreign));
-        Ok(Compared { unknown: stored, missing, replaced })
+        Ok((Compared { unknown: stored, missing, replaced }, listing))
+    }
+
+    /// The keys of stored packs that a rebuild must index in spite of their tombstones: the pack that replaced them is
+    /// missing, and they hold no deleted lines.
+    async fn last_copies(&self, day: Day, stored: &[Stored]) -> anyhow::Result<Vec<String>> {
+        let Some(index) = self.storage.open(day).await? else { return Ok(Vec::new()) };
+        let keys: Vec<String> = stored.iter().map(|stored| stored.key.clone()).collect();
+        let look = move || {
+            let id = |key: &String| PackName::parse(key).map(|name| PackId(name.content_hash));
+            let mut present: BTreeSet<PackId> = keys.iter().filter_map(id).collect();
+            present.extend(index.read(|snapshot| snapshot.packs())?.into_iter().map(|(id, _)| id));
+            present.extend(index.lost()?.into_iter().map(|(id, _)| id));
+            let tombstones = Tombstones::new(index.gone()?, &present);
+            let mut last = Vec::new();
+            for key in &keys {
+                if let Some(name) = PackName::parse(key)
+                    && tombstones.is_last_copy(PackId(name.content_hash))
+                    && !index.was_erased(name.tenant)?
+                {
+                    last.push(key.clone());
+                }
+            }
+            Ok::<_, IndexError>((last, tombstones.missing_successors()))
+        };
+        let (last, missing) = self.storage.env.exec.run(Lane::Disk, look).await?;
+        // A node of a cluster need not store a successor, and learns of lost ones from the others.
+        if missing > 0 && self.storage.ownership.sees_all() {
+            self.report(day, &format!("{missing} compacted packs are missing from the chunk store"));
+        }
+        Ok(last)
     }
 
     /// The keys of the packs of a day that are in the chunk store, by the index, and of which something is to be found

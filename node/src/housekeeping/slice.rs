@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use grapevine_storage::index::{Index, IndexError, PackId, PackRecord, PackState, Sidecar};
+use grapevine_storage::index::{IndexError, PackId, PackRecord, PackState, Sidecar};
 use grapevine_storage::pack::PackSummary;
 
 use super::compact::is_passing;
@@ -84,9 +84,9 @@ impl Slicer {
 
     /// One round over all days. Nothing is sliced while all filters together have fewer than `least` bytes.
     pub(super) async fn slice(&self, disk: &Disk, least: u64) -> anyhow::Result<()> {
-        let (env, index, disk) = (self.storage.env.clone(), self.storage.index.clone(), disk.clone());
+        let (env, storage, disk) = (self.storage.env.clone(), self.storage.clone(), disk.clone());
         let plan =
-            move || make_room(candidates(&index)?, &disk, Usage::of(&env.exec, &env.data_dir, 0)?, least);
+            move || make_room(candidates(&storage)?, &disk, Usage::of(&env.exec, &env.data_dir, 0)?, least);
         let mut wanted = self.storage.env.exec.run(Lane::Disk, plan).await?;
         wanted.retain(|wanted| !lock(&self.unreadable).contains(&wanted.pack));
         let (total, mut known) = (wanted.len() as u64, None);
@@ -121,18 +121,26 @@ impl Slicer {
 }
 
 /// The newest first. Deletes what was kept for packs that are no more.
-fn candidates(index: &Index) -> anyhow::Result<Vec<Candidate>> {
-    let mut all = Vec::new();
+fn candidates(storage: &Storage) -> anyhow::Result<Vec<Candidate>> {
+    let (index, cache, mut all) = (&storage.index, &storage.caches.large_packs, Vec::new());
     for day in index.days()? {
         let Some(day) = index.day(day)? else { continue };
-        let packs = match day.read(|snapshot| snapshot.packs()) {
+        let version = cache.version(&day);
+        let read = || {
+            let packs = day.read(|snapshot| snapshot.packs())?;
+            let large = packs.iter().filter(|(_, record)| is_worth(Sidecar::Names, record));
+            let large = Arc::new(large.cloned().collect::<Vec<_>>());
+            cache.put(version, large.clone());
+            Ok::<_, IndexError>(large)
+        };
+        let packs = match cache.get(version).map_or_else(read, Ok) {
             // It is being dropped or mended.
             Err(IndexError::Closed | IndexError::Corrupt { .. }) => continue,
             packs => packs?,
         };
         for kind in Sidecar::ALL {
             let mut kept = day.sidecars().list(kind);
-            for (pack, record) in &packs {
+            for (pack, record) in packs.iter() {
                 if record.state == PackState::Shipped && is_worth(kind, record) {
                     let wanted = Wanted { kind, pack: *pack, record: record.clone(), day: day.clone() };
                     all.push(Candidate { wanted, kept: kept.remove(pack) });

@@ -1,5 +1,7 @@
 //! A node's packs: the index that knows them, the spool and the chunk store where they lie, and whose they are.
 
+mod unchanged;
+
 use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -7,8 +9,10 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use grapevine_storage::chunk_store::ChunkStore;
-use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackRecord};
+use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId, PackRecord};
 
+use self::unchanged::DayCache;
+pub(crate) use self::unchanged::fingerprint;
 use super::ownership::Ownership;
 use super::tails::Tails;
 use crate::env::Env;
@@ -28,6 +32,28 @@ pub struct Storage {
     pub(super) ownership: Arc<dyn Ownership>,
     /// Held by whoever changes a day.
     pub(super) turn: tokio::sync::Mutex<()>,
+    pub(super) caches: DayCaches,
+}
+
+/// What the workers remember about days that have not changed.
+#[derive(Debug, Default)]
+pub(super) struct DayCaches {
+    /// The fingerprint of the inputs with which retention was last applied.
+    pub(super) expired: DayCache<u64>,
+    /// The fingerprint of the inputs with which there was nothing to compact.
+    pub(super) compacted: DayCache<u64>,
+    /// The fingerprint of the stored packs when the index last matched them.
+    pub(super) reconciled: DayCache<u64>,
+    /// The packs that are large enough for a sidecar.
+    pub(super) large_packs: DayCache<Arc<Vec<(PackId, PackRecord)>>>,
+}
+
+impl DayCaches {
+    /// Frees what is remembered of all days but these, which are sorted.
+    pub(super) fn retain(&self, days: &[Day]) {
+        [&self.expired, &self.compacted, &self.reconciled].iter().for_each(|cache| cache.retain(days));
+        self.large_packs.retain(days);
+    }
 }
 
 impl Storage {
@@ -39,7 +65,15 @@ impl Storage {
         spool: Spool,
         ownership: Arc<dyn Ownership>,
     ) -> Self {
-        Storage { env, index, store, spool, ownership, turn: tokio::sync::Mutex::default() }
+        Storage {
+            env,
+            index,
+            store,
+            spool,
+            ownership,
+            turn: tokio::sync::Mutex::default(),
+            caches: DayCaches::default(),
+        }
     }
 
     /// Waits for its turn to change days.

@@ -43,6 +43,9 @@ impl Covered {
         let covered = Covered::default();
         for day in index.days()? {
             let Some(open) = index.day(day)? else { continue };
+            if !open.overview()?.has_covers {
+                continue;
+            }
             for known in open.read(|snapshot| snapshot.covers(None))? {
                 let key = HeadKey { tenant: known.tenant.into(), day, id: known.cover.stream };
                 covered.add(&key, &known.cover.pushes, known.at);

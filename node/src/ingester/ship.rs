@@ -164,6 +164,9 @@ pub fn spooled(index: &Index) -> Result<Vec<Waiting>, IndexError> {
     let mut found = Vec::new();
     for day in index.days()? {
         let Some(open) = index.day(day)? else { continue };
+        if open.overview()?.spooled_packs == 0 {
+            continue;
+        }
         let packs = open.read(|snapshot| snapshot.packs())?;
         let waits = |(_, record): &(PackId, PackRecord)| record.state == PackState::Spooled;
         found.extend(packs.into_iter().filter(waits).map(|(id, record)| (day, id, record)));

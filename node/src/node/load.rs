@@ -75,11 +75,10 @@ fn packs(index: &Index) -> Result<Load, IndexError> {
     let mut load = Load::default();
     for day in index.days()? {
         let Some(open) = index.day(day)? else { continue };
-        for (_, record) in open.read(|snapshot| snapshot.packs())? {
-            load.packs += 1;
-            load.pack_lines += record.entries;
-            load.pack_bytes += record.bytes;
-        }
+        let overview = open.overview()?;
+        load.packs += overview.packs;
+        load.pack_lines += overview.entries;
+        load.pack_bytes += overview.pack_bytes;
     }
     Ok(load)
 }

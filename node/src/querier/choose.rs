@@ -167,7 +167,7 @@ impl Chooser {
     fn streams_a_day(&self, span: Span) -> usize {
         let mut days = self.index.days().unwrap_or_default();
         days.retain(|day| (Day::of(span.first)..=Day::of(span.last)).contains(day));
-        let count = |day: &Day| self.index.day(*day).ok()??.read(|day| day.stream_count()).ok();
+        let count = |day: &Day| self.index.day(*day).ok()??.overview().ok().map(|day| day.streams);
         let most = days.iter().filter_map(count).max().unwrap_or(0) as usize;
         most * days.len().div_ceil(BATCH_DAYS) + self.ingester.heads().len()
     }

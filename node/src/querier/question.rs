@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use grapevine_gossip::rpc::Method;
-use grapevine_storage::index::TimeRange;
+use grapevine_storage::index::{Day, IndexError, TimeRange};
 use tokio::time::Instant;
 
 use super::Querier;
@@ -118,11 +118,19 @@ impl Querier {
         piece: &Piece,
         notes: &mut Notes,
     ) -> Result<Q::Found, QueryError> {
+        let began = self.index.moment();
         let found = question.read(self, piece, notes).await?;
         // Afterwards: what was found corrupt is incomplete now.
         let (index, range) = (self.index.clone(), question.range());
         let (asker, share) = (piece.asker.clone(), piece.share.clone());
-        let look = move || lacks(&index, &asker.tenants, range, &share);
+        let look = move || {
+            let mut missing = lacks(&index, &asker.tenants, range, &share)?;
+            let days = Day::of(range.first)..=Day::of(range.last);
+            missing.extend(index.completed_since(began).iter().filter(|day| days.contains(day)).map(|day| {
+                format!("the index of {day} was rebuilt during this query: lines of that day may be missing")
+            }));
+            Ok::<_, IndexError>(missing)
+        };
         let missing = self.env.exec.run(Lane::Disk, look).await?;
         missing.into_iter().for_each(|text| notes.warnings.add(text));
         Ok(found)

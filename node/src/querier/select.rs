@@ -154,8 +154,8 @@ impl Search<'_> {
         for day in index.days()?.into_iter().filter(|day| days.contains(day)) {
             let of_day = |day: &Snapshot<'_>| self.of_day(day, &mut selection, shortcut);
             match index.day(day).and_then(|open| open.map_or(Ok(()), |open| open.read(of_day))) {
-                // Its packs are whole: the answer lacks this day until housekeeping has indexed them anew.
-                Err(error @ IndexError::Corrupt { .. }) => drop(index.set_aside(day, error.to_string())?),
+                // Asking for the day again sets it aside. Results lack it, with a warning, until it is rebuilt.
+                Err(IndexError::Corrupt { .. }) => drop(index.day(day)?),
                 Err(IndexError::TooMany { .. }) => return Err(QueryError::TooManyStreams),
                 read => read?,
             }

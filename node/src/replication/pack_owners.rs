@@ -12,6 +12,7 @@ use super::pending::Pending;
 use super::placement::Placement;
 use super::placements::Placements;
 use crate::housekeeping::ownership::Ownership;
+use crate::housekeeping::storage::fingerprint;
 use crate::ingester::pack_name::PackName;
 
 /// A member among others.
@@ -70,6 +71,13 @@ impl Ownership for PackOwners {
 
     fn reach(&self) -> Option<Arcs> {
         Some(self.placement.now().kept().arcs())
+    }
+
+    fn version(&self) -> Option<u64> {
+        let placement = self.placement.now();
+        let members = placement.ring().members().iter();
+        let states = members.map(|member| (placement.is_live(&member.id), placement.is_active(&member.id)));
+        Some(fingerprint((self.is_settled(), placement.hash().0, states.collect::<Vec<_>>())))
     }
 
     fn on_replaced(&self, day: Day, by: PackId) {

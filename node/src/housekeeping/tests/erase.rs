@@ -84,7 +84,8 @@ async fn a_deletion_cut_off_goes_on_after_a_restart_and_even_without_an_index() 
     bed.tidy(tomorrow(), 9).await;
     let bed = bed.restart().await;
     assert_eq!(bed.statuses(), [Status::Received]);
-    // With the index goes the memory of which objects were given up: the old packs are taken in again.
+    // With the index and its copy goes the memory of which objects were given up: the old packs are taken in again.
+    std::fs::remove_file(bed.dir.path().join(format!("index/{DAY}/tombstones"))).unwrap();
     bed.node.index.set_aside(DAY, "a test".into()).unwrap();
     bed.tidy(tomorrow(), 9).await;
     assert_eq!(
@@ -103,6 +104,30 @@ async fn a_deletion_cut_off_goes_on_after_a_restart_and_even_without_an_index() 
     let lines: BTreeSet<&str> = text.lines().collect();
     let count = |part: &str| lines.iter().filter(|line| line.contains(part)).count();
     assert_eq!((count("secret=1 of a"), count("secret=0 of a"), count("of b")), (0, 2, 5), "{text}");
+}
+
+#[tokio::test]
+async fn a_rebuild_does_not_index_old_packs_with_deleted_lines_even_if_their_successor_is_missing() {
+    let bed = Bed::with_secrets().await;
+    bed.node.ingester.flush_all().await.unwrap();
+    let old = bed.objects();
+    bed.request(SECRETS).await;
+    bed.tidy(tomorrow(), 9).await;
+    let after = pairs(&[("a", 2), ("b", 5)]);
+    assert_eq!((bed.found(), bed.text().matches("secret=1 of a").count()), (after.clone(), 3));
+    bed.node.index.set_aside(DAY, "a test".into()).unwrap();
+    bed.keeper().mend().await.unwrap();
+    assert_eq!((bed.found(), bed.node.metrics.problems.by_kind()), (after.clone(), vec![]));
+    bed.node.index.clear_day(DAY).unwrap();
+    bed.keeper().mend().await.unwrap();
+    assert_eq!(bed.found(), after);
+
+    let new = bed.objects().into_iter().filter(|object| !old.contains(object));
+    new.for_each(|object| std::fs::remove_file(object).unwrap());
+    bed.node.index.clear_day(DAY).unwrap();
+    bed.keeper().mend().await.unwrap();
+    assert_eq!(bed.found(), pairs(&[("a", 2), ("b", 2)]));
+    assert!(bed.node.metrics.text().contains("grapevine_problems{kind=\"index_state_lost\"} 1\n"));
 }
 
 #[tokio::test]
