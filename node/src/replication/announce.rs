@@ -80,6 +80,7 @@ impl Announcer {
         let Some(Told { announce, keys, streams, is_shipped }) =
             found.map_err(|error| anyhow!("announce the pack {pack}: {error}"))?
         else {
+            self.owners.handoffs.on_pack();
             self.announcing.forget(day, pack);
             return Ok(());
         };

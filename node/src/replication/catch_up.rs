@@ -21,11 +21,10 @@ use tokio::time::{Instant, timeout_at};
 use super::compare::{OfLog, of_log};
 use super::confirmed::run_of;
 use super::fetching::Fetching;
-use super::learn::Learner;
+use super::learn::{Learner, NO_DAY};
 use super::message::{PushesOf, Supplied};
 use super::owners::Owners;
 use super::take::Taker;
-use crate::cluster::Cluster;
 use crate::cluster::message::{decode, encode};
 use crate::cluster::methods::CATCH_UP;
 use crate::cluster::release::is_of_first_release;
@@ -156,9 +155,14 @@ impl CatchUp {
         let supplied = self.fetch_pushes(peer, PushesOf { pushes: pushes.clone(), said }, deadline);
         let supplied = self.owners.cluster.pulse().while_alive(peer.address, supplied).await;
         let Supplied { days, is_cut } = supplied.map_err(anyhow::Error::msg)??;
+        // A fallback replica releases pushes without indexing their pack, so only the other nodes know that pack.
+        let is_unindexed = days.contains(&NO_DAY.0);
+        let sources: Vec<&Peer> = if is_unindexed { placement.live_peers().collect() } else { vec![peer] };
         for day in days.into_iter().map(Day) {
-            let learnt = in_time(deadline, self.learner.learn_packs(peer, day)).await;
-            learnt.with_context(|| format!("learn its packs of {day}"))?;
+            for source in &sources {
+                let synced = in_time(deadline, self.learner.learn_packs(source, day)).await;
+                synced.with_context(|| format!("sync the packs of {day} from `{}`", source.id))?;
+            }
         }
         ensure!(!is_cut, "it holds too much that is not here");
         lock(&self.owners.caught_up).add(placement.ring().hash(), holder, pushes.into_iter().map(run_of));
@@ -194,7 +198,7 @@ async fn in_time(deadline: Instant, learning: impl Future<Output = Result<()>>) 
 /// Gives readers what they lack.
 pub(super) struct Supplies {
     pub(super) env: Env,
-    pub(super) cluster: Arc<Cluster>,
+    pub(super) owners: Arc<Owners>,
     pub(super) ingester: Arc<Ingester>,
     pub(super) cache: Arc<StreamCache>,
 }
@@ -203,7 +207,7 @@ impl Handler for Supplies {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
         Box::pin(async move {
             let PushesOf { pushes, said: Moment { life, turn } } = decode(&request.body)?;
-            if life != self.cluster.life() {
+            if life != self.owners.cluster.life() {
                 let text = "this member has started anew since it said what it has";
                 return Err(Refusal::new(RefusalCode::Unavailable, text));
             }
@@ -231,7 +235,9 @@ impl Handler for Supplies {
                 reply.send(body).await?;
             }
             // After the log was read: what has left until then may not have been in it any more.
-            let days = self.ingester.covered().days_since(turn).into_iter().map(|day| day.0).collect();
+            let mut days = self.ingester.covered().days_since(turn);
+            days.extend(self.owners.handoffs.has_unindexed_since(turn).then_some(NO_DAY));
+            let days = days.into_iter().map(|day| day.0).collect();
             Ok(reply.send(encode(&Supplied { days, is_cut })?).await?)
         })
     }

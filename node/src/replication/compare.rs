@@ -349,6 +349,9 @@ impl Comparer {
         }
         // Should it be asked for these after all, it has to fetch them.
         lock(&self.owners.caught_up).forget();
+        if elsewhere == Elsewhere::InPacks {
+            self.owners.handoffs.on_unindexed_pushes(self.ingester.covered().turn());
+        }
         let (ingester, index, clock) = (self.ingester.clone(), self.index.clone(), self.env.clock.clone());
         let work = move || {
             for (key, pushes) in safe {

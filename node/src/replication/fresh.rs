@@ -7,25 +7,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use futures_util::future::join_all;
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::ring::NodeId;
-use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
+use grapevine_gossip::rpc::{CallError, Handler, RefusalCode, Reply, Request, Served};
 use grapevine_storage::index::{Day, TimeRange};
 use grapevine_storage::stream::StreamId;
 use tokio::time::{Instant, timeout_at};
 
 use super::Replication;
-use super::message::{Doubted, Doubtful};
+use super::handoff::may_overlap;
+use super::message::{Doubted, Doubtful, TimedDoubtful};
 use super::owners::Owners;
 use super::patience::{Patience, Standing};
 use super::pending::Pending;
 use super::spot_check::{Held, SpotChecks};
 use crate::cluster::message::{decode, encode};
-use crate::cluster::methods::UNCONFIRMED;
+use crate::cluster::methods::{UNCONFIRMED, UNCONFIRMED_TIMED};
 use crate::cluster::release::is_of_first_release;
 use crate::cluster::share::Share;
 use crate::env::Env;
@@ -37,6 +38,22 @@ use crate::querier::freshness::{
 };
 use crate::querier::notes::unreached;
 use crate::querier::spread::Spread;
+
+/// Rounds of requests after the first. Only a compaction of an unannounced pack during a round calls for more than one.
+const EXTRA_ROUNDS_MAX: usize = 3;
+
+/// A node's list of what readers may lack, and the age of its last handoff if its release reports that.
+type Response = (Doubtful, Option<Duration>);
+/// Each peer's list, or why there is none.
+type Lists<'p> = Vec<(&'p Peer, Result<Doubtful, String>)>;
+
+/// The responses to one round of requests.
+struct Round<'p> {
+    own: Doubtful,
+    theirs: Lists<'p>,
+    /// Whether a node may have handed data off during the round.
+    has_handoff: bool,
+}
 
 /// What the querier asks of replication.
 pub struct Fresh(pub Arc<Replication>);
@@ -102,6 +119,8 @@ pub(super) struct Confirmer {
     pub(super) announcing: Arc<Pending>,
     pub(super) spot_checks: SpotChecks,
     pub(super) patience: Mutex<Patience>,
+    /// Peers that do not know [`UNCONFIRMED_TIMED`], with the incarnation that refused it.
+    pub(super) untimed: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 impl Confirmer {
@@ -121,11 +140,8 @@ impl Confirmer {
             most: UNCONFIRMED_MAX as u32 + 1,
         };
         let mut found = Found::default();
-        let Ok(body) = encode(&message) else { return found };
-        let asked = placement
-            .live_or_unplaced_peers()
-            .map(|peer| self.ask(peer, body.clone(), deadline).map(move |answer| (peer, answer)));
-        let (own, theirs) = tokio::join!(self.doubted(message), join_all(asked));
+        let peers = placement.live_or_unplaced_peers().collect();
+        let (own, theirs) = self.collect(message, peers, deadline, &mut found.warnings).await;
         let theirs = join_all(theirs.into_iter().map(|(peer, answer)| async move {
             let is_gone = answer.is_ok() && self.has_fallen_silent(peer, deadline).await;
             (peer, if is_gone { Err("it has fallen silent since".to_owned()) } else { answer })
@@ -162,6 +178,74 @@ impl Confirmer {
         found
     }
 
+    /// The lists of this node and of `peers`. If a handoff may have hidden a push from all of them (see [`super::handoff`]),
+    /// the nodes are asked again for their unannounced packs: the pack of that handoff exists by then, so its writer lists it.
+    async fn collect<'p>(
+        self: &Arc<Self>,
+        mut request: Doubted,
+        peers: Vec<&'p Peer>,
+        deadline: Instant,
+        warnings: &mut Vec<String>,
+    ) -> (Doubtful, Lists<'p>) {
+        let Round { mut own, mut theirs, mut has_handoff } = self.round(&request, peers, deadline).await;
+        // Without tenants no heads are searched.
+        request.tenants.clear();
+        for _ in 0..EXTRA_ROUNDS_MAX {
+            if !has_handoff || planted::is(Bug::AsksReplicasOnce) {
+                return (own, theirs);
+            }
+            let peers = theirs.iter().filter(|(_, list)| list.is_ok()).map(|(peer, _)| *peer).collect();
+            let again = self.round(&request, peers, deadline).await;
+            own.days.extend(again.own.days);
+            let responded = theirs.iter_mut().map(|(_, list)| list).filter(|list| list.is_ok());
+            for (list, (_, later)) in responded.zip(again.theirs) {
+                match (list.as_mut(), later) {
+                    (Ok(first), Ok(later)) if first.moment.life == later.moment.life => {
+                        first.days.extend(later.days);
+                    }
+                    (_, later) => *list = Err(later.err().unwrap_or_else(|| "it has restarted".to_owned())),
+                }
+            }
+            has_handoff = again.has_handoff;
+        }
+        if has_handoff {
+            warnings
+                .push("packs were compacted during the query; results may be missing recent entries".into());
+        }
+        (own, theirs)
+    }
+
+    /// Asks this node and `peers` once, all at the same time.
+    async fn round<'p>(
+        self: &Arc<Self>,
+        request: &Doubted,
+        peers: Vec<&'p Peer>,
+        deadline: Instant,
+    ) -> Round<'p> {
+        let (began, body) = (Instant::now(), &encode(request));
+        let overlaps = move |age: Duration| may_overlap(age, began.elapsed());
+        // An older release does not report handoffs. One of pushes is assumed, which costs a second round.
+        let is_first = !request.tenants.is_empty();
+        let own = async {
+            let (list, age) = self.timed(request.clone()).await;
+            (list, overlaps(age))
+        };
+        let mut calls = Vec::new();
+        for peer in peers {
+            calls.push(async move {
+                let response = match body {
+                    Ok(body) => self.ask(peer, body.clone(), deadline).await,
+                    Err(error) => Err(error.to_string()),
+                };
+                let has_handoff = response.as_ref().is_ok_and(|(_, age)| age.map_or(is_first, overlaps));
+                ((peer, response.map(|(list, _)| list)), has_handoff)
+            });
+        }
+        let ((own, own_handoff), theirs) = tokio::join!(own, join_all(calls));
+        let has_handoff = own_handoff || theirs.iter().any(|(_, has_handoff)| *has_handoff);
+        Round { own, theirs: theirs.into_iter().map(|(list, _)| list).collect(), has_handoff }
+    }
+
     /// Whether one that has answered was cut off then, and is found out while another is waited for. A reader that was sent to it
     /// would have to find that out anew.
     pub(super) async fn has_fallen_silent(&self, peer: &Peer, deadline: Instant) -> bool {
@@ -169,7 +253,7 @@ impl Confirmer {
     }
 
     /// What a member says that readers may lack, or why it does not.
-    async fn ask(&self, peer: &Peer, body: Bytes, deadline: Instant) -> Result<Doubtful, String> {
+    async fn ask(&self, peer: &Peer, body: Bytes, deadline: Instant) -> Result<Response, String> {
         let (cluster, began) = (&self.owners.cluster, Instant::now());
         let standing = match (cluster.pulse().is_spared(peer), is_of_first_release(peer)) {
             (false, _) => Standing::Level,
@@ -180,10 +264,37 @@ impl Confirmer {
         };
         let wait = lock(&self.patience).wait_for(&peer.id, standing, began);
         let wait = wait.ok_or("it is slow to answer while it is brought what it missed")?;
-        let call = cluster.peers().call(peer.address, UNCONFIRMED, body, deadline.min(began + wait));
+        let call = self.call(peer, body, deadline.min(began + wait));
         let answer = cluster.pulse().while_alive(peer.address, call).await;
         lock(&self.patience).on_waited(&peer.id, standing, began..Instant::now());
-        decode(&answer?.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
+        answer?.map_err(|error| error.to_string())
+    }
+
+    /// Calls the newest method that the peer knows.
+    async fn call(&self, peer: &Peer, body: Bytes, deadline: Instant) -> anyhow::Result<Response> {
+        let peers = self.owners.cluster.peers();
+        let is_untimed = lock(&self.untimed).get(&peer.id) == Some(&peer.incarnation);
+        if !is_untimed {
+            match peers.call(peer.address, UNCONFIRMED_TIMED, body.clone(), deadline).await {
+                Err(CallError::Refused { refusal, .. }) if refusal.code == RefusalCode::UnknownMethod => {
+                    let view = self.owners.cluster.view();
+                    lock(&self.untimed).retain(|id, _| view.peer(id).is_some());
+                    lock(&self.untimed).insert(peer.id.clone(), peer.incarnation);
+                }
+                response => {
+                    let TimedDoubtful { doubtful, handoff_age_us } = decode(&response?)?;
+                    return Ok((doubtful, Some(Duration::from_micros(handoff_age_us))));
+                }
+            }
+        }
+        Ok((decode(&peers.call(peer.address, UNCONFIRMED, body, deadline).await?)?, None))
+    }
+
+    /// This node's list, and the age of its last handoff of anything that the request covers.
+    async fn timed(self: &Arc<Self>, request: Doubted) -> (Doubtful, Duration) {
+        let with_pushes = !request.tenants.is_empty();
+        let doubtful = self.doubted(request).await;
+        (doubtful, self.owners.handoffs.age(with_pushes))
     }
 
     /// Pushes that this node holds and that a reader of their streams is not known to hold, and days of which it has
@@ -280,8 +391,14 @@ pub(super) struct Admits(pub(super) Arc<Confirmer>);
 impl Handler for Admits {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
         Box::pin(async move {
-            let doubtful = self.0.doubted(decode(&request.body)?).await;
-            Ok(reply.send(encode(&doubtful)?).await?)
+            let (doubtful, age) = self.0.timed(decode(&request.body)?).await;
+            let body = if request.method == UNCONFIRMED_TIMED {
+                let handoff_age_us = u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
+                encode(&TimedDoubtful { doubtful, handoff_age_us })?
+            } else {
+                encode(&doubtful)?
+            };
+            Ok(reply.send(body).await?)
         })
     }
 }

@@ -111,7 +111,7 @@ impl Listener {
 
     /// Indexes a pack and lets go of what it covers, so that neither is ever without the other.
     async fn take_note(&self, noted: Noted) -> Result<()> {
-        let ingester = self.ingester.clone();
+        let (ingester, owners) = (self.ingester.clone(), self.owners.clone());
         let (index, now) = (self.index.clone(), self.env.clock.now());
         let work = move || {
             let Noted { tenant, day, id, mut covers, replaces, new, placement } = noted;
@@ -121,6 +121,7 @@ impl Listener {
             for cover in &covers {
                 let key = HeadKey { tenant: tenant.as_str().into(), day, id: cover.stream };
                 let Some(head) = ingester.heads().get(&key) else { continue };
+                owners.handoffs.on_pushes();
                 if let Some(covered) = head.begin_leaving(&cover.pushes) {
                     coverage.push((cover.stream, covered));
                     leaving.push(head);

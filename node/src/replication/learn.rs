@@ -44,7 +44,7 @@ const AGAIN: Duration = Duration::from_secs(60);
 /// How many days back that is done.
 const RECENT_DAYS: usize = 2;
 /// A day of which nobody has packs: who is asked for them says at least whether it places streams as the asker does.
-const NO_DAY: Day = Day(0);
+pub(super) const NO_DAY: Day = Day(0);
 
 /// How far a round is: a step is one day of one member.
 struct Steps<'a> {

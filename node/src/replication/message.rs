@@ -161,6 +161,14 @@ pub struct Doubtful {
     pub moment: Moment,
 }
 
+/// The response to [`UNCONFIRMED_TIMED`](crate::cluster::methods::UNCONFIRMED_TIMED).
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub(super) struct TimedDoubtful {
+    pub(super) doubtful: Doubtful,
+    /// Microseconds since the node's last handoff; see [`super::handoff`].
+    pub(super) handoff_age_us: u64,
+}
+
 /// Asks for pushes that the asker may lack.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct PushesOf {
@@ -174,6 +182,7 @@ pub struct PushesOf {
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Supplied {
     /// Days of which something has left heads for packs since the member said what it has: some of the pushes, perhaps.
+    /// Day 0, which has no packs, means that the member does not index all of those packs.
     pub days: Vec<i32>,
     /// Whether there was too much to send all of it.
     pub is_cut: bool,

@@ -29,7 +29,7 @@ use super::widen::Widener;
 use super::{Parts, Replication, fetch, find, flush, hear, learn, leave};
 use crate::cluster::methods::{
     ALERTS, ANNOUNCE, CATCH_UP, COMPARE, DELETES, FAREWELL, FLUSH, GIVEN_UP, LEARNT, PACK, PACK_SETS,
-    REPLICATE, RULES, SEARCHES, SETTLE, STAND_BY, UNCONFIRMED,
+    REPLICATE, RULES, SEARCHES, SETTLE, STAND_BY, UNCONFIRMED, UNCONFIRMED_TIMED,
 };
 use crate::push::stream_cache::StreamCache;
 use crate::querier::standby::Standby;
@@ -107,9 +107,10 @@ impl Replication {
             announcing: announcing.clone(),
             spot_checks: SpotChecks::new(comparer.clone()),
             patience: Mutex::default(),
+            untimed: Mutex::default(),
         });
         let supplies =
-            Supplies { env: env.clone(), cluster: cluster.clone(), ingester: ingester.clone(), cache };
+            Supplies { env: env.clone(), owners: owners.clone(), ingester: ingester.clone(), cache };
 
         let methods = cluster.methods();
         methods.register(&[REPLICATE], Arc::new(Takes(taker.clone())));
@@ -117,7 +118,7 @@ impl Replication {
         methods.register(&[ANNOUNCE], Arc::new(hear::Hears(listener)));
         methods.register(&[LEARNT], Arc::new(leave::Tells(owners.clone())));
         methods.register(&[FAREWELL], Arc::new(leave::Hears(owners.clone())));
-        methods.register(&[UNCONFIRMED], Arc::new(Admits(confirmer.clone())));
+        methods.register(&[UNCONFIRMED, UNCONFIRMED_TIMED], Arc::new(Admits(confirmer.clone())));
         methods.register(&[CATCH_UP], Arc::new(supplies));
         methods
             .register(&[STAND_BY], Arc::new(Standby { exec: env.exec.clone(), ingester: ingester.clone() }));

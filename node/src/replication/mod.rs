@@ -38,6 +38,7 @@ mod fetching;
 mod find;
 mod flush;
 pub mod fresh;
+mod handoff;
 mod hear;
 mod last_holders;
 mod learn;

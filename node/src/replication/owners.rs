@@ -7,6 +7,7 @@ use grapevine_gossip::ring::{NodeId, RingHash};
 use grapevine_storage::atom::{PushId, PushSet};
 
 use super::confirmed::{Confirmed, run_of};
+use super::handoff::Handoffs;
 use super::placement::Placement;
 use super::placements::Placements;
 use crate::cluster::Cluster;
@@ -22,6 +23,7 @@ pub(super) struct Owners {
     pub(super) confirmed: Mutex<Confirmed>,
     /// What of others' pushes this node holds: of its own name, all that is its; of another's, all that that one holds.
     pub(super) caught_up: Mutex<Confirmed>,
+    pub(super) handoffs: Handoffs,
     news: Mutex<News>,
 }
 
@@ -52,6 +54,7 @@ impl Owners {
             noted: Mutex::default(),
             confirmed: Mutex::default(),
             caught_up: Mutex::default(),
+            handoffs: Handoffs::default(),
             news: Mutex::default(),
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! The streams of a push that have the same candidates form a group. Each group goes to its first candidates, as many as
 //! there are to be replicas; one that fails is replaced by the next. A group is safe once enough members hold it
-//! durably: `write_acks`, or all that live where they are fewer, unless the quorum is strict. A decider: it sees answers and
+//! durably: `write_acks`, or all live members if they are fewer and the quorum is not strict. It does no I/O: it sees responses and
 //! says who comes next.
 
 use std::collections::{BTreeMap, BTreeSet};

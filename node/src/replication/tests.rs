@@ -3,6 +3,7 @@
 mod deletes;
 mod flush;
 mod fresh;
+mod handoff;
 mod heard;
 mod lost;
 mod overload;
@@ -10,6 +11,7 @@ mod rates;
 mod resumed;
 mod rules;
 mod searches;
+mod strict;
 mod tails;
 
 use std::time::Duration;
@@ -22,6 +24,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::cluster::home;
 use crate::node::Node;
+use crate::push::batch::PushBatch;
 use crate::push::request::{Context, Endpoint, Headers, accept};
 use crate::push::stream_cache::StreamCache;
 use crate::testbed::{SECOND, Testbed};
@@ -131,13 +134,7 @@ impl Trio {
     /// The same with any line of any stream.
     async fn push_line(&self, n: usize, number: i64, app: &str, line: &str) {
         let node = &self.bed(n).node;
-        let values = serde_json::json!([[(NOW + 10 + number).to_string(), line]]);
-        let body = serde_json::json!({"streams": [{"stream": {"app": app}, "values": values}]});
-        let (limits, cache) = (node.limits.of("fake"), StreamCache::default());
-        let context = Context { tenant: "fake", limits, cache: &cache, now: NOW };
-        let headers =
-            Headers { content_type: Some("application/json"), content_encoding: None, backfill_shard: None };
-        let (batch, _) = accept(Endpoint::Loki, headers, &body.to_string().into(), &context).unwrap();
+        let batch = batch(node, number, app, line);
         let push = PushId { origin: 7, sequence: number as u64 };
         node.ingester.push("fake".into(), Some(push), batch).await.unwrap();
     }
@@ -153,6 +150,18 @@ impl Trio {
     async fn start_at(&mut self, now: i64, n: usize, (dir, flags): (TempDir, Vec<(String, String)>)) {
         self.nodes[n] = Some(Testbed::open(dir, now, flags).await);
     }
+}
+
+/// A decoded push of one line.
+fn batch(node: &Node, number: i64, app: &str, line: &str) -> PushBatch {
+    let values = serde_json::json!([[(NOW + 10 + number).to_string(), line]]);
+    let body = serde_json::json!({"streams": [{"stream": {"app": app}, "values": values}]});
+    let (limits, cache) = (node.limits.of("fake"), StreamCache::default());
+    let context = Context { tenant: "fake", limits, cache: &cache, now: NOW };
+    let headers =
+        Headers { content_type: Some("application/json"), content_encoding: None, backfill_shard: None };
+    let (batch, _) = accept(Endpoint::Loki, headers, &body.to_string().into(), &context).unwrap();
+    batch
 }
 
 fn in_heads(node: &Node) -> u64 {

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::{NOW, SOON, STREAMS, Trio, in_heads, in_packs};
 use crate::cluster::Cluster;
-use crate::cluster::methods::{ALIVE, UNCONFIRMED};
+use crate::cluster::methods::{ALIVE, UNCONFIRMED_TIMED};
 use crate::cluster::pulse::Lives;
 use crate::cluster::release::IS_PRETENDED;
 use crate::cluster::share::Share;
@@ -26,7 +26,7 @@ use crate::testbed::SECOND;
 
 impl Trio {
     /// What replication tells a query.
-    fn fresh(&self, n: usize) -> Fresh {
+    pub(super) fn fresh(&self, n: usize) -> Fresh {
         Fresh(self.bed(n).node.replication.clone().unwrap())
     }
 
@@ -41,7 +41,7 @@ impl Trio {
     }
 
     /// Nobody brings anything to anybody of its own accord.
-    fn hold_still(&self) {
+    pub(super) fn hold_still(&self) {
         for bed in self.nodes.iter().flatten() {
             for worker in ["repair", "announce", "learn"] {
                 bed.node.workers.get(worker).unwrap().pause();
@@ -124,10 +124,10 @@ async fn no_reader_is_sent_to_a_holder_that_has_fallen_silent_since_it_answered(
     assert!(names_holder(&trio.doubts_without(1, 0).await));
     let leaves = Arc::new(TakesLeave { member: holder.clone(), from: here.address() });
     holder.methods().clear();
-    holder.methods().register(&[UNCONFIRMED], Arc::new(Admits(trio.fresh(1).0.confirmer.clone())));
+    holder.methods().register(&[UNCONFIRMED_TIMED], Arc::new(Admits(trio.fresh(1).0.confirmer.clone())));
     holder.methods().register(&[ALIVE], leaves.clone());
     other.methods().clear();
-    other.methods().register(&[UNCONFIRMED], leaves);
+    other.methods().register(&[UNCONFIRMED_TIMED], leaves);
     let found = trio.doubts_without(1, 0).await;
     assert!(!names_holder(&found));
     assert!(
@@ -178,7 +178,7 @@ async fn a_member_of_the_first_release_that_catches_up_and_is_slow_is_named_and_
     let stalls = Arc::new(Stalls(AtomicUsize::new(0)));
     slow.methods().clear();
     slow.methods().register(&[ALIVE], Arc::new(Lives(slow.pulse().clone())));
-    slow.methods().register(&[UNCONFIRMED], stalls.clone());
+    slow.methods().register(&[UNCONFIRMED_TIMED], stalls.clone());
     here.pulse().note_lag(slow.address(), true);
     for _ in 0..2 {
         let warnings = trio.doubts_without(1, 0).await.warnings;
