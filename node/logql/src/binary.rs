@@ -45,7 +45,7 @@ pub(crate) fn scalar(
         op.apply(lhs, rhs, return_bool, value)
     };
     for series in &mut vector.series {
-        series.points = series.points.iter().filter_map(|&(step, v)| Some((step, value(v)?))).collect();
+        series.points.retain_mut(|(_, v)| value(*v).map(|result| *v = result).is_some());
     }
     vector.series.retain(|series| !series.points.is_empty());
     vector

@@ -3,14 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::ast::VectorOp;
+use crate::ast::{Side, VectorMatching, VectorOp};
 use crate::binary;
 use crate::eval_error::EvalError;
 use crate::eval_limits::EvalLimits;
 use crate::label_replace::Replacement;
 use crate::plan::{MetricPlan, Node};
 use crate::range::Steps;
-use crate::series::{QueryValue, Sample, Series, SeriesLabels, StepMatrix, StepSeries};
+use crate::reservation::Reservation;
+use crate::series::{POINT_BYTES, QueryValue, Sample, Series, SeriesLabels, StepMatrix, StepSeries};
 use crate::vector;
 
 /// The answer of a query whose leaves have been evaluated: `leaves[i]` is what the accumulator of
@@ -27,12 +28,32 @@ pub fn evaluate(
     steps: &Steps,
     limits: &EvalLimits,
 ) -> Result<QueryValue, EvalError> {
+    evaluate_within(plan, leaves, steps, limits, &mut Reservation::default())
+}
+
+/// Like [`evaluate`], but resizes `memory` to cover the leaves and every operation before it runs.
+///
+/// # Errors
+/// As [`evaluate`], or the reservation cannot grow.
+///
+/// # Panics
+/// As [`evaluate`].
+pub fn evaluate_within(
+    plan: &MetricPlan,
+    leaves: Vec<StepMatrix>,
+    steps: &Steps,
+    limits: &EvalLimits,
+    memory: &mut Reservation,
+) -> Result<QueryValue, EvalError> {
     assert_eq!(plan.leaves.len(), leaves.len(), "every leaf is evaluated before the plan is");
     if let Node::Literal(value) = plan.root {
         return Ok(scalar(value, steps));
     }
-    let mut evaluation = Evaluation { leaves: Leaves::new(plan, leaves), steps, limits, held: 0 };
+    memory.resize(leaves.iter().map(StepMatrix::bytes).sum())?;
+    let mut evaluation = Evaluation { leaves: Leaves::new(plan, leaves), steps, limits, held: 0, memory };
     let matrix = evaluation.node(&plan.root)?;
+    // The series are converted one at a time.
+    memory.grow(matrix.series.len() * 4 * size_of::<Series>())?;
     let answer = if steps.is_instant() {
         vector(matrix, steps, plan.keeps_order())
     } else {
@@ -62,10 +83,14 @@ impl Leaves {
         Leaves { leaves: counted }
     }
 
-    fn take(&mut self, at: usize) -> StepMatrix {
+    fn take(&mut self, at: usize, memory: &mut Reservation) -> Result<StepMatrix, EvalError> {
         let (uses, matrix) = &mut self.leaves[at];
         *uses -= 1;
-        if *uses == 0 { std::mem::take(matrix) } else { matrix.clone() }
+        if *uses == 0 {
+            return Ok(std::mem::take(matrix));
+        }
+        memory.grow(matrix.bytes())?;
+        Ok(matrix.clone())
     }
 }
 
@@ -82,6 +107,8 @@ struct Evaluation<'a> {
     limits: &'a EvalLimits,
     /// Points of the matrices made and not yet used up.
     held: usize,
+    /// Covers all matrices that exist.
+    memory: &'a mut Reservation,
 }
 
 impl Evaluation<'_> {
@@ -96,36 +123,80 @@ impl Evaluation<'_> {
 
     fn operate(&mut self, node: &Node) -> Result<StepMatrix, EvalError> {
         match node {
-            Node::Leaf(at) => Ok(self.leaves.take(*at)),
+            Node::Leaf(at) => self.leaves.take(*at, self.memory),
             Node::Aggregate { op: VectorOp::ApproxTopK, .. } if !self.steps.is_instant() => {
                 Err(EvalError::ApproxTopKOverRange)
             }
             Node::Aggregate { op, parameter, grouping, inner } => {
-                let inner = self.node(inner)?;
-                Ok(vector::aggregate(*op, *parameter, grouping.as_ref(), inner, self.steps.count()))
+                let (inner, steps) = (self.node(inner)?, self.steps.count());
+                let input = inner.bytes();
+                self.replace(input, input, || {
+                    Ok(vector::aggregate(*op, *parameter, grouping.as_ref(), inner, steps))
+                })
             }
             Node::Binary { op, return_bool, matching, lhs, rhs } => {
-                let (lhs, rhs) = (self.node(lhs)?, self.node(rhs)?);
-                binary::vectors(*op, *return_bool, matching.as_ref(), lhs, rhs, self.steps.count())
+                let (lhs, rhs, steps) = (self.node(lhs)?, self.node(rhs)?, self.steps.count());
+                let (input, matching) = (lhs.bytes() + rhs.bytes(), matching.as_ref());
+                let extra = included_bytes(matching, &lhs, &rhs).saturating_add(2 * input);
+                self.replace(input, extra, || binary::vectors(*op, *return_bool, matching, lhs, rhs, steps))
             }
             Node::Scalar { op, return_bool, scalar, scalar_left, vector } => {
-                Ok(binary::scalar(*op, *return_bool, *scalar, *scalar_left, self.node(vector)?))
+                let vector = self.node(vector)?;
+                let input = vector.bytes();
+                self.replace(input, 0, || {
+                    Ok(binary::scalar(*op, *return_bool, *scalar, *scalar_left, vector))
+                })
             }
             Node::LabelReplace { dst, replacement, src, regex, inner } => {
                 let mut matrix = self.node(inner)?;
-                let compiled = Replacement::compile(regex).expect("the planner has compiled it before");
-                compiled.apply(&mut matrix, dst, replacement, src);
-                Ok(matrix)
+                let copies = replacement.matches('$').count();
+                let added = |series: &StepSeries| {
+                    dst.len() + replacement.len() + copies.saturating_mul(series.labels.get(src).len())
+                };
+                let extra = matrix.series.iter().map(added).fold(0, usize::saturating_add);
+                self.replace(matrix.bytes(), extra, || {
+                    let compiled = Replacement::compile(regex).expect("the planner has compiled it before");
+                    compiled.apply(&mut matrix, dst, replacement, src);
+                    Ok(matrix)
+                })
             }
             Node::Literal(value) => Err(EvalError::NumberForSeries { value: value.to_string() }),
-            Node::Vector(value) => Ok(self.constant(*value)),
+            Node::Vector(value) => {
+                let steps = self.steps.count();
+                self.replace(0, steps as usize * POINT_BYTES, || Ok(constant(*value, steps)))
+            }
         }
     }
 
-    fn constant(&self, value: f64) -> StepMatrix {
-        let points = (0..self.steps.count()).map(|step| (step, value)).collect();
-        StepMatrix { series: vec![StepSeries { labels: SeriesLabels::default(), points }] }
+    /// Runs an operation that consumes matrices of `input` bytes and needs `extra` bytes while it runs.
+    fn replace(
+        &mut self,
+        input: usize,
+        extra: usize,
+        operation: impl FnOnce() -> Result<StepMatrix, EvalError>,
+    ) -> Result<StepMatrix, EvalError> {
+        let others = self.memory.bytes().saturating_sub(input);
+        self.memory.grow(extra)?;
+        let matrix = operation()?;
+        self.memory.resize(others + matrix.bytes())?;
+        Ok(matrix)
     }
+}
+
+fn constant(value: f64, steps: u32) -> StepMatrix {
+    let points = (0..steps).map(|step| (step, value)).collect();
+    StepMatrix { series: vec![StepSeries { labels: SeriesLabels::default(), points }] }
+}
+
+/// The bytes of the labels that `group_left` or `group_right` copies to each series of the "many" side.
+fn included_bytes(matching: Option<&VectorMatching>, lhs: &StepMatrix, rhs: &StepMatrix) -> usize {
+    let Some(group) = matching.and_then(|matching| matching.group.as_ref()) else { return 0 };
+    let (many, one) = if group.many == Side::Left { (lhs, rhs) } else { (rhs, lhs) };
+    let included = |series: &StepSeries| {
+        let pairs = series.labels.pairs().iter().filter(|(name, _)| group.include.contains(name));
+        pairs.map(|(name, value)| name.len() + value.len()).sum::<usize>()
+    };
+    one.series.iter().map(included).max().unwrap_or(0).saturating_mul(many.series.len())
 }
 
 fn scalar(value: f64, steps: &Steps) -> QueryValue {

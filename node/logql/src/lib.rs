@@ -31,8 +31,10 @@ pub mod quantity;
 pub mod quote;
 pub mod range;
 pub mod re2;
+pub mod regex_cost;
 mod regex_texts;
 mod regex_words;
+pub mod reservation;
 pub mod selector;
 pub mod series;
 mod stage;
@@ -41,4 +43,4 @@ pub mod unwrap;
 pub mod value;
 mod vector;
 
-pub use evaluate::evaluate;
+pub use evaluate::{evaluate, evaluate_within};

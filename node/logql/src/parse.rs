@@ -23,6 +23,7 @@ mod stage;
 use crate::ast::{Expr, LogExpr, Matcher};
 use crate::lex::{Keyword, Kind, Lexer, Symbol, Token};
 use crate::limits::{NESTING_MAX, QUERY_BYTES_MAX};
+use crate::regex_cost::{self, QUERY_REGEX_BYTES_MAX};
 pub use check::requires_a_matcher;
 pub use error::ParseError;
 
@@ -105,6 +106,13 @@ fn whole(query: &str) -> Parsed<expression::Operand> {
 fn read_whole(query: &str) -> Parsed<expression::Operand> {
     if query.len() >= QUERY_BYTES_MAX {
         let message = format!("input size too long ({} > {QUERY_BYTES_MAX})", query.len());
+        return Err(ParseError::without_position(message));
+    }
+    if regex_cost::of_query(query) > QUERY_REGEX_BYTES_MAX {
+        let message = format!(
+            "the regular expressions of the query would take more than {} MB; use fewer or smaller ones",
+            QUERY_REGEX_BYTES_MAX >> 20
+        );
         return Err(ParseError::without_position(message));
     }
     let mut parser = Parser::new(query)?;

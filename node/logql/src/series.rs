@@ -30,6 +30,13 @@ impl SeriesLabels {
         &self.0
     }
 
+    /// The approximate memory that the labels take, in bytes.
+    pub fn bytes(&self) -> usize {
+        /// A pair of strings, and the allocator's overhead for both.
+        const LABEL_BYTES: usize = 96;
+        32 + self.0.iter().map(|(name, value)| name.len() + value.len() + LABEL_BYTES).sum::<usize>()
+    }
+
     /// The value of a label; a missing label is an empty one, as everywhere in Loki.
     pub fn get(&self, name: &str) -> &str {
         let found = self.0.binary_search_by(|(label, _)| label.as_str().cmp(name));
@@ -84,6 +91,9 @@ pub fn series_hash<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> u64 {
     hasher.finish()
 }
 
+/// The memory that one point takes.
+pub(crate) const POINT_BYTES: usize = size_of::<(u32, f64)>();
+
 /// A series while the query is evaluated: (step index, value), by ascending step.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StepSeries {
@@ -104,6 +114,12 @@ impl StepMatrix {
     /// How many points all series have.
     pub fn points(&self) -> usize {
         self.series.iter().map(|series| series.points.len()).sum()
+    }
+
+    /// The approximate memory that the series take, in bytes.
+    pub fn bytes(&self) -> usize {
+        let of = |series: &StepSeries| series.labels.bytes() + series.points.capacity() * POINT_BYTES;
+        self.series.iter().map(of).sum::<usize>() + self.series.capacity() * size_of::<StepSeries>()
     }
 }
 

@@ -4,16 +4,21 @@ use std::collections::BTreeMap;
 
 use super::cell::{Bytes, Cell as _, Count, Placed};
 use super::cells::{Cells, Kind, with_cell};
+use super::pages::table_bytes;
 use super::windows::Windows;
 use crate::eval_error::EvalError;
 use crate::eval_limits::EvalLimits;
 use crate::plan::Leaf;
-use crate::series::{SeriesLabels, StepMatrix, StepSeries, series_hash};
+use crate::reservation::Reservation;
+use crate::series::{POINT_BYTES, SeriesLabels, StepMatrix, StepSeries, series_hash};
 
 /// Bytes reckoned for a series besides its labels' text and its pages.
 const SERIES_BYTES: usize = 200;
 /// Bytes reckoned for a label besides its text.
 const LABEL_BYTES: usize = 48;
+
+/// Bytes that a series takes in hash and series tables beyond what the limit on state counts.
+const SERIES_OVERHEAD_BYTES: usize = 96;
 
 /// A series of one [`Accumulator`]; means nothing to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +38,8 @@ pub struct Accumulator {
     by_hash: BTreeMap<u64, Vec<u32>>,
     /// Bytes held, as far as the limit is concerned.
     bytes: usize,
+    /// The memory in use: the state, and the overhead that the limit does not count.
+    memory: Reservation,
     origin: u64,
     /// The elementary interval of the last sample: the next one is likely in it too.
     recent: usize,
@@ -73,10 +80,16 @@ impl Accumulator {
             series: Vec::new(),
             by_hash: BTreeMap::new(),
             bytes: 0,
+            memory: Reservation::default(),
             origin: 0,
             recent: 0,
             failure: None,
         }
+    }
+
+    /// Charges the state of an empty accumulator to a reservation as it grows.
+    pub fn with_reservation(self, memory: Reservation) -> Self {
+        Accumulator { memory, ..self }
     }
 
     /// The windows, whose boundaries tell a scanner where to cut.
@@ -140,6 +153,9 @@ impl Accumulator {
         let text: usize =
             labels.pairs().iter().map(|(name, value)| name.len() + value.len() + LABEL_BYTES).sum();
         self.charge(text + SERIES_BYTES)?;
+        let windows = if self.series.is_empty() { self.windows.bytes() } else { 0 };
+        let overhead = labels.pairs().len() * LABEL_BYTES + SERIES_OVERHEAD_BYTES;
+        self.memory.grow(windows + overhead + table_bytes(self.windows.intervals()))?;
         self.series.push(Entry { labels, hash, cells: self.kind.cells() });
         self.by_hash.entry(hash).or_default().push(id);
         Ok(SeriesId(id))
@@ -148,7 +164,12 @@ impl Accumulator {
     pub(super) fn charge(&mut self, bytes: usize) -> Result<(), EvalError> {
         self.bytes = self.bytes.saturating_add(bytes);
         let limit = self.limits.leaf_bytes_max;
-        if self.bytes > limit { Err(EvalError::TooMuchState { limit }) } else { Ok(()) }
+        if self.bytes > limit {
+            return Err(EvalError::TooMuchState { limit });
+        }
+        // Lists of samples have spare capacity, and `finish` copies those of one window.
+        let keeps_samples = matches!(self.kind, Kind::Quantile(_) | Kind::Counter);
+        Ok(self.memory.grow(if keeps_samples { bytes.saturating_mul(2) } else { bytes })?)
     }
 
     /// Whether some window holds a line of this timestamp (Unix ns).
@@ -240,14 +261,22 @@ impl Accumulator {
     ///
     /// # Panics
     /// If the other's windows or function differ.
-    pub fn merge(&mut self, other: Accumulator) -> Result<(), EvalError> {
+    pub fn merge(&mut self, mut other: Accumulator) -> Result<(), EvalError> {
         assert_eq!(self.windows, other.windows, "partial results of different windows do not merge");
         other.failure.into_iter().for_each(|failure| self.note(failure));
+        if self.series.is_empty() && self.kind == other.kind && self.limits == other.limits {
+            (self.series, self.by_hash, self.bytes) = (other.series, other.by_hash, other.bytes);
+            self.memory.absorb(other.memory);
+            return Ok(());
+        }
+        drop(other.by_hash);
+        let share = other.memory.bytes() / other.series.len().max(1);
         for entry in other.series {
             let pairs = entry.labels.pairs().iter().map(|(name, value)| (name.as_str(), value.as_str()));
             let id = self.series_hashed(entry.hash, pairs)?;
             let grown = self.series[id.index()].cells.merge(&entry.cells);
             self.charge(grown)?;
+            other.memory.shrink(share);
         }
         Ok(())
     }
@@ -267,8 +296,13 @@ impl Accumulator {
         self.series.sort_by(|a, b| a.labels.cmp(&b.labels));
         let mut matrix = StepMatrix::default();
         let mut held = 0;
+        let share = self.memory.bytes() / self.series.len().max(1);
         for mut entry in self.series {
-            let points = entry.cells.points(kind, windows);
+            let mut points = entry.cells.points(kind, windows);
+            points.shrink_to_fit();
+            self.memory
+                .grow(points.len() * POINT_BYTES + entry.labels.bytes() + 2 * size_of::<StepSeries>())?;
+            self.memory.shrink(share);
             held += points.len();
             if held > limit {
                 return Err(EvalError::TooManyPoints { limit });

@@ -11,6 +11,11 @@ pub(crate) const fn page_bytes<C>() -> usize {
     PAGE_CELLS * size_of::<C>()
 }
 
+/// The most bytes that the page table of one series takes.
+pub(crate) const fn table_bytes(intervals: usize) -> usize {
+    intervals.div_ceil(PAGE_CELLS) * size_of::<usize>()
+}
+
 /// The cells of one series, by elementary interval.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Pages<C> {

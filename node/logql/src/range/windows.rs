@@ -113,6 +113,11 @@ impl Windows {
         &self.boundaries
     }
 
+    /// The memory that a copy takes, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of_val(&self.boundaries[..]) + size_of_val(&self.spans[..]) + self.covered.len()
+    }
+
     /// How many elementary intervals there are, those in no window included.
     pub fn intervals(&self) -> usize {
         self.covered.len()

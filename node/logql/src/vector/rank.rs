@@ -27,13 +27,15 @@ pub(super) fn best(groups: Groups, order: Order, k: usize, steps: u32) -> Vec<St
 }
 
 fn best_of_group(members: Vec<StepSeries>, order: Order, k: usize, steps: u32) -> Vec<StepSeries> {
-    let mut by_step: Vec<Vec<(usize, f64)>> = vec![Vec::new(); steps as usize];
+    let mut counts = vec![0; steps as usize];
+    members.iter().flat_map(|series| &series.points).for_each(|&(step, _)| counts[step as usize] += 1);
+    let mut by_step: Vec<Vec<(usize, f64)>> = counts.into_iter().map(Vec::with_capacity).collect();
     for (member, series) in members.iter().enumerate() {
         series.points.iter().for_each(|&(step, value)| by_step[step as usize].push((member, value)));
     }
     let mut points: Vec<Vec<(u32, f64)>> = vec![Vec::new(); members.len()];
     let mut chosen: Vec<usize> = Vec::new();
-    for (elements, step) in by_step.iter_mut().zip(0u32..) {
+    for (mut elements, step) in by_step.into_iter().zip(0u32..) {
         // Stable, and members are sorted by labels.
         elements.sort_by(|a, b| order.compare(a.1, b.1));
         for &(member, value) in elements.iter().take(k) {
