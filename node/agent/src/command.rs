@@ -4,7 +4,7 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use crate::check;
 use crate::clock::{Clock, SystemClock};
@@ -77,11 +77,7 @@ pub fn read(words: Vec<String>) -> Result<Command> {
         Err(error) => return Ok(wrong(format!("`{}`: {error:#}", path.display()))),
     };
     if is_check {
-        let mut lines = String::new();
-        std::io::stdin()
-            .take(CONFIG_BYTES_MAX)
-            .read_to_string(&mut lines)
-            .context("read lines from standard input")?;
+        let lines = read_text(std::io::stdin()).context("read lines from standard input")?;
         print!("{}", check::explain(&config, rest.next().as_deref(), &lines, &SystemClock)?);
         return Ok(Command::Ended(End::Done));
     }
@@ -105,11 +101,10 @@ pub fn read(words: Vec<String>) -> Result<Command> {
 /// It cannot be read or used.
 pub fn load(path: &Path, flags: &Flags) -> Result<Config> {
     let file = std::fs::File::open(path).context("read it")?;
-    let mut bytes = Vec::new();
-    file.take(CONFIG_BYTES_MAX).read_to_end(&mut bytes).context("read it")?;
-    let mut text = String::from_utf8(bytes).context("it is no text in UTF-8")?;
+    let mut text = read_text(file)?;
     if flags.expand_env {
         text = expand(&text, &|name| std::env::var(name).ok())?;
+        check_size(text.len()).context("expand variables")?;
     }
     let read = config::read(&text, flags);
     if read.is_err() && !flags.expand_env && text.contains("${") {
@@ -120,6 +115,19 @@ pub fn load(path: &Path, flags: &Flags) -> Result<Config> {
         eprintln!("{}: {remark}", path.display());
     }
     Ok(config)
+}
+
+/// Reads a whole text. One that exceeds the size limit is an error, since a part of it could look valid.
+fn read_text(source: impl Read) -> Result<String> {
+    let mut bytes = Vec::new();
+    source.take(CONFIG_BYTES_MAX + 1).read_to_end(&mut bytes).context("read it")?;
+    check_size(bytes.len())?;
+    String::from_utf8(bytes).context("it is no text in UTF-8")
+}
+
+fn check_size(bytes: usize) -> Result<()> {
+    ensure!(bytes as u64 <= CONFIG_BYTES_MAX, "it is larger than the limit of {} MB", CONFIG_BYTES_MAX >> 20);
+    Ok(())
 }
 
 /// Runs the agent until SIGTERM or SIGINT.
@@ -141,4 +149,18 @@ pub async fn run(config: Config, flags: &Flags) -> Result<()> {
         }
     };
     run::run(config, env, flags.dry_run, end).await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, repeat};
+
+    use super::{CONFIG_BYTES_MAX, read_text};
+
+    #[test]
+    fn a_text_beyond_the_limit_is_rejected_and_not_truncated() {
+        assert_eq!(read_text(repeat(b'#').take(CONFIG_BYTES_MAX)).unwrap().len() as u64, CONFIG_BYTES_MAX);
+        let error = read_text(repeat(b'#').take(CONFIG_BYTES_MAX + 1)).map(drop).unwrap_err();
+        assert_eq!(error.to_string(), "it is larger than the limit of 16 MB");
+    }
 }

@@ -4,17 +4,40 @@
 //! but an error where it is all but a name that was asked for, since then something is missing that its author wrote.
 
 use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 use std::time::Duration;
 
 use grapevine_logql::{quantity, value};
-use saphyr::{MarkedYaml, ScalarStyle, YamlData, YamlLoader};
-use saphyr_parser::Parser;
+use saphyr_parser::{Event, Parser, ScalarStyle, ScanError};
 
 use crate::labels::Labels;
 
 /// How deep a document may be; each level is a call on the stack.
 const DEPTH_MAX: usize = 64;
+/// The memory of a node without its text, with the spare capacity of its list.
+const NODE_BYTES: usize = 96;
+/// The memory that the tree of a document may take with its aliases expanded.
+const TREE_BYTES_MAX: usize = 96 << 20;
+/// The most tokens that a text may have. The parser queues all tokens of a flow collection, such as a JSON document, at
+/// about 100 bytes each.
+pub const TOKENS_MAX: usize = 2_000_000;
+
+/// An estimate of the number of tokens in a YAML text, which is not lower than what the parser can queue at once.
+pub fn tokens_bound(text: &str) -> usize {
+    let (mut tokens, mut previous) = (0, b'\n');
+    for byte in text.bytes() {
+        tokens += match byte {
+            b':' => 3,
+            b',' | b'[' | b'{' | b'?' => 2,
+            b']' | b'}' | b'&' | b'*' | b'!' | b'"' | b'\'' => 1,
+            b'#' | b'-' => usize::from(previous != byte),
+            _ => 0,
+        };
+        previous = byte;
+    }
+    tokens
+}
 
 /// Something about a configuration that its author should know.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -76,74 +99,160 @@ pub enum Content {
 /// Reads the first document of a text; an empty text is nothing.
 ///
 /// # Errors
-/// It is no YAML, has a name twice, or is nested without end.
+/// It is no YAML, has a name twice, or is too large or too deeply nested.
 pub fn read(text: &str) -> Result<Node, Problem> {
-    let mut loader = YamlLoader::<MarkedYaml<'_>>::default();
-    loader.early_parse(false);
-    let loaded = Parser::new_from_str(text).load(&mut loader, false);
-    let error = loaded.err().or_else(|| loader.error().cloned());
-    if let Some(error) = error {
-        let mut message = error.info().to_owned();
-        if message.contains("escape") {
-            message.push_str("; in double quotes a backslash is written twice, in single quotes once");
+    if tokens_bound(text) > TOKENS_MAX {
+        return Err(Problem::new(
+            1,
+            format!("the file is too large: it has more than {TOKENS_MAX} YAML tokens"),
+        ));
+    }
+    let mut reader = Reader::default();
+    for event in Parser::new_from_str(text) {
+        match event.map_err(|error| syntax_problem(&error))? {
+            (Event::DocumentEnd, _) => break,
+            (event, span) => reader.take(event, span.start.line())?,
         }
-        return Err(Problem::new(error.marker().line(), message));
     }
-    match loader.into_documents().into_iter().next() {
-        Some(document) => node(document, 0),
-        None => Ok(Node { line: 1, content: Content::Null }),
-    }
+    Ok(reader.root.unwrap_or(Node { line: 1, content: Content::Null }))
 }
 
-fn node(yaml: MarkedYaml<'_>, depth: usize) -> Result<Node, Problem> {
-    let line = yaml.span.start.line();
-    if depth > DEPTH_MAX {
-        return Err(Problem::new(line, format!("nested deeper than {DEPTH_MAX} levels")));
+fn syntax_problem(error: &ScanError) -> Problem {
+    let mut message = error.info().to_owned();
+    if message.contains("escape") {
+        message.push_str("; in double quotes a backslash is written twice, in single quotes once");
     }
-    let content = match yaml.data {
-        YamlData::Representation(text, style, _) => match text.as_ref() {
-            "" | "~" | "null" | "Null" | "NULL" if style == ScalarStyle::Plain => Content::Null,
-            text => Content::Text(text.to_owned()),
-        },
-        YamlData::Sequence(items) => {
-            Content::List(items.into_iter().map(|item| node(item, depth + 1)).collect::<Result<_, _>>()?)
-        }
-        YamlData::Mapping(pairs) => {
-            let mut map: Vec<(usize, String, Node)> = Vec::with_capacity(pairs.len());
-            for (name, value) in pairs {
-                let (name, value) = (node(name, depth + 1)?, node(value, depth + 1)?);
-                match name.content {
-                    Content::Text(text) => map.push((name.line, text, value)),
-                    Content::Null => map.push((name.line, String::new(), value)),
-                    _ => return Err(Problem::new(name.line, "a name must be a text")),
-                }
+    Problem::new(error.marker().line(), message)
+}
+
+/// The size of a subtree with its aliases expanded.
+#[derive(Clone, Copy)]
+struct Size {
+    bytes: usize,
+    height: usize,
+}
+
+/// A list or a map that is being read.
+struct Open {
+    node: Node,
+    anchor: usize,
+    size: Size,
+    /// The names of a map, and the name that waits for its value.
+    names: BTreeSet<String>,
+    name: Option<(usize, String)>,
+}
+
+/// Builds a tree from the parser's events, without recursion.
+#[derive(Default)]
+struct Reader {
+    open: Vec<Open>,
+    anchors: BTreeMap<usize, (Node, Size)>,
+    bytes: usize,
+    root: Option<Node>,
+}
+
+impl Reader {
+    fn take(&mut self, event: Event<'_>, line: usize) -> Result<(), Problem> {
+        match event {
+            Event::Scalar(text, style, anchor, _) => {
+                let size = Size { bytes: NODE_BYTES + text.len(), height: 0 };
+                self.count(size, line)?;
+                let content = match text.as_ref() {
+                    "" | "~" | "null" | "Null" | "NULL" if style == ScalarStyle::Plain => Content::Null,
+                    text => Content::Text(text.to_owned()),
+                };
+                self.add(anchor, Node { line, content }, size)
             }
-            Content::Map(merged(map))
+            Event::Alias(anchor) => {
+                let unfinished = || Problem::new(line, "an alias refers to a list or map that contains it");
+                let size = self.anchors.get(&anchor).ok_or_else(unfinished)?.1;
+                self.count(size, line)?;
+                self.add(0, Node { line, content: self.anchors[&anchor].0.content.clone() }, size)
+            }
+            Event::SequenceStart(anchor, _) => {
+                self.begin(anchor, Node { line, content: Content::List(Vec::new()) })
+            }
+            Event::MappingStart(anchor, _) => {
+                self.begin(anchor, Node { line, content: Content::Map(Vec::new()) })
+            }
+            Event::SequenceEnd | Event::MappingEnd => {
+                let Some(Open { mut node, anchor, size, .. }) = self.open.pop() else { return Ok(()) };
+                if let Content::Map(pairs) = &mut node.content {
+                    merge_defaults(pairs);
+                }
+                self.add(anchor, node, size)
+            }
+            _ => Ok(()),
         }
-        YamlData::Tagged(_, inner) => return node(*inner, depth + 1),
-        _ => Content::Null,
-    };
-    Ok(Node { line, content })
+    }
+
+    /// Checks the limits before a subtree is created or copied.
+    fn count(&mut self, size: Size, line: usize) -> Result<(), Problem> {
+        if self.open.len() + size.height > DEPTH_MAX {
+            return Err(Problem::new(line, format!("nested deeper than {DEPTH_MAX} levels")));
+        }
+        self.bytes += size.bytes;
+        if self.bytes > TREE_BYTES_MAX {
+            let megabytes = TREE_BYTES_MAX >> 20;
+            return Err(Problem::new(
+                line,
+                format!("the file takes more than {megabytes} MB with its aliases expanded"),
+            ));
+        }
+        Ok(())
+    }
+
+    fn begin(&mut self, anchor: usize, node: Node) -> Result<(), Problem> {
+        let size = Size { bytes: 2 * NODE_BYTES, height: 1 };
+        self.count(size, node.line)?;
+        self.open.push(Open { node, anchor, size, names: BTreeSet::new(), name: None });
+        Ok(())
+    }
+
+    /// Puts a node, which has been counted, into the open list or map.
+    fn add(&mut self, anchor: usize, node: Node, size: Size) -> Result<(), Problem> {
+        if anchor != 0 {
+            self.count(size, node.line)?;
+            self.anchors.insert(anchor, (node.clone(), size));
+        }
+        let Some(open) = self.open.last_mut() else {
+            self.root = Some(node);
+            return Ok(());
+        };
+        open.size =
+            Size { bytes: open.size.bytes + size.bytes, height: open.size.height.max(size.height + 1) };
+        match (&mut open.node.content, open.name.take()) {
+            (Content::List(items), _) => items.push(node),
+            (Content::Map(pairs), Some((line, name))) => pairs.push((line, name, node)),
+            _ => {
+                let name = match node.content {
+                    Content::Text(text) => text,
+                    Content::Null => String::new(),
+                    _ => return Err(Problem::new(node.line, "a name must be a text")),
+                };
+                if !open.names.insert(name.clone()) {
+                    return Err(Problem::new(node.line, format!("duplicated key `{name}` in mapping")));
+                }
+                open.name = Some((node.line, name));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// `<<: *defaults`: names of other maps that this one has not itself.
-fn merged(mut map: Vec<(usize, String, Node)>) -> Vec<(usize, String, Node)> {
-    while let Some(at) = map.iter().position(|(_, name, _)| name == "<<") {
-        let (_, _, defaults) = map.remove(at);
-        let sources = match defaults.content {
-            Content::List(items) => items,
-            _ => vec![defaults],
-        };
-        for source in sources {
-            let Content::Map(pairs) = source.content else { continue };
-            for pair in pairs {
-                if !map.iter().any(|(_, name, _)| *name == pair.1) {
-                    map.push(pair);
-                }
-            }
-        }
+fn merge_defaults(map: &mut Vec<(usize, String, Node)>) {
+    let Some(at) = map.iter().position(|(_, name, _)| name == "<<") else { return };
+    let (_, _, defaults) = map.remove(at);
+    let sources = match defaults.content {
+        Content::List(items) => items,
+        _ => vec![defaults],
+    };
+    let mut names: BTreeSet<String> = map.iter().map(|(_, name, _)| name.clone()).collect();
+    for source in sources {
+        let Content::Map(pairs) = source.content else { continue };
+        map.extend(pairs.into_iter().filter(|(_, name, _)| names.insert(name.clone())));
     }
-    map
 }
 
 impl Node {
@@ -320,7 +429,8 @@ impl<'y> Section<'y> {
     /// One of them looks like a name that was asked for and is not there, and that matters.
     pub fn end(self, unknown: Unknown) -> Read<()> {
         let asked = self.asked.into_inner();
-        let is_there = |name: &str| self.pairs.iter().any(|(_, known, _)| known == name);
+        let names: BTreeSet<&str> = self.pairs.iter().map(|(_, name, _)| name.as_str()).collect();
+        let is_there = |name: &str| names.contains(name);
         for (line, name, _) in self.pairs.iter().filter(|(_, name, _)| !asked.contains(&name.as_str())) {
             let near = asked.iter().find(|known| are_near(name, known) && !is_there(known));
             let title = &self.title;
@@ -387,6 +497,31 @@ mod tests {
             assert!(read(text).is_err_and(|problem| problem.line >= 1), "{text}");
         }
         read(&"[".repeat(1000)).unwrap_err();
+    }
+
+    #[test]
+    fn deep_nesting_long_aliases_and_too_many_tokens_are_rejected() {
+        let aliases =
+            |count| format!("x: &a {}\ny: [{}]\n", "x".repeat(200_000), vec!["*a"; count].join(","));
+        read(&aliases(20)).unwrap();
+        let deeper = |n: usize| format!("a{n}: &a{n} [[[[*a{}]]]]\n", n - 1);
+        for (text, reason) in [
+            ("- ".repeat(100_000) + "x", "nested deeper"),
+            (format!("a0: &a0 x\n{}", (1..20).map(deeper).collect::<String>()), "nested deeper"),
+            (aliases(20_000), "aliases expanded"),
+            (format!("[{}]", "a,".repeat(1_100_000)), "tokens"),
+            ("&a [*a]".to_owned(), "contains it"),
+        ] {
+            let message = read(&text).unwrap_err().message;
+            assert!(message.contains(reason), "{message}");
+        }
+    }
+
+    #[test]
+    fn a_map_with_many_names_is_read_whole() {
+        let names: String = (0..30_000).map(|n| format!("  k{n}: 1\n")).collect();
+        let labels = read(&format!("<<:\n{names}k0: 2\n")).unwrap().labels().unwrap();
+        assert_eq!((labels.len(), labels["k0"].as_str()), (30_000, "2"));
     }
 
     fn section_of(
