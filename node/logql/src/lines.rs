@@ -45,6 +45,9 @@ pub fn decolorized(line: &[u8]) -> Option<Vec<u8>> {
     decolorize::decolorize(line, &mut out).then_some(out)
 }
 
+/// How far in the future a date without a year may be, in nanoseconds. This allows for time zones and clock errors.
+const FUTURE_MAX: i64 = 2 * 86_400 * 1_000_000_000;
+
 /// Dates in one of Go's layouts.
 #[derive(Clone, Debug)]
 pub struct DateLayout {
@@ -69,30 +72,38 @@ impl DateLayout {
         Some(DateLayout { layout, zone, local: Zone::Named(TimeZone::system()), has_year })
     }
 
+    /// Whether the layout looks like one of Go's, as opposed to `yyyy-MM-dd`, `%Y-%m-%d` or an example date.
+    pub fn is_plausible(&self) -> bool {
+        go_time::is_plausible(self.layout.as_bytes())
+    }
+
     /// The instant that a text names, in ns since the Unix epoch; it wraps beyond the year 2262, as in Go. A date without
-    /// a year is the one nearest to `now`, also ns, across new year's eve.
+    /// a year gets the latest year that puts it at most two days after `now`, also ns.
     pub fn read(&self, text: &str, now: i64) -> Option<i64> {
-        let parse = |zone| go_time::parse(self.layout.as_bytes(), text.as_bytes(), zone);
+        if self.has_year {
+            return self.parse(&self.layout, text);
+        }
+        let (layout, latest) = (format!("2006|{}", self.layout), now.saturating_add(FUTURE_MAX));
+        let in_year = |year: i64| self.parse(&layout, &format!("{year:04}|{text}"));
+        let this_year = Time::from_nanos(latest).civil().year;
+        match in_year(this_year) {
+            Some(time) if time <= latest => return Some(time),
+            // The text is invalid, unless it names 29 February.
+            None if in_year(2000).is_none() => return None,
+            _ => {}
+        }
+        (1..=8).find_map(|back| in_year(this_year - back))
+    }
+
+    fn parse(&self, layout: &str, text: &str) -> Option<i64> {
+        let parse = |zone| go_time::parse(layout.as_bytes(), text.as_bytes(), zone);
         let mut time = parse(&self.zone)?;
         // An abbreviation that the zone does not know is looked up where this machine is.
         if matches!(&time.zone, Zone::Fixed { name, offset: 0 } if !name.is_empty()) {
             time = parse(&self.local).filter(|time| matches!(time.zone, Zone::Named(_))).unwrap_or(time);
         }
-        if !self.has_year {
-            time = in_year_of(&time, now)?;
-        }
         Some(time.unix_nanos())
     }
-}
-
-fn in_year_of(time: &Time, now: i64) -> Option<Time> {
-    let (read, now) = (time.civil(), Time::from_nanos(now).civil());
-    let year = match (read.month, now.month) {
-        (12, 1) => now.year - 1,
-        (1, 12) => now.year + 1,
-        _ => now.year,
-    };
-    (read.year == 0).then(|| time.plus_date(year, 0, 0))
 }
 
 #[cfg(test)]
@@ -118,12 +129,38 @@ mod tests {
     }
 
     #[test]
-    fn a_date_without_a_year_is_near_now() {
+    fn a_date_without_a_year_is_not_far_in_the_future() {
         let january = 1_704_153_600_000_000_000; // 2024-01-02
         let layout = DateLayout::new("Jan 2 15:04:05", None).unwrap();
         assert_eq!(layout.read("Dec 31 23:59:59", january), Some(1_704_067_199_000_000_000));
         assert_eq!(layout.read("Jan 2 00:00:00", january), Some(january));
         assert_eq!(layout.read("nonsense", january), None);
+        let day = 86_400_000_000_000;
+        assert_eq!(layout.read("Jan 20 00:00:00", january - 7 * day), Some(january - 347 * day));
+        assert_eq!(layout.read("Jan 1 00:00:00", january - 2 * day), Some(january - day));
+        assert_eq!(layout.read("Feb 29 00:00:00", january), Some(1_582_934_400_000_000_000)); // 2020
+        let zoned = DateLayout::new("Jan 2 15:04 MST", Some("Europe/Berlin")).unwrap();
+        assert_eq!(zoned.read("Jan 2 01:00 CET", january), Some(january));
+    }
+
+    #[test]
+    fn layouts_of_other_languages_are_implausible() {
+        let is_plausible = |layout| DateLayout::new(layout, None).unwrap().is_plausible();
+        for layout in
+            ["2006-01-02", "15:04", "Jan _2 15:04:05.000", "02/Jan/2006:15:04:05 -0700", "20060102T150405Z"]
+        {
+            assert!(is_plausible(layout), "{layout}");
+        }
+        for layout in [
+            "yyyy-MM-dd HH:mm:ss",
+            "%Y-%m-%d",
+            "2006-01-02 HH:mm:ss",
+            "ISO8601",
+            "rfc3339",
+            "2023-11-14 22:13:20",
+        ] {
+            assert!(!is_plausible(layout), "{layout}");
+        }
     }
 
     #[test]

@@ -108,6 +108,40 @@ pub(super) fn next_element(layout: &[u8]) -> (&[u8], Option<(Element, &[u8])>) {
     (layout, None)
 }
 
+/// Whether a layout looks like one that was written for Go: it has a day or a time of day, no field twice, and none of
+/// the patterns of `strftime` or Java.
+pub(crate) fn is_plausible(layout: &[u8]) -> bool {
+    let is_foreign = |pair: &[u8]| {
+        pair[0] == b'%' && pair[1].is_ascii_alphabetic()
+            || pair[0] == pair[1] && b"yYMdDHhms".contains(&pair[0])
+    };
+    let (mut fields, mut rest) = (Vec::new(), layout);
+    loop {
+        let (literal, found) = next_element(rest);
+        // A lone doubled letter may be part of a word.
+        if literal.windows(2).filter(|pair| is_foreign(pair)).count() > 1 {
+            return false;
+        }
+        let Some((element, after)) = found else { break };
+        rest = after;
+        let field = match element {
+            Element::LongYear | Element::ShortYear => 'Y',
+            Element::LongMonth | Element::ShortMonth | Element::Month(_) => 'm',
+            Element::Day(_) | Element::SpacedDay | Element::YearDay | Element::SpacedYearDay => 'd',
+            Element::Hour24 | Element::Hour12(_) => 'H',
+            Element::Minute(_) => 'M',
+            Element::Second(_) => 'S',
+            _ => continue,
+        };
+        if fields.contains(&field) {
+            return false;
+        }
+        fields.push(field);
+    }
+    let has = |field| fields.contains(&field);
+    has('d') && (has('m') || has('Y')) || has('H') && has('M')
+}
+
 /// An element at the start of `layout`: bytes of it that are literal, the element, its length.
 fn element_at(layout: &[u8]) -> Option<(usize, Element, usize)> {
     if let Some((element, length)) = fraction_at(layout) {

@@ -35,6 +35,7 @@ mod verb;
 /// Go's times and how they are read, for the rest of the crate.
 pub(crate) mod go_time {
     pub(crate) use super::date::parse;
+    pub(crate) use super::layout::is_plausible;
     pub(crate) use super::time::{Time, Zone};
 }
 
@@ -55,6 +56,10 @@ pub trait Context {
     fn timestamp(&self) -> i64;
     /// The wall clock's time for `now`, in nanoseconds since the Unix epoch.
     fn now(&self) -> i64;
+    /// The value of an environment variable, for `env` in the templates of agents.
+    fn environment(&self, _name: &str) -> Option<String> {
+        None
+    }
     /// Whether a key that a map does not have is an empty text, and not `<no value>`.
     fn missing_is_empty(&self) -> bool {
         false

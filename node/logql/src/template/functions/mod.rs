@@ -11,6 +11,7 @@ use super::{
 mod agents;
 pub(super) mod alert;
 mod builtins;
+mod collections;
 mod compare;
 mod convert;
 mod dates;
@@ -123,7 +124,15 @@ pub(super) fn find(name: &str) -> Option<&'static Function> {
 
 /// The function of this name in the pipelines of agents.
 pub(super) fn find_for_agents(name: &str) -> Option<&'static Function> {
-    agents::FUNCTIONS.iter().find(|function| function.name == name).or_else(|| find(name))
+    let named = |name: &str| {
+        let mut own = agents::FUNCTIONS.iter().chain(collections::FUNCTIONS);
+        own.find(|function| function.name == name).or_else(|| find(name))
+    };
+    named(agents::canonical(name)).or_else(|| {
+        // Sprig's `mustFirst` returns an error where `first` panics. Both fail the template.
+        let (initial, rest) = name.strip_prefix("must")?.split_at_checked(1)?;
+        named(&(initial.to_lowercase() + rest)).filter(|_| initial != initial.to_lowercase())
+    })
 }
 
 /// The function of Go's own of this name.

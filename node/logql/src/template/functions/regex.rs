@@ -54,7 +54,7 @@ fn compile(source: &[u8]) -> Result<Re2, String> {
     Re2::with_names(source).map_err(|error| error.to_string())
 }
 
-fn with_regex<'v>(
+pub(super) fn with_regex<'v>(
     env: &Env<'v>,
     args: &Args<'v>,
     run: impl FnOnce(&Regex) -> Result<Value<'v>, String>,

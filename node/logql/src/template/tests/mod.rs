@@ -2,6 +2,7 @@
 
 use super::{Context, Template, TemplateError};
 
+mod agents;
 mod bounds;
 mod exam;
 mod functions;
