@@ -33,6 +33,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("podman", "podman"),
     ("crun", "crun"),
     ("strip", "binutils"),
+    ("rsync", "rsync"),
 ];
 /// Client libraries that push to a running node in the tests, and a mail server.
 const PYTHON_CLIENTS: &[&str] = &[

@@ -1,80 +1,180 @@
 //! `grapevine agent check`: what would be sent of given lines, and which stage did what.
 
 use std::fmt::Write as _;
+use std::io;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
+use encoding_rs::{Encoding, UTF_8};
 
-use crate::clock::Clock;
-use crate::config::{Config, Source};
+use crate::clock::{Clock, Stamps};
+use crate::config::{Config, Job, Limits, Source};
 use crate::discovery::{host_name, to_targets};
 use crate::entry::Entry;
-use crate::labels::{FILENAME, Labels, to_selector};
-use crate::metrics::Metrics;
+use crate::files::disk::{OpenFile, Stat};
+use crate::files::tail::{Position, Read, Tail};
+use crate::files::{inflate, losses};
+use crate::labels::{FILENAME, Labels, TENANT, to_selector, visible};
+use crate::metrics::{INPUT_LOSSES, Metrics};
 use crate::run::worker::shown;
 use crate::stages::Now;
+
+/// Maximum size of the input, before and after decompression. The report is built in memory.
+pub(crate) const INPUT_BYTES_MAX: u64 = 16 << 20;
+/// The name of the source in warnings.
+const SOURCE: &str = "standard input";
 
 /// Takes lines through the stages of a job, the first if none is named, and tells of each step.
 ///
 /// # Errors
 /// There is no such job.
 pub fn explain(config: &Config, job: Option<&str>, lines: &str, clock: &dyn Clock) -> Result<String> {
+    explain_file(config, job, lines.as_bytes().to_vec(), clock)
+}
+
+/// Like [`explain`], for the bytes of a file, which may be compressed or in another encoding.
+pub(crate) fn explain_file(
+    config: &Config,
+    job: Option<&str>,
+    content: Vec<u8>,
+    clock: &dyn Clock,
+) -> Result<String> {
     let found = config.jobs.iter().find(|known| job.is_none_or(|name| known.name == name));
     let Some(found) = found else {
         let names: Vec<_> = config.jobs.iter().map(|job| job.name.as_str()).collect();
         bail!("there is no job `{}`; there are: {}", job.unwrap_or_default(), names.join(", "));
     };
-    let mut labels = Labels::new();
-    if let Source::Files(files) = &found.source {
-        let targets = to_targets(&files.targets, &found.rules, &host_name());
-        match targets.into_iter().next() {
-            Some(target) => {
-                labels = target.labels;
-                labels.insert(FILENAME.into(), target.path);
-            }
-            None => {
-                bail!("the rules of job `{}` leave no target with a `__path__`: nothing is read", found.name)
-            }
-        }
-    }
-    let labels = Arc::new(labels);
+    let labels = Arc::new(target_labels(found)?);
     let mut out = format!("job {}: {}\n", found.name, to_selector(&labels));
     let (mut pipeline, metrics) = (found.pipeline().context("build the stages")?, Metrics::default());
-    for line in lines.lines() {
-        let timestamp = clock.now();
-        let mut entry = Entry {
-            labels: labels.clone(),
-            timestamp,
-            line: Bytes::copy_from_slice(line.as_bytes()),
-            ..Entry::default()
-        };
-        entry.extracted.take_labels(&entry.labels);
+    let limits = if matches!(found.source, Source::Files(_)) { config.limits } else { Limits::default() };
+    let (time, stamps) = (clock.now(), Stamps::default());
+    for line in read_lines(found, content, &metrics)? {
         // Writing to a String cannot fail, here and below.
-        let _ = writeln!(out, "\n< {line}");
-        let mut before = describe(&entry);
-        let mut tell = |name: &str, entries: &[Entry]| {
-            let after: Vec<_> = entries.iter().map(describe).collect();
-            let _ = match after.as_slice() {
-                [] => writeln!(out, "  {name}: ends here"),
-                [after] => {
-                    let changes = changes(&before, after);
-                    before.clone_from(after);
-                    writeln!(
-                        out,
-                        "  {name}: {}",
-                        if changes.is_empty() { "nothing".into() } else { changes.join(", ") }
-                    )
-                }
-                several => writeln!(out, "  {name}: {} lines", several.len()),
-            };
+        let _ = writeln!(out, "\n< {}", String::from_utf8_lossy(&line));
+        let Some(line) = losses::limit_line(line, limits.line_bytes, limits.cuts, &metrics, SOURCE) else {
+            out.push_str("  max_line_size: ends here\n");
+            continue;
         };
-        let sent = pipeline.explain(entry, &Now::new(timestamp, &metrics), &mut tell);
-        for entry in sent {
-            let _ = writeln!(out, "> {}", shown(&entry));
-        }
+        let mut entry =
+            Entry { labels: labels.clone(), timestamp: stamps.take(time, 1), line, ..Entry::default() };
+        entry.extracted.take_labels(&entry.labels);
+        let (mut before, now) = (describe(&entry), Now::new(time, &metrics));
+        let sent = pipeline
+            .explain(entry, &now, &mut |name, after| write_step(&mut out, name, &mut before, after, &now));
+        write_sent(&mut out, config, sent);
+    }
+    let (mut steps, mut before, now) = (String::new(), Vec::new(), Now::new(time, &metrics));
+    let sent =
+        pipeline.explain_end(&now, &mut |name, after| write_step(&mut steps, name, &mut before, after, &now));
+    if !steps.is_empty() {
+        let _ = write!(out, "\nend of input\n{steps}");
+        write_sent(&mut out, config, sent);
+    }
+    for (labels, count) in metrics.series(&INPUT_LOSSES) {
+        let _ = writeln!(out, "warning: {count} of {labels}");
     }
     Ok(out)
+}
+
+/// The labels that the job's lines have before the stages, as far as they are known without discovery.
+fn target_labels(job: &Job) -> Result<Labels> {
+    Ok(match &job.source {
+        Source::Files(files) => match to_targets(&files.targets, &job.rules, &host_name()).into_iter().next()
+        {
+            Some(mut target) => {
+                target.labels.insert(FILENAME.into(), target.path);
+                target.labels
+            }
+            None if files.targets.is_empty() => Labels::new(),
+            None => {
+                bail!("the rules of job `{}` leave no target with a `__path__`: nothing is read", job.name)
+            }
+        },
+        Source::Journal(journal) => visible(journal.labels.clone()),
+        Source::Syslog(syslog) => visible(syslog.labels.clone()),
+        Source::Docker(_) | Source::None => Labels::new(),
+    })
+}
+
+/// A file whose content is in memory.
+#[derive(Debug)]
+struct MemoryFile(Vec<u8>);
+
+impl OpenFile for MemoryFile {
+    fn stat(&self) -> io::Result<Stat> {
+        Ok(Stat { size: self.0.len() as u64, is_file: true, ..Stat::default() })
+    }
+
+    fn read_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let mut rest = usize::try_from(offset).ok().and_then(|at| self.0.get(at..)).unwrap_or_default();
+        io::Read::read(&mut rest, buffer)
+    }
+}
+
+/// Splits the content into lines with the same code that reads the job's files.
+fn read_lines(job: &Job, content: Vec<u8>, metrics: &Metrics) -> Result<Vec<Bytes>> {
+    let encoding = match &job.source {
+        Source::Files(files) => files.encoding.as_ref(),
+        _ => None,
+    };
+    let known = |name: &String| {
+        Encoding::for_label(name.as_bytes()).with_context(|| format!("unknown encoding `{name}`"))
+    };
+    let encoding = encoding.map_or(Ok(UTF_8), known)?;
+    let size = content.len() as u64;
+    let (file, is_compressed) = inflate::open(Box::new(MemoryFile(content)))?;
+    let mut tail = Tail::new(file, is_compressed, Position::default(), encoding, Arc::default())?;
+    let mut lines = Vec::new();
+    while let Read::Lines(read) = tail.read(true)? {
+        if size.max(tail.position().offset) > INPUT_BYTES_MAX {
+            bail!("the input is larger than {} MiB; check a part of it", INPUT_BYTES_MAX >> 20);
+        }
+        lines.extend(read.texts);
+    }
+    tail.report(metrics, SOURCE);
+    if let Some(damage) = tail.damage() {
+        metrics.report(&losses::DAMAGED, SOURCE, 1, &damage);
+    }
+    Ok(lines)
+}
+
+/// Writes what a stage did; `before` describes its input and is updated to describe its output.
+fn write_step(
+    out: &mut String,
+    name: &str,
+    before: &mut Vec<(String, String)>,
+    after: &[Entry],
+    now: &Now<'_>,
+) {
+    let _ = match after {
+        [] if now.drops() > 0 => writeln!(out, "  {name}: ends here"),
+        [] => writeln!(out, "  {name}: held to be joined"),
+        [entry] => {
+            let changes = changes(&std::mem::replace(before, describe(entry)), &describe(entry));
+            writeln!(
+                out,
+                "  {name}: {}",
+                if changes.is_empty() { "nothing".into() } else { changes.join(", ") }
+            )
+        }
+        several => writeln!(out, "  {name}: {} lines", several.len()),
+    };
+}
+
+/// Writes lines as the first client would send them.
+fn write_sent(out: &mut String, config: &Config, sent: Vec<Entry>) {
+    let client = config.clients.first();
+    for mut entry in sent {
+        for (name, value) in client.into_iter().flat_map(|client| &client.external_labels) {
+            Arc::make_mut(&mut entry.labels).entry(name.clone()).or_insert_with(|| value.clone());
+        }
+        if let Some(tenant) = entry.labels.get(TENANT).or(client.and_then(|client| client.tenant.as_ref())) {
+            let _ = writeln!(out, "  sent to tenant {tenant}");
+        }
+        let _ = writeln!(out, "> {}", shown(&entry));
+    }
 }
 
 /// What can change about a line, each with its name.
@@ -102,7 +202,7 @@ fn changes(before: &[(String, String)], after: &[(String, String)]) -> Vec<Strin
 
 #[cfg(test)]
 mod tests {
-    use super::explain;
+    use super::{explain, explain_file};
     use crate::clock::Clock;
     use crate::config::read;
     use crate::flags::Flags;
@@ -134,5 +234,36 @@ mod tests {
             assert!(told.contains(expected), "{expected} in\n{told}");
         }
         assert!(explain(&config, Some("b"), "", &Stopped).unwrap_err().to_string().contains("there are: a"));
+    }
+
+    /// The labels and the text of each line that would be sent, and the whole report.
+    fn sent(top: &str, stages: &str, input: &[u8]) -> (Vec<String>, String) {
+        let text = format!(
+            "{top}\nscrape_configs:\n- job_name: a\n  static_configs: [{{labels: {{__path__: /a}}}}]\n  \
+             pipeline_stages: [{stages}, labeldrop: [filename]]\n"
+        );
+        let (config, _) = read(&text, &Flags::default()).unwrap();
+        let report = explain_file(&config, None, input.to_vec(), &Stopped).unwrap();
+        let entries = report.split("\n> ").skip(1).map(|rest| rest.split("\n\n").next().unwrap().trim_end());
+        (entries.map(|entry| entry.split_once('\t').unwrap().1.to_owned()).collect(), report)
+    }
+
+    const CLIENT: &str = "client: {url: 'http://127.0.0.1/push'}";
+
+    #[test]
+    fn lines_are_joined_as_in_the_agent() {
+        let (lines, report) = sent(CLIENT, "multiline: {firstline: ^E}", b"E 1\n a\n b\nE 2\n c\n");
+        assert_eq!(lines, ["{}\tE 1\n a\n b", "{}\tE 2\n c"]);
+        assert!(report.contains("multiline: held to be joined"), "{report}");
+        let pieces = b"2024-01-01T00:00:00Z stdout P a\n2024-01-01T00:00:00Z stdout F b";
+        assert_eq!(sent(CLIENT, "cri: {}", pieces).0, ["{stream=\"stdout\"}\tab"]);
+    }
+
+    #[test]
+    fn encoding_limits_and_external_labels_apply() {
+        let top = "client: {url: 'http://127.0.0.1/push', external_labels: {site: x}}\nlimits_config: {max_line_size: 3}";
+        let input: Vec<u8> = "\u{feff}long\r\nok\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let (lines, _) = sent(top, "decolorize: {}", &input);
+        assert_eq!(lines, ["{site=\"x\"}\tok\nwarning: 1 of effect=\"dropped\",reason=\"line_too_long\""]);
     }
 }

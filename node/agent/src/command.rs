@@ -77,8 +77,12 @@ pub fn read(words: Vec<String>) -> Result<Command> {
         Err(error) => return Ok(wrong(format!("`{}`: {error:#}", path.display()))),
     };
     if is_check {
-        let lines = read_text(std::io::stdin()).context("read lines from standard input")?;
-        print!("{}", check::explain(&config, rest.next().as_deref(), &lines, &SystemClock)?);
+        let mut lines = Vec::new();
+        std::io::stdin()
+            .take(check::INPUT_BYTES_MAX + 1)
+            .read_to_end(&mut lines)
+            .context("read lines from standard input")?;
+        print!("{}", check::explain_file(&config, rest.next().as_deref(), lines, &SystemClock)?);
         return Ok(Command::Ended(End::Done));
     }
     if flags.check_syntax {

@@ -188,6 +188,18 @@ impl Metrics {
         families.get(name)?.series.get(&written(labels.iter().copied())).map(|series| series.value)
     }
 
+    /// The labels, as they are rendered, and the value of each series of a counter.
+    pub(crate) fn series(&self, known: &Known) -> Vec<(String, f64)> {
+        let families = self.lock();
+        let series = families.get(known.name).into_iter().flat_map(|family| &family.series);
+        series.map(|(labels, series)| (labels.clone(), series.value)).collect()
+    }
+
+    /// The sum of all series of a counter.
+    pub(crate) fn total(&self, known: &Known) -> f64 {
+        self.series(known).iter().map(|(_, value)| value).sum()
+    }
+
     /// All of them as Prometheus reads them; lets go of what has been idle at `now`, ns.
     pub fn render(&self, now: i64) -> String {
         let mut out = String::new();

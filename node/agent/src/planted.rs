@@ -7,11 +7,13 @@ pub enum Bug {
     MovesPositionsEarly,
     /// A file with the number of one that was read is taken for it, whatever it holds.
     KnowsFilesByInode,
+    /// A file with a rotated name is skipped as a copy if it only begins like another file.
+    ComparesCopiesByHead,
 }
 
 impl Bug {
     /// All there are.
-    pub const ALL: [Bug; 2] = [Bug::MovesPositionsEarly, Bug::KnowsFilesByInode];
+    pub const ALL: [Bug; 3] = [Bug::MovesPositionsEarly, Bug::KnowsFilesByInode, Bug::ComparesCopiesByHead];
 }
 
 static PLANTED: std::sync::OnceLock<Bug> = std::sync::OnceLock::new();

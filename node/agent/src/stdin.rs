@@ -1,18 +1,23 @@
 //! Standard input instead of the sources: `… | grapevine agent -stdin -config.file=…`.
 
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Read};
 use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
 
 use crate::clock::{Clock, Stamps};
 use crate::config::{Config, Source};
 use crate::discovery::host_name;
 use crate::entry::Entry;
+use crate::files::losses;
+use crate::files::tail::incomplete_utf8;
 use crate::labels::{Labels, visible};
-use crate::metrics::Metrics;
+use crate::limits::LINE_BYTES_MAX;
+use crate::metrics::{DROPPED_ENTRIES, Metrics};
 use crate::relabel::relabel;
 use crate::run::worker::{Shared, Sink, Worker};
 use crate::send::Lane;
@@ -22,11 +27,15 @@ use crate::stages::Pipeline;
 /// Lines handed on at once, and how many lots of them wait.
 const LINES_MAX: usize = 1000;
 const LOTS_MAX: usize = 4;
+/// How often stages are asked for lines that they have held long enough.
+const POLL: Duration = Duration::from_millis(250);
+/// The name of the source in warnings.
+const SOURCE: &str = "standard input";
 
 /// Sends standard input to all destinations, or prints what would be sent, with the labels and stages of the first job.
 ///
 /// # Errors
-/// Standard input cannot be read, or a destination not be used.
+/// Standard input cannot be read, a destination cannot be used, or it has rejected lines.
 pub async fn run(config: &Config, clock: Arc<dyn Clock>, prints: bool) -> Result<()> {
     let shared = Shared { clock, stamps: Arc::new(Stamps::default()), metrics: Metrics::default() };
     let job = config.jobs.first();
@@ -55,8 +64,22 @@ pub async fn run(config: &Config, clock: Arc<dyn Clock>, prints: bool) -> Result
     let mut workers: Vec<Worker> = workers.collect::<Result<_>>()?;
 
     let (sender, mut lots) = mpsc::channel(LOTS_MAX);
-    let reading = std::thread::spawn(move || read_lines(&sender));
-    while let Some(lines) = lots.recv().await {
+    let (metrics, limits) = (shared.metrics.clone(), config.limits);
+    let reading = std::thread::spawn(move || read_lines(io::stdin(), &sender, &metrics));
+    loop {
+        let lines = match timeout(POLL, lots.recv()).await {
+            Ok(Some(lines)) => lines,
+            Ok(None) => break,
+            Err(_) => {
+                for worker in &mut workers {
+                    worker.release(false).await;
+                }
+                continue;
+            }
+        };
+        let limited =
+            |line| losses::limit_line(line, limits.line_bytes, limits.cuts, &shared.metrics, SOURCE);
+        let lines: Vec<Bytes> = lines.into_iter().filter_map(limited).collect();
         let first = shared.stamps.take(shared.clock.now(), lines.len());
         for worker in &mut workers {
             let entry = |(timestamp, line): (i64, &Bytes)| Entry {
@@ -68,32 +91,83 @@ pub async fn run(config: &Config, clock: Arc<dyn Clock>, prints: bool) -> Result
             worker.give((first..).zip(&lines).map(entry).collect()).await;
         }
     }
-    reading.join().ok().context("read standard input")?.context("read standard input")?;
     for worker in &mut workers {
         worker.release(true).await;
     }
     // Nobody listens where lines are printed.
     let _ = end.send(true);
     while sending.join_next().await.is_some() {}
+    // The lines before a read error have been sent.
+    reading.join().ok().context("read standard input")?.context("read standard input")?;
+    let rejected = shared.metrics.total(&DROPPED_ENTRIES);
+    ensure!(rejected == 0.0, "{rejected} lines were rejected and are not stored");
     Ok(())
 }
 
 /// Reads standard input to its end. Whole lots only while there is something at hand: who types wants to see what becomes of it.
-fn read_lines(lots: &mpsc::Sender<Vec<Bytes>>) -> io::Result<()> {
-    let mut input = BufReader::new(io::stdin());
+fn read_lines(input: impl Read, lots: &mpsc::Sender<Vec<Bytes>>, metrics: &Metrics) -> io::Result<()> {
+    let mut input = BufReader::new(input);
+    // The beginning of a character at which a long line was split, if the last line was split.
+    let (mut carried, mut is_first) = (None::<Vec<u8>>, true);
     loop {
         let mut lines = Vec::new();
         while lines.len() < LINES_MAX && (lines.is_empty() || input.buffer().contains(&b'\n')) {
-            let mut line = Vec::new();
-            if input.read_until(b'\n', &mut line)? == 0 {
+            let was_split = carried.is_some();
+            let mut line = carried.take().unwrap_or_default();
+            input.by_ref().take((LINE_BYTES_MAX - line.len()) as u64).read_until(b'\n', &mut line)?;
+            if line.is_empty() {
                 break;
             }
-            line.truncate(line.trim_ascii_end().len());
-            lines.push(Bytes::from(line));
+            if line.pop_if(|last| *last == b'\n').is_some() {
+                line.pop_if(|last| *last == b'\r');
+            } else if line.len() == LINE_BYTES_MAX {
+                metrics.report(&losses::LINE_SPLIT, SOURCE, 1, &"");
+                carried = Some(line.split_off(line.len() - incomplete_utf8(&line)));
+            }
+            if std::mem::take(&mut is_first) && line.starts_with("\u{feff}".as_bytes()) {
+                line.drain(..3);
+            }
+            if std::str::from_utf8(&line).is_err() {
+                metrics.report(&losses::INVALID_ENCODING, SOURCE, 1, &"UTF-8");
+            }
+            if !(was_split && line.is_empty()) {
+                lines.push(Bytes::from(line));
+            }
         }
         // Whoever took lines has ended.
         if lines.is_empty() || lots.blocking_send(lines).is_err() {
             return Ok(());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use tokio::sync::mpsc;
+
+    use super::read_lines;
+    use crate::limits::LINE_BYTES_MAX;
+    use crate::metrics::{INPUT_LOSSES, Metrics};
+
+    fn read(input: &[u8]) -> (Vec<Bytes>, f64) {
+        let ((sender, mut lots), metrics) = (mpsc::channel(100), Metrics::default());
+        read_lines(input, &sender, &metrics).unwrap();
+        (std::iter::from_fn(|| lots.try_recv().ok()).flatten().collect(), metrics.total(&INPUT_LOSSES))
+    }
+
+    #[test]
+    fn only_the_line_end_is_removed() {
+        let (lines, reports) = read("\u{feff}a \t\r\n\n b ".as_bytes());
+        assert_eq!(lines, ["a \t", "", " b "]);
+        assert_eq!(reports, 0.0);
+    }
+
+    #[test]
+    fn a_long_line_is_split_between_characters_and_reported() {
+        let start = "x".repeat(LINE_BYTES_MAX - 1);
+        let (lines, reports) = read(format!("{start}é!\n{start}y\nz").as_bytes());
+        assert!(lines == [start.as_str(), "é!", format!("{start}y").as_str(), "z"]);
+        assert_eq!(reports, 2.0);
     }
 }

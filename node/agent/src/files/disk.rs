@@ -1,10 +1,35 @@
 //! What the agent asks of a disk, so that a test or a simulation can be one; and the real one.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::fs::File;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, MetadataExt};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::UNIX_EPOCH;
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use super::name::{from_os, to_os};
+
+/// The soft limit on file descriptors is raised to this value if the hard limit allows it.
+const DESCRIPTORS_WANTED: u64 = 65_536;
+/// Descriptors that the process needs for itself, regardless of its configuration.
+const DESCRIPTORS_RESERVED: u64 = 32;
+
+/// Number of files that [`SystemDisk`] has open in this process.
+static OPEN_FILES: AtomicU64 = AtomicU64::new(0);
+/// Log files may use half of the descriptors. The others are for sockets, positions and batches.
+static OPEN_FILES_MAX: LazyLock<u64> = LazyLock::new(|| {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let wanted = maximum.map_or(DESCRIPTORS_WANTED, |most| most.min(DESCRIPTORS_WANTED));
+    let mut limit = current.unwrap_or(DESCRIPTORS_WANTED);
+    if limit < wanted && setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum }).is_ok() {
+        limit = wanted;
+    }
+    limit.saturating_sub(DESCRIPTORS_RESERVED) / 2
+});
 
 /// What a file is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,6 +78,11 @@ pub trait Disk: Debug + Send + Sync {
 
     /// Opens a file to read it.
     fn open(&self, path: &str) -> io::Result<Box<dyn OpenFile>>;
+
+    /// Whether so many files are open that readers must close idle files and take turns.
+    fn is_short_of_descriptors(&self) -> bool {
+        false
+    }
 }
 
 /// A file that is open; it stays readable when its name is gone.
@@ -66,6 +96,16 @@ pub trait OpenFile: Debug + Send {
     /// Reads from an offset; as much as it likes to give, nothing at the end. Offsets never go back by more than was last
     /// read.
     fn read_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
+
+    /// Whether the file is known to still have a name, in any directory.
+    fn is_linked(&self) -> bool {
+        false
+    }
+
+    /// For a compressed file, the error that ended its text early, once reading has reached it.
+    fn damage(&self) -> Option<&str> {
+        None
+    }
 }
 
 /// Reads until the buffer is full or the file ends: a network disk may give less than is there.
@@ -78,7 +118,7 @@ pub fn read_full(file: &mut dyn OpenFile, buffer: &mut [u8], offset: u64) -> io:
         match file.read_at(&mut buffer[filled..], offset + filled as u64) {
             Ok(0) => break,
             Ok(read) => filled += read,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
     }
@@ -104,29 +144,111 @@ fn to_stat(metadata: &std::fs::Metadata) -> Stat {
 impl Disk for SystemDisk {
     fn list(&self, directory: &str) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in std::fs::read_dir(directory)? {
-            // A name that is no text cannot be a label either.
-            names.extend(entry?.file_name().into_string());
+        for entry in std::fs::read_dir(to_os(directory))? {
+            names.push(from_os(&entry?.file_name()));
         }
         names.sort_unstable();
         Ok(names)
     }
 
     fn stat(&self, path: &str) -> io::Result<Stat> {
-        std::fs::metadata(path).map(|metadata| to_stat(&metadata))
+        std::fs::metadata(to_os(path)).map(|metadata| to_stat(&metadata))
     }
 
     fn is_own_dir(&self, path: &str) -> bool {
-        std::fs::symlink_metadata(path).is_ok_and(|metadata| metadata.is_dir())
+        std::fs::symlink_metadata(to_os(path)).is_ok_and(|metadata| metadata.is_dir())
     }
 
     fn link(&self, path: &str) -> Option<String> {
-        let led_to = std::fs::read_link(path).and_then(|_| std::fs::canonicalize(path));
-        led_to.ok()?.into_os_string().into_string().ok()
+        let path = to_os(path);
+        let led_to = std::fs::read_link(&path).and_then(|_| std::fs::canonicalize(&path));
+        Some(from_os(led_to.ok()?.as_os_str()))
     }
 
     fn open(&self, path: &str) -> io::Result<Box<dyn OpenFile>> {
-        Ok(Box::new(File::open(path)?))
+        let file = File::open(to_os(path))?;
+        OPEN_FILES.fetch_add(1, Ordering::Relaxed);
+        Ok(Box::new(CountedFile(file)))
+    }
+
+    fn is_short_of_descriptors(&self) -> bool {
+        OPEN_FILES.load(Ordering::Relaxed) >= *OPEN_FILES_MAX
+    }
+}
+
+/// A file that is counted in [`OPEN_FILES`].
+#[derive(Debug)]
+struct CountedFile(File);
+
+impl Drop for CountedFile {
+    fn drop(&mut self) {
+        OPEN_FILES.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl OpenFile for CountedFile {
+    fn stat(&self) -> io::Result<Stat> {
+        self.0.stat()
+    }
+
+    fn read_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        OpenFile::read_at(&mut self.0, buffer, offset)
+    }
+
+    fn is_linked(&self) -> bool {
+        self.0.metadata().is_ok_and(|metadata| metadata.nlink() > 0)
+    }
+}
+
+/// Wraps a disk and collects the errors of `list` and `stat`, which a scan skips over.
+#[derive(Debug)]
+pub(super) struct ErrorCollector<'a> {
+    disk: &'a dyn Disk,
+    errors: Mutex<BTreeMap<String, io::Error>>,
+}
+
+impl<'a> ErrorCollector<'a> {
+    pub(super) fn new(disk: &'a dyn Disk) -> Self {
+        ErrorCollector { disk, errors: Mutex::default() }
+    }
+
+    /// Returns the errors so far, by path.
+    pub(super) fn take_errors(&self) -> BTreeMap<String, io::Error> {
+        std::mem::take(&mut *self.errors.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn note(&self, path: &str, error: &io::Error) {
+        if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) {
+            let copy = io::Error::new(error.kind(), error.to_string());
+            let mut errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
+            errors.insert(path.strip_suffix('/').unwrap_or(path).to_owned(), copy);
+        }
+    }
+}
+
+impl Disk for ErrorCollector<'_> {
+    fn list(&self, directory: &str) -> io::Result<Vec<String>> {
+        self.disk.list(directory).inspect_err(|error| self.note(directory, error))
+    }
+
+    fn stat(&self, path: &str) -> io::Result<Stat> {
+        let stat = self.disk.stat(path).inspect_err(|error| self.note(path, error))?;
+        if !stat.is_file && !stat.is_dir {
+            self.note(path, &io::Error::other("not a regular file"));
+        }
+        Ok(stat)
+    }
+
+    fn is_own_dir(&self, path: &str) -> bool {
+        self.disk.is_own_dir(path)
+    }
+
+    fn link(&self, path: &str) -> Option<String> {
+        self.disk.link(path)
+    }
+
+    fn open(&self, path: &str) -> io::Result<Box<dyn OpenFile>> {
+        self.disk.open(path)
     }
 }
 

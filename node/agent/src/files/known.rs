@@ -3,14 +3,18 @@
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use encoding_rs::Encoding;
 
 use super::disk::{Disk, FileId, Stat};
+use super::losses;
+use super::name::display;
 use super::positions::Record;
-use super::rotation::is_rotated_path;
+use super::rotation::{is_derived, is_rotated_path, uncompressed};
 use super::survey::Found;
 use super::tail::{Lines, Position, Print, Read, Tail};
 use crate::labels::{FILENAME, Labels};
+use crate::metrics::Metrics;
 use crate::receipt::Origin;
 
 pub(super) const SECOND: i64 = 1_000_000_000;
@@ -19,6 +23,14 @@ pub(super) const SECOND: i64 = 1_000_000_000;
 pub(super) const AWAY_WAIT: i64 = 60 * SECOND;
 /// How long a file stays open in which nothing is written.
 const IDLE_WAIT: i64 = 300 * SECOND;
+/// How long a file must stay unchanged before a last line without a newline is sent. A shorter wait would split more
+/// lines of programs that buffer their output.
+pub(super) const LAST_LINE_WAIT: i64 = 30 * SECOND;
+/// How long a file may be missing, or a compressed file incomplete, before that is reported.
+pub(super) const REPORT_WAIT: i64 = 5 * SECOND;
+/// The `origin` in the record of a copy, whose lines were sent from another file. Earlier versions treat such a record
+/// as that of a file that was read to its end.
+pub(super) const COPY_ORIGIN: &str = "copy";
 
 /// Lines of one file.
 #[derive(Debug)]
@@ -45,6 +57,16 @@ pub(super) struct Known {
     pub(super) seen: Option<(Stat, bool)>,
     /// Since when it is not found, ns since the Unix epoch.
     pub(super) missing: Option<i64>,
+    /// The file with its number was found to hold something else.
+    pub(super) is_overwritten: bool,
+    /// It was not found when another file appeared at its path.
+    pub(super) is_superseded: bool,
+    /// The length of its longest recorded copy.
+    pub(super) copied_bytes: u64,
+    /// Its disappearance has been examined for a loss.
+    is_examined: bool,
+    /// After the first read since a restart: the lines that precede those that were read.
+    pub(super) context: Vec<Bytes>,
 }
 
 #[derive(Debug)]
@@ -56,6 +78,41 @@ struct Open {
     state: State,
     /// Since when nothing was written.
     idle: Option<i64>,
+    /// Since when it has no descriptor, because too many files are open.
+    released: Option<i64>,
+    /// The last read found no lines.
+    is_drained: bool,
+    /// The file's modification time when lines were last read.
+    written: Option<i64>,
+    is_damage_reported: bool,
+    /// Nothing has been read since the agent started, but something was before.
+    is_resumed: bool,
+}
+
+impl Open {
+    fn is_readable(&self) -> bool {
+        self.state == State::Reading && self.released.is_none()
+    }
+
+    fn idle_time(&self, now: i64) -> i64 {
+        self.idle.map_or(0, |since| now - since)
+    }
+
+    fn is_last_line_due(&self, now: i64) -> bool {
+        self.tail.has_unfinished_line() && self.idle_time(now) >= LAST_LINE_WAIT
+    }
+
+    fn read(&mut self, now: i64) -> io::Result<Read> {
+        let seen = self.tail.seen();
+        let read = self.tail.read(false)?;
+        if !matches!(read, Read::Nothing) {
+            return Ok(read);
+        }
+        if self.tail.seen() != seen {
+            self.idle = Some(now);
+        }
+        if self.is_last_line_due(now) { self.tail.read(true) } else { Ok(read) }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +126,30 @@ enum State {
 
 impl Known {
     pub(super) fn closed(record: Record) -> Known {
-        Known { record, open: None, seen: None, missing: None }
+        Known {
+            record,
+            open: None,
+            seen: None,
+            missing: None,
+            is_overwritten: false,
+            is_superseded: false,
+            copied_bytes: 0,
+            is_examined: false,
+            context: Vec::new(),
+        }
+    }
+
+    pub(super) fn is_copy(&self) -> bool {
+        self.record.origin == COPY_ORIGIN
+    }
+
+    pub(super) fn has_descriptor(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| open.released.is_none())
+    }
+
+    /// Whether the open file is known to still have a name, even if no target matches it.
+    pub(super) fn is_linked(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| open.tail.is_linked())
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -91,7 +171,12 @@ impl Known {
             Some(open) if open.key.1 != found.stat.id => {
                 self.seen.is_some_and(|(stat, _)| stat == found.stat)
             }
-            Some(open) => open.state == State::Reading && open.key.0 == found.target.number,
+            Some(open) => {
+                // Neither a released file nor an exhausted decoder notices a change by itself.
+                let is_blind = open.released.is_some() || open.tail.is_compressed() && open.is_drained;
+                let is_current = !is_blind || open.tail.stat().is_ok_and(|stat| stat == found.stat);
+                open.state == State::Reading && open.key.0 == found.target.number && is_current
+            }
             None => self.record.end == Some((found.stat.size, found.stat.modified)),
         }
     }
@@ -106,10 +191,29 @@ impl Known {
 
     /// Looks whether it was emptied, if it is being read.
     pub(super) fn look_inside(&mut self) {
-        let Some(open) = self.open.as_mut().filter(|open| open.state == State::Reading) else { return };
+        let Some(open) = self.open.as_mut().filter(|open| open.is_readable()) else { return };
         if open.tail.is_intact().is_ok_and(|is_intact| !is_intact) {
             open.state = State::Emptied;
         }
+    }
+
+    /// Whether a file that begins like this one but ends before the position can be a copy made just before the last
+    /// lines were written. A later file of the log that begins with the same header is newer than that.
+    pub(super) fn may_end_early_in(&self, found: &Found<'_>) -> bool {
+        let offset = self.fingerprint().1.offset;
+        let last = self.seen.map(|(stat, _)| (stat.size, stat.modified)).or(self.record.end);
+        let is_rotated = self.record.path != self.record.log && uncompressed(&self.record.path).is_none();
+        let is_such_a_copy = is_rotated && last.is_some_and(|(size, _)| size < offset);
+        let written =
+            self.open.as_ref().and_then(|open| open.written).or(self.record.end.map(|(_, time)| time));
+        let is_earlier = written.is_some_and(|written| found.stat.modified <= written.saturating_add(SECOND));
+        is_such_a_copy || is_earlier && self.copied_bytes < offset
+    }
+
+    /// Whether it still has the log's name, but was truncated since the last scan.
+    pub(super) fn was_just_truncated(&mut self) -> bool {
+        self.look_inside();
+        self.is_emptied() && self.missing.is_none() && self.record.path == self.record.log
     }
 
     /// This file is it, and nothing changes about reading.
@@ -118,6 +222,7 @@ impl Known {
         self.record.id = found.stat.id;
         self.record.end = self.open.is_none().then_some((found.stat.size, found.stat.modified));
         (self.seen, self.missing) = (Some((found.stat, found.is_named())), None);
+        (self.is_overwritten, self.is_superseded, self.is_examined) = (false, false, false);
     }
 
     /// Goes on reading in this file.
@@ -126,55 +231,155 @@ impl Known {
         found: &Found<'_>,
         encoding: &'static Encoding,
         disk: &dyn Disk,
+        now: i64,
     ) -> io::Result<()> {
+        let must_release = disk.is_short_of_descriptors();
         let (file, is_compressed) = found.open(disk)?;
         let origin = Origin::new(self.record.origin.clone());
         let mut tail = Tail::new(file, is_compressed, self.fingerprint().1, encoding, origin)?;
+        let (mut is_resumed, mut released) = (self.seen.is_none() && tail.position().offset > 0, now);
         if let Some(before) = self.open.take() {
+            is_resumed = before.is_resumed;
+            // A file that is waiting for a descriptor keeps its place in the queue.
+            released = before.released.filter(|_| !before.is_drained).unwrap_or(now);
             tail.continue_for(before.tail);
         }
-        if !is_rotated_path(&found.log, &self.record.log) {
+        if must_release {
+            tail.release_file();
+        }
+        if !is_rotated_path(&found.log, &self.record.log) && !is_derived(&found.log, &self.record.log) {
             self.record.log.clone_from(&found.log);
             self.record.since = found.since.unwrap_or(self.record.since);
         }
         let mut labels = found.target.target.labels.clone();
-        labels.insert(FILENAME.to_owned(), self.record.log.clone());
-        let (key, labels) = ((found.target.number, found.stat.id), Arc::new(labels));
-        self.open = Some(Box::new(Open { key, labels, tail, state: State::Reading, idle: None }));
+        labels.insert(FILENAME.to_owned(), display(&self.record.log));
+        self.open = Some(Box::new(Open {
+            key: (found.target.number, found.stat.id),
+            labels: Arc::new(labels),
+            tail,
+            state: State::Reading,
+            idle: None,
+            released: must_release.then_some(released),
+            is_drained: false,
+            written: None,
+            is_damage_reported: false,
+            is_resumed,
+        }));
         self.see(found);
         Ok(())
     }
 
+    /// Gives up its descriptor if it has nothing to read, unless the file could not be opened again when needed.
+    pub(super) fn release_if_idle(&mut self, now: i64) {
+        let Some(open) = self.open.as_mut().filter(|open| open.released.is_none()) else { return };
+        let is_needed =
+            self.missing.is_some() && (open.tail.has_unfinished_line() || open.idle_time(now) < REPORT_WAIT);
+        if open.state != State::Reading || open.is_drained && !is_needed {
+            let has_changed = open.tail.release_file();
+            open.is_drained &= !has_changed;
+            open.released = Some(now);
+        }
+    }
+
+    /// Since when it has been without a descriptor, if it needs one.
+    pub(super) fn waiting_since(&self, now: i64) -> Option<i64> {
+        let open = self.open.as_ref().filter(|open| open.state == State::Reading)?;
+        open.released.filter(|_| !open.is_drained || open.is_last_line_due(now))
+    }
+
+    /// Opens the file again after its descriptor was released. If that fails, the next scan finds out why.
+    pub(super) fn reopen(&mut self, disk: &dyn Disk) {
+        let Some(open) = &mut self.open else { return };
+        let resumed = disk
+            .open(&self.record.path)
+            .and_then(|file| Ok(file.stat()?.id == open.key.1 && open.tail.resume(file)?));
+        match resumed {
+            Ok(true) => (open.released, open.is_drained) = (None, false),
+            Ok(false) | Err(_) => open.state = State::Failed,
+        }
+    }
+
     /// Its next lines. It is closed once none are to be expected and all are done with.
-    pub(super) fn read(&mut self, now: i64) -> Option<Chunk> {
+    pub(super) fn read(&mut self, now: i64, metrics: &Metrics) -> Option<Chunk> {
         let (record, open) = (&self.record, self.open.as_mut()?);
-        let is_away = self.missing.is_some() || record.path != record.log;
-        let idle = now - *open.idle.get_or_insert(now);
-        let ends = open.tail.is_compressed() || is_away && idle >= AWAY_WAIT;
-        let read = if open.state == State::Reading { open.tail.read(ends) } else { Ok(Read::Nothing) };
-        match read {
-            Ok(Read::Lines(mut lines)) => {
-                open.idle = None;
-                let skipped = (record.sent_before + 1).saturating_sub(lines.first);
-                let skipped = usize::try_from(skipped).unwrap_or(usize::MAX).min(lines.texts.len());
-                lines.texts.drain(..skipped);
-                lines.first += skipped as u64;
-                let (path, labels) = (record.log.clone(), open.labels.clone());
-                let size = open.tail.stat().unwrap_or_default().size;
-                return Some(Chunk { path, labels, lines, offset: open.tail.position().offset, size });
-            }
-            Ok(Read::Nothing) if (ends || idle >= IDLE_WAIT) && open.tail.is_settled() => {
-                self.record = self.progress();
-                self.open = None;
-            }
-            Ok(Read::Nothing) => {}
-            Ok(Read::Emptied) => open.state = State::Emptied,
-            Err(error) => {
-                tracing::warn!(job = record.job, path = record.path, %error, "reading stops here until the next look");
-                open.state = State::Failed;
+        open.idle.get_or_insert(now);
+        if open.is_readable() {
+            let start = open.tail.position().offset;
+            match open.read(now) {
+                Ok(Read::Lines(mut lines)) => {
+                    (open.idle, open.is_drained) = (None, false);
+                    if std::mem::take(&mut open.is_resumed) {
+                        self.context = open.tail.lines_before(start).unwrap_or_default();
+                    }
+                    let skipped = (record.sent_before + 1).saturating_sub(lines.first);
+                    let skipped = if lines.first == 0 { 0 } else { skipped };
+                    let skipped = usize::try_from(skipped).unwrap_or(usize::MAX).min(lines.texts.len());
+                    lines.texts.drain(..skipped);
+                    lines.first += skipped as u64;
+                    let (path, labels) = (display(&record.log), open.labels.clone());
+                    open.tail.report(metrics, &path);
+                    let Stat { size, modified, .. } = open.tail.stat().unwrap_or_default();
+                    open.written = Some(modified);
+                    return Some(Chunk { path, labels, lines, offset: open.tail.position().offset, size });
+                }
+                Ok(Read::Nothing) if open.tail.must_reopen() => open.state = State::Failed,
+                Ok(Read::Nothing) => open.is_drained = true,
+                Ok(Read::Emptied) => open.state = State::Emptied,
+                Err(error) => {
+                    metrics.report(&losses::UNREADABLE, &display(&record.path), 1, &error);
+                    open.state = State::Failed;
+                }
             }
         }
+        let idle = open.idle_time(now);
+        if let Some(damage) = open.tail.damage().filter(|_| idle >= REPORT_WAIT && !open.is_damage_reported) {
+            metrics.report(&losses::DAMAGED, &display(&record.path), 1, &damage);
+            open.is_damage_reported = true;
+        }
+        let is_away = self.missing.is_some() || record.path != record.log;
+        let is_complete = open.state == State::Reading && open.is_drained && open.tail.end().is_some();
+        let closes = is_complete && (open.tail.is_compressed() || open.released.is_some())
+            || idle >= if is_away { AWAY_WAIT } else { IDLE_WAIT };
+        // A truncated file must be searched for, and reported if it is not found, before that state is dropped.
+        let is_unresolved = open.state == State::Emptied && self.missing.is_none() && !is_away;
+        if closes && !is_unresolved && open.tail.is_settled() {
+            self.record = self.progress();
+            self.open = None;
+        }
         None
+    }
+
+    /// Reports, once, the lines that are or may be lost because the file is not found any more.
+    pub(super) fn report_if_lost(&mut self, now: i64, disk: &dyn Disk, metrics: &Metrics) {
+        if self.missing.is_none() || self.is_examined || self.is_copy() {
+            return;
+        }
+        let (record, offset) = (&self.record, self.fingerprint().1.offset);
+        let report =
+            |loss| metrics.report(loss, &display(&record.path), 1, &format_args!("{offset} bytes were read"));
+        if self.is_emptied() || self.is_overwritten {
+            if self.copied_bytes == 0 || self.copied_bytes < offset {
+                report(&losses::TRUNCATED);
+            }
+            self.is_examined = true;
+        } else if self.is_missing_for(REPORT_WAIT, now)
+            && !self.open.as_ref().is_some_and(|open| open.is_readable())
+        {
+            let standing = disk.stat(&record.path).map(|stat| stat.id);
+            let is_gone = standing
+                .as_ref()
+                .map_or_else(|error| error.kind() == io::ErrorKind::NotFound, |id| *id != record.id);
+            let is_unread = match &self.open {
+                Some(open) => !open.is_drained || open.tail.has_unfinished_line(),
+                None => record.end.is_none(),
+            };
+            // The log was rotated while the agent was stopped, so it is unknown how much was written before that.
+            let was_rotated = self.seen.is_none() && record.path == record.log && standing.is_ok();
+            if is_gone && (is_unread || was_rotated) {
+                report(&losses::GONE);
+            }
+            self.is_examined = is_gone;
+        }
     }
 
     /// How far it is done with.

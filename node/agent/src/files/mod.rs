@@ -6,9 +6,12 @@
 //!
 //! [`Tracker`] decides and reads, and is told the time; it waits for nothing.
 
+mod copies;
 pub mod disk;
 pub mod inflate;
 mod known;
+pub(crate) mod losses;
+pub(crate) mod name;
 pub mod pattern;
 pub mod positions;
 mod recognize;
@@ -19,20 +22,22 @@ pub mod tail;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use bytes::Bytes;
 use encoding_rs::Encoding;
 
-use self::disk::{Disk, FileId, Stat};
+use self::copies::{CopyDetector, Decision, Pending};
+use self::disk::{Disk, ErrorCollector, FileId};
 pub use self::known::Chunk;
-use self::known::{AWAY_WAIT, Known, SECOND};
+use self::known::{AWAY_WAIT, COPY_ORIGIN, Known, SECOND};
 use self::pattern::Pattern;
 use self::positions::Record;
 use self::recognize::Recognition;
 use self::rotation::{is_alike, is_rotated_path, stem, uncompressed};
 pub use self::survey::Target;
 use self::survey::{Found, Log, Survey, Watched};
+use self::tail::{Position, Print};
+use crate::metrics::Metrics;
 
-/// How long a copy waits for the original to be emptied. After that it is read if a target names it, and else left alone.
-const COPY_WAIT: i64 = 10 * SECOND;
 /// How long a log is remembered of which no file is left: its disk may only not be mounted.
 const GONE_WAIT: i64 = 86_400 * SECOND;
 /// Rotated files of a log that are remembered one by one once they are read; older ones are known by their time.
@@ -54,22 +59,15 @@ pub struct Tracker {
     turn: usize,
     /// Promtail's positions, for files that the agent has not read yet.
     of_promtail: BTreeMap<String, String>,
-    /// Copies of files that are read: what they were, and since when.
-    copies: BTreeMap<FileId, Copied>,
+    /// Files that are not read and may be copies.
+    copies: BTreeMap<FileId, Pending>,
     /// By which the lines of the last new file are known.
     newest: i64,
     /// How paths begin that are never read.
     own: Option<String>,
     /// Paths that could not be read at the last look.
     unreadable: BTreeSet<String>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Copied {
-    stat: Stat,
-    since: i64,
-    /// The original was not emptied in time.
-    stays: bool,
+    metrics: Metrics,
 }
 
 impl Tracker {
@@ -84,7 +82,11 @@ impl Tracker {
         let number = |record: &Record| record.origin.rsplit_once('/')?.1.parse().ok();
         let newest = records.iter().filter_map(number).max().unwrap_or(0);
         leave_out_known(&mut of_promtail, &records);
-        let files = records.into_iter().map(Known::closed).collect();
+        let mut files: Vec<_> = records.into_iter().map(Known::closed).collect();
+        let mut paths = BTreeSet::new();
+        for file in files.iter_mut().rev() {
+            file.is_superseded = !paths.insert((file.record.job.clone(), file.record.path.clone()));
+        }
         let (targets, copies) = (Vec::new(), BTreeMap::new());
         Tracker {
             job,
@@ -99,7 +101,13 @@ impl Tracker {
             newest,
             own: None,
             unreadable: BTreeSet::new(),
+            metrics: Metrics::default(),
         }
+    }
+
+    /// Counts dropped and altered input in these metrics.
+    pub(crate) fn report_to(&mut self, metrics: Metrics) {
+        self.metrics = metrics;
     }
 
     /// Leaves out paths that begin so: the agent's own files, which would grow by being read.
@@ -148,7 +156,7 @@ impl Tracker {
 
     /// Files that are open.
     pub fn open_files(&self) -> usize {
-        self.files.iter().filter(|file| file.is_open()).count()
+        self.files.iter().filter(|file| file.has_descriptor()).count()
     }
 
     /// Targets that are read.
@@ -159,29 +167,68 @@ impl Tracker {
     /// Looks which files there are; `now` is in ns since the Unix epoch. Gives the paths that have become unreadable, and why.
     pub fn look(&mut self, now: i64, disk: &dyn Disk) -> BTreeMap<String, io::Error> {
         let mut targets = std::mem::take(&mut self.targets);
-        let mut survey = Survey::of(disk);
+        let scanned = ErrorCollector::new(disk);
+        let mut survey = Survey::of(&scanned);
         let found = survey.files(&targets, &self.logs(now), self.own.as_deref());
+        let mut errors = scanned.take_errors();
+        errors.retain(|path, _| !targets.iter().any(|target| target.excludes(path)));
         let mut recognition = Recognition::of(&found, disk);
         recognition.recognize(&mut self.files, &self.job, self.encoding, now);
-        let copies = std::mem::take(&mut self.copies);
-        let mut errors = std::mem::take(&mut recognition.errors);
+        errors.append(&mut recognition.errors);
+        let mut detector = CopyDetector::new(&recognition, disk, std::mem::take(&mut self.copies), now);
         for file in recognition.unknown() {
-            let copied = copies.get(&file.stat.id).filter(|copied| copied.stat == file.stat);
-            let begun = self.is_new(file, copied, &recognition, now).and_then(|is_new| match is_new {
-                true => self.begin(file, &mut survey, now, disk),
-                false => Ok(()),
+            let begun = detector.decide(file, &mut self.files).and_then(|decision| {
+                match decision {
+                    Decision::Read if self.is_new(file, &recognition) => {
+                        self.begin(file, &mut survey, now, disk)?
+                    }
+                    Decision::Skip(head, end) => self.record_copy(file, head, end, &mut survey, disk),
+                    Decision::Read | Decision::Wait => {}
+                }
+                Ok(())
             });
             errors.extend(begun.err().map(|error| (file.path.clone(), error)));
+        }
+        self.copies = detector.pending;
+        for file in self.files.iter_mut().filter(|file| file.record.job == self.job) {
+            file.report_if_lost(now, disk, &self.metrics);
         }
         targets.iter_mut().for_each(|target| target.looked = Some(now));
         self.targets = targets;
         self.files.sort_by(|one, other| one.record.log.cmp(&other.record.log));
         self.forget(now, disk);
+        self.share_descriptors(now, disk);
         // One that is not found has only been renamed just now.
         errors.retain(|_, error| error.kind() != io::ErrorKind::NotFound);
         let before = std::mem::replace(&mut self.unreadable, errors.keys().cloned().collect());
         errors.retain(|path, _| !before.contains(path));
         errors
+    }
+
+    /// If descriptors are short, closes idle files. Then reopens files that have something to read, those that have
+    /// waited longest first. Returns whether it tried to reopen any.
+    pub(crate) fn share_descriptors(&mut self, now: i64, disk: &dyn Disk) -> bool {
+        if disk.is_short_of_descriptors() {
+            self.files.iter_mut().for_each(|file| file.release_if_idle(now));
+        }
+        let waiting =
+            self.files.iter().enumerate().filter_map(|(at, file)| Some((file.waiting_since(now)?, at)));
+        let mut waiting: Vec<_> = waiting.collect();
+        if waiting.is_empty() {
+            return false;
+        }
+        waiting.sort_unstable();
+        // Other jobs may hold all descriptors. One more for each job keeps every job going.
+        let mut has_none = !self.files.iter().any(|file| file.has_descriptor() && file.missing.is_none());
+        let mut has_tried = false;
+        for (_, at) in waiting {
+            if !std::mem::take(&mut has_none) && disk.is_short_of_descriptors() {
+                break;
+            }
+            self.files[at].reopen(disk);
+            has_tried = true;
+        }
+        has_tried
     }
 
     fn logs(&self, now: i64) -> BTreeMap<&str, Log<'_>> {
@@ -196,36 +243,58 @@ impl Tracker {
         logs
     }
 
-    /// Whether a file that was not recognized is to be read from its start.
-    fn is_new(
-        &mut self,
-        found: &Found<'_>,
-        copied: Option<&Copied>,
-        recognition: &Recognition<'_>,
-        now: i64,
-    ) -> io::Result<bool> {
-        if copied.is_some_and(|copied| copied.stays) || recognition.is_copy(found)? {
-            let since = copied.map_or(now, |copied| copied.since);
-            let stays = now - since >= COPY_WAIT;
-            self.copies.insert(found.stat.id, Copied { stat: found.stat, since, stays });
-            return Ok(stays && found.is_named());
-        }
+    /// Whether a file that was not recognized, and is not a copy, is to be read from its start.
+    fn is_new(&mut self, found: &Found<'_>, recognition: &Recognition<'_>) -> bool {
         if found.is_named() && recognition.originals(found).next().is_none() {
-            return Ok(true);
+            return true;
         }
         let mut is_of_the_log = found.path.starts_with(&found.log);
         for file in &mut self.files {
             if file.record.log == found.log || is_rotated_path(&found.log, &file.record.log) {
                 // It may be the copy of that one, which the next look will see.
-                file.look_inside();
-                if file.is_emptied() && file.missing.is_none() && file.record.path == file.record.log {
-                    return Ok(false);
+                if file.was_just_truncated() {
+                    return false;
                 }
                 // `app-2.log` may be another program's, unless `app.log` is known to get such names.
-                is_of_the_log |= is_alike(&found.path, &file.record.path);
+                is_of_the_log |= !file.is_copy() && is_alike(&found.path, &file.record.path);
             }
         }
-        Ok(found.is_named() || is_of_the_log && Some(found.stat.modified) > found.since)
+        found.is_named() || is_of_the_log && Some(found.stat.modified) > found.since
+    }
+
+    fn new_record(
+        &self,
+        found: &Found<'_>,
+        origin: String,
+        survey: &mut Survey<'_>,
+        disk: &dyn Disk,
+    ) -> Record {
+        let link = disk.link(&found.log);
+        Record {
+            job: self.job.clone(),
+            log: found.log.clone(),
+            since: found.since.unwrap_or_else(|| survey.since(found, link.as_deref())),
+            link,
+            origin,
+            ..Record::default()
+        }
+    }
+
+    /// Records a file whose whole content was sent from another file.
+    fn record_copy(
+        &mut self,
+        found: &Found<'_>,
+        head: Print,
+        end: Position,
+        survey: &mut Survey<'_>,
+        disk: &dyn Disk,
+    ) {
+        let path = name::display(&found.path);
+        tracing::info!(job = self.job, path, "skipped a copy of a file whose lines were already sent");
+        let record = self.new_record(found, COPY_ORIGIN.to_owned(), survey, disk);
+        let mut file = Known::closed(Record { head, position: end, ..record });
+        file.see(found);
+        self.files.push(file);
     }
 
     /// Begins to read a file: from its start, or from where Promtail was.
@@ -238,15 +307,7 @@ impl Tracker {
     ) -> io::Result<()> {
         // No name is given twice: the time goes on while nobody counts.
         self.newest = now.max(self.newest + 1);
-        let link = disk.link(&found.log);
-        let mut record = Record {
-            job: self.job.clone(),
-            log: found.log.clone(),
-            since: found.since.unwrap_or_else(|| survey.since(found, link.as_deref())),
-            link,
-            origin: format!("{}/{}", self.job, self.newest),
-            ..Record::default()
-        };
+        let mut record = self.new_record(found, format!("{}/{}", self.job, self.newest), survey, disk);
         let sent = self.of_promtail.get(&found.path).filter(|_| found.since.is_none());
         match sent.and_then(|sent| sent.parse().ok()) {
             // Of compressed files Promtail counts lines.
@@ -255,8 +316,12 @@ impl Tracker {
             _ => {}
         }
         let mut file = Known::closed(record);
-        file.go_on_in(found, self.encoding, disk)?;
+        file.go_on_in(found, self.encoding, disk, now)?;
         self.of_promtail.remove(&found.path);
+        if found.since.is_some() {
+            let before = self.files.iter_mut().filter(|file| file.record.path == found.path);
+            before.for_each(|file| file.is_superseded |= file.missing.is_some());
+        }
         self.files.push(file);
         Ok(())
     }
@@ -266,6 +331,7 @@ impl Tracker {
         let is_gone =
             |path: &str| disk.stat(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
         self.of_promtail.retain(|path, _| !is_gone(path));
+        self.files.retain(|file| !(file.is_copy() && file.is_overwritten && file.missing.is_some()));
         let mut stays = Vec::with_capacity(self.files.len());
         for log in self.files.chunk_by_mut(|one, other| one.record.log == other.record.log) {
             let has_file = log.iter().any(|file| file.missing.is_none());
@@ -275,10 +341,6 @@ impl Tracker {
             for file in log {
                 let is_lost = has_file && !file.is_open() && file.is_missing_for(AWAY_WAIT, now);
                 let goes = rotated_and_read(file).map_or(is_lost, |written| Some(written) <= since);
-                let Record { job, path, end, .. } = &file.record;
-                if goes && end.is_none() && file.seen.is_none() && *job == self.job {
-                    tracing::warn!(job, path, "was rotated away, and is not found under another name");
-                }
                 file.record.since = file.record.since.max(since.unwrap_or(0));
                 stays.push(file.is_open() || !(goes || is_over));
             }
@@ -294,8 +356,14 @@ impl Tracker {
         let first = (self.turn..count).find(begins_log).unwrap_or(0);
         (first..count).chain(0..first).find_map(|at| {
             self.turn = at + 1;
-            self.files[at].read(now)
+            self.files[at].read(now, &self.metrics)
         })
+    }
+
+    /// If the last chunk was the first of its file since a restart, returns the lines that precede it.
+    pub(crate) fn take_context(&mut self) -> Vec<Bytes> {
+        let file = self.turn.checked_sub(1).and_then(|at| self.files.get_mut(at));
+        file.map(|file| std::mem::take(&mut file.context)).unwrap_or_default()
     }
 
     /// Files of other jobs were there to be taken over; those jobs know their own.

@@ -3,6 +3,7 @@
 use globset::{GlobBuilder, GlobMatcher};
 
 use super::disk::Disk;
+use super::name::to_os;
 
 /// Alternatives that braces may make of one pattern.
 const ALTERNATIVES_MAX: usize = 1000;
@@ -116,7 +117,9 @@ fn fits(parts: &[Part], names: &[&str]) -> bool {
         (None, None) => true,
         (Some((Part::AnyDirectories, rest)), _) => (0..=names.len()).any(|skip| fits(rest, &names[skip..])),
         (Some((Part::Name(wanted), rest)), Some((name, others))) => wanted == name && fits(rest, others),
-        (Some((Part::Glob(glob), rest)), Some((name, others))) => glob.is_match(name) && fits(rest, others),
+        (Some((Part::Glob(glob), rest)), Some((name, others))) => {
+            glob.is_match(to_os(name)) && fits(rest, others)
+        }
         _ => false,
     }
 }
@@ -137,7 +140,7 @@ fn walk(disk: &dyn Disk, path: String, parts: &[Part], depth: usize, found: &mut
         }
         Part::Glob(glob) => {
             for name in disk.list(directory).unwrap_or_default() {
-                if glob.is_match(&name) {
+                if glob.is_match(to_os(&name)) {
                     walk(disk, format!("{path}/{name}"), rest, depth, found);
                 }
             }

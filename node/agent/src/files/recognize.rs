@@ -4,6 +4,7 @@
 //! not matter which: the others are read from their start, so every line comes as often as it was written. Those of which
 //! most is known choose first.
 
+use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
@@ -12,27 +13,36 @@ use encoding_rs::Encoding;
 
 use super::disk::{Disk, FileId};
 use super::known::{AWAY_WAIT, Known};
-use super::rotation::{is_rotated_path, stem, uncompressed};
+use super::rotation::{
+    is_below, is_derived, is_numbered, is_renumbered, is_rotated_path, original_names, split, stem,
+    uncompressed,
+};
 use super::survey::Found;
-use super::tail::{Likeness, begins_with, compare};
+use super::tail::{Likeness, Position, compare, continues_at, end_of, head_of};
 use crate::planted::{self, Bug};
+
+/// A file that replaces an identical one below this size is read again: a program may write the same message every time.
+const IDENTICAL_BYTES_MIN: u64 = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Claim {
     Free,
-    Taken,
+    /// By the known file with this index.
+    Taken(usize),
     /// Nobody can tell whether it was read.
     Unreadable,
 }
 
 /// The files of one look, and which of them are accounted for.
 pub(super) struct Recognition<'a> {
-    found: &'a [Found<'a>],
+    pub(super) found: &'a [Found<'a>],
     disk: &'a dyn Disk,
     claims: Vec<Claim>,
     by_id: BTreeMap<FileId, Vec<usize>>,
     /// By what rotation leaves of their names; of those the shortest paths first.
     by_stem: BTreeMap<String, Vec<usize>>,
+    /// Unclaimed files by the names of the logs that they may have been moved from.
+    by_log_name: OnceCell<BTreeMap<String, Vec<usize>>>,
     /// Why files could not be read, by path.
     pub(super) errors: BTreeMap<String, io::Error>,
 }
@@ -52,6 +62,7 @@ impl<'a> Recognition<'a> {
             claims: vec![Claim::Free; found.len()],
             by_id,
             by_stem,
+            by_log_name: OnceCell::new(),
             errors: BTreeMap::new(),
         }
     }
@@ -65,80 +76,179 @@ impl<'a> Recognition<'a> {
         now: i64,
     ) {
         let mut sought = Vec::new();
-        for file in known {
+        for (index, file) in known.iter_mut().enumerate() {
             let same = self.untaken(self.by_id.get(&file.record.id));
             match same.into_iter().find(|at| file.record.job == job && file.is_surely(&self.found[*at])) {
                 Some(at) => {
                     file.see(&self.found[at]);
-                    self.claims[at] = Claim::Taken;
+                    self.claims[at] = Claim::Taken(index);
                 }
                 None => {
                     file.look_inside();
                     file.missing.get_or_insert(now);
-                    sought.push(file);
+                    sought.push((index, file));
                 }
             }
         }
         if !self.claims.contains(&Claim::Free) {
             return;
         }
-        sought.sort_by_cached_key(|file| {
+        sought.sort_by_cached_key(|(_, file)| {
             let (head, position) = file.fingerprint();
-            (file.record.job != job, Reverse(head.length.max(position.offset)))
+            (file.record.job != job, file.is_copy(), Reverse(head.length.max(position.offset)))
         });
-        for file in sought {
+        for (index, file) in sought {
             let mut candidates = self.untaken(self.by_id.get(&file.record.id).filter(|_| !file.is_emptied()));
             // Most have only grown; their directory may hold thousands with names like theirs.
-            if self.try_in(file, &candidates, encoding) {
+            let mut taken = self.try_in(file, &candidates, encoding, now);
+            if taken.is_some() {
                 job.clone_into(&mut file.record.job);
             } else if file.record.job == job {
+                file.is_overwritten |= !candidates.is_empty() && file.missing.is_some();
                 candidates = self.untaken(self.by_stem.get(&stem(&file.record.log)));
-                candidates.retain(|at| may_have_become(file, &self.found[*at], now));
+                candidates.retain(|at| may_have_become(file, &self.found[*at], self.disk, now));
+                candidates.extend(self.moved(file, now));
                 candidates.sort_unstable();
-                self.try_in(file, &candidates, encoding);
+                candidates.dedup();
+                // It was already searched for. A few equal bytes in a later file do not show that it has come back.
+                if file.is_superseded && file.fingerprint().0.length < IDENTICAL_BYTES_MIN {
+                    candidates.clear();
+                }
+                taken = self.try_in(file, &candidates, encoding, now);
+            }
+            if let Some(at) = taken {
+                self.claims[at] = Claim::Taken(index);
             }
         }
     }
 
-    fn untaken(&self, some: Option<&Vec<usize>>) -> Vec<usize> {
-        some.into_iter().flatten().copied().filter(|at| self.claims[*at] != Claim::Taken).collect()
+    /// The index of the known file that has claimed a file.
+    pub(super) fn reader(&self, at: usize) -> Option<usize> {
+        match self.claims[at] {
+            Claim::Taken(index) => Some(index),
+            Claim::Free | Claim::Unreadable => None,
+        }
     }
 
-    /// Goes on in the first candidate that holds what was read; says whether there is one.
-    fn try_in(&mut self, file: &mut Known, candidates: &[usize], encoding: &'static Encoding) -> bool {
-        let ((head, position), mut shorter) = (file.fingerprint(), None);
-        for &at in candidates {
-            let found = &self.found[at];
-            let tried = found.open(self.disk).and_then(|(mut text, _)| {
-                let likeness = match planted::is(Bug::KnowsFilesByInode) && found.stat.id == file.record.id {
-                    true => Likeness::Same,
-                    false => compare(&mut *text, head, position)?,
-                };
-                if likeness == Likeness::Same {
-                    file.go_on_in(found, encoding, self.disk)?;
+    fn untaken(&self, some: Option<&Vec<usize>>) -> Vec<usize> {
+        some.into_iter().flatten().copied().filter(|at| self.reader(*at).is_none()).collect()
+    }
+
+    /// Files that a missing file may have become under a derived name in any directory, as with logrotate's `olddir`.
+    fn moved(&self, file: &Known, now: i64) -> Vec<usize> {
+        if file.is_missing_for(AWAY_WAIT, now) {
+            return Vec::new();
+        }
+        let by_log_name = self.by_log_name.get_or_init(|| {
+            let mut index = BTreeMap::<_, Vec<_>>::new();
+            for (at, found) in self.found.iter().enumerate().filter(|(at, _)| self.reader(*at).is_none()) {
+                let name = split(&found.path).1;
+                for log in original_names(name).into_iter().map(|(log, _)| log).chain([name.to_owned()]) {
+                    index.entry(log).or_default().push(at);
                 }
-                Ok(likeness)
-            });
-            match tried {
-                Ok(Likeness::Same) => {
-                    self.claims[at] = Claim::Taken;
-                    return true;
+            }
+            index
+        });
+        let ((home, log), is_long) = (split(&file.record.log), file.fingerprint().0.is_whole());
+        let mut candidates = self.untaken(by_log_name.get(log));
+        candidates.retain(|at| {
+            let (directory, name) = split(&self.found[*at].path);
+            if self.found[*at].stat.id == file.record.id || directory == home {
+                return name != log && self.found[*at].stat.id != file.record.id;
+            }
+            if name == log {
+                return is_long && is_below(directory, home);
+            }
+            let is_near = is_below(directory, home) || directory == split(&file.record.path).0;
+            // A directory that has a log of this name holds that log's rotated files.
+            (is_long || is_near) && self.disk.stat(&format!("{directory}/{log}")).is_err()
+        });
+        candidates
+    }
+
+    /// Goes on in the first candidate that holds what was read, and returns it.
+    fn try_in(
+        &mut self,
+        file: &mut Known,
+        candidates: &[usize],
+        encoding: &'static Encoding,
+        now: i64,
+    ) -> Option<usize> {
+        let mut shorter = None;
+        for (tried, &at) in candidates.iter().enumerate() {
+            let found = &self.found[at];
+            let taken = self.likeness(file, found).and_then(|likeness| match likeness {
+                Likeness::Same if file.is_copy() => {
+                    file.see(found);
+                    Ok(Some(at))
+                }
+                Likeness::Same => {
+                    let longest = self.longest(at, &candidates[tried + 1..], &file.record.log);
+                    file.go_on_in(&self.found[longest], encoding, self.disk, now).map(|()| Some(longest))
                 }
                 // Lines were written, and read, between copying and emptying.
-                Ok(Likeness::Shorter) if is_rotated_from(found, &file.record.log) => {
-                    shorter = shorter.or(Some(at))
+                Likeness::Shorter
+                    if (is_rotated_from(found, &file.record.log)
+                        || is_derived(&found.path, &file.record.log))
+                        && file.may_end_early_in(found) =>
+                {
+                    shorter = shorter.or(Some(at));
+                    Ok(None)
                 }
-                Ok(Likeness::Shorter | Likeness::Other) => {}
+                Likeness::Shorter | Likeness::Other => Ok(None),
+            });
+            match taken {
+                Ok(Some(at)) => return Some(at),
+                Ok(None) => {}
                 Err(error) => {
                     self.errors.insert(found.path.clone(), error);
                     (self.claims[at], file.missing) = (Claim::Unreadable, None);
                 }
             }
         }
-        let Some(at) = shorter else { return false };
-        file.see(&self.found[at]);
-        self.claims[at] = Claim::Taken;
-        true
+        file.see(&self.found[shorter?]);
+        shorter
+    }
+
+    fn likeness(&self, file: &Known, found: &Found<'_>) -> io::Result<Likeness> {
+        let ((head, position), (mut text, _)) = (file.fingerprint(), found.open(self.disk)?);
+        if planted::is(Bug::KnowsFilesByInode) && found.stat.id == file.record.id {
+            return Ok(Likeness::Same);
+        }
+        let likeness = compare(&mut *text, head, position)?;
+        // The record of a copy is valid only for exactly that content.
+        let is_other =
+            file.is_copy() && (likeness != Likeness::Same || continues_at(&mut *text, position.offset)?);
+        Ok(if is_other { Likeness::Other } else { likeness })
+    }
+
+    /// If `first` is a copy of one of the other files, returns that file instead.
+    fn longest(&self, first: usize, others: &[usize], log: &str) -> usize {
+        let is_backup = |at: usize| {
+            self.found[at].path != log && !is_numbered(split(&self.found[at].path).1, split(log).1)
+        };
+        let extends = |part: usize, whole: usize| {
+            let may_be_equal = is_backup(part) && !is_backup(whole);
+            // The current file may begin with the same banner as a rotated one.
+            if self.found[whole].path == log && !may_be_equal {
+                return Ok(false);
+            }
+            let (mut part, is_compressed) = self.found[part].open(self.disk)?;
+            let (mut whole, _) = self.found[whole].open(self.disk)?;
+            let head = head_of(&mut *part)?;
+            if head.length == 0 || compare(&mut *whole, head, Position::default())? != Likeness::Same {
+                return Ok(false);
+            }
+            let end = end_of(&mut *part, is_compressed)?;
+            io::Result::Ok(
+                compare(&mut *whole, head, end)? == Likeness::Same
+                    && (may_be_equal || continues_at(&mut *whole, end.offset)?),
+            )
+        };
+        others
+            .iter()
+            .copied()
+            .fold(first, |best, at| if extends(best, at).unwrap_or(false) { at } else { best })
     }
 
     /// The files that nobody has read, the oldest first.
@@ -157,25 +267,6 @@ impl<'a> Recognition<'a> {
         shorter
             .filter(|other| is_rotated_from(of, &other.path) || uncompressed(&of.path) == Some(&other.path))
     }
-
-    /// Whether all that a file holds is in the one that it is being copied or compressed from.
-    pub(super) fn is_copy(&self, copy: &Found<'_>) -> io::Result<bool> {
-        for original in self.originals(copy) {
-            if uncompressed(&copy.path) == Some(&original.path) {
-                return Ok(true);
-            }
-            // Rotated files of a program that always writes the same are older than the one that it writes now.
-            let may_be = original.is_named() && original.stat.id.born <= copy.stat.modified;
-            if may_be
-                && let ((mut part, false), (mut whole, _)) =
-                    (copy.open(self.disk)?, original.open(self.disk)?)
-                && begins_with(&mut *whole, &mut *part)?
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
 }
 
 fn is_rotated_from(found: &Found<'_>, log: &str) -> bool {
@@ -183,10 +274,26 @@ fn is_rotated_from(found: &Found<'_>, log: &str) -> bool {
 }
 
 /// Whether a file with another number is worth a look. A few equal lines prove little, so more must speak for it.
-fn may_have_become(file: &Known, found: &Found<'_>, now: i64) -> bool {
+fn may_have_become(file: &Known, found: &Found<'_>, disk: &dyn Disk, now: i64) -> bool {
     let (before, id) = (file.record.id, found.stat.id);
     let is_remounted = (before.inode, before.born) == (id.inode, id.born);
-    let is_rotated = is_rotated_from(found, &file.record.log) || uncompressed(&found.path).is_some();
-    let is_replaced = found.path == file.record.path && file.fingerprint().0.is_whole();
+    let is_rotated = is_rotated_from(found, &file.record.log)
+        || uncompressed(&found.path).is_some()
+        || is_renumbered(&found.path, &file.record.path) && disk.stat(&file.record.path).is_ok();
+    let is_replaced = found.path == file.record.path && may_be_replacement(file, found, now);
     before != id && (is_remounted || is_replaced || is_rotated && !file.is_missing_for(AWAY_WAIT, now))
+}
+
+/// Whether the file now at a known file's path may be a newer copy of it, as rsync makes.
+fn may_be_replacement(file: &Known, found: &Found<'_>, now: i64) -> bool {
+    let (head, position) = file.fingerprint();
+    if head.is_whole() {
+        return true;
+    }
+    // A short file may hold only a banner. It was rotated if it exists elsewhere, or if its path was vacant for a while.
+    let modified = file.seen.map(|(stat, _)| stat.modified).or(file.record.end.map(|(_, modified)| modified));
+    let is_copy = found.stat.size > position.offset
+        || position.offset >= IDENTICAL_BYTES_MIN
+        || modified == Some(found.stat.modified);
+    is_copy && file.missing == Some(now) && !file.is_linked()
 }

@@ -33,7 +33,7 @@ pub(super) struct Watched {
 }
 
 impl Watched {
-    fn excludes(&self, path: &str) -> bool {
+    pub(super) fn excludes(&self, path: &str) -> bool {
         self.exclude.as_ref().is_some_and(|exclude| exclude.matches(path))
     }
 }

@@ -14,7 +14,9 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::disk::{OpenFile, Stat, read_full};
+use super::{inflate, losses};
 use crate::limits::{LINE_BYTES_MAX, READ_BYTES};
+use crate::metrics::Metrics;
 use crate::planted::{self, Bug};
 use crate::receipt::{Ledger, Origin, Receipts};
 
@@ -22,6 +24,8 @@ use crate::receipt::{Ledger, Origin, Receipts};
 const HEAD_BYTES: usize = 1024;
 /// Bytes before a position that are compared.
 const OVERLAP_BYTES: usize = 64;
+/// Maximum size of the text that [`Tail::lines_before`] returns.
+const CONTEXT_BYTES: u64 = 64 << 10;
 
 /// Bytes by their number and hash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,12 +108,65 @@ pub fn begins_with(whole: &mut dyn OpenFile, part: &mut dyn OpenFile) -> io::Res
     Ok(compare(whole, head, Position { offset, lines: 0, before })? == Likeness::Same)
 }
 
+/// The fingerprint of a file's beginning.
+pub(super) fn head_of(file: &mut dyn OpenFile) -> io::Result<Print> {
+    Ok(Print::of(&read_head(file)?))
+}
+
+/// The position at the end of a file. A compressed file is read through, and only then are lines counted.
+pub(super) fn end_of(file: &mut dyn OpenFile, is_compressed: bool) -> io::Result<Position> {
+    if !is_compressed {
+        let offset = file.stat()?.size;
+        let length = offset.min(HEAD_BYTES as u64);
+        return Ok(Position { offset, lines: 0, before: Print::at(file, offset - length, length)? });
+    }
+    let (mut end, mut buffer, mut last) = (Position::default(), vec![0; READ_BYTES], Vec::new());
+    loop {
+        let read = read_full(file, &mut buffer, end.offset)?;
+        if read == 0 {
+            return Ok(Position { before: Print::of(&last), ..end });
+        }
+        end.offset += read as u64;
+        end.lines += memchr::memchr_iter(b'\n', &buffer[..read]).count() as u64;
+        last.extend_from_slice(&buffer[read.saturating_sub(HEAD_BYTES)..read]);
+        last.drain(..last.len().saturating_sub(HEAD_BYTES));
+    }
+}
+
+/// Whether a file has any text at or after this offset.
+pub(super) fn continues_at(file: &mut dyn OpenFile, offset: u64) -> io::Result<bool> {
+    Ok(read_full(file, &mut [0], offset)? > 0)
+}
+
+/// Replaces a file whose descriptor was released.
+#[derive(Debug)]
+struct Released(Stat);
+
+impl OpenFile for Released {
+    fn stat(&self) -> io::Result<Stat> {
+        Ok(self.0)
+    }
+
+    fn read_at(&mut self, _: &mut [u8], _: u64) -> io::Result<usize> {
+        Err(io::Error::other("the file is closed"))
+    }
+}
+
+/// Counts the changes to the text that have not been reported yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Alterations {
+    split: u64,
+    continued: u64,
+    invalid: u64,
+    nul_runs: u64,
+}
+
 /// Lines that were read at once.
 #[derive(Debug)]
 pub struct Lines {
     /// Their texts, in UTF-8 unless the file says it is and is not.
     pub texts: Vec<Bytes>,
-    /// The number of the first; the first of a file is 1.
+    /// The number of the first; the first of a file is 1. It is 0 for a single line that may still be continued.
     pub first: u64,
     /// The reader's receipt, to be settled when each line has its own.
     pub receipts: Receipts,
@@ -140,6 +197,14 @@ pub struct Tail {
     /// Size and time of the file when there was nothing more to read; until they change nobody looks again.
     seen: Option<(u64, i64)>,
     is_compressed: bool,
+    /// The file was opened as text before its first bytes showed that it is compressed.
+    must_reopen: bool,
+    /// A read with `ends` found nothing more, and the file has not changed since.
+    is_finished: bool,
+    /// The last read ended inside a line that is too long.
+    was_split: bool,
+    damage: Option<String>,
+    alterations: Alterations,
 }
 
 impl Tail {
@@ -166,8 +231,94 @@ impl Tail {
             overlap.truncate(read);
             next.before = Print::of(&overlap);
         }
-        let (head, ledger, seen) = (Print::of(&head), Ledger::new(origin), None);
-        Ok(Tail { file, head, next, overlap, settled: next, ledger, encoding, seen, is_compressed })
+        Ok(Tail {
+            file,
+            head: Print::of(&head),
+            next,
+            overlap,
+            settled: next,
+            ledger: Ledger::new(origin),
+            encoding,
+            seen: None,
+            is_compressed,
+            must_reopen: false,
+            is_finished: false,
+            was_split: false,
+            damage: None,
+            alterations: Alterations::default(),
+        })
+    }
+
+    /// Closes the file but keeps the position and the receipts. Returns whether it has changed since the last read.
+    pub(super) fn release_file(&mut self) -> bool {
+        let stat = self.file.stat().unwrap_or_default();
+        self.file = Box::new(Released(stat));
+        self.seen.is_some_and(|seen| seen != (stat.size, stat.modified))
+    }
+
+    /// Continues in the reopened file after [`Self::release_file`]. Returns false if it no longer holds what was read.
+    pub(super) fn resume(&mut self, file: Box<dyn OpenFile>) -> io::Result<bool> {
+        let (mut file, is_compressed) = inflate::open(file)?;
+        let is_same = is_compressed == self.is_compressed
+            && compare(&mut *file, self.head, self.next)? == Likeness::Same;
+        if is_same {
+            self.file = file;
+        }
+        Ok(is_same)
+    }
+
+    pub(super) fn must_reopen(&self) -> bool {
+        self.must_reopen
+    }
+
+    pub(super) fn is_linked(&self) -> bool {
+        self.file.is_linked()
+    }
+
+    /// Why the text of a compressed file ended early.
+    pub(crate) fn damage(&self) -> Option<&str> {
+        self.damage.as_deref()
+    }
+
+    /// Size and modification time of the file when a read last found nothing new.
+    pub(super) fn seen(&self) -> Option<(u64, i64)> {
+        self.seen
+    }
+
+    /// Whether a read with `ends` may still return a last line.
+    pub(super) fn has_unfinished_line(&self) -> bool {
+        !self.is_finished && self.end().is_none()
+    }
+
+    /// Reports how the text was altered since the last call.
+    pub(crate) fn report(&mut self, metrics: &Metrics, source: &str) {
+        let Alterations { split, continued, invalid, nul_runs } = std::mem::take(&mut self.alterations);
+        for (loss, count, detail) in [
+            (&losses::LINE_SPLIT, split, ""),
+            (&losses::LINE_CONTINUED, continued, ""),
+            (&losses::INVALID_ENCODING, invalid, self.encoding.name()),
+            (&losses::NUL_BYTES, nul_runs, ""),
+        ] {
+            if count > 0 {
+                metrics.report(loss, source, count, &detail);
+            }
+        }
+    }
+
+    /// The last complete lines before an offset, which was the position earlier. Empty for a compressed file.
+    pub(super) fn lines_before(&mut self, offset: u64) -> io::Result<Vec<Bytes>> {
+        if self.is_compressed {
+            return Ok(Vec::new());
+        }
+        let start = offset.saturating_sub(CONTEXT_BYTES);
+        let mut buffer = vec![0; (offset - start) as usize];
+        let read = read_full(&mut *self.file, &mut buffer, start)?;
+        buffer.truncate(read);
+        let alterations = self.alterations;
+        let mut texts = self.split(&Bytes::from(buffer), start == 0);
+        self.alterations = alterations;
+        texts.drain(..usize::from(start > 0).min(texts.len()));
+        Ok(texts)
     }
 
     /// What the file is now.
@@ -203,7 +354,8 @@ impl Tail {
 
     /// Size and time of the file, if it was read to its very end.
     pub fn end(&self) -> Option<(u64, i64)> {
-        self.seen.filter(|(size, _)| self.is_compressed || *size == self.next.offset)
+        let is_decoded = self.damage.is_none() || self.is_finished;
+        self.seen.filter(|(size, _)| if self.is_compressed { is_decoded } else { *size == self.next.offset })
     }
 
     /// Whether the file still holds what was read of it.
@@ -247,6 +399,7 @@ impl Tail {
     }
 
     /// Reads what has been written since. With `ends` nothing more will be, and what stands behind the last line end is a line.
+    /// That always holds for a compressed file that is complete.
     ///
     /// # Errors
     /// Those of the disk; the position stays.
@@ -259,6 +412,7 @@ impl Tail {
         if !ends && self.seen == Some(now) {
             return Ok(Read::Nothing);
         }
+        self.is_finished = ends;
         // One more than there is shows that there is no more.
         let left = usize::try_from(stat.size.saturating_sub(self.next.offset)).unwrap_or(READ_BYTES);
         let mut wanted = if self.is_compressed { READ_BYTES } else { READ_BYTES.min(left + 1) };
@@ -271,16 +425,23 @@ impl Tail {
             if read < back || buffer[..back] != self.overlap || !self.begins_as_before()? {
                 return Ok(Read::Emptied);
             }
+            if self.next.offset == 0 && !self.detect_format(&buffer) {
+                self.seen = Some(now);
+                return Ok(Read::Nothing);
+            }
+            self.damage = self.file.damage().map(str::to_owned);
+            let ends = ends || self.is_compressed && self.damage.is_none();
             if let Some(skip) = buffer[back..].iter().position(|byte| *byte != 0).filter(|skip| *skip > 0)
-                && self.encoding == UTF_8
+                && self.unit().0 == 1
             {
                 // A hole that a writer left when the file was emptied under it.
                 self.advance(&buffer, back + skip, 0);
+                self.alterations.nul_runs += 1;
                 continue;
             }
             let is_hole = !buffer[back..].is_empty() && buffer[back..].iter().all(|byte| *byte == 0);
-            if is_hole && is_full && self.encoding == UTF_8 {
-                return self.skip_hole(now);
+            if is_hole && is_full && self.unit().0 == 1 {
+                return self.skip_hole(now, ends);
             }
             let end = if is_hole { None } else { self.last_line_end(&buffer[back..]) };
             let end = match end {
@@ -289,19 +450,77 @@ impl Tail {
                     wanted = (wanted * 4).min(LINE_BYTES_MAX);
                     continue;
                 }
-                None if (is_full || ends) && read > back && !is_hole => read,
+                None if is_full => {
+                    self.alterations.split += 1;
+                    let end = self.split_point(&buffer);
+                    let lines = self.take(buffer, back, end);
+                    self.was_split = true;
+                    return Ok(Read::Lines(self.with_receipts(lines)));
+                }
+                None if ends && read > back && !is_hole => {
+                    let (end, counted) = (self.text_end(&buffer), self.next.lines);
+                    let mut lines = self.take(buffer, back, end);
+                    // After a crash, lines are recognized by their numbers. If this one had a number and was completed
+                    // by then, its rest would be skipped and all later numbers would shift.
+                    if !self.is_compressed || self.damage.is_some() {
+                        (lines.first, self.next.lines) = (0, counted);
+                    }
+                    return Ok(Read::Lines(self.with_receipts(lines)));
+                }
                 None => {
                     // Reserved space can be written without a change of the size, and within a tick of the file's clock.
                     self.seen = (!is_hole || self.is_compressed).then_some(now);
                     return Ok(Read::Nothing);
                 }
             };
-            return Ok(Read::Lines(self.take(buffer, back, end)));
+            let lines = self.take(buffer, back, end);
+            return Ok(Read::Lines(self.with_receipts(lines)));
         }
     }
 
+    /// Examines the first bytes of the file, whenever they arrive. Returns whether they can be read as text.
+    fn detect_format(&mut self, start: &[u8]) -> bool {
+        if let Some((marked, _)) = Encoding::for_bom(start) {
+            self.encoding = marked;
+            return true;
+        }
+        if self.is_compressed {
+            return true;
+        }
+        self.must_reopen = inflate::is_compressed(start);
+        let is_part_of_mark = matches!(start, [0xff | 0xfe | 0xef] | [0xef, 0xbb]);
+        let is_undecided = inflate::may_be_compressed(start) && !start.iter().all(u8::is_ascii_graphic);
+        !(self.must_reopen || is_part_of_mark || is_undecided)
+    }
+
+    /// Where the text ends. Zeros after it are reserved space, in which the line may be continued.
+    fn text_end(&self, buffer: &[u8]) -> usize {
+        let last = buffer.iter().rposition(|byte| *byte != 0).filter(|_| self.unit().0 == 1);
+        last.map_or(buffer.len(), |last| last + 1)
+    }
+
+    /// Where to split a line that fills the buffer, so that no UTF-8 or UTF-16 character is cut in two.
+    fn split_point(&self, buffer: &[u8]) -> usize {
+        let end = self.text_end(buffer);
+        match self.unit() {
+            (1, _) if end < buffer.len() => end,
+            (1, _) => end - incomplete_utf8(buffer),
+            (_, low) if buffer[end - 1 - low] & 0xfc == 0xd8 => end - 2,
+            _ => end,
+        }
+    }
+
+    /// Whether the text before the position was sent as a line although it had no line end.
+    fn is_inside_line(&self) -> bool {
+        let Some(start) = self.overlap.len().checked_sub(self.unit().0) else { return false };
+        let last = &self.overlap[start..];
+        let is_mark =
+            Encoding::for_bom(&self.overlap).is_some_and(|(_, length)| length == self.overlap.len());
+        self.line_end(last).is_none() && last != [0] && !is_mark
+    }
+
     /// Zeros up to the end are space that was reserved and may be written yet; zeros before text are a hole.
-    fn skip_hole(&mut self, now: (u64, i64)) -> io::Result<Read> {
+    fn skip_hole(&mut self, now: (u64, i64), ends: bool) -> io::Result<Read> {
         let mut buffer = vec![0; READ_BYTES];
         let mut offset = self.next.offset;
         loop {
@@ -315,7 +534,8 @@ impl Tail {
                 self.overlap =
                     vec![0; OVERLAP_BYTES.min(usize::try_from(self.next.offset).unwrap_or(OVERLAP_BYTES))];
                 self.next.before = Print::of(&self.overlap);
-                return self.read(false);
+                self.alterations.nul_runs += 1;
+                return self.read(ends);
             }
             offset += read as u64;
         }
@@ -327,19 +547,30 @@ impl Tail {
         self.next.lines += lines;
         self.overlap = buffer[end.saturating_sub(OVERLAP_BYTES)..end].to_vec();
         self.next.before = Print::of(&self.overlap);
-        self.seen = None;
+        (self.seen, self.is_finished) = (None, false);
     }
 
     fn take(&mut self, buffer: Vec<u8>, start: usize, end: usize) -> Lines {
-        let is_first = self.next.offset == 0;
-        let (before, first) = (self.next.offset, self.next.lines + 1);
-        let texts = {
-            let whole = Bytes::from(buffer);
-            let texts = self.split(&whole.slice(start..end), is_first, before);
-            self.advance(&whole, end, texts.len() as u64);
-            texts
-        };
-        Lines { texts, first, receipts: self.ledger.open(self.next) }
+        let (mut first, whole) = (self.next.lines + 1, Bytes::from(buffer));
+        let mut texts = self.split(&whole.slice(start..end), self.next.offset == 0);
+        let count = texts.len() as u64;
+        if self.is_inside_line() {
+            if texts.first().is_some_and(Bytes::is_empty) {
+                // Only the line end was missing.
+                texts.remove(0);
+                first += 1;
+            } else if !self.was_split {
+                self.alterations.continued += 1;
+            }
+        }
+        self.was_split = false;
+        self.advance(&whole, end, count);
+        Lines { texts, first, receipts: Receipts::default() }
+    }
+
+    /// Ties lines to the current position, which is saved once they are acknowledged.
+    fn with_receipts(&mut self, lines: Lines) -> Lines {
+        Lines { receipts: self.ledger.open(self.next), ..lines }
     }
 
     /// Width of a character, and where the byte of a line end stands in one.
@@ -370,10 +601,10 @@ impl Tail {
         bytes.chunks_exact(width).rposition(is_end).map(|at| (at + 1) * width)
     }
 
-    fn split(&self, bytes: &Bytes, is_first: bool, offset: u64) -> Vec<Bytes> {
+    fn split(&mut self, bytes: &Bytes, is_first: bool) -> Vec<Bytes> {
         let mut texts = Vec::with_capacity(bytes.len() / 128 + 1);
         let mut rest = bytes.clone();
-        if is_first && offset == 0 {
+        if is_first {
             let mark = Encoding::for_bom(&rest).map_or(0, |(_, length)| length);
             rest = rest.slice(mark..);
         }
@@ -382,13 +613,19 @@ impl Tail {
             let line = rest.split_to(end);
             texts.push(self.text(line));
         }
+        // One check of the whole chunk is much faster than one for each line.
+        if self.encoding == UTF_8 && Encoding::utf8_valid_up_to(bytes) < bytes.len() {
+            let invalid = texts.iter().filter(|text| std::str::from_utf8(text).is_err());
+            self.alterations.invalid += invalid.count() as u64;
+        }
         texts
     }
 
     /// A line without its line end, in UTF-8.
-    fn text(&self, line: Bytes) -> Bytes {
+    fn text(&mut self, line: Bytes) -> Bytes {
         if self.encoding != UTF_8 {
-            let (text, _) = self.encoding.decode_without_bom_handling(&line);
+            let (text, is_invalid) = self.encoding.decode_without_bom_handling(&line);
+            self.alterations.invalid += u64::from(is_invalid);
             return Bytes::copy_from_slice(text.trim_end_matches('\n').trim_end_matches('\r').as_bytes());
         }
         let mut end = line.len();
@@ -404,15 +641,25 @@ impl Tail {
         } else {
             0
         };
+        self.alterations.nul_runs += u64::from(start > 0);
         line.slice(start..end)
     }
 }
 
-/// Without zeros at its end, where text may be written yet.
+/// The number of bytes at the end that begin a UTF-8 character without completing it.
+pub(crate) fn incomplete_utf8(bytes: &[u8]) -> usize {
+    let lead = bytes.iter().rev().take(3).enumerate().find(|(_, byte)| **byte & 0xc0 != 0x80);
+    lead.filter(|(after, byte)| byte.leading_ones() as usize > after + 1).map_or(0, |(after, _)| after + 1)
+}
+
+/// Without zeros at its end, where text may be written yet. Empty if the bytes may be those of a compressed file.
 fn read_head(file: &mut dyn OpenFile) -> io::Result<Vec<u8>> {
     let mut head = vec![0; HEAD_BYTES];
     let read = read_full(file, &mut head, 0)?;
     head.truncate(head[..read].iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
+    if inflate::may_be_compressed(&head) {
+        head.clear();
+    }
     Ok(head)
 }
 
@@ -469,7 +716,11 @@ mod tests {
         written.file.write_all(b"half").unwrap();
         written.check(false, &[]);
         written.check(true, &["half"]);
-        assert_eq!(written.tail.settled().lines, 5);
+        // A line has the same number whether or not its beginning was sent early.
+        assert_eq!(written.tail.settled().lines, 4);
+        written.file.write_all(b"\nnext\n").unwrap();
+        let Read::Lines(lines) = written.tail.read(false).unwrap() else { panic!("a line") };
+        assert_eq!((lines.first, lines.texts.len()), (6, 1));
     }
 
     #[test]

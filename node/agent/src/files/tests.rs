@@ -7,10 +7,15 @@ use std::io::{self, Write};
 use encoding_rs::UTF_8;
 use tempfile::TempDir;
 
+use super::copies::COPY_WAIT;
 use super::disk::{Disk, OpenFile, Stat, SystemDisk};
 use super::positions::Record;
-use super::{COPY_WAIT, Target, Tracker};
+use super::{Target, Tracker};
 use crate::labels::Labels;
+use crate::metrics::INPUT_LOSSES;
+
+mod copies;
+mod reading;
 
 struct Site {
     dir: TempDir,
@@ -31,8 +36,12 @@ impl Site {
     }
 
     fn append(&self, name: &str, text: &str) {
+        self.append_bytes(name, text.as_bytes());
+    }
+
+    fn append_bytes(&self, name: &str, bytes: &[u8]) {
         let mut file = OpenOptions::new().create(true).append(true).open(self.path(name)).unwrap();
-        file.write_all(text.as_bytes()).unwrap();
+        file.write_all(bytes).unwrap();
     }
 
     fn rename(&self, from: &str, to: &str) {
@@ -48,6 +57,10 @@ impl Site {
     /// Looks, and reads all there is; `name: line` each.
     #[track_caller]
     fn check(&mut self, expected: &[&str]) {
+        assert_eq!(self.read(), expected);
+    }
+
+    fn read(&mut self) -> Vec<String> {
         self.now += 1_000_000_000;
         self.tracker.look(self.now, &SystemDisk);
         let mut found = Vec::new();
@@ -59,7 +72,13 @@ impl Site {
             chunk.lines.receipts.settle();
         }
         found.sort_unstable();
-        assert_eq!(found, expected);
+        found
+    }
+
+    /// The reasons of the losses that were reported since the last restart.
+    fn reasons(&self) -> Vec<String> {
+        let series = self.tracker.metrics.series(&INPUT_LOSSES).into_iter();
+        series.map(|(labels, _)| labels.split('"').nth(3).unwrap().to_owned()).collect()
     }
 
     /// Ends and starts anew, with what has happened in between.
@@ -68,6 +87,12 @@ impl Site {
         meanwhile(self);
         self.tracker = tracker(&self.dir, pattern, records, std::mem::take(&mut self.known));
     }
+}
+
+fn gzip(text: &[u8]) -> Vec<u8> {
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    gzip.write_all(text).unwrap();
+    gzip.finish().unwrap()
 }
 
 fn tracker(dir: &TempDir, pattern: &str, records: Vec<Record>, known: BTreeMap<String, String>) -> Tracker {
@@ -123,14 +148,14 @@ fn a_file_that_is_copied_and_emptied_goes_on_in_its_copy() {
 }
 
 #[test]
-fn a_copy_of_a_file_that_stays_is_a_file_of_its_own() {
+fn a_copy_of_a_file_that_stays_is_not_read() {
     let mut site = Site::new("a.log*");
     site.append("a.log", "1\n");
     site.check(&["a.log: 1"]);
-    fs::copy(site.path("a.log"), site.path("a.log.1")).unwrap();
+    fs::copy(site.path("a.log"), site.path("a.log.bak")).unwrap();
     site.check(&[]);
     site.now += COPY_WAIT;
-    site.check(&["a.log.1: 1"]);
+    site.check(&[]);
 }
 
 #[test]

@@ -11,8 +11,8 @@ use super::worker::Worker;
 use crate::config::Limits;
 use crate::entry::Entry;
 use crate::files::disk::Disk;
-use crate::files::{Chunk, Target};
-use crate::metrics::{DROPPED_LINES, FILE_BYTES, FILES_ACTIVE, READ_BYTES, READ_LINES, TARGETS_ACTIVE};
+use crate::files::{Chunk, Target, losses, name};
+use crate::metrics::{FILE_BYTES, FILES_ACTIVE, READ_BYTES, READ_LINES, TARGETS_ACTIVE};
 
 /// How often files are asked whether they have grown.
 const POLL: Duration = Duration::from_millis(250);
@@ -20,6 +20,11 @@ const POLL: Duration = Duration::from_millis(250);
 const LOOK_MIN: Duration = Duration::from_secs(1);
 /// Looking takes at most one part in so many of the time.
 const LOOK_SHARE: u32 = 100;
+/// A destination that blocks the reader for this long counts as a stall.
+const STALL_MIN: Duration = Duration::from_secs(1);
+/// How long after a stall the reader may catch up before stages send unfinished lines. Their continuation is usually
+/// already in the file.
+const CATCH_UP_WAIT: Duration = Duration::from_secs(10);
 
 /// A job's files, and where their lines go.
 #[derive(Debug)]
@@ -53,8 +58,9 @@ impl FileReader {
     }
 
     async fn read_all(&mut self) {
+        lock(&self.tracker).report_to(self.worker.shared.metrics.clone());
         self.take_targets();
-        let mut next_look = Instant::now();
+        let (mut next_look, mut caught_up) = (Instant::now(), Instant::now());
         loop {
             // Where targets cannot change nobody is left who could say so.
             if self.targets.has_changed().unwrap_or(false) {
@@ -64,14 +70,21 @@ impl FileReader {
             if Instant::now() >= next_look {
                 next_look = self.look();
             }
-            while let Some(chunk) = self.read() {
-                let entries = self.entries(chunk);
+            let is_drained = loop {
+                let Some(chunk) = self.read() else { break true };
+                let (entries, start) = (self.entries(chunk), Instant::now());
                 self.worker.give(entries).await;
-                if Instant::now() >= next_look {
-                    break;
+                let now = Instant::now();
+                if now - start >= STALL_MIN {
+                    caught_up = now + CATCH_UP_WAIT;
                 }
+                if now >= next_look {
+                    break false;
+                }
+            };
+            if is_drained || Instant::now() >= caught_up {
+                self.worker.release(false).await;
             }
-            self.worker.release(false).await;
             if Instant::now() < next_look {
                 sleep(POLL).await;
             }
@@ -85,8 +98,18 @@ impl FileReader {
         }
     }
 
-    fn read(&self) -> Option<Chunk> {
-        lock(&self.tracker).read(self.worker.shared.clock.now())
+    fn read(&mut self) -> Option<Chunk> {
+        let (now, mut tracker) = (self.worker.shared.clock.now(), lock(&self.tracker));
+        let chunk = loop {
+            match tracker.read(now) {
+                Some(chunk) => break chunk,
+                None if tracker.share_descriptors(now, &*self.disk) => {}
+                None => return None,
+            }
+        };
+        let earlier = |line| Entry { labels: chunk.labels.clone(), line, ..Entry::default() };
+        self.worker.replay(tracker.take_context().into_iter().map(earlier).collect());
+        Some(chunk)
     }
 
     /// Looks for files; when to do so again.
@@ -94,7 +117,7 @@ impl FileReader {
         let start = Instant::now();
         let mut tracker = lock(&self.tracker);
         for (path, error) in tracker.look(self.worker.shared.clock.now(), &*self.disk) {
-            tracing::warn!(job = tracker.job(), path, %error, "this file cannot be read; it is tried again");
+            self.worker.shared.metrics.report(&losses::UNREADABLE, &name::display(&path), 1, &error);
         }
         if self.counts {
             let metrics = &self.worker.shared.metrics;
@@ -116,14 +139,11 @@ impl FileReader {
         }
         let first = shared.stamps.take(shared.clock.now(), texts.len());
         let mut entries = Vec::with_capacity(texts.len());
-        for ((timestamp, number), mut line) in (first..).zip(chunk.lines.first..).zip(texts) {
-            if self.limits.line_bytes.is_some_and(|most| line.len() > most) {
-                if !self.limits.cuts {
-                    shared.metrics.add(&DROPPED_LINES, &[("reason", "line_too_long")], 1.0);
-                    continue;
-                }
-                line.truncate(self.limits.line_bytes.unwrap_or(usize::MAX));
-            }
+        let Limits { line_bytes, cuts, .. } = self.limits;
+        for ((timestamp, number), line) in (first..).zip(chunk.lines.first..).zip(texts) {
+            let Some(line) = losses::limit_line(line, line_bytes, cuts, &shared.metrics, &chunk.path) else {
+                continue;
+            };
             let (labels, receipts) = (chunk.labels.clone(), chunk.lines.receipts.line(number));
             entries.push(Entry::new(labels, timestamp, line, receipts));
         }

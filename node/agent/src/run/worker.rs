@@ -124,7 +124,8 @@ impl Worker {
     /// Takes lines through the stages, and waits until there is room for what comes out.
     pub async fn give(&mut self, mut entries: Vec<Entry>) {
         if let Sink::Lane(lane) = &self.sink {
-            lane.leave_out_returning(&mut entries);
+            let sent = lane.take_returning(&mut entries);
+            self.replay(sent);
         }
         if let Some(bytes_max) = self.limits.line_bytes {
             entries.retain_mut(|entry| self.fit(entry, bytes_max));
@@ -142,6 +143,13 @@ impl Worker {
         self.sink.add(out).await;
         if !pause.is_zero() {
             sleep(pause).await;
+        }
+    }
+
+    /// Shows the stages lines that were sent before a restart; see [`Pipeline::replay`].
+    pub(crate) fn replay(&mut self, sent: Vec<Entry>) {
+        if !sent.is_empty() {
+            self.pipeline.replay(sent, self.shared.clock.now());
         }
     }
 

@@ -171,6 +171,11 @@ impl Lane {
         self.returning.leave_out(entries);
     }
 
+    /// Like [`Self::leave_out_returning`], and returns the lines that were left out.
+    pub(crate) fn take_returning(&self, entries: &mut Vec<Entry>) -> Vec<Entry> {
+        self.returning.take_out(entries)
+    }
+
     /// Takes lines; waits while there is no room.
     pub async fn add(&self, entries: Vec<Entry>) {
         loop {

@@ -39,18 +39,26 @@ impl Returning {
 
     /// Takes out lines that a batch has. They are done with once all batches of the start have arrived.
     pub fn leave_out(&self, entries: &mut Vec<Entry>) {
+        self.take_out(entries);
+    }
+
+    /// Like [`Self::leave_out`], and returns those lines without their receipts.
+    pub(crate) fn take_out(&self, entries: &mut Vec<Entry>) -> Vec<Entry> {
+        let mut taken = Vec::new();
         if !self.is_watched.load(Ordering::Relaxed) {
-            return;
+            return taken;
         }
         let mut state = self.lock();
         entries.retain_mut(|entry| {
             let is_new = !state.has(&entry.receipts);
             if !is_new {
                 state.receipts.join(std::mem::take(&mut entry.receipts));
+                taken.push(std::mem::take(entry));
             }
             is_new
         });
         self.settle(&mut state);
+        taken
     }
 
     /// One of the batches that were there at the start has arrived.

@@ -14,7 +14,14 @@ use super::Pipeline;
 use super::stage::{Next, Now, Stage, missing};
 use crate::entry::Entry;
 use crate::limits::STREAMS_KEPT_MAX;
+use crate::loss::{Effect, Loss};
 use crate::yaml::{Node, Problem, Section};
+
+const RATE_LIMITED: Loss = Loss {
+    effect: Effect::Dropped,
+    reason: "rate_limited",
+    message: "dropped lines above the configured rate",
+};
 
 /// `match`: stages of their own for some lines, or an end for them.
 #[derive(Debug)]
@@ -38,7 +45,7 @@ impl Match {
         let list = section.get("stages");
         let has_stages = list.is_some_and(|list| !list.items().is_empty());
         let stages = match (section.text("action")?.as_deref(), has_stages) {
-            (None | Some("" | "keep"), true) => Some(Pipeline::read(list, section.remarks())?),
+            (None | Some("" | "keep"), true) => Some(Pipeline::read_nested(list, section.remarks())?),
             (None | Some("" | "keep"), false) => return Err(missing(section, "`stages`, or `action: drop`")),
             (Some("drop"), false) => None,
             (Some("drop"), true) => return Err(wrong("what is dropped needs no `stages`".into())),
@@ -223,7 +230,10 @@ impl Stage for Limit {
             },
         };
         match self.take(&key, now.time) {
-            Some(_) if self.drops => now.dropped(entry, "ratelimit_drop_stage"),
+            Some(_) if self.drops => {
+                now.report(&RATE_LIMITED, &entry, &"");
+                now.dropped(entry, "ratelimit_drop_stage");
+            }
             Some(wait) => {
                 now.pause.set(now.pause.get().max(wait));
                 next(entry);

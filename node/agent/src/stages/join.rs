@@ -1,4 +1,4 @@
-//! Stages that put lines together or wrap them: `multiline`, `cri`, `pack`; and `docker`, which unwraps.
+//! Stages that put lines together or wrap them: `multiline` and `pack`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,27 +7,38 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use grapevine_logql::re2::{Re2, lossy};
 
-use super::extract::push_text;
-use super::label;
+use super::json::push_text;
 use super::stage::{Change, Next, Now, Stage, missing};
-use super::text::Output;
-use super::time::Timestamp;
-use crate::entry::{Entry, Value};
+use crate::entry::Entry;
 use crate::labels::Labels;
 use crate::limits::{LINE_BYTES_MAX, STREAMS_KEPT_MAX};
+use crate::loss::{Effect, Loss};
 use crate::yaml::{Problem, Section};
+
+const SPLIT: Loss = Loss {
+    effect: Effect::Altered,
+    reason: "multiline_split",
+    message: "a multiline block was sent in several parts",
+};
 
 /// Lines that belong together and may not be complete.
 #[derive(Debug)]
 struct Block {
     first: Entry,
     text: BytesMut,
+    /// Whether the last line ended with a newline.
+    has_newline: bool,
     lines: u64,
     /// When the last of them came, ns.
     changed: i64,
 }
 
 impl Block {
+    fn new(first: Entry, now: i64) -> Block {
+        let (text, has_newline) = (BytesMut::from(&first.line[..]), first.line.ends_with(b"\n"));
+        Block { first, text, has_newline, lines: 1, changed: now }
+    }
+
     fn into_entry(self) -> Entry {
         let mut entry = self.first;
         entry.line = self.text.freeze();
@@ -68,11 +79,11 @@ impl Stage for Multiline {
                 return next(entry);
             }
             if self.blocks.len() >= STREAMS_KEPT_MAX {
+                now.report(&SPLIT, &entry, &"too many streams");
                 self.release(true, now, next);
                 self.blocks.clear();
             }
-            let (labels, text) = (entry.labels.clone(), BytesMut::from(&entry.line[..]));
-            self.blocks.insert(labels, Some(Block { first: entry, text, lines: 1, changed: now.time }));
+            self.blocks.insert(entry.labels.clone(), Some(Block::new(entry, now.time)));
             return;
         };
         if begins {
@@ -80,7 +91,11 @@ impl Stage for Multiline {
         }
         let block = match block {
             Some(block) => {
-                block.text.extend_from_slice(b"\n");
+                // The `docker` stage leaves the newline at the end of each line.
+                if !block.has_newline {
+                    block.text.extend_from_slice(b"\n");
+                }
+                block.has_newline = entry.line.ends_with(b"\n");
                 block.text.extend_from_slice(&entry.line);
                 block.first.receipts.join(std::mem::take(&mut entry.receipts));
                 block.lines += 1;
@@ -88,8 +103,10 @@ impl Stage for Multiline {
                 block
             }
             empty => {
-                let text = BytesMut::from(&entry.line[..]);
-                empty.insert(Block { first: entry, text, lines: 1, changed: now.time })
+                if !begins {
+                    now.report(&SPLIT, &entry, &"it reached max_lines, max_wait_time or 4 MiB");
+                }
+                empty.insert(Block::new(entry, now.time))
             }
         };
         if block.lines == self.lines_max || block.text.len() >= LINE_BYTES_MAX {
@@ -113,131 +130,24 @@ impl Stage for Multiline {
     }
 }
 
-/// `cri`: lines as container runtimes of Kubernetes write them, long ones in pieces.
-#[derive(Debug)]
-pub(super) struct Cri {
-    time: Timestamp,
-    names: [Arc<str>; 4],
-    pieces_max: usize,
-    bytes_max: Option<usize>,
-    /// By stream.
-    pieces: BTreeMap<Arc<Labels>, Entry>,
-}
-
-impl Cri {
-    pub(super) fn read(section: &Section<'_>) -> Result<Cri, Problem> {
-        let bytes = section.bytes("max_partial_line_size")?.unwrap_or(0);
-        let truncates = section.truth("max_partial_line_size_truncate")?.unwrap_or(false);
-        Ok(Cri {
-            time: Timestamp::of("time"),
-            names: ["time", "stream", "flags", "content"].map(Arc::from),
-            pieces_max: section.number("max_partial_lines")?.filter(|max| *max > 0).unwrap_or(100),
-            bytes_max: truncates.then_some(bytes),
-            pieces: BTreeMap::new(),
-        })
-    }
-
-    /// Takes the line apart: `TIME STREAM FLAGS CONTENT`. Whether it is a piece; none if it is something else.
-    fn unwrap(&mut self, entry: &mut Entry, now: &Now<'_>) -> Option<bool> {
-        let line = entry.line.clone();
-        let mut parts = line.splitn(4, |byte| *byte == b' ');
-        let parts = [parts.next()?, parts.next()?, parts.next()?, parts.next()?];
-        let is_wrapped =
-            !parts[0].is_empty() && !parts[2].is_empty() && matches!(parts[1], b"stdout" | b"stderr");
-        if !is_wrapped {
-            return None;
-        }
-        for (name, part) in self.names.iter().zip(parts) {
-            entry.extracted.set(name, Value::Text(lossy(part).into_owned()));
-        }
-        label::set(&mut entry.labels, "stream", &lossy(parts[1]));
-        self.time.change(entry, now);
-        entry.line = line.slice_ref(parts[3]);
-        Some(parts[2] == b"P")
-    }
-
-    fn cut(&self, entry: &mut Entry) {
-        let most = self.bytes_max.unwrap_or(LINE_BYTES_MAX);
-        entry.line.truncate(most);
-    }
-}
-
-impl Stage for Cri {
-    fn process(&mut self, mut entry: Entry, now: &Now<'_>, next: Next<'_>) {
-        entry.extracted.take_labels(&entry.labels);
-        let is_piece = self.unwrap(&mut entry, now).unwrap_or_else(|| {
-            self.time.change(&mut entry, now);
-            false
-        });
-        if let Some(before) = self.pieces.remove(&entry.labels) {
-            entry.line = Bytes::from([&before.line[..], &entry.line].concat());
-            entry.receipts.join(before.receipts);
-            self.cut(&mut entry);
-        }
-        if !is_piece {
-            return next(entry);
-        }
-        if self.pieces.len() >= self.pieces_max {
-            self.release(true, now, next);
-        }
-        self.cut(&mut entry);
-        self.pieces.insert(entry.labels.clone(), entry);
-    }
-
-    fn release(&mut self, all: bool, _: &Now<'_>, next: Next<'_>) {
-        if all {
-            std::mem::take(&mut self.pieces).into_values().for_each(next);
-        }
-    }
-}
-
-/// `docker`: lines of its JSON files.
-#[derive(Debug)]
-pub(super) struct Docker {
-    names: [(Arc<str>, &'static str); 3],
-    time: Timestamp,
-    output: Output,
-}
-
-pub(super) fn docker() -> Docker {
-    let names = [("output", "log"), ("stream", "stream"), ("timestamp", "time")];
-    Docker {
-        names: names.map(|(name, key)| (name.into(), key)),
-        time: Timestamp::of("timestamp"),
-        output: Output::of("output"),
-    }
-}
-
-impl Change for Docker {
-    fn change(&mut self, entry: &mut Entry, now: &Now<'_>) {
-        entry.extracted.take_labels(&entry.labels);
-        let document = serde_json::from_str::<serde_json::Map<_, _>>(&lossy(&entry.line));
-        if let Ok(document) = document {
-            for (name, key) in &self.names {
-                let value = document.get(*key).unwrap_or(&serde_json::Value::Null);
-                entry.extracted.set(name, super::extract::to_value(value));
-            }
-        }
-        if let Some(stream) = entry.extracted.text("stream").map(str::to_owned) {
-            label::set(&mut entry.labels, "stream", &stream);
-        }
-        self.time.change(entry, now);
-        self.output.change(entry, now);
-    }
-}
-
 /// `pack`: labels put into the line, for the `unpack` of a query.
 #[derive(Debug)]
 pub(super) struct Pack {
     labels: Vec<String>,
     takes_time: bool,
+    /// The time of the previous line. Lines that are read together keep their order.
+    last_time: i64,
 }
 
 impl Pack {
     pub(super) fn read(section: &Section<'_>) -> Result<Pack, Problem> {
         let mut labels = section.texts("labels")?;
         labels.sort_unstable();
-        Ok(Pack { labels, takes_time: section.truth("ingest_timestamp")?.unwrap_or(true) })
+        Ok(Pack {
+            labels,
+            takes_time: section.truth("ingest_timestamp")?.unwrap_or(true),
+            last_time: i64::MIN,
+        })
     }
 }
 
@@ -259,7 +169,8 @@ impl Change for Pack {
         out.push('}');
         entry.line = Bytes::from(out);
         if self.takes_time {
-            entry.timestamp = now.time;
+            self.last_time = now.time.max(self.last_time.saturating_add(1));
+            entry.timestamp = self.last_time;
         }
     }
 }

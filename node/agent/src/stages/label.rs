@@ -2,20 +2,28 @@
 
 use std::sync::Arc;
 
-use super::extract::is_map;
 use super::stage::{Change, Now};
 use crate::entry::Entry;
-use crate::labels::{Labels, TENANT, is_name};
-use crate::yaml::{Node, Problem, Section};
+use crate::labels::{Labels, TENANT, is_name, to_name};
+use crate::yaml::{Content, Node, Problem, Remarks, Section};
 
-fn checked(config: &Node) -> Result<Labels, Problem> {
-    if !is_map(&config.content) {
+/// The names and values of a stage. As in Promtail, there may be none.
+fn pairs(config: &Node, remarks: &Remarks) -> Result<Labels, Problem> {
+    if !matches!(config.content, Content::Map(_) | Content::Null) {
         return Err(Problem::new(
             config.line,
             "this stage needs names of labels, each with a colon behind it",
         ));
     }
     let labels = config.labels()?;
+    if labels.is_empty() {
+        remarks.add(config.line, "this stage names no labels and has no effect");
+    }
+    Ok(labels)
+}
+
+fn checked(config: &Node, remarks: &Remarks) -> Result<Labels, Problem> {
+    let labels = pairs(config, remarks)?;
     match labels.keys().find(|name| !is_name(name)) {
         Some(name) => Err(Problem::new(config.line, format!("`{name}` is no name of a label"))),
         None => Ok(labels),
@@ -38,12 +46,16 @@ pub(super) struct FromValues {
 }
 
 impl FromValues {
-    pub(super) fn read(config: &Node, makes_metadata: bool) -> Result<FromValues, Problem> {
+    pub(super) fn read(
+        config: &Node,
+        makes_metadata: bool,
+        remarks: &Remarks,
+    ) -> Result<FromValues, Problem> {
         let named = |(name, of): (String, String)| {
             let of = if of.is_empty() { name.clone() } else { of };
             (name, of)
         };
-        Ok(FromValues { pairs: checked(config)?.into_iter().map(named).collect(), makes_metadata })
+        Ok(FromValues { pairs: checked(config, remarks)?.into_iter().map(named).collect(), makes_metadata })
     }
 
     /// Metadata may also be made of labels, which then are labels no longer.
@@ -84,9 +96,16 @@ pub(super) struct Fixed {
 }
 
 impl Fixed {
-    pub(super) fn read(config: &Node) -> Result<Fixed, Problem> {
-        let mut labels = checked(config)?;
-        labels.retain(|_, value| !value.is_empty());
+    pub(super) fn read(config: &Node, remarks: &Remarks) -> Result<Fixed, Problem> {
+        let mut labels = Labels::new();
+        // Promtail accepts any name here, but stores reject the stream.
+        for (name, value) in pairs(config, remarks)?.into_iter().filter(|(_, value)| !value.is_empty()) {
+            let valid = to_name(&name);
+            if valid != name {
+                remarks.add(config.line, format!("invalid label name `{name}`; using `{valid}` instead"));
+            }
+            labels.insert(valid, value);
+        }
         Ok(Fixed { labels })
     }
 }

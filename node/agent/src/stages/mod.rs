@@ -4,25 +4,67 @@
 //! clock: the time comes with each call, and a stage that holds lines back (of several lines in one, or above a rate) says
 //! until when.
 
+mod container;
 mod extract;
 mod filter;
 mod join;
+mod json;
 mod label;
 mod metric;
+mod pieces;
 mod stage;
+#[cfg(test)]
+mod tests;
 mod text;
 mod time;
 
-pub use self::extract::push_text;
+pub use self::json::push_text;
 pub use self::stage::Now;
 use self::stage::Stage;
+use crate::distinct::{self, DistinctTimes};
 use crate::entry::Entry;
+use crate::metrics::Metrics;
 use crate::yaml::{Content, Node, Problem, Remarks, Section, Unknown};
 
 /// Stages one after another.
 #[derive(Debug, Default)]
 pub struct Pipeline {
     stages: Vec<(String, Box<dyn Stage>)>,
+    /// Present if a stage can give the same timestamp to several lines.
+    repeats: Option<Box<Repeats>>,
+}
+
+/// Keeps lines apart that leave the pipeline with the same stream, timestamp and text; a store would keep only one.
+#[derive(Debug)]
+struct Repeats {
+    times: DistinctTimes,
+    /// The configuration of the stages, and a second instance of them for [`Pipeline::replay`].
+    config: Node,
+    replayer: Option<Pipeline>,
+}
+
+fn separate(times: &mut DistinctTimes, entry: &mut Entry) {
+    entry.timestamp = times.assign(distinct::key(entry.labels.iter(), &entry.line), entry.timestamp);
+}
+
+/// The last step for every line that leaves a pipeline.
+fn finish(repeats: &mut Option<Box<Repeats>>, mut entry: Entry) -> Entry {
+    if let Some(repeats) = repeats {
+        separate(&mut repeats.times, &mut entry);
+    }
+    entry
+}
+
+/// Whether a list of stages has one that reads timestamps from lines, at any depth.
+fn reads_timestamps(node: &Node) -> bool {
+    match &node.content {
+        Content::List(items) => items.iter().any(reads_timestamps),
+        Content::Map(pairs) => pairs.iter().any(|(_, name, config)| match name.as_str() {
+            "match" | "stages" => reads_timestamps(config),
+            name => matches!(name, "timestamp" | "cri" | "docker"),
+        }),
+        _ => false,
+    }
 }
 
 impl Pipeline {
@@ -31,6 +73,14 @@ impl Pipeline {
     /// # Errors
     /// A stage that Promtail would refuse too.
     pub fn read(list: Option<&Node>, remarks: &Remarks) -> Result<Pipeline, Problem> {
+        let repeats = list.filter(|list| reads_timestamps(list)).map(|list| {
+            Box::new(Repeats { times: DistinctTimes::default(), config: list.clone(), replayer: None })
+        });
+        Ok(Pipeline { repeats, ..Pipeline::read_nested(list, remarks)? })
+    }
+
+    /// Builds a pipeline whose output is not final.
+    fn read_nested(list: Option<&Node>, remarks: &Remarks) -> Result<Pipeline, Problem> {
         let items = match list.map(|list| &list.content) {
             None | Some(Content::Null) => &[][..],
             Some(Content::List(items)) => items,
@@ -40,7 +90,7 @@ impl Pipeline {
             }
         };
         let stages = items.iter().map(|item| read_stage(item, remarks)).collect::<Result<_, _>>()?;
-        Ok(Pipeline { stages })
+        Ok(Pipeline { stages, repeats: None })
     }
 
     /// Holds lines to a rate before all stages: so many a second, and so many at once.
@@ -56,14 +106,31 @@ impl Pipeline {
     /// Takes a line and gives what comes out: one, none or several.
     pub fn process(&mut self, mut entry: Entry, now: &Now<'_>, out: &mut dyn FnMut(Entry)) {
         entry.extracted.take_labels(&entry.labels);
-        feed(&mut self.stages, entry, now, out);
+        feed(&mut self.stages, entry, now, &mut |entry| out(finish(&mut self.repeats, entry)));
+    }
+
+    /// Takes lines that were sent before a restart, so that later repetitions of them get other timestamps. Nothing
+    /// is sent or counted.
+    pub(crate) fn replay(&mut self, entries: Vec<Entry>, time: i64) {
+        let Some(repeats) = self.repeats.as_deref_mut().filter(|_| !entries.is_empty()) else { return };
+        let Repeats { times, config, replayer } = repeats;
+        let build = || Pipeline::read_nested(Some(&*config), &Remarks::default()).unwrap_or_default();
+        let (replayer, metrics) = (replayer.get_or_insert_with(build), Metrics::default());
+        let mut now = Now::new(time, &metrics);
+        now.is_replay = true;
+        let mut note = |mut entry: Entry| separate(times, &mut entry);
+        for entry in entries {
+            replayer.process(entry, &now, &mut note);
+        }
+        replayer.release(true, &now, &mut note);
     }
 
     /// Gives what stages have held long enough, or with `all` whatever they hold.
     pub fn release(&mut self, all: bool, now: &Now<'_>, out: &mut dyn FnMut(Entry)) {
+        let mut out = |entry| out(finish(&mut self.repeats, entry));
         for at in 0..self.stages.len() {
             let (stage, rest) = self.stages[at..].split_first_mut().expect("`at` is a stage");
-            stage.1.release(all, now, &mut |entry| feed(rest, entry, now, out));
+            stage.1.release(all, now, &mut |entry| feed(rest, entry, now, &mut out));
         }
     }
 
@@ -72,7 +139,8 @@ impl Pipeline {
         self.stages.iter().filter_map(|(_, stage)| stage.due()).min()
     }
 
-    /// Takes a line and tells after each stage what has become of it; for who wonders about a configuration.
+    /// Takes a line and tells after each stage what has become of it; for who wonders about a configuration. A stage
+    /// may hold the line, as it does in [`Self::process`].
     pub fn explain(
         &mut self,
         mut entry: Entry,
@@ -80,17 +148,35 @@ impl Pipeline {
         tell: &mut dyn FnMut(&str, &[Entry]),
     ) -> Vec<Entry> {
         entry.extracted.take_labels(&entry.labels);
-        let mut entries = vec![entry];
+        self.trace(vec![entry], false, now, tell)
+    }
+
+    /// Like [`Self::explain`], for the lines that stages still hold at the end of the input.
+    pub(crate) fn explain_end(&mut self, now: &Now<'_>, tell: &mut dyn FnMut(&str, &[Entry])) -> Vec<Entry> {
+        self.trace(Vec::new(), true, now, tell)
+    }
+
+    fn trace(
+        &mut self,
+        mut entries: Vec<Entry>,
+        ends: bool,
+        now: &Now<'_>,
+        tell: &mut dyn FnMut(&str, &[Entry]),
+    ) -> Vec<Entry> {
         for (name, stage) in &mut self.stages {
-            let mut after = Vec::new();
+            let (has_input, mut after) = (!entries.is_empty(), Vec::new());
             for entry in entries {
                 stage.process(entry, now, &mut |entry| after.push(entry));
             }
-            stage.release(true, now, &mut |entry| after.push(entry));
-            tell(name, &after);
+            if ends {
+                stage.release(true, now, &mut |entry| after.push(entry));
+            }
+            if has_input || !after.is_empty() {
+                tell(name, &after);
+            }
             entries = after;
         }
-        entries
+        entries.into_iter().map(|entry| finish(&mut self.repeats, entry)).collect()
     }
 }
 
@@ -114,9 +200,11 @@ fn read_stage(item: &Node, remarks: &Remarks) -> Result<(String, Box<dyn Stage>)
     };
     // Those whose names are the user's own.
     let named: Option<Box<dyn Stage>> = match name.as_str() {
-        "labels" => Some(boxed(label::FromValues::read(config, false)?)),
-        "structured_metadata" | "non_indexed_labels" => Some(boxed(label::FromValues::read(config, true)?)),
-        "static_labels" => Some(boxed(label::Fixed::read(config)?)),
+        "labels" => Some(boxed(label::FromValues::read(config, false, remarks)?)),
+        "structured_metadata" | "non_indexed_labels" => {
+            Some(boxed(label::FromValues::read(config, true, remarks)?))
+        }
+        "static_labels" => Some(boxed(label::Fixed::read(config, remarks)?)),
         "labeldrop" => Some(boxed(label::Select::read(config, false)?)),
         "labelallow" => Some(boxed(label::Select::read(config, true)?)),
         "metrics" => Some(boxed(metric::Count::read(config, remarks)?)),
@@ -127,7 +215,7 @@ fn read_stage(item: &Node, remarks: &Remarks) -> Result<(String, Box<dyn Stage>)
     }
     let section = Section::new(name.as_str(), config, remarks)?;
     let stage: Result<Box<dyn Stage>, Problem> = match name.as_str() {
-        "json" => extract::Json::read(&section).map(boxed),
+        "json" => json::Json::read(&section).map(boxed),
         "logfmt" => extract::Logfmt::read(&section).map(boxed),
         "regex" => extract::Regex::read(&section).map(boxed),
         "eventlogmessage" => extract::EventLogMessage::read(&section).map(boxed),
@@ -143,8 +231,8 @@ fn read_stage(item: &Node, remarks: &Remarks) -> Result<(String, Box<dyn Stage>)
         "sampling" => filter::Sampling::read(&section).map(boxed),
         "multiline" => join::Multiline::read(&section).map(boxed),
         "pack" => join::Pack::read(&section).map(boxed),
-        "docker" => Ok(boxed(join::docker())),
-        "cri" => join::Cri::read(&section).map(boxed),
+        "docker" => Ok(boxed(container::Docker::new())),
+        "cri" => container::Cri::read(&section).map(boxed),
         _ => Err(Problem::new(*line, format!("`{name}` is no stage that the agent has"))),
     };
     let stage = stage?;

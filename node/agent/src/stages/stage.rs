@@ -1,10 +1,12 @@
 //! What a stage is, and what all of them share.
 
 use std::cell::Cell;
-use std::fmt::Debug;
+use std::fmt::{Debug, Display};
 use std::time::Duration;
 
 use crate::entry::Entry;
+use crate::labels::{FILENAME, to_selector};
+use crate::loss::Loss;
 use crate::metrics::{DROPPED_LINES, Metrics};
 use crate::yaml::{Problem, Section};
 
@@ -17,12 +19,15 @@ pub struct Now<'n> {
     pub metrics: &'n Metrics,
     /// How long whoever gives lines is to wait before the next.
     pub(super) pause: Cell<Duration>,
+    /// Set for lines that were already processed before a restart.
+    pub(super) is_replay: bool,
+    drops: Cell<u64>,
 }
 
 impl<'n> Now<'n> {
     /// A call at this time.
     pub fn new(time: i64, metrics: &'n Metrics) -> Self {
-        Now { time, metrics, pause: Cell::new(Duration::ZERO) }
+        Now { time, metrics, pause: Cell::new(Duration::ZERO), is_replay: false, drops: Cell::new(0) }
     }
 
     /// How long to wait before the next line, as a `limit` asks for that drops none.
@@ -30,8 +35,26 @@ impl<'n> Now<'n> {
         self.pause.get()
     }
 
+    /// Number of lines that stages have dropped in this call.
+    pub(crate) fn drops(&self) -> u64 {
+        self.drops.get()
+    }
+
+    /// Reports that a line was dropped or altered. The warning names its file, or else its stream.
+    pub(super) fn report(&self, loss: &Loss, entry: &Entry, detail: &dyn Display) {
+        if self.is_replay {
+            return;
+        }
+        // The extracted values keep the name even if a stage has removed the label.
+        match entry.extracted.text(FILENAME) {
+            Some(file) => self.metrics.report(loss, file, 1, detail),
+            None => self.metrics.report(loss, &to_selector(&entry.labels), 1, detail),
+        }
+    }
+
     /// A line that ends here, and why.
     pub(super) fn dropped(&self, entry: Entry, reason: &str) {
+        self.drops.set(self.drops.get() + 1);
         self.metrics.add(&DROPPED_LINES, &[("reason", reason)], 1.0);
         entry.receipts.settle();
     }

@@ -11,7 +11,15 @@ use grapevine_logql::template::{Context, Template as Text};
 use super::extract::{expression, groups};
 use super::stage::{Change, Now, missing, source};
 use crate::entry::{Entry, Extracted, Value};
+use crate::limits::LINE_BYTES_MAX;
+use crate::loss::{Effect, Loss};
 use crate::yaml::{Problem, Section};
+
+const TEMPLATE_FAILED: Loss = Loss {
+    effect: Effect::Altered,
+    reason: "template_failed",
+    message: "failed to render the template of a stage; the line skipped that stage",
+};
 
 /// What a template may read.
 struct Scope<'s> {
@@ -53,6 +61,10 @@ impl Context for Scope<'_> {
         self.now
     }
 
+    fn environment(&self, name: &str) -> Option<String> {
+        std::env::var(name).ok()
+    }
+
     fn is_sparse(&self) -> bool {
         // `replace` gives its template a map of texts, in which a missing name is an empty one.
         self.entry.is_some()
@@ -86,8 +98,8 @@ impl Change for Template {
         let value = entry.extracted.text(&self.source);
         let scope = Scope { extracted: &entry.extracted, value, entry: Some(&line), now: now.time };
         let mut out = Vec::new();
-        if self.template.render(&scope, &mut out).is_err() {
-            return;
+        if let Err(error) = self.template.render(&scope, &mut out) {
+            return now.report(&TEMPLATE_FAILED, entry, &error);
         }
         if out.is_empty() {
             entry.extracted.remove(&self.source);
@@ -120,20 +132,24 @@ impl Replace {
         text: &str,
         extracted: &Extracted,
         now: i64,
-    ) -> Option<(String, BTreeMap<String, String>)> {
+    ) -> Result<Option<(String, BTreeMap<String, String>)>, String> {
         let (mut out, mut end, mut became) = (String::new(), 0, BTreeMap::new());
-        let mut matches = false;
+        let (mut matches, mut added) = (false, 0);
         for captures in self.regex.regex().captures_iter(text.as_bytes()) {
             matches = true;
             for group in captures.iter().skip(1).flatten() {
-                let before = text.get(group.range())?;
+                let Some(before) = text.get(group.range()) else { continue };
                 let scope = Scope { extracted, value: Some(before), entry: None, now };
                 let mut new = Vec::new();
-                self.template.render(&scope, &mut new).ok()?;
+                self.template.render(&scope, &mut new).map_err(|error| error.to_string())?;
+                added += new.len().saturating_sub(before.len());
+                if added > LINE_BYTES_MAX {
+                    return Err(format!("the replacements add more than {LINE_BYTES_MAX} bytes"));
+                }
                 let new = String::from_utf8_lossy(&new).into_owned();
                 // A group within another that has been replaced is gone.
-                if end == 0 || end <= group.start() {
-                    out.push_str(text.get(end..group.start())?);
+                if let Some(between) = text.get(end..group.start()) {
+                    out.push_str(between);
                     out.push_str(&new);
                     end = group.end();
                 }
@@ -141,7 +157,7 @@ impl Replace {
             }
         }
         out.push_str(&text[end..]);
-        matches.then_some((out, became))
+        Ok(matches.then_some((out, became)))
     }
 }
 
@@ -152,7 +168,11 @@ impl Change for Replace {
             None => Some(lossy(&entry.line).into_owned()),
         };
         let Some(text) = text else { return };
-        let Some((new, became)) = self.replaced(&text, &entry.extracted, now.time) else { return };
+        let (new, became) = match self.replaced(&text, &entry.extracted, now.time) {
+            Ok(Some(replaced)) => replaced,
+            Ok(None) => return,
+            Err(error) => return now.report(&TEMPLATE_FAILED, entry, &error),
+        };
         if let Some(first) = self.regex.regex().captures(text.as_bytes()) {
             for (at, name) in &self.groups {
                 let group = first.get(*at).map_or("", |group| text.get(group.range()).unwrap_or_default());

@@ -9,7 +9,19 @@ use super::stage::{Change, Now, missing};
 use crate::entry::Entry;
 use crate::labels::Labels;
 use crate::limits::STREAMS_KEPT_MAX;
+use crate::loss::{Effect, Loss};
 use crate::yaml::{Problem, Section};
+
+const INVALID: Loss = Loss {
+    effect: Effect::Altered,
+    reason: "timestamp_invalid",
+    message: "a timestamp does not match the format; using the time of the previous line or of reading",
+};
+const MISSING: Loss = Loss {
+    effect: Effect::Altered,
+    reason: "timestamp_missing",
+    message: "no stage extracted the source of the timestamp stage; using the time of the previous line or of reading",
+};
 
 /// The layout of Docker and Kubernetes.
 pub(super) const RFC3339_NANO: &str = "RFC3339Nano";
@@ -43,7 +55,7 @@ impl Format {
             "UnixUs" => Format::Unix(1_000),
             "UnixNs" => Format::Unix(1),
             _ => match LAYOUTS.iter().find(|(known, _)| *known == name) {
-                Some((_, layout)) => Format::Date(DateLayout::new(layout, None)?),
+                Some((_, layout)) => Format::Date(DateLayout::new(layout, location)?),
                 None => Format::Date(DateLayout::new(name, location)?),
             },
         })
@@ -69,6 +81,8 @@ impl Format {
 pub(super) struct Timestamp {
     source: String,
     formats: Vec<Format>,
+    /// False within `cri` and `docker`, which also pass lines in other formats.
+    expects_source: bool,
     /// The last time of each stream, for lines whose own cannot be read; none if they keep the time of reading.
     last: Option<BTreeMap<Arc<Labels>, i64>>,
 }
@@ -79,11 +93,26 @@ impl Timestamp {
         let source = given("source")?.ok_or_else(|| missing(section, "the name of a value as `source`"))?;
         let format = given("format")?.ok_or_else(|| missing(section, "a `format`, like RFC3339 or Unix"))?;
         let location = section.text("location")?;
+        let unknown_location = || {
+            let name = location.as_deref().unwrap_or_default();
+            Problem::new(
+                section.line,
+                format!("unknown `location` `{name}`; write a time zone such as Europe/Berlin"),
+            )
+        };
+        DateLayout::new("", location.as_deref()).ok_or_else(unknown_location)?;
         let formats = [format].into_iter().chain(section.texts("fallback_formats")?);
-        let read = |format: String| {
-            let unknown =
-                || format!("`{}` is no place whose time is known", location.as_deref().unwrap_or_default());
-            Format::new(&format, location.as_deref()).ok_or_else(|| Problem::new(section.line, unknown()))
+        let read = |name: String| -> Result<Format, Problem> {
+            let format = Format::new(&name, location.as_deref()).ok_or_else(unknown_location)?;
+            // Promtail starts with such a format, so it is not an error.
+            if matches!(&format, Format::Date(layout) if !layout.is_plausible()) {
+                let message = format!(
+                    "the time format `{name}` is unlikely to match any timestamp; write a name such as RFC3339 or \
+                     UnixMs, or Go's reference time, as in `2006-01-02 15:04:05.000`"
+                );
+                section.remarks().add(section.line, message);
+            }
+            Ok(format)
         };
         let last = match section.text("action_on_failure")?.as_deref() {
             None | Some("fudge") => Some(BTreeMap::new()),
@@ -93,13 +122,18 @@ impl Timestamp {
                 return Err(Problem::new(section.line, message));
             }
         };
-        Ok(Timestamp { source, formats: formats.map(read).collect::<Result<_, _>>()?, last })
+        Ok(Timestamp {
+            source,
+            formats: formats.map(read).collect::<Result<_, _>>()?,
+            expects_source: true,
+            last,
+        })
     }
 
     /// As Docker and Kubernetes write it.
     pub(super) fn of(source: &str) -> Timestamp {
         let formats = Format::new(RFC3339_NANO, None).into_iter().collect();
-        Timestamp { source: source.to_owned(), formats, last: Some(BTreeMap::new()) }
+        Timestamp { source: source.to_owned(), formats, expects_source: false, last: Some(BTreeMap::new()) }
     }
 }
 
@@ -107,6 +141,11 @@ impl Change for Timestamp {
     fn change(&mut self, entry: &mut Entry, now: &Now<'_>) {
         let text = entry.extracted.text(&self.source);
         let read = text.and_then(|text| self.formats.iter().find_map(|format| format.read(text, now.time)));
+        match text {
+            Some(text) if read.is_none() => now.report(&INVALID, entry, &format_args!("{text:.64}")),
+            None if self.expects_source => now.report(&MISSING, entry, &self.source),
+            _ => {}
+        }
         let Some(last) = &mut self.last else {
             entry.timestamp = read.unwrap_or(entry.timestamp);
             return;

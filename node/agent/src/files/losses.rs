@@ -1,0 +1,59 @@
+//! The ways in which the content of a file can be dropped or altered.
+
+use bytes::Bytes;
+
+use crate::loss::{Effect, Loss};
+use crate::metrics::{DROPPED_LINES, Metrics};
+
+const fn dropped(reason: &'static str, message: &'static str) -> Loss {
+    Loss { effect: Effect::Dropped, reason, message }
+}
+
+const fn altered(reason: &'static str, message: &'static str) -> Loss {
+    Loss { effect: Effect::Altered, reason, message }
+}
+
+pub(crate) const UNREADABLE: Loss =
+    dropped("file_unreadable", "failed to read a file or directory; retrying");
+pub(crate) const TRUNCATED: Loss = dropped(
+    "file_truncated",
+    "a file was truncated and no copy was found; lines written since the last read are lost",
+);
+pub(crate) const GONE: Loss = dropped(
+    "file_gone",
+    "a file was rotated away, and is not found under another name; its unread lines are lost",
+);
+pub(crate) const DAMAGED: Loss =
+    dropped("archive_damaged", "a compressed file is damaged or incomplete; read it up to the damage");
+const LINE_DROPPED: Loss = dropped("line_too_long", "dropped a line longer than max_line_size");
+const LINE_TRUNCATED: Loss = altered("line_truncated", "truncated a line to max_line_size");
+pub(crate) const LINE_SPLIT: Loss =
+    altered("line_split", "a line is longer than 4 MiB; sending it in pieces");
+pub(crate) const LINE_CONTINUED: Loss = altered(
+    "line_continued",
+    "a line was continued after it had been sent without a newline; sending the rest as another line",
+);
+pub(crate) const INVALID_ENCODING: Loss = altered(
+    "invalid_encoding",
+    "a line is not valid in the job's encoding and will show replacement characters; set `encoding`",
+);
+pub(crate) const NUL_BYTES: Loss = altered("nul_bytes", "skipped NUL bytes before a line");
+
+/// Applies `max_line_size` to a line. Returns `None` if the line is dropped.
+pub(crate) fn limit_line(
+    mut line: Bytes,
+    bytes_max: Option<usize>,
+    truncates: bool,
+    metrics: &Metrics,
+    source: &str,
+) -> Option<Bytes> {
+    let Some(most) = bytes_max.filter(|most| line.len() > *most) else { return Some(line) };
+    let loss = if truncates { &LINE_TRUNCATED } else { &LINE_DROPPED };
+    metrics.report(loss, source, 1, &format_args!("the line has {} bytes, the limit is {most}", line.len()));
+    if !truncates {
+        metrics.add(&DROPPED_LINES, &[("reason", "line_too_long")], 1.0);
+        return None;
+    }
+    line.truncate(most);
+    Some(line)
+}

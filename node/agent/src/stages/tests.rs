@@ -1,0 +1,241 @@
+//! Stages keep the user's data where Promtail's lose it, and report what they alter.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use proptest::prelude::proptest;
+
+use super::pieces::PIECE_WAIT;
+use super::{Now, Pipeline};
+use crate::entry::Entry;
+use crate::labels::Labels;
+use crate::limits::LINE_BYTES_MAX;
+use crate::metrics::{INPUT_LOSSES, Metrics};
+use crate::yaml::{Problem, Remarks, read};
+
+const TIME: &str = "2024-01-01T00:00:00Z";
+const NANOS: i64 = 1_704_067_200_000_000_000;
+const TIMESTAMP: &str = r"[regex: {expression: '^(?P<t>\S+) '}, timestamp: {source: t, format: RFC3339}]";
+
+struct Run {
+    pipeline: Pipeline,
+    metrics: Metrics,
+    time: i64,
+}
+
+fn build(stages: &str) -> Result<(Pipeline, Vec<Problem>), Problem> {
+    let remarks = Remarks::default();
+    let pipeline = Pipeline::read(Some(&read(stages).unwrap()), &remarks)?;
+    Ok((pipeline, remarks.into_vec()))
+}
+
+fn entry(line: &str) -> Entry {
+    let labels = Arc::new(Labels::from([("filename".to_owned(), "/a.log".to_owned())]));
+    Entry { labels, line: Bytes::copy_from_slice(line.as_bytes()), ..Entry::default() }
+}
+
+fn texts(entries: &[Entry]) -> Vec<&str> {
+    entries.iter().map(|entry| std::str::from_utf8(&entry.line).unwrap()).collect()
+}
+
+fn offsets(entries: &[Entry]) -> Vec<i64> {
+    entries.iter().map(|entry| entry.timestamp - NANOS).collect()
+}
+
+fn docker(text: &str, stream: &str) -> String {
+    serde_json::json!({"log": text, "stream": stream, "time": TIME}).to_string()
+}
+
+impl Run {
+    fn new(stages: &str) -> Run {
+        Run { pipeline: build(stages).unwrap().0, metrics: Metrics::default(), time: NANOS }
+    }
+
+    fn give(&mut self, lines: &[impl AsRef<str>]) -> Vec<Entry> {
+        let (now, mut out) = (Now::new(self.time, &self.metrics), Vec::new());
+        for line in lines {
+            self.pipeline.process(entry(line.as_ref()), &now, &mut |entry| out.push(entry));
+        }
+        out
+    }
+
+    fn wait(&mut self, nanos: i64) -> Vec<Entry> {
+        self.time += nanos;
+        let mut out = Vec::new();
+        if self.pipeline.due().is_some_and(|due| due <= self.time) {
+            self.pipeline.release(false, &Now::new(self.time, &self.metrics), &mut |entry| out.push(entry));
+        }
+        out
+    }
+
+    fn reasons(&self) -> Vec<String> {
+        let series = self.metrics.series(&INPUT_LOSSES).into_iter();
+        series.map(|(labels, _)| labels.split('"').nth(3).unwrap().to_owned()).collect()
+    }
+}
+
+#[test]
+fn only_repeated_lines_get_another_timestamp() {
+    let lines = ["a", "a", "b", "a", "b"].map(|text| format!("{TIME} {text}"));
+    assert_eq!(offsets(&Run::new(TIMESTAMP).give(&lines)), [0, 1, 0, 2, 1]);
+    let lines = ["a", "a"].map(|text| format!("{TIME} stdout F {text}"));
+    assert_eq!(offsets(&Run::new("[cri: {}]").give(&lines)), [0, 1]);
+}
+
+#[test]
+fn lines_that_become_equal_after_a_nested_timestamp_stage_stay_apart() {
+    let stages = format!(
+        "[match: {{selector: '{{filename=\"/a.log\"}}', stages: {TIMESTAMP}}}, replace: {{expression: 'id=(.)', replace: x}}]"
+    );
+    assert_eq!(offsets(&Run::new(&stages).give(&[format!("{TIME} id=1"), format!("{TIME} id=2")])), [0, 1]);
+}
+
+#[test]
+fn repetitions_after_a_restart_get_the_timestamps_that_they_would_have_had() {
+    let (line, mut run) = (format!("{TIME} a"), Run::new(TIMESTAMP));
+    run.pipeline.replay(vec![entry(&line), entry(&line), entry("invalid time"), entry(&line)], NANOS);
+    assert_eq!(offsets(&run.give(&[&line, &line])), [3, 4]);
+    assert!(run.reasons().is_empty());
+}
+
+#[test]
+fn docker_pieces_are_joined_by_stream() {
+    let (piece, mut run) = ("A".repeat(16_384), Run::new("[docker: {}, output: {source: output}]"));
+    let lines = [(&*piece, "stdout"), ("other\n", "stderr"), (&*piece, "stdout"), ("end\n", "stdout")];
+    let out = run.give(&lines.map(|(text, stream)| docker(text, stream)));
+    assert!(texts(&out) == ["other\n", format!("{piece}{piece}end\n").as_str()]);
+    // A container's last output may lack a newline. It does not belong to the first line after a restart.
+    let later = docker("started\n", "stdout").replace("2024", "2025");
+    assert_eq!(texts(&run.give(&[docker("exit", "stdout"), later])), ["exit", "started\n"]);
+    assert!(run.give(&[docker("bye", "stdout")]).is_empty());
+    assert_eq!(texts(&run.wait(PIECE_WAIT)), ["bye"]);
+    assert!(run.reasons().is_empty());
+}
+
+#[test]
+fn a_piece_without_a_continuation_is_sent_after_the_wait() {
+    let piece = "A".repeat(16_384);
+    for (stages, line) in
+        [("[docker: {}]", docker(&piece, "stdout")), ("[cri: {}]", format!("{TIME} stdout P {piece}"))]
+    {
+        let mut run = Run::new(stages);
+        assert!(run.give(&[line]).is_empty() && run.wait(PIECE_WAIT - 1).is_empty());
+        assert!(texts(&run.wait(1)) == [piece.as_str()]);
+        assert_eq!(run.reasons(), ["partial_line_incomplete"]);
+    }
+}
+
+#[test]
+fn pieces_above_the_line_limit_are_sent_in_parts() {
+    let (piece, mut run) =
+        (format!("{TIME} stdout P {}", "A".repeat(LINE_BYTES_MAX / 2)), Run::new("[cri: {}]"));
+    let out = run.give(&[&piece, &piece, &piece, &format!("{TIME} stdout F end")]);
+    assert_eq!(
+        out.iter().map(|entry| entry.line.len()).collect::<Vec<_>>(),
+        [LINE_BYTES_MAX, LINE_BYTES_MAX / 2 + 3]
+    );
+    assert_eq!(run.reasons(), ["partial_line_incomplete"]);
+}
+
+#[test]
+fn multiline_after_docker_adds_no_empty_lines_and_keeps_real_ones() {
+    let lines = ["E 1\n", " a\n", "\n", " b\n", "E 2\n"].map(|text| docker(text, "stdout"));
+    assert_eq!(
+        texts(&Run::new("[docker: {}, multiline: {firstline: ^E}]").give(&lines)),
+        ["E 1\n a\n\n b\n"]
+    );
+    assert_eq!(texts(&Run::new("[multiline: {firstline: ^E}]").give(&["E", "", "a", "E"])), ["E\n\na"]);
+}
+
+fn extracted(line: &str) -> String {
+    texts(&Run::new("[json: {expressions: {v: 'a[0]'}}, output: {source: v}]").give(&[line]))[0].to_owned()
+}
+
+#[test]
+fn json_integers_keep_all_digits() {
+    for value in [
+        "1234567890123456789",
+        "-9223372036854775807",
+        "340282366920938463463374607431768211455",
+        "[18446744073709551615]",
+        "1.5",
+    ] {
+        assert_eq!(extracted(&format!("{{\"a\": [{value}]}}")), value);
+    }
+}
+
+proptest! {
+    #[test]
+    fn json_surrogates_are_decoded_like_utf_16(parts in proptest::collection::vec(0_usize..5, 0..8)) {
+        let written = [r"\ud83d", r"\uDE00", r"\\", "ud83d", "é"];
+        let units: [&[u16]; 5] = [&[0xd83d], &[0xde00], &[0x5c], &[0x75, 0x64, 0x38, 0x33, 0x64], &[0xe9]];
+        let text: String = parts.iter().map(|at| written[*at]).collect();
+        let expected: Vec<u16> = parts.iter().flat_map(|at| units[*at]).copied().collect();
+        assert_eq!(extracted(&format!("{{\"a\": [\"{text}\"]}}")), String::from_utf16_lossy(&expected));
+    }
+}
+
+#[test]
+fn location_applies_to_named_formats_and_must_exist() {
+    let stages = |format: &str, location: &str| {
+        format!(
+            "[regex: {{expression: '(?P<t>.*)'}}, timestamp: {{source: t, format: {format}, location: {location}}}]"
+        )
+    };
+    for (format, line) in
+        [("ANSIC", "Mon Jan  1 01:00:00 2024"), ("UnixDate", "Mon Jan  1 01:00:00 CET 2024")]
+    {
+        assert_eq!(offsets(&Run::new(&stages(format, "Europe/Berlin")).give(&[line])), [0], "{format}");
+    }
+    for format in ["RFC3339", "Unix", "'2006-01-02'"] {
+        assert!(build(&stages(format, "No/Where")).unwrap_err().to_string().contains("No/Where"), "{format}");
+    }
+}
+
+#[test]
+fn settings_that_promtail_accepts_without_effect_get_a_warning() {
+    for (stages, named) in [
+        ("[timestamp: {source: t, format: 'yyyy-MM-dd'}]", "yyyy-MM-dd"),
+        ("[timestamp: {source: t, format: Unix, fallback_formats: ['%Y-%m-%d']}]", "%Y-%m-%d"),
+        ("- labels:\n", "no labels"),
+        ("[static_labels: {a.b: c}]", "a_b"),
+    ] {
+        let remarks = build(stages).unwrap().1;
+        assert!(remarks.len() == 1 && remarks[0].to_string().contains(named), "{stages}: {remarks:?}");
+    }
+    for format in ["ANSIC", "UnixDate", "RubyDate", "RFC822", "RFC850", "RFC1123Z", "RFC3339Nano", "UnixMs"] {
+        assert!(
+            build(&format!("[timestamp: {{source: t, format: {format}}}]")).unwrap().1.is_empty(),
+            "{format}"
+        );
+    }
+}
+
+#[test]
+fn every_unintended_change_is_counted_by_reason() {
+    let (piece, last) = (format!("{TIME} stdout P abc"), format!("{TIME} stdout F d"));
+    let cases: [(&str, &[&str], &str); 9] = [
+        (TIMESTAMP, &["yesterday a"], "timestamp_invalid"),
+        (TIMESTAMP, &["a"], "timestamp_missing"),
+        ("[json: {drop_malformed: true, expressions: {a: a}}]", &["{"], "json_malformed"),
+        ("[limit: {rate: 1, burst: 1, drop: true}]", &["a", "b"], "rate_limited"),
+        ("[multiline: {firstline: ^E, max_lines: 2}]", &["E", "a", "b"], "multiline_split"),
+        ("[template: {source: a, template: '{{ div 1 0 }}'}]", &["a"], "template_failed"),
+        ("[replace: {expression: (a), replace: '{{ repeat 3000000 .Value }}'}]", &["aa"], "template_failed"),
+        (
+            "[cri: {max_partial_line_size: 2, max_partial_line_size_truncate: true}]",
+            &[&piece, &last],
+            "partial_line_truncated",
+        ),
+        (
+            "[cri: {max_partial_lines: 1}]",
+            &[&piece, &piece.replace("stdout", "stderr")],
+            "partial_line_incomplete",
+        ),
+    ];
+    for (stages, lines, reason) in cases {
+        let mut run = Run::new(stages);
+        run.give(lines);
+        assert_eq!(run.reasons(), [reason], "{stages}");
+    }
+}
