@@ -25,15 +25,22 @@ const CALL: Duration = Duration::from_secs(3);
 /// How long after all were asked in vain they are asked again. The endpoint has its own backoff to each.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// How often a new certificate is shown. They are valid for a year from the clock's time as they are made: a machine
-/// that started with a wrong clock is let in this long after it was set right, at the latest.
+/// How often the certificate is renewed. It is valid for a year from the wall clock's time of its creation.
 const RENEW_EVERY: Duration = Duration::from_secs(10 * 60);
+/// How often the wall clock is read. A node that started with a wrong clock can rejoin this soon after it is corrected.
+const CLOCK_POLL: Duration = Duration::from_secs(10);
 
-/// Shows a new certificate now and then.
+/// Renews the certificate whenever the wall clock has moved by [`RENEW_EVERY`], whether steadily or in a jump.
 pub(super) async fn renew(cluster: Weak<Cluster>) {
+    let mut renewed_at = None;
     loop {
-        sleep(RENEW_EVERY).await;
+        sleep(CLOCK_POLL).await;
         let Some(cluster) = cluster.upgrade() else { return };
+        let now = cluster.time.0.now();
+        if renewed_at.is_some_and(|then| Duration::from_nanos(now.abs_diff(then)) < RENEW_EVERY) {
+            continue;
+        }
+        renewed_at = Some(now);
         if let Err(error) = cluster.renew() {
             tracing::warn!(error = format!("{error:#}"), "cannot renew this node's certificate");
         }
