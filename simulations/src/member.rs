@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use anyhow::{Context as _, Result};
+use futures_util::future::OptionFuture;
 use grapevine::api::server::router;
 use grapevine::config::Config;
 use grapevine::env::{Env, Net};
@@ -183,7 +184,12 @@ async fn serve(
         following.inspect(|following| following.abort());
         left
     };
-    Box::pin(run(&node, loops, serve)).await
+    let superseded = OptionFuture::from(node.cluster.as_ref().map(|cluster| cluster.superseded()));
+    tokio::select! {
+        biased;
+        Some(reason) = superseded => Err(anyhow::Error::msg(reason)),
+        ended = Box::pin(run(&node, loops, serve)) => ended,
+    }
 }
 
 /// Waits until the node is to end. Who leaves takes and answers requests until all is handed over.

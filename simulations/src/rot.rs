@@ -23,6 +23,8 @@ const PAGE_BYTES: usize = 4096;
 #[derive(Debug)]
 pub(crate) struct Rot {
     random: Random,
+    /// The pack that the current fault has damaged on another node.
+    chosen_pack: Option<String>,
     /// The original contents of damaged packs, by node and key.
     packs: BTreeMap<(usize, String), Bytes>,
     /// The original contents of damaged state files, by node and path in the data directory.
@@ -31,7 +33,17 @@ pub(crate) struct Rot {
 
 impl Rot {
     pub(crate) fn new(seed: u64) -> Self {
-        Rot { random: Random::of_part(seed, "rot"), packs: BTreeMap::new(), state_files: BTreeMap::new() }
+        Rot {
+            random: Random::of_part(seed, "rot"),
+            chosen_pack: None,
+            packs: BTreeMap::new(),
+            state_files: BTreeMap::new(),
+        }
+    }
+
+    /// Begins a fault. One that names several nodes damages the same pack on each, where they have it.
+    pub(crate) fn begin_fault(&mut self) {
+        self.chosen_pack = None;
     }
 
     /// Whether a pack in a chunk store was ever damaged.
@@ -52,7 +64,9 @@ impl Rot {
         if packs.iter().any(|(key, _)| indexed.contains(key)) {
             packs.retain(|(key, _)| indexed.contains(key));
         }
-        let (key, original) = self.choose(packs)?;
+        let same = packs.iter().find(|(key, _)| Some(key) == self.chosen_pack.as_ref()).cloned();
+        let (key, original) = same.or_else(|| self.choose(packs))?;
+        self.chosen_pack = Some(key.clone());
         let mut bytes = original.to_vec();
         let offsets = self.flip(node, &mut bytes, Target::Pack, bits);
         store.overwrite(&key, bytes.into());

@@ -19,7 +19,7 @@ impl Run {
             self.stores[host].replace_all(self.stores[original].objects());
         }
         self.rot.copy_state_files(original, host);
-        self.expected_errors.extend(["clone", "copy of"]);
+        self.expected_errors.insert("a data directory was copied");
         self.members[host].belongs = true;
         self.due.push((self.cluster.now() + length, Due::DestroyClone(host)));
         self.start(host)

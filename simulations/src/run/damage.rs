@@ -9,7 +9,8 @@ use crate::rot::indexed_packs;
 use crate::scenario::format::{StoreKind, Target};
 
 /// Parts of the error messages that a node may log about damaged data.
-const DAMAGE_ERRORS: [&str; 3] = ["damage", "corrupt", "checksum"];
+const DAMAGE_ERRORS: [&str; 5] =
+    ["damage", "corrupt", "checksum", "cannot be indexed", "write-ahead log are lost"];
 /// How often the damaged packs are compared with their originals.
 const REPAIR_POLL: Duration = Duration::from_secs(2);
 
@@ -35,7 +36,7 @@ impl Run {
             return Ok(());
         };
         state(Some(node), &done);
-        self.expected_errors.extend(DAMAGE_ERRORS);
+        self.expect_damage_errors();
         self.damaged.insert(node);
         if matches!(target, Target::Pack | Target::Spool | Target::Wal) {
             if self.scenario.store.kind == StoreKind::Shared {
@@ -46,6 +47,10 @@ impl Run {
             }
         }
         Ok(())
+    }
+
+    pub(super) fn expect_damage_errors(&mut self) {
+        self.expected_errors.extend(DAMAGE_ERRORS);
     }
 
     /// A node may refuse to start with a damaged state file, if its error names the file. The operator then restores it.

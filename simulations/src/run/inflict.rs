@@ -52,12 +52,14 @@ impl Run {
             }
             Fault::SwitchedOff { length } => self.switch_off(length)?,
             Fault::Rot { nodes, target, bits, down } => {
+                self.rot.begin_fault();
                 for node in self.of_those_that_belong(nodes) {
                     self.rot(node, target, bits, down)?;
                 }
             }
             Fault::ReadErrors { nodes, permille, length } => {
-                self.expected_errors.insert("Input/output error");
+                self.expect_damage_errors();
+                self.expected_errors.extend(["Input/output error", "cannot read"]);
                 self.effects.begin(now + length, Effect::ReadErrors(nodes, permille), &self.cluster);
             }
             Fault::SlowDisk { nodes, latency, length } => {
