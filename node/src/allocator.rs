@@ -1,15 +1,23 @@
 //! What the C library's allocator is told.
 
 /// Sets glibc's allocator up for blocks that are filled on one thread and freed on another. To be called before any thread is
-/// started.
-pub(crate) fn set_up() {
+/// started. `limit` is the memory that the process may use.
+#[cfg_attr(not(target_env = "gnu"), expect(unused_variables, reason = "only glibc is configured"))]
+pub(crate) fn set_up(limit: usize) {
     /// With one a thread, as is the default, each keeps what the others gave back; in fewer, threads wait for each other.
     #[cfg(target_env = "gnu")]
     const ARENAS_MAX: libc::c_int = 4;
     #[cfg(target_env = "gnu")]
     // SAFETY: sets numbers in the allocator before any other thread exists.
     unsafe {
-        libc::mallopt(libc::M_ARENA_MAX, ARENAS_MAX);
+        // Each arena stays at its peak size as far as `RLIMIT_DATA` is concerned, so a small node has only one.
+        let is_small = limit < 1 << 30;
+        libc::mallopt(libc::M_ARENA_MAX, if is_small { 1 } else { ARENAS_MAX });
+        if is_small {
+            // Large buffers are returned to the system when they are freed, and grow without a copy.
+            libc::mallopt(libc::M_MMAP_THRESHOLD, 1 << 20);
+            libc::mallopt(libc::M_TRIM_THRESHOLD, 4 << 20);
+        }
         // Small pieces are joined as they are freed. Later, when they are no longer in the processor's caches, it takes longer.
         libc::mallopt(libc::M_MXFAST, 0);
     }

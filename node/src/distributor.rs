@@ -24,6 +24,7 @@ use crate::push::named::{Name, Stored};
 use crate::push::rate_limit::RateLimiter;
 use crate::push::rejection::Ignored;
 use crate::push::request::{Context, Endpoint, Headers, accept, accept_lines};
+use crate::push::size_limit;
 use crate::push::stream_cache::StreamCache;
 use crate::push::validate::Outcome;
 use crate::replication::Replication;
@@ -32,6 +33,8 @@ use crate::tenant::check_name;
 
 /// Complaints about late entries or hot streams that one answer names.
 const IGNORED_SHOWN_MAX: usize = 10;
+/// A push of this size is accepted whatever the memory budget is: clients send batches of a few MB by default.
+const PUSH_BYTES_MIN: usize = 8 << 20;
 
 /// Takes pushes in.
 #[derive(Debug)]
@@ -46,6 +49,8 @@ pub struct Distributor {
     retention: Arc<Retention>,
     disk: Arc<dyn Gate>,
     in_flight: InFlight,
+    /// Limits the pushes that are being decoded, or are decoded and wait for room in `in_flight`.
+    decoding: Semaphore,
     late: OnceLock<Arc<LateLines>>,
     stored: Stored,
     /// `cluster.write_acks`, if a strict quorum requires more than the one copy that a node without a cluster can store.
@@ -117,6 +122,7 @@ impl Distributor {
         let (cache, rates, in_flight) = (Arc::default(), Mutex::default(), InFlight::new(in_flight_bytes));
         let late = OnceLock::new();
         Distributor {
+            decoding: Semaphore::new(2 * env.exec.parallelism()),
             env,
             limits,
             ingester,
@@ -149,6 +155,11 @@ impl Distributor {
             );
             self.unreachable_quorum.get_or_init(|| cluster.write_acks);
         }
+    }
+
+    /// The largest push that the memory budget allows, compressed or not.
+    pub(crate) fn push_bytes_max(&self) -> usize {
+        self.env.exec.budget().buffer_bytes().max(PUSH_BYTES_MIN)
     }
 
     /// Waits until there is room for a body of so many bytes; hold what is returned for as long as the body.
@@ -223,11 +234,13 @@ impl Distributor {
         }
         let this = self.clone();
         let owner = tenant.clone();
-        let decode = move || this.admit(&owner, decode);
+        let decode = move || size_limit::within(this.push_bytes_max(), || this.admit(&owner, decode));
+        let turn = self.decoding.acquire().await;
         let Decoded { batch, outcome, ignored, late } = self.env.exec.run(Lane::Decode, decode).await?;
         let stores_some = !batch.is_empty();
         if stores_some {
             let _room = self.in_flight.enter(&self.in_flight.decoded, batch.memory()).await;
+            drop(turn);
             match &self.replication {
                 Some(replication) => replication.push(tenant.as_str().into(), batch).await?,
                 None => {

@@ -13,6 +13,8 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
+use crate::budget::{self, Budget, Gauges, detect};
+
 /// Locks what is never held across an await and what no panic leaves half done.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -44,6 +46,7 @@ pub struct Exec {
     /// One semaphore a lane, in the order of [`LANES`]; none where work runs in place.
     places: Option<Arc<[Arc<Semaphore>; LANES.len()]>>,
     cores: usize,
+    budget: Arc<Budget>,
     disk_bytes: Option<u64>,
     /// Set only by the simulator.
     slow_disk: Option<Arc<SlowDisk>>,
@@ -52,19 +55,31 @@ pub struct Exec {
 impl Exec {
     /// Threads, as many a lane as there are cores.
     pub fn threads() -> Self {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let cores = std::thread::available_parallelism().map_or(1, usize::from).min(detect::cores_max());
         let places = |lane| match lane {
             Lane::Log => 1,
             Lane::Disk => DISK_PLACES,
             Lane::Decode | Lane::Seal | Lane::Scan => cores,
         };
         let places = LANES.map(|lane| Arc::new(Semaphore::new(places(lane))));
-        Exec { places: Some(Arc::new(places)), cores, disk_bytes: None, slow_disk: None }
+        Exec {
+            places: Some(Arc::new(places)),
+            cores,
+            budget: default_budget(detect::limit()),
+            disk_bytes: None,
+            slow_disk: None,
+        }
     }
 
     /// Everything in place, on the caller's thread: for simulations.
     pub fn inline() -> Self {
-        Exec { places: None, cores: 1, disk_bytes: None, slow_disk: None }
+        Exec {
+            places: None,
+            cores: 1,
+            budget: default_budget(budget::SIMULATED_BYTES),
+            disk_bytes: None,
+            slow_disk: None,
+        }
     }
 
     /// The same over a disk of this size that is never seen to fill up: a simulated one lies in a folder where others write
@@ -82,6 +97,16 @@ impl Exec {
     /// The size of the disk, where the file system is not to be asked.
     pub fn disk_bytes(&self) -> Option<u64> {
         self.disk_bytes
+    }
+
+    /// The same with a node's own memory budget.
+    pub(crate) fn with_budget(self, budget: Budget) -> Self {
+        Exec { budget: Arc::new(budget), ..self }
+    }
+
+    /// The memory budget that work draws from.
+    pub(crate) fn budget(&self) -> &Arc<Budget> {
+        &self.budget
     }
 
     /// Whether this is a simulation's.
@@ -108,6 +133,7 @@ impl Exec {
             }
             (None, _) => return work(),
         };
+        let work = budget::inherit(work);
         let done = on_thread(places, latency, Box::new(move || Box::new(work()))).await;
         *done.downcast().expect("it is what the work returned")
     }
@@ -139,6 +165,10 @@ impl SlowDisk {
         let is_busy = self.places[lane as usize].available_permits() < Self::places(lane);
         lane != Lane::Decode && (self.latency.is_slow() || is_busy)
     }
+}
+
+fn default_budget(bytes: usize) -> Arc<Budget> {
+    Arc::new(Budget::new(bytes, 0, Gauges::default()))
 }
 
 /// Of one type for all work: for each of its own the runtime's code for a task would be compiled anew, hundreds of times.

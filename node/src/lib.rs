@@ -5,6 +5,7 @@
 pub mod access;
 mod allocator;
 pub mod api;
+mod budget;
 pub mod capacity;
 pub mod cli;
 mod clock;

@@ -134,6 +134,20 @@ pub struct PeerEventLabel {
     pub event: &'static str,
 }
 
+/// Labels of reserved memory.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct MemoryKindLabel {
+    /// The kind of work that holds it.
+    pub kind: &'static str,
+}
+
+/// Labels of queries that were rejected for lack of memory.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct MemoryRejectionLabel {
+    /// `too_large` or `busy`.
+    pub reason: &'static str,
+}
+
 /// Lets a message through once in a while, so that a flood of one kind does not drown the log.
 #[derive(Debug, Default)]
 pub struct LogGate {
@@ -263,6 +277,18 @@ metrics! {
     incomplete_answers: Counter = Counter::default(), "grapevine_incomplete_answers";
     /// Pieces of queries that went to another owner since their reader failed.
     pieces_retried: Counter = Counter::default(), "grapevine_query_pieces_retried";
+    /// The memory budget of the node.
+    memory_budget: Gauge = Gauge::default(), "grapevine_memory_budget_bytes";
+    /// Bytes of the memory budget that queries have reserved.
+    memory_reserved_queries: Gauge = Gauge::default(), "grapevine_memory_query_bytes";
+    /// Bytes of the memory budget that flushes and compactions have reserved.
+    memory_reserved_background: Family<MemoryKindLabel, Gauge> = Family::default(), "grapevine_memory_background_bytes";
+    /// Queries that wait for memory.
+    memory_waiting: Gauge = Gauge::default(), "grapevine_memory_waiting_queries";
+    /// Times a query was restarted because other queries were using the memory that it needed.
+    memory_restarts: Counter = Counter::default(), "grapevine_memory_query_restarts";
+    /// Queries and subqueries that were rejected for lack of memory.
+    memory_rejections: Family<MemoryRejectionLabel, Counter> = Family::default(), "grapevine_memory_rejected_queries";
     /// How full the data disk is, from 0 to 1.
     disk_used: Gauge<f64, AtomicU64> = Gauge::default(), "grapevine_disk_used_ratio";
     /// The highest watermark that the disk is above: 0 none, 1 old days go, 2 pushes are refused, 3 read-only.

@@ -19,6 +19,14 @@ use crate::{Labels, SECOND, late};
 const KEPT_FOR: i64 = 30 * 86_400 * SECOND;
 /// How long a silence is remembered after its end, ns.
 const SILENCE_KEPT_FOR: i64 = 5 * 86_400 * SECOND;
+/// The most bytes of ended silences that are kept for one tenant: some thousand of the usual size.
+const ENDED_SILENCE_BYTES_MAX: usize = 2 << 20;
+
+/// The approximate size of a silence in bytes.
+pub fn silence_bytes(silence: &Silence) -> usize {
+    let matchers = silence.matchers.iter().map(|matcher| 100 + matcher.name.len() + matcher.value.len());
+    300 + silence.comment.len() + silence.created_by.len() + matchers.sum::<usize>()
+}
 
 /// What a fact is about. Groups come first: see [`Facts::groups`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
@@ -259,6 +267,30 @@ impl Facts {
             What::Late(_) => now.saturating_sub(fact.at) <= late::KNOWN_FOR,
             _ => now.saturating_sub(fact.at) <= KEPT_FOR,
         });
+        self.limit_ended_silences(now);
+    }
+
+    /// Keeps each tenant's most recently ended silences. All nodes choose the same ones.
+    fn limit_ended_silences(&mut self, now: i64) {
+        let ended = self.0.iter().filter_map(|(key, fact)| match &fact.what {
+            What::Silence(silence) if silence.ends_at <= now => {
+                Some((silence.ends_at, key, silence_bytes(silence)))
+            }
+            _ => None,
+        });
+        let mut ended: Vec<_> = ended.collect();
+        ended.sort_unstable();
+        let (mut totals, mut excess) = (BTreeMap::<&str, usize>::new(), Vec::new());
+        for (_, key, bytes) in ended.into_iter().rev() {
+            let total = totals.entry(key.tenant()).or_default();
+            *total += bytes;
+            if *total > ENDED_SILENCE_BYTES_MAX {
+                excess.push(key.clone());
+            }
+        }
+        for key in excess {
+            self.0.remove(&key);
+        }
     }
 
     /// The same for members that know the same.
@@ -337,5 +369,25 @@ mod tests {
         let common = put(&Facts::default(), Health::Good, 100);
         let (sure, unsure) = (put(&common, Health::Good, 200), put(&common, Health::Unsure, 300));
         assert_eq!((both(&sure, &unsure), both(&common, &unsure)), (sure, unsure));
+    }
+
+    #[test]
+    fn ended_silences_are_limited_for_each_tenant_and_live_ones_are_not() {
+        let mut facts = Facts::default();
+        let mut add = |tenant: &str, id: i64, ends_at: i64| {
+            let silence =
+                crate::silence::Silence { ends_at, comment: "x".repeat(500_000), ..Default::default() };
+            facts.put(
+                Key::Silence { tenant: tenant.into(), id: id.to_string() },
+                What::Silence(silence),
+                0,
+                1,
+            );
+        };
+        add("b", 0, 1);
+        (1..=9).for_each(|id| add("a", id, if id == 1 { 200 } else { id }));
+        facts.forget(100);
+        let ids = |tenant| facts.silences(tenant).map(|(id, _)| id).collect::<Vec<_>>();
+        assert_eq!((ids("a"), ids("b")), (vec!["1", "6", "7", "8", "9"], vec!["0"]));
     }
 }

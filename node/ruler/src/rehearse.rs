@@ -1,6 +1,7 @@
 //! When a rule would have fired: its past samples go through the same decisions as those to come.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
 
 use grapevine_logql::series::Series;
 
@@ -22,6 +23,38 @@ pub struct Rehearsal {
     pub last: Alerts,
 }
 
+/// Yields the samples of series in time order, and copies labels for one evaluation at a time.
+struct Timeline {
+    series: Vec<Series>,
+    /// The time, series and index of the next point of each series.
+    next: BinaryHeap<Reverse<(i64, usize, usize)>>,
+}
+
+impl Timeline {
+    fn new(mut series: Vec<Series>) -> Self {
+        series.iter_mut().for_each(|one| one.points.sort_by_key(|(at, _)| *at));
+        let first = |(number, one): (usize, &Series)| Some(Reverse((one.points.first()?.0, number, 0)));
+        Timeline { next: series.iter().enumerate().filter_map(first).collect(), series }
+    }
+
+    /// The samples at a time in milliseconds. Earlier points are skipped.
+    fn samples_at(&mut self, millis: i64) -> Vec<Sample> {
+        let mut samples = Vec::new();
+        while let Some(&Reverse((at, number, index))) = self.next.peek().filter(|next| next.0.0 <= millis) {
+            self.next.pop();
+            let Series { labels, points } = &self.series[number];
+            if at == millis {
+                samples.push(Sample {
+                    labels: labels.pairs().iter().cloned().collect(),
+                    value: points[index].1,
+                });
+            }
+            self.next.extend(points.get(index + 1).map(|(at, _)| Reverse((*at, number, index + 1))));
+        }
+        samples
+    }
+}
+
 /// Goes through the moments from `start` to `end` (ns), both included. `series` are the rule's samples at those moments,
 /// and `external_url` is what templates know by that name.
 ///
@@ -33,20 +66,14 @@ pub fn rehearse(
     (start, end, step): (i64, i64, i64),
     external_url: &str,
 ) -> Result<Rehearsal, Refused> {
-    let mut moments: BTreeMap<i64, Vec<Sample>> = BTreeMap::new();
-    for one in series {
-        let labels: Labels = one.labels.pairs().iter().cloned().collect();
-        for (at, value) in one.points {
-            moments.entry(at).or_default().push(Sample { labels: labels.clone(), value });
-        }
-    }
+    let mut timeline = Timeline::new(series);
     let mut alerts = Alerts::new();
     let mut rehearsal = Rehearsal::default();
     // Those that fire, and where they are told of.
     let mut firing: BTreeMap<Labels, Option<usize>> = BTreeMap::new();
     let mut at = start;
     while at <= end {
-        let samples = moments.remove(&at.div_euclid(1_000_000)).unwrap_or_default();
+        let samples = timeline.samples_at(at.div_euclid(1_000_000));
         if !samples.is_empty() || !alerts.is_empty() {
             evaluate((group, rule), &mut alerts, samples, at, external_url)?;
         }

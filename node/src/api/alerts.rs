@@ -5,7 +5,8 @@
 use axum::extract::{Path, Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use grapevine_ruler::facts::{Key, What};
+use grapevine_logql::regex_cost::{self, QUERY_REGEX_BYTES_MAX};
+use grapevine_ruler::facts::{Key, What, silence_bytes};
 use grapevine_ruler::message::Message;
 use grapevine_ruler::rfc3339;
 use grapevine_ruler::silence::{Matcher, Silence};
@@ -16,13 +17,15 @@ use super::body::read_body;
 use super::error::ApiError;
 use super::request::{Tenants, UrlParams};
 use super::state::RuleService;
-use super::trial::{since, tried};
+use super::trial::{parse, since, tried};
 use crate::rules::read;
 
 /// Bytes of a silence, and of a rule file.
 const BODY_BYTES_MAX: usize = 1 << 20;
-/// Silences of a tenant.
+/// Active and pending silences of a tenant.
 const SILENCES_MAX: usize = 1000;
+/// The total size of those silences.
+const SILENCE_BYTES_MAX: usize = 4 << 20;
 /// How far back a rule is tried where nobody says.
 const TRIED_BACK: i64 = 7 * 86_400 * 1_000_000_000;
 
@@ -122,6 +125,12 @@ pub async fn set_silence(
         created_by: written.created_by,
         comment: written.comment,
     };
+    let regexes = silence.matchers.iter().filter(|matcher| matcher.is_regex);
+    let regex_bytes =
+        regexes.map(|matcher| regex_cost::of_string(&matcher.value)).fold(0, usize::saturating_add);
+    if regex_bytes > QUERY_REGEX_BYTES_MAX {
+        return Err(ApiError::bad("the regular expressions of the silence are too large\n"));
+    }
     silence.check().map_err(|error| ApiError::bad(format!("{error}\n")))?;
     let id = match written.id.filter(|id| !id.is_empty()) {
         Some(id) => {
@@ -130,11 +139,26 @@ pub async fn set_silence(
         }
         None => format!("{:032x}", rand::random::<u128>()),
     };
-    if service.ruler.alerts().look(|facts| facts.silences(tenant).count()) >= SILENCES_MAX {
-        return Err(ApiError::bad(format!("there are {SILENCES_MAX} silences; end some first\n")));
-    }
+    check_quota(&service, tenant, &id, &silence)?;
     keep(&service, tenant, &id, silence).await?;
     Ok(answer(&json!({"silenceID": id})))
+}
+
+/// Checks that a silence fits beside the tenant's other silences that have not ended.
+fn check_quota(service: &RuleService, tenant: &str, id: &str, silence: &Silence) -> Result<()> {
+    let now = service.env.clock.now();
+    let (count, bytes) = service.ruler.alerts().look(|facts| {
+        let others = facts.silences(tenant).filter(|(other, silence)| *other != id && silence.ends_at > now);
+        others.fold((0, 0), |(count, bytes), (_, silence)| (count + 1, bytes + silence_bytes(silence)))
+    });
+    if count >= SILENCES_MAX {
+        return Err(ApiError::bad(format!("there are {SILENCES_MAX} silences; end some first\n")));
+    }
+    if bytes + silence_bytes(silence) > SILENCE_BYTES_MAX {
+        let megabytes = SILENCE_BYTES_MAX >> 20;
+        return Err(ApiError::bad(format!("the silences would exceed {megabytes} MB; end some first\n")));
+    }
+    Ok(())
 }
 
 /// `DELETE /alertmanager/api/v2/silence/ID`: it ends now.
@@ -188,9 +212,41 @@ pub async fn try_rules(
 ) -> Result<Response> {
     let tenant = one(&tenants)?;
     let body = read_body(request, BODY_BYTES_MAX).await?;
-    let text = str::from_utf8(&body).map_err(|_| ApiError::bad("this is no text\n"))?;
-    let groups =
-        read::file(text).map_err(|error| ApiError::bad(format!("this is no rule file: {error}\n")))?;
-    let tried = tried(&service, tenant, &groups, since(&params)?.unwrap_or(TRIED_BACK)).await;
-    Ok(answer(&json!({"rules": tried, "complaints": read::strangers(text)})))
+    let read = |text: &str| read::file(text).map(|groups| (groups, read::strangers(text)));
+    let read = parse(&service, body, read).await?.ok_or_else(|| ApiError::bad("this is no text\n"))?;
+    let (groups, complaints) =
+        read.map_err(|error| ApiError::bad(format!("this is no rule file: {error}\n")))?;
+    let tried = tried(&service, tenant, &groups, since(&params)?.unwrap_or(TRIED_BACK)).await?;
+    Ok(answer(&json!({"rules": tried, "complaints": complaints})))
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_ruler::facts::{Key, What};
+    use grapevine_ruler::rfc3339;
+    use grapevine_ruler::silence::Silence;
+    use serde_json::json;
+
+    use super::SILENCES_MAX;
+    use crate::testbed::{SECOND, Testbed};
+
+    #[tokio::test]
+    async fn only_a_tenants_own_live_silences_count_toward_its_quota() {
+        let now = 1_700_000_000 * SECOND;
+        let bed = Testbed::new(now, &[("tenancy", "header")]).await;
+        let live = |id: usize| {
+            let silence = Silence { ends_at: now + 60 * SECOND, ..Silence::default() };
+            (Key::Silence { tenant: "a".into(), id: id.to_string() }, What::Silence(silence))
+        };
+        bed.node.ruler.alerts().put((0..SILENCES_MAX).map(live).collect());
+        let post = async |tenant: &str, id: &str| {
+            let matchers = json!([{"name": "alertname", "value": "A", "isRegex": false}]);
+            let body = json!({"id": id, "matchers": matchers, "startsAt": rfc3339(now), "endsAt": rfc3339(now + SECOND)});
+            let headers = [("X-Scope-OrgID", tenant)];
+            bed.call_with("POST", "/alertmanager/api/v2/silences", &headers, Some(body)).await.0.as_u16()
+        };
+        assert_eq!([post("a", "").await, post("a", "7").await, post("b", "").await], [400, 200, 200]);
+        bed.call_with("DELETE", "/alertmanager/api/v2/silence/3", &[("X-Scope-OrgID", "a")], None).await;
+        assert_eq!([post("a", "").await, post("a", "").await], [200, 400]);
+    }
 }

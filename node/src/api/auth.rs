@@ -59,6 +59,10 @@ pub(super) fn needed(method: &Method, path: &str) -> Option<Permission> {
     }
 }
 
+/// Marks a request whose user does not have the `read` permission. The response must not depend on stored logs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct MayNotRead;
+
 /// What the door goes by.
 #[derive(Clone, Debug)]
 pub struct Door {
@@ -80,6 +84,9 @@ pub async fn guard(State(door): State<Door>, mut request: Request, next: Next) -
     };
     if let Err(error) = admit(&user, needed, door.tenancy, &mut request) {
         return error.into_response();
+    }
+    if !user.may.contains(&Permission::Read) {
+        request.extensions_mut().insert(MayNotRead);
     }
     next.run(request).await
 }
@@ -265,6 +272,28 @@ mod tests {
     fn lines() -> String {
         let start = (NOW - 60 * SECOND).to_string();
         with_params("/loki/api/v1/query_range", &[("query", r#"{app="classified"}"#), ("start", &start)])
+    }
+
+    #[tokio::test]
+    async fn no_endpoint_shows_logs_to_a_user_who_may_only_write() {
+        let (bed, _users) = bed().await;
+        let expr =
+            r#"sum by (line) (count_over_time({app=~".+"} | label_format line="{{__line__}}" [1h])) > 0"#;
+        let group = json!({"name": "g", "rules": [{"alert": "A", "expr": expr}]});
+        let backtest = "/loki/api/v1/rules/y?since=1h";
+        let (status, body) = call(&bed, "POST", backtest, "a", Some("a"), Some(group.clone())).await;
+        assert!(status == StatusCode::ACCEPTED && body.contains(SECRET), "{status} {body}");
+        let (status, body) = call(&bed, "POST", backtest, "writer", Some("a"), Some(group.clone())).await;
+        assert!(status == StatusCode::ACCEPTED && body.contains("needs the `read` permission"), "{body}");
+        for path in paths() {
+            let uri = format!("{path}{}since=1h", if path.contains('?') { '&' } else { '?' });
+            for (method, sent) in
+                METHODS.iter().flat_map(|m| [(m, group.clone()), (m, json!({"groups": [group]}))])
+            {
+                let (status, body) = call(&bed, method, &uri, "writer", Some("a"), Some(sent)).await;
+                assert!(!body.contains(SECRET), "{method} {uri}: {status} {body}");
+            }
+        }
     }
 
     #[tokio::test]

@@ -11,6 +11,7 @@ use serde_json::{Value as Json, json};
 
 use super::error::ApiError;
 use super::guard::{self, strictest};
+use super::memory::{hold_text, hold_tree, json_bytes_of};
 use super::params::{Bounds, Params};
 use super::query::{asker, selector, time_range, with_warnings};
 use super::request::Tenants;
@@ -54,6 +55,7 @@ pub async fn field_values(
     let Fields { mut found, limit, warnings } = find(&service, &tenants, &params).await?;
     let values = found.remove(&name).map(|field| field.askable()).unwrap_or_default();
     let values: Vec<String> = values.into_iter().take(limit as usize).collect();
+    hold_tree(values.len(), values.iter().map(|value| json_bytes_of(value.as_bytes())).sum())?;
     let body = if values.is_empty() { json!({}) } else { json!({"values": values, "limit": limit}) };
     Ok(respond(&service.env.exec, &headers, &with_warnings(body, &warnings)).await)
 }
@@ -111,10 +113,12 @@ pub async fn labels(
     let range = time_range(&service, &tenants, &params)?;
     let Catalogued { found, warnings } =
         service.querier.series(&asker(&service, &tenants), &[selector(&params)?], range).await?;
+    hold_text(found.iter().map(|labels| labels.len() * size_of::<&str>()).sum())?;
     let mut values: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (name, value) in found.iter().flat_map(|labels| labels.iter()) {
         values.entry(name).or_default().insert(value);
     }
+    hold_tree(10 * values.len(), values.keys().map(|name| name.len()).sum())?;
     let first = ALWAYS_SHOWN.iter().filter_map(|name| values.get_key_value(name));
     let others = values.iter().filter(|(name, values)| {
         !ALWAYS_SHOWN.contains(name) && !name.starts_with("__") && !are_ids(values.iter().copied())

@@ -91,9 +91,10 @@ async fn taken(
     let key = text(request.headers(), "Idempotency-Key").map(str::to_owned);
     let declared =
         text(request.headers(), header::CONTENT_LENGTH.as_str()).and_then(|text| text.parse().ok());
-    let expected = declared.unwrap_or(UNDECLARED_BYTES).min(PACKED_BYTES_MAX);
+    let most = PACKED_BYTES_MAX.min(service.distributor.push_bytes_max());
+    let expected = declared.unwrap_or(UNDECLARED_BYTES).min(most);
     let _room = service.distributor.admit_body(expected).await;
-    let body = read_body(request, PACKED_BYTES_MAX).await.map_err(|error| {
+    let body = read_body(request, most).await.map_err(|error| {
         let code = match error.status {
             StatusCode::PAYLOAD_TOO_LARGE => ErrorCode::TooLarge,
             StatusCode::REQUEST_TIMEOUT => ErrorCode::TooSlow,

@@ -12,6 +12,7 @@ use jiff::Timestamp;
 use serde_json::{Value as Json, json};
 
 use super::error::ApiError;
+use super::memory::{encoded_bytes, hold_tree};
 use super::params::Params;
 use super::partial;
 use super::query::{self, answer_range};
@@ -51,6 +52,7 @@ pub async fn query(
         return Err(refused("legacy endpoints only support streams result type"));
     }
     let answer = answer_range(&service, &tenants, range).await?;
+    hold_tree(20 * answer.stats.returned as usize, encoded_bytes(&answer))?;
     let streams = match &answer.value {
         Value::Lines(lines) => streams(lines),
         Value::Numbers(_) => Vec::new(),

@@ -16,6 +16,7 @@ pub mod header;
 pub mod ingest;
 pub mod legacy;
 pub mod listen;
+mod memory;
 #[cfg(test)]
 mod neighbours;
 pub mod ops;

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::error::ApiError;
 use super::guard::{self, strictest};
+use super::memory::{hold_tree, json_bytes_of};
 use super::params::Params;
 use super::query::asker;
 use super::request::Tenants;
@@ -46,6 +47,9 @@ pub async fn patterns(
     let log = LogExpr { selector, stages: Vec::new() };
     let query = PatternQuery { log, start: bounds.start, end: bounds.end, step };
     let answer = service.querier.patterns(&asker(&service, &tenants), query).await?;
+    for pattern in answer.patterns.iter().take(PATTERNS_MAX) {
+        hold_tree(8 + 2 * pattern.counts.len(), json_bytes_of(pattern.text.as_bytes()))?;
+    }
     Ok(respond(&service.env.exec, &headers, &body(&answer)).await)
 }
 

@@ -10,16 +10,20 @@ use grapevine_logql::parse::{parse, parse_selector};
 use grapevine_logql::print::pretty;
 use grapevine_logql::range::Steps;
 use grapevine_storage::index::TimeRange;
+use grapevine_storage::stream::Labels;
+use serde::{Serialize, Serializer};
 use serde_json::{Value as Json, json};
 
 use super::error::ApiError;
 use super::guard::{self, strictest};
 use super::header::text;
+use super::memory::{encoded_bytes, hold_text, hold_tree, json_bytes_of, labels_json_bytes};
 use super::params::{Bounds, Direction, Params, RangeParams};
 use super::request::Tenants;
 use super::respond::{json as respond, json_bytes, query_body};
 use super::state::QueryService;
 use super::{cursor, partial, reach, strict};
+use crate::exec::Lane;
 use crate::querier::answer::Answer;
 use crate::querier::catalogue::Catalogued;
 use crate::querier::error::QueryError;
@@ -70,12 +74,26 @@ pub async fn range(
     };
     strict::check_answer(&service, &answer)?;
     partial::cut(&mut answer, asker(&service, &tenants).limits.answer_series_max);
-    let body = query_body(&answer, categorize(&headers), next.map(|next| next.to_string()));
+    let body = encode(&service, answer, categorize(&headers), next.map(|next| next.to_string())).await?;
     let mut response = json_bytes(&service.env.exec, &headers, body).await;
     if let Some(link) = next.and_then(|next| next.link("/loki/api/v1/query_range", &params)) {
         response.headers_mut().insert(header::LINK, link);
     }
     Ok(response)
+}
+
+/// Encodes a result within the query's memory, and off the runtime if it is large.
+async fn encode(
+    service: &QueryService,
+    answer: Answer,
+    categorize: bool,
+    next: Option<String>,
+) -> Result<Vec<u8>> {
+    const BLOCKING_BYTES_MIN: usize = 1 << 20;
+    let bytes = encoded_bytes(&answer);
+    hold_text(bytes)?;
+    let encode = move || query_body(&answer, categorize, next);
+    Ok(if bytes < BLOCKING_BYTES_MIN { encode() } else { service.env.exec.run(Lane::Scan, encode).await })
 }
 
 /// Answers what `query_range` asks, within the limits.
@@ -152,7 +170,7 @@ pub async fn instant(
     let asker = Asker { explain: params.explain, ..asker(&service, &tenants) };
     let answer = service.querier.numbers(&asker, &expr, &Steps::instant(params.time)).await?;
     strict::check_answer(&service, &answer)?;
-    Ok(json_bytes(&service.env.exec, &headers, query_body(&answer, false, None)).await)
+    Ok(json_bytes(&service.env.exec, &headers, encode(&service, answer, false, None).await?).await)
 }
 
 /// A selector alone, as the endpoints about labels take it.
@@ -179,7 +197,7 @@ pub async fn labels(
     params: Params,
 ) -> Result<Response> {
     let names = names(&service, &tenants, &params).await?;
-    Ok(names_answer(&service, &headers, names).await)
+    names_answer(&service, &headers, names).await
 }
 
 /// The names of labels, as asked.
@@ -203,7 +221,7 @@ pub async fn label_values(
     params: Params,
 ) -> Result<Response> {
     let values = values(&service, &tenants, &name, &params).await?;
-    Ok(names_answer(&service, &headers, values).await)
+    names_answer(&service, &headers, values).await
 }
 
 /// The values of a label, as asked.
@@ -224,13 +242,14 @@ async fn names_answer(
     service: &QueryService,
     headers: &HeaderMap,
     names: Catalogued<BTreeSet<String>>,
-) -> Response {
+) -> Result<Response> {
+    hold_tree(names.found.len(), names.found.iter().map(|name| json_bytes_of(name.as_bytes())).sum())?;
     let body = match names.found.is_empty() {
         true => json!({"status": "success"}),
         false => json!({"status": "success", "data": names.found}),
     };
     let body = with_warnings(body, &names.warnings);
-    respond(&service.env.exec, headers, &body).await
+    Ok(respond(&service.env.exec, headers, &body).await)
 }
 
 /// `/loki/api/v1/series`
@@ -244,9 +263,23 @@ pub async fn series(
     let groups = selectors(&params)?;
     let Catalogued { found, warnings } =
         service.querier.series(&asker(&service, &tenants), &groups, range).await?;
-    let maps: Vec<BTreeMap<&str, &str>> = found.iter().map(|labels| labels.iter().collect()).collect();
-    let body = with_warnings(json!({"status": "success", "data": maps}), &warnings);
+    hold_text(found.iter().map(|labels| labels_json_bytes(labels.iter())).sum())?;
+    let body = SeriesBody { data: found, status: "success", warnings };
     Ok(respond(&service.env.exec, &headers, &body).await)
+}
+
+/// The response of `series`. It is encoded directly, since a tree of JSON values takes ten times the memory.
+#[derive(Serialize)]
+struct SeriesBody {
+    #[serde(serialize_with = "as_objects")]
+    data: BTreeSet<Labels>,
+    status: &'static str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+fn as_objects<S: Serializer>(streams: &BTreeSet<Labels>, to: S) -> std::result::Result<S::Ok, S::Error> {
+    to.collect_seq(streams.iter().map(|labels| labels.iter().collect::<BTreeMap<_, _>>()))
 }
 
 /// The selectors whose series are asked for. None is all, and so is `{}` alone; beside others it is refused, as ever.

@@ -19,13 +19,14 @@ use grapevine_ruler::rfc3339;
 use grapevine_ruler::state::{GroupState, Health, RuleState};
 use serde_json::{Value as Json, json};
 
+use super::auth::MayNotRead;
 use super::body::read_body;
 use super::error::ApiError;
 use super::params::Params;
 use super::request::{Tenants, UrlParams};
 use super::state::{ApiState, RuleService};
 pub use super::trial::lines_json;
-use super::trial::{since, tried};
+use super::trial::{parse, since, tried};
 use crate::ruler::identity::identified;
 use crate::rules::group::{Group, Rule};
 use crate::rules::kept::Name;
@@ -132,7 +133,8 @@ pub async fn group(
     }
 }
 
-/// `POST` of a group into a namespace. With `since` the answer says when it would have fired.
+/// `POST` of a group into a namespace. With `since` the answer says when it would have fired. That shows labels and
+/// lines, so it needs the `read` permission too.
 pub async fn create(
     State(service): State<RuleService>,
     Owner(tenant): Owner,
@@ -142,9 +144,9 @@ pub async fn create(
     let (mut parts, body) = request.into_parts();
     let params = UrlParams::from_request_parts(&mut parts, &()).await;
     let back = params.map_or(Ok(None), |UrlParams(params)| since(&params))?;
+    let may_read = parts.extensions.get::<MayNotRead>().is_none();
     let body = read_body(Request::from_parts(parts, body), BODY_BYTES_MAX).await?;
-    let text = str::from_utf8(&body).ok();
-    let group = text.map(read::group).and_then(|read| {
+    let group = parse(&service, body, read::group).await?.and_then(|read| {
         read.inspect_err(|error| tracing::info!(namespace, %error, "a rule group cannot be read")).ok()
     });
     // Loki's words to the letter.
@@ -152,10 +154,18 @@ pub async fn create(
     let name = service.rules.set(&tenant, &namespace, group.clone()).await?;
     tell_members(&service, &[name]).await;
     let data = match back {
-        Some(back) => json!({"rules": tried(&service, &tenant, &[group], back).await}),
+        Some(_) if !may_read => not_tested("`since` needs the `read` permission"),
+        Some(back) => match tried(&service, &tenant, &[group], back).await {
+            Ok(rules) => Json::Object([("rules".to_owned(), Json::Array(rules))].into_iter().collect()),
+            Err(error) => not_tested(&error.message),
+        },
         None => Json::Null,
     };
     Ok(success(StatusCode::ACCEPTED, &data))
+}
+
+fn not_tested(reason: &str) -> Json {
+    json!({"rules": [], "warnings": [format!("the group was saved but not tested: {reason}")]})
 }
 
 /// `DELETE` of a namespace.

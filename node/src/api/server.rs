@@ -15,8 +15,8 @@ use super::rebinding::Names;
 pub use super::request::{Tenants, UrlParams};
 use super::state::ApiState;
 use super::{
-    alerts, auth, capacity, clock, cross_site, delete, detected, doctor, ingest, legacy, ops, page, patterns,
-    prefix, published, query, rebinding, ring, rules, searches, tail, upload, volume, workers,
+    alerts, auth, capacity, clock, cross_site, delete, detected, doctor, ingest, legacy, memory, ops, page,
+    patterns, prefix, published, query, rebinding, ring, rules, searches, tail, upload, volume, workers,
 };
 use crate::access::Access;
 use crate::metrics::{self, Metrics};
@@ -24,7 +24,7 @@ use crate::node::Node;
 
 /// All routes of a node, behind the door where users log in if there is one.
 pub fn router(node: Arc<Node>) -> Router {
-    let routes = routes();
+    let routes = routes().layer(from_fn_with_state(node.clone(), memory::within_budget));
     let routes = match node.access.clone() {
         Some(access) => routes.layer(from_fn_with_state((node.clone(), access), auth::guard)),
         // A certificate proves the name, and a login who it is.

@@ -28,6 +28,7 @@ use super::time::go_error;
 use crate::ingester::followers::Missed;
 use crate::querier::answer::{LogLine, Value};
 use crate::querier::follow::Tailer;
+use crate::querier::memory::compiled_bytes;
 use crate::querier::tails::{Following, Heard};
 use crate::querier::{LogQuery, Querier};
 
@@ -157,6 +158,12 @@ async fn prepare(service: &QueryService, tenants: &Tenants, asked: &Asked) -> Re
     let limits = service.limits.of(tenant);
     let Expr::Log(log) = &asked.expr else { return Err("only log selector is supported".into()) };
     guard::check_query(&strictest(service, tenants), &asked.expr).map_err(|error| error.message)?;
+    // A tail keeps its pipeline for as long as it is open, outside any account.
+    if compiled_bytes(&log.to_string()) > service.env.exec.budget().cache_bytes() {
+        return Err(
+            "the query is too large for a tail on this node; use fewer or smaller regular expressions".into(),
+        );
+    }
     let options = Options { levels: limits.level_sources(), now: service.env.clock.now() };
     let tailer = Tailer::new(log, options.clone(), asked.delay).map_err(|error| error.to_string())?;
     let most = limits.max_concurrent_tail_requests;

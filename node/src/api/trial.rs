@@ -1,5 +1,9 @@
 //! When rules would have fired, and which never might, as an answer says it.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use axum::body::Bytes;
 use grapevine_logql::quantity::parse_prometheus_duration;
 use grapevine_ruler::evaluate::{Alert, Phase};
 use grapevine_ruler::group::Group;
@@ -9,6 +13,40 @@ use serde_json::{Value as Json, json};
 use super::error::ApiError;
 use super::params::Params;
 use super::state::RuleService;
+use crate::budget;
+use crate::exec::Lane;
+use crate::querier::memory::admission;
+use crate::ruler::trial::alert_bytes;
+use crate::rules::yaml;
+
+/// How long a request for rules waits for memory.
+const MEMORY_WAIT: Duration = Duration::from_secs(60);
+/// The memory of the result for one rule or alert in the response, without its text.
+const RESULT_BYTES: usize = 4 << 10;
+/// The text of a result is in a tree of JSON values, in its copy, and in the encoded response.
+const TEXT_COPIES: usize = 4;
+
+/// Parses a YAML body within the memory budget and off the runtime. Returns `None` if the body is not UTF-8.
+pub(super) async fn parse<T: Send + 'static>(
+    service: &RuleService,
+    body: Bytes,
+    read: fn(&str) -> T,
+) -> Result<Option<T>, ApiError> {
+    let attempt = || {
+        let body = body.clone();
+        service.env.exec.run(Lane::Scan, move || {
+            let Ok(text) = str::from_utf8(&body) else { return Ok(None) };
+            let _parser = budget::reserve(yaml::parser_bytes(text)).map_err(|_| too_large())?;
+            // The reader charges the account for what it builds, and fails with its own error if that is too much.
+            Ok(Some(read(text)))
+        })
+    };
+    service.env.exec.budget().run(admission(&service.env, MEMORY_WAIT), attempt).await?.0
+}
+
+fn too_large() -> ApiError {
+    ApiError::bad("the rule file is too large for the memory budget; split it, or raise `memory.budget`\n")
+}
 
 /// How far back rules are to be tried, ns, if the request says so.
 pub(super) fn since(params: &Params) -> Result<Option<i64>, ApiError> {
@@ -20,15 +58,38 @@ pub(super) fn since(params: &Params) -> Result<Option<i64>, ApiError> {
 }
 
 /// What each rule would have done in the last `back` ns.
-pub(super) async fn tried(service: &RuleService, tenant: &str, groups: &[Group], back: i64) -> Vec<Json> {
-    let now = service.env.clock.now();
+pub(super) async fn tried(
+    service: &RuleService,
+    tenant: &str,
+    groups: &[Group],
+    back: i64,
+) -> Result<Vec<Json>, ApiError> {
     let records = groups.iter().flat_map(|group| &group.rules).filter(|rule| !rule.record.is_empty());
     let recorded = records.map(|rule| (rule.record.clone(), rule.expr.clone())).collect();
-    let mut tried = Vec::new();
+    let attempt = || try_all(service, tenant, groups, &recorded, back);
+    service.env.exec.budget().run(admission(&service.env, MEMORY_WAIT), attempt).await?.0
+}
+
+async fn try_all(
+    service: &RuleService,
+    tenant: &str,
+    groups: &[Group],
+    recorded: &BTreeMap<String, String>,
+    back: i64,
+) -> Result<Vec<Json>, ApiError> {
+    let now = service.env.clock.now();
+    let (mut tried, mut memory) =
+        (Vec::new(), budget::reserve(2 * groups.iter().map(Group::bytes).sum::<usize>())?);
     for group in groups {
         for rule in &group.rules {
+            budget::release_held();
             let range = (now.saturating_sub(back), now);
-            let trial = service.ruler.try_rule(tenant, (group, rule), &recorded, range).await;
+            let trial = service.ruler.try_rule(tenant, (group, rule), recorded, range).await;
+            let alerts = &trial.rehearsal.alerts;
+            let texts =
+                [&group.name, &rule.alert, &rule.record, &trial.problem].into_iter().chain(&trial.doubts);
+            let text = texts.map(String::len).chain(alerts.iter().map(alert_bytes)).sum::<usize>();
+            memory.grow((1 + alerts.len()) * RESULT_BYTES + TEXT_COPIES * text)?;
             let fired: Vec<Json> = trial.rehearsal.alerts.iter().map(fired).collect();
             tried.push(json!({
                 "group": group.name,
@@ -41,8 +102,10 @@ pub(super) async fn tried(service: &RuleService, tenant: &str, groups: &[Group],
                 "fired": fired,
             }));
         }
+        // A test of rules that run no query would not yield otherwise.
+        tokio::task::yield_now().await;
     }
-    tried
+    Ok(tried)
 }
 
 fn fired(alert: &Alert) -> Json {

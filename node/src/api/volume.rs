@@ -15,6 +15,7 @@ use serde_json::{Value as Json, json};
 
 use super::error::ApiError;
 use super::guard::{self, strictest};
+use super::memory::{hold_tree, json_bytes_of};
 use super::params::{Bounds, Params};
 use super::query::{asker, with_warnings};
 use super::request::Tenants;
@@ -142,7 +143,7 @@ pub async fn instant(
     let volumes = Volumes::new(asked.grouping, vec![range]);
     let Catalogued { found, warnings } =
         service.querier.count(&asker(&service, &tenants), &asked.selector, range, volumes).await?;
-    let body = answer(found.largest(asked.limit), &[bounds.end]);
+    let body = answer(largest(found, asked.limit)?, &[bounds.end]);
     Ok(respond(&service.env.exec, &headers, &with_warnings(body, &warnings)).await)
 }
 
@@ -161,8 +162,19 @@ pub async fn range(
     let volumes = Volumes::new(asked.grouping, parts);
     let Catalogued { found, warnings } =
         service.querier.count(&asker(&service, &tenants), &asked.selector, range, volumes).await?;
-    let body = answer(found.largest(asked.limit), &ends);
+    let body = answer(largest(found, asked.limit)?, &ends);
     Ok(respond(&service.env.exec, &headers, &with_warnings(body, &warnings)).await)
+}
+
+/// The largest groups. The query is charged for their response.
+fn largest(volumes: Volumes, limit: usize) -> Result<Vec<Volume>> {
+    let largest = volumes.largest(limit);
+    for (labels, parts) in &largest {
+        let text: usize =
+            labels.iter().map(|(name, value)| name.len() + json_bytes_of(value.as_bytes())).sum();
+        hold_tree(16 + 2 * labels.len() + 3 * parts.len(), text)?;
+    }
+    Ok(largest)
 }
 
 /// Cuts a range where multiples of the step lie; the first and the last part may be shorter. The end belongs to the last.

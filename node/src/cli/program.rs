@@ -10,6 +10,7 @@ use super::{
     help, index, labels, leave, output, pack, push, query, replace, restore, ring, rules, serve, tail,
     upgrade, workers,
 };
+use crate::budget::detect;
 use clap::Parser;
 
 /// Threads that blocking work may use: the lanes bound it far below.
@@ -17,17 +18,23 @@ const BLOCKING_THREADS_MAX: usize = 64;
 
 /// All that the `grapevine` binary does. To be called before any thread is started.
 pub fn main() -> ExitCode {
-    crate::allocator::set_up();
+    let memory = detect::limit();
+    crate::allocator::set_up(memory);
     let arguments: Vec<String> =
         std::env::args_os().map(|text| text.to_string_lossy().into_owned()).collect();
     if let Some(exit) = help::page(&arguments) {
         return exit.into();
     }
     let cli = Cli::parse();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    // Each stack takes 2 MB of `RLIMIT_DATA`.
+    builder
         .enable_all()
-        .max_blocking_threads(BLOCKING_THREADS_MAX)
-        .build();
+        .max_blocking_threads((memory >> 23).clamp(BLOCKING_THREADS_MAX / 2, BLOCKING_THREADS_MAX));
+    if std::thread::available_parallelism().is_ok_and(|cores| cores.get() > detect::cores_max()) {
+        builder.worker_threads(detect::cores_max());
+    }
+    let runtime = builder.build();
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(error) => {

@@ -23,12 +23,15 @@ use super::quiet;
 use super::records::{Covering, object_key, spooled};
 use super::seal::SealQueue;
 use super::spool::{Spool, StreamChunks};
+use crate::budget::Background;
 use crate::env::{Env, WallClock};
 use crate::exec::{Exec, Lane};
 use crate::metrics::Metrics;
 
 /// Compressed bytes that go into one pack at most: bounds how long a write takes and what a merge must read.
 const PACK_BYTES_MAX: u64 = 256 << 20;
+/// The memory that flushing takes for each stream.
+const STREAM_BYTES: usize = 1 << 10;
 
 /// Makes packs.
 #[derive(Debug)]
@@ -109,6 +112,9 @@ impl Flusher {
 
     /// One pack of one tenant and day.
     async fn pack(&self, tenant: &Arc<str>, day: Day, mut taken: Vec<Taken>) -> anyhow::Result<()> {
+        // The blocks are in memory already. The directory, the filters and the index records are new.
+        let bytes: usize = taken.iter().map(|taken| STREAM_BYTES + taken.bytes() as usize / 4).sum();
+        let _memory = self.exec.budget().reserve(Background::Flush, bytes);
         let streams = taken.iter_mut().map(Taken::streams).collect();
         let covering = self.covering(&taken);
         let done = match self.spool(tenant, day, streams).await {

@@ -5,9 +5,9 @@ use std::io::Read;
 
 use bytes::Bytes;
 
-use super::buffers;
 use super::error::{ErrorCode, PushError};
 use super::packing::{BODY_WINDOW_KIB, Packing};
+use super::{buffers, size_limit};
 
 /// Bytes of a body as it comes over the wire (Loki's `max_recv_msg_size`). Whoever reads the socket stops here.
 pub const PACKED_BYTES_MAX: usize = 100 << 20;
@@ -170,7 +170,7 @@ pub(super) fn unnamed(body: &Bytes) -> Result<Bytes, PushError> {
 
 /// Unpacks a bare block of snappy's.
 pub(super) fn snappy_block(body: &[u8]) -> Result<Bytes, PushError> {
-    snappy(body, UNPACKED_BYTES_MAX)
+    snappy(body, size_limit::bytes(UNPACKED_BYTES_MAX))
 }
 
 /// Unpacks what is packed in a way that one knows.
@@ -208,17 +208,18 @@ pub(super) fn check_packed(body: &[u8]) -> Result<(), PushError> {
 /// Reads to the end, or to one byte beyond the limit. A buffer left to double would take three times the limit
 /// when it grows for that byte: the second half is made room for at once.
 fn bounded(mut reader: impl Read, what: &str) -> Result<Bytes, PushError> {
-    const HALF: usize = UNPACKED_BYTES_MAX / 2;
+    let most = size_limit::bytes(UNPACKED_BYTES_MAX);
+    let half = most.div_ceil(2);
     let mut unpacked = Vec::new();
-    let mut read = reader.by_ref().take(HALF as u64).read_to_end(&mut unpacked);
-    if unpacked.len() == HALF && read.is_ok() {
-        unpacked.reserve_exact(HALF + 1);
-        read = reader.take(HALF as u64 + 1).read_to_end(&mut unpacked);
+    let mut read = reader.by_ref().take(half as u64).read_to_end(&mut unpacked);
+    if unpacked.len() == half && read.is_ok() {
+        unpacked.reserve_exact(half + 1);
+        read = reader.take(half as u64 + 1).read_to_end(&mut unpacked);
     }
-    if unpacked.len() > UNPACKED_BYTES_MAX {
+    if unpacked.len() > most {
         return Err(PushError::new(
             ErrorCode::TooLarge,
-            format!("request body too large: more than {UNPACKED_BYTES_MAX} bytes when unpacked"),
+            format!("request body too large: more than {most} bytes when unpacked"),
         ));
     }
     match read {

@@ -23,6 +23,7 @@ pub mod rate_limit;
 pub mod rejection;
 pub mod request;
 pub mod service_name;
+pub(crate) mod size_limit;
 pub mod stream_cache;
 pub mod time_units;
 pub mod validate;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use grapevine_logql::ast::Expr;
-use grapevine_logql::evaluate;
+use grapevine_logql::evaluate_within;
 use grapevine_logql::log_select::{Direction, LineSelection};
 use grapevine_logql::plan::{MetricPlan, PlanOptions};
 use grapevine_logql::print::to_query;
@@ -14,15 +14,20 @@ use tokio::time::{Instant, timeout};
 use super::answer::{Answer, LogLine, Value};
 use super::asker::Asker;
 use super::error::QueryError;
-use super::lines::LineQuestion;
+use super::lines::{LineQuestion, lines_bytes};
+use super::memory::{reserve_compiled, within_budget};
 use super::notes::Notes;
 use super::numbers::LeafQuestion;
 use super::scan::Span;
 use super::scatter::Scatter;
 use super::{LogQuery, Querier, explain, numbers};
+use crate::budget;
+use crate::exec::Lane;
 
 /// Lines that a round of a query with an `interval` looks at, at least.
 const ROUND_LINES: usize = 1000;
+/// Results of this size are evaluated off the runtime; for smaller ones a thread switch takes longer.
+const BLOCKING_BYTES_MIN: usize = 256 << 10;
 
 impl Querier {
     /// Answers a query for lines.
@@ -30,6 +35,10 @@ impl Querier {
     /// # Errors
     /// What is wrong with the query; what cannot be read is a warning in the answer.
     pub async fn lines(&self, asker: &Asker, query: LogQuery) -> Result<Answer, QueryError> {
+        within_budget(&self.env, asker.timeout, || self.find_lines(asker, &query)).await
+    }
+
+    async fn find_lines(&self, asker: &Asker, query: &LogQuery) -> Result<Answer, QueryError> {
         let began = Instant::now();
         let range = TimeRange { first: query.start, last: query.end.saturating_sub(1) };
         let run = async {
@@ -39,7 +48,7 @@ impl Querier {
                 let head = format!("log query, {} lines at most, {order} first: {}", query.limit, query.log);
                 scatter.notes.explain.push(head);
             }
-            let lines = thinned(&mut scatter, &query).await?;
+            let lines = thinned(&mut scatter, query).await?;
             Ok::<_, QueryError>((lines, scatter.finish()))
         };
         let (lines, mut notes) = timeout(asker.timeout, run).await.map_err(|_| QueryError::TimedOut)??;
@@ -52,13 +61,18 @@ impl Querier {
     /// # Errors
     /// As [`Self::lines`].
     pub async fn numbers(&self, asker: &Asker, expr: &Expr, steps: &Steps) -> Result<Answer, QueryError> {
+        within_budget(&self.env, asker.timeout, || self.find_numbers(asker, expr, steps)).await
+    }
+
+    async fn find_numbers(&self, asker: &Asker, expr: &Expr, steps: &Steps) -> Result<Answer, QueryError> {
         let began = Instant::now();
         let Expr::Sample(sample) = expr else {
             return Err(QueryError::Bad("the query asks for lines, not for numbers".into()));
         };
+        let query: Arc<str> = to_query(expr).into();
+        let (_compiled, mut memory) = (reserve_compiled(&query)?, budget::reservation());
         let options = PlanOptions { discover_levels: asker.levels.values().any(Option::is_some) };
         let plan = MetricPlan::new(sample, options).map_err(|error| QueryError::Bad(error.to_string()))?;
-        let query: Arc<str> = to_query(expr).into();
         let spans = plan.leaves.iter().map(|leaf| numbers::span(leaf, steps));
         let range = spans.fold(TimeRange { first: i64::MAX, last: i64::MIN }, |all, span| TimeRange {
             first: all.first.min(span.first),
@@ -75,13 +89,30 @@ impl Querier {
                     scatter.notes.explain.push(format!("leaf {number} reads:"));
                 }
                 let question = LeafQuestion::new(query.clone(), &plan, number, *steps, options);
-                matrices.push(scatter.ask(&question).await?.finish()?);
+                let sums = scatter.ask(&question).await?;
+                let size = sums.bytes() + sums.series_count() * steps.count() as usize;
+                let matrix = self.compute(size, move || sums.finish()).await?;
+                memory.grow(matrix.bytes())?;
+                matrices.push(matrix);
             }
             Ok::<_, QueryError>((matrices, scatter.finish()))
         };
         let (matrices, notes) = timeout(asker.timeout, run).await.map_err(|_| QueryError::TimedOut)??;
-        let value = evaluate(&plan, matrices, steps, &asker.limits)?;
+        let (size, steps, limits) = (memory.bytes(), *steps, asker.limits);
+        let evaluate = move || {
+            let value = evaluate_within(&plan, matrices, &steps, &limits, &mut memory)?;
+            let bytes = memory.bytes();
+            drop(memory);
+            budget::hold(bytes)?;
+            Ok::<_, QueryError>(value)
+        };
+        let value = self.compute(size, evaluate).await?;
         Ok(self.answer(Value::Numbers(value), asker, notes, began))
+    }
+
+    /// Runs work on so many bytes, off the runtime unless they are few.
+    async fn compute<R: Send + 'static>(&self, bytes: usize, work: impl FnOnce() -> R + Send + 'static) -> R {
+        if bytes < BLOCKING_BYTES_MIN { work() } else { self.env.exec.run(Lane::Scan, work).await }
     }
 
     fn answer(&self, value: Value, asker: &Asker, mut notes: Notes, began: Instant) -> Answer {
@@ -124,6 +155,8 @@ async fn thinned(scatter: &mut Scatter<'_>, query: &LogQuery) -> Result<Vec<LogL
         let is_last = found.len() < most;
         let found = found.into_iter().map(|(_, line)| line);
         chosen.extend(found.filter(|line| selection.offer(line.timestamp)));
+        budget::release_held();
+        budget::hold(lines_bytes(&chosen))?;
         let Some(last) = chosen.last().filter(|_| !is_last && !selection.is_full()) else { break };
         match forward {
             true => span.first = last.timestamp.saturating_add(query.interval),

@@ -13,11 +13,13 @@ use super::Querier;
 use super::answer::Pairs;
 use super::asker::{Asker, TENANT_LABEL, with_tenant};
 use super::error::QueryError;
+use super::memory::{labels_bytes, reserve_compiled, string_bytes, within_budget};
 use super::notes::Notes;
 use super::question::{Piece, Question, Taken, pairs_weight, runs};
 use super::scatter::Scatter;
 use super::select::{STREAMS_MAX, compile_for, matches};
 use super::sought::{Bounds, Sought, selector_text};
+use crate::budget;
 use crate::cluster::methods;
 use crate::cluster::share::Share;
 use crate::exec::Lane;
@@ -94,13 +96,24 @@ impl Querier {
         range: TimeRange,
         question: &Q,
     ) -> Result<Catalogued<Q::Found>, QueryError> {
-        let run = async {
+        let (found, notes) = self.gather(asker, range, question).await?;
+        Ok(Catalogued { found, warnings: self.warnings(notes).0 })
+    }
+
+    /// Like [`Self::look_up`], but returns the statistics too.
+    pub(super) async fn gather<Q: Question>(
+        &self,
+        asker: &Asker,
+        range: TimeRange,
+        question: &Q,
+    ) -> Result<(Q::Found, Notes), QueryError> {
+        let run = || async {
             let mut scatter = Scatter::begin(self, asker, range).await;
             let found = scatter.ask(question).await?;
             Ok::<_, QueryError>((found, scatter.finish()))
         };
-        let (found, notes) = timeout(asker.timeout, run).await.map_err(|_| QueryError::TimedOut)??;
-        Ok(Catalogued { found, warnings: self.warnings(notes).0 })
+        let attempt = || async { timeout(asker.timeout, run()).await.map_err(|_| QueryError::TimedOut)? };
+        within_budget(&self.env, asker.timeout, attempt).await
     }
 
     /// Asks each tenant's heads and index, on the disk lane, and joins what they say.
@@ -112,8 +125,9 @@ impl Querier {
     ) -> Result<BTreeSet<T>, QueryError>
     where
         T: Ord + Send + 'static,
-        F: Fn(&Heads, &Index, &str, &[Matcher]) -> Result<BTreeSet<T>, IndexError> + Send + 'static,
+        F: Fn(&Heads, &Index, &str, &[Matcher]) -> Result<BTreeSet<T>, QueryError> + Send + 'static,
     {
+        let _compiled = reserve_compiled(&selector_text(selector))?;
         let (asked, of_stream) = compile_for(tenants, selector)?;
         let (ingester, index) = (self.ingester.clone(), self.index.clone());
         let work = move || {
@@ -178,12 +192,12 @@ impl Question for NamesQuestion {
             let ask = move |heads: &Heads, index: &Index, tenant: &str, matchers: &[Matcher]| {
                 let mut values = BTreeSet::new();
                 for labels in streams_in_heads(heads, tenant, matchers, range, &Share::all()) {
-                    values.extend(labels.get(&name).map(str::to_owned));
+                    insert_all(&mut values, labels.get(&name).map(str::to_owned))?;
                 }
                 for day in days(index, range)? {
                     let read =
                         |day: &Snapshot<'_>| day.label_values(tenant, &name, matchers, range, NAMES_MAX);
-                    values.extend(day.read(read)?);
+                    insert_all(&mut values, day.read(read)?)?;
                 }
                 Ok(values)
             };
@@ -192,10 +206,10 @@ impl Question for NamesQuestion {
         let ask = move |heads: &Heads, index: &Index, tenant: &str, matchers: &[Matcher]| {
             let mut names = BTreeSet::new();
             for labels in streams_in_heads(heads, tenant, matchers, range, &Share::all()) {
-                names.extend(labels.iter().map(|(name, _)| name.to_owned()));
+                insert_all(&mut names, labels.iter().map(|(name, _)| name.to_owned()))?;
             }
             for day in days(index, range)? {
-                names.extend(day.read(|day| day.label_names(tenant, matchers, range, NAMES_MAX))?);
+                insert_all(&mut names, day.read(|day| day.label_names(tenant, matchers, range, NAMES_MAX))?)?;
             }
             names.retain(|name| !HIDDEN.contains(&name.as_str()));
             Ok(names)
@@ -212,7 +226,7 @@ impl Question for NamesQuestion {
     }
 
     fn take(&self, item: Vec<String>, into: &mut BTreeSet<String>) -> Result<Taken, QueryError> {
-        into.extend(item);
+        insert_all(into, item)?;
         within(into.len(), NAMES_MAX)
     }
 
@@ -267,17 +281,31 @@ impl Question for SeriesQuestion {
         for group in &self.groups {
             let share = piece.share.clone();
             let found = querier.each(tenants, group, move |heads, index, tenant, matchers| {
-                let in_heads = streams_in_heads(heads, tenant, matchers, range, &share);
-                let mut found: BTreeSet<Labels> = in_heads.into_iter().collect();
+                let mut found = BTreeSet::new();
+                let mut add = |labels: Labels| {
+                    insert_stream(&mut found, if several { with_tenant(&labels, tenant) } else { labels })
+                };
+                streams_in_heads(heads, tenant, matchers, range, &share)
+                    .into_iter()
+                    .try_for_each(&mut add)?;
                 for day in days(index, range)? {
-                    let select = |day: &Snapshot<'_>| day.select(tenant, matchers, range, STREAMS_MAX);
-                    let streams = day.read(select)?.into_iter().filter(|stream| share.holds(stream.id));
-                    found.extend(streams.map(|stream| stream.labels));
+                    let (mut streams, mut added) = (0, Ok(()));
+                    let read = day.read(|day| {
+                        day.each(tenant, matchers, range, |stream| {
+                            streams += 1;
+                            if share.holds(stream.id) {
+                                added = add(stream.into_record().labels);
+                            }
+                            match streams <= STREAMS_MAX && added.is_ok() {
+                                true => Ok(()),
+                                false => Err(IndexError::TooMany { what: "streams", limit: STREAMS_MAX }),
+                            }
+                        })
+                    });
+                    added?;
+                    read?;
                 }
-                Ok(match several {
-                    true => found.iter().map(|labels| with_tenant(labels, tenant)).collect(),
-                    false => found,
-                })
+                Ok(found)
             });
             all.extend(found.await?);
         }
@@ -291,7 +319,7 @@ impl Question for SeriesQuestion {
     }
 
     fn take(&self, item: Vec<Pairs>, into: &mut BTreeSet<Labels>) -> Result<Taken, QueryError> {
-        into.extend(item.into_iter().map(Labels::new));
+        item.into_iter().try_for_each(|pairs| insert_stream(into, Labels::new(pairs)))?;
         within(into.len(), STREAMS_MAX)
     }
 
@@ -299,6 +327,26 @@ impl Question for SeriesQuestion {
         into.extend(part);
         within(into.len(), STREAMS_MAX).map(drop)
     }
+}
+
+/// Adds names or values to a result, and charges the query for the new ones.
+fn insert_all(
+    into: &mut BTreeSet<String>,
+    texts: impl IntoIterator<Item = String>,
+) -> Result<(), QueryError> {
+    for text in texts {
+        let bytes = string_bytes(&text);
+        if into.insert(text) {
+            budget::hold(bytes)?;
+        }
+    }
+    Ok(())
+}
+
+/// Adds a stream to a result, and charges the query if it is new.
+fn insert_stream(into: &mut BTreeSet<Labels>, labels: Labels) -> Result<(), QueryError> {
+    let bytes = labels_bytes(labels.iter());
+    Ok(if into.insert(labels) { budget::hold(bytes) } else { Ok(()) }?)
 }
 
 fn within(count: usize, most: usize) -> Result<Taken, QueryError> {

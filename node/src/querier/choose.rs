@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use grapevine_logql::ast::{MatchOp, Matcher as AstMatcher};
+use grapevine_logql::reservation::Reservation;
 use grapevine_ruler::recorded::LABEL as RECORDED;
 use grapevine_storage::index::{Day, Index, Matcher, StreamRef};
 use grapevine_storage::scan::{LineFilter, ParsedLabel};
@@ -15,12 +16,14 @@ use grapevine_storage::stream::StreamId;
 
 use super::Querier;
 use super::asker::with_tenant;
+use super::drive::FETCH_BYTES;
 use super::error::QueryError;
 use super::notes::Notes;
 use super::question::Piece;
 use super::scan::Span;
-use super::select::{PackedChunk, STREAMS_MAX, Scope, Search, compile_for};
+use super::select::{PackedChunk, STREAMS_MAX, Scope, Search, SelectionMemory, compile_for};
 use super::work::{Work, works};
+use crate::budget;
 use crate::deletes::Deletes;
 use crate::exec::{Exec, Lane};
 use crate::ingester::Ingester;
@@ -83,6 +86,7 @@ enum Chosen {
     Works {
         works: Vec<Work>,
         streams: usize,
+        memory: Reservation,
     },
     /// They are too many for one batch.
     Split(Vec<Batch>),
@@ -141,15 +145,17 @@ impl Chooser {
             is_read
         };
         let search = Search { tenant: &tenant, matchers, range, share: &piece.share, sought, parsed, scope };
-        let mut selection = match search.select(self.ingester.heads(), &self.index, &mut shortcut) {
-            Err(QueryError::TooManyStreams) if matches!(search.scope, Scope::Few { .. }) => {
-                let ranges = id_ranges(self.streams_a_day(span).div_ceil(BATCH_STREAMS));
-                return Ok(Chosen::Split(
-                    ranges.map(|ids| Batch { tenant: tenant.clone(), ids: Some(ids) }).collect(),
-                ));
-            }
-            selected => selected?,
-        };
+        let mut memory = SelectionMemory { reservation: budget::reservation(), exhausted: None };
+        let mut selection =
+            match search.select(self.ingester.heads(), &self.index, &mut shortcut, &mut memory) {
+                Err(QueryError::TooManyStreams) if matches!(search.scope, Scope::Few { .. }) => {
+                    let ranges = id_ranges(self.streams_a_day(span).div_ceil(BATCH_STREAMS));
+                    return Ok(Chosen::Split(
+                        ranges.map(|ids| Batch { tenant: tenant.clone(), ids: Some(ids) }).collect(),
+                    ));
+                }
+                selected => selected.map_err(|error| memory.exhausted.map_or(error, QueryError::from))?,
+            };
         for parts in selection.values_mut() {
             parts.hide(&deletions);
             if piece.asker.tenants.len() > 1 {
@@ -159,7 +165,8 @@ impl Chooser {
         read.sort();
         read.dedup();
         read.retain(|id| !selection.contains_key(id));
-        Ok(Chosen::Works { streams: selection.len() + read.len(), works: works(&tenant, selection, span) })
+        let (streams, memory) = (selection.len() + read.len(), memory.reservation);
+        Ok(Chosen::Works { streams, works: works(&tenant, selection, span), memory })
     }
 
     /// About how many streams the fullest day of a span has, of all tenants; more where the days are many. Of days that cannot
@@ -178,6 +185,8 @@ pub(super) struct Choice<'q> {
     exec: &'q Exec,
     chooser: Arc<Chooser>,
     batches: VecDeque<Batch>,
+    /// Covers the works that were returned last.
+    memory: Reservation,
 }
 
 impl Choice<'_> {
@@ -197,6 +206,7 @@ impl Choice<'_> {
         notes: &mut Notes,
         readers: &mut Vec<R>,
     ) -> Result<Option<Vec<Work>>, QueryError> {
+        self.memory = Reservation::default();
         if self.batches.is_empty() {
             return Ok(None);
         }
@@ -211,7 +221,8 @@ impl Choice<'_> {
             readers.extend(reader);
             match chosen? {
                 Chosen::Split(batches) => self.batches.extend(batches),
-                Chosen::Works { works, streams } => {
+                Chosen::Works { works, streams, memory } => {
+                    self.memory.absorb(memory);
                     notes.stats.streams += streams as u64;
                     all.extend(works);
                 }
@@ -227,6 +238,8 @@ impl Choice<'_> {
             if notes.stats.streams - before > STREAMS_MAX as u64 {
                 return Err(QueryError::TooManyStreams);
             }
+            let bytes = std::mem::take(&mut self.memory).bytes();
+            budget::hold(bytes)?;
             all.extend(works);
         }
         Ok(all)
@@ -262,12 +275,18 @@ impl Querier {
             parsed: parsed.to_vec(),
         };
         let batches = asked.into_iter().map(|tenant| Batch { tenant, ids: None }).collect();
-        Ok(Choice { exec: &self.env.exec, chooser: Arc::new(chooser), batches })
+        Ok(Choice {
+            exec: &self.env.exec,
+            chooser: Arc::new(chooser),
+            batches,
+            memory: Reservation::default(),
+        })
     }
 
     /// What each of a query's workers starts with.
     pub(super) fn workers<T>(&self, make: impl Fn() -> T) -> Vec<T> {
-        let wanted = if self.packs.is_remote() { FETCHES_MAX } else { 0 };
+        let fetches = FETCHES_MAX.min(self.env.exec.budget().query_bytes_max() / 4 / FETCH_BYTES);
+        let wanted = if self.packs.is_remote() { fetches } else { 0 };
         (0..self.env.exec.parallelism().max(wanted)).map(|_| make()).collect()
     }
 }

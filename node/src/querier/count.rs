@@ -10,6 +10,7 @@ use super::Querier;
 use super::asker::{Asker, with_tenant};
 use super::catalogue::Catalogued;
 use super::error::QueryError;
+use super::memory::reserve_compiled;
 use super::notes::Notes;
 use super::question::{Piece, Question, Taken};
 use super::select::{STREAMS_MAX, compile_for, matches};
@@ -79,6 +80,7 @@ impl<T: Tally> Question for CountQuestion<T> {
     async fn read(&self, querier: &Querier, piece: &Piece, _: &mut Notes) -> Result<T, QueryError> {
         let tenants = &piece.asker.tenants;
         let several = tenants.len() > 1;
+        let _compiled = reserve_compiled(&selector_text(&self.selector))?;
         let (asked, of_stream) = compile_for(tenants, &self.selector)?;
         let (ingester, index) = (querier.ingester.clone(), querier.index.clone());
         let (mut tally, range, share) = (self.tally.clone(), self.range, piece.share.clone());

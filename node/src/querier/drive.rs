@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::join_all;
+use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 use grapevine_storage::index::PackId;
 use grapevine_storage::scan::LineFilter;
 
@@ -11,7 +12,8 @@ use super::error::QueryError;
 use super::packs::{ChunkSource, Packs};
 use super::remote;
 use super::scan::Scanner;
-use super::work::{Fetched, Unreadable, Work};
+use super::work::{Fetched, Source, Unreadable, Work};
+use crate::budget;
 use crate::exec::{Exec, Lane};
 use crate::pushdown::ParsedLabel;
 
@@ -20,6 +22,10 @@ use crate::pushdown::ParsedLabel;
 const TURN_TEXT_BYTES: u64 = 4 << 20;
 /// Works that one turn may look at: most are ruled out by their filter in a microsecond.
 const TURN_WORKS: usize = 256;
+/// The buffers of one worker: a decompressed block, its columns and the pipeline's labels.
+const WORKER_BYTES: usize = 384 << 10;
+/// What one worker fetches at a time from a remote chunk store, unless a single work is larger.
+pub(super) const FETCH_BYTES: usize = 2 << 20;
 /// Warnings kept of one query; more are counted.
 const WARNINGS_MAX: usize = 20;
 
@@ -117,21 +123,55 @@ pub async fn drive<J: Job>(
     if packs.is_remote() && job.reading() == Reading::AnyOrder {
         works.sort_by_key(Work::place);
     }
+    let busy_workers = locals.len().min(works.len());
+    let fetched = if packs.is_remote() { fetched_bytes(&**job, &works, busy_workers) } else { 0 };
+    let _buffers = budget::reserve(busy_workers * WORKER_BYTES + fetched)?;
     let queue = Arc::new(Queue {
         works: Mutex::new(works.into()),
         warnings: Mutex::default(),
         ahead: tokio::sync::Mutex::default(),
     });
     let workers = locals.into_iter().map(|local| async {
-        match packs.is_remote() {
+        let done = match packs.is_remote() {
             true => remote::run(exec, packs, job, &queue, local).await,
             false => run_local(exec, packs, job, &queue, local).await,
-        }
+        };
+        // The query has failed, so the other workers stop too.
+        done.inspect_err(|_| queue.works.lock().expect(POISON).clear())
     });
     let done: Result<Vec<_>, QueryError> = join_all(workers).await.into_iter().collect();
     let found = std::mem::take(&mut *queue.warnings.lock().expect(POISON));
     found.into_texts().into_iter().for_each(|text| warnings.add(text));
     done
+}
+
+/// The bytes that so many workers hold of what they fetched from a remote chunk store.
+fn fetched_bytes<J: Job>(job: &J, works: &[Work], workers: usize) -> usize {
+    let sizes = works.iter().map(|work| work.block_bytes() as usize);
+    let (total, largest) = sizes.fold((0, 0), |(total, largest), bytes| (total + bytes, bytes.max(largest)));
+    let each = if job.reading() == Reading::UntilEnough { largest } else { FETCH_BYTES };
+    if job.reads_text() { total.min(workers * each) } else { 0 }
+}
+
+/// Reserves what reading a work takes beyond a worker's own buffers: its compressed blocks, and one decompressed block
+/// of each part, since parts that overlap in time are merged.
+pub(super) fn reserve_blocks(work: &Work) -> Result<Reservation, MemoryExhausted> {
+    /// Timestamp and line offset of a decompressed entry.
+    const ENTRY_BYTES: usize = 16;
+    let of_part = |(source, range): &(Source, std::ops::Range<usize>)| match source {
+        Source::Packed(chunk) => {
+            let blocks = chunk.chunk.blocks.get(range.clone()).unwrap_or_default().iter();
+            let open =
+                blocks.clone().map(|block| block.text_bytes as usize + block.entries as usize * ENTRY_BYTES);
+            blocks.map(|block| block.member_bytes as usize).sum::<usize>() + open.max().unwrap_or(0)
+        }
+        Source::Sealed(block) => block.text_bytes() as usize + block.header().entries as usize * ENTRY_BYTES,
+        Source::Open(block) => block.text_bytes() + block.entries() * ENTRY_BYTES,
+    };
+    match work.parts.iter().map(of_part).sum::<usize>().saturating_sub(WORKER_BYTES) {
+        0 => Ok(Reservation::default()),
+        bytes => budget::reserve(bytes),
+    }
 }
 
 impl Queue {

@@ -15,9 +15,13 @@ use serde_json::Value as Json;
 
 use super::answer::LogLine;
 use super::error::QueryError;
+use super::memory::string_bytes;
+use crate::budget;
 
 /// Values of one field that are told apart; further ones are left out.
 const VALUES_MAX: usize = 10_000;
+/// The memory of a field besides its name and values, with its part of the response.
+const FIELD_BYTES: usize = 2048;
 /// Objects within objects of which paths are remembered.
 const JSON_DEPTH_MAX: usize = 32;
 
@@ -101,15 +105,17 @@ fn askable_size(value: &str) -> Option<String> {
 struct Fields {
     limit: usize,
     fields: BTreeMap<String, Field>,
+    /// The memory that was added and is not charged to the query yet.
+    new_bytes: usize,
 }
 
 /// Finds the fields of lines, so many at most.
 ///
 /// # Errors
-/// None: its own two queries are sound.
+/// The fields do not fit the query's memory.
 pub fn fields_of(lines: &[LogLine], limit: usize) -> Result<BTreeMap<String, Field>, QueryError> {
     let parsers = [("json", pipeline(r#"{a="b"} | json"#)?), ("logfmt", pipeline(r#"{a="b"} | logfmt"#)?)];
-    let mut fields = Fields { limit, fields: BTreeMap::new() };
+    let mut fields = Fields { limit, fields: BTreeMap::new(), new_bytes: 0 };
     let mut by_stream: BTreeMap<&[(String, String)], Vec<&LogLine>> = BTreeMap::new();
     lines.iter().for_each(|line| by_stream.entry(&line.labels.stream).or_default().push(line));
     for (stream, lines) in by_stream {
@@ -132,6 +138,7 @@ pub fn fields_of(lines: &[LogLine], limit: usize) -> Result<BTreeMap<String, Fie
             if by == Some("json") {
                 fields.note_paths(&line.line);
             }
+            budget::hold(std::mem::take(&mut fields.new_bytes))?;
         }
     }
     Ok(fields.fields)
@@ -166,12 +173,14 @@ impl Fields {
             }
             let (values, parsers, json_path) = (BTreeSet::new(), Vec::new(), Vec::new());
             let kind = FieldType::String;
+            self.new_bytes += FIELD_BYTES + 4 * name.len();
             self.fields.insert(name.to_owned(), Field { kind, values, parsers, json_path });
         }
         let Some(field) = self.fields.get_mut(name) else { return };
         field.kind = FieldType::of(value);
         if field.values.len() < VALUES_MAX && !field.values.contains(value) {
             field.values.insert(value.to_owned());
+            self.new_bytes += string_bytes(value);
         }
         field.parsers.extend(parser.filter(|parser| !field.parsers.contains(parser)));
     }

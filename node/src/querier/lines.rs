@@ -11,6 +11,7 @@ use grapevine_logql::labels::{Category, LabelSet};
 use grapevine_logql::level::LevelSources;
 use grapevine_logql::pipeline::{Options, Pipeline, Wanted, split_leading};
 use grapevine_logql::print::to_query;
+use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 use grapevine_storage::index::TimeRange;
 use grapevine_storage::scan::LineFilter;
 use grapevine_storage::stream::StreamId;
@@ -18,14 +19,16 @@ use grapevine_storage::stream::StreamId;
 use super::Querier;
 use super::answer::{LineLabels, LogLine, Stats};
 use super::asker::Asker;
-use super::drive::{Job, Reading, drive};
+use super::drive::{Job, Reading, drive, reserve_blocks};
 use super::error::{QueryError, stage_error};
+use super::memory::{pairs_bytes, reserve_compiled};
 use super::notes::Notes;
 use super::packs::Packs;
 use super::question::{ITEM_BYTES, Piece, Question, Taken, pairs_weight};
 use super::scan::{Scanner, Span};
 use super::sought::log_of;
 use super::work::{Fetched, Unreadable, Work};
+use crate::budget;
 use crate::cluster::methods;
 use crate::pushdown::{self, ParsedLabel};
 
@@ -80,6 +83,28 @@ pub struct Best {
     lines: Vec<(StreamId, LogLine)>,
     /// Nothing has come since the last cut.
     is_cut: bool,
+    /// Covers the lines, and those that were cut since the size was last measured.
+    memory: Reservation,
+    measured_bytes: usize,
+}
+
+/// The memory of a line besides its text: its place in a list that has spare capacity and is sorted.
+const LINE_BYTES: usize = 160;
+
+fn labels_bytes(labels: &LineLabels) -> usize {
+    size_of::<LineLabels>()
+        + [&labels.stream, &labels.metadata, &labels.parsed]
+            .map(|pairs| pairs_bytes(pairs))
+            .iter()
+            .sum::<usize>()
+}
+
+/// The approximate memory of lines. Each counts with its share of the labels.
+pub(crate) fn lines_bytes<'a>(lines: impl IntoIterator<Item = &'a LogLine>) -> usize {
+    let of = |line: &LogLine| {
+        LINE_BYTES + line.line.len() + labels_bytes(&line.labels) / Arc::strong_count(&line.labels)
+    };
+    lines.into_iter().map(of).sum()
 }
 
 /// Room for so many times the limit before the best are sorted out.
@@ -101,6 +126,10 @@ impl Best {
         }
         sort(&mut self.lines, forward);
         self.lines.truncate(limit);
+        if self.memory.bytes() > self.measured_bytes + self.measured_bytes / 4 + (256 << 10) {
+            self.measured_bytes = lines_bytes(self.lines.iter().map(|(_, line)| line));
+            self.memory.shrink(self.memory.bytes().saturating_sub(self.measured_bytes));
+        }
     }
 
     /// The timestamp behind which no line can get into the answer any more.
@@ -183,26 +212,44 @@ impl Job for LineJob {
         let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
         let mut stages = self.pipeline.stream(&labels, &self.options.of(&work.stream.tenant));
         let mut known: BTreeMap<u128, Arc<LineLabels>> = BTreeMap::new();
-        let mut found = Vec::new();
+        let (mut found, mut memory, _blocks) = (Vec::new(), budget::reservation(), reserve_blocks(work)?);
         let mut passed = 0;
         let forward = self.span.forward;
         let bound = self.best().bound(self.limit, forward);
         let is_beyond =
             |timestamp| bound.is_some_and(|b| if forward { timestamp > b } else { timestamp < b });
-        let read = work.lines::<()>(packs, fetched, scanner, &self.filter, self.span, &mut |line| {
-            if is_beyond(line.timestamp) {
-                return ControlFlow::Break(());
-            }
-            let outcome = stages.process(line.timestamp, line.line, line.metadata);
-            let Some(outcome) = outcome else { return ControlFlow::Continue(()) };
-            passed += 1;
-            let labels = share(&mut known, outcome.labels);
-            let line = LogLine { timestamp: line.timestamp, line: outcome.line.to_vec(), labels };
-            found.push((work.stream.id, line));
-            if found.len() >= self.limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        });
+        let read = work.lines::<Option<MemoryExhausted>>(
+            packs,
+            fetched,
+            scanner,
+            &self.filter,
+            self.span,
+            &mut |line| {
+                if is_beyond(line.timestamp) {
+                    return ControlFlow::Break(None);
+                }
+                let outcome = stages.process(line.timestamp, line.line, line.metadata);
+                let Some(outcome) = outcome else { return ControlFlow::Continue(()) };
+                passed += 1;
+                let labels = share(&mut known, outcome.labels);
+                // New labels are held by `known` and by this line only.
+                let new_labels = if Arc::strong_count(&labels) == 2 { labels_bytes(&labels) } else { 0 };
+                if let Err(error) = memory.grow(LINE_BYTES + outcome.line.len() + new_labels) {
+                    return ControlFlow::Break(Some(error));
+                }
+                let line = LogLine { timestamp: line.timestamp, line: outcome.line.to_vec(), labels };
+                found.push((work.stream.id, line));
+                if found.len() >= self.limit { ControlFlow::Break(None) } else { ControlFlow::Continue(()) }
+            },
+        );
         scanner.stats.lines_passed += passed;
-        self.best().add(found, self.limit, forward);
+        if let Ok(ControlFlow::Break(Some(error))) = read {
+            return Err(error.into());
+        }
+        drop(known);
+        let mut best = self.best();
+        best.memory.absorb(memory);
+        best.add(found, self.limit, forward);
         Ok(read.map(drop))
     }
 }
@@ -367,6 +414,7 @@ impl Question for LineQuestion {
     ) -> Result<Self::Found, QueryError> {
         let LineQuestion { log, span, limit, .. } = self;
         let (span, limit) = (*span, *limit);
+        let _compiled = reserve_compiled(&log.to_string())?;
         let pipeline = Pipeline::compile(&log.stages, &Wanted::All)
             .map_err(|error| QueryError::Bad(stage_error(&log.stages, &error)))?;
         let filter = pushdown::of_stages(&log.stages)?.filter;
@@ -403,7 +451,9 @@ impl Question for LineQuestion {
         notes.stats.merge(&stats_of(scanners));
         let (pushed, _) = split_leading(&log.stages);
         querier.explain(piece, &log.selector, &pushed, span, notes).await?;
-        Ok(job.finish())
+        let found = job.finish();
+        budget::hold(lines_bytes(found.iter().map(|(_, line)| line)))?;
+        Ok(found)
     }
 
     fn items(found: Self::Found) -> impl Iterator<Item = FoundLines> + Send {
@@ -415,6 +465,7 @@ impl Question for LineQuestion {
             Ok(lines) => lines,
             Err(why) => return Ok(Taken::Unfit(why)),
         };
+        budget::hold(lines_bytes(lines.iter().map(|(_, line)| line)))?;
         let bound = *self.bound();
         for (stream, line) in lines {
             let timestamp = line.timestamp;

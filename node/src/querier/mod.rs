@@ -16,6 +16,7 @@ mod gaps;
 mod known;
 pub mod lacks;
 pub mod lines;
+pub(crate) mod memory;
 pub mod merge;
 pub mod neighbours;
 pub mod notes;

@@ -19,9 +19,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::Querier;
 use super::asker::Asker;
 use super::choose::{BATCHES_AT_ONCE, InPlace};
-use super::drive::{Job, Reading, Warnings, drive};
+use super::drive::{Job, Reading, Warnings, drive, reserve_blocks};
 use super::error::{QueryError, stage_error};
 use super::lines::OptionsOf;
+use super::memory::reserve_compiled;
 use super::notes::Notes;
 use super::packs::Packs;
 use super::question::{ITEM_BYTES, Piece, Question, Taken};
@@ -29,6 +30,7 @@ use super::scan::{Edges, Scanner, Span};
 use super::select::PackedChunk;
 use super::sought::invalid;
 use super::work::{Fetched, Unreadable, Work, count_packed, local_or};
+use crate::budget;
 use crate::cluster::methods;
 use crate::pushdown::{self, ParsedLabel, Pushed};
 
@@ -106,6 +108,7 @@ impl Job for LeafJob {
         local: &mut LeafLocal,
     ) -> Result<Result<(), Unreadable>, QueryError> {
         let LeafLocal { scanner, sums } = local;
+        let _blocks = reserve_blocks(work)?;
         let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
         let options = self.options.of(&work.stream.tenant);
         // Lines of one stream and moment lie in one work. Streams are told apart by what they are, so that it does
@@ -337,6 +340,7 @@ impl Question for LeafQuestion {
 
     fn nothing(&self, asker: &Asker) -> Accumulator {
         Accumulator::new(&self.leaf, self.leaf.windows(&self.steps), asker.limits)
+            .with_reservation(budget::reservation())
     }
 
     async fn read(
@@ -346,6 +350,11 @@ impl Question for LeafQuestion {
         notes: &mut Notes,
     ) -> Result<Accumulator, QueryError> {
         let leaf = &*self.leaf;
+        // The querying node has reserved this already, unless it is another node.
+        let _compiled = budget::current()
+            .filter(|account| account.is_subquery())
+            .map(|_| reserve_compiled(&self.query))
+            .transpose()?;
         let windows = leaf.windows(&self.steps);
         let scan =
             LeafScan::compile(leaf).map_err(|error| QueryError::Bad(stage_error(&leaf.stages, &error)))?;

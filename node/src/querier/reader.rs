@@ -19,6 +19,7 @@ use super::freshness::{Doubt, UNCONFIRMED_MAX, UNCONFIRMED_USUAL};
 use super::notes::Notes;
 use super::question::{Piece, Question, Taken};
 use super::wire::{Frame, Message};
+use crate::budget::{self, Busy};
 use crate::cluster::message::{decode, encode};
 use crate::cluster::pulse::Pulse;
 use crate::cluster::share::Share;
@@ -158,7 +159,12 @@ impl Reader {
         while let Some(bytes) = call.next().await.map_err(Fault::from)? {
             match open::<Q>(&bytes)? {
                 Frame::Notes(sent) => notes = Some(Notes::from(sent)),
-                Frame::Failed { status, text } => return Err(QueryError::Elsewhere { status, text }.into()),
+                Frame::Failed { status, text } => {
+                    if let Some(account) = budget::current().filter(|_| status == Busy::STATUS) {
+                        account.on_busy_peer();
+                    }
+                    return Err(QueryError::Elsewhere { status, text }.into());
+                }
                 Frame::Item(item) => {
                     items += 1;
                     if items > 1 && place.is_none() {

@@ -27,6 +27,7 @@ use super::reader::{Fault, Read, Reader};
 use super::spread::{Assigned, Spread};
 use super::standby::Standby;
 use super::{Querier, explain};
+use crate::budget;
 use crate::cluster::pulse::Pulse;
 use crate::cluster::release::is_of_first_release;
 use crate::cluster::share::Share;
@@ -118,7 +119,9 @@ impl<'q> Scatter<'q> {
             unheard.for_each(|member| notes.warnings.add(unreached(member)));
             unconfirmed = doubts(querier, asker, range, (&fan.spread, deadline), &mut notes).await;
         }
-        let (asker, now) = (Arc::new(asker.clone()), querier.env.clock.now());
+        // Peers give memory to subqueries in the order of this time, so it stays the same when a query is repeated.
+        let now = budget::current().map_or_else(|| querier.env.clock.now(), |account| account.arrived());
+        let asker = Arc::new(asker.clone());
         Scatter { querier, asker, range, now, deadline, fan, unconfirmed, notes }
     }
 

@@ -6,8 +6,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use grapevine_logql::ast::Matcher as AstMatcher;
+use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 use grapevine_storage::index::{
-    Among, ChunkRecord, Day, Index, IndexError, Matcher, PackId, PackRecord, Snapshot, StreamRef, TimeRange,
+    Among, BlockRecord, ChunkRecord, Day, Index, IndexError, Matcher, PackId, PackRecord, Snapshot,
+    StreamRef, TimeRange,
 };
 use grapevine_storage::pack::{BlockText, SealedBlock};
 use grapevine_storage::scan::{LineFilter, ParsedLabel};
@@ -15,6 +17,7 @@ use grapevine_storage::stream::{Labels, StreamId};
 
 use super::asker::TENANT_LABEL;
 use super::error::QueryError;
+use super::memory::labels_bytes;
 use crate::cluster::share::Share;
 use crate::deletes::matcher::Deletion;
 use crate::ingester::heads::Heads;
@@ -22,6 +25,23 @@ pub use crate::pushdown::{compile, matches};
 
 /// Streams that a query holds at once. Lines and numbers of more are read range by range.
 pub const STREAMS_MAX: usize = 200_000;
+
+/// The memory of a selected stream, chunk or block of a head, with that of the work that is made of it.
+const SELECTED_BYTES: usize = 400;
+
+/// The memory of a selection.
+#[derive(Debug, Default)]
+pub(super) struct SelectionMemory {
+    pub(super) reservation: Reservation,
+    /// Set if the selection ended because the reservation could not grow.
+    pub(super) exhausted: Option<MemoryExhausted>,
+}
+
+impl SelectionMemory {
+    fn grow(&mut self, bytes: usize) -> Option<()> {
+        self.reservation.grow(bytes).inspect_err(|error| self.exhausted = Some(*error)).ok()
+    }
+}
 
 /// A chunk and the pack that it lies in.
 #[derive(Clone, Debug)]
@@ -93,6 +113,7 @@ pub fn select(
         heads,
         index,
         &mut |_, _| false,
+        &mut SelectionMemory::default(),
     )
 }
 
@@ -127,12 +148,13 @@ impl Search<'_> {
     /// when blocks that overlap are merged.
     ///
     /// # Errors
-    /// Too many streams, or an index that cannot be read.
+    /// Too many streams for the limit or for `memory`, or an index that cannot be read.
     pub(super) fn select(
         &self,
         heads: &Heads,
         index: &Index,
         shortcut: &mut Shortcut<'_>,
+        memory: &mut SelectionMemory,
     ) -> Result<Selection, QueryError> {
         let (mut selection, range) = (Selection::new(), self.range);
         let days = Day::of(range.first)..=Day::of(range.last);
@@ -145,6 +167,10 @@ impl Search<'_> {
             if snapshot.sealed.is_empty() && snapshot.open.is_empty() {
                 continue;
             }
+            let open: usize =
+                snapshot.open.iter().map(|block| block.text_bytes() + 16 * block.entries()).sum();
+            let blocks = 1 + snapshot.sealed.len() + snapshot.open.len();
+            memory.grow(open + blocks * SELECTED_BYTES).ok_or(QueryError::TooManyStreams)?;
             let parts = self
                 .parts_of(&mut selection, head.id, || head.labels.clone())
                 .ok_or(QueryError::TooManyStreams)?;
@@ -152,7 +178,7 @@ impl Search<'_> {
             parts.open.extend(snapshot.open);
         }
         for day in index.days()?.into_iter().filter(|day| days.contains(day)) {
-            let of_day = |day: &Snapshot<'_>| self.of_day(day, &mut selection, shortcut);
+            let of_day = |day: &Snapshot<'_>| self.of_day(day, &mut selection, shortcut, memory);
             match index.day(day).and_then(|open| open.map_or(Ok(()), |open| open.read(of_day))) {
                 // Asking for the day again sets it aside. Results lack it, with a warning, until it is rebuilt.
                 Err(IndexError::Corrupt { .. }) => drop(index.day(day)?),
@@ -168,6 +194,7 @@ impl Search<'_> {
         day: &Snapshot<'_>,
         selection: &mut Selection,
         shortcut: &mut Shortcut<'_>,
+        memory: &mut SelectionMemory,
     ) -> Result<(), IndexError> {
         let Search { tenant, matchers, range, .. } = *self;
         let too_many = || IndexError::TooMany { what: "streams", limit: self.most() };
@@ -199,6 +226,10 @@ impl Search<'_> {
             if packed.is_empty() || !selection.contains_key(&stream.id) && shortcut(&stream, &packed) {
                 return Ok(());
             }
+            let blocks: usize = packed.iter().map(|chunk| chunk.chunk.blocks.len()).sum();
+            let labels = labels_bytes(stream.labels().iter().copied());
+            let bytes = labels + (1 + packed.len()) * SELECTED_BYTES + blocks * size_of::<BlockRecord>();
+            memory.grow(bytes).ok_or_else(too_many)?;
             let parts =
                 self.parts_of(selection, stream.id, || stream.into_record().labels).ok_or_else(too_many)?;
             parts.packed.reserve_exact(packed.len());

@@ -12,12 +12,14 @@ use super::catalogue::{NamesQuestion, SeriesQuestion};
 use super::count::CountQuestion;
 use super::error::QueryError;
 use super::lines::LinesWanted;
+use super::memory::naming_the_budget;
 use super::notes::Notes;
 use super::numbers::LeafWanted;
 use super::patterns::PatternQuestion;
 use super::question::{Piece, Question};
 use super::sought::{Sought, selector_of};
 use super::wire::{Frame, Message};
+use crate::budget::{Account, Admission};
 use crate::cluster::message::{compressed, decode, encode};
 use crate::cluster::methods;
 use crate::exec::{Exec, Lane};
@@ -129,9 +131,10 @@ impl Reads {
     ) -> Result<(), Refusal> {
         let querier = self.querier()?;
         let Answering { reply, deadline, round_trip } = answering;
-        let mut notes = Notes::default();
-        let found = match querier.read_piece(&question, &piece, *deadline, &mut notes).await {
-            Ok(found) => found,
+        // The account covers what was found until it is sent.
+        let (found, notes, _account) = match read_within_budget(&querier, &question, &piece, *deadline).await
+        {
+            Ok(read) => read,
             // Nothing is wrong with it: another owner is to answer.
             Err(QueryError::Unlearnt(why)) => return Err(Refusal::new(RefusalCode::Busy, why)),
             Err(error) if error.is_of_one_node() => {
@@ -148,6 +151,28 @@ impl Reads {
             reply.send(dressed(&querier.env.exec, item, *round_trip).await).await?;
         }
         Ok(())
+    }
+}
+
+/// Runs a subquery with the priority that its query has on all nodes.
+async fn read_within_budget<Q: Question>(
+    querier: &Querier,
+    question: &Q,
+    piece: &Piece,
+    deadline: Instant,
+) -> Result<(Q::Found, Notes, Arc<Account>), QueryError> {
+    let attempt = || async {
+        let mut notes = Notes::default();
+        let found = querier.read_piece(question, piece, deadline, &mut notes).await;
+        (found, notes)
+    };
+    let admission = Admission { arrived: piece.now, deadline, is_subquery: true };
+    match querier.env.exec.budget().run(admission, attempt).await? {
+        ((Ok(found), notes), account) => Ok((found, notes, account)),
+        ((Err(error), _), account) => {
+            account.on_failure();
+            Err(naming_the_budget(&querier.env, error))
+        }
     }
 }
 

@@ -16,13 +16,19 @@ use grapevine_storage::stream::{Labels, StreamId};
 
 use super::answer::Pairs;
 use super::error::QueryError;
+use super::memory::pairs_bytes;
 use super::question::{Taken, pairs_weight, runs};
 use super::sought::{Bounds, Sought};
+use crate::budget;
 
 /// Groups that one answer may distinguish before the largest are chosen: bounds memory.
 const GROUPS_MAX: usize = 200_000;
 /// Streams that totals tell apart, at some 30 bytes each.
 const COUNTED_MAX: usize = 4_000_000;
+/// The memory of one entry in a tree of stream IDs or of volumes.
+const ENTRY_BYTES: usize = 40;
+/// The memory of a group besides its labels and volumes, with the first node of its tree.
+const GROUP_BYTES: usize = 300;
 
 /// Counts chunks as they are found.
 pub trait Tally: Clone + Send + Sync + 'static {
@@ -126,7 +132,9 @@ impl Tally for Totals {
             );
             return Err(QueryError::Bad(why));
         }
-        self.streams.insert(stream);
+        if self.streams.insert(stream) {
+            budget::hold(ENTRY_BYTES)?;
+        }
         self.chunks += 1;
         for block in blocks {
             let (entries, bytes) = inside(block, self.range);
@@ -177,11 +185,25 @@ impl Volumes {
         }
     }
 
-    fn group(&mut self, labels: Pairs) -> Result<&mut BTreeMap<usize, u64>, QueryError> {
-        if self.groups.len() >= GROUPS_MAX && !self.groups.contains_key(&labels) {
-            return Err(QueryError::TooManyStreams);
+    /// Adds bytes by part to a group, and charges the query for what is new.
+    fn add(
+        &mut self,
+        labels: Pairs,
+        parts: impl IntoIterator<Item = (usize, u64)>,
+    ) -> Result<(), QueryError> {
+        if !self.groups.contains_key(&labels) {
+            if self.groups.len() >= GROUPS_MAX {
+                return Err(QueryError::TooManyStreams);
+            }
+            budget::hold(GROUP_BYTES + pairs_bytes(&labels))?;
         }
-        Ok(self.groups.entry(labels).or_default())
+        let group = self.groups.entry(labels).or_default();
+        let before = group.len();
+        for (part, bytes) in parts {
+            let sum = group.entry(part).or_default();
+            *sum = sum.saturating_add(bytes);
+        }
+        Ok(budget::hold((group.len() - before) * ENTRY_BYTES)?)
     }
 
     /// The largest groups, the largest first; equals by their labels.
@@ -215,11 +237,7 @@ impl Tally for Volumes {
 
     fn take(&mut self, item: Self::Item) -> Result<Taken, QueryError> {
         for (labels, parts) in item {
-            let group = self.group(labels)?;
-            for (part, bytes) in parts {
-                let sum = group.entry(part as usize).or_default();
-                *sum = sum.saturating_add(bytes);
-            }
+            self.add(labels, parts.into_iter().map(|(part, bytes)| (part as usize, bytes)))?;
         }
         let parts = self.parts.len();
         let beyond =
@@ -231,11 +249,11 @@ impl Tally for Volumes {
     }
 
     fn merge(&mut self, other: Self) -> Result<(), QueryError> {
-        for (labels, parts) in other.groups {
-            let group = self.group(labels)?;
-            parts.into_iter().for_each(|(part, bytes)| *group.entry(part).or_default() += bytes);
+        if self.groups.is_empty() {
+            self.groups = other.groups;
+            return Ok(());
         }
-        Ok(())
+        other.groups.into_iter().try_for_each(|(labels, parts)| self.add(labels, parts))
     }
 
     fn chunk(&mut self, _: StreamId, labels: &Labels, blocks: &[BlockExtent]) -> Result<(), QueryError> {
@@ -251,8 +269,7 @@ impl Tally for Volumes {
             }
         }
         for group in self.groups_of(labels) {
-            let parts = self.group(group)?;
-            found.iter().for_each(|(part, bytes)| *parts.entry(*part).or_default() += bytes);
+            self.add(group, found.iter().map(|(part, bytes)| (*part, *bytes)))?;
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ use grapevine_storage::index::TimeRange;
 
 use super::Ruler;
 use super::recording::Recorded;
-use super::trial::{NOBODY, selectors};
+use super::trial::{NOBODY, bytes_of_one_alert, selectors};
 use crate::querier::answer::Value;
 use crate::querier::{Asker, LogQuery};
 use crate::rules::kept::Name;
@@ -53,6 +53,20 @@ impl Ruler {
         let samples = self.samples(&asker, expr, asked_at).await?;
         if rule.alert.is_empty() {
             return Ok(samples.into_iter().map(|sample| Recorded::new(group, rule, sample)).collect());
+        }
+        if let [first, _, ..] = &samples[..] {
+            let bytes =
+                bytes_of_one_alert((group, rule), first.labels.clone(), at).saturating_mul(samples.len());
+            // Alerts stay in memory, and are copied when they are saved and replicated.
+            let most = self.parts.env.exec.budget().cache_bytes();
+            if bytes > most {
+                return Err(Trouble::Bad(format!(
+                    "the {} alerts of the rule would take more than {} KB of memory; shorten its annotations, group by \
+                     fewer labels, or raise `memory.budget`",
+                    samples.len(),
+                    most >> 10
+                )));
+            }
         }
         let url = &self.parts.config.external_url;
         evaluate((group, rule), &mut state.alerts, samples, at, url)

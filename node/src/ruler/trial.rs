@@ -7,20 +7,25 @@ use grapevine_logql::ast::{Expr, LogExpr, MatchOp, Matcher, RangeOp, SampleExpr}
 use grapevine_logql::print::to_query;
 use grapevine_logql::range::{STEPS_MAX, Steps};
 use grapevine_logql::series::{QueryValue, Series};
+use grapevine_ruler::Labels;
 use grapevine_ruler::doubts::doubts;
-use grapevine_ruler::evaluate::Alert;
+use grapevine_ruler::evaluate::{Alert, Alerts, Sample, evaluate};
 use grapevine_ruler::group::{Group, Rule};
 use grapevine_ruler::promql::mend;
 use grapevine_ruler::recorded::{LABEL, spelt_out};
-use grapevine_ruler::rehearse::{Rehearsal, rehearse};
+use grapevine_ruler::rehearse::{Rehearsal, TOLD_MAX, rehearse};
 use grapevine_storage::index::TimeRange;
 
 use super::Ruler;
+use crate::budget;
+use crate::exec::Lane;
 use crate::querier::answer::Value;
 use crate::querier::{Asker, LogQuery};
 
 /// Alerts whose lines are shown.
 const PROOFS_MAX: usize = 10;
+/// Evaluations in the test of one rule: twelve days at an interval of one second, or two years at one minute.
+const EVALUATIONS_MAX: i64 = 1 << 20;
 
 /// What is doubtful about all alerts of a node that knows no receiver.
 pub(super) const NOBODY: &str =
@@ -88,6 +93,13 @@ impl Ruler {
             return trial;
         }
         let step = self.interval(group);
+        let evaluations = to.saturating_sub(from) / step;
+        if evaluations > EVALUATIONS_MAX {
+            let problem = format!(
+                "the test would evaluate the rule {evaluations} times, and the limit is {EVALUATIONS_MAX}; shorten `since`"
+            );
+            return Trial { problem, ..trial };
+        }
         // The last moment is the present, or what has just happened would not count.
         let to = to.saturating_add(MILLISECOND - 1) / MILLISECOND * MILLISECOND;
         let from = to.saturating_sub(to.saturating_sub(from) / step * step);
@@ -98,9 +110,9 @@ impl Ruler {
             }
             Err(problem) => return Trial { problem, ..trial },
         };
-        match rehearse((group, rule), series, (from, to, step), &self.parts.config.external_url) {
+        match self.replay((group, rule), series, (from, to, step)).await {
             Ok(rehearsal) => trial.rehearsal = rehearsal,
-            Err(error) => return Trial { problem: error.to_string(), ..trial },
+            Err(problem) => return Trial { problem, ..trial },
         }
         let last: &mut [Alert] = &mut trial.rehearsal.alerts;
         let skipped = last.len().saturating_sub(PROOFS_MAX);
@@ -110,6 +122,26 @@ impl Ruler {
             }
         }
         trial
+    }
+
+    /// Runs past samples through the alert state machine, off the runtime.
+    async fn replay(
+        &self,
+        (group, rule): (&Group, &Rule),
+        series: Vec<Series>,
+        times: (i64, i64, i64),
+    ) -> Result<Rehearsal, String> {
+        let largest = series.iter().map(|series| &series.labels).max_by_key(|labels| labels.bytes());
+        let each = largest.map_or(0, |labels| {
+            bytes_of_one_alert((group, rule), labels.pairs().iter().cloned().collect(), times.1)
+        });
+        let _alerts = budget::reserve(each.saturating_mul(2 * series.len() + TOLD_MAX))
+            .map_err(|error| error.to_string())?;
+        let (name, labels) = (group.name.clone(), group.labels.clone());
+        let group = Group { name, labels, rules: Vec::new(), ..*group };
+        let (rule, url) = (rule.clone(), self.parts.config.external_url.clone());
+        let replay = move || rehearse((&group, &rule), series, times, &url);
+        self.parts.env.exec.run(Lane::Scan, replay).await.map_err(|error| error.to_string())
     }
 
     /// What an expression gave at the moments from one to another, and whether something was missing.
@@ -168,6 +200,21 @@ impl Ruler {
         }
         Some(format!("no stream has all of {shown}; see which there are with `grapevine series`"))
     }
+}
+
+/// The approximate memory of an alert.
+pub(crate) fn alert_bytes(alert: &Alert) -> usize {
+    let pairs = [&alert.labels, &alert.labels, &alert.annotations, &alert.series].into_iter().flatten();
+    let lines = alert.proof.lines.iter().map(|line| line.text.len());
+    1024 + pairs.map(|(name, value)| name.len() + value.len() + 64).chain(lines).sum::<usize>()
+}
+
+/// The approximate memory of the alert that a rule makes of a series. Each alert has its own copy of the annotations.
+pub(super) fn bytes_of_one_alert(rule: (&Group, &Rule), labels: Labels, at: i64) -> usize {
+    let mut alerts = Alerts::new();
+    // One sample cannot exceed a limit or collide with another.
+    let _ = evaluate(rule, &mut alerts, vec![Sample { labels, value: 1.0 }], at, "");
+    alerts.values().map(alert_bytes).sum()
 }
 
 /// The selectors whose streams must be there for an expression to give something.

@@ -1,11 +1,11 @@
 //! Reads a rule group from YAML as Loki does: a scalar of any kind is a text, fields that are not known are passed over.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_logql::quantity::parse_prometheus_duration;
 use grapevine_ruler::group::{Group, Rule};
 
-use super::yaml::{self, Node, YamlError};
+use super::yaml::{self, Allowance, Node, YamlError};
 use crate::config::suggest::nearest;
 
 /// Why a text is no rule group.
@@ -41,10 +41,10 @@ pub fn group(text: &str) -> Result<Group> {
 /// # Errors
 /// The text is no rule file. Whether its rules make sense is not looked at.
 pub fn file(text: &str) -> Result<Vec<Group>> {
-    let mut groups = Vec::new();
+    let (mut groups, mut names) = (Vec::new(), BTreeSet::new());
     for node in group_nodes(text)? {
         let group = group_of(&node)?;
-        if groups.iter().any(|other: &Group| other.name == group.name) {
+        if !names.insert(group.name.clone()) {
             return Err(ReadError::Twice(group.name));
         }
         groups.push(group);
@@ -71,6 +71,11 @@ pub fn strangers(text: &str) -> Vec<String> {
     found
 }
 
+/// The most unknown fields that are reported for one file.
+const STRANGERS_MAX: usize = 1000;
+/// Longer names are shortened in those reports.
+const NAME_CHARACTERS_MAX: usize = 200;
+
 /// The fields of a group. The last two are other rulers', and change nothing that one would miss.
 const GROUP_FIELDS: [&str; 8] = [
     "name",
@@ -89,12 +94,19 @@ fn name_among<'n>(pairs: &'n [(String, Node)], names: &[&str]) -> &'n str {
         Node::Scalar { text, .. } if names.contains(&name.as_str()) => Some(text.as_str()),
         _ => None,
     });
-    named.unwrap_or_default()
+    shortened(named.unwrap_or_default())
+}
+
+/// The start of a name, for a message.
+fn shortened(name: &str) -> &str {
+    name.char_indices().nth(NAME_CHARACTERS_MAX).map_or(name, |(end, _)| &name[..end])
 }
 
 fn strange(pairs: &[(String, Node)], known: &[&str], place: &str, found: &mut Vec<String>) {
-    for (name, _) in pairs.iter().filter(|(name, _)| !known.contains(&name.as_str())) {
-        let meant = match name.as_str() {
+    let room = STRANGERS_MAX.saturating_sub(found.len());
+    for (name, _) in pairs.iter().filter(|(name, _)| !known.contains(&name.as_str())).take(room) {
+        let name = shortened(name);
+        let meant = match name {
             // Mimir's old name for it.
             "evaluation_delay" => Some("query_offset"),
             _ => nearest(name, known.iter().copied()),
@@ -105,10 +117,12 @@ fn strange(pairs: &[(String, Node)], known: &[&str], place: &str, found: &mut Ve
 }
 
 fn group_nodes(text: &str) -> Result<Vec<Node>> {
-    let documents = yaml::read_all(text)?.into_iter().filter(|document| *document != Node::Null);
+    let mut allowance = Allowance::for_file(text);
+    let documents =
+        yaml::read_all_within(text, &mut allowance)?.into_iter().filter(|document| *document != Node::Null);
     let (mut groups, mut is_empty) = (Vec::new(), true);
     for document in documents {
-        collect(document, MANIFESTS_DEEP, &mut groups)?;
+        collect(document, MANIFESTS_DEEP, &mut groups, &mut allowance)?;
         is_empty = false;
     }
     if is_empty { Err(ReadError::NoGroups) } else { Ok(groups) }
@@ -117,7 +131,7 @@ fn group_nodes(text: &str) -> Result<Vec<Node>> {
 /// How many wrappings there may be around groups: a list of config maps of files.
 const MANIFESTS_DEEP: usize = 3;
 
-fn collect(node: Node, deep: usize, groups: &mut Vec<Node>) -> Result<()> {
+fn collect(node: Node, deep: usize, groups: &mut Vec<Node>, allowance: &mut Allowance) -> Result<()> {
     let Node::Map(pairs) = node else { return Err(ReadError::NoGroups) };
     let kind = name_among(&pairs, &["kind"]).to_owned();
     for (name, node) in pairs {
@@ -127,20 +141,20 @@ fn collect(node: Node, deep: usize, groups: &mut Vec<Node>) -> Result<()> {
                 return Ok(());
             }
             ("groups", Node::Null) => return Ok(()),
-            ("spec", node @ Node::Map(_)) if deep > 0 => return collect(node, deep - 1, groups),
+            ("spec", node @ Node::Map(_)) if deep > 0 => return collect(node, deep - 1, groups, allowance),
             ("items", Node::List(items)) if deep > 0 && kind == "List" => {
-                return items.into_iter().try_for_each(|item| collect(item, deep - 1, groups));
+                return items.into_iter().try_for_each(|item| collect(item, deep - 1, groups, allowance));
             }
             ("data", Node::Map(files)) if deep > 0 && kind == "ConfigMap" => {
                 let before = groups.len();
                 for (_, file) in files {
                     let Node::Scalar { text, .. } = file else { continue };
-                    let documents = match yaml::read_all(&text) {
+                    let documents = match yaml::read_all_within(&text, allowance) {
                         Err(_) if !text.contains("groups:") => continue,
                         documents => documents?,
                     };
                     for document in documents {
-                        match collect(document, deep - 1, groups) {
+                        match collect(document, deep - 1, groups, allowance) {
                             // Other files may lie beside those of rules.
                             Err(ReadError::NoGroups) => {}
                             collected => collected?,
@@ -324,5 +338,17 @@ mod tests {
         ] {
             assert!(group(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn the_files_of_a_config_map_share_one_limit() {
+        let aliases = vec!["*a"; 1000].join(",");
+        let one = |n: usize| {
+            format!("  f{n}: '{{x: &a {}, groups: [{{name: g{n}, y: [{aliases}]}}]}}'\n", "x".repeat(5000))
+        };
+        let map = |count| format!("kind: ConfigMap\ndata:\n{}", (0..count).map(one).collect::<String>());
+        assert_eq!(file(&map(2)).unwrap().len(), 2);
+        let error = file(&map(10)).unwrap_err().to_string();
+        assert!(error.contains("too large"), "{error}");
     }
 }

@@ -3,14 +3,23 @@
 //! The parser gives events; a tree of them is all that a group needs. Serde is not used, for the rules of which
 //! scalar is a text are those of Go's YAML library, where any scalar is.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use grapevine_agent::yaml::{TOKENS_MAX, tokens_bound};
 use saphyr_parser::{Event, Parser, ScalarStyle};
+
+use crate::budget;
 
 /// Nodes of a document, what aliases stand for included: a hundred times a large group.
 const NODES_MAX: usize = 200_000;
 /// How deep a document may be.
 const DEPTH_MAX: usize = 32;
+/// The memory of a node without its text, with the spare capacity of its list.
+const NODE_BYTES: usize = 96;
+/// The memory that the trees of one file may take, besides four times the length of the file.
+const TREE_BYTES_MAX: usize = 24 << 20;
+/// The memory of a token in the parser's queue, with the spare capacity of the queue.
+const TOKEN_BYTES: usize = 160;
 
 /// A part of a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +46,9 @@ pub enum YamlError {
     #[error("{0}")]
     Syntax(#[from] saphyr_parser::ScanError),
     /// It is too large.
-    #[error("it has more than `{NODES_MAX}` values")]
+    #[error(
+        "it is too large with its aliases expanded: it has more than `{NODES_MAX}` values, or takes too much memory"
+    )]
     TooLarge,
     /// It is too deep.
     #[error("it is nested deeper than `{DEPTH_MAX}`")]
@@ -50,17 +61,56 @@ pub enum YamlError {
     Alias,
 }
 
-/// What is being read: a list or a map, and its anchor.
-enum Open {
-    List(usize, Vec<Node>),
-    Map(usize, Vec<(String, Node)>, Option<String>),
+/// The memory that is left for the trees of one file, including the files that are embedded in it.
+#[derive(Debug)]
+pub(super) struct Allowance {
+    bytes: usize,
 }
 
-#[derive(Default)]
-struct Reader {
-    open: Vec<Open>,
-    anchors: BTreeMap<usize, (Node, usize)>,
+impl Allowance {
+    pub(super) fn for_file(text: &str) -> Self {
+        Allowance { bytes: TREE_BYTES_MAX + 4 * text.len() }
+    }
+
+    /// Also charges the request that is running, if there is one: twice, since rules are copied out of the tree.
+    fn spend(&mut self, bytes: usize) -> Result<(), YamlError> {
+        let left = self.bytes.checked_sub(bytes).filter(|_| budget::hold(2 * bytes).is_ok());
+        // After one failure everything fails, so that a caller that skips an invalid file cannot hide it.
+        self.bytes = left.unwrap_or(0);
+        left.map(drop).ok_or(YamlError::TooLarge)
+    }
+}
+
+/// The most memory that the parser takes for a text: it queues all tokens of a flow collection before it yields any.
+pub(crate) fn parser_bytes(text: &str) -> usize {
+    tokens_bound(text).min(TOKENS_MAX) * TOKEN_BYTES + 2 * text.len()
+}
+
+/// The size of a subtree with its aliases expanded.
+#[derive(Clone, Copy, Default)]
+struct Size {
     nodes: usize,
+    bytes: usize,
+    height: usize,
+}
+
+/// What is being read: a list, or a map with its names and the name that waits for a value.
+enum Collection {
+    List(Vec<Node>),
+    Map(Vec<(String, Node)>, BTreeSet<String>, Option<String>),
+}
+
+struct Open {
+    collection: Collection,
+    anchor: usize,
+    size: Size,
+}
+
+struct Reader<'a> {
+    open: Vec<Open>,
+    anchors: BTreeMap<usize, (Node, Size)>,
+    nodes: usize,
+    allowance: &'a mut Allowance,
     root: Option<Node>,
 }
 
@@ -69,7 +119,7 @@ struct Reader {
 /// # Errors
 /// [`YamlError`]
 pub fn read(text: &str) -> Result<Node, YamlError> {
-    Ok(read_some(text, 1)?.pop().unwrap_or(Node::Null))
+    Ok(read_some(text, 1, &mut Allowance::for_file(text))?.pop().unwrap_or(Node::Null))
 }
 
 /// Reads all documents of a text.
@@ -77,11 +127,20 @@ pub fn read(text: &str) -> Result<Node, YamlError> {
 /// # Errors
 /// [`YamlError`]
 pub fn read_all(text: &str) -> Result<Vec<Node>, YamlError> {
-    read_some(text, usize::MAX)
+    read_all_within(text, &mut Allowance::for_file(text))
 }
 
-fn read_some(text: &str, documents_max: usize) -> Result<Vec<Node>, YamlError> {
-    let (mut reader, mut documents) = (Reader::default(), Vec::new());
+/// Like [`read_all`], for a text that shares its allowance with others.
+pub(super) fn read_all_within(text: &str, allowance: &mut Allowance) -> Result<Vec<Node>, YamlError> {
+    read_some(text, usize::MAX, allowance)
+}
+
+fn read_some(text: &str, documents_max: usize, allowance: &mut Allowance) -> Result<Vec<Node>, YamlError> {
+    if tokens_bound(text) > TOKENS_MAX {
+        return Err(YamlError::TooLarge);
+    }
+    let mut reader = Reader { open: Vec::new(), anchors: BTreeMap::new(), nodes: 0, allowance, root: None };
+    let mut documents = Vec::new();
     // Editors on Windows begin with a mark.
     for event in Parser::new_from_str(text.trim_start_matches('\u{feff}')) {
         let (event, _) = event?;
@@ -97,61 +156,77 @@ fn read_some(text: &str, documents_max: usize) -> Result<Vec<Node>, YamlError> {
     Ok(documents)
 }
 
-impl Reader {
+impl Reader<'_> {
     fn take(&mut self, event: Event<'_>) -> Result<(), YamlError> {
         match event {
             Event::Scalar(text, style, anchor, _) => {
-                let node = scalar(text.into_owned(), style == ScalarStyle::Plain);
-                self.add(anchor, node, 1)
+                let size = Size { nodes: 1, bytes: NODE_BYTES + text.len(), height: 0 };
+                self.count(size)?;
+                self.add(anchor, scalar(text.into_owned(), style == ScalarStyle::Plain), size)
             }
             Event::Alias(anchor) => {
-                let (node, size) = self.anchors.get(&anchor).cloned().ok_or(YamlError::Alias)?;
-                self.add(0, node, size)
+                let size = self.anchors.get(&anchor).ok_or(YamlError::Alias)?.1;
+                if self.open.len() + size.height > DEPTH_MAX {
+                    return Err(YamlError::TooDeep);
+                }
+                self.count(size)?;
+                self.add(0, self.anchors[&anchor].0.clone(), size)
             }
-            Event::SequenceStart(anchor, _) => self.begin(Open::List(anchor, Vec::new())),
-            Event::MappingStart(anchor, _) => self.begin(Open::Map(anchor, Vec::new(), None)),
-            Event::SequenceEnd | Event::MappingEnd => match self.open.pop() {
-                Some(Open::List(anchor, items)) => self.close(anchor, Node::List(items)),
-                Some(Open::Map(anchor, pairs, _)) => self.close(anchor, Node::Map(merged(pairs))),
-                None => Ok(()),
-            },
+            Event::SequenceStart(anchor, _) => self.begin(anchor, Collection::List(Vec::new())),
+            Event::MappingStart(anchor, _) => {
+                self.begin(anchor, Collection::Map(Vec::new(), BTreeSet::new(), None))
+            }
+            Event::SequenceEnd | Event::MappingEnd => {
+                let Some(Open { collection, anchor, size }) = self.open.pop() else { return Ok(()) };
+                let node = match collection {
+                    Collection::List(items) => Node::List(items),
+                    Collection::Map(pairs, ..) => Node::Map(merged(pairs)),
+                };
+                self.add(anchor, node, size)
+            }
             _ => Ok(()),
         }
     }
 
-    fn begin(&mut self, open: Open) -> Result<(), YamlError> {
-        if self.open.len() >= DEPTH_MAX {
-            return Err(YamlError::TooDeep);
-        }
-        self.open.push(open);
-        Ok(())
-    }
-
-    fn close(&mut self, anchor: usize, node: Node) -> Result<(), YamlError> {
-        let size = if anchor == 0 { 1 } else { size(&node) };
-        // Its parts were counted when they came.
-        self.nodes -= size - 1;
-        self.add(anchor, node, size)
-    }
-
-    /// Puts a part where it belongs; it counts as `size` nodes.
-    fn add(&mut self, anchor: usize, node: Node, size: usize) -> Result<(), YamlError> {
-        self.nodes += size;
+    /// Counts nodes before they are created or copied.
+    fn count(&mut self, size: Size) -> Result<(), YamlError> {
+        self.nodes += size.nodes;
         if self.nodes > NODES_MAX {
             return Err(YamlError::TooLarge);
         }
-        if anchor != 0 {
-            self.anchors.insert(anchor, (node.clone(), size));
-            self.nodes += size;
+        self.allowance.spend(size.bytes)
+    }
+
+    fn begin(&mut self, anchor: usize, collection: Collection) -> Result<(), YamlError> {
+        if self.open.len() >= DEPTH_MAX {
+            return Err(YamlError::TooDeep);
         }
-        match self.open.last_mut() {
-            None => self.root = Some(node),
-            Some(Open::List(_, items)) => items.push(node),
-            Some(Open::Map(_, pairs, name)) => match name.take() {
+        let size = Size { nodes: 1, bytes: NODE_BYTES, height: 1 };
+        self.count(size)?;
+        self.open.push(Open { collection, anchor, size });
+        Ok(())
+    }
+
+    /// Puts a node, which has been counted, into the open collection.
+    fn add(&mut self, anchor: usize, node: Node, size: Size) -> Result<(), YamlError> {
+        if anchor != 0 {
+            self.count(size)?;
+            self.anchors.insert(anchor, (node.clone(), size));
+        }
+        let Some(Open { collection, size: total, .. }) = self.open.last_mut() else {
+            self.root = Some(node);
+            return Ok(());
+        };
+        total.nodes += size.nodes;
+        total.bytes += size.bytes;
+        total.height = total.height.max(size.height + 1);
+        match collection {
+            Collection::List(items) => items.push(node),
+            Collection::Map(pairs, names, name) => match name.take() {
                 Some(name) => pairs.push((name, node)),
                 None => {
                     let Node::Scalar { text, .. } = node else { return Err(YamlError::Name) };
-                    if pairs.iter().any(|(known, _)| *known == text) {
+                    if !names.insert(text.clone()) {
                         return Err(YamlError::Name);
                     }
                     *name = Some(text);
@@ -175,10 +250,11 @@ fn merged(pairs: Vec<(String, Node)>) -> Vec<(String, Node)> {
         Node::List(maps) => maps,
         one => vec![one],
     });
+    let mut names: BTreeSet<String> = pairs.iter().map(|(name, _)| name.clone()).collect();
     for map in maps {
         let Node::Map(more) = map else { continue };
         for (name, node) in more {
-            if pairs.iter().all(|(known, _)| *known != name) {
+            if names.insert(name.clone()) {
                 pairs.push((name, node));
             }
         }
@@ -193,20 +269,11 @@ fn scalar(text: String, plain: bool) -> Node {
     }
 }
 
-/// How many nodes there are in one.
-fn size(node: &Node) -> usize {
-    match node {
-        Node::Null | Node::Scalar { .. } => 1,
-        Node::List(items) => 1 + items.iter().map(size).sum::<usize>(),
-        Node::Map(pairs) => 1 + pairs.iter().map(|(_, node)| size(node)).sum::<usize>(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::proptest;
 
-    use super::{Node, read, read_all};
+    use super::{Node, YamlError, read, read_all};
 
     fn text(text: &str, plain: bool) -> Node {
         Node::Scalar { text: text.into(), plain }
@@ -274,6 +341,24 @@ mod tests {
         ] {
             assert!(read(&yaml).is_err(), "{}", &yaml[..yaml.len().min(40)]);
         }
+    }
+
+    #[test]
+    fn aliases_count_with_their_text_and_their_depth() {
+        let aliases =
+            |count| format!("x: &a {}\ny: [{}]\n", "x".repeat(200_000), vec!["*a"; count].join(","));
+        read(&aliases(20)).unwrap();
+        assert!(matches!(read(&aliases(200)), Err(YamlError::TooLarge)));
+        let deeper = |n: usize| format!("a{n}: &a{n} [[[[*a{}]]]]\n", n - 1);
+        let chain = format!("a0: &a0 x\n{}", (1..20).map(deeper).collect::<String>());
+        assert!(matches!(read(&chain), Err(YamlError::TooDeep)));
+    }
+
+    #[test]
+    fn a_map_with_many_names_is_read_whole() {
+        let names: String = (0..30_000).map(|n| format!("  k{n}: 1\n")).collect();
+        let Node::Map(pairs) = read(&format!("<<:\n{names}k0: 2\n")).unwrap() else { panic!("it is a map") };
+        assert_eq!((pairs.len(), &pairs[0].1), (30_000, &text("2", true)));
     }
 
     proptest! {

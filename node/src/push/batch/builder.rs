@@ -9,6 +9,7 @@ use super::{
     ENTRIES_MAX, METADATA_MAX, PushBatch, PushEntry, PushStream, STREAMS_MAX, Span, TEXT_BYTES_MAX, too_many,
 };
 use crate::push::error::PushError;
+use crate::push::size_limit;
 use crate::push::stream_cache::NamedStream;
 
 /// Collects what a decoder finds. All three decoders and the replay of the write-ahead log end here.
@@ -19,13 +20,24 @@ pub struct BatchBuilder {
     text_bytes: usize,
     /// The first entry of the stream that is not closed yet.
     open: usize,
+    entries_max: usize,
+    metadata_max: usize,
+    text_bytes_max: usize,
 }
 
 impl BatchBuilder {
     /// A builder over a decompressed body; texts are ranges of it, or added.
     pub fn new(body: Bytes) -> Self {
         let batch = PushBatch { body, ..PushBatch::default() };
-        BatchBuilder { batch, streams_seen: 0, text_bytes: 0, open: 0 }
+        BatchBuilder {
+            batch,
+            streams_seen: 0,
+            text_bytes: 0,
+            open: 0,
+            entries_max: size_limit::items(ENTRIES_MAX),
+            metadata_max: size_limit::items(METADATA_MAX),
+            text_bytes_max: size_limit::bytes(TEXT_BYTES_MAX),
+        }
     }
 
     /// The body, as a handle that does not borrow the builder.
@@ -65,8 +77,8 @@ impl BatchBuilder {
     /// # Errors
     /// More than [`METADATA_MAX`] pairs.
     pub fn metadata(&mut self, name: Span, value: Span) -> Result<(), PushError> {
-        if self.batch.metadata.len() == METADATA_MAX {
-            return Err(too_many("pairs of structured metadata", METADATA_MAX));
+        if self.batch.metadata.len() == self.metadata_max {
+            return Err(too_many("pairs of structured metadata", self.metadata_max));
         }
         self.batch.metadata.push((name, value));
         self.count_text(name.len() + value.len())
@@ -103,7 +115,7 @@ impl BatchBuilder {
 
     /// Makes room for so many entries, which may be more or fewer.
     pub fn expect_entries(&mut self, entries: usize) {
-        self.batch.entries.reserve(entries.min(ENTRIES_MAX));
+        self.batch.entries.reserve(entries.min(self.entries_max));
     }
 
     /// Whether so many more entries fit.
@@ -111,8 +123,8 @@ impl BatchBuilder {
     /// # Errors
     /// They would be more than [`ENTRIES_MAX`].
     pub fn check_entries(&self, more: usize) -> Result<(), PushError> {
-        if self.batch.entries.len() + more > ENTRIES_MAX {
-            return Err(too_many("entries", ENTRIES_MAX));
+        if self.batch.entries.len() + more > self.entries_max {
+            return Err(too_many("entries", self.entries_max));
         }
         Ok(())
     }
@@ -138,8 +150,8 @@ impl BatchBuilder {
 
     fn count_text(&mut self, bytes: usize) -> Result<(), PushError> {
         self.text_bytes += bytes;
-        if self.text_bytes > TEXT_BYTES_MAX {
-            return Err(too_many("bytes of text", TEXT_BYTES_MAX));
+        if self.text_bytes > self.text_bytes_max {
+            return Err(too_many("bytes of text", self.text_bytes_max));
         }
         Ok(())
     }

@@ -16,6 +16,8 @@ use super::words::{has_digit, split};
 pub const CLUSTERS_MAX: usize = 400;
 /// Buckets of time that one cluster counts in.
 const BUCKETS_MAX: usize = 11_001;
+/// The memory of one bucket.
+pub(super) const BUCKET_BYTES: usize = 40;
 /// Lines are of one cluster if of the words without digits at least so many hundredths are the same (Drain's
 /// similarity threshold).
 const SAME_PERCENT: usize = 40;
@@ -62,6 +64,7 @@ pub struct Miner {
     bucket: i64,
     clusters: BTreeMap<(String, u64), Vec<Cluster>>,
     held: usize,
+    bytes: usize,
     lines: u64,
     words: Vec<Range<usize>>,
 }
@@ -69,7 +72,19 @@ pub struct Miner {
 impl Miner {
     /// Counts in buckets of so many ns, more than 0.
     pub fn new(bucket: i64) -> Self {
-        Miner { bucket: bucket.max(1), clusters: BTreeMap::new(), held: 0, lines: 0, words: Vec::new() }
+        Miner {
+            bucket: bucket.max(1),
+            clusters: BTreeMap::new(),
+            held: 0,
+            bytes: 0,
+            lines: 0,
+            words: Vec::new(),
+        }
+    }
+
+    /// The approximate memory of the clusters, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Takes in a line, which stands for `weight` lines.
@@ -93,12 +108,14 @@ impl Miner {
                 of_shape.last_mut().expect("a cluster has just been put there")
             }
         };
+        let before = if best.is_some() { cluster.bytes() } else { 0 };
         cluster.lines += weight;
         cluster.last_seen = number;
         let bucket = timestamp - timestamp.rem_euclid(self.bucket);
         if cluster.counts.len() < BUCKETS_MAX || cluster.counts.contains_key(&bucket) {
             *cluster.counts.entry(bucket).or_default() += weight;
         }
+        self.bytes += cluster.bytes() - before;
         self.words = words;
         if self.held > CLUSTERS_MAX {
             self.forget_one();
@@ -110,6 +127,7 @@ impl Miner {
         let rarest = all.min_by_key(|(_, cluster)| (cluster.lines, cluster.last_seen));
         let Some((key, cluster)) = rarest else { return };
         let (key, seen) = (key.clone(), cluster.last_seen);
+        self.bytes -= cluster.bytes();
         if let Some(of_shape) = self.clusters.get_mut(&key) {
             of_shape.retain(|cluster| cluster.last_seen != seen);
             self.held -= 1;
@@ -136,6 +154,10 @@ impl Miner {
 }
 
 impl Cluster {
+    fn bytes(&self) -> usize {
+        self.example.len() + size_of_val(&self.words[..]) + self.counts.len() * BUCKET_BYTES
+    }
+
     fn new(line: &[u8], words: &[Range<usize>]) -> Self {
         let word = |range: &Range<usize>| Word {
             range: range.clone(),

@@ -19,24 +19,26 @@ use grapevine_logql::ast::{Expr, LogExpr};
 use grapevine_logql::level::LevelSources;
 use grapevine_logql::pipeline::{Pipeline, Wanted};
 use grapevine_logql::print::to_query;
+use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 use grapevine_storage::index::TimeRange;
 use grapevine_storage::scan::LineFilter;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-use self::miner::{CLUSTERS_MAX, Miner, Pattern};
+use self::miner::{BUCKET_BYTES, CLUSTERS_MAX, Miner, Pattern};
 use super::Querier;
 use super::answer::Stats;
 use super::asker::Asker;
-use super::drive::{Job, Reading, drive};
+use super::drive::{Job, Reading, drive, reserve_blocks};
 use super::error::{QueryError, stage_error};
 use super::lines::OptionsOf;
+use super::memory::reserve_compiled;
 use super::notes::Notes;
 use super::packs::Packs;
 use super::question::{Piece, Question, Taken, runs};
 use super::scan::{Scanner, Span};
-use super::scatter::Scatter;
 use super::sought::{Bounds, Sought, log_of};
 use super::work::{Fetched, Unreadable, Work};
+use crate::budget;
 use crate::cluster::methods;
 use crate::pushdown;
 
@@ -80,6 +82,7 @@ struct PatternJob {
 struct PatternLocal {
     scanner: Scanner,
     miner: Miner,
+    memory: Reservation,
     /// Lines that passed.
     passed: u64,
 }
@@ -164,6 +167,7 @@ impl Question for PatternQuestion {
 
     async fn read(&self, querier: &Querier, piece: &Piece, notes: &mut Notes) -> Result<Mined, QueryError> {
         let (log, span) = (&self.log, self.span);
+        let _compiled = reserve_compiled(&log.to_string())?;
         let pipeline = Pipeline::compile(&log.stages, &Wanted::All)
             .map_err(|error| QueryError::Bad(stage_error(&log.stages, &error)))?;
         let filter = pushdown::of_stages(&log.stages)?.filter;
@@ -172,12 +176,14 @@ impl Question for PatternQuestion {
         let one_in = works.iter().map(Work::entries).sum::<u64>().div_ceil(LINES_MAX).max(1);
         let options = OptionsOf::of_piece(piece);
         let job = Arc::new(PatternJob { pipeline, filter, span, options, one_in });
-        let local = PatternLocal { scanner: Scanner::new(), miner: Miner::new(self.step), passed: 0 };
+        let (miner, memory) = (Miner::new(self.step), budget::reservation());
+        let local = PatternLocal { scanner: Scanner::new(), miner, memory, passed: 0 };
         let (exec, packs) = (&querier.env.exec, &querier.packs);
         let done = drive(exec, packs, &job, works, vec![local], &mut notes.warnings).await?;
         let mut mined = Mined { patterns: BTreeMap::new(), one_in };
         for local in done {
             notes.stats.merge(&local.scanner.stats);
+            budget::hold(local.miner.bytes())?;
             for Pattern { text, level, counts } in local.miner.finish() {
                 mined.add(level, text, counts);
             }
@@ -202,6 +208,7 @@ impl Question for PatternQuestion {
     fn take(&self, item: SentPatterns, into: &mut Mined) -> Result<Taken, QueryError> {
         into.one_in = into.one_in.max(item.one_in);
         for SentPattern { level, text, counts } in item.patterns {
+            budget::hold(text.len() + counts.len() * BUCKET_BYTES)?;
             into.add(level, text, counts);
         }
         match into.patterns.len() <= CLUSTERS_MAX {
@@ -227,12 +234,7 @@ impl Querier {
         let span = Span { first: query.start, last: query.end.saturating_sub(1), forward: true };
         let question = PatternQuestion { log: Arc::new(query.log), span, step: query.step };
         let range = TimeRange { first: span.first, last: span.last };
-        let run = async {
-            let mut scatter = Scatter::begin(self, asker, range).await;
-            let mined = scatter.ask(&question).await?;
-            Ok::<_, QueryError>((mined, scatter.finish()))
-        };
-        let (mined, notes) = timeout(asker.timeout, run).await.map_err(|_| QueryError::TimedOut)??;
+        let (mined, notes) = self.gather(asker, range, &question).await?;
         let (warnings, Notes { mut stats, .. }) = self.warnings(notes);
         let one_in = mined.one_in;
         let patterns = mined.into_patterns();
@@ -272,24 +274,29 @@ impl Job for PatternJob {
         fetched: &Fetched,
         local: &mut PatternLocal,
     ) -> Result<Result<(), Unreadable>, QueryError> {
-        let PatternLocal { scanner, miner, passed } = local;
+        let PatternLocal { scanner, miner, memory, passed } = local;
+        let _blocks = reserve_blocks(work)?;
         let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
         let options = self.options.of(&work.stream.tenant);
         let mut stages = self.pipeline.stream(&labels, &options);
         let (levels, mut buffer) = (options.levels.unwrap_or_else(LevelSources::usual), Vec::new());
         let before = *passed;
-        let read = work.lines::<()>(packs, fetched, scanner, &self.filter, self.span, &mut |line| {
-            let Some(outcome) = stages.process(line.timestamp, line.line, line.metadata) else {
-                return ControlFlow::Continue(());
-            };
-            if passed.is_multiple_of(self.one_in) {
-                let level = levels.detect(&labels, line.metadata, line.line, &mut buffer);
-                miner.add(level, line.timestamp, outcome.line, self.one_in);
-            }
-            *passed += 1;
-            ControlFlow::Continue(())
-        });
+        let read =
+            work.lines::<MemoryExhausted>(packs, fetched, scanner, &self.filter, self.span, &mut |line| {
+                let Some(outcome) = stages.process(line.timestamp, line.line, line.metadata) else {
+                    return ControlFlow::Continue(());
+                };
+                if passed.is_multiple_of(self.one_in) {
+                    let level = levels.detect(&labels, line.metadata, line.line, &mut buffer);
+                    miner.add(level, line.timestamp, outcome.line, self.one_in);
+                }
+                *passed += 1;
+                memory.resize(miner.bytes()).map_or_else(ControlFlow::Break, ControlFlow::Continue)
+            });
         scanner.stats.lines_passed += *passed - before;
-        Ok(read.map(drop))
+        match read {
+            Ok(ControlFlow::Break(error)) => Err(error.into()),
+            read => Ok(read.map(drop)),
+        }
     }
 }
