@@ -1,5 +1,7 @@
 //! Searches that people saved for everybody on the site: a name, and what the page's address says. Each member has them all.
 
+mod quota;
+
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::path::{Path, PathBuf};
@@ -15,7 +17,7 @@ use crate::exec::Lane;
 use crate::rules::kept::merge;
 use crate::state_file;
 
-/// Searches of all tenants, those that were forgotten included: all are written whenever one changes.
+/// The searches of one tenant. Deleted ones do not count.
 pub const SEARCHES_MAX: usize = 5_000;
 /// Bytes of a name and of a search: far more than the page makes.
 pub const NAME_BYTES_MAX: usize = 400;
@@ -55,7 +57,10 @@ pub type Known = BTreeMap<Name, Kept>;
 #[derive(Debug, thiserror::Error)]
 pub enum SearchError {
     /// There is no room.
-    #[error("`{SEARCHES_MAX}` searches are saved or were of late, and more are not kept; forget some")]
+    #[error(
+        "no room for more saved searches: a tenant may have {SEARCHES_MAX}, of {} MB in total; delete some",
+        quota::TENANT_BYTES_MAX >> 20
+    )]
     Full,
     /// The file cannot be written.
     #[error("the searches cannot be stored: {0:#}")]
@@ -113,10 +118,14 @@ impl Searches {
     /// # Errors
     /// [`SearchError`]
     pub async fn set(&self, name: Name, search: Option<String>) -> Result<(), SearchError> {
+        let _one_at_a_time = self.writing.lock().await;
+        if search.as_ref().is_some_and(|search| !quota::has_room(&self.known(), &name, search)) {
+            return Err(SearchError::Full);
+        }
         let now = self.env.clock.now();
         let before = self.known().get(&name).map_or(i64::MIN, |kept| kept.at.saturating_add(1));
         // Later than what was, whatever the clock says.
-        self.learn(vec![(name, Kept { at: now.max(before), search })]).await
+        self.store(vec![(name, Kept { at: now.max(before), search })]).await
     }
 
     /// Adds what another member knows.
@@ -125,13 +134,19 @@ impl Searches {
     /// [`SearchError`]
     pub async fn learn(&self, news: Vec<(Name, Kept)>) -> Result<(), SearchError> {
         let _one_at_a_time = self.writing.lock().await;
+        self.store(news).await
+    }
+
+    /// Merges entries and writes the file. The caller holds `writing`.
+    async fn store(&self, news: Vec<(Name, Kept)>) -> Result<(), SearchError> {
         let (before, now) = (self.known(), self.env.clock.now());
         let mut known = merge((*before).clone(), news);
         known.retain(|_, kept| kept.search.is_some() || now.saturating_sub(kept.at) <= GONE_FOR);
+        quota::limit_tombstones(&mut known);
         if known == *before {
             return Ok(());
         }
-        if known.len() > SEARCHES_MAX {
+        if !quota::can_store(&known) {
             return Err(SearchError::Full);
         }
         let (path, written) = (self.path.clone(), known.clone());
