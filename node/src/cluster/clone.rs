@@ -5,20 +5,22 @@
 //! those addresses. If two run nevertheless, the one that gossip ranks lower stops.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use grapevine_gossip::endpoint::Peers;
-use grapevine_gossip::membership::Peer;
+use grapevine_gossip::membership::{Peer, Settings, View};
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{Cluster, message, methods};
-use crate::exec::{Lane, lock};
+use super::home::Home;
+use super::{message, methods};
+use crate::exec::{Exec, Lane, lock};
 use crate::planted::{self, Bug};
 
 /// How long the start waits for a response from an earlier address.
@@ -54,33 +56,42 @@ pub(super) async fn ensure_not_running(peers: &Peers, me: &NodeId, addresses: &[
 }
 
 /// Takes this node out of the cluster as soon as gossip shows another instance of it in its place.
-pub(super) async fn watch(cluster: Weak<Cluster>) {
-    let Some(mut views) = cluster.upgrade().map(|cluster| cluster.watch()) else { return };
-    while views.changed().await.is_ok() {
-        let Some(cluster) = cluster.upgrade() else { return };
-        let view = Arc::clone(&views.borrow_and_update());
-        let is_other = |peer: &&Peer| (peer.incarnation, peer.address) != (cluster.life(), cluster.address());
-        if let Some(other) = view.peer(cluster.me()).filter(is_other)
-            && !planted::is(Bug::IgnoresClones)
-        {
-            return step_down(&cluster, other).await;
-        }
-    }
+pub(super) struct CloneWatch {
+    pub(super) me: Settings,
+    pub(super) peers: Peers,
+    pub(super) home: Arc<Mutex<Home>>,
+    pub(super) exec: Exec,
+    /// Receives the reason why the node must stop.
+    pub(super) superseded: watch::Sender<Option<String>>,
 }
 
-async fn step_down(cluster: &Cluster, other: &Peer) {
-    let (name, address, incarnation) = (cluster.me(), other.address, other.incarnation);
-    let reason = format!(
-        "the cluster knows another instance of node `{name}` at {address}. If that instance is gone, start this node \
-         again. Otherwise {ADVICE}"
-    );
-    tracing::error!("{reason}");
-    cluster.peers.hang_up();
-    // The next start first looks for the other instance, and takes its place if it is gone.
-    let home = Arc::clone(&cluster.home);
-    let noted = cluster.exec.run(Lane::Disk, move || lock(&home).note_instance(address, incarnation)).await;
-    if let Err(error) = noted {
-        tracing::warn!(%error, "failed to store the address of the other instance");
+impl CloneWatch {
+    pub(super) async fn run(self, mut views: watch::Receiver<Arc<View>>) {
+        let own = (self.me.incarnation, self.me.advertise);
+        while views.changed().await.is_ok() {
+            let view = Arc::clone(&views.borrow_and_update());
+            if let Some(other) = view.peer(&self.me.id).filter(|peer| (peer.incarnation, peer.address) != own)
+                && !planted::is(Bug::IgnoresClones)
+            {
+                return self.step_down(other).await;
+            }
+        }
     }
-    cluster.superseded.send_replace(Some(reason));
+
+    async fn step_down(self, other: &Peer) {
+        let (name, address, incarnation) = (&other.id, other.address, other.incarnation);
+        let reason = format!(
+            "the cluster knows another instance of node `{name}` at {address}. If that instance is gone, start this \
+             node again. Otherwise {ADVICE}"
+        );
+        tracing::error!("{reason}");
+        self.peers.hang_up();
+        // The next start first looks for the other instance, and takes its place if it is gone.
+        let home = self.home;
+        let noted = self.exec.run(Lane::Disk, move || lock(&home).note_instance(address, incarnation)).await;
+        if let Err(error) = noted {
+            tracing::warn!(%error, "failed to store the address of the other instance");
+        }
+        self.superseded.send_replace(Some(reason));
+    }
 }

@@ -4,17 +4,21 @@
 //! host. The names are kept until the node returns or an operator dismisses it.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::membership::{State, View};
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{CallError, Handler, Refusal, RefusalCode, Reply, Request, Served};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::{Cluster, message, methods};
-use crate::exec::{Lane, lock};
+use super::home::Home;
+use super::unheard::Unheard;
+use super::{message, methods};
+use crate::exec::{Exec, Lane, lock};
 
 /// How often the list is updated while the view does not change: nodes from before the start are forgotten by time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -24,10 +28,10 @@ const NAMES_MAX: usize = 1000;
 
 /// The nodes that belong to the cluster and those that were forgotten.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Roster {
+struct Roster {
     /// The nodes that were in the view, or still expected, at the last update.
-    pub(super) present: BTreeSet<NodeId>,
-    pub(super) forgotten: BTreeSet<NodeId>,
+    present: BTreeSet<NodeId>,
+    forgotten: BTreeSet<NodeId>,
 }
 
 impl Roster {
@@ -47,79 +51,90 @@ impl Roster {
     }
 }
 
-/// Keeps the roster up to date until the cluster is dropped.
-pub(super) async fn watch(cluster: Weak<Cluster>) {
-    let Some(mut views) = cluster.upgrade().map(|cluster| cluster.watch()) else { return };
-    while !matches!(timeout(CHECK_INTERVAL, views.changed()).await, Ok(Err(_))) {
-        let Some(cluster) = cluster.upgrade() else { return };
-        // In this order: a node that is no longer expected is in the view that follows.
-        let (expected, view) = (cluster.unheard(), cluster.view());
-        let before = cluster.forgotten();
-        for node in lock(&cluster.roster).update(&view, expected) {
-            tracing::warn!(%node, "a node was down for longer than `cluster.forget_after` and was removed from the ring");
-        }
-        if cluster.forgotten() != before
-            && let Err(error) = cluster.store_forgotten().await
-        {
-            tracing::warn!(%error, "failed to store the names of forgotten nodes");
-        }
-    }
+/// The nodes that dropped out of the ring without leaving, and that no operator has dismissed.
+#[derive(Debug)]
+pub(super) struct Forgotten {
+    roster: Mutex<Roster>,
+    home: Arc<Mutex<Home>>,
+    exec: Exec,
 }
 
-impl Cluster {
-    /// The nodes that dropped out of the ring without leaving, and that no operator has dismissed.
-    pub(crate) fn forgotten(&self) -> BTreeSet<NodeId> {
+impl Forgotten {
+    pub(super) fn new(home: Arc<Mutex<Home>>, exec: Exec) -> Self {
+        let roster = {
+            let home = lock(&home);
+            Roster { present: home.others().clone(), forgotten: home.forgotten().clone() }
+        };
+        Forgotten { roster: Mutex::new(roster), home, exec }
+    }
+
+    pub(super) fn names(&self) -> BTreeSet<NodeId> {
         lock(&self.roster).forgotten.clone()
     }
 
-    /// Stops reporting a forgotten node, here and on all other nodes. Returns whether any node reported it.
-    pub(crate) async fn dismiss(&self, name: &NodeId) -> anyhow::Result<bool> {
+    /// Keeps the names up to date for as long as there are views.
+    pub(super) async fn watch(self: Arc<Self>, mut views: watch::Receiver<Arc<View>>, unheard: Arc<Unheard>) {
+        while !matches!(timeout(CHECK_INTERVAL, views.changed()).await, Ok(Err(_))) {
+            // In this order: a node that is no longer expected is in the view that follows.
+            let (expected, view) = (unheard.names(), Arc::clone(&views.borrow()));
+            let before = self.names();
+            for node in lock(&self.roster).update(&view, expected) {
+                tracing::warn!(%node, "a node was down for longer than `cluster.forget_after` and was removed from the ring");
+            }
+            if self.names() != before
+                && let Err(error) = self.store().await
+            {
+                tracing::warn!(%error, "failed to store the names of forgotten nodes");
+            }
+        }
+    }
+
+    /// Stops reporting a node, here and on all other nodes. Returns whether any node reported it.
+    pub(super) async fn dismiss(
+        &self,
+        name: &NodeId,
+        peers: &Peers,
+        view: &View,
+        me: &NodeId,
+    ) -> anyhow::Result<bool> {
         let mut was_reported = self.dismiss_here(name).await?;
-        let (view, body) = (self.view(), message::encode(&name.to_string())?);
-        let others =
-            view.peers().values().filter(|peer| peer.id != *self.me() && peer.profile.state != State::Left);
+        let body = message::encode(&name.to_string())?;
+        let others = view.peers().values().filter(|peer| peer.id != *me && peer.profile.state != State::Left);
         let calls = others.map(|peer| async {
-            let call =
-                self.peers.call(peer.address, methods::FORGET, body.clone(), Instant::now() + CALL_TIMEOUT);
-            (&peer.id, call.await)
+            let deadline = Instant::now() + CALL_TIMEOUT;
+            (&peer.id, peers.call(peer.address, methods::FORGET, body.clone(), deadline).await)
         });
         for (node, response) in join_all(calls).await {
-            was_reported |= match response {
-                Ok(response) => message::decode::<bool>(&response)?,
-                Err(CallError::Refused { refusal, .. }) if refusal.code == RefusalCode::UnknownMethod => {
-                    false
-                }
+            match response {
+                Ok(response) => was_reported |= message::decode::<bool>(&response)?,
+                Err(CallError::Refused { refusal, .. }) if refusal.code == RefusalCode::UnknownMethod => {}
                 Err(error) => anyhow::bail!("failed to notify node `{node}`: {error}"),
-            };
+            }
         }
         Ok(was_reported)
     }
 
     async fn dismiss_here(&self, name: &NodeId) -> anyhow::Result<bool> {
         let was_reported = lock(&self.roster).forgotten.remove(name);
-        self.store_forgotten().await?;
+        self.store().await?;
         Ok(was_reported)
     }
 
-    async fn store_forgotten(&self) -> anyhow::Result<()> {
-        let (home, names) = (Arc::clone(&self.home), self.forgotten());
+    async fn store(&self) -> anyhow::Result<()> {
+        let (home, names) = (Arc::clone(&self.home), self.names());
         Ok(self.exec.run(Lane::Disk, move || lock(&home).keep_forgotten(names)).await?)
     }
 }
 
 /// Handles the method `FORGET`.
-#[derive(Debug)]
-pub(super) struct ForgetHandler(pub(super) Weak<Cluster>);
-
-impl Handler for ForgetHandler {
+impl Handler for Forgotten {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
         Box::pin(async move {
             let failed = |error: String| Refusal::new(RefusalCode::Failed, error);
-            let cluster = self.0.upgrade().ok_or_else(|| failed("the node is stopping".to_owned()))?;
             let name: String = message::decode(&request.body)?;
             let name = NodeId::new(&name).map_err(|error| failed(error.to_string()))?;
             let was_reported =
-                cluster.dismiss_here(&name).await.map_err(|error| failed(format!("{error:#}")))?;
+                self.dismiss_here(&name).await.map_err(|error| failed(format!("{error:#}")))?;
             Ok(reply.send(message::encode(&was_reported)?).await?)
         })
     }

@@ -27,6 +27,7 @@ pub mod awaited {
     pub use crate::cluster::unheard::Unheard as Awaited;
 }
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -45,8 +46,8 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use self::awake::Awake;
-use self::clone::IdentifyHandler;
-use self::forgotten::{ForgetHandler, Roster};
+use self::clone::{CloneWatch, IdentifyHandler};
+use self::forgotten::Forgotten;
 use self::home::{Home, HomeError, Wish};
 use self::methods::Dispatch;
 use self::pulse::Pulse;
@@ -77,9 +78,9 @@ pub struct Cluster {
     knew_others: bool,
     /// Whether any has been heard of since.
     heard: AtomicBool,
-    unheard: Unheard,
+    unheard: Arc<Unheard>,
     awake: Mutex<Awake>,
-    roster: Mutex<Roster>,
+    forgotten: Arc<Forgotten>,
     /// Why this node must stop, once another instance of it has taken its place.
     superseded: watch::Sender<Option<String>>,
 }
@@ -116,10 +117,9 @@ impl Cluster {
         let advertise = SocketAddr::new(ip, local.port());
         let home = claim_identity(env, &peers, home, &meant, advertise).await?;
         methods.register(&[methods::IDENTIFY], Arc::new(IdentifyHandler(home.name().clone())));
-        let roster = Roster { present: home.others().clone(), forgotten: home.forgotten().clone() };
         let own = advertise.to_string();
         let knew_others = home.seeds().iter().any(|seed| *seed != own);
-        let unheard = Unheard::new(home.others().iter().cloned(), meant.forget_after);
+        let unheard = Arc::new(Unheard::new(home.others().iter().cloned(), meant.forget_after));
         let settings = Settings {
             id: home.name().clone(),
             incarnation: home.incarnation(),
@@ -137,7 +137,9 @@ impl Cluster {
             tuning: Tuning { grace: meant.forget_after, ..Tuning::default() },
         };
         tracing::info!(cluster = settings.cluster, name = %settings.id, %advertise, "a member of a cluster");
+        let home = Arc::new(Mutex::new(home));
         Ok(Some(Arc::new(Self {
+            forgotten: Arc::new(Forgotten::new(home.clone(), env.exec.clone())),
             settings,
             replication_factor: meant.replication_factor,
             write_acks: meant.write_acks,
@@ -147,7 +149,7 @@ impl Cluster {
             pulse: Arc::new(Pulse::new(peers.clone())),
             peers,
             methods,
-            home: Arc::new(Mutex::new(home)),
+            home,
             views: watch::Sender::new(Arc::default()),
             running: Mutex::default(),
             asked: Asked::default(),
@@ -155,7 +157,6 @@ impl Cluster {
             heard: AtomicBool::new(false),
             unheard,
             awake: Mutex::new(Awake::new(Instant::now())),
-            roster: Mutex::new(roster),
             superseded: watch::Sender::new(None),
         })))
     }
@@ -167,9 +168,26 @@ impl Cluster {
         lock(&self.running).keeper = Some(keeper.abort_handle());
         self.run_beside(keeper::renew(Arc::downgrade(self)));
         self.run_beside(keeper::look(Arc::downgrade(self)));
-        self.run_beside(clone::watch(Arc::downgrade(self)));
-        self.run_beside(forgotten::watch(Arc::downgrade(self)));
-        self.methods.register(&[methods::FORGET], Arc::new(ForgetHandler(Arc::downgrade(self))));
+        let clones = CloneWatch {
+            me: self.settings.clone(),
+            peers: self.peers.clone(),
+            home: self.home.clone(),
+            exec: self.exec.clone(),
+            superseded: self.superseded.clone(),
+        };
+        self.run_beside(clones.run(self.watch()));
+        self.run_beside(self.forgotten.clone().watch(self.watch(), self.unheard.clone()));
+        self.methods.register(&[methods::FORGET], self.forgotten.clone());
+    }
+
+    /// The nodes that dropped out of the ring without leaving, and that no operator has dismissed.
+    pub(crate) fn forgotten(&self) -> BTreeSet<NodeId> {
+        self.forgotten.names()
+    }
+
+    /// Stops reporting a forgotten node on all nodes. Returns whether any node reported it.
+    pub(crate) async fn dismiss(&self, name: &NodeId) -> Result<bool> {
+        self.forgotten.dismiss(name, &self.peers, &self.view(), self.me()).await
     }
 
     /// Completes, with the reason, once another instance of this node has taken its place in the cluster. The node has
