@@ -14,7 +14,7 @@ use crate::exec::lock;
 
 /// A value for each day that is valid until the day is written.
 #[derive(Debug)]
-pub(in crate::housekeeping) struct DayCache<T>(Mutex<Entries<T>>);
+pub(crate) struct DayCache<T>(Mutex<Entries<T>>);
 
 #[derive(Debug)]
 struct Entries<T> {
@@ -25,7 +25,7 @@ struct Entries<T> {
 
 /// A day at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::housekeeping) struct DayVersion {
+pub(crate) struct DayVersion {
     day: Day,
     revision: u64,
     generation: u64,
@@ -39,12 +39,12 @@ impl<T> Default for DayCache<T> {
 
 impl<T: Clone> DayCache<T> {
     /// The current version of a day. To be called before the day is read.
-    pub(in crate::housekeeping) fn version(&self, index: &DayIndex) -> DayVersion {
+    pub(crate) fn version(&self, index: &DayIndex) -> DayVersion {
         DayVersion { day: index.day(), revision: index.revision(), generation: lock(&self.0).generation }
     }
 
     /// The value that was stored for this version.
-    pub(in crate::housekeeping) fn get(&self, version: DayVersion) -> Option<T> {
+    pub(crate) fn get(&self, version: DayVersion) -> Option<T> {
         let entries = lock(&self.0);
         entries
             .days
@@ -53,17 +53,17 @@ impl<T: Clone> DayCache<T> {
             .map(|(_, value)| value.clone())
     }
 
-    pub(in crate::housekeeping) fn put(&self, version: DayVersion, value: T) {
+    pub(crate) fn put(&self, version: DayVersion, value: T) {
         lock(&self.0).days.insert(version.day, (version, value));
     }
 
     /// Invalidates all days.
-    pub(in crate::housekeeping) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         lock(&self.0).generation += 1;
     }
 
     /// Frees the values of all days but these, which are sorted.
-    pub(in crate::housekeeping) fn retain(&self, days: &[Day]) {
+    pub(crate) fn retain(&self, days: &[Day]) {
         lock(&self.0).days.retain(|day, _| days.binary_search(day).is_ok());
     }
 }
