@@ -76,6 +76,8 @@ struct State {
     members: BTreeSet<usize>,
     /// When something was last wrong with each node, with the store in the last place.
     trouble: Vec<Option<Duration>>,
+    /// When each node's process was last seen running.
+    ran_at: Vec<Option<Duration>>,
     counts: Counts,
     /// Whether data may have been destroyed, so that results may stay partial.
     accepts_partial: bool,
@@ -124,6 +126,7 @@ impl Clients {
             waits_for: String::new(),
             members: (0..nodes.len()).filter(|node| !nodes[*node].spare).collect(),
             trouble: vec![None; nodes.len() + 1],
+            ran_at: vec![None; nodes.len()],
             counts: Counts::default(),
             accepts_partial: false,
             switched_off: 0,
@@ -164,6 +167,11 @@ impl Clients {
 
     pub(crate) fn accepts_partial_results(&self) -> bool {
         self.state().accepts_partial
+    }
+
+    /// A node's process is running now, so it can store pushes.
+    pub(crate) fn note_running(&self, node: usize) {
+        self.state().ran_at[node] = Some(det::elapsed());
     }
 
     /// Promises that were broken so far.

@@ -476,6 +476,9 @@ impl Run {
         }
         let now = self.cluster.now();
         for node in 0..self.members.len() {
+            if self.cluster.is_up(node) {
+                self.clients.note_running(node);
+            }
             let paused = self.members[node].paused_until > now;
             if !paused {
                 timeline::close(Stretch::Paused, node);

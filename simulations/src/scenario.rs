@@ -56,7 +56,7 @@ macro_rules! shipped {
 }
 
 /// All that come along.
-pub const SCENARIOS: [Shipped; 20] = shipped![
+pub const SCENARIOS: [Shipped; 22] = shipped![
     "lone-node",
     "three-nodes",
     "five-nodes-two-zones",
@@ -72,6 +72,8 @@ pub const SCENARIOS: [Shipped; 20] = shipped![
     "little-memory",
     "needles-in-many-streams",
     "young-cluster",
+    "flush-during-query",
+    "strict-quorum",
     "cut-off-while-joining",
     "one-of-three-goes-and-comes",
     "five-are-cut-in-two",

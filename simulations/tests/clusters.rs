@@ -58,6 +58,8 @@ fn scenarios_that_come_along_hold_and_replay_event_by_event() {
         ("little-memory", 1),
         ("needles-in-many-streams", 1),
         ("young-cluster", 4),
+        ("flush-during-query", 2),
+        ("strict-quorum", 1),
         ("one-of-three-goes-and-comes", 1),
         ("five-are-cut-in-two", 1),
         ("alerts-as-members-die", 2),
@@ -127,7 +129,7 @@ fn seeds_of_clusters_of_other_sizes_that_once_broke_a_promise_hold() {
 const SEEDS: u64 = 8;
 
 /// Each breaks one rule; see [`grapevine::planted`]. Beside it, faults under which the rule matters.
-const PLANTED: [(&str, &[&str]); 20] = [
+const PLANTED: &[(&str, &[&str])] = &[
     ("answers-unsynced", &["all-power-lost", "--minutes", "0.5"]),
     ("answers-unheld", &["three-nodes", "--faults", "power,pause", "--events", "30", "--minutes", "1"]),
     ("forgets-repairs", &["three-nodes"]),
@@ -135,6 +137,8 @@ const PLANTED: [(&str, &[&str]); 20] = [
     ("reads-unlearnt", &["grows-and-shrinks", "--minutes", "1"]),
     ("lets-go-unindexed", &["three-nodes"]),
     ("doubts-nothing", &["three-nodes"]),
+    ("asks-replicas-once", &["flush-during-query"]),
+    ("ignores-strict-quorum", &["strict-quorum"]),
     ("keeps-silent", &["partition-and-heal", "--minutes", "1"]),
     ("reads-twice", &["three-nodes", "--minutes", "0.2", "--events", "0"]),
     ("waits-for-the-dead", &["one-of-three-goes-and-comes"]),
@@ -152,7 +156,7 @@ const PLANTED: [(&str, &[&str]); 20] = [
 
 #[test]
 fn bugs_planted_in_the_nodes_of_a_cluster_are_found() {
-    for (canary, arguments) in PLANTED {
+    for &(canary, arguments) in PLANTED {
         let arguments = [arguments, &["--canary", canary]].concat();
         let found = hunt(&arguments, false).run(0..SEEDS, false, &|_, _| ()).unwrap();
         let broken = |(_, verdict): &(u64, Verdict)| matches!(verdict, Verdict::Broken(_));

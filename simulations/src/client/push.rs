@@ -4,6 +4,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::{AGAIN, Clients, Phase, server, told};
@@ -20,6 +21,9 @@ const ATTEMPTS_MAX: u32 = 4;
 const STREAMS_MAX: u64 = 3;
 /// Lines of one stream at most: an answer of Loki's API has 5,000.
 const STREAM_LINES_MAX: u64 = 4500;
+
+/// An upper bound on the time between two looks at which nodes run.
+const STEP_MAX: Duration = Duration::from_secs(1);
 
 /// Streams, each with the lines to push.
 type Parts = Vec<(u64, Range<u64>)>;
@@ -45,6 +49,10 @@ impl Clients {
             for attempt in 0..ATTEMPTS_MAX {
                 let Some(node) = self.any_member(&mut random) else { break };
                 let status = self.push(client, node, &parts).await;
+                if status == Some(204) && self.scenario.workload.read_back {
+                    join_all(self.members().into_iter().map(|node| self.count(client, node, parts[0].0)))
+                        .await;
+                }
                 // Refused for good: a timestamp too far ahead of a clock that jumped.
                 if status == Some(204) || status == Some(400) {
                     break;
@@ -99,6 +107,14 @@ impl Clients {
             state.tell(&format!("a push to node {node} took longer than {:?}", most.0));
         }
         if status == Some(204) {
+            let running = state.ran_at.iter().filter(|at| at.is_some_and(|at| at + STEP_MAX >= sent)).count();
+            let config = &self.scenario.nodes[node].config;
+            let is_strict = config.get("cluster.strict_quorum").is_some_and(|value| value == "true");
+            if is_strict && running < self.scenario.write_acks {
+                state.tell(&format!(
+                    "node {node} acknowledged a push without a quorum: {running} nodes were running"
+                ));
+            }
             parts.iter().for_each(|(stream, sequences)| state.ledger.acknowledge(*stream, sequences.start));
             state.waits_for = format!("a push to node {node} came last");
             timeline::mark(Mark::Answered, Some(node), || format!("took {parts:?}"));

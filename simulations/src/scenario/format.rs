@@ -156,6 +156,8 @@ pub struct Workload {
     pub at_once: bool,
     /// Every other question seeks one line by its text.
     pub needles: bool,
+    /// Right after a push is acknowledged, every node is queried for its first stream.
+    pub read_back: bool,
 }
 
 impl Default for Workload {
@@ -170,6 +172,7 @@ impl Default for Workload {
             patience: Period::seconds(5),
             at_once: false,
             needles: false,
+            read_back: false,
         }
     }
 }
