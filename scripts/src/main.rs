@@ -51,7 +51,7 @@ usage: cargo xtask COMMAND
                       run three nodes under writes, queries, alerts, retention and random faults; check every
                       acknowledged line; print memory, file descriptors and disk use over time. LIST is `none` or some of
                       kill,restart,pause,flip-pack,flip-index,lose-index,backup (the default) and kill-all; with --old
-                      the third node runs that binary
+                      the third node runs that binary, and the backup is not restored
   tidy                check only the house rules and the order of imports, which compiles nothing
   tools               fetch what the tests need: Debian packages, client libraries, an S3 server, cargo-deny
 ";

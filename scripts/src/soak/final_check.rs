@@ -60,7 +60,8 @@ pub(super) async fn check(
     for node in 0..NODES {
         nodes.fsck(node).await.unwrap_or_else(|error| state.violation(format!("{error:#}")));
     }
-    if has_backups {
+    // An older release cannot confirm that the first node has all of its packs, so a restore would report a possible gap.
+    if has_backups && options.old.is_none() {
         state.log("restoring the backup");
         let restored = nodes.folder.join("restored");
         let mut restore = Command::new(&options.binary);
