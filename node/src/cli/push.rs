@@ -3,6 +3,7 @@
 //! A thread reads, and hands on what is there: the first line of a pipe is sent at once, and what comes while a push is
 //! under way goes with the next. So a program that goes on running is followed, and a large file goes in large pushes.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -15,7 +16,8 @@ use tokio::sync::mpsc;
 
 use super::arguments::{ClientArgs, Source};
 use super::client::Client;
-use super::demo::timestamp::LineClock;
+use super::demo::timestamp::format::TimeFormat;
+use super::demo::timestamp::{LineClock, Timestamp};
 use super::exit::{self, Exit, ExitError};
 use super::output::LabelMap;
 use super::text::{self, Lines, NoText};
@@ -29,8 +31,13 @@ const AHEAD: usize = 2;
 /// How long a node that has taken lines may be away before we give up, and how long between two attempts.
 const AWAY_MAX: Duration = Duration::from_secs(600);
 const RETRY_EVERY: Duration = Duration::from_secs(1);
-/// What a node says of lines that are too long, while it stores the others.
-const TOO_LONG: &str = "max entry size";
+/// Parts of a node's response that reject single lines while the others are stored, and the reason to show.
+const REJECTIONS: [(&str, &str); 4] = [
+    ("max entry size", "they are longer than `limits.max_line_size`"),
+    ("timestamp too old", "they are older than `limits.reject_old_samples_max_age`"),
+    ("timestamp too new", "they are further in the future than `limits.creation_grace_period`"),
+    ("entry too far behind", "they are older than the retention period or `limits.max_out_of_order_age`"),
+];
 
 /// Arguments of `grapevine push`.
 #[derive(Debug, Args)]
@@ -42,9 +49,12 @@ pub struct PushArgs {
     /// A label of the stream; may be given several times. Files get `filename` by themselves.
     #[arg(long = "label", short, value_name = "NAME=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
-    /// Give lines the times that stand in them, not that of sending; one without a time follows the line before.
+    /// Use the timestamp in each line instead of the time of sending. A line without one follows the line before it.
     #[arg(long)]
     own_times: bool,
+    /// The format of the timestamps, as in strftime ('%d/%m/%Y %H:%M:%S') or Go ('02/01/2006 15:04:05'). Implies --own-times.
+    #[arg(long, value_name = "FORMAT", value_parser = TimeFormat::parse)]
+    time_format: Option<TimeFormat>,
     /// The encoding of text that is neither UTF-8 nor marked, such as windows-1251 or shift_jis.
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<&'static Encoding>,
@@ -64,7 +74,8 @@ fn encoding(name: &str) -> Result<&'static Encoding, String> {
 /// Runs the command.
 pub async fn run(args: PushArgs) -> Result<Exit> {
     let files = if args.files.is_empty() { vec![Source::from("-")] } else { args.files.clone() };
-    let mut sender = Sender { client: Client::new(&args.client)?, sent: 0, left_out: 0 };
+    let mut sender = Sender { client: Client::new(&args.client)?, sent: 0, rejected: BTreeMap::new() };
+    let mut is_incomplete = false;
     for file in &files {
         let mut labels: LabelMap = args.labels.iter().cloned().collect();
         if file != Path::new("-") {
@@ -73,23 +84,90 @@ pub async fn run(args: PushArgs) -> Result<Exit> {
             labels.insert("job".to_owned(), "push".to_owned());
         }
         let pushed = push_file(&mut sender, file, &labels, &args).await;
+        for (reason, count) in std::mem::take(&mut sender.rejected) {
+            eprintln!("warning: the node rejected {count} lines of `{}`: {reason}", file.display());
+            is_incomplete = true;
+        }
         if pushed.is_err() && sender.sent > 0 {
             eprintln!("{} lines were sent before this failed", sender.sent);
         }
-        pushed?;
+        let report = pushed?;
+        report.notes.iter().for_each(|note| eprintln!("{note}"));
+        is_incomplete |= report.is_incomplete;
     }
     eprintln!("{} lines sent", sender.sent);
-    Ok(if sender.left_out == 0 { Exit::Done } else { Exit::Incomplete })
+    Ok(if is_incomplete { Exit::Incomplete } else { Exit::Done })
+}
+
+/// What the user should know about a file that was read.
+#[derive(Debug, Default)]
+struct Report {
+    notes: Vec<String>,
+    /// Whether text or timestamps were lost.
+    is_incomplete: bool,
+}
+
+impl Report {
+    fn warn(&mut self, count: u64, is_loss: bool, name: &str, what: &str) {
+        if count > 0 {
+            self.notes.push(format!("warning: {count} lines of `{name}` {what}"));
+            self.is_incomplete |= is_loss;
+        }
+    }
+}
+
+/// The timestamps that were found in a file.
+#[derive(Debug, Default)]
+struct Times {
+    usable: u64,
+    future: u64,
+    missing: u64,
+    /// The earliest and the latest time that lines were given.
+    range: Option<(i64, i64)>,
+}
+
+impl Times {
+    fn add(&mut self, (time, timestamp): (i64, Timestamp)) -> i64 {
+        match timestamp {
+            Timestamp::Usable(_) => self.usable += 1,
+            Timestamp::Future => self.future += 1,
+            Timestamp::Missing => self.missing += 1,
+        }
+        let (first, last) = self.range.unwrap_or((time, time));
+        self.range = Some((first.min(time), last.max(time)));
+        time
+    }
+
+    fn report(&self, name: &str, report: &mut Report) {
+        let Some((first, last)) = self.range else { return };
+        let future =
+            "have a timestamp in the future and follow the line before them; check the time zone (TZ)";
+        report.warn(self.future, true, name, future);
+        if self.usable == 0 {
+            let what = "have no recognized timestamp and got the file's modification time, or the current time \
+                        for a pipe; describe the format with --time-format";
+            report.warn(self.missing, true, name, what);
+        }
+        let shown = |time: i64| jiff::Timestamp::from_nanosecond(time.into()).unwrap_or_default();
+        report.notes.push(format!(
+            "`{name}`: {} of {} lines had no usable timestamp; the time range is {:.0} to {:.0}",
+            self.missing + self.future,
+            self.missing + self.future + self.usable,
+            shown(first),
+            shown(last)
+        ));
+    }
 }
 
 /// What the reading thread hands on: lines with their times, none for that of sending.
 type Batch = Vec<(Option<i64>, String)>;
 
-async fn push_file(sender: &mut Sender, file: &Path, labels: &LabelMap, args: &PushArgs) -> Result<()> {
+async fn push_file(sender: &mut Sender, file: &Path, labels: &LabelMap, args: &PushArgs) -> Result<Report> {
     let source =
         text::open(file).map_err(|error| usage(format!("cannot read `{}`: {error}", file.display())))?;
     let (batches, mut read) = mpsc::channel(AHEAD);
-    let reader = Reader { path: file.to_owned(), own_times: args.own_times, batches };
+    let (own_times, format) = (args.own_times || args.time_format.is_some(), args.time_format.clone());
+    let reader = Reader { path: file.to_owned(), own_times, format, batches };
     let encoding = args.encoding;
     // No task of the runtime: a terminal may keep it for ever, and the command must be able to end.
     let reading = std::thread::spawn(move || reader.read(source, encoding));
@@ -101,10 +179,7 @@ async fn push_file(sender: &mut Sender, file: &Path, labels: &LabelMap, args: &P
         }
         sender.push(labels, &batch, &mut last).await?;
     }
-    match reading.join() {
-        Ok(told) => told.inspect(|note| note.iter().for_each(|note| eprintln!("{note}"))).map(drop),
-        Err(_) => Err(anyhow::anyhow!("reading `{}` came to an end by itself", file.display())),
-    }
+    reading.join().unwrap_or_else(|_| Err(anyhow::anyhow!("failed to read `{}`", file.display())))
 }
 
 fn usage(message: String) -> ExitError {
@@ -118,12 +193,13 @@ fn bytes(batch: &Batch) -> usize {
 struct Reader {
     path: PathBuf,
     own_times: bool,
+    format: Option<TimeFormat>,
     batches: mpsc::Sender<Batch>,
 }
 
 impl Reader {
     /// Reads to the end, or until nobody takes the lines; gives back what the user should know.
-    fn read(self, source: text::Source, encoding: Option<&'static Encoding>) -> Result<Vec<String>> {
+    fn read(self, source: text::Source, encoding: Option<&'static Encoding>) -> Result<Report> {
         let name = self.path.display().to_string();
         let mut lines = Lines::new(source, &name, encoding).map_err(|error| {
             match error.get_ref().is_some_and(|inner| inner.is::<NoText>()) {
@@ -131,47 +207,62 @@ impl Reader {
                 false => anyhow::Error::from(error).context(format!("read `{name}`")),
             }
         })?;
-        let mut clock = LineClock::new(written(&self.path), TimeZone::system());
-        let (mut has_times, mut batch, mut size) = (false, Batch::new(), 0);
+        let modified = modified(&self.path);
+        let mut clock =
+            LineClock::new(modified.unwrap_or_default(), TimeZone::system()).for_import(self.format);
+        let (mut times, mut has_times, mut batch, mut size) = (Times::default(), false, Batch::new(), 0);
         while let Some(line) = lines.line().with_context(|| format!("read `{name}`"))? {
-            has_times |= lines.read == 1 && clock.told(&line).is_some();
-            let time = self.own_times.then(|| clock.time_of(&line));
+            let mut time = None;
+            if self.own_times || lines.read == 1 {
+                let now = SystemClock.now();
+                clock.set_now(now);
+                clock.handle_written(modified.unwrap_or(now));
+                let found = clock.read(&line);
+                has_times |= matches!(found.1, Timestamp::Usable(_));
+                time = self.own_times.then(|| times.add(found));
+            }
             size += line.len();
             batch.push((time, line));
             let is_full = batch.len() >= BATCH_LINES_MAX || size >= BATCH_BYTES_MAX;
             if is_full || !lines.has_more() {
                 size = 0;
                 if self.batches.blocking_send(std::mem::take(&mut batch)).is_err() {
-                    return Ok(Vec::new());
+                    return Ok(Report::default());
                 }
             }
         }
-        let mut notes = Vec::new();
-        if lines.foreign > 0 {
-            notes.push(format!(
-                "warning: {} lines of `{name}` are not UTF-8 and were read as windows-1252; --encoding names another",
-                lines.foreign
+        let mut report = Report::default();
+        report.warn(
+            lines.foreign,
+            false,
+            &name,
+            "are not UTF-8 and were read as windows-1252; --encoding names another",
+        );
+        report.warn(lines.replaced, true, &name, "have bytes that are invalid in their encoding, now U+FFFD");
+        report.warn(lines.padded, false, &name, "started with NUL bytes, which were removed");
+        times.report(&name, &mut report);
+        if has_times && !self.own_times {
+            report.notes.push(format!(
+                "lines of `{name}` got the time of sending; --own-times uses their timestamps"
             ));
         }
-        if has_times && !self.own_times {
-            notes.push(format!("lines of `{name}` bear the time of sending; --own-times keeps that in them"));
-        }
-        Ok(notes)
+        Ok(report)
     }
 }
 
-/// When a file was last written; a pipe is written now.
-fn written(path: &Path) -> i64 {
-    let time = std::fs::metadata(path).and_then(|meta| meta.modified()).ok();
-    let since = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    since.and_then(|since| i64::try_from(since.as_nanos()).ok()).unwrap_or_else(|| SystemClock.now())
+/// When a regular file was last written.
+fn modified(path: &Path) -> Option<i64> {
+    let metadata =
+        std::fs::metadata(path).ok().filter(|metadata| metadata.is_file() && path != Path::new("-"))?;
+    i64::try_from(metadata.modified().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos()).ok()
 }
 
 /// Sends batches, and counts.
 struct Sender {
     client: Client,
     sent: u64,
-    left_out: u64,
+    /// The number of rejected lines of the current file, by reason.
+    rejected: BTreeMap<String, u64>,
 }
 
 impl Sender {
@@ -185,13 +276,14 @@ impl Sender {
         match self.send(body).await {
             Ok(()) => self.sent += taken,
             Err(error) => {
-                let too_long = too_long(&error.to_string(), batch).ok_or(error)?;
-                self.left_out += too_long;
-                self.sent += taken - too_long;
-                eprintln!(
-                    "warning: {too_long} lines are longer than the node takes and were left out; `limits.max_line_size` \
-                     sets how long they may be"
-                );
+                let (count, reason) = rejected(&error.to_string()).ok_or(error)?;
+                self.sent += taken.saturating_sub(count);
+                let total = self.rejected.entry(reason.clone()).or_default();
+                // A pipe may stay open for a long time, so the first rejection is shown at once.
+                if *total == 0 {
+                    eprintln!("warning: the node rejects some lines: {reason}; continuing with the others");
+                }
+                *total += count;
             }
         }
         Ok(())
@@ -215,13 +307,21 @@ impl Sender {
     }
 }
 
-/// How many lines of a batch a node has left out for their length, if that is all it complains of.
-fn too_long(complaint: &str, batch: &Batch) -> Option<u64> {
-    let (_, rest) = complaint.split_once(TOO_LONG)?;
-    let most: usize = rest.split('\'').nth(1)?.parse().ok()?;
-    let others = ["timestamp too", "label name", "label value"].iter().any(|other| complaint.contains(other));
-    let count = batch.iter().filter(|(_, line)| line.len() > most).count() as u64;
-    (count > 0 && !others).then_some(count)
+/// The number of lines that a node rejected while it stored the others, and why. Returns `None` for any other error.
+fn rejected(response: &str) -> Option<(u64, String)> {
+    let reasons: Vec<_> =
+        REJECTIONS.iter().filter(|(part, _)| response.contains(part)).map(|(_, why)| *why).collect();
+    if reasons.is_empty() || !response.contains(" says 400") {
+        return None;
+    }
+    let number = |word: Option<&str>| word?.parse::<u64>().ok();
+    let before = |part: &str| -> u64 {
+        response.match_indices(part).filter_map(|(at, _)| number(response[..at].rsplit(' ').next())).sum()
+    };
+    let ignored: u64 =
+        response.split("total ignored: ").skip(1).filter_map(|rest| number(rest.split(' ').next())).sum();
+    let count = before(" errors like: ") + before(" other errors") + ignored;
+    Some((count.max(1), reasons.join(", or ")))
 }
 
 /// Lines get the time at which they are sent, ascending: the order of the file is the order of the stream, and
@@ -237,18 +337,18 @@ mod tests {
 
     use tokio::sync::mpsc;
 
-    use super::{BATCH_LINES_MAX, Batch, Reader, next_time, too_long};
+    use super::{BATCH_LINES_MAX, Batch, Reader, Report, next_time, rejected};
 
     /// The batches of a text, and what the user is told of it.
-    fn read(text: &str, own_times: bool) -> (Vec<Batch>, Vec<String>) {
+    fn read(text: &str, own_times: bool) -> (Vec<Batch>, Report) {
         let (batches, mut read) = mpsc::channel(100);
-        let reader = Reader { path: "a.log".into(), own_times, batches };
-        let notes = reader.read(Box::new(Cursor::new(text.as_bytes().to_vec())), None).unwrap();
+        let reader = Reader { path: "a.log".into(), own_times, format: None, batches };
+        let report = reader.read(Box::new(Cursor::new(text.as_bytes().to_vec())), None).unwrap();
         let mut all = Vec::new();
         while let Ok(batch) = read.try_recv() {
             all.push(batch);
         }
-        (all, notes)
+        (all, report)
     }
 
     #[test]
@@ -260,22 +360,40 @@ mod tests {
     #[test]
     fn lines_keep_their_own_times_on_request_alone_and_the_user_is_told() {
         let text = "2025-09-22T04:51:01Z a\n  at b\n";
-        let (batches, notes) = read(text, false);
+        let (batches, Report { notes, .. }) = read(text, false);
         assert!(batches.concat().iter().all(|(time, _)| time.is_none()) && notes[0].contains("--own-times"));
-        let (batches, notes) = read(text, true);
+        let (batches, report) = read(text, true);
         let times: Vec<_> = batches.concat().iter().map(|(time, _)| time.unwrap()).collect();
-        assert_eq!((times, notes), (vec![1_758_516_661_000_000_000, 1_758_516_661_000_000_001], Vec::new()));
-        assert_eq!(read("no time\n", false).1, Vec::<String>::new());
+        assert_eq!(times, [1_758_516_661_000_000_000, 1_758_516_661_000_000_001]);
+        let summary = "`a.log`: 1 of 2 lines had no usable timestamp; the time range is 2025-09-22T04:51:01Z to \
+                       2025-09-22T04:51:01Z";
+        assert_eq!((report.notes, report.is_incomplete), (vec![summary.to_owned()], false));
+        assert_eq!(read("no time\n", false).1.notes, Vec::<String>::new());
     }
 
     #[test]
-    fn lines_that_a_node_left_out_are_counted() {
-        let batch = vec![(None, "short".to_owned()), (None, "x".repeat(11)), (None, "y".repeat(12))];
-        let complaint =
-            "2 errors like: max entry size '10' bytes exceeded for stream '{a=\"b\"}' while adding";
-        assert_eq!(too_long(complaint, &batch), Some(2));
-        assert_eq!(too_long("no org id", &batch), None);
-        assert_eq!(too_long(&format!("{complaint}; has timestamp too old"), &batch), None);
+    fn a_file_without_usable_timestamps_is_reported_as_incomplete() {
+        let (_, report) = read("a\nb\n", true);
+        assert!(report.is_incomplete && report.notes[0].contains("--time-format"), "{report:?}");
+        let (batches, report) = read("2025-09-22T04:51:01Z a\n2200-01-01T00:00:00Z b\n", true);
+        assert!(
+            report.is_incomplete
+                && report.notes[0].contains("1 lines of `a.log` have a timestamp in the future")
+        );
+        assert_eq!(batches.concat()[1].0, Some(1_758_516_661_000_000_001));
+    }
+
+    #[test]
+    fn lines_that_a_node_rejected_are_counted() {
+        let count =
+            |text: &str| rejected(&format!("the node says 400 Bad Request: {text}")).map(|(count, _)| count);
+        assert_eq!(count("max entry size '10' bytes exceeded"), Some(1));
+        assert_eq!(
+            count("2 errors like: max entry size; 3 errors like: timestamp too old; and 7 other errors"),
+            Some(12)
+        );
+        assert_eq!(count("reason: 'entry too far behind', user 'a', total ignored: 40 out of 50"), Some(40));
+        assert_eq!(count("has label name too long"), None);
     }
 
     #[test]

@@ -53,6 +53,11 @@ pub(super) struct Lines {
     /// Lines read so far, and how many of them were not UTF-8.
     pub(super) read: u64,
     pub(super) foreign: u64,
+    /// Lines from whose start NUL bytes were removed.
+    pub(super) padded: u64,
+    /// Lines with a replacement character, if the text is decoded from another encoding.
+    pub(super) replaced: u64,
+    is_decoded: bool,
 }
 
 impl std::fmt::Debug for Lines {
@@ -88,7 +93,9 @@ impl Lines {
         }
         let begin = source.fill_buf()?;
         let begin = &begin[..begin.len().min(PROBE_BYTES)];
-        let text: Source = match marked(begin).or(encoding) {
+        let encoding = marked(begin).or(encoding);
+        let is_decoded = encoding.is_some_and(|encoding| encoding != UTF_8);
+        let text: Source = match encoding {
             // It would wait for more than the first bytes to look for a mark.
             Some(found) if found != UTF_8 => Box::new(
                 DecodeReaderBytesBuilder::new().encoding(Some(found)).bom_sniffing(false).build(source),
@@ -99,7 +106,7 @@ impl Lines {
             }
         };
         let (text, fallback) = (BufReader::with_capacity(BUFFER_BYTES, text), WINDOWS_1252);
-        Ok(Lines { text, fallback, read: 0, foreign: 0 })
+        Ok(Lines { text, fallback, read: 0, foreign: 0, padded: 0, replaced: 0, is_decoded })
     }
 
     /// The next line without its end; none after the last.
@@ -122,6 +129,9 @@ impl Lines {
         let text = text.strip_suffix(b"\r").unwrap_or(text);
         // Left where a file was cut off while its writer went on.
         let zeros = text.iter().take_while(|byte| **byte == 0).count();
+        self.padded += u64::from(zeros > 0);
+        self.replaced +=
+            u64::from(self.is_decoded && memchr::memmem::find(text, "\u{fffd}".as_bytes()).is_some());
         Ok(Some(match std::str::from_utf8(&text[zeros..]) {
             Ok(text) if self.read == 1 => text.trim_start_matches('\u{feff}').to_owned(),
             Ok(text) => text.to_owned(),
