@@ -3,7 +3,7 @@
 //! axum's own loop gives a client all the time in the world for its headers, so that whoever sends one byte a minute on many
 //! connections would keep all files open. Cost of doing it here: this loop.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use axum::serve::Listener;
@@ -36,6 +36,10 @@ impl Stopping {
     }
 }
 
+/// The client's address. Each request has it among its extensions.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Peer(pub(super) IpAddr);
+
 /// Serves routes until `stop` completes; requests under way are finished.
 pub async fn serve<L: Listener<Addr = SocketAddr>>(
     routes: Router,
@@ -56,8 +60,9 @@ async fn serve_within<L: Listener<Addr = SocketAddr>>(
     tokio::pin!(stop);
     loop {
         tokio::select! {
-            (io, _) = listener.accept() => {
-                tokio::spawn(connection(routes.clone(), io, headers_max, stopped.clone()));
+            (io, address) = listener.accept() => {
+                let peer = Peer(address.ip().to_canonical());
+                tokio::spawn(connection(routes.clone(), io, peer, headers_max, stopped.clone()));
             }
             () = &mut stop => break,
         }
@@ -67,12 +72,18 @@ async fn serve_within<L: Listener<Addr = SocketAddr>>(
     stopping.closed().await;
 }
 
-async fn connection<I>(routes: Router, io: I, headers_max: Duration, mut stopped: watch::Receiver<bool>)
-where
+async fn connection<I>(
+    routes: Router,
+    io: I,
+    peer: Peer,
+    headers_max: Duration,
+    mut stopped: watch::Receiver<bool>,
+) where
     I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(headers_max);
+    let routes = Extension(peer).layer(routes);
     let service = TowerToHyperService::new(Extension(Stopping(stopped.clone())).layer(routes));
     let connection = http.serve_connection(TokioIo::new(Targets::new(io)), service).with_upgrades();
     tokio::pin!(connection);

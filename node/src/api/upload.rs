@@ -4,6 +4,7 @@
 //! when the last of them is durable. The uploader remembers then where it was; until then it sends again, and the same
 //! entries at the same times are one.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,36 +13,44 @@ use axum::body::Bytes;
 use axum::extract::{FromRef, Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use grapevine_agent::loss::{Effect, Loss};
 use http_body_util::BodyExt;
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout_at};
+use prometheus_client::metrics::gauge::Gauge;
+use tokio::time::{Instant, timeout_at};
 
 use super::error::ApiError;
 use super::header::{org_id, text};
-use super::listen::Stopping;
+use super::listen::{Peer, Stopping};
 use super::state::ApiState;
 use crate::config::server::Tenancy;
 use crate::distributor::Distributor;
+use crate::env::WallClock;
 use crate::exec::{Exec, Lane};
-use crate::journal::{Gathered, Upload, UploadError};
-use crate::push::error::{ErrorCode, PushError};
+use crate::journal::{Gathered, Upload};
+use crate::push::error::PushError;
+use crate::push::lines::StreamLines;
+use crate::syslog::intake::{Input, Intake, NodeParts, Sender};
 use crate::tenant::tenant;
 
 /// What systemd names the journal's export format.
 const JOURNAL: &str = "application/vnd.fdo.journal";
-/// Uploads at the same time. Each holds a few MiB; an uploader that is refused comes back.
-const UPLOADS_MAX: usize = 64;
-static UPLOADS: Semaphore = Semaphore::const_new(UPLOADS_MAX);
 /// Bytes of lines that are stored at once.
 const BATCH_BYTES: usize = 1 << 20;
 /// How long lines wait for others.
 const GATHER: Duration = Duration::from_secs(1);
 /// How long an uploader may send nothing.
 const SILENCE_MAX: Duration = Duration::from_secs(150);
-/// How long the node may be unable to store before the uploader is told.
-const STORE_MAX: Duration = Duration::from_secs(60);
-/// Before the node is asked again.
-const PAUSE: Duration = Duration::from_millis(500);
+
+const UPLOAD_LIMIT: Loss = Loss {
+    effect: Effect::Dropped,
+    reason: "upload_limit",
+    message: "rejected a journal upload because http.max_journal_uploads is reached; the uploader can retry",
+};
+const INVALID_UPLOAD: Loss = Loss {
+    effect: Effect::Dropped,
+    reason: "invalid_upload",
+    message: "a journal upload is invalid or was cut off; the complete entries before the error were stored",
+};
 
 /// What of the node takes uploads.
 #[derive(Clone, Debug)]
@@ -49,12 +58,24 @@ pub struct Service {
     distributor: Arc<Distributor>,
     exec: Exec,
     tenancy: Tenancy,
+    clock: Arc<dyn WallClock>,
+    node: NodeParts,
+    uploads_max: usize,
 }
 
 impl FromRef<ApiState> for Service {
     fn from_ref(ApiState(node): &ApiState) -> Self {
         let (distributor, exec) = (node.distributor.clone(), node.env.exec.clone());
-        Service { distributor, exec, tenancy: node.config.server.tenancy }
+        let (limits, metrics, ingester) = (node.limits.clone(), node.metrics.clone(), node.ingester.clone());
+        let (tenancy, uploads_max) = (node.config.server.tenancy, node.config.http.max_journal_uploads);
+        Service {
+            distributor,
+            exec,
+            tenancy,
+            clock: node.env.clock.clone(),
+            node: NodeParts { limits, metrics, ingester },
+            uploads_max,
+        }
     }
 }
 
@@ -64,13 +85,20 @@ pub async fn upload(
     stopping: Option<Extension<Stopping>>,
     request: Request,
 ) -> Response {
-    match taken(&service, stopping.map(|Extension(stopping)| stopping), request).await {
+    let peer = request.extensions().get::<Peer>();
+    let sender = peer.map_or_else(|| "unknown address".to_owned(), |Peer(address)| address.to_string());
+    match taken(&service, &sender, stopping.map(|Extension(stopping)| stopping), request).await {
         Ok(()) => (StatusCode::ACCEPTED, "OK.\n").into_response(),
         Err(error) => error.into_response(),
     }
 }
 
-async fn taken(service: &Service, stopping: Option<Stopping>, request: Request) -> Result<(), ApiError> {
+async fn taken(
+    service: &Service,
+    sender: &str,
+    stopping: Option<Stopping>,
+    request: Request,
+) -> Result<(), ApiError> {
     let owner = tenant(service.tenancy, org_id(request.headers())).map_err(|error| refusal(&error))?;
     let kind = text(request.headers(), header::CONTENT_TYPE.as_str()).unwrap_or_default();
     if kind.split(';').next().map(str::trim) != Some(JOURNAL) {
@@ -78,12 +106,23 @@ async fn taken(service: &Service, stopping: Option<Stopping>, request: Request) 
             format!("`Content-Type` must be {JOURNAL}: this is where systemd-journal-upload sends to\n");
         return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
     }
+    let intake =
+        Intake::new(service.distributor.clone(), service.clock.clone(), Some(service.node.clone()), owner);
+    let malformed = |error: &dyn Display| {
+        intake.report(&INVALID_UPLOAD, sender, 1, error);
+        ApiError::bad(format!("{error}\n"))
+    };
     let upload = Upload::new(text(request.headers(), header::CONTENT_ENCODING.as_str()));
     let mut upload = upload.map_err(|error| malformed(&error))?;
-    let Ok(_place) = UPLOADS.try_acquire() else {
-        let text = format!("{UPLOADS_MAX} uploads are under way; try again\n");
+    let (others, _open) =
+        (service.node.metrics.journal_uploads.inc(), Open(&service.node.metrics.journal_uploads));
+    if others.unsigned_abs() >= service.uploads_max as u64 {
+        intake.report(&UPLOAD_LIMIT, sender, 1, &"");
+        let text = format!(
+            "{others} uploads are open, which is the limit of `http.max_journal_uploads`; try again\n"
+        );
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text));
-    };
+    }
     let (mut body, mut lines) = (request.into_body(), Gathered::default());
     let mut since = Instant::now();
     loop {
@@ -91,15 +130,15 @@ async fn taken(service: &Service, stopping: Option<Stopping>, request: Request) 
         let frame = tokio::select! {
             frame = timeout_at(since + wait, body.frame()) => frame,
             () = Stopping::wait(stopping.clone()) => {
-                store(service, &owner, &mut lines).await?;
+                store(&intake, sender, &mut lines).await?;
                 return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the node stops; go on when it is back\n"));
             }
         };
         let bytes = match frame {
             Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
             Ok(Some(Err(error))) => {
-                store(service, &owner, &mut lines).await?;
-                return Err(ApiError::bad(format!("the upload could not be read: {error}\n")));
+                store(&intake, sender, &mut lines).await?;
+                return Err(malformed(&format!("the upload could not be read: {error}")));
             }
             Ok(None) => break,
             Err(_) if lines.is_empty() => {
@@ -117,49 +156,48 @@ async fn taken(service: &Service, stopping: Option<Stopping>, request: Request) 
         let read;
         (read, upload, lines) = service.exec.run(Lane::Decode, add).await;
         if let Err(error) = read {
-            store(service, &owner, &mut lines).await?;
+            store(&intake, sender, &mut lines).await?;
             return Err(malformed(&error));
         }
-        if lines.bytes >= BATCH_BYTES || is_due {
-            store(service, &owner, &mut lines).await?;
+        if lines.bytes >= BATCH_BYTES || is_due || lines.is_empty() {
+            store(&intake, sender, &mut lines).await?;
         }
         if was_empty || lines.is_empty() {
             since = Instant::now();
         }
     }
     let ended = upload.finish(&mut lines);
-    store(service, &owner, &mut lines).await?;
+    store(&intake, sender, &mut lines).await?;
     ended.map_err(|error| malformed(&error))
 }
 
-/// Stores lines, and waits while the node cannot: nothing more is read meanwhile. What no limit allows is counted and passed
-/// over, or the uploader would stay there for ever.
-async fn store(service: &Service, owner: &str, lines: &mut Gathered) -> Result<(), ApiError> {
-    let streams = lines.take();
-    let give_up = Instant::now() + STORE_MAX;
-    while !streams.is_empty() {
-        match service.distributor.take(owner.to_owned(), streams.clone()).await {
-            Err(error) if error.code.is_retryable() => {
-                if Instant::now() >= give_up {
-                    return Err(refusal(&error));
-                }
-                sleep(PAUSE).await;
-            }
-            Ok(()) => break,
-            Err(PushError { code: ErrorCode::Invalid | ErrorCode::Partial(_), .. }) => break,
-            Err(error) => return Err(refusal(&error)),
-        }
+/// Stores lines. While the node cannot store them, nothing more is read. Lines that a limit rejects permanently are
+/// reported and skipped, or the uploader would never get past them.
+async fn store(intake: &Intake, sender: &str, lines: &mut Gathered) -> Result<(), ApiError> {
+    for (loss, (host, count)) in lines.take_losses() {
+        intake.report(&loss, &format!("{host} ({sender})"), count, &"");
     }
-    Ok(())
+    let input = |stream: StreamLines| {
+        let host =
+            stream.labels.iter().find(|(name, _)| name == "host").map_or("", |(_, host)| host.as_str());
+        Input { source: format!("{host} ({sender})"), stream }
+    };
+    let inputs = lines.take().into_iter().map(input).collect();
+    intake.store(inputs, Sender::Resends).await.map_err(|error| refusal(&error))
+}
+
+/// Counts an upload while it is open.
+struct Open<'m>(&'m Gauge);
+
+impl Drop for Open<'_> {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
 }
 
 fn refusal(error: &PushError) -> ApiError {
     let status = StatusCode::from_u16(error.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     ApiError::new(status, format!("{error}\n"))
-}
-
-fn malformed(error: &UploadError) -> ApiError {
-    ApiError::bad(format!("{error}\n"))
 }
 
 #[cfg(test)]
@@ -187,6 +225,39 @@ mod tests {
         assert_eq!(bed.lines(query, NOW - SECOND, NOW + 1).await, ["line 2", "line 1", "line 0"]);
         let (status, text) = bed.call_text("POST", "/upload", &[JOURNAL], "MESSAGE=half").await;
         assert!(status == StatusCode::BAD_REQUEST && text.contains("in the middle of an entry"), "{text}");
+    }
+
+    #[tokio::test]
+    async fn long_repeated_and_misdated_entries_are_stored_and_reported() {
+        let bed = Testbed::new(NOW, &[]).await;
+        let entry = |time: i64, text: &str| {
+            format!("__REALTIME_TIMESTAMP={}\n_HOSTNAME=h\nMESSAGE={text}\n\n", time / 1000)
+        };
+        let long: String = (0..300_000).map(|n| format!("{n:06} ")).collect();
+        let body =
+            [entry(NOW - SECOND, &long), entry(NOW - 5000, "same").repeat(5), entry(2 * NOW, "future")]
+                .concat();
+        assert_eq!(bed.call_text("POST", "/upload", &[JOURNAL], &body).await.0, StatusCode::ACCEPTED);
+        let lines = bed.lines(r#"{job="journal"}"#, NOW - SECOND, NOW + SECOND).await;
+        assert!(lines.concat() == format!("{long}{}future", "same".repeat(5)), "{} lines", lines.len());
+        let (_, metrics) = bed.call("GET", "/metrics", None).await;
+        for reason in ["line_too_long", "impossible_timestamp"] {
+            assert!(metrics.contains(&format!("effect=\"altered\",reason=\"{reason}\"}} 1")), "{reason}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_upload_beyond_the_limit_is_rejected_with_the_name_of_the_setting() {
+        let bed = Testbed::new(NOW, &[("http.max_journal_uploads", "1")]).await;
+        for _ in 0..2 {
+            assert_eq!(bed.call_text("POST", "/upload", &[JOURNAL], "").await.0, StatusCode::ACCEPTED);
+        }
+        bed.node.metrics.journal_uploads.inc();
+        let (status, text) = bed.call_text("POST", "/upload", &[JOURNAL], "").await;
+        assert!(
+            status == StatusCode::SERVICE_UNAVAILABLE && text.contains("http.max_journal_uploads"),
+            "{text}"
+        );
     }
 
     #[tokio::test]

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use axum::http::StatusCode;
@@ -17,7 +18,8 @@ use grapevine_agent::metrics::Metrics;
 use grapevine_agent::run::{self, Env as AgentEnv};
 use grapevine_agent::send::push::Network;
 use grapevine_agent::send::{Answer, Store, Stores};
-use tokio::sync::oneshot;
+use grapevine_agent::syslog::listen::finish;
+use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::config::Config;
@@ -27,10 +29,14 @@ use crate::env::WallClock;
 use crate::node::Node;
 use crate::push::request::Endpoint;
 use crate::syslog::Sockets;
+use crate::syslog::intake::NodeParts;
 use crate::tenant::{SINGLE_TENANT, check_name};
 
 /// What the agent calls the node that it runs in. Nothing is ever sent to this address.
 const THIS_NODE: &str = "http://this-node/loki/api/v1/push";
+
+/// How long a node that stops waits for received syslog messages to be stored.
+const SYSLOG_DRAIN_MAX: Duration = Duration::from_secs(10);
 
 /// What is to be collected, once the node takes lines.
 #[derive(Debug)]
@@ -43,6 +49,7 @@ pub(super) struct Sources {
 #[derive(Debug)]
 pub(super) struct Collecting {
     syslog: JoinSet<()>,
+    stop_syslog: watch::Sender<bool>,
     agent: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
@@ -61,7 +68,11 @@ impl Sources {
     /// Begins to collect.
     pub(super) fn start(self, node: &Arc<Node>) -> Collecting {
         let mut syslog = JoinSet::new();
+        let (stop_syslog, stopped) = watch::channel(false);
         if let Some(sockets) = self.syslog {
+            let (limits, metrics, ingester) =
+                (node.limits.clone(), node.metrics.clone(), node.ingester.clone());
+            let sockets = sockets.within(NodeParts { limits, metrics, ingester }, stopped);
             sockets.start(node.distributor.clone(), node.env.clock.clone(), &mut syslog);
         }
         let agent = self.agent.map(|config| {
@@ -81,14 +92,15 @@ impl Sources {
             };
             (end, tokio::spawn(running))
         });
-        Collecting { syslog, agent }
+        Collecting { syslog, stop_syslog, agent }
     }
 }
 
 impl Collecting {
     /// Ends; what was read and not stored is read again after the next start.
     pub(super) async fn stop(mut self) {
-        self.syslog.shutdown().await;
+        self.stop_syslog.send_replace(true);
+        finish(&mut self.syslog, SYSLOG_DRAIN_MAX).await;
         if let Some((end, running)) = self.agent {
             drop(end);
             // A panic has been told already.

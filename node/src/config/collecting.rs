@@ -17,12 +17,26 @@ table! {
         listen_protocol: Protocol = Protocol::Both,
         /// Whose lines these are where there are several tenants.
         tenant: String = String::new(),
-        /// Whether lines get the time that is in them, instead of that at which they came. Clocks of devices are often wrong.
+        /// Whether lines get the timestamp in their header instead of their arrival time. A line with an impossible timestamp
+        /// gets its arrival time, and the original is kept as metadata.
         use_incoming_timestamp: bool = false,
-        /// Bytes of a message; longer ones come in pieces.
+        /// Maximum length of a message. A longer one is split into several lines of the same stream, with a warning.
         max_message_length: ByteSize = ByteSize::kib(8),
-        /// How long a connection may be silent.
+        /// How long a connection is silent before TCP keepalive probes start. It stays open as long as the sender responds.
         idle_timeout: Period = Period::seconds(120),
+        /// Maximum number of open connections. Further connections are not read until another one closes, with a warning.
+        max_connections: usize = 4000,
+        /// Maximum number of `host` label values from one sender address. Raise it for a relay that serves more hosts.
+        max_hosts_per_sender: usize = 1000,
+        /// Maximum number of `app` label values for one host. Further names are stored as metadata.
+        max_apps_per_host: usize = 250,
+        /// A PEM file with the certificate chain. If it is set, TCP connections must use TLS. It is read at startup.
+        tls_cert: PathBuf = PathBuf::new(),
+        /// A PEM file with the private key for `tls_cert`.
+        tls_key: PathBuf = PathBuf::new(),
+        /// A PEM file with CA certificates. If it is set, TLS senders must present a certificate that one of them signed.
+        /// Datagrams are not authenticated; set `listen_protocol = "tcp"` to turn them off.
+        tls_client_ca: PathBuf = PathBuf::new(),
     }
 }
 
@@ -67,6 +81,17 @@ impl Syslog {
         if !(ByteSize(480)..=ByteSize::mib(1)).contains(&most) {
             return Err(format!("`syslog.max_message_length` = `{most}` must be from `480B` to `1MB`"));
         }
+        if self.max_connections == 0 {
+            return Err("`syslog.max_connections` must be at least 1".into());
+        }
+        let [cert, key, ca] =
+            [&self.tls_cert, &self.tls_key, &self.tls_client_ca].map(|path| !path.as_os_str().is_empty());
+        if cert != key || ca && !cert {
+            return Err("TLS for syslog needs both `syslog.tls_cert` and `syslog.tls_key`".into());
+        }
+        if cert && self.listen_protocol == Protocol::Udp {
+            return Err("`syslog.tls_cert` needs `syslog.listen_protocol` = `tcp` or `both`".into());
+        }
         Ok(())
     }
 }
@@ -90,5 +115,12 @@ mod tests {
         for length in [0, 100, 2 << 20] {
             syslog("", length).validate().unwrap_err();
         }
+    }
+
+    #[test]
+    fn incomplete_tls_settings_are_rejected() {
+        Syslog { tls_cert: "c".into(), tls_key: "k".into(), ..Syslog::default() }.validate().unwrap();
+        Syslog { tls_cert: "c".into(), ..Syslog::default() }.validate().unwrap_err();
+        Syslog { tls_client_ca: "a".into(), ..Syslog::default() }.validate().unwrap_err();
     }
 }

@@ -28,6 +28,8 @@ table! {
         /// Names by which browsers open a node that has no `users`, such as `logs.example.com` or `*.example.com`. Addresses,
         /// names without a dot, local names and names behind a proxy with a certificate need not be here.
         names: Vec<String> = Vec::new(),
+        /// Maximum number of `systemd-journal-upload` requests that are open at once. Each can hold several MiB of memory.
+        max_journal_uploads: usize = 500,
     }
 }
 

@@ -10,8 +10,11 @@ use memchr::{memchr, memchr2};
 
 /// Bytes of a field's name; systemd allows 64.
 const NAME_BYTES_MAX: usize = 256;
-/// Bytes kept of a value; `limits.max_line_size` decides later, and is smaller by default.
-const VALUE_BYTES_MAX: usize = 1 << 20;
+/// Maximum length of a message, and of any other value. The rest is skipped.
+const VALUE_BYTES_MAX: usize = 4 << 20;
+const OTHER_BYTES_MAX: usize = 1 << 10;
+/// A key that an [`Entry`] has if one of its values was truncated.
+pub(super) const TRUNCATED: &str = "truncated";
 
 /// Fields that are kept, and the values of an entry.
 pub const FIELDS: [&str; 9] = [
@@ -26,7 +29,8 @@ pub const FIELDS: [&str; 9] = [
     "_SYSTEMD_USER_UNIT",
 ];
 
-/// An entry: values by the names of [`FIELDS`]; of several of one name the last.
+/// The values of an entry, by the names in [`FIELDS`]. Several messages are joined by line breaks. Of any other repeated
+/// field, the last value counts.
 pub type Entry = BTreeMap<&'static str, Vec<u8>>;
 
 /// What was sent is no journal.
@@ -134,7 +138,9 @@ impl Reader {
         }
         self.has_begun = true;
         let field = FIELDS.into_iter().find(|field| field.as_bytes() == name);
-        if let Some(field) = field {
+        if field == Some("MESSAGE") && self.entry.contains_key("MESSAGE") {
+            self.keep(field, b"\n");
+        } else if let Some(field) = field {
             self.entry.insert(field, Vec::new());
         }
         self.state = if is_text { State::Text(field) } else { State::Length { field, length: 0, bytes: 0 } };
@@ -143,8 +149,11 @@ impl Reader {
 
     fn keep(&mut self, field: Option<&'static str>, part: &[u8]) {
         if let Some(value) = field.and_then(|field| self.entry.get_mut(field)) {
-            let room = VALUE_BYTES_MAX - value.len();
+            let room = if field == Some("MESSAGE") { VALUE_BYTES_MAX } else { OTHER_BYTES_MAX } - value.len();
             value.extend_from_slice(&part[..part.len().min(room)]);
+            if part.len() > room {
+                self.entry.insert(TRUNCATED, Vec::new());
+            }
         }
     }
 
@@ -158,7 +167,7 @@ impl Reader {
 mod tests {
     use proptest::prelude::*;
 
-    use super::{Entry, Reader, VALUE_BYTES_MAX};
+    use super::{Entry, Reader, TRUNCATED, VALUE_BYTES_MAX};
 
     fn read(pieces: &[&[u8]]) -> (Vec<Entry>, Reader) {
         let (mut reader, mut entries) = (Reader::default(), Vec::new());
@@ -200,6 +209,7 @@ mod tests {
         let long = vec![b'x'; VALUE_BYTES_MAX + 10];
         let (entries, _) = read(&[b"MESSAGE=", &long, &long, b"\nOTHER=", &long, b"\n\n"]);
         assert_eq!(entries[0]["MESSAGE"].len(), VALUE_BYTES_MAX);
+        assert!(entries[0].contains_key(TRUNCATED));
     }
 
     #[test]
@@ -235,7 +245,8 @@ mod tests {
                     stream.extend(value);
                     stream.push(b'\n');
                     if *is_kept {
-                        entry.insert("MESSAGE", value.clone());
+                        let joined = entry.get("MESSAGE").map(|before| [before, &b"\n"[..], value].concat());
+                        entry.insert("MESSAGE", joined.unwrap_or_else(|| value.clone()));
                     }
                 }
                 stream.push(b'\n');

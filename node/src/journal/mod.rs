@@ -7,7 +7,11 @@ pub mod packed;
 
 use std::collections::BTreeMap;
 
-use self::export::{Entry, Malformed, Reader};
+use grapevine_agent::distinct::{self, DistinctTimes};
+use grapevine_agent::loss::{Effect, Loss};
+use grapevine_agent::syslog::record::{EMPTY, ORIGINAL_TIMESTAMP};
+
+use self::export::{Entry, Malformed, Reader, TRUNCATED};
 use self::packed::{UnpackError, Unpacker};
 use crate::push::lines::{Line, StreamLines};
 
@@ -15,6 +19,22 @@ const LEVELS: [&str; 8] = ["emerg", "alert", "crit", "error", "warn", "notice", 
 
 /// Bytes of a unit's name that become its label.
 const UNIT_BYTES_MAX: usize = 256;
+/// The number of recent timestamps for which repeated lines are kept apart.
+const TIMES_MAX: usize = 256;
+
+/// The timestamp of a line that has none. It is replaced by the arrival time, like any other that is in the future.
+const NO_TIMESTAMP: i64 = i64::MAX;
+
+const TOO_LONG: Loss = Loss {
+    effect: Effect::Altered,
+    reason: "entry_truncated",
+    message: "truncated a journal entry whose message exceeds 4 MiB, or whose unit, host or identifier exceeds 1 KiB",
+};
+const NOT_UTF8: Loss = Loss {
+    effect: Effect::Altered,
+    reason: "invalid_utf8",
+    message: "replaced invalid UTF-8 in the unit, host or identifier of a journal entry",
+};
 
 /// Why an upload cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,11 +51,22 @@ pub enum UploadError {
 }
 
 /// Lines that wait to be stored, by their labels.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Gathered {
     streams: BTreeMap<Vec<(String, String)>, Vec<Line>>,
     /// Bytes of their texts and metadata, and a little for each line.
     pub bytes: usize,
+    /// The number of entries that were dropped or altered, by reason, and the host of the first.
+    losses: BTreeMap<Loss, (String, u64)>,
+    /// journald gives the same timestamp to all lines of a service that it reads at once.
+    times: DistinctTimes,
+}
+
+impl Default for Gathered {
+    fn default() -> Self {
+        let times = DistinctTimes::with_capacity(TIMES_MAX);
+        Gathered { streams: BTreeMap::new(), bytes: 0, losses: BTreeMap::new(), times }
+    }
 }
 
 impl Gathered {
@@ -51,8 +82,27 @@ impl Gathered {
         streams.map(|(labels, lines)| StreamLines { labels, lines }).collect()
     }
 
+    /// Returns and resets the counts of dropped and altered entries, each with a host that sent one.
+    pub(crate) fn take_losses(&mut self) -> BTreeMap<Loss, (String, u64)> {
+        std::mem::take(&mut self.losses)
+    }
+
     fn add(&mut self, entry: &Entry) {
-        let Some((labels, line)) = to_line(entry) else { return };
+        let line = to_line(entry);
+        let is_invalid =
+            entry.iter().any(|(name, value)| *name != "MESSAGE" && str::from_utf8(value).is_err());
+        for (applies, loss) in
+            [(line.is_none(), EMPTY), (entry.contains_key(TRUNCATED), TOO_LONG), (is_invalid, NOT_UTF8)]
+        {
+            if applies {
+                self.losses.entry(loss).or_insert_with(|| (host(entry), 0)).1 += 1;
+            }
+        }
+        let Some((labels, mut line)) = line else { return };
+        if line.timestamp != NO_TIMESTAMP {
+            let key = distinct::key(labels.iter().map(|(name, value)| (name, value)), &line.text);
+            line.timestamp = self.times.assign(key, line.timestamp);
+        }
         self.bytes += line.text.len() + 200;
         self.streams.entry(labels).or_default().push(line);
     }
@@ -113,26 +163,32 @@ fn text(entry: &Entry, name: &str) -> Option<String> {
     Some(String::from_utf8_lossy(value).into_owned())
 }
 
-/// The labels and the line of an entry; none if it has no time or says nothing.
+fn host(entry: &Entry) -> String {
+    text(entry, "_HOSTNAME").unwrap_or_else(|| "unknown".to_owned())
+}
+
+/// The labels and the line of an entry, or `None` if it has no message.
 fn to_line(entry: &Entry) -> Option<(Vec<(String, String)>, Line)> {
-    let microseconds: i64 = text(entry, "__REALTIME_TIMESTAMP")?.parse().ok()?;
-    let message = entry.get("MESSAGE").filter(|message| !message.is_empty())?;
+    let message = entry.get("MESSAGE")?;
+    let written = text(entry, "__REALTIME_TIMESTAMP");
+    let microseconds = written.as_ref().and_then(|written| written.parse::<i64>().ok());
+    let timestamp = microseconds.and_then(|time| time.checked_mul(1000)).filter(|time| *time >= 0);
     let units = ["_SYSTEMD_USER_UNIT", "_SYSTEMD_UNIT"].into_iter().filter_map(|name| text(entry, name));
     // Each login has another scope.
     let unit = units.into_iter().find(|unit| !unit.ends_with(".scope"));
     let name = unit.or_else(|| text(entry, "SYSLOG_IDENTIFIER")).or_else(|| text(entry, "_COMM"));
     let mut name = name.unwrap_or_else(|| "unknown".to_owned());
     name.truncate(name.floor_char_boundary(UNIT_BYTES_MAX));
-    let host = text(entry, "_HOSTNAME").unwrap_or_else(|| "unknown".to_owned());
     let pair = |name: &str, value: String| (name.to_owned(), value);
-    let labels = vec![pair("job", "journal".to_owned()), pair("unit", name), pair("host", host)];
+    let labels = vec![pair("job", "journal".to_owned()), pair("unit", name), pair("host", host(entry))];
 
     let level = text(entry, "PRIORITY").and_then(|priority| priority.parse::<usize>().ok());
     let level = level.and_then(|level| LEVELS.get(level)).map(|level| pair("level", (*level).to_owned()));
     let others = [("identifier", "SYSLOG_IDENTIFIER"), ("pid", "_PID")];
     let others = others.into_iter().filter_map(|(name, field)| Some(pair(name, text(entry, field)?)));
-    let metadata = level.into_iter().chain(others).collect();
-    Some((labels, Line { timestamp: microseconds.checked_mul(1000)?, text: message.clone(), metadata }))
+    let original = written.filter(|_| timestamp.is_none()).map(|written| pair(ORIGINAL_TIMESTAMP, written));
+    let metadata = level.into_iter().chain(others).chain(original).collect();
+    Some((labels, Line { timestamp: timestamp.unwrap_or(NO_TIMESTAMP), text: message.clone(), metadata }))
 }
 
 #[cfg(test)]
@@ -163,7 +219,13 @@ mod tests {
                 })
             })
             .collect();
-        assert_eq!(shown, ["ssh.service: failed level=error identifier=sshd pid=7", "sudo: x"]);
+        assert_eq!(
+            shown,
+            ["ssh.service: failed level=error identifier=sshd pid=7", "sudo: x", "unknown: at no time"]
+        );
+        let losses: Vec<_> =
+            lines.take_losses().into_iter().map(|(loss, count)| (loss.reason, count)).collect();
+        assert_eq!(losses, [("empty_message", ("till-3".to_owned(), 1))]);
         assert!(lines.is_empty());
     }
 

@@ -1,48 +1,57 @@
-//! Syslog that devices send to the node itself. Sockets and formats are the agent's; lines go in by the distributor's door.
+//! The node's syslog port. The agent crate reads the sockets and parses the messages, and the distributor stores them.
 
-use std::collections::BTreeMap;
+pub(crate) mod intake;
+mod receiver;
+
+use std::fmt;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context, Result};
-use bytes::Bytes;
-use grapevine_agent::clock::Stamps;
-use grapevine_agent::syslog::listen::{Bounds, Take, connections, datagrams};
-use grapevine_agent::syslog::message;
+use grapevine_agent::syslog::listen::{Bounds, Listener};
+use grapevine_agent::syslog::tls;
 use tokio::net::{TcpListener, UdpSocket};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio_rustls::TlsAcceptor;
 
+use self::intake::{Intake, NodeParts};
+use self::receiver::Receiver;
 use crate::config::collecting::{Protocol, Syslog};
 use crate::config::server::listen_address;
 use crate::distributor::Distributor;
 use crate::env::WallClock;
-use crate::push::lines::{Line, StreamLines};
 use crate::tenant::{SINGLE_TENANT, check_name};
 
-/// Before the node is asked again whether it can store: senders wait so long.
-const PAUSE: Duration = Duration::from_millis(500);
-
 /// Sockets that are open, and not read yet.
-#[derive(Debug)]
 pub struct Sockets {
     config: Syslog,
     datagrams: Option<UdpSocket>,
     streams: Option<TcpListener>,
+    acceptor: Option<TlsAcceptor>,
+    stop: Option<watch::Receiver<bool>>,
+    node: Option<NodeParts>,
+}
+
+impl fmt::Debug for Sockets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sockets").field("config", &self.config).finish_non_exhaustive()
+    }
 }
 
 impl Sockets {
     /// Opens what the configuration asks for; nothing if it takes no syslog.
     ///
     /// # Errors
-    /// An address that is taken or not allowed, or a tenant that cannot be.
+    /// The address is in use or not allowed, or the tenant or a certificate is invalid.
     pub async fn open(config: &Syslog) -> Result<Option<Sockets>> {
         let Some(address) = listen_address(&config.listen_address) else { return Ok(None) };
         if !config.tenant.is_empty() {
             check_name(&config.tenant).context("`syslog.tenant`")?;
         }
+        let acceptor = acceptor(config).context("set up TLS for syslog")?;
         let protocol = config.listen_protocol;
         let datagrams = match protocol {
             Protocol::Tcp => None,
@@ -59,12 +68,17 @@ impl Sockets {
                 Some(TcpListener::bind(address).await.map_err(|error| unusable(address, error))?)
             }
         };
-        Ok(Some(Sockets { config: config.clone(), datagrams, streams }))
+        Ok(Some(Sockets { config: config.clone(), datagrams, streams, acceptor, stop: None, node: None }))
     }
 
-    /// Begins to take messages; ends when the tasks are dropped.
+    /// Lets the tasks use the node's limits and metrics. When `stop` becomes true, they store what has arrived and end.
+    pub(crate) fn within(self, node: NodeParts, stop: watch::Receiver<bool>) -> Sockets {
+        Sockets { node: Some(node), stop: Some(stop), ..self }
+    }
+
+    /// Starts the tasks that receive messages.
     pub fn start(self, distributor: Arc<Distributor>, clock: Arc<dyn WallClock>, tasks: &mut JoinSet<()>) {
-        let Sockets { config, datagrams: socket, streams } = self;
+        let Sockets { config, datagrams: socket, streams, acceptor, stop, node } = self;
         let bounds = Bounds { message_bytes: config.max_message_length.bytes(), idle: config.idle_timeout.0 };
         let local = socket.as_ref().map(UdpSocket::local_addr);
         let local = local.or_else(|| streams.as_ref().map(TcpListener::local_addr));
@@ -72,16 +86,29 @@ impl Sockets {
             tracing::info!(%address, "takes syslog");
         }
         let tenant = if config.tenant.is_empty() { SINGLE_TENANT } else { &config.tenant }.to_owned();
-        let keeps_time = config.use_incoming_timestamp;
-        let receiver = Receiver { distributor, clock, stamps: Stamps::default(), tenant, keeps_time };
-        let receiver: Arc<dyn Take> = Arc::new(receiver);
-        if let Some(socket) = socket {
-            tasks.spawn(datagrams(socket, bounds, receiver.clone()));
+        let receiver = Arc::new(Receiver::new(&config, Intake::new(distributor, clock, node, tenant)));
+        let mut listener = Listener::new(bounds, receiver).with_connections_max(config.max_connections);
+        if let Some(stop) = stop {
+            listener = listener.until(stop);
         }
-        if let Some(listener) = streams {
-            tasks.spawn(connections(listener, None, bounds, receiver));
+        if let Some(socket) = socket {
+            tasks.spawn(listener.clone().datagrams(socket));
+        }
+        if let Some(streams) = streams {
+            tasks.spawn(listener.connections(streams, acceptor));
         }
     }
+}
+
+fn acceptor(config: &Syslog) -> Result<Option<TlsAcceptor>> {
+    let read = |path: &Path| {
+        let text = (!path.as_os_str().is_empty()).then(|| std::fs::read_to_string(path));
+        text.transpose().with_context(|| format!("read `{}`", path.display()))
+    };
+    let (Some(certificate), Some(key)) = (read(&config.tls_cert)?, read(&config.tls_key)?) else {
+        return Ok(None);
+    };
+    tls::acceptor(&certificate, &key, read(&config.tls_client_ca)?.as_deref()).map(Some)
 }
 
 fn unusable(address: SocketAddr, error: io::Error) -> anyhow::Error {
@@ -94,73 +121,6 @@ fn unusable(address: SocketAddr, error: io::Error) -> anyhow::Error {
     anyhow::Error::new(error).context(format!("listen for syslog on `{address}`{hint}"))
 }
 
-#[derive(Debug)]
-struct Receiver {
-    distributor: Arc<Distributor>,
-    clock: Arc<dyn WallClock>,
-    stamps: Stamps,
-    tenant: String,
-    keeps_time: bool,
-}
-
-#[async_trait::async_trait]
-impl Take for Receiver {
-    async fn take(&self, messages: Vec<(IpAddr, Bytes)>) {
-        let now = self.clock.now();
-        let first = self.stamps.take(now, messages.len());
-        let mut streams: BTreeMap<Vec<(String, String)>, Vec<Line>> = BTreeMap::new();
-        for ((peer, message), stamp) in messages.iter().zip(first..) {
-            if let Some((labels, mut line)) = to_line(&String::from_utf8_lossy(message), *peer, now) {
-                if !self.keeps_time || line.timestamp == 0 {
-                    line.timestamp = stamp;
-                }
-                streams.entry(labels).or_default().push(line);
-            }
-        }
-        let streams: Vec<StreamLines> =
-            streams.into_iter().map(|(labels, lines)| StreamLines { labels, lines }).collect();
-        while !streams.is_empty() {
-            match self.distributor.take(self.tenant.clone(), streams.clone()).await {
-                // Streams wait meanwhile; datagrams do as long as the system keeps them.
-                Err(error) if error.code.is_retryable() => sleep(PAUSE).await,
-                // What no limit allows has been counted and logged.
-                Ok(()) | Err(_) => return,
-            }
-        }
-    }
-}
-
-/// Levels as queries know them.
-fn level(severity: &str) -> &str {
-    match severity {
-        "emergency" | "alert" | "critical" => "critical",
-        "warning" => "warn",
-        "notice" | "informational" => "info",
-        other => other,
-    }
-}
-
-/// The labels and the line of a message, its time 0 if it has none; nothing if it says nothing.
-fn to_line(text: &str, peer: IpAddr, now: i64) -> Option<(Vec<(String, String)>, Line)> {
-    let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-    // What is in no format is a line all the same.
-    let message = message::read(text, now)
-        .unwrap_or_else(|| message::Message { text: Some(text.to_owned()), ..message::Message::default() });
-    let text = message.text.filter(|text| !text.is_empty())?;
-    let field = |name: &str| message.header.get(name).map(String::as_str);
-    let peer = peer.to_canonical().to_string();
-    let mut labels = vec![pair("job", "syslog"), pair("host", field("hostname").unwrap_or(&peer))];
-    labels.extend(field("app_name").map(|name| pair("app", name)));
-    let mut metadata = Vec::new();
-    metadata.extend(field("severity").map(|severity| pair("level", level(severity))));
-    for name in ["facility", "proc_id", "msg_id"] {
-        metadata.extend(field(name).map(|value| pair(name, value)));
-    }
-    metadata.extend(message.data.iter().map(|(id, name, value)| (format!("{id}_{name}"), value.clone())));
-    let timestamp = message.time.unwrap_or(0);
-    Some((labels, Line { timestamp, text: text.into_bytes(), metadata }))
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::Write;
@@ -170,33 +130,11 @@ mod tests {
     use tokio::task::JoinSet;
     use tokio::time::{sleep, timeout};
 
-    use super::{Sockets, to_line};
+    use super::Sockets;
     use crate::config::collecting::{Protocol, Syslog};
     use crate::testbed::{SECOND, Testbed};
 
     const NOW: i64 = 1_700_000_000 * SECOND;
-
-    #[test]
-    fn a_message_becomes_a_line_of_its_device() {
-        let line = |text: &str| {
-            let (labels, line) = to_line(text, [10, 0, 0, 7].into(), NOW).unwrap();
-            let shown = |pairs: &[(String, String)]| {
-                pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
-            };
-            (shown(&labels), shown(&line.metadata), String::from_utf8(line.text).unwrap())
-        };
-        let own = |labels: &str, metadata: &str, text: &str| (labels.into(), metadata.into(), text.into());
-        assert_eq!(
-            line("<165>1 2023-11-14T22:13:20Z fw dhcpd 42 - [m@1 if=\"lan\"] lease"),
-            own("job=syslog host=fw app=dhcpd", "level=info facility=local4 proc_id=42 m@1_if=lan", "lease")
-        );
-        assert_eq!(
-            line("<34>Oct 11 22:14:15 sw1 link: down"),
-            own("job=syslog host=sw1 app=link", "level=critical facility=auth", "down")
-        );
-        assert_eq!(line("no header"), own("job=syslog host=10.0.0.7", "", "no header"));
-        assert!(to_line("<34>1 - - - - - -", [10, 0, 0, 7].into(), NOW).is_none());
-    }
 
     #[tokio::test]
     async fn datagrams_and_streams_are_stored() {
