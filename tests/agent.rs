@@ -32,6 +32,19 @@ fn start(dir: &Path, node: &Client) -> Child {
 }
 
 fn start_with(dir: &Path, node: &Client, jobs: &str) -> Child {
+    spawn(Command::new(GRAPEVINE), dir, node, jobs)
+}
+
+/// A job named `app` that reads a pattern below the folder.
+fn job(dir: &Path, pattern: &str) -> String {
+    format!(
+        "- job_name: app\n  static_configs:\n  - labels: {{job: app, __path__: '{}/{pattern}'}}\n",
+        dir.display()
+    )
+}
+
+/// `command` runs the program, and is given its arguments here.
+fn spawn(mut command: Command, dir: &Path, node: &Client, jobs: &str) -> Child {
     let config = dir.join("promtail.yml");
     let text = format!(
         "server: {{disable: true}}\npositions: {{filename: {dir}/positions.yaml}}\nclients:\n- url: \
@@ -40,7 +53,6 @@ fn start_with(dir: &Path, node: &Client, jobs: &str) -> Child {
         url = node.url(),
     );
     fs::write(&config, text).unwrap();
-    let mut command = Command::new(GRAPEVINE);
     command.arg("agent").arg(format!("-config.file={}", config.display()));
     command.stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
 }
@@ -122,6 +134,97 @@ fn logrotate_costs_no_line_whether_the_agent_runs_stands_still_or_is_down() {
     let found = node.lines(&forward(r#"{job="app"}"#, node.now_ns() - HOUR, node.now_ns())).all();
     let distinct: BTreeSet<&String> = found.iter().map(|(_, text)| text).collect();
     assert_eq!([found.len(), distinct.len()], [all as usize; 2]);
+}
+
+/// Waits until the agent has either read or skipped every file in these folders, and has written its positions.
+fn account_for_all_files(dir: &Path, folders: &[&str]) {
+    until("a position for every file", || {
+        let positions = fs::read_to_string(dir.join("positions.yaml")).ok()?;
+        let entries = folders.iter().flat_map(|folder| fs::read_dir(dir.join(folder)).unwrap());
+        let mut files = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_file());
+        files.all(|path| positions.contains(&format!("{path:?}"))).then_some(())
+    });
+}
+
+#[test]
+fn copies_by_logrotate_and_rsync_cause_no_duplicates() {
+    let Some(logrotate) = tool("debian/usr/sbin/logrotate") else { return };
+    let (data, place) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let (dir, node) = (place.path(), Serve::on(data.path()).start());
+    fs::create_dir_all(dir.join("logs/old")).unwrap();
+    let ways = [
+        ("logs/a.log", "copy"),
+        ("logs/b.log", "copy\ncompress"),
+        ("logs/c.log", "create\nolddir old\ncompress"),
+        ("logs/d.log", "copytruncate\nolddir old\ncompress\ndelaycompress"),
+    ];
+    let config = ways.map(|(name, way)| format!("{}/{name} {{\nrotate 99\n{way}\n}}\n", dir.display()));
+    fs::write(dir.join("logrotate.conf"), config.concat()).unwrap();
+    let run = |program: &Path, arguments: &[&str]| {
+        printed(&Command::new(program).args(arguments).current_dir(dir).output().unwrap());
+    };
+    let mut written = 0;
+    let mut write = |rotates: bool| {
+        if rotates {
+            run(&logrotate, &["--force", "--state=state", "logrotate.conf"]);
+        }
+        for (name, count) in ways.iter().map(|(name, _)| (*name, 200)).chain([("remote.log", 3)]) {
+            append(dir, name, written..written + count);
+            written += count;
+        }
+        run(Path::new("rsync"), &["remote.log", "logs/e.log"]);
+        written
+    };
+    let jobs = job(dir, "logs/**/*");
+    let mut agent = start_with(dir, &node, &jobs);
+    [false, true, true].into_iter().for_each(|rotates| arrive(&node, write(rotates)));
+    stop(&mut agent);
+    write(true);
+    let all = write(true);
+    let mut agent = start_with(dir, &node, &jobs);
+    arrive(&node, all);
+    account_for_all_files(dir, &["logs", "logs/old"]);
+    arrive(&node, write(false));
+    stop(&mut agent);
+    assert_eq!(node.metric("loki_distributor_lines_received_total"), f64::from(written));
+}
+
+#[test]
+fn more_files_than_the_hard_descriptor_limit_are_read() {
+    let (data, logs) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let (dir, node) = (logs.path(), Serve::on(data.path()).start());
+    let write =
+        |first: u32| (0..300).for_each(|n| append(dir, &format!("task{n}.log"), first + n..first + n + 1));
+    write(0);
+    let mut shell = Command::new("sh");
+    shell.args(["-c", "ulimit -n 64 && exec \"$0\" \"$@\"", GRAPEVINE]);
+    let mut agent = spawn(shell, dir, &node, &job(dir, "*.log"));
+    arrive(&node, 300);
+    write(300);
+    arrive(&node, 600);
+    stop(&mut agent);
+}
+
+#[test]
+fn equal_lines_of_one_second_are_all_stored_across_restarts_and_crashes() {
+    let (data, logs) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let (dir, node) = (logs.path(), Serve::on(data.path()).start());
+    let stages =
+        "  pipeline_stages: [regex: {expression: '^(?P<t>\\d+)'}, timestamp: {source: t, format: Unix}]\n";
+    let (jobs, line) =
+        (job(dir, "*.log") + stages, format!("{} denied\n", node.now_ns() / 1_000_000_000 - 60));
+    let mut file = fs::File::create(dir.join("a.log")).unwrap();
+    for round in 1..=4 {
+        file.write_all(line.repeat(5).as_bytes()).unwrap();
+        let mut agent = start_with(dir, &node, &jobs);
+        arrive(&node, 5 * round);
+        if round % 2 == 0 {
+            agent.kill().unwrap();
+            agent.wait().unwrap();
+        } else {
+            stop(&mut agent);
+        }
+    }
 }
 
 #[test]

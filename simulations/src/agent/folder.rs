@@ -25,6 +25,7 @@ struct Names {
     /// By number; one is free once its file has no name and nobody has it open.
     inodes: Vec<Weak<Mutex<Inode>>>,
     is_forbidden: bool,
+    is_short_of_descriptors: bool,
 }
 
 /// A file, whatever it is called.
@@ -76,6 +77,11 @@ impl Folder {
         lock(&self.0).is_forbidden = is_forbidden;
     }
 
+    /// Makes the agent read one file at a time, as it does at the descriptor limit.
+    pub fn limit_descriptors(&self) {
+        lock(&self.0).is_short_of_descriptors = true;
+    }
+
     fn at(&self, path: &str) -> io::Result<File> {
         path.strip_prefix(PATH).and_then(|name| self.file(name)).ok_or_else(|| ErrorKind::NotFound.into())
     }
@@ -100,8 +106,12 @@ fn now() -> i64 {
 }
 
 impl Disk for Folder {
-    fn list(&self, _: &str) -> io::Result<Vec<String>> {
-        Ok(lock(&self.0).files.keys().cloned().collect())
+    fn list(&self, directory: &str) -> io::Result<Vec<String>> {
+        let directory = format!("{}/", directory.trim_end_matches('/'));
+        let prefix = directory.strip_prefix(PATH).ok_or(ErrorKind::NotFound)?;
+        let names = lock(&self.0);
+        let inside = names.files.keys().filter_map(|name| name.strip_prefix(prefix));
+        Ok(inside.filter(|name| !name.contains('/')).map(str::to_owned).collect())
     }
 
     fn stat(&self, path: &str) -> io::Result<Stat> {
@@ -121,6 +131,10 @@ impl Disk for Folder {
             return Err(ErrorKind::PermissionDenied.into());
         }
         Ok(Box::new(self.at(path)?))
+    }
+
+    fn is_short_of_descriptors(&self) -> bool {
+        lock(&self.0).is_short_of_descriptors
     }
 }
 

@@ -44,6 +44,9 @@ impl Machine {
         let (folder, mut random) = (Folder::default(), Random::of_part(seed, "agent"));
         let writers = ["a.log", "b.log"].map(|name| Writer::new(name, folder.clone(), ledger.clone(), seed));
         let (fills, never) = (random.permille(250), Duration::MAX);
+        if Random::of_part(seed, "descriptors").permille(300) {
+            folder.limit_descriptors();
+        }
         Machine {
             host,
             folder,

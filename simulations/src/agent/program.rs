@@ -22,7 +22,7 @@ use crate::wire;
 
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Reads `a.log` and `b.log`, of the second the rotated files by name too, and sends to any of so many nodes.
+/// Reads `a.log` and `b.log`, the rotated files of `b.log` by name too, and everything in `old/`. Sends to any of the nodes.
 pub(super) fn program(folder: Folder, nodes: usize) -> Program {
     Box::new(move |birth| Box::pin(collect(birth, folder.clone(), nodes)))
 }
@@ -33,7 +33,7 @@ async fn collect(mut birth: Birth, folder: Folder, nodes: usize) -> Result<()> {
         "server: {{disable: true}}\npositions: {{filename: {}/agent/positions.yaml}}\nclients:\n\
          - {{url: 'http://nodes/loki/api/v1/push', batchsize: 300, backoff_config: {{max_period: 2s}}}}\n\
          scrape_configs:\n- job_name: files\n  static_configs:\n  \
-         - labels: {{job: agent, __path__: '{PATH}{{a.log,b.log*}}'}}\n",
+         - labels: {{job: agent, __path__: '{PATH}{{a.log,b.log*,old/*}}'}}\n",
         birth.data_dir.display()
     );
     let (config, _) = config::read(&text, &Flags::default())?;

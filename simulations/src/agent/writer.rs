@@ -9,6 +9,18 @@ use super::folder::{File, Folder};
 use super::ledger::Ledger;
 use crate::random::Random;
 
+/// What else happens to a log besides rotation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Extra {
+    None,
+    /// Rotated files go to another directory, as with logrotate's `olddir`.
+    OldDir,
+    /// The log is copied from time to time and stays as it is, as with `cp` or logrotate's `copy`.
+    Backups,
+    /// The log is replaced by a longer copy from time to time, as with rsync.
+    Replacements,
+}
+
 /// Writes one log.
 #[derive(Debug)]
 pub(super) struct Writer {
@@ -21,6 +33,9 @@ pub(super) struct Writer {
     compresses: bool,
     /// Each file begins with the same line.
     has_banner: bool,
+    /// Bytes of padding in that line. With enough of them, all files have the same fingerprint at their start.
+    banner_padding: usize,
+    extra: Extra,
     /// In so many steps of a thousand it is rotated.
     rotates_permille: u64,
     file: File,
@@ -48,6 +63,9 @@ impl Writer {
         let mut random = Random::of_part(seed, name);
         let [copies, compresses, has_banner] = [(); 3].map(|()| random.permille(500));
         let (rotates_permille, file) = (random.within(5..=80), folder.create(name, Vec::new()));
+        let extra =
+            [Extra::None, Extra::OldDir, Extra::Backups, Extra::Replacements][random.below(4) as usize];
+        let banner_padding = if random.permille(600) { 1100 } else { 0 };
         Writer {
             name,
             folder,
@@ -56,6 +74,8 @@ impl Writer {
             copies,
             compresses,
             has_banner,
+            banner_padding,
+            extra,
             rotates_permille,
             file,
             lines: 0,
@@ -66,7 +86,7 @@ impl Writer {
 
     /// Does the next thing.
     pub(super) fn step(&mut self) {
-        let rotated = format!("{}.1", self.name);
+        let rotated = format!("{}.1", self.rotated_stem());
         self.next = match std::mem::take(&mut self.next) {
             Step::Line if self.random.permille(self.rotates_permille) => {
                 // A file with nothing but the first line of all could be a copy of the next.
@@ -75,6 +95,17 @@ impl Writer {
                 }
                 self.rotate(&rotated);
                 Step::Reopen
+            }
+            Step::Line if self.extra == Extra::Backups && self.random.permille(50) => {
+                let backup = format!("{}.bak", self.name);
+                self.folder.remove(&backup);
+                self.folder.create(&backup, self.file.bytes());
+                Step::Line
+            }
+            Step::Line if self.extra == Extra::Replacements && self.random.permille(200) => {
+                let longer = [self.file.bytes(), self.line()].concat();
+                self.file = self.folder.create(self.name, longer);
+                Step::Line
             }
             Step::Line => {
                 let mut line = self.line();
@@ -123,9 +154,14 @@ impl Writer {
         self.file.write(|bytes| bytes.extend(line));
     }
 
+    fn rotated_stem(&self) -> String {
+        format!("{}{}", if self.extra == Extra::OldDir { "old/" } else { "" }, self.name)
+    }
+
     fn rotate(&mut self, rotated: &str) {
         let ending = if self.compresses { ".gz" } else { "" };
-        let name = |number| format!("{}.{number}{ending}", self.name);
+        let stem = self.rotated_stem();
+        let name = |number| format!("{stem}.{number}{ending}");
         (1..=self.rotations).rev().for_each(|number| self.folder.rename(&name(number), &name(number + 1)));
         self.rotations += 1;
         match self.copies {
@@ -143,7 +179,8 @@ impl Writer {
             self.file = self.folder.create(self.name, Vec::new());
         }
         if self.has_banner {
-            let banner = self.ledger.write(format!("<{} begins>", self.name));
+            let banner =
+                self.ledger.write(format!("<{} begins{}>", self.name, "=".repeat(self.banner_padding)));
             self.file.write(|bytes| bytes.extend(banner));
         }
     }
