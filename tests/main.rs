@@ -14,6 +14,8 @@ mod accidents;
 mod agent;
 /// Alerts on their way to people, by others' servers.
 mod alerting;
+/// Backups and restores, with buckets, clusters and systemd.
+mod backup;
 /// Requests that must be refused: data, shared with the library's own tests.
 mod bad_requests;
 /// Push, ask, flush, ask again: the same answers, and packs that `zcat` reads.

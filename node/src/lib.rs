@@ -5,6 +5,7 @@
 pub mod access;
 mod allocator;
 pub mod api;
+pub mod backup;
 mod budget;
 pub mod capacity;
 pub mod cli;

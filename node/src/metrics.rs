@@ -213,6 +213,8 @@ macro_rules! metrics {
 metrics! {
     /// What was built: always 1.
     build_info: Family<BuildLabel, Gauge> = Family::default(), "loki_build_info";
+    /// Time of the last complete backup of this node in seconds since 1970, or 0 if there was none.
+    backup_last_success: Gauge = Gauge::default(), "grapevine_backup_last_success_timestamp_seconds";
     /// Time taken by HTTP requests.
     request_seconds: Family<Request, Histogram> = Family::new_with_constructor(seconds), "loki_request_duration_seconds";
     /// Bytes of lines received, structured metadata not counted.

@@ -1,5 +1,6 @@
 //! A whole node: everything put together, ready to be served.
 
+mod backup;
 mod load;
 mod reload;
 mod running;
@@ -13,6 +14,8 @@ use grapevine_storage::pack::Level;
 
 pub use self::running::{Rounds, begin, run};
 use crate::access::Access;
+use crate::backup::source::AnnouncedHandler;
+use crate::backup::status::BackupMonitor;
 use crate::capacity::{Grows, Teller};
 use crate::clock::GuardedClock;
 use crate::cluster::invited::Host;
@@ -63,6 +66,7 @@ pub struct Node {
     /// What it was told as it started; [`Node::in_effect`] is what holds now.
     pub config: Config,
     in_effect: RwLock<Arc<Config>>,
+    backups: BackupMonitor,
     /// The clock of `env`.
     clock: Arc<GuardedClock>,
     /// The limits of its tenants.
@@ -212,6 +216,7 @@ impl Node {
         let housekeeper = Arc::new(housekeeper.checking(clock.clone(), cluster.clone(), &config));
         let node = Arc::new(Node {
             access: open_access(&env, &config).await?,
+            backups: BackupMonitor::new(env.clone(), metrics.clone()),
             housekeeper,
             env,
             clock,
@@ -233,6 +238,10 @@ impl Node {
             disk,
             workers,
         });
+        node.check_backups().await;
+        if let Some(cluster) = &node.cluster {
+            cluster.methods().register(&[methods::ANNOUNCED], Arc::new(AnnouncedHandler(announcing)));
+        }
         node.take_part();
         Ok((node, loops))
     }

@@ -63,11 +63,13 @@ pub enum Bug {
     SkipsIndexChecksum,
     /// A query that is cancelled does not release its memory.
     LeaksCancelledQueries,
+    /// A backup leaves out a pack and reports its snapshot as complete.
+    SkipsPackInBackup,
 }
 
 impl Bug {
     /// All there are.
-    pub const ALL: [Bug; 28] = [
+    pub const ALL: [Bug; 29] = [
         Bug::AnswersUnsynced,
         Bug::AnswersUnheld,
         Bug::ForgetsRepairs,
@@ -96,11 +98,11 @@ impl Bug {
         Bug::IgnoresClones,
         Bug::SkipsIndexChecksum,
         Bug::LeaksCancelledQueries,
+        Bug::SkipsPackInBackup,
     ];
 }
 
-const _: () =
-    assert!(Bug::LeaksCancelledQueries as usize == Bug::ALL.len(), "the last bug is the last of all");
+const _: () = assert!(Bug::SkipsPackInBackup as usize == Bug::ALL.len(), "the last bug is the last of all");
 
 /// A limit, and what stands for it in simulations, which would never reach it.
 pub(crate) const fn limit(real: usize, simulated: usize) -> usize {

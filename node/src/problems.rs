@@ -14,6 +14,9 @@ use prometheus_client::metrics::gauge::Gauge;
 /// Maximum number of open problems of one kind. Further ones are dropped, since the kind is already reported.
 const PER_KIND_MAX: usize = 1000;
 
+/// The kind of problem of a node whose restore did not finish. Every query repeats it as a warning.
+pub(crate) const INCOMPLETE_RESTORE: &str = "incomplete_restore";
+
 /// Labels of the metric `grapevine_problems`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct ProblemLabel {
@@ -73,6 +76,11 @@ impl Problems {
         let mut open = self.lock();
         self.publish(kind, problems.len());
         open.insert(kind, problems);
+    }
+
+    /// One open problem.
+    pub(crate) fn find(&self, kind: &'static str, subject: &str) -> Option<Problem> {
+        self.lock().get(kind)?.get(subject).cloned()
     }
 
     /// The open problems, grouped by kind and ordered by subject.

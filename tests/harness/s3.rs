@@ -82,6 +82,11 @@ impl S3 {
             .set("s3.allow_http", "true")
     }
 
+    /// The URL of the server.
+    pub fn endpoint(&self) -> String {
+        format!("http://{}:{}", self.host, self.port)
+    }
+
     /// The bucket's folder.
     pub fn bucket(&self) -> PathBuf {
         self.root.path().join(BUCKET)

@@ -2,6 +2,7 @@
 
 pub mod alerts;
 pub mod auth;
+mod backup;
 pub mod body;
 pub mod capacity;
 mod clock;

@@ -15,8 +15,9 @@ use super::rebinding::Names;
 pub use super::request::{Tenants, UrlParams};
 use super::state::ApiState;
 use super::{
-    alerts, auth, capacity, clock, cross_site, delete, detected, doctor, ingest, legacy, memory, ops, page,
-    patterns, prefix, published, query, rebinding, ring, rules, searches, tail, upload, volume, workers,
+    alerts, auth, backup, capacity, clock, cross_site, delete, detected, doctor, ingest, legacy, memory, ops,
+    page, patterns, prefix, published, query, rebinding, ring, rules, searches, tail, upload, volume,
+    workers,
 };
 use crate::access::Access;
 use crate::metrics::{self, Metrics};
@@ -98,6 +99,10 @@ fn routes() -> Router<ApiState> {
         .route("/flush", post(ops::flush))
         .route("/flush/tenant", post(ops::flush))
         .route("/packs/replaced", get(ops::replaced_packs))
+        .route("/backup", get(backup::info))
+        .route("/backup/flush", post(backup::flush))
+        .route("/backup/packs", get(backup::packs))
+        .route("/backup/result", post(backup::record))
         .route("/leave", post(ops::leave))
         .route("/workers", get(workers::list))
         .route("/workers/{name}/{order}", post(workers::order))

@@ -2,7 +2,7 @@
 
 pub mod forecast;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use bincode::{Decode, Encode};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
+use grapevine_gossip::membership::State;
 use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
 use grapevine_storage::index::Day;
 use serde::{Deserialize, Serialize};
@@ -115,6 +116,13 @@ pub async fn members(node: &dyn Grows, cluster: Option<&Cluster>) -> Vec<Member>
     // Collected first: the borrow checker does not follow closures through a stream that is awaited.
     let calls: Vec<_> = calls.collect();
     let mut members: Vec<Member> = stream::iter(calls).buffer_unordered(CALLS_MAX).collect().await;
+    let down = view.peers().values().filter(|peer| !peer.live && peer.profile.state != State::Left);
+    let down: BTreeSet<_> = down.map(|peer| peer.id.clone()).chain(cluster.unheard()).collect();
+    for name in down.iter().filter(|name| *name != cluster.me()).map(ToString::to_string) {
+        if members.iter().all(|member| member.name != name) {
+            members.push(Member::new(name, Err("it is down or unreachable".to_owned())));
+        }
+    }
     members.push(Member::new(cluster.me().to_string(), own));
     members.sort_by(|a, b| a.name.cmp(&b.name));
     members

@@ -19,6 +19,8 @@ use crate::env::{SystemClock, WallClock};
 const TRIED: [u32; 3] = [90, 30, 7];
 /// Days whose lines say how much comes with each value of a label.
 const MEASURED_DAYS: i64 = 7;
+/// Past days with data that a forecast needs. A node's first day is only part of a day.
+const FORECAST_DAYS_MIN: usize = 3;
 
 /// Arguments of `grapevine capacity`.
 #[derive(Debug, Args)]
@@ -42,6 +44,10 @@ struct Row {
     name: String,
     /// Bytes that fit until pushes are refused.
     room: Option<u64>,
+    /// Past days on which the node stored data.
+    days_measured: usize,
+    /// Whether those are enough. If not, the fields below mean nothing.
+    has_forecast: bool,
     a_day: u64,
     /// None lasts for more than ten years.
     days_left: Option<u32>,
@@ -51,7 +57,7 @@ struct Row {
     days_left_if_kept_a_week: BTreeMap<String, Option<u32>>,
 }
 
-/// Runs `grapevine capacity`. Ends with 5 if a member does not tell.
+/// Runs `grapevine capacity`. Exits with code 5 if a node does not respond.
 ///
 /// # Errors
 /// The node cannot be reached.
@@ -65,10 +71,16 @@ pub async fn run(args: CapacityArgs) -> Result<Exit> {
         true => print(serde_json::to_string_pretty(&rows).context("write JSON")? + "\n")?,
         false => print(table(&rows, &shares, &args.by))?,
     }
+    for Row { name, days_measured, .. } in rows.iter().filter(|row| !row.has_forecast) {
+        eprintln!(
+            "grapevine: {name} has too little data to forecast: {days_measured} past days with data, of \
+             {FORECAST_DAYS_MIN} needed"
+        );
+    }
     let silent = members.iter().filter_map(|member| Some((&member.name, member.error.as_ref()?)));
     let mut exit = Exit::Done;
     for (name, error) in silent {
-        eprintln!("grapevine: {name} does not tell how its disk fills: {error}");
+        eprintln!("grapevine: {name} did not respond and is missing from the forecast: {error}");
         exit = Exit::Incomplete;
     }
     Ok(exit)
@@ -81,9 +93,16 @@ fn row(name: &str, growth: &Growth, shares: &[(String, f64)]) -> Row {
         let rest = Part { share: 1.0 - share, kept: growth.kept };
         days_left(growth, &[rest, Part { share, kept: shorter(7) }])
     };
+    let days_measured = growth.days.iter().filter(|bytes| **bytes > 0).count();
+    // With a short retention the node never has more days.
+    let needed = growth
+        .kept
+        .map_or(FORECAST_DAYS_MIN, |kept| FORECAST_DAYS_MIN.min((kept as usize).saturating_sub(1)).max(1));
     Row {
         name: name.to_owned(),
         room: growth.room,
+        days_measured,
+        has_forecast: days_measured >= needed,
         a_day: a_day(growth) as u64,
         days_left: whole(growth.kept),
         days_left_if_kept: TRIED.into_iter().map(|days| (days, whole(shorter(days)))).collect(),
@@ -141,6 +160,10 @@ fn table(rows: &[Row], shares: &[(String, f64)], label: &str) -> String {
     TRIED.iter().for_each(|kept| text += &format!(" {:>9}", ["KEPT ", &kept.to_string(), "d"].concat()));
     for row in rows {
         let room = row.room.map_or("bucket".to_owned(), size);
+        if !row.has_forecast {
+            text += &format!("\n{:24} {room:>10}   too little data to forecast", row.name);
+            continue;
+        }
         text += &format!("\n{:24} {room:>10} {:>10} {:>8}", row.name, size(row.a_day), days(row.days_left));
         let tried = TRIED.iter().map(|kept| row.days_left_if_kept.get(kept).copied().flatten());
         tried.for_each(|left| text += &format!(" {:>9}", days(left)));
@@ -152,7 +175,8 @@ fn table(rows: &[Row], shares: &[(String, f64)], label: &str) -> String {
         // The member that is full first decides.
         let left =
             rows.iter().filter_map(|row| row.days_left_if_kept_a_week.get(value).copied().flatten()).min();
-        text += &format!("\n{value:24} {:>8.0} % {}", share * 100.0, days(left));
+        let left = if rows.iter().all(|row| row.has_forecast) { days(left) } else { "unknown".to_owned() };
+        text += &format!("\n{value:24} {:>8.0} % {left}", share * 100.0);
     }
     text + "\n"
 }
@@ -160,6 +184,21 @@ fn table(rows: &[Row], shares: &[(String, f64)], label: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::{Growth, row, table};
+
+    #[test]
+    fn a_node_with_too_few_days_of_data_gets_no_forecast() {
+        let shares = [("shop".to_owned(), 0.5)];
+        let text = |days: &[u64], kept| {
+            let growth = Growth { room: Some(1000), days: days.to_vec(), kept };
+            table(&[row("web-1", &growth, &shares)], &shares, "app")
+        };
+        for days in [&[][..], &[10], &[1, 0, 0, 0, 0, 10]] {
+            let text = text(days, None);
+            assert!(text.contains("too little data") && !text.contains("no end"), "{text}");
+        }
+        assert!(text(&[10, 10, 10], None).contains(" 100 d"));
+        assert!(!text(&[10], Some(2)).contains("too little data"));
+    }
 
     #[test]
     fn a_shorter_retention_and_a_loud_source_are_shown_with_what_they_give() {

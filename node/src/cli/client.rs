@@ -83,6 +83,11 @@ impl Client {
             .with_context(|| format!("the answer of `{}{path}` is not Loki's", self.base))
     }
 
+    /// Requests plain text.
+    pub(super) async fn text(&self, path: &str) -> Result<String> {
+        self.send(self.request(Method::GET, path), None).await?.text().await.context("read the response")
+    }
+
     /// Posts an order without a body, and reads the JSON that answers it.
     pub async fn order<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
         self.ask(path, String::new()).await

@@ -83,9 +83,9 @@ pub enum Command {
     Capacity(capacity::CapacityArgs),
     /// Put this machine in the place of a member that is gone for good.
     Replace(replace::ReplaceArgs),
-    /// Copy to another place what cannot be made again, as far as that lacks it.
+    /// Make an incremental backup of packs, rules and other state; list or verify its snapshots.
     Backup(backup::BackupArgs),
-    /// Bring back what was backed up, and prove that it is all there.
+    /// Restore a snapshot from a backup.
     Restore(restore::RestoreArgs),
     /// See which machine of a cluster may be upgraded next.
     Upgrade(upgrade::UpgradeArgs),

@@ -1,92 +1,148 @@
-//! `grapevine restore`: brings back what `grapevine backup` has copied, and proves that it is all there.
+//! `grapevine restore`: restores snapshots of a backup into the node on this host.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::io::IsTerminal;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail};
 use clap::Args;
+use grapevine_storage::chunk_store::ChunkStore;
+use jiff::tz::TimeZone;
 
-use super::backup::copy::{Copied, Copier, Proof};
-use super::backup::{FILES, LISTS, PACKS, Pack, node, read_list, store};
+use super::backup::stores::{self, IfAbsent, complain, usage};
 use super::exit::Exit;
-use super::offline::open_with;
+use super::lock::lock;
 use super::output::tell;
+use super::owner::Owner;
 use super::service::Place;
 use super::sources::ConfigArgs;
-use crate::config::Config;
+use super::time;
+use crate::backup::source::Settings;
+use crate::backup::{self, At, RestoreOptions, RestorePlan};
+use crate::config::server::ChunkStore as Location;
 use crate::env::Env;
-
-/// Bytes of a small file: some times what one has.
-const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// Arguments of `grapevine restore`.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
     /// Where the backup is: a directory, or s3://BUCKET/PREFIX.
     place: String,
-    /// The machine whose rules, silences and searches are restored [default: this one].
+    /// The snapshot to restore, as `grapevine backup list` names it, or a time such as 2026-01-31T12:00 or now-2d for the
+    /// last snapshot of every node up to then [default: the latest snapshot of every node].
+    #[arg(long, value_name = "SNAPSHOT|TIME", allow_hyphen_values = true)]
+    at: Option<String>,
+    /// Restore every pack in the backup, including those that only earlier snapshots have.
+    #[arg(long, conflicts_with = "at")]
+    all: bool,
+    /// Restore a snapshot even if it is much smaller than an earlier one.
+    #[arg(long)]
+    allow_smaller: bool,
+    /// The node or host whose rules, silences and searches are restored [default: those of all nodes].
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
     #[command(flatten)]
     config: ConfigArgs,
 }
 
-/// Brings back the packs that the node lacks, and indexes them. A service is stopped meanwhile; what it has stays. Ends with 5 if a
-/// line that was backed up is not there.
+/// Runs `grapevine restore`. A service is stopped meanwhile. Exits with code 5 if anything could not be restored.
 ///
 /// # Errors
-/// A node runs, there is no backup, or a place cannot be reached.
+/// A node is running, there is no such snapshot, it is much smaller than an earlier one, or a store is unavailable.
 pub async fn run(args: RestoreArgs) -> Result<Exit> {
-    let place = Place::of(&args.config, Vec::new())?;
-    place.await_stopped(Box::pin(restore(args, &place.config))).await
+    let mut node = Place::with_unit(&args.config)?;
+    let env = Env::system(node.config.server.data_dir.clone());
+    // A unit or a file says how the node will start next, which may differ from how it last started.
+    if let Some(recorded) =
+        Settings::recorded(&env.data_dir).filter(|_| !node.is_service && args.config.config.is_none())
+    {
+        recorded.complete(&mut node.config);
+    }
+    let at = match &args.at {
+        Some(text) => parse_at(text, env.clock.now(), &TimeZone::system()).ok_or_else(|| {
+            usage(format!(
+                "invalid --at `{text}`; name a snapshot as in web-1/7, or a time as in 2026-01-31T12:00"
+            ))
+        })?,
+        None if args.all => At::All,
+        None => At::Latest,
+    };
+    let is_confirmed = args.allow_smaller || matches!(at, At::Snapshot { .. });
+    let place = stores::backup(&node, &env, &args.place, IfAbsent::Fail)?;
+    let options = RestoreOptions { at, node: args.node };
+    let plan = Box::pin(backup::plan_restore(&env, &place, &options)).await;
+    let plan = plan.with_context(|| format!("read the backup `{}`", args.place))?;
+    complain("warning", &plan.shrinkage);
+    if !plan.shrinkage.is_empty() && !is_confirmed && !confirms()? {
+        bail!(
+            "nothing was restored; choose with --at or --all, or confirm the smaller snapshot with --allow-smaller"
+        );
+    }
+    node.await_stopped(Box::pin(restore(&node, &env, &place, plan))).await
 }
 
-async fn restore(args: RestoreArgs, config: &Config) -> Result<Exit> {
-    let dir = &config.server.data_dir;
-    std::fs::create_dir_all(dir).with_context(|| format!("make the data directory `{}`", dir.display()))?;
-    let stopped = open_with(config).await?;
-    let from = store(config, &Env::system(dir.clone()), Some(&args.place))?;
-    let mut packs: BTreeMap<String, Pack> = BTreeMap::new();
-    for object in from.list(LISTS).await? {
-        let list = read_list(&from, &object.key).await?;
-        packs.extend(list.packs.into_iter().filter(|(_, pack)| pack.gone.is_none()));
-    }
-    ensure!(!packs.is_empty(), "there is no backup in `{}`", args.place);
-    let copier = Copier::new(dir);
-    let has: BTreeMap<String, u64> =
-        stopped.store.list("").await?.into_iter().map(|object| (object.key, object.bytes)).collect();
-    let (mut brought, mut lines, mut expected, mut missing) = (0, 0, 0, Vec::new());
-    for (key, pack) in &packs {
-        expected += pack.lines;
-        if has.get(key) == Some(&pack.bytes) {
-            lines += pack.lines;
-            continue;
+fn parse_at(text: &str, now: i64, zone: &TimeZone) -> Option<At> {
+    let (node, number) = text.split_once('/').map_or((None, text), |(node, number)| (Some(node), number));
+    // Longer numbers are dates or timestamps.
+    match number.parse() {
+        Ok(parsed) if node.is_some() || number.len() < 8 => {
+            Some(At::Snapshot { node: node.map(str::to_owned), number: parsed })
         }
-        let kept = format!("{PACKS}/{key}");
-        match copier.pack((&from, &kept), (&stopped.store, key), pack.bytes, Proof::Hash(pack.lines)).await? {
-            Copied::Whole(found) => (brought, lines) = (brought + 1, lines + found),
-            Copied::Gone => missing.push(format!("`{key}` is not in the backup")),
-            Copied::Damaged(why) => missing.push(format!("`{key}` is damaged in the backup: {why}")),
-        }
+        _ => time::parse(text, now, zone).map(|time| At::Time(time.div_euclid(1_000_000_000))),
     }
-    let files = format!("{FILES}/{}", args.node.unwrap_or_else(node));
-    for object in from.list(&files).await? {
-        let name = object.key.rsplit('/').next().unwrap_or_default();
-        let path = dir.join(name);
-        if !path.exists() && object.bytes <= FILE_BYTES_MAX {
-            let bytes = from.get_range(&object.key, 0..object.bytes).await?;
-            std::fs::write(&path, bytes).with_context(|| format!("write `{}`", path.display()))?;
-        }
+}
+
+/// Asks the operator, if there is one at a terminal.
+fn confirms() -> Result<bool> {
+    if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+        return Ok(false);
     }
-    let indexed: BTreeSet<_> = stopped.keeper.stored_days().await?;
-    for day in indexed {
-        for (key, why) in stopped.keeper.rebuild_day(day).await?.unreadable {
-            missing.push(format!("`{key}` cannot be indexed: {why}"));
-        }
-    }
-    missing.iter().for_each(|problem| tell(format_args!("{problem}")));
+    eprint!("Restore the smaller snapshot anyway? [y/N] ");
+    let mut reply = String::new();
+    std::io::stdin().read_line(&mut reply).context("read the reply")?;
+    Ok(["y", "yes"].contains(&reply.trim().to_ascii_lowercase().as_str()))
+}
+
+async fn restore(node: &Place, env: &Env, place: &ChunkStore, plan: RestorePlan) -> Result<Exit> {
+    let dir = &env.data_dir;
+    std::fs::create_dir_all(dir).with_context(|| format!("create the data directory `{}`", dir.display()))?;
+    let (_owner, _lock) = (Owner::of(dir), lock(dir)?);
+    let (_store_owner, destination) = match node.config.chunk_store()? {
+        Location::Directory(path) => (
+            Owner::making(&path).with_context(|| format!("create `{}`", path.display()))?,
+            path.display().to_string(),
+        ),
+        Location::S3 { .. } => (None, node.config.server.chunk_store.clone()),
+    };
+    let store = stores::chunk_store(node, env, IfAbsent::Create)?;
+    tell(format_args!("restoring {} into `{destination}`", plan.snapshots.join(", ")));
+    let report = Box::pin(backup::restore(env, &node.config, &store, place, plan)).await;
+    let report = report.context("the restore did not finish; run it again")?;
+    report.state.iter().for_each(|line| tell(format_args!("restored {line}")));
+    complain("warning", &report.warnings);
+    complain("error", &report.missing);
     tell(format_args!(
-        "{brought} of {} packs brought back; {lines} lines are there, of {expected} that were backed up",
-        packs.len()
+        "the restore is {}: of {} packs, {} were copied and {} damaged ones replaced; they hold {} lines",
+        if report.is_complete() { "complete" } else { "INCOMPLETE" },
+        report.packs,
+        report.copied,
+        report.replaced,
+        report.lines
     ));
-    Ok(if missing.is_empty() && lines == expected { Exit::Done } else { Exit::Incomplete })
+    Ok(if report.is_complete() { Exit::Done } else { Exit::Incomplete })
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::tz::TimeZone;
+
+    use super::{At, parse_at};
+
+    #[test]
+    fn at_names_a_snapshot_or_a_time() {
+        let at = |text| parse_at(text, 1_000_000 * 1_000_000_000, &TimeZone::UTC);
+        assert_eq!(at("7"), Some(At::Snapshot { node: None, number: 7 }));
+        assert_eq!(at("web-1/7"), Some(At::Snapshot { node: Some("web-1".to_owned()), number: 7 }));
+        assert_eq!(at("now-1h"), Some(At::Time(1_000_000 - 3600)));
+        assert_eq!(at("2023-11-14T22:13:20Z"), Some(At::Time(1_700_000_000)));
+        assert_eq!(at("1700000000"), Some(At::Time(1_700_000_000)));
+        assert_eq!(at("web-1/latest"), None);
+    }
 }

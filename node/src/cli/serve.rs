@@ -112,6 +112,7 @@ async fn serve_with(
     let store = open_store(&config, env.seed, |name| std::env::var(name).ok())?;
     let listener = env.net.http(address).await.with_context(|| format!("listen on `{address}`"))?;
     let address = listener.local_addr()?;
+    crate::backup::source::Settings::record(&config, address, env.seed);
     notify::tell(notify::REPLAYING);
     let sources = Sources::open(&config).await.map_err(|error| usage(format!("{error:#}")))?;
     let (opened, node) = oneshot::channel::<Arc<Node>>();

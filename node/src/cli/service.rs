@@ -1,5 +1,7 @@
 //! The service that a package or an operator installed on this machine: what it reads, and how it is stopped and started.
 
+mod unit;
+
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -8,6 +10,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use futures_util::FutureExt;
 
+use self::unit::{Unit, assignments};
 use super::exit::{Exit, ExitError};
 use super::sources::{ConfigArgs, Sources};
 use crate::config::Config;
@@ -40,6 +43,8 @@ pub(super) struct Place {
     pub(super) config: Config,
     /// Whether systemd runs it.
     pub(super) is_service: bool,
+    /// The environment variables that its unit sets, where the unit was read.
+    variables: Vec<(String, String)>,
 }
 
 impl Place {
@@ -48,12 +53,8 @@ impl Place {
     /// # Errors
     /// The configuration cannot be used, or the service is another user's.
     pub(super) fn of(args: &ConfigArgs, more: Vec<(&'static str, Option<String>)>) -> Result<Self> {
-        let is_named = args.data_dir.is_some()
-            || args.config.is_some()
-            || std::env::var_os("GRAPEVINE_DATA_DIR").is_some()
-            || args.set.iter().any(|(key, _)| key == "data_dir");
-        if is_named || !UNITS.iter().any(|unit| Path::new(unit).exists()) {
-            return Ok(Place { config: args.load_with(more)?, is_service: false });
+        if is_named(args) || !is_installed() {
+            return Ok(Place { config: args.load_with(more)?, is_service: false, variables: Vec::new() });
         }
         if !rustix::process::geteuid().is_root() {
             let message = "this is about the service of this machine: run it as root, with `sudo`; or name the directory of \
@@ -62,11 +63,56 @@ impl Place {
         }
         let mut args = ConfigArgs { data_dir: Some(DATA_DIR.into()), ..args.clone() };
         let Sources { file, variables, flags } = sources(&mut args, more)?;
-        let config = Config::load(&file, variables, flags).map_err(|error| {
-            let message = format!("the configuration of the service cannot be used: {error}");
-            ExitError { exit: Exit::Usage, message }
-        })?;
-        Ok(Place { config, is_service: true })
+        Ok(Place {
+            config: load(Sources { file, variables, flags })?,
+            is_service: true,
+            variables: Vec::new(),
+        })
+    }
+
+    /// Like [`Place::of`], for commands that open the chunk store: it also applies the flags, variables and credentials of
+    /// the unit and its drop-ins, even if `--data-dir` names the service's directory.
+    ///
+    /// # Errors
+    /// The configuration cannot be used, or the service is another user's.
+    pub(super) fn with_unit(args: &ConfigArgs) -> Result<Self> {
+        if !is_installed() || !rustix::process::geteuid().is_root() || args.config.is_some() {
+            return Self::of(args, Vec::new());
+        }
+        let service = |args: &ConfigArgs| -> Result<Self> {
+            let unit = Unit::read(Path::new("/"))?;
+            let mut args = args.clone().or(&unit
+                .flags()
+                .unwrap_or(ConfigArgs { data_dir: Some(DATA_DIR.into()), ..ConfigArgs::default() }));
+            let variables = unit.variables()?;
+            let file = variables.iter().rfind(|(name, _)| name == "GRAPEVINE_CONFIG");
+            args.config = args.config.take().or(file.map(|(_, path)| path.into()));
+            let mut sources = args.sources(Vec::new())?;
+            sources.variables.splice(0..0, variables.clone());
+            Ok(Place { config: load(sources)?, is_service: true, variables })
+        };
+        if !is_named(args) {
+            return service(args);
+        }
+        let named = Self::of(args, Vec::new())?;
+        let resolved = |place: &Place| place.config.server.data_dir.canonicalize().ok();
+        match service(&ConfigArgs::default()) {
+            Ok(own) if resolved(&own).is_some() && resolved(&own) == resolved(&named) => {
+                Ok(Place { is_service: false, ..service(args)? })
+            }
+            _ => Ok(named),
+        }
+    }
+
+    /// A node that is described by these arguments alone.
+    pub(super) fn by_hand(args: &ConfigArgs) -> Result<Self> {
+        Ok(Place { config: args.load()?, is_service: false, variables: Vec::new() })
+    }
+
+    /// An environment variable of this process, or else of the service.
+    pub(super) fn variable(&self, name: &str) -> Option<String> {
+        let of_unit = || self.variables.iter().rfind(|(own, _)| own == name).map(|(_, value)| value.clone());
+        std::env::var(name).ok().or_else(of_unit)
     }
 
     /// Does something that no running node may see. A service that ran is started again, whatever came of it; what was done
@@ -99,6 +145,25 @@ impl Place {
         }
         done
     }
+}
+
+/// Whether the arguments name a node other than the service's.
+fn is_named(args: &ConfigArgs) -> bool {
+    args.data_dir.is_some()
+        || args.config.is_some()
+        || std::env::var_os("GRAPEVINE_DATA_DIR").is_some()
+        || args.set.iter().any(|(key, _)| key == "data_dir")
+}
+
+fn is_installed() -> bool {
+    UNITS.iter().any(|unit| Path::new(unit).exists())
+}
+
+fn load(Sources { file, variables, flags }: Sources) -> Result<Config> {
+    Config::load(&file, variables, flags).map_err(|error| {
+        let message = format!("the configuration of the service cannot be used: {error}");
+        ExitError { exit: Exit::Usage, message }.into()
+    })
 }
 
 fn systemctl(arguments: &[&str]) -> Result<String> {
@@ -144,20 +209,6 @@ fn with(text: &str, name: &str, value: &str) -> String {
     let line = format!("{name}={value}");
     lines.push(&line);
     lines.join("\n") + "\n"
-}
-
-/// The assignments in a file that systemd reads with `EnvironmentFile=`.
-fn assignments(text: &str) -> Vec<(String, String)> {
-    let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
-    lines
-        .filter_map(|line| line.split_once('='))
-        .map(|(name, value)| (name.trim().to_owned(), unquoted(value.trim()).to_owned()))
-        .collect()
-}
-
-fn unquoted(value: &str) -> &str {
-    let within = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
-    within('"').or_else(|| within('\'')).unwrap_or(value)
 }
 
 #[cfg(test)]

@@ -75,9 +75,11 @@ pub(crate) const IDENTIFY: Method = first(36);
 pub(crate) const PROBLEMS: Method = first(37);
 /// Stops reporting a permanently lost node.
 pub(crate) const FORGET: Method = first(38);
+/// Waits until all packs that this node flushed have been announced to the caller.
+pub const ANNOUNCED: Method = first(50);
 
 /// All methods.
-pub const ALL: [Method; 31] = [
+pub const ALL: [Method; 32] = [
     REPLICATE,
     COMPARE,
     CATCH_UP,
@@ -109,6 +111,7 @@ pub const ALL: [Method; 31] = [
     IDENTIFY,
     PROBLEMS,
     FORGET,
+    ANNOUNCED,
 ];
 
 /// Leads calls to those who answer them.

@@ -124,6 +124,9 @@ table! {
         /// How long an object outlives its place in the index. Less frees the disk sooner; longer than any query may
         /// run, or one that found the object there fails to read it and says so.
         delete_after: Period = Period::seconds(15 * 60),
+        /// The age at which `doctor` reports the last complete backup as stale. It only applies to a node that has been
+        /// backed up before. 0 turns off the reports of stale and failed backups.
+        backup_age_max: Period = Period::days(2),
         /// Maximum uptime that retention waits before it accepts a jump of the clock, or the time that the node was
         /// switched off. It waits for a tenth of the jump, or for this long if that is shorter. A lower value frees the
         /// disk sooner after a long downtime, and leaves less time to notice a wrong clock before data is deleted.

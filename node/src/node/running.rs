@@ -32,6 +32,10 @@ pub async fn begin(node: &Arc<Node>, loops: Loops, rounds: Rounds) -> JoinSet<()
             async move { Box::pin(node.housekeeper.run(&node.ingester)).await }
         });
         working.spawn(node.ruler.clone().run());
+        working.spawn({
+            let node = node.clone();
+            async move { node.watch_backups().await }
+        });
     } else {
         node.clock.trust();
     }

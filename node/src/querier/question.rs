@@ -120,6 +120,9 @@ impl Querier {
     ) -> Result<Q::Found, QueryError> {
         let began = self.index.moment();
         let found = question.read(self, piece, notes).await?;
+        if let Some(problem) = self.metrics.problems.find(crate::problems::INCOMPLETE_RESTORE, "") {
+            notes.warnings.add(problem.description);
+        }
         // Afterwards: what was found corrupt is incomplete now.
         let (index, range) = (self.index.clone(), question.range());
         let (asker, share) = (piece.asker.clone(), piece.share.clone());

@@ -1,0 +1,91 @@
+//! Opens the node's chunk store and the place of a backup, and prints what a command found.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use grapevine_storage::chunk_store::ChunkStore;
+
+use crate::cli::exit::{Exit, ExitError};
+use crate::cli::service::Place;
+use crate::config::Config;
+use crate::config::server::ChunkStore as Location;
+use crate::env::Env;
+use crate::node::open_store;
+
+/// The most lines that are printed of one list of problems.
+const PRINTED_MAX: usize = 100;
+
+/// Whether a directory that does not exist is created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cli) enum IfAbsent {
+    Create,
+    Fail,
+}
+
+pub(in crate::cli) fn usage(message: String) -> anyhow::Error {
+    ExitError { exit: Exit::Usage, message }.into()
+}
+
+/// The node's chunk store.
+pub(in crate::cli) fn chunk_store(node: &Place, env: &Env, if_absent: IfAbsent) -> Result<ChunkStore> {
+    open(node, &node.config, env, if_absent).context("open the node's chunk store")
+}
+
+/// The place of a backup. A bucket is reached with the node's S3 settings.
+pub(in crate::cli) fn backup(
+    node: &Place,
+    env: &Env,
+    place: &str,
+    if_absent: IfAbsent,
+) -> Result<ChunkStore> {
+    let mut config = node.config.clone();
+    config.server.chunk_store = absolute(place)?;
+    // Expiry deletes below `packs/`, which must therefore never be the node's own packs.
+    let is_shared = match (config.chunk_store()?, node.config.chunk_store()?) {
+        (Location::Directory(backup), Location::Directory(own)) => own
+            .canonicalize()
+            .is_ok_and(|own| backup.join("packs").canonicalize().is_ok_and(|packs| packs == own)),
+        (Location::S3 { bucket, prefix }, own) => {
+            own == Location::S3 {
+                bucket,
+                prefix: format!("{prefix}/packs").trim_start_matches('/').to_owned(),
+            }
+        }
+        (Location::Directory(_), Location::S3 { .. }) => false,
+    };
+    if is_shared {
+        return Err(usage(format!("`{place}/packs` is the node's own chunk store; choose another place")));
+    }
+    open(node, &config, env, if_absent).context("open the backup")
+}
+
+/// A place as it can be named from any directory.
+pub(super) fn absolute(place: &str) -> Result<String> {
+    match place.contains("://") {
+        true => Ok(place.to_owned()),
+        false => {
+            Ok(std::path::absolute(Path::new(place)).context("find the directory")?.display().to_string())
+        }
+    }
+}
+
+fn open(node: &Place, config: &Config, env: &Env, if_absent: IfAbsent) -> Result<ChunkStore> {
+    crate::tls::install_crypto();
+    if let Location::Directory(path) = config.chunk_store()? {
+        ensure!(
+            if_absent == IfAbsent::Create || path.is_dir(),
+            "the directory `{}` does not exist",
+            path.display()
+        );
+    }
+    open_store(config, env.seed, |name| node.variable(name))
+}
+
+/// Prints a list on standard error, each line after a label.
+pub(in crate::cli) fn complain<'a>(label: &str, lines: impl IntoIterator<Item = &'a String>) {
+    let mut lines = lines.into_iter();
+    lines.by_ref().take(PRINTED_MAX).for_each(|line| eprintln!("{label}: {line}"));
+    if let more @ 1.. = lines.count() {
+        eprintln!("{label}: {more} more");
+    }
+}
