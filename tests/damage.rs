@@ -1,4 +1,7 @@
-//! Packs that rot or go missing: the others answer, the answer says what is missing, and nothing is invented.
+//! Damaged or missing packs, sidecars and WAL segments: they are repaired where a copy exists, and reported where none does.
+
+mod repair;
+mod wal;
 
 use std::path::Path;
 

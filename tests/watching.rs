@@ -106,8 +106,12 @@ fn every_alert_that_is_shipped_is_silent_until_its_fault_and_fires_then() {
     prometheus.fires(&["LinesRefused"], || push(&lone, HOUR));
     lone.send(Request::post("/loki/api/v1/rules/n", RULE)).unwrap().expect(202);
     prometheus.fires(&["AlertsUndelivered"], || ());
-    packs(&s3.bucket()).iter().for_each(|pack| std::fs::remove_file(pack).unwrap());
-    prometheus.fires(&["PacksMissing", "RulesFail"], || post(&lone, "/workers/reconcile/run", ""));
+    for pack in packs(&s3.bucket()) {
+        std::fs::write(pack.with_file_name(format!("{:032x}.gz", 1)), "not a pack").unwrap();
+        std::fs::remove_file(pack).unwrap();
+    }
+    let alerts = ["PacksMissing", "RulesFail", "DataDamaged", "Problem"];
+    prometheus.fires(&alerts, || post(&lone, "/workers/reconcile/run", ""));
     s3.take_away();
     push(&lone, 0);
     post(&lone, "/flush", "");

@@ -35,6 +35,8 @@ use crate::housekeeping::clock_check::ClockHandler;
 use crate::housekeeping::ownership::{Everything, Ownership};
 use crate::housekeeping::storage::Storage;
 use crate::housekeeping::{Housekeeper, rebuild};
+use crate::ingester::damage::Damage;
+use crate::ingester::damage::replicas::Replicas;
 use crate::ingester::duty::{Alone, Duty};
 use crate::ingester::policy::FlushLimits;
 use crate::ingester::ship::{Places, Shipper};
@@ -51,6 +53,7 @@ use crate::replication::duty::OwnersDuty;
 use crate::replication::fresh::Fresh;
 use crate::replication::pack_owners::PackOwners;
 use crate::replication::pending::Pending;
+use crate::replication::recovery::Recovery;
 use crate::replication::{self, Placements, Replication};
 use crate::ruler::{self, Ruler};
 use crate::rules::Rules;
@@ -103,6 +106,8 @@ pub struct Node {
     pub housekeeper: Arc<Housekeeper>,
     /// Who works in the background.
     pub workers: Arc<Workers>,
+    /// The damaged data that it has found.
+    pub(crate) damage: Arc<Damage>,
 }
 
 impl Node {
@@ -122,6 +127,7 @@ impl Node {
         let announcing = Arc::new(Pending::default());
         let placements = cluster.clone().map(|cluster| Arc::new(Placements::new(cluster)));
         let duty = duty(placements.as_ref(), &announcing);
+        let damage = Damage::open(env.clone(), metrics.clone()).await;
         let shipper = Shipper::new(
             env.exec.clone(),
             Places { index: index.clone(), spool: spool.clone(), store: store.clone() },
@@ -135,11 +141,12 @@ impl Node {
             ingester_options(&config, cluster.as_deref()),
             index.clone(),
             spool.clone(),
-            shipper,
+            shipper.with_damage(damage.clone()),
             metrics.clone(),
             duty,
         )
         .await?;
+        damage.add_wal_losses(&ingester.wal_losses().await).await;
         let me = cluster.as_ref().map(|cluster| cluster.me().as_str());
         let retention = Arc::new(Retention::new(&limits)?.confirmed_by(env.clock.clone()));
         let deletes = Deletes::open(env.clone(), limits.clone(), retention.clone(), me).await?;
@@ -180,7 +187,17 @@ impl Node {
             config.head.inflight_size_max.0,
         ));
         distributor.apply_strict_quorum(&config.cluster);
-        let packs = Arc::new(Packs::new(store.clone(), spool.clone()));
+        let replicas = cluster.clone().zip(placements.clone()).map(|(cluster, placements)| {
+            let (exec, spool, metrics) = (env.exec.clone(), spool.clone(), metrics.clone());
+            let (shared_store, failed) = (!config.server.chunk_store.is_empty(), Default::default());
+            Arc::new(Recovery { exec, cluster, placements, spool, metrics, shared_store, failed })
+                as Arc<dyn Replicas>
+        });
+        let packs = Arc::new(Packs::new(store.clone(), spool.clone()).with_damage(
+            damage.clone(),
+            replicas.clone(),
+            env.exec.clone(),
+        ));
         let querier = Arc::new(Querier::new(
             env.clone(),
             ingester.clone(),
@@ -205,7 +222,8 @@ impl Node {
         .await?;
         let ownership = ownership(placements.as_ref(), &announcing, &config);
         let housekeeper = Housekeeper::over(
-            Storage::new(env.clone(), index.clone(), store.clone(), spool, ownership),
+            Storage::new(env.clone(), index.clone(), store.clone(), spool, ownership)
+                .with_damage(damage.clone(), replicas),
             &config,
             retention,
             deletes.clone(),
@@ -237,6 +255,7 @@ impl Node {
             querier,
             disk,
             workers,
+            damage,
         });
         node.check_backups().await;
         if let Some(cluster) = &node.cluster {

@@ -31,6 +31,16 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $value }} packs are gone from the chunk store: restore them, the node notices by itself"
+      - alert: GrapevineDataDamaged
+        expr: grapevine_problems{kind=~"damaged_pack|damaged_wal"} > 0
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} has damaged data that it cannot repair ({{ $labels.kind }}): `grapevine damage` lists it"
+      - alert: GrapevineProblem
+        expr: grapevine_problems{kind!~"damaged_pack|damaged_wal"} > 0
+        for: 15m
+        annotations:
+          summary: "{{ $labels.instance }} needs an operator ({{ $labels.kind }}): `grapevine doctor` shows the problem and its fix"
       - alert: GrapevineChunkStoreSilent
         expr: grapevine_spool_packs > 0 and increase(grapevine_chunk_store_errors_total[15m]) > 0
         for: 30m

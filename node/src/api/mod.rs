@@ -8,6 +8,7 @@ pub mod capacity;
 mod clock;
 pub mod cross_site;
 pub mod cursor;
+mod damage;
 pub mod delete;
 pub mod detected;
 pub mod doctor;

@@ -15,9 +15,9 @@ use super::rebinding::Names;
 pub use super::request::{Tenants, UrlParams};
 use super::state::ApiState;
 use super::{
-    alerts, auth, backup, capacity, clock, cross_site, delete, detected, doctor, ingest, legacy, memory, ops,
-    page, patterns, prefix, published, query, rebinding, ring, rules, searches, tail, upload, volume,
-    workers,
+    alerts, auth, backup, capacity, clock, cross_site, damage, delete, detected, doctor, ingest, legacy,
+    memory, ops, page, patterns, prefix, published, query, rebinding, ring, rules, searches, tail, upload,
+    volume, workers,
 };
 use crate::access::Access;
 use crate::metrics::{self, Metrics};
@@ -106,6 +106,8 @@ fn routes() -> Router<ApiState> {
         .route("/leave", post(ops::leave))
         .route("/workers", get(workers::list))
         .route("/workers/{name}/{order}", post(workers::order))
+        .route("/damage", get(damage::list))
+        .route("/damage/acknowledge", post(damage::acknowledge))
         .route("/searches", get(searches::list))
         .route("/searches/{name}", put(searches::save).delete(searches::forget))
         .route("/capacity", get(capacity::capacity))

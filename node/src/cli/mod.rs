@@ -10,6 +10,7 @@ pub mod clock;
 pub mod cluster;
 mod collect;
 pub mod config;
+pub mod damage;
 pub mod demo;
 mod departure;
 pub mod doctor;
@@ -107,6 +108,8 @@ pub enum Command {
     Index(index::IndexArgs),
     /// Check what a stopped node holds: packs against index, spool and chunk store.
     Fsck(fsck::FsckArgs),
+    /// List the damaged data that a node could not repair, or acknowledge its loss.
+    Damage(damage::DamageArgs),
     /// Show what a node does in the background; pause it, resume it, run it now.
     Workers(workers::WorkersArgs),
     /// See whether alerts reach people.

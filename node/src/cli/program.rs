@@ -6,9 +6,9 @@ use std::process::ExitCode;
 
 use super::exit::{self, Exit};
 use super::{
-    Cli, Command, agent, alert, backup, capacity, clock, cluster, config, demo, doctor, fsck, generate, hash,
-    help, index, labels, leave, output, pack, push, query, replace, restore, ring, rules, serve, tail,
-    upgrade, workers,
+    Cli, Command, agent, alert, backup, capacity, clock, cluster, config, damage, demo, doctor, fsck,
+    generate, hash, help, index, labels, leave, output, pack, push, query, replace, restore, ring, rules,
+    serve, tail, upgrade, workers,
 };
 use crate::budget::detect;
 use clap::Parser;
@@ -75,6 +75,7 @@ async fn run(command: Command) -> anyhow::Result<Exit> {
         Command::Pack(args) => pack::run(args).await,
         Command::Index(args) => index::run(args).await,
         Command::Fsck(args) => fsck::run(args).await,
+        Command::Damage(args) => damage::run(args).await,
         Command::Workers(args) => workers::run(args).await,
         Command::Alert(args) => alert::run(args).await,
         Command::Rules(args) => rules::run(args).await,

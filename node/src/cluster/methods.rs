@@ -75,11 +75,13 @@ pub(crate) const IDENTIFY: Method = first(36);
 pub(crate) const PROBLEMS: Method = first(37);
 /// Stops reporting a permanently lost node.
 pub(crate) const FORGET: Method = first(38);
+/// Returns byte ranges of a pack.
+pub(crate) const PACK_RANGES: Method = first(40);
 /// Waits until all packs that this node flushed have been announced to the caller.
-pub const ANNOUNCED: Method = first(50);
+pub(crate) const ANNOUNCED: Method = first(50);
 
 /// All methods.
-pub const ALL: [Method; 32] = [
+pub const ALL: [Method; 33] = [
     REPLICATE,
     COMPARE,
     CATCH_UP,
@@ -107,6 +109,7 @@ pub const ALL: [Method; 32] = [
     FACTS,
     GROWTH,
     STAND_BY,
+    PACK_RANGES,
     CLOCK,
     IDENTIFY,
     PROBLEMS,

@@ -20,7 +20,7 @@ use grapevine_storage::stream::StreamId;
 use super::doubled;
 use super::judge::Judged;
 use super::rebuild::is_of_the_pack;
-use super::storage::{Storage, fingerprint};
+use super::storage::{DamagedInput, Storage, fingerprint};
 use crate::disk::{DiskGate, Watermark};
 use crate::exec::{Lane, lock};
 use crate::ingester::quiet;
@@ -181,7 +181,8 @@ impl Merger {
                     // The next round tries again.
                     Err(error) if is_passing(&error) => return Err(error),
                     Err(error) => {
-                        lock(&self.unmergeable).extend(ids);
+                        let damaged = error.downcast_ref::<DamagedInput>().map(|damaged| vec![damaged.id]);
+                        lock(&self.unmergeable).extend(damaged.unwrap_or(ids));
                         outcome = outcome.and(Err(error));
                     }
                     Ok(()) => {}

@@ -14,6 +14,10 @@ use super::rebuild::Found;
 use super::reconcile::Reconciler;
 use crate::exec::{Lane, lock};
 use crate::ingester::pack_name::PackName;
+use crate::problems::Problem;
+
+/// The kind of problem for a day with stored packs that are too damaged to be indexed.
+const UNINDEXED_PACK: &str = "unindexed_pack";
 
 /// How long an orphan is seen before it is deleted, ns.
 const ORPHAN_GRACE: i64 = 7 * 86_400 * 1_000_000_000;
@@ -107,15 +111,32 @@ impl Reconciler {
             let (back, packs) = (before - left.len(), left.len());
             tracing::info!(%day, back, packs, "objects that were gone from the chunk store are stored again");
         }
+        left.iter().for_each(|key| self.storage.damage.suspect(key));
         if left.len() > before {
             self.storage.ownership.on_missing(left.clone());
         }
         Ok(left)
     }
 
+    /// Reports the objects of a day that cannot be indexed, or clears the problem if there are none.
+    fn report_unindexed(&self, day: Day, found: &[(String, String)]) {
+        let Some((key, reason)) = found.first() else {
+            self.metrics.problems.clear(UNINDEXED_PACK, &day.to_string());
+            return;
+        };
+        let description = format!(
+            "{} of the packs of {day} cannot be indexed, for example {key} ({reason}); restore them from a backup or \
+             delete them",
+            found.len()
+        );
+        let problem = Problem { description, fix: "grapevine workers run reconcile".to_owned() };
+        self.metrics.problems.report(UNINDEXED_PACK, &day.to_string(), problem);
+    }
+
     /// Deletes the orphans of a day that have been seen for long enough, and remembers the others. Returns how many there
     /// are.
     pub(super) async fn tend_orphans(&self, day: Day, found: Vec<(String, String)>) -> anyhow::Result<usize> {
+        self.report_unindexed(day, &found);
         let Some(index) = self.storage.open(day).await? else { return Ok(found.len()) };
         let keys: Vec<String> = found.into_iter().map(|(key, _)| key).collect();
         let (count, now) = (keys.len(), self.storage.env.clock.now());

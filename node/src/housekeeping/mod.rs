@@ -10,6 +10,8 @@
 //! erase      carries out delete requests
 //! rebuild    makes the index whole again
 //! reconcile  holds what is stored against the index (missing: what is gone; restored: what can be made anew)
+//! scrub      verifies everything periodically (scrub_schedule: when)
+//! heal       repairs damaged packs from replicas
 //! ```
 //!
 //! Each worker has rounds of its own, so that a long merge does not keep the disk from being looked at; those that
@@ -25,6 +27,7 @@ pub mod erase;
 pub mod expire;
 mod foreign;
 mod former;
+mod heal;
 mod judge;
 mod lacking;
 mod missing;
@@ -34,6 +37,8 @@ pub mod rebuild;
 mod reconcile;
 pub mod replaced;
 pub mod restored;
+mod scrub;
+mod scrub_schedule;
 mod sidecar;
 mod slice;
 pub mod storage;
@@ -67,12 +72,14 @@ use self::erase::Deleter;
 use self::expire::Expiry;
 #[allow(deprecated, reason = "it is here for those who know it from here")]
 pub use self::former::Parts;
+use self::heal::Healer;
 use self::judge::Judged;
 use self::rebuild::{Found, Rebuilder};
 use self::reconcile::Reconciler;
 use self::restored::Restorer;
 use self::retention::Retention;
-use self::slice::Slicer;
+use self::scrub::Scrubber;
+use self::slice::{Slicer, Unsliceable};
 use self::storage::Storage;
 use crate::clock::GuardedClock;
 use crate::cluster::Cluster;
@@ -80,6 +87,7 @@ use crate::config::Config;
 use crate::config::latest::TooOften;
 use crate::deletes::Deletes;
 use crate::disk::DiskGate;
+use crate::exec::lock;
 use crate::ingester::Ingester;
 pub use crate::ingester::pack_name;
 pub use crate::limits::retention;
@@ -94,6 +102,8 @@ const DISK_INTERVAL: Duration = Duration::from_secs(5);
 const MEND_INTERVAL: Duration = Duration::from_secs(10);
 /// How often retention, merges and deletions have their turn, and days that lack packs are looked through again.
 const TIDY_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the scrub checks whether a pass is due.
+const SCRUB_INTERVAL: Duration = Duration::from_secs(20);
 /// How often the chunk store is listed for packs that the index does not know; each time is a listing a day. One that did
 /// not answer is asked again soon: until then nobody knows what is in it.
 const RECONCILE: Rhythm =
@@ -108,6 +118,8 @@ pub struct Housekeeper {
     merger: Arc<Merger>,
     deleter: Deleter,
     slicer: Slicer,
+    scrubber: Scrubber,
+    healer: Healer,
     rebuilder: Arc<Rebuilder>,
     reconciler: Reconciler,
     background: Background,
@@ -127,6 +139,8 @@ struct Background {
     slice: Arc<Worker>,
     reconcile: Arc<Worker>,
     missing: Arc<Worker>,
+    scrub: Arc<Worker>,
+    heal: Arc<Worker>,
 }
 
 impl Background {
@@ -142,6 +156,8 @@ impl Background {
             slice: workers.add("slice", "slices the filters of packs and indexes their words, for searches"),
             reconcile: workers.add("reconcile", "looks for stored packs that the index does not know"),
             missing: workers.add("missing", "looks whether packs that were gone are stored again"),
+            scrub: workers.add("scrub", "verifies the index, sidecars and packs"),
+            heal: workers.add("heal", "repairs damaged packs from replicas"),
         }
     }
 }
@@ -161,7 +177,9 @@ impl Housekeeper {
         let (storage, background) = (Arc::new(storage), Background::among(workers));
         background.merge.set_rate(Some(config.housekeeping.merge_rate_max.0));
         background.slice.set_rate(Some(config.housekeeping.merge_rate_max.0));
+        background.scrub.set_rate(Some(config.housekeeping.scrub_rate_max.0));
         if !storage.ownership.sees_all() {
+            background.heal.set_rate(Some(config.cluster.transfer_rate_max.0));
             // Of a member that joins, most of what it has to learn.
             background.reconcile.set_rate(Some(config.cluster.transfer_rate_max.0));
         }
@@ -200,7 +218,25 @@ impl Housekeeper {
             deletes: deletes.clone(),
             merger: merger.clone(),
         };
+        let unsliceable = Arc::new(Unsliceable::default());
         Housekeeper {
+            scrubber: Scrubber {
+                storage: storage.clone(),
+                settings: config.housekeeping.clone().into(),
+                state: Default::default(),
+                metrics: metrics.clone(),
+                worker: background.scrub.clone(),
+                slicer: background.slice.clone(),
+            },
+            healer: Healer {
+                storage: storage.clone(),
+                unmergeable: unmergeable.clone(),
+                unsliceable: unsliceable.clone(),
+                versions: Default::default(),
+                membership: Default::default(),
+                metrics: metrics.clone(),
+                worker: background.heal.clone(),
+            },
             disk_space: DiskSpace {
                 storage: storage.clone(),
                 limits: config.disk.clone().into(),
@@ -220,7 +256,7 @@ impl Housekeeper {
             },
             slicer: Slicer {
                 storage: storage.clone(),
-                unreadable: Default::default(),
+                unreadable: unsliceable,
                 worker: background.slice.clone(),
             },
             reconciler: Reconciler {
@@ -280,6 +316,10 @@ impl Housekeeper {
             self.background.merge.set_rate(Some(rate.0));
             self.background.slice.set_rate(Some(rate.0));
         }
+        if new.housekeeping.scrub_rate_max != old.housekeeping.scrub_rate_max {
+            self.background.scrub.set_rate(Some(new.housekeeping.scrub_rate_max.0));
+        }
+        *lock(&self.scrubber.settings) = new.housekeeping.clone();
         self.disk_space.limits.replace(new.disk.clone())
     }
 
@@ -303,6 +343,9 @@ impl Housekeeper {
                 merged
             }),
             background.slice.keep(Rhythm::every(TIDY_INTERVAL), || self.slice(self.slicer.least())),
+            background
+                .scrub
+                .keep(Rhythm::every(SCRUB_INTERVAL), || self.scrub(background.scrub.is_requested())),
             background.reconcile.keep(RECONCILE, || async {
                 let reconciled = self.reconcile().await;
                 ingester.wake_shipper();
@@ -314,6 +357,16 @@ impl Housekeeper {
                 looked
             }),
         );
+    }
+
+    /// Repairs damaged packs until the future is dropped. Queries wait for repairs from this call on.
+    pub(crate) fn heal(self: Arc<Self>, ingester: Arc<Ingester>) -> impl Future<Output = ()> {
+        self.storage.damage.attach(self.background.heal.clone());
+        async move { Box::pin(self.healer.run(&ingester)).await }
+    }
+
+    pub(crate) async fn scrub(&self, is_requested: bool) -> anyhow::Result<()> {
+        Box::pin(self.scrubber.round(is_requested)).await
     }
 
     /// Makes whole what a start finds damaged or missing, before anyone is answered: days whose index is corrupt, and

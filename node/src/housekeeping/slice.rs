@@ -26,12 +26,14 @@ const TEXT_BYTES_MIN: u64 = 1 << 20;
 /// How far below the first watermark of the disk they stay, percent: they must cost neither a day nor a push.
 const HEADROOM_PERCENT: u8 = 10;
 
+/// Packs that are damaged or missing. They get no sidecars until they are repaired.
+pub(super) type Unsliceable = Mutex<BTreeSet<PackId>>;
+
 /// Makes sidecars, and deletes them.
 #[derive(Debug)]
 pub(super) struct Slicer {
     pub(super) storage: Arc<Storage>,
-    /// Packs that are damaged or gone, of which others tell. They are tried again after a restart.
-    pub(super) unreadable: Mutex<BTreeSet<PackId>>,
+    pub(super) unreadable: Arc<Unsliceable>,
     pub(super) worker: Arc<Worker>,
 }
 
@@ -91,13 +93,14 @@ impl Slicer {
         wanted.retain(|wanted| !lock(&self.unreadable).contains(&wanted.pack));
         let (total, mut known) = (wanted.len() as u64, None);
         for (done, wanted) in (1..).zip(wanted).take_while(|_| !self.worker.is_paused()) {
-            let (pack, kind) = (wanted.pack, wanted.kind.name());
+            let (pack, kind, key) = (wanted.pack, wanted.kind.name(), wanted.record.object_key.clone());
             match self.make(wanted, &mut known).await {
                 Ok(()) => {}
                 Err(error) if is_passing(&error) || error.is::<Unwritten>() => return Err(error),
                 Err(error) => {
                     tracing::info!(%pack, kind, "a sidecar is not made: {error:#}");
                     lock(&self.unreadable).insert(pack);
+                    self.storage.damage.suspect(&key);
                 }
             }
             self.worker.progress(done, total);

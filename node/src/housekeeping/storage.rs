@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
-use grapevine_storage::chunk_store::ChunkStore;
+use grapevine_storage::chunk_store::{ChunkStore, ErrorKind as StoreErrorKind, StoreError};
 use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId, PackRecord};
 
 use self::unchanged::DayCache;
@@ -17,10 +17,22 @@ use super::ownership::Ownership;
 use super::tails::Tails;
 use crate::env::Env;
 use crate::exec::Lane;
+use crate::ingester::damage::Damage;
+use crate::ingester::damage::replicas::Replicas;
+use crate::ingester::damage::verify::{Condition, verify_file};
+use crate::ingester::pack_name::PackName;
 use crate::ingester::spool::{Spool, SpoolError};
 
 /// Bytes fetched at a time from a chunk store behind a network.
 const FETCH_BYTES: u64 = 8 << 20;
+
+/// A pack failed its verification, so it must not be rewritten.
+#[derive(Debug, thiserror::Error)]
+#[error("the pack {id} cannot be used: {reason}")]
+pub(super) struct DamagedInput {
+    pub(super) id: PackId,
+    reason: String,
+}
 
 /// What all housekeeping works on.
 #[derive(Debug)]
@@ -30,6 +42,10 @@ pub struct Storage {
     pub(super) store: ChunkStore,
     pub(super) spool: Spool,
     pub(super) ownership: Arc<dyn Ownership>,
+    /// Where damaged packs are reported.
+    pub(super) damage: Arc<Damage>,
+    /// Where intact copies come from; `None` on a single node.
+    pub(super) replicas: Option<Arc<dyn Replicas>>,
     /// Held by whoever changes a day.
     pub(super) turn: tokio::sync::Mutex<()>,
     pub(super) caches: DayCaches,
@@ -73,7 +89,14 @@ impl Storage {
             ownership,
             turn: tokio::sync::Mutex::default(),
             caches: DayCaches::default(),
+            damage: Arc::default(),
+            replicas: None,
         }
+    }
+
+    /// Reports damage to a node's registry, and repairs it from `replicas`.
+    pub(crate) fn with_damage(self, damage: Arc<Damage>, replicas: Option<Arc<dyn Replicas>>) -> Self {
+        Storage { damage, replicas, ..self }
     }
 
     /// Waits for its turn to change days.
@@ -99,8 +122,32 @@ impl Storage {
         Tails { exec: self.env.exec.clone(), spool: self.spool.clone(), store: self.store.clone() }
     }
 
-    /// A pack as a file; `copies` learns of it if it is a copy, which is to be removed.
+    /// A verified pack as a file. If that is a temporary copy, it is added to `copies`, for the caller to remove.
+    ///
+    /// A rewrite copies blocks without decompressing them. Without the verification, damage would get a new and valid
+    /// content hash, and the result would replace the intact copies on other nodes.
     pub(super) async fn local_copy(
+        &self,
+        record: &PackRecord,
+        copies: &mut Vec<PathBuf>,
+    ) -> anyhow::Result<PathBuf> {
+        let key = &record.object_key;
+        let id = PackId(PackName::parse(key).context("invalid pack name")?.content_hash);
+        let is_of_object =
+            |error: &StoreError| matches!(error.kind, StoreErrorKind::NotFound | StoreErrorKind::Invalid);
+        let reason = match self.unverified_copy(record, copies).await {
+            Ok(path) => match verify_file(&self.env.exec, path.clone(), id.0, None).await {
+                Condition::Intact => return Ok(path),
+                condition => condition.reason(),
+            },
+            Err(error) if error.downcast_ref().is_some_and(is_of_object) => format!("{error:#}"),
+            Err(error) => return Err(error),
+        };
+        self.damage.suspect(key);
+        Err(DamagedInput { id, reason }.into())
+    }
+
+    async fn unverified_copy(
         &self,
         record: &PackRecord,
         copies: &mut Vec<PathBuf>,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use grapevine_storage::atom::PushId;
 use grapevine_storage::head::Head;
-use grapevine_storage::wal::{self, Mark, Record, Replayed, WalError, WalId, Writer};
+use grapevine_storage::wal::{self, Loss, Mark, Record, Replayed, WalError, WalId, Writer};
 use tokio::sync::oneshot;
 
 use super::duty::Duty;
@@ -82,6 +82,7 @@ pub struct Log {
     metrics: Arc<Metrics>,
     duty: Arc<dyn Duty>,
     unpacking: Arc<Unpacking>,
+    losses: Vec<Loss>,
 }
 
 /// How long the log is.
@@ -107,8 +108,21 @@ impl Log {
         followers: Arc<Followers>,
         (metrics, duty): (Arc<Metrics>, Arc<dyn Duty>),
     ) -> Result<Self, WalError> {
+        let losses = replayed.losses.clone();
         let writer = Writer::open(dir, id, options, replayed)?;
-        Ok(Log { writer, heads, followers, metrics, duty, unpacking: Arc::default() })
+        Ok(Log { writer, heads, followers, metrics, duty, unpacking: Arc::default(), losses })
+    }
+
+    /// The acknowledged records that the replay could not read.
+    pub(super) fn losses(&self) -> Vec<Loss> {
+        self.losses.clone()
+    }
+
+    /// Records that a push that was just appended has no copy on another node.
+    pub(super) fn mark_sole_copy(&mut self) {
+        if let Err(error) = self.writer.mark_sole_copy() {
+            tracing::warn!(%error, "failed to mark a segment of the write-ahead log as not replicated");
+        }
     }
 
     /// Appends a group, syncs once, makes it visible and answers each client. Gives back the heads that have a
@@ -123,7 +137,12 @@ impl Log {
             let (kind, name) = name.as_ref().map_or((PUSH, &[][..]), |name| (NAMED_PUSH, &name[..]));
             let parts = [name, &length.to_le_bytes(), tenant, &payload.prelude, &payload.body];
             match self.writer.append(kind, &parts) {
-                Ok(appended) => written.push((pending, payload, appended)),
+                Ok(appended) => {
+                    let (batch, all) = (&pending.batch, i64::MIN..i64::MAX);
+                    let spans = batch.streams().iter().filter_map(|stream| batch.span_within(stream, &all));
+                    spans.for_each(|(first, last)| self.writer.add_timestamps(first, last));
+                    written.push((pending, payload, appended));
+                }
                 Err(error) => answer(pending.done, Err(AppendError::from(&error))),
             }
         }

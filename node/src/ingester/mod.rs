@@ -9,6 +9,7 @@
 
 mod backpressure;
 pub mod covered;
+pub(crate) mod damage;
 pub mod duty;
 pub mod flush;
 pub mod followers;
@@ -242,6 +243,18 @@ impl Ingester {
         if let Some(head) = self.heads.get(key) {
             head.on_covered(pushes);
         }
+    }
+
+    /// The acknowledged records that the replay of the WAL could not read.
+    pub(crate) async fn wal_losses(&self) -> Vec<wal::Loss> {
+        let log = self.log.clone();
+        self.env.exec.run(Lane::Log, move || crate::exec::lock(&log).losses()).await
+    }
+
+    /// Records that a push that was just written has no copy on another node, which then cannot make up for its loss.
+    pub(crate) async fn mark_sole_copy(&self) {
+        let log = self.log.clone();
+        self.env.exec.run(Lane::Log, move || crate::exec::lock(&log).mark_sole_copy()).await;
     }
 
     /// Where the log lies.

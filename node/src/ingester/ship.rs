@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::ensure;
-use grapevine_storage::chunk_store::ChunkStore;
+use grapevine_storage::chunk_store::{ChunkStore, ErrorKind};
 use grapevine_storage::index::{Day, Index, IndexError, PackId, PackRecord, PackState};
 use tokio::sync::Mutex;
 
@@ -15,6 +15,8 @@ use super::duty::Duty;
 use super::spool::Spool;
 use crate::disk::{DiskGate, Watermark};
 use crate::exec::{Exec, Lane};
+use crate::ingester::damage::Damage;
+use crate::ingester::damage::verify::{Condition, verify_file};
 use crate::metrics::Metrics;
 use crate::workers::worker::{Rhythm, Worker};
 
@@ -44,6 +46,7 @@ pub struct Shipper {
     worker: Arc<Worker>,
     metrics: Arc<Metrics>,
     duty: Arc<dyn Duty>,
+    damage: Arc<Damage>,
     /// Held for as long as a round runs.
     shipping: Mutex<()>,
 }
@@ -62,7 +65,23 @@ impl Shipper {
         duty: Arc<dyn Duty>,
     ) -> Self {
         let Places { index, spool, store } = places;
-        Shipper { exec, index, spool, store, disk, worker, metrics, duty, shipping: Mutex::default() }
+        Shipper {
+            exec,
+            index,
+            spool,
+            store,
+            disk,
+            worker,
+            metrics,
+            duty,
+            damage: Arc::default(),
+            shipping: Mutex::default(),
+        }
+    }
+
+    /// Reports damaged packs in the spool to a node's registry.
+    pub(crate) fn with_damage(self, damage: Arc<Damage>) -> Self {
+        Shipper { damage, ..self }
     }
 
     /// Says that there is something to ship.
@@ -72,7 +91,7 @@ impl Shipper {
 
     /// Ships until it is dropped.
     pub async fn run(&self) {
-        self.worker.keep(RHYTHM, || self.ship_in_turn()).await;
+        self.worker.keep(RHYTHM, || async { self.ship_in_turn().await.map(drop) }).await;
     }
 
     /// Ships everything that waits.
@@ -84,10 +103,19 @@ impl Shipper {
             !self.worker.is_paused(),
             "shipping is paused; `grapevine workers resume ship` goes on with it"
         );
-        self.worker.round(self.ship_in_turn()).await.map_err(anyhow::Error::msg)
+        let ship = async {
+            let damaged = self.ship_in_turn().await?;
+            ensure!(
+                damaged == 0,
+                "damaged packs that were not uploaded: {damaged}; `grapevine damage` lists them"
+            );
+            Ok(())
+        };
+        self.worker.round(ship).await.map_err(anyhow::Error::msg)
     }
 
-    async fn ship_in_turn(&self) -> anyhow::Result<()> {
+    /// Returns the number of damaged packs that stay in the spool.
+    async fn ship_in_turn(&self) -> anyhow::Result<usize> {
         let _one_at_a_time = self.shipping.lock().await;
         // A store behind a network frees this disk; one that is a directory may lie on it.
         let fills = self.disk.watermark() >= Watermark::ReadOnly && self.store.is_directory();
@@ -95,30 +123,33 @@ impl Shipper {
         self.round().await
     }
 
-    async fn round(&self) -> anyhow::Result<()> {
+    async fn round(&self) -> anyhow::Result<usize> {
         let mut waiting = self.waiting().await?;
         self.report(&waiting);
         waiting.sort_by_key(|(day, _, record)| (*day, record.first_ts));
-        let total = waiting.len() as u64;
+        let (total, mut damaged) = (waiting.len() as u64, 0);
         while let Some((day, id, record)) = waiting.first().cloned() {
             self.worker.progress(total - waiting.len() as u64, total);
             if self.worker.is_paused() {
-                return Ok(());
+                return Ok(damaged);
             }
             let bytes = record.bytes;
-            if let Err(error) = self.ship(day, id, record).await {
-                self.metrics.store_errors.inc();
-                let packs = waiting.len();
-                return Err(
-                    error.context(format!("the chunk store takes no packs; {packs} wait in the spool"))
-                );
+            match self.ship(day, id, record).await {
+                Ok(is_done) => damaged += usize::from(!is_done),
+                Err(error) => {
+                    self.metrics.store_errors.inc();
+                    let packs = waiting.len();
+                    return Err(
+                        error.context(format!("the chunk store takes no packs; {packs} wait in the spool"))
+                    );
+                }
             }
             waiting.remove(0);
             self.report(&waiting);
             self.worker.spend(bytes).await;
         }
         self.worker.progress(total, total);
-        Ok(())
+        Ok(damaged)
     }
 
     fn report(&self, waiting: &[Waiting]) {
@@ -132,14 +163,25 @@ impl Shipper {
         self.exec.run(Lane::Disk, move || spooled(&index)).await
     }
 
-    async fn ship(&self, day: Day, id: PackId, record: PackRecord) -> anyhow::Result<()> {
+    /// Uploads a pack. Returns false if it is damaged: it must not overwrite an intact object, nor block other uploads.
+    async fn ship(&self, day: Day, id: PackId, record: PackRecord) -> anyhow::Result<bool> {
         let day_of_pack = day;
-        let path = self.spool.path(&record.object_key);
-        let is_there = self.exec.run(Lane::Disk, move || path.is_file()).await;
-        match is_there {
-            true => self.store.put_file(&record.object_key, &self.spool.path(&record.object_key)).await?,
+        let (key, path) = (&record.object_key, self.spool.path(&record.object_key));
+        if let Some(pack) = self.damage.damaged_pack(key).filter(|pack| pack.reason.is_some()) {
+            return Ok(pack.acknowledged);
+        }
+        let is_stored = match verify_file(&self.exec, path.clone(), id.0, None).await {
+            Condition::Intact => self.store.put_file(key, &path).await.map(|()| true)?,
             // An index that was rebuilt while the pack was on its way has not heard of its arrival.
-            false => drop(self.store.head(&record.object_key).await?),
+            Condition::Missing => match self.store.head(key).await {
+                Err(error) if error.kind == ErrorKind::NotFound => false,
+                object => object.map(|_| true)?,
+            },
+            Condition::Corrupted | Condition::Unreadable(_) => false,
+        };
+        if !is_stored {
+            self.damage.suspect(key);
+            return Ok(false);
         }
         let (index, spool) = (self.index.clone(), self.spool.clone());
         self.exec
@@ -152,7 +194,7 @@ impl Shipper {
             })
             .await?;
         self.duty.on_shipped(day_of_pack, id);
-        Ok(())
+        Ok(true)
     }
 }
 

@@ -25,6 +25,7 @@ pub enum Rounds {
 pub async fn begin(node: &Arc<Node>, loops: Loops, rounds: Rounds) -> JoinSet<()> {
     let mut working = JoinSet::new();
     working.spawn(loops.run());
+    working.spawn(node.housekeeper.clone().heal(node.ingester.clone()));
     if rounds == Rounds::InTime {
         node.housekeeper.prepare().await;
         working.spawn({

@@ -235,6 +235,7 @@ impl Counter {
                 )
             });
             if let Err(Unreadable(why)) = counted? {
+                packs.on_failure(chunk);
                 self.warnings.add(why);
             }
         }

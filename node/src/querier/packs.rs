@@ -12,19 +12,23 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use grapevine_storage::chunk_store::ChunkStore;
+use grapevine_storage::chunk_store::{ChunkStore, ErrorKind, StoreError};
 use grapevine_storage::index::{PackId, PackRecord};
 use grapevine_storage::pack::column::Column;
 use grapevine_storage::pack::reader::FixedFile;
 use grapevine_storage::pack::{ChunkEntry, Filter, PackError, PackReader, ReadAt, SealedBlock};
 
+use super::fallback::Fallback;
 use super::select::PackedChunk;
+use crate::exec::Exec;
+use crate::ingester::damage::Damage;
+use crate::ingester::damage::replicas::Replicas;
 use crate::ingester::spool::Spool;
 
 /// Filters held in memory, bytes: those of some 400 MB of packs. A miss costs a read of about 15 KB.
 const FILTER_CACHE_BYTES: usize = 32 << 20;
-/// Packs kept open.
-const FILES_MAX: usize = 256;
+/// Packs kept open. Each takes a file descriptor, also while the node is idle.
+const FILES_MAX: usize = 48;
 
 /// Reads packs, wherever they are.
 #[derive(Debug)]
@@ -33,6 +37,9 @@ pub struct Packs {
     spool: Spool,
     files: Mutex<Cache<PackId, Arc<PackFile>>>,
     filters: Mutex<Cache<(PackId, u32), Option<Filter>>>,
+    damage: Arc<Damage>,
+    /// `None` on a single node.
+    fallback: Option<Fallback>,
 }
 
 /// A place to read one chunk from.
@@ -122,7 +129,51 @@ impl Packs {
     /// Reads from a spool and a store.
     pub fn new(store: ChunkStore, spool: Spool) -> Self {
         let (files, filters) = (Cache::new(FILES_MAX), Cache::new(FILTER_CACHE_BYTES));
-        Packs { store, spool, files: Mutex::new(files), filters: Mutex::new(filters) }
+        Packs {
+            store,
+            spool,
+            files: Mutex::new(files),
+            filters: Mutex::new(filters),
+            damage: Arc::default(),
+            fallback: None,
+        }
+    }
+
+    /// Reports unreadable packs to a node's registry, and reads them from `replicas` until they are repaired.
+    pub(crate) fn with_damage(
+        self,
+        damage: Arc<Damage>,
+        replicas: Option<Arc<dyn Replicas>>,
+        exec: Exec,
+    ) -> Self {
+        let fallback = replicas.map(|replicas| Fallback::new(damage.clone(), replicas, exec));
+        Packs { damage, fallback, ..self }
+    }
+
+    /// Whether some packs are currently read from other nodes.
+    pub(super) fn has_fallback(&self) -> bool {
+        self.fallback.as_ref().is_some_and(Fallback::is_active)
+    }
+
+    /// Whether [`Self::fetch`] must be called before the chunk is read.
+    pub(super) fn needs_fetch(&self, chunk: &PackedChunk) -> bool {
+        self.fallback_for(chunk).is_some() || (self.is_remote() && self.local(chunk).is_none())
+    }
+
+    fn fallback_for(&self, chunk: &PackedChunk) -> Option<&Fallback> {
+        self.fallback.as_ref().filter(|fallback| fallback.covers(&chunk.record.object_key))
+    }
+
+    /// The registry that unreadable packs are reported to.
+    pub(super) fn damage(&self) -> &Damage {
+        &self.damage
+    }
+
+    /// Reports that a query could not read a chunk. The pack's file is closed, because it may be replaced.
+    pub(super) fn on_failure(&self, chunk: &PackedChunk) {
+        self.damage.on_query_failure(&chunk.record.object_key);
+        lock(&self.files).remove(&chunk.pack);
+        self.fallback.iter().for_each(|fallback| fallback.add(&chunk.record.object_key));
     }
 
     /// The chunk's pack as a file, if it is one. Looks in the spool and in a directory that is the chunk store,
@@ -134,13 +185,15 @@ impl Packs {
         let stored = self.store.local_path(&chunk.record.object_key);
         let paths = [Some(self.spool.path(&chunk.record.object_key)), stored];
         let file = Arc::new(paths.into_iter().flatten().find_map(|path| PackFile::open(path).ok())?);
-        lock(&self.files).put(chunk.pack, file.clone(), 1);
+        if self.damage.is_healthy(&chunk.record.object_key) {
+            lock(&self.files).put(chunk.pack, file.clone(), 1);
+        }
         Some(file)
     }
 
     /// Whether packs lie behind a network, so that [`Self::fetch`] must be called before a chunk is read.
     pub fn is_remote(&self) -> bool {
-        !self.store.is_directory()
+        !self.store.is_directory() || self.has_fallback()
     }
 
     /// Fetches what is wanted of chunks of one pack, side by side in as few requests as the store needs.
@@ -160,7 +213,24 @@ impl Packs {
             ranges
         };
         let Some((chunk, _)) = wanted.first() else { return Ok(Vec::new()) };
-        self.fetch_ranges(&chunk.record, wanted.iter().map(ranges).collect()).await
+        let ranges: Vec<Vec<Range<u64>>> = wanted.iter().map(ranges).collect();
+        let mut sources = vec![None; wanted.len()];
+        if let Some(fallback) = self.fallback_for(chunk) {
+            sources = Box::pin(fallback.read(wanted, &ranges)).await;
+            let local = self.local(chunk).map(ChunkSource::File);
+            sources.iter_mut().filter(|source| source.is_none()).for_each(|source| source.clone_from(&local));
+            if sources.iter().all(Option::is_some) {
+                return Ok(sources.into_iter().flatten().collect());
+            }
+        }
+        let stored = self.fetch_ranges(&chunk.record, ranges).await.map_err(|error| {
+            // The object is missing or too short. Other errors concern the store, which no repair can help.
+            if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Invalid) {
+                self.on_failure(chunk);
+            }
+            with_source(&error)
+        })?;
+        Ok(sources.into_iter().zip(stored).map(|(source, stored)| source.unwrap_or(stored)).collect())
     }
 
     /// Whether a chunk's filter is in memory, or it has none.
@@ -178,10 +248,12 @@ impl Packs {
             range.and_then(|range| chunk.record.footer().filters().file_range_of(range)).into_iter().collect()
         };
         let ranges: Vec<Vec<Range<u64>>> = chunks.iter().map(range).collect();
-        let Some(chunk) = chunks.first().filter(|_| ranges.iter().any(|ranges| !ranges.is_empty())) else {
+        let is_needed = !self.store.is_directory() && ranges.iter().any(|ranges| !ranges.is_empty());
+        let Some(chunk) = chunks.first().filter(|_| is_needed) else {
             return Ok(vec![None; chunks.len()]);
         };
-        let sources = self.fetch_ranges(&chunk.record, ranges.clone()).await?;
+        let sources =
+            self.fetch_ranges(&chunk.record, ranges.clone()).await.map_err(|error| with_source(&error))?;
         Ok(sources
             .into_iter()
             .zip(ranges)
@@ -194,12 +266,10 @@ impl Packs {
         &self,
         record: &PackRecord,
         ranges: Vec<Vec<Range<u64>>>,
-    ) -> Result<Vec<ChunkSource>, String> {
-        let parts = self.store.get_ranges(&record.object_key, &ranges.concat()).await;
-        let mut parts = parts.map_err(|error| format!("{error}: {}", error.source))?.into_iter();
+    ) -> Result<Vec<ChunkSource>, StoreError> {
+        let mut parts = self.store.get_ranges(&record.object_key, &ranges.concat()).await?.into_iter();
         let source = |ranges: Vec<Range<u64>>| {
-            let parts = ranges.iter().map(|range| range.start).zip(&mut parts).collect();
-            ChunkSource::Fetched(Arc::new(Fetched { bytes: record.bytes, parts }))
+            fetched(record, ranges.iter().map(|range| range.start).zip(&mut parts).collect())
         };
         Ok(ranges.into_iter().map(source).collect())
     }
@@ -273,6 +343,15 @@ pub fn columns(chunk: &PackedChunk, source: &ChunkSource) -> Result<(ChunkEntry,
     Ok((entry, columns))
 }
 
+/// A source that consists of parts of a pack, each with its offset.
+pub(super) fn fetched(record: &PackRecord, parts: Vec<(u64, Bytes)>) -> ChunkSource {
+    ChunkSource::Fetched(Arc::new(Fetched { bytes: record.bytes, parts }))
+}
+
+fn with_source(error: &StoreError) -> String {
+    format!("{error}: {}", error.source)
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().expect("a panic with a cache locked ends the process")
 }
@@ -299,6 +378,11 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
         let (value, weight) = self.old.remove(key)?;
         self.put(key.clone(), value.clone(), weight);
         Some(value)
+    }
+
+    fn remove(&mut self, key: &K) {
+        self.young_weight -= self.young.remove(key).map_or(0, |(_, weight)| weight);
+        self.old.remove(key);
     }
 
     fn put(&mut self, key: K, value: V, weight: usize) {

@@ -119,7 +119,12 @@ impl Querier {
         notes: &mut Notes,
     ) -> Result<Q::Found, QueryError> {
         let began = self.index.moment();
-        let found = question.read(self, piece, notes).await?;
+        let found = self.read_with_repair(question, piece, notes).await?;
+        self.packs
+            .damage()
+            .wal_warnings(question.range())
+            .into_iter()
+            .for_each(|text| notes.warnings.add(text));
         if let Some(problem) = self.metrics.problems.find(crate::problems::INCOMPLETE_RESTORE, "") {
             notes.warnings.add(problem.description);
         }

@@ -137,7 +137,7 @@ async fn fetch<J: Job>(packs: &Packs, job: &J, works: &[Work]) -> Vec<Result<Fet
             Some((chunk, Wanted { blocks, text: wants_text(work) }))
         })
         .collect();
-    if first.chunk().is_some_and(|chunk| packs.local(chunk).is_some()) {
+    if first.chunk().is_some_and(|chunk| !packs.needs_fetch(chunk)) {
         return works.iter().map(|_| Ok(vec![None])).collect();
     }
     match packs.fetch(&wanted).await {

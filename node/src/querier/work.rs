@@ -167,6 +167,7 @@ impl Work {
             let local = || packs.local(chunk).map(ChunkSource::File);
             let found = packs.filter_from(chunk, || fetched.cloned().or_else(local));
             let found = found.unwrap_or_else(|error| {
+                packs.on_failure(chunk);
                 tracing::warn!(why = unreadable(chunk, with_causes(&error)).0, "a filter cannot be read");
                 None
             });
@@ -214,7 +215,7 @@ impl Work {
         let mut fetched = Vec::with_capacity(self.parts.len());
         for (source, blocks) in &self.parts {
             fetched.push(match source {
-                Source::Packed(chunk) if packs.is_remote() && packs.local(chunk).is_none() => {
+                Source::Packed(chunk) if packs.needs_fetch(chunk) => {
                     let wanted = Wanted { blocks: blocks.clone(), text };
                     let fetched = packs.fetch(&[(chunk, wanted)]).await;
                     fetched.map_err(|why| unreadable(chunk, why))?.pop()
@@ -240,17 +241,23 @@ impl Work {
         visit: &mut dyn FnMut(StoredLine<'_>) -> ControlFlow<B>,
     ) -> Result<ControlFlow<B>, Unreadable> {
         if !self.has_deletions() {
-            return self.stored_lines(packs, fetched, scanner, filter, span, visit);
+            return self.reported(packs, self.stored_lines(packs, fetched, scanner, filter, span, visit));
         }
         let labels: Vec<(&str, &str)> = self.stream.labels.iter().collect();
         let mut deletions: Vec<_> = self.deletions().map(|deletion| deletion.stream(&labels)).collect();
-        self.stored_lines(packs, fetched, scanner, filter, span, &mut |line| match deletions
+        let read = self.stored_lines(packs, fetched, scanner, filter, span, &mut |line| match deletions
             .iter_mut()
             .any(|deletion| deletion.covers(&line))
         {
             true => ControlFlow::Continue(()),
             false => visit(line),
-        })
+        });
+        self.reported(packs, read)
+    }
+
+    /// Reports all packs of the work if a read failed. A failed merge does not say which of them is damaged.
+    fn reported<T>(&self, packs: &Packs, read: Result<T, Unreadable>) -> Result<T, Unreadable> {
+        read.inspect_err(|_| self.chunks().for_each(|chunk| packs.on_failure(chunk)))
     }
 
     fn deletions(&self) -> impl Iterator<Item = &Arc<Deletion>> {
@@ -357,9 +364,14 @@ impl Work {
             }
             [(Source::Packed(chunk), range)] => {
                 let source = || local_or(packs, chunk, fetched.first());
-                count_packed((self.stream.id, chunk), range.clone(), source, scanner, edges, add)?;
+                let counted =
+                    count_packed((self.stream.id, chunk), range.clone(), source, scanner, edges, add);
+                self.reported(packs, counted)?;
             }
-            _ => overlap::count(self.blocks(packs, fetched)?, scanner, edges, add).map_err(unmerged)?,
+            _ => {
+                let blocks = self.reported(packs, self.blocks(packs, fetched))?;
+                self.reported(packs, overlap::count(blocks, scanner, edges, add).map_err(unmerged))?;
+            }
         }
         Ok(())
     }
@@ -380,9 +392,9 @@ impl Work {
         let in_memory = |error| Unreadable(format!("a block in memory is damaged: {error}"));
         match &self.parts[..] {
             [(Source::Packed(chunk), range)] => {
-                for block in load(packs, chunk, range.clone(), fetched.first())? {
+                for block in self.reported(packs, load(packs, chunk, range.clone(), fetched.first()))? {
                     let counted = scanner.count_matches(&block, filter, edges, add);
-                    counted.map_err(|error| unreadable(chunk, error))?;
+                    self.reported(packs, counted.map_err(|error| unreadable(chunk, error)))?;
                 }
                 Ok(())
             }
@@ -448,8 +460,9 @@ pub(super) fn count_packed(
     let (entry, columns) =
         columns(chunk, &source()?).map_err(|error| unreadable(chunk, with_causes(&error)))?;
     for n in range {
-        let (Some(block), Some(column)) = (entry.blocks.get(n), entry.column_range(n)) else {
-            break;
+        let column = entry.column_range(n).and_then(|range| columns.get(range));
+        let (Some(block), Some(column)) = (entry.blocks.get(n), column) else {
+            return Err(unreadable(chunk, "a column is out of bounds"));
         };
         let header = BlockHeader {
             inner_newlines: false,
@@ -461,7 +474,7 @@ pub(super) fn count_packed(
             last: block.last,
             stream,
         };
-        let counted = scanner.count_entries(&header, &columns[column], edges, add);
+        let counted = scanner.count_entries(&header, column, edges, add);
         counted.map_err(|error| unreadable(chunk, error))?;
     }
     Ok(())

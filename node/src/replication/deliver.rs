@@ -282,6 +282,9 @@ impl Delivery {
             if self.quorum.is_safe()
                 && let Some(done) = done.take()
             {
+                if self.quorum.shortest().0 == 1 && self.deliverer.owners.cluster.write_acks() > 1 {
+                    self.deliverer.taker.ingester.mark_sole_copy().await;
+                }
                 let _ = done.send(Ok(())); // A client that has gone need not be told.
             }
             if self.sending.is_empty() && done.is_none() {

@@ -29,15 +29,15 @@ const ITEM_BYTES: usize = 1 << 20;
 const FETCH_MAX: Duration = Duration::from_secs(100);
 
 /// A pack that is being received: bytes, how many, and what they hash to so far.
-struct Incoming {
-    file: File,
-    bytes: u64,
-    hash: Box<Xxh3>,
+pub(super) struct Incoming {
+    pub(super) file: File,
+    pub(super) bytes: u64,
+    pub(super) hash: Box<Xxh3>,
 }
 
 impl Incoming {
     /// Takes up what came of it before.
-    fn open(path: &Path) -> io::Result<Self> {
+    pub(super) fn open(path: &Path) -> io::Result<Self> {
         let mut file = File::options().read(true).append(true).create(true).open(path)?;
         let (mut bytes, mut hash, mut item) = (0, Box::<Xxh3>::default(), vec![0; ITEM_BYTES]);
         loop {
@@ -51,7 +51,7 @@ impl Incoming {
         }
     }
 
-    fn write(mut self, item: &[u8]) -> io::Result<Self> {
+    pub(super) fn write(mut self, item: &[u8]) -> io::Result<Self> {
         self.file.write_all(item)?;
         self.hash.update(item);
         self.bytes += item.len() as u64;
@@ -128,7 +128,7 @@ impl Finder {
 }
 
 /// A range cut into what is sent at a time.
-fn pieces(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+pub(super) fn pieces(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     range.clone().step_by(ITEM_BYTES).map(move |start| start..range.end.min(start + ITEM_BYTES as u64))
 }
 

@@ -22,14 +22,15 @@ use super::leave::Departure;
 use super::owners::Owners;
 use super::pending::Pending;
 use super::placements::Placements;
+use super::ranges::RangesHandler;
 use super::spot_check::SpotChecks;
 use super::take::{Taker, Takes};
 use super::takings::Takings;
 use super::widen::Widener;
 use super::{Parts, Replication, fetch, find, flush, hear, learn, leave};
 use crate::cluster::methods::{
-    ALERTS, ANNOUNCE, CATCH_UP, COMPARE, DELETES, FAREWELL, FLUSH, GIVEN_UP, LEARNT, PACK, PACK_SETS,
-    REPLICATE, RULES, SEARCHES, SETTLE, STAND_BY, UNCONFIRMED, UNCONFIRMED_TIMED,
+    ALERTS, ANNOUNCE, CATCH_UP, COMPARE, DELETES, FAREWELL, FLUSH, GIVEN_UP, LEARNT, PACK, PACK_RANGES,
+    PACK_SETS, REPLICATE, RULES, SEARCHES, SETTLE, STAND_BY, UNCONFIRMED, UNCONFIRMED_TIMED,
 };
 use crate::push::stream_cache::StreamCache;
 use crate::querier::standby::Standby;
@@ -43,6 +44,7 @@ impl Replication {
         let held: PushSet = ingester.heads().all().into_iter().flat_map(|(_, head)| head.pushes()).collect();
         let owners = Arc::new(Owners::new(cluster.clone(), placement));
         let exchange = Arc::new(Exchange { owners: owners.clone(), deletes, rules, searches, alerts });
+        let ranges = RangesHandler { exec: env.exec.clone(), spool: spool.clone(), store: store.clone() };
         let finder = Arc::new(Finder {
             env: env.clone(),
             owners: owners.clone(),
@@ -125,6 +127,7 @@ impl Replication {
         methods.register(&[FLUSH], Arc::new(flush::Flushes(ingester.clone())));
         methods.register(&[SETTLE], Arc::new(flush::Settles(comparer.clone())));
         methods.register(&[PACK], Arc::new(fetch::Gives(finder.clone())));
+        methods.register(&[PACK_RANGES], Arc::new(ranges));
         methods.register(&[GIVEN_UP], Arc::new(find::Remembers(finder)));
         methods.register(&[PACK_SETS], Arc::new(learn::Tells(learner.clone())));
         methods.register(&[DELETES], Arc::new(Collects(exchange.deletes.clone())));

@@ -12,6 +12,7 @@
 //! common    members tell each other of delete requests, rule groups and alerts
 //! learn     a node that was away learns of packs it does not know
 //! find      where a pack is; fetch brings it from another node, and what is nowhere is noted as lost
+//! recovery  gets intact copies of damaged packs, and pushes that the WAL lost
 //! last_holders  where all who knew of packs may be gone, answers say so until the store is looked through
 //! widen     a node that owns more than before looks for it in the packs that it knows
 //! leave     a member hands over what it holds, and goes
@@ -53,6 +54,8 @@ pub mod pending;
 pub mod placement;
 pub mod placements;
 pub mod quorum;
+mod ranges;
+pub(crate) mod recovery;
 mod rules;
 mod searches;
 mod spot_check;

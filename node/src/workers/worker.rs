@@ -1,6 +1,7 @@
 //! A worker: what it shows of itself, and what it can be told.
 
 use std::future::Future;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -101,6 +102,7 @@ pub struct Worker {
     woken: Notify,
     asks: mpsc::Sender<Ask>,
     asked: Mutex<Option<mpsc::Receiver<Ask>>>,
+    is_requested: AtomicBool,
     started: Instant,
 }
 
@@ -123,6 +125,7 @@ impl Worker {
             woken: Notify::new(),
             asks,
             asked: Mutex::new(Some(asked)),
+            is_requested: AtomicBool::new(false),
             started: Instant::now(),
         }
     }
@@ -159,6 +162,11 @@ impl Worker {
     /// Whether it is to stop at its next step.
     pub fn is_paused(&self) -> bool {
         *self.paused.borrow()
+    }
+
+    /// Whether an operator requested the current round.
+    pub(crate) fn is_requested(&self) -> bool {
+        self.is_requested.load(Ordering::Relaxed)
     }
 
     /// Waits until it is not paused.
@@ -226,6 +234,7 @@ impl Worker {
                 next = Instant::now();
                 continue;
             }
+            self.is_requested.store(ask.is_some(), Ordering::Relaxed);
             let done = self.round(round()).await;
             failed = done.is_err();
             next = Instant::now() + if failed { rhythm.after_failure } else { rhythm.every };

@@ -1,0 +1,22 @@
+//! Reads and writes the JSON files in which the damage registry and the scrub keep their state.
+
+use std::io;
+use std::path::Path;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::state_file::{self, StateError};
+
+/// Maximum size of a file. The list of damaged packs stays well below it.
+const BYTES_MAX: u64 = 32 << 20;
+
+/// Reads a file. Returns `None` if it does not exist.
+pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, StateError> {
+    state_file::load(path, BYTES_MAX, |bytes| Ok(serde_json::from_slice(bytes)?))
+}
+
+/// Replaces a file durably.
+pub(crate) fn save(path: &Path, content: &impl Serialize) -> io::Result<()> {
+    state_file::write(path, &serde_json::to_vec(content)?)
+}
