@@ -9,7 +9,6 @@ use bytes::Bytes;
 use grapevine_storage::chunk_store::ChunkStore;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::SECOND;
 use super::catalog::{Catalog, Entry, snapshots};
 use super::copy::{Fault, Origin, ReadFailures, Writer, check};
 use super::history::before_loss;
@@ -22,6 +21,7 @@ use super::source::{
     ClusterInfo, Inventory, RunningNode, has_indexed_days, has_unflushed_lines, is_data_dir, spooled_packs,
 };
 use super::state::{self, FILE_NAMES};
+use super::status::SECOND;
 use super::status::{RESTORE_MARKER, Status};
 use crate::env::Env;
 use crate::exec::Lane;

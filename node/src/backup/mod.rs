@@ -35,6 +35,3 @@ pub use self::plan::{At, RestoreOptions, RestorePlan, plan_restore};
 pub use self::restore::{RestoreReport, restore};
 pub use self::source::{ClusterInfo, Inventory, RunningNode};
 pub use self::verify::{VerifyReport, verify};
-
-/// Nanoseconds in a second. Times in a backup are whole seconds since 1970.
-const SECOND: i64 = 1_000_000_000;

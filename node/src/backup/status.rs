@@ -14,12 +14,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::SECOND;
 use crate::env::Env;
 use crate::exec::{Lane, lock};
 use crate::metrics::Metrics;
 use crate::problems::{INCOMPLETE_RESTORE, Problem};
 
+/// Nanoseconds in a second. Times in a backup are whole seconds since 1970.
+pub(super) const SECOND: i64 = 1_000_000_000;
 const STATUS_FILE: &str = "backup.status";
 /// The size of the status file: a hexadecimal checksum, JSON and padding.
 const STATUS_BYTES: usize = 4096;

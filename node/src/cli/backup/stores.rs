@@ -17,27 +17,22 @@ const PRINTED_MAX: usize = 100;
 
 /// Whether a directory that does not exist is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cli) enum IfAbsent {
+pub(crate) enum IfAbsent {
     Create,
     Fail,
 }
 
-pub(in crate::cli) fn usage(message: String) -> anyhow::Error {
+pub(crate) fn usage(message: String) -> anyhow::Error {
     ExitError { exit: Exit::Usage, message }.into()
 }
 
 /// The node's chunk store.
-pub(in crate::cli) fn chunk_store(node: &Place, env: &Env, if_absent: IfAbsent) -> Result<ChunkStore> {
+pub(crate) fn chunk_store(node: &Place, env: &Env, if_absent: IfAbsent) -> Result<ChunkStore> {
     open(node, &node.config, env, if_absent).context("open the node's chunk store")
 }
 
 /// The place of a backup. A bucket is reached with the node's S3 settings.
-pub(in crate::cli) fn backup(
-    node: &Place,
-    env: &Env,
-    place: &str,
-    if_absent: IfAbsent,
-) -> Result<ChunkStore> {
+pub(crate) fn backup(node: &Place, env: &Env, place: &str, if_absent: IfAbsent) -> Result<ChunkStore> {
     let mut config = node.config.clone();
     config.server.chunk_store = absolute(place)?;
     // Expiry deletes below `packs/`, which must therefore never be the node's own packs.
@@ -82,7 +77,7 @@ fn open(node: &Place, config: &Config, env: &Env, if_absent: IfAbsent) -> Result
 }
 
 /// Prints a list on standard error, each line after a label.
-pub(in crate::cli) fn complain<'a>(label: &str, lines: impl IntoIterator<Item = &'a String>) {
+pub(crate) fn complain<'a>(label: &str, lines: impl IntoIterator<Item = &'a String>) {
     let mut lines = lines.into_iter();
     lines.by_ref().take(PRINTED_MAX).for_each(|line| eprintln!("{label}: {line}"));
     if let more @ 1.. = lines.count() {

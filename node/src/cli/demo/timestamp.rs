@@ -3,7 +3,7 @@
 //! A line without a timestamp follows the line before it, as in a stack trace. Lines before the first timestamp get the
 //! file's modification time. Reading a file again gives the same times, so that its lines are not stored twice.
 
-pub(in crate::cli) mod format;
+pub(crate) mod format;
 
 use grapevine_agent::distinct::DistinctTimes;
 use jiff::civil::DateTime;
@@ -52,7 +52,7 @@ enum Style {
 
 /// What a line says about its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cli) enum Timestamp {
+pub(crate) enum Timestamp {
     Usable(i64),
     Future,
     Missing,
@@ -66,12 +66,12 @@ impl LineClock {
     }
 
     /// Prepares for importing a whole file, whose lines may be far out of order.
-    pub(in crate::cli) fn for_import(self, format: Option<TimeFormat>) -> Self {
+    pub(crate) fn for_import(self, format: Option<TimeFormat>) -> Self {
         LineClock { format, times: DistinctTimes::with_capacity(IMPORT_TIMES_MAX), ..self }
     }
 
     /// Accepts timestamps up to the current time, whatever the file's modification time is.
-    pub(in crate::cli) fn set_now(&mut self, now: i64) {
+    pub(crate) fn set_now(&mut self, now: i64) {
         self.now = Some(now);
     }
 
@@ -86,7 +86,7 @@ impl LineClock {
     }
 
     /// Like [`Self::time_of`], and also returns what the line itself says.
-    pub(in crate::cli) fn read(&mut self, line: &str) -> (i64, Timestamp) {
+    pub(crate) fn read(&mut self, line: &str) -> (i64, Timestamp) {
         let timestamp = match self.find(line.as_bytes()) {
             None => Timestamp::Missing,
             Some(time) if time > self.latest() => Timestamp::Future,

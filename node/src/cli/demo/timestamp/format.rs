@@ -131,11 +131,11 @@ const GO: &[(&str, &str)] = &[
 
 /// A format that the user gave.
 #[derive(Clone, Debug)]
-pub(in crate::cli) struct TimeFormat(pub(super) Regex);
+pub(crate) struct TimeFormat(pub(super) Regex);
 
 impl TimeFormat {
     /// Parses a strftime format or a Go layout.
-    pub(in crate::cli) fn parse(format: &str) -> Result<TimeFormat, String> {
+    pub(crate) fn parse(format: &str) -> Result<TimeFormat, String> {
         let format = match format {
             "RFC3339" | "RFC3339Nano" => "2006-01-02T15:04:05Z07:00",
             "Unix" | "UnixMs" | "UnixUs" | "UnixNs" => "%s",
