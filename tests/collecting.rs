@@ -162,6 +162,7 @@ fn a_node_accepts_syslog_over_tls_only_from_senders_with_a_certificate() {
         .set("syslog.tls_cert", &cert)
         .set("syslog.tls_key", &key)
         .set("syslog.tls_client_ca", &cert)
+        .listing("the TLS handshake with a syslog sender failed")
         .start();
     let script = r#"
 import contextlib, socket, ssl, sys
@@ -184,7 +185,7 @@ send(context, b"<14>1 - h a - - - authenticated")
 fn an_idle_connection_stays_open_and_its_last_message_survives_a_shutdown() {
     let (data, port) = (TempDir::new().unwrap(), free_port());
     let serve = Serve::on(data.path()).set("syslog.listen_address", &format!("127.0.0.1:{port}"));
-    let serve = serve.set("syslog.idle_timeout", "1ms");
+    let serve = serve.set("syslog.idle_timeout", "1ms").listing("the sender was still sending");
     let node = serve.start();
     let mut sender = TcpStream::connect(("127.0.0.1", port)).unwrap();
     sender.write_all(b"<14>first\n").unwrap();
