@@ -70,6 +70,13 @@ const UNPACKED: &[(&str, &str)] = &[
     ("rsyslog", "usr/sbin/rsyslogd"),
     ("libestr0", "usr/share/doc/libestr0/copyright"),
     ("libfastjson4", "usr/share/doc/libfastjson4/copyright"),
+    ("syslog-ng-core", "usr/sbin/syslog-ng"),
+    ("libivykis0", "usr/share/doc/libivykis0/copyright"),
+    ("libnet1", "usr/share/doc/libnet1/copyright"),
+    ("libpcre3", "usr/share/doc/libpcre3/copyright"),
+    ("libwrap0", "usr/share/doc/libwrap0/copyright"),
+    ("libnsl2", "usr/share/doc/libnsl2/copyright"),
+    ("busybox", "bin/busybox"),
     ("systemd-journal-remote", "lib/systemd/systemd-journal-upload"),
 ];
 
