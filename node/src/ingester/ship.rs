@@ -167,9 +167,6 @@ impl Shipper {
     async fn ship(&self, day: Day, id: PackId, record: PackRecord) -> anyhow::Result<bool> {
         let day_of_pack = day;
         let (key, path) = (&record.object_key, self.spool.path(&record.object_key));
-        if let Some(pack) = self.damage.damaged_pack(key).filter(|pack| pack.reason.is_some()) {
-            return Ok(pack.acknowledged);
-        }
         let is_stored = match verify_file(&self.exec, path.clone(), id.0, None).await {
             Condition::Intact => self.store.put_file(key, &path).await.map(|()| true)?,
             // An index that was rebuilt while the pack was on its way has not heard of its arrival.
@@ -180,6 +177,9 @@ impl Shipper {
             Condition::Corrupted | Condition::Unreadable(_) => false,
         };
         if !is_stored {
+            if let Some(pack) = self.damage.damaged_pack(key).filter(|pack| pack.reason.is_some()) {
+                return Ok(pack.acknowledged);
+            }
             self.damage.suspect(key);
             return Ok(false);
         }
