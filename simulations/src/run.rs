@@ -191,6 +191,8 @@ impl Run {
         let mut links = scenario.links.clone();
         let agent =
             scenario.expect.agent.then(|| Machine::new(programs.len(), clients.collected.clone(), seed));
+        let agent =
+            agent.map(|agent| if scenario.expect.agent_copies { agent.with_copies(seed) } else { agent });
         if let Some(agent) = &agent {
             programs.push(agent.program(count));
             // It stands beside the clients.

@@ -44,9 +44,6 @@ impl Machine {
         let (folder, mut random) = (Folder::default(), Random::of_part(seed, "agent"));
         let writers = ["a.log", "b.log"].map(|name| Writer::new(name, folder.clone(), ledger.clone(), seed));
         let (fills, never) = (random.permille(250), Duration::MAX);
-        if Random::of_part(seed, "descriptors").permille(300) {
-            folder.limit_descriptors();
-        }
         Machine {
             host,
             folder,
@@ -59,6 +56,15 @@ impl Machine {
             next_fault: never,
             start_at: never,
         }
+    }
+
+    /// Its logs are also copied in ways that the seed chooses, and it may be short of file descriptors.
+    pub(crate) fn with_copies(mut self, seed: u64) -> Self {
+        if Random::of_part(seed, "descriptors").permille(300) {
+            self.folder.limit_descriptors();
+        }
+        self.writers.iter_mut().for_each(Writer::draw_copies);
+        self
     }
 
     /// Its number.

@@ -63,9 +63,6 @@ impl Writer {
         let mut random = Random::of_part(seed, name);
         let [copies, compresses, has_banner] = [(); 3].map(|()| random.permille(500));
         let (rotates_permille, file) = (random.within(5..=80), folder.create(name, Vec::new()));
-        let extra =
-            [Extra::None, Extra::OldDir, Extra::Backups, Extra::Replacements][random.below(4) as usize];
-        let banner_padding = if random.permille(600) { 1100 } else { 0 };
         Writer {
             name,
             folder,
@@ -74,14 +71,21 @@ impl Writer {
             copies,
             compresses,
             has_banner,
-            banner_padding,
-            extra,
+            banner_padding: 0,
+            extra: Extra::None,
             rotates_permille,
             file,
             lines: 0,
             rotations: 0,
             next: Step::Line,
         }
+    }
+
+    /// Draws what else happens to the log, and how long its banner is.
+    pub(super) fn draw_copies(&mut self) {
+        let extras = [Extra::None, Extra::OldDir, Extra::Backups, Extra::Replacements];
+        self.extra = extras[self.random.below(4) as usize];
+        self.banner_padding = if self.random.permille(600) { 1100 } else { 0 };
     }
 
     /// Does the next thing.

@@ -375,6 +375,8 @@ pub struct Expect {
     pub alerts: bool,
     /// Whether there is a machine with an agent, each line of whose logs arrives once. Faults may last four minutes at most.
     pub agent: bool,
+    /// Whether the agent's logs are also copied, replaced by longer copies and rotated into another directory.
+    pub(crate) agent_copies: bool,
     /// Whether clients save a rule group, a search and a delete request, which every node must return unchanged at the end.
     pub state: bool,
     /// Damaged packs are repaired within this time after the faults end, and results are complete again. Without it, results
@@ -402,6 +404,7 @@ impl Default for Expect {
             answers_within: None,
             pushes_within: None,
             agent: false,
+            agent_copies: false,
             state: false,
             repair_within: None,
             expiry_within: None,
