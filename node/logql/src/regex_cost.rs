@@ -2,24 +2,31 @@
 //!
 //! Each expression has a size limit, but a query can contain thousands of them, and `\pL{100}` compiles to megabytes.
 
+use crate::ast::BinaryOp;
 use crate::lex::{Kind, Lexer};
 
-/// The estimate above which a query is rejected. A typical expression is estimated at 20 KB.
+/// The estimate above which a query is rejected. A typical expression is estimated at 40 KB.
 pub const QUERY_REGEX_BYTES_MAX: usize = 64 << 20;
 
 /// Compilation of one expression stops at about this size.
 const REGEX_BYTES_MAX: usize = 20 << 20;
-const BASE_BYTES: usize = 8 << 10;
+const BASE_BYTES: usize = 32 << 10;
 const CHARACTER_BYTES: usize = 64;
-const CLASS_BYTES: usize = 512;
+const CLASS_BYTES: usize = 1280;
 const UNICODE_CLASS_BYTES: usize = 64 << 10;
 
-/// The estimate for all strings of a query. Any string may be a regular expression, or a template that contains some.
+/// The estimate for all strings of a query that may be regular expressions, or templates that contain some.
 pub fn of_query(query: &str) -> usize {
-    let (mut lexer, mut total) = (Lexer::new(query), 0_usize);
+    let (mut lexer, mut total, mut is_literal) = (Lexer::new(query), 0_usize, false);
     while let Some(token) = lexer.next_token().ok().filter(|token| token.kind != Kind::End) {
-        if token.kind == Kind::String {
-            total = total.saturating_add(of_string(&token.text));
+        match token.kind {
+            Kind::String if is_literal && !token.text.contains("{{") => {}
+            Kind::String => total = total.saturating_add(of_string(&token.text)),
+            Kind::Symbol(symbol) => is_literal = matches!(symbol.as_str(), "=" | "|=" | "|>" | "!>"),
+            // Alternatives have the operator of the first string.
+            Kind::Binary(BinaryOp::Or) => {}
+            Kind::Binary(BinaryOp::NotEqual) => is_literal = true,
+            _ => is_literal = false,
         }
     }
     total
@@ -118,7 +125,7 @@ mod tests {
     fn ordinary_expressions_are_cheap_and_repeated_unicode_classes_are_not() {
         let uuid = "[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}";
         for cheap in ["error", "(?i)time.?out", uuid, r"\d{1,3}(\.\d{1,3}){3}", "{{.a}} {{.b}}"] {
-            assert!(of_string(cheap) < 40 << 10, "{cheap}: {}", of_string(cheap));
+            assert!(of_string(cheap) < 100 << 10, "{cheap}: {}", of_string(cheap));
         }
         for costly in [r"\pL{100}", r"(\p{Letter}{10}){10}", r"[]\pL]{1,100}", r"[[:digit:]\pL]{100}"] {
             assert!(of_string(costly) > 5 << 20, "{costly}: {}", of_string(costly));
@@ -129,6 +136,8 @@ mod tests {
     fn a_query_with_many_large_expressions_is_rejected_before_they_are_compiled() {
         let query = |count| format!(r#"{{a="b"}}{}"#, r" |~ `\pL{100}`".repeat(count));
         parse(&query(1)).unwrap();
+        let addresses = format!(r#"{{a="b"}} |= "10.0.0.1"{}"#, r#" or "10.0.0.2""#.repeat(5000));
+        assert_eq!(of_query(&addresses), 0);
         let error = parse(&query(5000)).unwrap_err().to_string();
         assert!(error.contains("regular expressions"), "{error}");
     }
