@@ -63,6 +63,7 @@ mod index_damage;
 /// The library, as programs of the first release use it.
 mod library;
 /// The commands that look after a node that is stopped.
+mod memory;
 mod mending;
 /// The manual's commands on a booted machine.
 mod operator;

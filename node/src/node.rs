@@ -2,6 +2,7 @@
 
 mod backup;
 mod load;
+mod memory;
 mod reload;
 mod running;
 
@@ -22,7 +23,7 @@ use crate::cluster::invited::Host;
 use crate::cluster::pulse::Lives;
 use crate::cluster::status::StatusHandler;
 use crate::cluster::{Cluster, methods};
-use crate::config::server::{ChunkStore as StoreConfig, Tenancy};
+use crate::config::server::{ChunkStore as StoreConfig, Head, Tenancy};
 use crate::config::{Config, ConfigError};
 use crate::deletes::Deletes;
 use crate::disk::DiskGate;
@@ -118,6 +119,8 @@ impl Node {
     pub async fn open(mut env: Env, config: Config, store: ChunkStore) -> anyhow::Result<(Arc<Self>, Loops)> {
         let clock = GuardedClock::install(&mut env).await;
         let metrics = Metrics::new();
+        let env = memory::with_budget(env, &config, &metrics);
+        let head = memory::head_sizes(&config.head, env.exec.budget());
         let (workers, disk) = (Workers::new(metrics.clone()), Arc::new(DiskGate::default()));
         let limits = Arc::new(config.tenant_limits());
         metrics.show_limits(&limits);
@@ -138,7 +141,7 @@ impl Node {
         );
         let (ingester, loops) = Ingester::open(
             env.clone(),
-            ingester_options(&config, cluster.as_deref()),
+            ingester_options(&config, &head, cluster.as_deref()),
             index.clone(),
             spool.clone(),
             shipper.with_damage(damage.clone()),
@@ -184,7 +187,7 @@ impl Node {
             metrics.clone(),
             retention.clone(),
             disk.clone(),
-            config.head.inflight_size_max.0,
+            head.inflight_size_max.0,
         ));
         distributor.apply_strict_quorum(&config.cluster);
         let replicas = cluster.clone().zip(placements.clone()).map(|(cluster, placements)| {
@@ -193,11 +196,11 @@ impl Node {
             Arc::new(Recovery { exec, cluster, placements, spool, metrics, shared_store, failed })
                 as Arc<dyn Replicas>
         });
-        let packs = Arc::new(Packs::new(store.clone(), spool.clone()).with_damage(
-            damage.clone(),
-            replicas.clone(),
-            env.exec.clone(),
-        ));
+        let packs = Arc::new(
+            Packs::new(store.clone(), spool.clone())
+                .with_filter_cache(env.exec.budget().cache_bytes())
+                .with_damage(damage.clone(), replicas.clone(), env.exec.clone()),
+        );
         let querier = Arc::new(Querier::new(
             env.clone(),
             ingester.clone(),
@@ -361,14 +364,14 @@ fn ownership(
 
 /// In a cluster packs are written sooner: until then the other owners keep the pushes as they came, and of as many
 /// members' streams as there are replicas.
-fn ingester_options(config: &Config, cluster: Option<&Cluster>) -> IngesterOptions {
+fn ingester_options(config: &Config, head: &Head, cluster: Option<&Cluster>) -> IngesterOptions {
     let share = cluster.map_or(1, |cluster| cluster.replication_factor() as u64);
     let flush = FlushLimits {
-        sealed_bytes_max: config.head.sealed_size_max.0 / share,
-        open_bytes_max: config.head.open_size_max.0,
+        sealed_bytes_max: head.sealed_size_max.0 / share,
+        open_bytes_max: head.open_size_max.0,
         wal_bytes_max: config.wal.size_max.0,
-        age_max: config.head.age_max.0,
-        kept_bytes_max: config.head.open_size_max.0 * 2,
+        age_max: head.age_max.0,
+        kept_bytes_max: head.open_size_max.0 * 2,
     };
     IngesterOptions { flush, segment_bytes: config.wal.segment_size.0, level: Level::default() }
 }

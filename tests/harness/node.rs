@@ -2,6 +2,7 @@
 
 use std::io::Read;
 use std::ops::Deref;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
@@ -21,6 +22,7 @@ pub struct Serve {
     variables: Vec<(String, String)>,
     listed: Vec<String>,
     place: Option<Namespace>,
+    data_limit: Option<u64>,
 }
 
 /// A node that runs. Dropping it kills it and complains of every line of trouble that was not listed.
@@ -43,7 +45,7 @@ impl Serve {
     /// On a data directory. Answers hold all lines at once, and a stream's lines are not told apart by level.
     pub fn on(dir: &Path) -> Self {
         let (arguments, variables, listed, place) = Default::default();
-        Serve { dir: dir.to_owned(), arguments, variables, listed, place }
+        Serve { dir: dir.to_owned(), arguments, variables, listed, place, data_limit: None }
             .set("limits.max_entries_limit_per_query", &LIMIT.to_string())
             .set("limits.discover_log_levels", "false")
     }
@@ -84,6 +86,11 @@ impl Serve {
         self
     }
 
+    /// With `RLIMIT_DATA` set to so many bytes.
+    pub fn with_data_limit(self, bytes: u64) -> Self {
+        Serve { data_limit: Some(bytes), ..self }
+    }
+
     fn spawn(&self) -> Child {
         let _there = self.place.as_ref().map(Namespace::enter);
         let mut command = Command::new(GRAPEVINE);
@@ -102,6 +109,12 @@ impl Serve {
             if !self.variables.iter().any(|(variable, _)| variable == name) {
                 command.env_remove(name);
             }
+        }
+        if let Some(bytes) = self.data_limit {
+            use rustix::process::{Resource, Rlimit, setrlimit};
+            let limit = Rlimit { current: Some(bytes), maximum: Some(bytes) };
+            // SAFETY: one system call, which is safe between fork and exec.
+            unsafe { command.pre_exec(move || Ok(setrlimit(Resource::Data, limit)?)) };
         }
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         command.spawn().unwrap()

@@ -183,3 +183,6 @@ pub(super) fn encoded_bytes(answer: &Answer) -> usize {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

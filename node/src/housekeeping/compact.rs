@@ -21,6 +21,7 @@ use super::doubled;
 use super::judge::Judged;
 use super::rebuild::is_of_the_pack;
 use super::storage::{DamagedInput, Storage, fingerprint};
+use crate::budget::Background;
 use crate::disk::{DiskGate, Watermark};
 use crate::exec::{Lane, lock};
 use crate::ingester::quiet;
@@ -36,6 +37,9 @@ const SMALL_BYTES: u64 = 64 << 20;
 pub(super) const MERGED_BYTES_MAX: u64 = 256 << 20;
 /// The same in chunks: one transaction puts them all in the place of others, with some kilobytes of memory for each.
 const MERGED_CHUNKS_MAX: u32 = 64 << 10;
+/// The memory that a compaction takes for each chunk, and for its buffers.
+const CHUNK_MEMORY_BYTES: usize = 3 << 10;
+const BUFFER_BYTES: usize = 4 << 20;
 /// The first two while a day is written. What is merged then stays small, and so is packed harder once the day is over.
 const HOT_SMALL_BYTES: u64 = SMALL_BYTES / 4;
 const HOT_MERGED_BYTES_MAX: u64 = SMALL_BYTES - HOT_SMALL_BYTES;
@@ -109,14 +113,27 @@ fn without_the_large(mut packs: Vec<Candidate>) -> Vec<Candidate> {
 }
 
 /// Cuts packs, in order of arrival, into runs of so many bytes at most; a run of one is left as it is.
-pub(super) fn runs(mut packs: Vec<Candidate>, bytes_max: u64) -> Vec<Batch> {
+pub(super) fn runs(packs: Vec<Candidate>, bytes_max: u64) -> Vec<Batch> {
+    runs_within(packs, bytes_max, MERGED_CHUNKS_MAX)
+}
+
+/// Splits the batches that have more chunks than a compaction has memory for.
+fn within_memory(batches: Vec<Batch>, bytes: usize) -> Vec<Batch> {
+    let chunks_max = u32::try_from(bytes / CHUNK_MEMORY_BYTES).unwrap_or(u32::MAX);
+    let split = |batch: Batch| {
+        if batch.len() == 1 { vec![batch] } else { runs_within(batch, u64::MAX - 1, chunks_max) }
+    };
+    batches.into_iter().flat_map(split).collect()
+}
+
+fn runs_within(mut packs: Vec<Candidate>, bytes_max: u64, chunks_max: u32) -> Vec<Batch> {
     packs.sort_by_key(|pack| (pack.record.arrival, pack.record.first_ts, pack.id));
     let mut runs: Vec<Batch> = Vec::new();
     let (mut bytes, mut chunks) = (u64::MAX, 0_u32);
     for pack in packs {
         (bytes, chunks) =
             (bytes.saturating_add(pack.record.bytes), chunks.saturating_add(pack.record.chunks));
-        if bytes > bytes_max || chunks > MERGED_CHUNKS_MAX {
+        if bytes > bytes_max || chunks > chunks_max {
             (bytes, chunks) = (pack.record.bytes, pack.record.chunks);
             runs.push(Vec::new());
         }
@@ -232,7 +249,8 @@ impl Merger {
             // Nothing is known of what is in others' packs unless they were judged.
             packs.retain(|pack| !pack.streams.is_empty() || (1..u64::MAX).contains(&pack.live_bytes));
         }
-        Ok(plan(packs, is_over(day, self.storage.env.clock.now())))
+        let batches = plan(packs, is_over(day, self.storage.env.clock.now()));
+        Ok(within_memory(batches, self.storage.env.exec.budget().background_bytes()))
     }
 
     async fn merge(&self, day: Day, batch: Batch) -> anyhow::Result<()> {
@@ -253,6 +271,9 @@ impl Merger {
         batch: Batch,
         commit: impl FnOnce(&DayIndex, &Merged) -> anyhow::Result<bool> + Send + 'static,
     ) -> anyhow::Result<()> {
+        let chunks: usize = batch.iter().map(|pack| pack.record.chunks as usize).sum();
+        let bytes = BUFFER_BYTES + chunks * CHUNK_MEMORY_BYTES;
+        let _memory = self.storage.env.exec.budget().reserve(Background::Compaction, bytes);
         let mut copies = Vec::new();
         let merged = self.merge_copies(day, batch, commit, &mut copies).await;
         let removed = self.storage.remove_copies(copies).await;

@@ -113,6 +113,11 @@ impl Log {
         Ok(Log { writer, heads, followers, metrics, duty, unpacking: Arc::default(), losses })
     }
 
+    /// Limits the memory of deferred pushes that are kept decoded.
+    pub(super) fn with_decoded_bytes_max(self, bytes: u64) -> Self {
+        Log { unpacking: Arc::new(Unpacking::within(bytes)), ..self }
+    }
+
     /// The acknowledged records that the replay could not read.
     pub(super) fn losses(&self) -> Vec<Loss> {
         self.losses.clone()

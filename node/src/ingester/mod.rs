@@ -147,6 +147,7 @@ impl Ingester {
         let told = (metrics.clone(), duty.clone());
         let work = open_log(wal_dir, id, options, fed, index.clone(), told);
         let log = env.exec.run(Lane::Log, work).await.context("replay the write-ahead log")?;
+        let log = log.with_decoded_bytes_max(env.exec.budget().buffer_bytes() as u64);
         let remembered = index.clone();
         let covered = env.exec.run(Lane::Disk, move || Covered::load(&remembered)).await;
         let covered = covered.unwrap_or_else(|error| {

@@ -25,6 +25,13 @@ pub struct Unpacking {
     most: u64,
 }
 
+impl Unpacking {
+    /// Limits the decoded pushes to `bytes`, if that is less than the usual limit.
+    pub(super) fn within(bytes: u64) -> Self {
+        Unpacking { most: bytes.min(UNPACKED_BYTES_MAX), ..Unpacking::default() }
+    }
+}
+
 impl Default for Unpacking {
     fn default() -> Self {
         Unpacking { cache: StreamCache::default(), kept: AtomicU64::new(0), most: UNPACKED_BYTES_MAX }

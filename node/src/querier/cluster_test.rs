@@ -1,6 +1,7 @@
 //! Holds a cluster's querier to the reference: whatever the ring looks like, whoever is asked and whoever fails, the
 //! answer is that of one node which holds everything, or says what is missing. Real nodes, real QUIC, in one process.
 
+mod memory;
 mod tails;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -115,12 +116,21 @@ impl TestCluster {
         replicas: usize,
         freshness: impl Fn(usize) -> Arc<dyn Freshness>,
     ) -> Self {
+        Self::configured(tokens, replicas, freshness, &[]).await
+    }
+
+    async fn configured(
+        tokens: &[Vec<u64>],
+        replicas: usize,
+        freshness: impl Fn(usize) -> Arc<dyn Freshness>,
+        settings: &[(&str, &str)],
+    ) -> Self {
         let key = ClusterKey::generate().unwrap();
         let view = Arc::new(watch::Sender::new(Arc::default()));
         let pulse = Arc::<OnceLock<_>>::default();
         let (mut beds, mut all_peers, mut members) = (Vec::new(), Vec::new(), Vec::new());
         for (n, tokens) in tokens.iter().enumerate() {
-            let bed = Testbed::new(NOW, &[]).await;
+            let bed = Testbed::new(NOW, settings).await;
             let time = Arc::new(CertificateTime(bed.node.env.clock.clone()));
             let identity = Identity::mint(&key, &id(n), time.current_time().unwrap()).unwrap();
             let methods = Arc::new(Dispatch::default());

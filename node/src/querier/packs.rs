@@ -176,6 +176,11 @@ impl Packs {
         self.fallback.iter().for_each(|fallback| fallback.add(&chunk.record.object_key));
     }
 
+    /// Limits the filter cache to `bytes`, if that is less than its usual size.
+    pub(crate) fn with_filter_cache(self, bytes: usize) -> Self {
+        Packs { filters: Mutex::new(Cache::new(bytes.min(FILTER_CACHE_BYTES))), ..self }
+    }
+
     /// The chunk's pack as a file, if it is one. Looks in the spool and in a directory that is the chunk store,
     /// whatever the index said a moment ago: a pack may have moved since.
     pub fn local(&self, chunk: &PackedChunk) -> Option<Arc<PackFile>> {

@@ -158,7 +158,9 @@ impl Deliverer {
     }
 
     pub(super) fn lag_of(&self, member: &NodeId) -> Arc<Semaphore> {
-        let new = || Arc::new(Semaphore::new(LAG_BYTES_MAX / LAG_UNIT));
+        // Twice the largest push, so that each one fits.
+        let bytes = (2 * self.env.exec.budget().buffer_bytes()).clamp(LAG_BYTES_MAX / 4, LAG_BYTES_MAX);
+        let new = || Arc::new(Semaphore::new(bytes / LAG_UNIT));
         lock(&self.lag).entry(member.clone()).or_insert_with(new).clone()
     }
 

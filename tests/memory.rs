@@ -1,0 +1,41 @@
+//! A real node under `RLIMIT_DATA`, where an allocation beyond the limit would abort the process.
+
+use std::thread;
+
+use tempfile::TempDir;
+
+use crate::harness::client::target;
+use crate::harness::node::Serve;
+use crate::harness::push::{Form, Push};
+use crate::harness::workload::START;
+
+const LIMIT: u64 = 256 << 20;
+
+#[test]
+fn concurrent_queries_that_together_exceed_the_rlimit_all_get_a_response() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).set("limits.query_timeout", "10m").with_data_limit(LIMIT).start();
+    assert_eq!(node.metric("grapevine_memory_budget_bytes"), LIMIT as f64);
+    node.push(
+        Form::Json,
+        &[Push::new([("app", "a")], (0..2000).map(|n| (START + n, n.to_string())).collect())],
+    );
+    let (start, end) = (START.to_string(), (START + 2000).to_string());
+    // Each line gets a label of this size. The series of the first query take 40 MB, those of the second 400 MB.
+    for (bytes, status) in [(20_000, 200), (200_000, 400)] {
+        let labels = format!(r#"label_format text=`{{{{__line__}}}}{{{{repeat {bytes} "x"}}}}`"#);
+        let query = format!(r#"sum(max by (app) (count_over_time({{app="a"}} | {labels} [1h])))"#);
+        let parameters = [("query", query.as_str()), ("time", &end), ("start", &start)];
+        let target = target("/loki/api/v1/query", &parameters);
+        let client = node.client();
+        thread::scope(|scope| {
+            for _ in 0..if status == 200 { 8 } else { 2 } {
+                scope.spawn(|| {
+                    let answer = client.get(&target);
+                    assert_eq!(answer.status, status, "{}", answer.text());
+                });
+            }
+        });
+    }
+    assert_eq!(node.metric("grapevine_memory_query_bytes"), 0.0);
+}
