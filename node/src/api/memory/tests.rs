@@ -81,7 +81,7 @@ async fn metric_and_log_queries_that_can_never_fit_are_rejected() {
     assert!(
         bed.node.metrics.text().contains(r#"grapevine_memory_rejected_queries_total{reason="too_large"} 5"#)
     );
-    assert_eq!(bed.lines(r#"{app="a"} |= "took=77""#, 0, NOW).await.len(), 11);
+    assert_eq!(bed.lines(r#"{app="a"} |= "took=77""#, NOW - 3600 * SECOND, NOW).await.len(), 11);
 }
 
 #[tokio::test]
