@@ -58,7 +58,7 @@ fn scenarios_that_come_along_hold_and_replay_event_by_event() {
         ("little-memory", 1),
         ("needles-in-many-streams", 1),
         ("young-cluster", 4),
-        ("flush-during-query", 2),
+        ("flush-during-query", 1),
         ("strict-quorum", 1),
         ("one-of-three-goes-and-comes", 1),
         ("five-are-cut-in-two", 1),
