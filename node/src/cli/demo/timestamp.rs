@@ -4,6 +4,7 @@
 //! file's modification time. Reading a file again gives the same times, so that its lines are not stored twice.
 
 pub(crate) mod format;
+mod zone;
 
 use grapevine_agent::distinct::DistinctTimes;
 use jiff::civil::DateTime;
@@ -189,7 +190,8 @@ impl LineClock {
         let civil =
             DateTime::new(year, month, day, small(hour)?, small(minute)?, second, fraction(found)).ok()?;
         let time = match text(found, "z") {
-            Some(zone) => offset(zone)?.to_timestamp(civil).ok()?,
+            Some(zone) if zone.starts_with(['+', '-']) => offset(zone)?.to_timestamp(civil).ok()?,
+            Some(name) => zone::resolve(civil, name, &self.zone)?,
             None => self.zone.to_timestamp(civil).ok()?,
         };
         i64::try_from(time.as_nanosecond()).ok()
@@ -217,9 +219,6 @@ fn fraction(found: &Captures<'_>) -> i32 {
 }
 
 fn offset(text: &str) -> Option<Offset> {
-    if !text.starts_with(['+', '-']) {
-        return Some(Offset::UTC);
-    }
     let digits: String = text[1..].chars().filter(char::is_ascii_digit).collect();
     let (hours, minutes) = digits.split_at_checked(2)?;
     let seconds = hours.parse::<i32>().ok()? * 3600 + minutes.parse::<i32>().unwrap_or(0) * 60;
@@ -277,6 +276,26 @@ mod tests {
         check("1758516661.5 12 10.0.0.1 TCP_MISS/200", "2025-09-22T04:51:01.5Z");
         check("81 rack-2 fan state.slow 1758516661 1 x", "2025-09-22T04:51:01Z");
         check(r#"{"level":"info","ts":1758516661250}"#, "2025-09-22T04:51:01.25Z");
+    }
+
+    #[test]
+    fn zone_names_and_short_offsets_are_applied() {
+        check("2025-09-22 04:51:01.5 CEST [7] LOG: x", "2025-09-22T02:51:01.5Z");
+        check("2025-09-22 04:51:01 PDT x", "2025-09-22T11:51:01Z");
+        check("2025-09-22 04:51:01 +03 [7] LOG: x", "2025-09-22T01:51:01Z");
+        check("Mon Sep 22 04:51:01 JST 2025 x", "2025-09-21T19:51:01Z");
+        // Neither is a zone, and `CST` has three meanings.
+        for rest in ["GET /", "-12 degrees", "CST x"] {
+            check(&format!("2025-09-22 04:51:01 {rest}"), "2025-09-22T03:51:01Z");
+        }
+    }
+
+    #[test]
+    fn a_name_of_the_local_zone_decides_an_hour_that_occurs_twice() {
+        let zone = TimeZone::posix("CST6CDT,M3.2.0,M11.1.0").unwrap();
+        let mut clock = LineClock::new(i64::MAX / 2, zone);
+        let summer = clock.time_of("2025-11-02 01:30:00 CDT x");
+        assert_eq!(clock.time_of("2025-11-02 01:30:00 CST x") - summer, 3_600_000_000_000);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use regex::bytes::{Regex, RegexBuilder};
 
 const CLOCK: &str = r"(?<h>\d{1,2}):(?<m>\d\d):(?<s>\d\d)(?:[.,](?<f>\d{1,9}))?";
-const ZONE: &str = r"\s?(?<z>Z|UTC|GMT|[+-]\d\d:?\d\d\b)?";
+const ZONE: &str = r"\s?(?<z>Z|UTC|GMT|[+-]\d\d:?\d\d\b|[+-]0\d\b|[A-Z]{2,3}T\b|MSK\b)?";
 const MONTH: &str = r"(?<N>(?i:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec))[a-z]{0,6}";
 const UNIX_TIME: &str = r"(?<e>\d{10}(?:\d{3}){0,3})(?:\.(?<f>\d{1,9}))?";
 
@@ -28,7 +28,7 @@ pub(super) static DATES: LazyLock<Vec<Regex>> = LazyLock::new(|| {
         // Sep 22, 2026 4:51:01 AM
         r"\bMONTH {1,2}(?<D>\d{1,2}),? (?<Y>\d{4}),? CLOCK(?: (?<p>[AP]M))?ZONE",
         // Tue Sep 22 04:51:01 UTC 2026
-        r"\b[A-Z][a-z]{2} MONTH {1,2}(?<D>\d{1,2}) CLOCK (?:(?:(?<z>UTC|GMT)|[A-Z]{3,5}) )?(?<Y>\d{4})\b",
+        r"\b[A-Z][a-z]{2} MONTH {1,2}(?<D>\d{1,2}) CLOCK (?:(?<z>[A-Z]{3,5}|[+-]\d\d(?:\d\d)?) )?(?<Y>\d{4})\b",
         // 2026-09-22-04.51.01.123456
         r"\b(?<Y>\d{4})-(?<M>\d\d)-(?<D>\d\d)-(?<h>\d\d)[.:](?<m>\d\d)[.:](?<s>\d\d)(?:\.(?<f>\d{1,9}))?",
         // 20260922-4:51:1:500, 20260922 04:51:01.5
@@ -69,7 +69,7 @@ const DAY: &str = r" ?(?<D>\d{1,2})";
 const MONTH_NUMBER: &str = r"(?<M>\d{1,2})";
 const FRACTION: &str = r"(?:[.,](?<f>\d{1,9}))?";
 const OFFSET: &str = r"(?<z>Z|[+-]\d\d(?::?\d\d)?)";
-const ZONE_NAME: &str = r"(?:(?<z>UTC|GMT|Z)\b|[A-Za-z]+)";
+const ZONE_NAME: &str = r"(?<z>[A-Za-z]+|[+-]\d\d(?:\d\d)?)";
 const WEEKDAY: &str = "[A-Za-z]{3,9}";
 const HALF_DAY: &str = "(?<p>[AaPp][Mm])";
 
