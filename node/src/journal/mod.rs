@@ -33,7 +33,7 @@ const TOO_LONG: Loss = Loss {
 const NOT_UTF8: Loss = Loss {
     effect: Effect::Altered,
     reason: "invalid_utf8",
-    message: "replaced invalid UTF-8 in the unit, host or identifier of a journal entry",
+    message: "a journal entry has invalid UTF-8, which queries return as replacement characters",
 };
 
 /// Why an upload cannot be read.
@@ -89,8 +89,7 @@ impl Gathered {
 
     fn add(&mut self, entry: &Entry) {
         let line = to_line(entry);
-        let is_invalid =
-            entry.iter().any(|(name, value)| *name != "MESSAGE" && str::from_utf8(value).is_err());
+        let is_invalid = entry.values().any(|value| str::from_utf8(value).is_err());
         for (applies, loss) in
             [(line.is_none(), EMPTY), (entry.contains_key(TRUNCATED), TOO_LONG), (is_invalid, NOT_UTF8)]
         {
@@ -227,6 +226,15 @@ mod tests {
             lines.take_losses().into_iter().map(|(loss, count)| (loss.reason, count)).collect();
         assert_eq!(losses, [("empty_message", ("till-3".to_owned(), 1))]);
         assert!(lines.is_empty());
+    }
+
+    #[test]
+    fn invalid_utf8_in_a_message_is_reported() {
+        let (mut upload, mut lines) = (Upload::new(None).unwrap(), Gathered::default());
+        upload.add(b"_HOSTNAME=till-3\nMESSAGE=K\xFChlung\n\n", &mut lines).unwrap();
+        let losses: Vec<_> =
+            lines.take_losses().into_iter().map(|(loss, count)| (loss.reason, count)).collect();
+        assert_eq!(losses, [("invalid_utf8", ("till-3".to_owned(), 1))]);
     }
 
     #[test]
