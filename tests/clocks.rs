@@ -72,11 +72,26 @@ fn a_start_with_the_clock_ahead_deletes_nothing_and_is_reported_until_the_clock_
 #[test]
 fn without_a_stored_time_the_newest_data_limits_retention() {
     let (dir, serve) = filled();
-    // As after an upgrade or a restore.
+    // As after an upgrade.
     std::fs::remove_file(dir.path().join("clock.json")).unwrap();
     std::fs::remove_dir_all(dir.path().join("index")).unwrap();
     let node = start_ahead(&serve.listing("index"));
     node.says(PAUSED);
+    assert_eq!(lines_after_retention(&node), 3);
+}
+
+#[test]
+fn a_restore_under_a_wrong_clock_deletes_nothing_although_the_backup_has_lines_from_the_future() {
+    let (dir, serve) = filled();
+    let node = start_ahead(&serve);
+    let line = vec![(node.now_ns() + 400 * DAY, "from the future".to_owned())];
+    node.push(Form::Json, &[Push::new([("app", "shop")], line)]);
+    assert!(node.stop().success());
+    let [backup, restored] = [(); 2].map(|()| TempDir::new().unwrap());
+    let [from, backup, to] = [&dir, &backup, &restored].map(|dir| dir.path().to_str().unwrap());
+    printed(&grapevine(&["backup", "--data-dir", from, backup]));
+    printed(&grapevine(&["restore", "--data-dir", to, backup]));
+    let node = start_ahead(&with_retention(Serve::on(restored.path())));
     assert_eq!(lines_after_retention(&node), 3);
 }
 

@@ -158,6 +158,7 @@ pub async fn back_up(
         number: run.catalog.next_number(&name),
         node: name,
         time,
+        confirmed_time: crate::clock::stored_time(env).await,
         host,
         data_dir: options.data_dir.clone(),
         cluster: options.cluster.clone().map(|cluster| ClusterInfo { is_in_sync, ..cluster }),

@@ -34,6 +34,9 @@ pub(super) struct Snapshot {
     pub(super) number: u64,
     /// Seconds since 1970 by the node's clock, or 0 if unknown.
     pub(super) time: i64,
+    /// The node's confirmed time in nanoseconds, so that a wrong clock expires nothing after a restore either.
+    #[serde(default)]
+    pub(super) confirmed_time: Option<i64>,
     pub(super) host: String,
     pub(super) data_dir: String,
     pub(super) cluster: Option<ClusterInfo>,

@@ -78,6 +78,10 @@ pub async fn restore(
     };
     env.exec.run(Lane::Disk, begin).await.with_context(|| format!("create `{}`", marker.display()))?;
 
+    if let Some(confirmed) = plan.chosen.iter().filter_map(|snapshot| snapshot.confirmed_time).max() {
+        crate::clock::restore_time(env, confirmed).await.context("restore the confirmed time")?;
+    }
+
     let mut days: BTreeMap<&str, BTreeSet<Day>> = BTreeMap::new();
     for name in plan.packs.keys().filter_map(|key| PackName::parse(key)) {
         days.entry(name.tenant).or_default().insert(name.day);

@@ -15,7 +15,7 @@ use self::confirmation::Confirmation;
 use crate::env::{Env, WallClock};
 use crate::exec::{Exec, Lane, lock};
 use crate::planted::{self, Bug};
-use crate::state_file;
+use crate::state_file::{self, StateError};
 
 const FILE: &str = "clock.json";
 const FILE_BYTES_MAX: u64 = 4096;
@@ -37,9 +37,7 @@ impl GuardedClock {
     /// Reads the stored confirmed time, and makes `env` use the guarded clock.
     pub(crate) async fn install(env: &mut Env) -> Arc<Self> {
         let path = env.data_dir.join(FILE);
-        let from = path.clone();
-        let read = move || state_file::read(&from, FILE_BYTES_MAX, |text| Ok(serde_json::from_slice(text)?));
-        let stored: Option<Confirmation> = env.exec.run(Lane::Disk, read).await.unwrap_or_else(|error| {
+        let stored = read(env).await.unwrap_or_else(|error| {
             tracing::warn!(%error, file = FILE, "failed to read the confirmed time; deriving it from the stored data");
             None
         });
@@ -98,6 +96,26 @@ impl WallClock for GuardedClock {
         // Without evidence only the start of 1970 is certain.
         self.state().map_or(0, |state| state.confirmed()).min(now)
     }
+}
+
+async fn read(env: &Env) -> Result<Option<Confirmation>, StateError> {
+    let path = env.data_dir.join(FILE);
+    let read = move || state_file::read(&path, FILE_BYTES_MAX, |text| Ok(serde_json::from_slice(text)?));
+    env.exec.run(Lane::Disk, read).await
+}
+
+/// The confirmed time that is stored in the data directory, if it can be read.
+pub(crate) async fn stored_time(env: &Env) -> Option<i64> {
+    Some(read(env).await.ok()??.confirmed())
+}
+
+/// Makes `confirmed` the confirmed time of a stopped node, unless it has an earlier one.
+pub(crate) async fn restore_time(env: &Env, confirmed: i64) -> io::Result<()> {
+    if stored_time(env).await.is_some_and(|own| own <= confirmed) {
+        return Ok(());
+    }
+    let (path, text) = (env.data_dir.join(FILE), serde_json::to_vec(&Confirmation::starting_at(confirmed))?);
+    env.exec.run(Lane::Disk, move || state_file::write(&path, &text)).await
 }
 
 fn nanos_between(earlier: Instant, later: Instant) -> i64 {
