@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 use super::repair::{HOUR, assert_complete, damage_command, flip, lines, problems, push, with_own_store};
-use crate::harness::cluster::{Site, agreed};
+use crate::harness::cluster::{Site, agreed, grapevine};
 use crate::harness::files::files;
 use crate::harness::node::Serve;
 use crate::harness::until;
@@ -42,7 +42,10 @@ fn lost_records_are_reported_to_affected_queries_across_restarts_until_they_are_
         (0..STREAMS).for_each(|stream| push(&node, stream, LINES, time));
         node.kill();
         let (path, length) = segment(dir.path());
+        let fsck = || grapevine(&["fsck", "--data-dir", dir.path().to_str().unwrap()]).status.code();
+        assert_eq!(fsck(), Some(0));
         damage(&path, length);
+        assert_eq!(fsck(), Some(5));
         // The clean stop flushes the rest and deletes the segment.
         for _ in 0..2 {
             let node = serve.start();

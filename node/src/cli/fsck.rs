@@ -7,6 +7,7 @@ use anyhow::Result;
 use clap::Args;
 use grapevine_storage::index::{Day, PackId, PackState};
 use grapevine_storage::pack::verify;
+use grapevine_storage::wal;
 
 use super::exit::Exit;
 use super::offline::{Stopped, open};
@@ -38,7 +39,9 @@ const RUN_FIX: &str = "`grapevine fsck --fix` mends it, as does starting the nod
 const REBUILD: &str = "`grapevine index rebuild` mends it, as does starting the node";
 const NO_TOMBSTONES: &str =
     "deleted lines reappear if their old packs are still stored; check that day after the rebuild";
-const NO_PACK: &str = "no query needs it; a node deletes what bears a pack's name once it has seen it for a week, the rest is yours";
+const NO_PACK: &str = "if it was a pack, restore it from a backup; a node deletes an unreadable object with a pack's name after a week";
+const WAL_LOST: &str =
+    "other replicas resend the records when the node starts; without replicas they are lost";
 const REPLACED: &str = "no query needs it; it is safe to delete";
 const KEPT: &str = "keep it: starting the node makes of such packs what that one held";
 const LOST: &str = "its lines are lost unless the object can be restored; answers say that they are missing";
@@ -74,6 +77,11 @@ pub async fn run(args: FsckArgs) -> Result<Exit> {
         for Finding { what, mends } in checked.findings.into_iter().chain(checked.needless) {
             tell(format_args!("{day}: {what}\n  {mends}"));
         }
+    }
+    for wal::Loss { segment, bytes, .. } in wal::find_losses(&stopped.data_dir.join("wal"))? {
+        let what = format!("{bytes} bytes of acknowledged records are damaged or missing");
+        tell(format_args!("write-ahead log segment {}: {what}\n  {WAL_LOST}", segment.0));
+        wrong += 1;
     }
     if needless > 0 {
         tell(format_args!("{needless} objects are back that were replaced or given up"));

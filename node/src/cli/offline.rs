@@ -1,5 +1,6 @@
 //! Opens the data directory of a stopped node, for commands that mend it.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Result;
@@ -30,6 +31,7 @@ pub(super) struct Stopped {
     pub(super) index: Arc<Index>,
     pub(super) store: ChunkStore,
     pub(super) spool: Spool,
+    pub(super) data_dir: PathBuf,
     /// Whether it belongs to a cluster.
     pub(super) is_member: bool,
     /// Who runs the node, and is to have what is made here.
@@ -69,5 +71,5 @@ pub(super) async fn open_with(config: &Config) -> Result<Stopped> {
     let packs = Storage::new(env, index.clone(), store.clone(), spool.clone(), Arc::new(Everything));
     let (disk, workers) = (Arc::new(DiskGate::default()), Workers::new(metrics.clone()));
     let keeper = Housekeeper::over(packs, config, retention, deletes, disk, &workers, metrics);
-    Ok(Stopped { keeper, index, store, spool, is_member, _owner, _lock })
+    Ok(Stopped { keeper, index, store, spool, data_dir: dir, is_member, _owner, _lock })
 }

@@ -77,9 +77,28 @@ pub struct Replayed {
 /// error.
 pub fn replay<E: From<WalError>>(
     dir: &Path,
-    mut on_record: impl FnMut(Record<'_>) -> Result<(), E>,
+    on_record: impl FnMut(Record<'_>) -> Result<(), E>,
 ) -> Result<Replayed, E> {
     durable::create_dir_all(dir).map_err(|error| WalError::io("create directory", dir, error))?;
+    read_all(dir, true, on_record)
+}
+
+/// The losses that [`replay`] would find. It changes no file.
+///
+/// # Errors
+/// A file that cannot be read, or one that a newer release wrote.
+pub fn find_losses(dir: &Path) -> Result<Vec<Loss>, WalError> {
+    if !dir.exists() {
+        return Ok(Vec::new());
+    }
+    Ok(read_all(dir, false, |_| Ok::<_, WalError>(()))?.losses)
+}
+
+fn read_all<E: From<WalError>>(
+    dir: &Path,
+    cuts_torn_end: bool,
+    mut on_record: impl FnMut(Record<'_>) -> Result<(), E>,
+) -> Result<Replayed, E> {
     let numbers = segment::list(dir)?;
     let mut replayed = Replayed::default();
     let mut payload = Vec::new();
@@ -103,7 +122,8 @@ pub fn replay<E: From<WalError>>(
         replayed.wal_ids.extend(reader.wal_id);
         replayed.losses.extend(lost.finish(number, reader.wal_id, reader.window.file_bytes));
         let is_youngest = Some(&number) == numbers.last();
-        let bytes = if is_youngest { reader.cut_torn_end()? } else { reader.window.file_bytes };
+        let bytes =
+            if is_youngest && cuts_torn_end { reader.cut_torn_end()? } else { reader.window.file_bytes };
         replayed.segments.push((guard, bytes));
     }
     for number in segment::list_files(dir, marker::EXTENSION)? {
