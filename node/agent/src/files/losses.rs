@@ -17,7 +17,7 @@ pub(crate) const UNREADABLE: Loss =
     dropped("file_unreadable", "failed to read a file or directory; retrying");
 pub(crate) const TRUNCATED: Loss = dropped(
     "file_truncated",
-    "a file was truncated and no copy was found; lines written since the last read are lost",
+    "a file was truncated or overwritten and is read from its start; unread lines are lost, and others may repeat",
 );
 pub(crate) const GONE: Loss = dropped(
     "file_gone",
