@@ -70,7 +70,7 @@ fn nodes_whose_disks_are_new_take_their_old_places_one_after_the_other() {
 
 #[test]
 fn a_node_that_is_lost_for_good_is_replaced_without_a_command() {
-    let mut fleet = Fleet::new(4).set("cluster.forget_after", "30s");
+    let mut fleet = Fleet::new(4).set("cluster.forget_after", "30s").listing("was removed from the ring");
     (1..=3).for_each(|node| fleet.start(node));
     fleet.agree();
     let (load, clients) = (Load::new(53, 8), fleet.clients([1, 2, 4]));
@@ -93,7 +93,7 @@ fn a_node_that_is_lost_for_good_is_replaced_without_a_command() {
 
 #[test]
 fn a_joiner_that_dies_midway_does_no_harm_whether_it_comes_back_or_not() {
-    let mut fleet = Fleet::new(5).set("cluster.forget_after", "30s");
+    let mut fleet = Fleet::new(5).set("cluster.forget_after", "30s").listing("was removed from the ring");
     (1..=3).for_each(|node| fleet.start(node));
     fleet.agree();
     let (load, clients) = (Load::new(54, 8), fleet.clients(1..=4));
@@ -137,7 +137,7 @@ fn members_that_come_and_go_at_once_lose_nothing() {
 
 #[test]
 fn a_member_that_was_forgotten_brings_what_it_alone_had_and_nothing_that_was_deleted() {
-    let fleet = Fleet::new(3).set("cluster.forget_after", "30s");
+    let fleet = Fleet::new(3).set("cluster.forget_after", "30s").listing("was removed from the ring");
     let mut fleet = fleet.set("limits.delete_request_cancel_period", "0s").start_all();
     let doomed = Push::new([("service_name", "doomed")], vec![(START, "this goes".to_owned())]);
     fleet.client(1).push(Form::Json, &[doomed]);

@@ -205,9 +205,11 @@ async fn where_all_who_knew_of_packs_may_be_gone_answers_say_so_until_the_store_
     let (dir, flags) = trio.stop(2).await;
     let heirs = dir.path().join("cluster/heirs");
     let names = std::fs::read_to_string(&heirs).unwrap();
+    // The checksum is white space.
+    let names = names.trim_end();
     assert_eq!(names.lines().count(), 3, "{names}");
     // As many as there are replicas went while it was down.
-    std::fs::write(&heirs, format!("{names}x1\nx2\nx3\n")).unwrap();
+    std::fs::write(&heirs, format!("{names}\nx1\nx2\nx3\n")).unwrap();
     trio.start(2, (dir, flags)).await;
     let node = &trio.bed(2).node;
     trio.until("their absence is noticed", |other| {
