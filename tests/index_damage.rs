@@ -161,7 +161,7 @@ fn many_days_take_few_descriptors_and_idle_workers_do_not_write_to_them() {
     };
     let before = modified();
     for worker in ["mend", "retention", "merge", "slice", "reconcile", "missing"] {
-        node.send(Request::post(&format!("/workers/{worker}/run"), "")).unwrap().expect(200);
+        node.send(Request::post(format!("/workers/{worker}/run"), "")).unwrap().expect(200);
     }
     assert!(modified() == before);
 }

@@ -375,8 +375,7 @@ mod tests {
     fn ended_silences_are_limited_for_each_tenant_and_live_ones_are_not() {
         let mut facts = Facts::default();
         let mut add = |tenant: &str, id: i64, ends_at: i64| {
-            let silence =
-                crate::silence::Silence { ends_at, comment: "x".repeat(500_000), ..Default::default() };
+            let silence = Silence { ends_at, comment: "x".repeat(500_000), ..Default::default() };
             facts.put(
                 Key::Silence { tenant: tenant.into(), id: id.to_string() },
                 What::Silence(silence),

@@ -65,6 +65,10 @@ pub struct Cli {
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "it is built once, and boxing a variant would change the public type"
+)]
 pub enum Command {
     /// Run a node over this machine's own logs, and show what it can do.
     Demo(demo::DemoArgs),

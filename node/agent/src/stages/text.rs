@@ -21,6 +21,9 @@ const TEMPLATE_FAILED: Loss = Loss {
     message: "failed to render the template of a stage; the line skipped that stage",
 };
 
+/// The new text, and the replacement of each captured text.
+type Replaced = (String, BTreeMap<String, String>);
+
 /// What a template may read.
 struct Scope<'s> {
     extracted: &'s Extracted,
@@ -127,12 +130,7 @@ impl Replace {
     }
 
     /// The text with each group replaced, and what each text that a group had became. None if nothing matches.
-    fn replaced(
-        &self,
-        text: &str,
-        extracted: &Extracted,
-        now: i64,
-    ) -> Result<Option<(String, BTreeMap<String, String>)>, String> {
+    fn replaced(&self, text: &str, extracted: &Extracted, now: i64) -> Result<Option<Replaced>, String> {
         let (mut out, mut end, mut became) = (String::new(), 0, BTreeMap::new());
         let (mut matches, mut added) = (false, 0);
         for captures in self.regex.regex().captures_iter(text.as_bytes()) {

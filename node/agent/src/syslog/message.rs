@@ -199,7 +199,7 @@ fn cisco<'t>(text: &'t str, message: &mut Message, now: i64) -> Option<Parts<'t>
         let unmarked = rest.trim_start_matches([' ', ':', '*', '.']);
         if let Some(stamp) = time::read(unmarked, now) {
             let has_prefix = unmarked.len() < text.trim_start().len();
-            if !has_counter && !(has_prefix && stamp.rest.starts_with(": %")) {
+            if !(has_counter || has_prefix && stamp.rest.starts_with(": %")) {
                 return None;
             }
             message.put("hostname", host.unwrap_or_default());
