@@ -217,6 +217,7 @@ fn questions_of_any_depth_and_length_are_refused_and_cost_no_memory() {
         check(&post(around("(", rate, ")", 100_000)), 400, "", &"parentheses");
         check(&post(around("sum(", rate, ")", 50_000)), 400, "", &"aggregations");
         check(&post(format!("{}{rate}", "-".repeat(100_000))), 400, "", &"signs");
+        check(&post("1.".repeat(50_000)), 400, "", &"numbers");
         check(&post(vec![rate; 20_000].join("+")), 400, "", &"sums");
         check(&post(format!(r#"{{a="b"}}{}"#, r#" |= "x""#.repeat(50_000))), 400, "", &"filters");
         check(&post(format!(r#"{{a="{}"}}"#, "x".repeat(2 << 20))), 413, "", &"a form too large");

@@ -157,7 +157,7 @@ impl<'a> Lexer<'a> {
             return Ok(token);
         }
         let end = self.cursor.clone();
-        self.cursor.eat_while(|c| {
+        self.cursor.look_ahead_while(|c| {
             c.is_numeric() || matches!(c, 'B' | 'i' | 'k' | 'K' | 'M' | 'G' | 'T' | 'P' | '.')
         });
         let text = self.cursor.since(start.offset);
@@ -173,7 +173,7 @@ impl<'a> Lexer<'a> {
     /// Takes the number or minus just read and what follows it as a duration, if it is one.
     fn duration(&mut self, start: Start) -> Option<Token<'a>> {
         let mut cursor = self.cursor.clone();
-        cursor.eat_while(|c| {
+        cursor.look_ahead_while(|c| {
             c.is_numeric() || matches!(c, 'n' | 'u' | 'µ' | 'm' | 's' | 'h' | 'd' | 'w' | 'y' | '.')
         });
         if cursor.offset() == self.cursor.offset() {
@@ -187,7 +187,7 @@ impl<'a> Lexer<'a> {
     /// A flag, a negative duration, or a minus.
     fn minus(&mut self, start: Start) -> Token<'a> {
         let mut flagged = self.cursor.clone();
-        flagged.eat_while(|c| c == '-' || c.is_alphabetic());
+        flagged.look_ahead_while(|c| c == '-' || c.is_alphabetic());
         let flag = match flagged.since(start.offset) {
             "--strict" => Some(Flag::Strict),
             "--keep-empty" => Some(Flag::KeepEmpty),

@@ -59,6 +59,17 @@ impl<'a> Cursor<'a> {
         }
     }
 
+    /// Like [`Self::eat_while`], for text that may have to be read again. The limit keeps the time for that linear.
+    pub(super) fn look_ahead_while(&mut self, fits: impl Fn(char) -> bool) {
+        const CHARACTERS_MAX: usize = 128;
+        for _ in 0..CHARACTERS_MAX {
+            if !self.peek().is_some_and(&fits) {
+                break;
+            }
+            self.bump();
+        }
+    }
+
     /// Passes over `expected` if it comes next.
     pub(super) fn eat(&mut self, expected: &str) -> bool {
         let found = self.rest().starts_with(expected);
