@@ -49,6 +49,17 @@ pub fn look(nodes: &Nodes, belonging: &[usize]) -> Option<String> {
     Some(format!("the rings of nodes {first} and {other} differ: {hash} and {differs}"))
 }
 
+/// A node that has memory reserved for queries, or queries that wait for memory; none if all are idle.
+pub(crate) fn reserved_memory(nodes: &Nodes) -> Option<String> {
+    nodes.all().into_iter().find_map(|(number, node)| {
+        let (bytes, waiting) =
+            (node.metrics.memory_reserved_queries.get(), node.metrics.memory_waiting.get());
+        ((bytes, waiting) != (0, 0)).then(|| {
+            format!("idle node {number} has {bytes} bytes reserved for queries, and {waiting} queries wait")
+        })
+    })
+}
+
 /// What the one sees that sees most nodes alive.
 pub fn widest_view(nodes: &Nodes, scenario: &Scenario) -> Option<Arc<View>> {
     let views = (0..scenario.nodes.len()).filter_map(|node| Some(nodes.get(node)?.cluster.as_ref()?.view()));

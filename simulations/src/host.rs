@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -238,6 +239,13 @@ impl Cluster {
         self.network.forget(host);
     }
 
+    /// Runs a task on a host that is up. It ends with the host's process.
+    pub(crate) fn spawn(&self, host: usize, task: impl Future<Output = ()> + 'static) {
+        if let Some(life) = &self.hosts[host].life {
+            life.runtime.spawn(LocalTask(Box::pin(task)));
+        }
+    }
+
     /// Tells a node to stop or to leave. Its program ends by itself.
     pub fn order(&mut self, host: usize, order: Order) {
         trace::event("order", host, &[order as u8]);
@@ -303,6 +311,21 @@ impl Cluster {
         self.now = end;
         det::set_clock(end, None, 0);
         Ok(incidents)
+    }
+}
+
+/// A task that the compiler cannot prove to be `Send`.
+struct LocalTask(Pin<Box<dyn Future<Output = ()>>>);
+
+// SAFETY: it is spawned only on a host's single-threaded runtime. That runtime is polled and dropped by the `Cluster` that
+// owns it, which is not `Send`, so the task never leaves the thread that created it.
+unsafe impl Send for LocalTask {}
+
+impl Future for LocalTask {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        self.0.as_mut().poll(context)
     }
 }
 

@@ -6,6 +6,7 @@
 
 pub mod agent;
 pub mod alerts;
+mod backups;
 pub mod canary;
 pub mod check;
 pub mod client;

@@ -19,6 +19,7 @@ use grapevine_storage::chunk_store::{ChunkStore, StoreOptions};
 use tokio::sync::watch;
 
 use crate::alerts::{Alerts, RECEIVERS};
+use crate::backups::Backups;
 use crate::client::{Clients, HTTP_PORT};
 use crate::disk::DISK_BYTES;
 use crate::host::{Birth, Order, Program};
@@ -141,11 +142,13 @@ pub struct Onlookers {
     pub tails: Option<Tails>,
     /// Hears of its alerts, if anyone does.
     pub alerts: Option<Alerts>,
+    /// Restores it before it starts, if a fault asks for that.
+    pub(crate) backups: Option<Backups>,
 }
 
 /// The program of a node that nobody follows.
 pub fn program(store: FaultyStore, config: Config, nodes: Nodes) -> Program {
-    followed(store, config, Onlookers { nodes, tails: None, alerts: None })
+    followed(store, config, Onlookers { nodes, tails: None, alerts: None, backups: None })
 }
 
 /// The program of a node whose tails and alerts are kept, if there is where.
@@ -156,18 +159,30 @@ pub fn followed(store: FaultyStore, config: Config, onlookers: Onlookers) -> Pro
     })
 }
 
+/// The simulated clock, network and disk of a host.
+pub(crate) fn environment(birth: &Birth) -> Env {
+    Env {
+        clock: birth.clock.clone(),
+        net: Arc::new(SimulatedNet { network: birth.network.clone(), host: birth.host }),
+        exec: Exec::inline().over_disk(DISK_BYTES).with_disk_latency(birth.latency.clone()),
+        data_dir: birth.data_dir.clone(),
+        seed: birth.seed,
+    }
+}
+
 async fn serve(
     birth: Birth,
     store: FaultyStore,
     config: Config,
-    Onlookers { nodes, tails, alerts }: Onlookers,
+    Onlookers { nodes, tails, alerts, backups }: Onlookers,
 ) -> Result<()> {
-    let Birth { host, data_dir, latency, clock, network, seed, mut orders, .. } = birth;
-    let net = Arc::new(SimulatedNet { network: network.clone(), host });
-    let exec = Exec::inline().over_disk(DISK_BYTES).with_disk_latency(latency);
-    let env = Env { clock, net, exec, data_dir, seed };
+    let env = environment(&birth);
+    let Birth { host, network, seed, mut orders, .. } = birth;
     let retries = StoreOptions { seed, ..StoreOptions::default() };
     let store = ChunkStore::from_object_store(Arc::new(store), retries);
+    if let Some(backups) = backups {
+        backups.restore_if_requested(host, &env, &config, &store).await?;
+    }
     let (node, loops) = Node::open(env, config, store).await?;
     if let Some(alerts) = alerts {
         node.ruler.send_by(alerts.outbox(host));
@@ -187,7 +202,10 @@ async fn serve(
     let superseded = OptionFuture::from(node.cluster.as_ref().map(|cluster| cluster.superseded()));
     tokio::select! {
         biased;
-        Some(reason) = superseded => Err(anyhow::Error::msg(reason)),
+        Some(reason) = superseded => {
+            nodes.let_go(host);
+            Err(anyhow::Error::msg(reason))
+        }
         ended = Box::pin(run(&node, loops, serve)) => ended,
     }
 }

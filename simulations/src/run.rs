@@ -5,6 +5,7 @@
 //! After a quiet while the store is weighed. Last, all power goes once more, and what is left on disks and in the store
 //! must still be everything.
 
+mod backups;
 mod clocks;
 mod clones;
 mod damage;
@@ -19,6 +20,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::agent::Machine;
 use crate::alerts::Alerts;
+use crate::backups::Backups;
 use crate::canary::Canary;
 use crate::client::{Clients, Phase};
 use crate::effects::Effects;
@@ -31,7 +33,7 @@ use crate::report::Outcome;
 use crate::rot::Rot;
 use crate::scenario::format::StoreKind;
 use crate::scenario::{Options, Scenario};
-use crate::schedule::Event;
+use crate::schedule::{Event, Fault};
 use crate::store::{FaultyStore, StoreFaults};
 use crate::tails::Tails;
 use crate::timeline::{self, Mark, Stretch};
@@ -85,7 +87,7 @@ fn run_here(scenario: Scenario, options: &Options, root: &Path) -> Result<Outcom
     for violation in &violations {
         timeline::mark(Mark::Objection, None, || violation.clone());
     }
-    let Run { cluster, clients, scenario, weight, .. } = run;
+    let Run { cluster, clients, scenario, weight, drill_host, .. } = run;
     let operations: u64 = (0..scenario.nodes.len()).map(|node| cluster.disk(node).operations()).sum();
     let (datagrams, traffic) = (cluster.network().sent(), cluster.network().traffic());
     let mut facts = format!("{} disk_operations={operations} datagrams={datagrams}", clients.facts());
@@ -95,7 +97,8 @@ fn run_here(scenario: Scenario, options: &Options, root: &Path) -> Result<Outcom
     let simulated = cluster.now();
     drop(cluster);
     let names = scenario.nodes.iter().map(|node| node.name.clone()).chain(["clients".into()]);
-    let names = names.chain(scenario.expect.agent.then(|| "agent".into())).collect();
+    let names = names.chain(scenario.expect.agent.then(|| "agent".into()));
+    let names = names.chain(drill_host.map(|_| "restored".into())).collect();
     let (timeline, digest) = (timeline::end(), trace::end()?);
     Ok(Outcome { names, timeline, traffic, violations, digest, simulated, facts })
 }
@@ -114,6 +117,9 @@ struct Run {
     alerts: Alerts,
     clients: Clients,
     agent: Option<Machine>,
+    backups: Backups,
+    /// The host on which backups are restored at the end, if the run makes any.
+    drill_host: Option<usize>,
     stores: Vec<FaultyStore>,
     effects: Effects,
     /// Those to come, the next in the last place.
@@ -180,11 +186,12 @@ impl Run {
         let clients = Clients::new(Arc::clone(&scenario), alerts.clone(), seed);
         let (nodes, tails) = (Nodes::new(count), Tails::default());
         let mut programs = Vec::new();
+        let backups = Backups::new(seed, clients.clone());
         for (node, store) in stores.iter().enumerate() {
             let config = member::configuration(&scenario, node, seed)?;
             let tails = scenario.expect.tails.then(|| tails.clone());
             let alerts = scenario.expect.alerts.then(|| alerts.clone());
-            let onlookers = Onlookers { nodes: nodes.clone(), tails, alerts };
+            let onlookers = Onlookers { nodes: nodes.clone(), tails, alerts, backups: Some(backups.clone()) };
             programs.push(member::followed(store.clone(), config, onlookers));
         }
         programs.push(member::clients(clients.clone()));
@@ -195,7 +202,12 @@ impl Run {
             agent.map(|agent| if scenario.expect.agent_copies { agent.with_copies(seed) } else { agent });
         if let Some(agent) = &agent {
             programs.push(agent.program(count));
-            // It stands beside the clients.
+        }
+        let makes_backups = events.iter().any(|event| matches!(event.fault, Fault::Backup { .. }));
+        let drill_host = makes_backups.then_some(programs.len());
+        programs.extend(makes_backups.then(|| backups.drill_program()));
+        // These hosts are in the zone of the clients.
+        while links.len() < programs.len() {
             links.push(links[count].clone());
             links.iter_mut().for_each(|from| from.push(from[count]));
         }
@@ -224,6 +236,8 @@ impl Run {
             alerts,
             clients,
             agent,
+            backups,
+            drill_host,
             stores,
             effects,
             events,
@@ -263,6 +277,8 @@ impl Run {
         self.clients.hold_tails(&self.tails, self.began);
         self.await_expiry()?;
         self.weigh()?;
+        self.drill()?;
+        self.await_released_memory(bound)?;
         if self.scenario.expect.alerts {
             self.alerts.judge().iter().for_each(|wrong| self.clients.tell(wrong));
         }
@@ -299,6 +315,16 @@ impl Run {
         let deadline = self.cluster.now() + bound;
         while let Some(unwell) = health::look(&self.nodes, &self.belonging()) {
             ensure!(self.cluster.now() < deadline, "not within {bound:?}: {unwell}");
+            self.pass(LOOK_EVERY)?;
+        }
+        Ok(())
+    }
+
+    /// Steps until no node has memory reserved for queries. The clients are idle.
+    fn await_released_memory(&mut self, bound: Duration) -> Result<()> {
+        let deadline = self.cluster.now() + bound;
+        while let Some(reserved) = health::reserved_memory(&self.nodes) {
+            ensure!(self.cluster.now() < deadline, "not within {bound:?}: {reserved}");
             self.pass(LOOK_EVERY)?;
         }
         Ok(())
@@ -354,6 +380,10 @@ impl Run {
                 Incident::DiskDied => {
                     let (down, keep_permille) = self.members[host].dies;
                     self.lose_power(host, keep_permille, Some(down))?;
+                }
+                Incident::Ended(result) if Some(host) == self.drill_host => {
+                    self.cluster.crash(host);
+                    result?;
                 }
                 Incident::Ended(result) => self.ended(host, result)?,
             }

@@ -56,7 +56,7 @@ macro_rules! shipped {
 }
 
 /// All that come along.
-pub const SCENARIOS: [Shipped; 22] = shipped![
+pub const SCENARIOS: [Shipped; 29] = shipped![
     "lone-node",
     "three-nodes",
     "five-nodes-two-zones",
@@ -79,6 +79,13 @@ pub const SCENARIOS: [Shipped; 22] = shipped![
     "five-are-cut-in-two",
     "alerts-as-members-die",
     "agent-through-rotations",
+    "bit-rot",
+    "bit-rot-on-one-node",
+    "two-damaged-replicas",
+    "wrong-clocks",
+    "switched-off",
+    "cloned-node",
+    "backups",
 ];
 
 /// A node of a scenario.

@@ -60,6 +60,10 @@ pub enum Fault {
     SlowDisk { nodes: Vec<usize>, latency: Duration, length: Duration },
     /// Copies of these nodes run beside them.
     Clone { nodes: Vec<usize>, length: Duration },
+    /// Running nodes are backed up.
+    Backup { nodes: Vec<usize> },
+    /// Nodes are killed, and start again after a restore of their last backup.
+    Restore { nodes: Vec<usize>, down: Duration },
 }
 
 /// A fault at a time.
@@ -107,8 +111,13 @@ pub fn draw(
     let mut times: Vec<Duration> =
         (0..events).map(|_| millis(&mut random, 500, length.as_millis() as u64)).collect();
     times.sort_unstable();
-    let mut artist =
-        Artist { random, actors: actors.clone(), present: actors.present.clone(), rotting: None };
+    let mut artist = Artist {
+        random,
+        actors: actors.clone(),
+        present: actors.present.clone(),
+        rotting: None,
+        backed_up: None,
+    };
     times.into_iter().filter_map(|at| Some((at, artist.fault(kinds)?))).collect()
 }
 
@@ -136,6 +145,8 @@ struct Artist {
     present: BTreeSet<usize>,
     /// The one node whose packs and WAL rot, so that other replicas survive.
     rotting: Option<usize>,
+    /// The node that was last backed up.
+    backed_up: Option<usize>,
 }
 
 impl Artist {
@@ -185,6 +196,11 @@ impl Artist {
             }
             Kind::WrongClock => self.wrong_clock(nodes, length, down),
             Kind::Clone => Fault::Clone { nodes, length: length * 2 },
+            Kind::Backup => {
+                self.backed_up = Some(node);
+                Fault::Backup { nodes }
+            }
+            Kind::Restore => Fault::Restore { nodes: vec![self.backed_up.unwrap_or(node)], down },
         })
     }
 
@@ -317,7 +333,7 @@ mod tests {
             .flat_map(|seed| draw(seed, &actors(), Kind::value_variants(), 20, MINUTE))
             .map(|(_, fault)| format!("{fault:?}").split(' ').next().unwrap_or_default().to_owned())
             .collect();
-        assert_eq!(kinds.len(), 19, "{kinds:?}");
+        assert_eq!(kinds.len(), 21, "{kinds:?}");
     }
 
     #[test]

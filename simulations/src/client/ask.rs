@@ -115,6 +115,38 @@ impl Clients {
         complete.then_some(answer.result)
     }
 
+    /// The lines that are acknowledged now, by stream.
+    pub(crate) fn acknowledged(&self) -> BTreeMap<u64, BTreeSet<u64>> {
+        let ledger = &self.state().ledger;
+        ledger.streams().into_iter().map(|stream| (stream, ledger.owed(stream))).collect()
+    }
+
+    /// The target of a query for all lines of a stream.
+    pub(crate) fn whole_stream_target(stream: u64) -> String {
+        Workload::query_target(stream, &Workload::ALL, QUERY_LIMIT)
+    }
+
+    /// Checks that a restored node's response holds these lines. Returns false if it is an error or a partial result.
+    pub(crate) fn check_restored(
+        &self,
+        stream: u64,
+        lines: &BTreeSet<u64>,
+        response: &(u16, Bytes),
+        what: &str,
+    ) -> bool {
+        let mut state = self.state();
+        let answer = read(Some(response), entries);
+        let Some(Answer { result, .. }) = answer.as_ref().filter(|answer| answer.warnings.is_empty()) else {
+            let problem = answer.map_or_else(|| told(Some(response)), |answer| answer.warnings.join("; "));
+            state.waits_for = format!("{what}: {problem}");
+            return false;
+        };
+        for violation in state.ledger.verify(stream, lines, result) {
+            state.tell(&format!("{violation} ({what})"));
+        }
+        true
+    }
+
     /// Asks for what the agent has sent. True if nothing more is to be waited for.
     pub(super) async fn has_collected(&self, client: &Client) -> bool {
         let Range { start, end } = Workload::ALL;

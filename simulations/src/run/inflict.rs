@@ -65,6 +65,10 @@ impl Run {
             Fault::SlowDisk { nodes, latency, length } => {
                 self.effects.begin(now + length, Effect::SlowDisk(nodes, latency), &self.cluster);
             }
+            Fault::Backup { nodes } => self.back_up(nodes),
+            Fault::Restore { nodes, down } => {
+                self.of_those_that_belong(nodes).into_iter().for_each(|node| self.restore(node, down));
+            }
             Fault::Clone { nodes, length } => {
                 for node in self.of_those_that_belong(nodes) {
                     self.start_clone(node, length)?;

@@ -230,6 +230,10 @@ pub enum Kind {
     WrongClock,
     /// A copy of a node's data directory runs beside the original.
     Clone,
+    /// A node is backed up.
+    Backup,
+    /// A node is killed, and its last backup is restored over its data.
+    Restore,
 }
 
 /// The files that bit rot damages.
@@ -300,6 +304,10 @@ pub enum Fault {
     SlowDisk { at: Period, nodes: Nodes, latency: Period, length: Period },
     /// Starts a copy of each node's disk on another host, named as in `n1-clone`, and destroys it after `length`.
     Clone { at: Period, nodes: Nodes, length: Period },
+    /// Backs up running nodes. If no node holds every stream, all nodes are backed up.
+    Backup { at: Period, nodes: Nodes },
+    /// Kills nodes, and after `down` restores their last complete backup over their data and starts them.
+    Restore { at: Period, nodes: Nodes, down: Period },
     /// Leaves so much room on disks.
     DiskFull { at: Period, nodes: Nodes, room: ByteSize, length: Period },
     /// Lets so many syncs and writes fail.

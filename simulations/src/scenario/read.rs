@@ -250,7 +250,7 @@ impl Names<'_> {
     fn originals(&self, nodes: &Nodes) -> Result<Vec<usize>> {
         let mut numbers = self.nodes(nodes)?;
         numbers.retain(|node| self.0[*node].clone_of.is_none());
-        ensure!(!numbers.is_empty(), "a clone cannot join, leave or be cloned");
+        ensure!(!numbers.is_empty(), "this fault cannot be applied to a clone");
         Ok(numbers)
     }
 
@@ -287,6 +287,10 @@ impl Names<'_> {
             }
             Written::SlowDisk { at, nodes, latency, length } => {
                 (at.0, Fault::SlowDisk { nodes: self.nodes(nodes)?, latency: latency.0, length: length.0 })
+            }
+            Written::Backup { at, nodes } => (at.0, Fault::Backup { nodes: self.originals(nodes)? }),
+            Written::Restore { at, nodes, down } => {
+                (at.0, Fault::Restore { nodes: self.originals(nodes)?, down: down.0 })
             }
             Written::Clone { at, nodes, length } => {
                 (at.0, Fault::Clone { nodes: self.originals(nodes)?, length: length.0 })
