@@ -193,11 +193,6 @@ pub async fn back_up(
             "this node stores only part of the cluster's streams; back up every node to the same place";
         report.warnings.push(warning.to_owned());
     }
-    // This is not in the manifest, since the snapshots of other nodes can complete this one.
-    if snapshot.cluster.as_ref().is_some_and(|cluster| !cluster.is_store_shared && !cluster.is_in_sync) {
-        let problem = "this node may not have the latest packs of the other nodes; run the backup again";
-        report.missing.push(problem.to_owned());
-    }
     let (id, number, lines) = (snapshot.id(), snapshot.number, snapshot.lines);
     Ok(BackupReport { snapshot: id, node: snapshot.node, number, lines, packs: packs.len(), ..report })
 }
