@@ -200,10 +200,11 @@ fn a_chunk_store_that_was_rolled_back_is_reported_pack_by_pack_and_what_is_left_
 fn packs_that_one_member_has_lost_from_its_own_store_come_back_from_the_others() {
     let fleet = Fleet::new(3).with_stores_of_their_own();
     let fleet = fleet.listing("are gone from the chunk store").listing("is brought back");
-    let fleet = fleet.start_all();
+    let fleet = fleet.listing("repaired a pack in the chunk store").start_all();
+    // The inputs of a compaction stay in the store for a while, and are not restored.
+    order(&fleet.clients(1..=3), "merge", "pause");
     let (load, clients) = loaded(&fleet, 66);
     pack_all(&clients);
-    order(&clients, "merge", "pause");
     let own = fleet.own_packs(2);
     until("packs in every store", || {
         (1..=3).all(|node| !packs(&fleet.own_packs(node)).is_empty()).then_some(())
