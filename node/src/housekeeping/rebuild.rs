@@ -112,7 +112,7 @@ impl Rebuilder {
         let mut outcome = Ok(());
         for (day, is_incomplete) in days.into_iter().zip(states) {
             match is_incomplete {
-                // What cannot be read now is tried again when all is reconciled.
+                // Unreadable packs are retried at the next reconciliation.
                 Ok(true) if !lock(&self.partial).contains(&day) => {
                     let found = self.reconcile_day(day).await?;
                     let (packs, unreadable) = (found.added.len(), found.unreadable.len());

@@ -84,7 +84,7 @@ async fn a_deletion_cut_off_goes_on_after_a_restart_and_even_without_an_index() 
     bed.tidy(tomorrow(), 9).await;
     let bed = bed.restart().await;
     assert_eq!(bed.statuses(), [Status::Received]);
-    // With the index and its copy goes the memory of which objects were given up: the old packs are taken in again.
+    // Without the index and its copy the tombstones are lost, so the old packs are indexed again.
     std::fs::remove_file(bed.dir.path().join(format!("index/{DAY}/tombstones"))).unwrap();
     bed.node.index.set_aside(DAY, "a test".into()).unwrap();
     bed.tidy(tomorrow(), 9).await;
