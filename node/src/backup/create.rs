@@ -19,6 +19,7 @@ use super::manifest::{
 use super::prune::{await_deletions, prune, read_keys};
 use super::source::{
     ClusterInfo, Inventory, RunningNode, has_indexed_days, has_unflushed_lines, is_data_dir, spooled_packs,
+    wal_losses,
 };
 use super::state::{self, FILE_NAMES};
 use super::status::SECOND;
@@ -136,6 +137,7 @@ pub async fn back_up(
     let time = env.clock.now() / SECOND;
     let mut report = BackupReport { time, ..BackupReport::default() };
     let is_in_sync = flush(env, node, options, &mut report).await?;
+    report.missing.extend(wal_losses(env).await);
     let catalog = Catalog::read(place).await?;
     let name = choose_name(env, &catalog, options).await;
     let writer = Writer::new(env, place, &name).await;
@@ -192,6 +194,16 @@ pub async fn back_up(
         let warning =
             "this node stores only part of the cluster's streams; back up every node to the same place";
         report.warnings.push(warning.to_owned());
+    }
+    let may_lag =
+        |cluster: &ClusterInfo| !cluster.is_store_shared && !cluster.is_in_sync && !cluster.others.is_empty();
+    // This is not in the manifest, since the snapshots of other nodes can complete this one.
+    if snapshot.cluster.as_ref().is_some_and(may_lag) && report.is_complete() {
+        let problem = "this node may not have the latest packs of the other nodes";
+        match node {
+            Some(_) => report.missing.push(format!("{problem}; run the backup again")),
+            None => report.warnings.push(format!("{problem}; back up every node to the same place")),
+        }
     }
     let (id, number, lines) = (snapshot.id(), snapshot.number, snapshot.lines);
     Ok(BackupReport { snapshot: id, node: snapshot.node, number, lines, packs: packs.len(), ..report })

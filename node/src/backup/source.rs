@@ -24,6 +24,7 @@ use crate::config::Config;
 use crate::env::Env;
 use crate::exec::Lane;
 use crate::housekeeping::replaced::successors;
+use crate::ingester::damage::recorded_wal_losses;
 use crate::ingester::pack_name::PackName;
 use crate::replication::pending::Pending;
 use crate::state_file;
@@ -259,6 +260,13 @@ pub(super) async fn has_unflushed_lines(env: &Env) -> Result<bool> {
         Ok(has_records)
     };
     env.exec.run(Lane::Disk, scan).await
+}
+
+/// Describes the WAL records that the node has lost, unless they were recovered or the loss was acknowledged.
+pub(super) async fn wal_losses(env: &Env) -> Vec<String> {
+    let dir = env.data_dir.clone();
+    let losses = env.exec.run(Lane::Disk, move || recorded_wal_losses(&dir)).await;
+    losses.into_iter().map(|loss| format!("{loss}; see `grapevine damage`")).collect()
 }
 
 /// Whether the index has a folder for any day. The index of a node that may be running cannot be opened.

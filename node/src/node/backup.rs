@@ -1,8 +1,11 @@
 //! A running node's part in its backups.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use futures_util::future::BoxFuture;
 use grapevine_storage::chunk_store::ChunkStore;
+use tokio::time::{Instant, sleep};
 
 use super::Node;
 use crate::backup::source::await_announcements;
@@ -10,6 +13,9 @@ use crate::backup::status::{CHECK_INTERVAL, Status};
 use crate::backup::{BackupOptions, BackupReport, ClusterInfo, Inventory, RunningNode, back_up};
 use crate::cluster::share::Share;
 use crate::exec::Lane;
+
+/// How long a backup waits for a node that has just started to catch up with its cluster.
+const ACTIVE_WAIT: Duration = Duration::from_secs(60);
 
 impl Node {
     /// Takes a snapshot of this node, as `grapevine backup` does from outside.
@@ -39,7 +45,7 @@ impl Node {
 
     pub(super) async fn watch_backups(&self) {
         loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            sleep(CHECK_INTERVAL).await;
             self.check_backups().await;
         }
     }
@@ -51,11 +57,20 @@ impl RunningNode for Node {
             let (Some(replication), Some(cluster)) = (&self.replication, &self.cluster) else {
                 return self.ingester.flush_all().await.map(|()| true);
             };
-            replication.flush_everywhere().await?;
-            let placement = replication.placement();
-            anyhow::ensure!(!placement.is_cut_off(), "the node is cut off from its cluster");
             let is_store_shared = !self.config.server.chunk_store.is_empty();
-            Ok(is_store_shared || await_announcements(cluster).await && placement.is_active(cluster.me()))
+            // A node that has just started is still fetching the packs that it missed.
+            let is_active = || replication.placement().is_active(cluster.me());
+            let deadline = Instant::now() + ACTIVE_WAIT;
+            while !is_store_shared && !is_active() && Instant::now() < deadline {
+                sleep(Duration::from_millis(100)).await;
+            }
+            replication.flush_everywhere().await?;
+            anyhow::ensure!(!replication.placement().is_cut_off(), "the node is cut off from its cluster");
+            if is_store_shared || !is_active() {
+                return Ok(is_store_shared);
+            }
+            // Nodes of release 0.1.1 and earlier do not confirm their announcements.
+            Ok(await_announcements(cluster).await || Box::pin(replication.fetch_all_packs()).await.is_ok())
         })
     }
 

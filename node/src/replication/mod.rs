@@ -193,6 +193,11 @@ impl Replication {
         self.flusher.flush_everywhere().await
     }
 
+    /// Asks every live node for its packs of all days, and fetches those that this node should have.
+    pub(crate) async fn fetch_all_packs(&self) -> Result<()> {
+        self.learner.learn_all(&self.placement(), usize::MAX).await
+    }
+
     /// Tells all members that live of a delete request that was made or taken back here.
     pub async fn tell_delete(&self, tenant: &str, id: &str) {
         self.exchange.tell_delete(tenant, id).await;

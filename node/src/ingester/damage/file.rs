@@ -16,6 +16,11 @@ pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, StateE
     state_file::load(path, BYTES_MAX, |bytes| Ok(serde_json::from_slice(bytes)?))
 }
 
+/// Like [`load`], for a file that belongs to another process. It changes nothing on the disk.
+pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, StateError> {
+    state_file::read(path, BYTES_MAX, |bytes| Ok(serde_json::from_slice(bytes)?))
+}
+
 /// Replaces a file durably.
 pub(crate) fn save(path: &Path, content: &impl Serialize) -> io::Result<()> {
     state_file::write(path, &serde_json::to_vec(content)?)

@@ -11,6 +11,7 @@ pub(crate) mod verify;
 mod wal;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use grapevine_storage::index::TimeRange;
@@ -42,6 +43,17 @@ pub(crate) struct DamageReport {
     pub(crate) packs: BTreeMap<String, DamagedPack>,
     /// Lost WAL records, by an ID that stays the same across restarts.
     pub(crate) wal: BTreeMap<String, WalLoss>,
+}
+
+/// Describes the open WAL losses that the node of a data directory has recorded. The node need not be running.
+pub(crate) fn recorded_wal_losses(data_dir: &Path) -> Vec<String> {
+    match file::read::<DamageReport>(&data_dir.join(FILE)) {
+        Ok(report) => {
+            let losses = report.unwrap_or_default().wal.into_values();
+            losses.filter(WalLoss::is_open).map(|loss| loss.description()).collect()
+        }
+        Err(error) => vec![format!("the list of lost records cannot be read: {error}")],
+    }
 }
 
 /// The registry. The default one belongs to no node: it collects suspects, but saves and reports nothing.
