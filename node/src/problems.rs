@@ -17,6 +17,9 @@ const PER_KIND_MAX: usize = 1000;
 /// The kind of problem of a node whose restore did not finish. Every query repeats it as a warning.
 pub(crate) const INCOMPLETE_RESTORE: &str = "incomplete_restore";
 
+/// The kind of problem of a node whose data directory has disappeared. Such a node is not ready.
+pub(crate) const DATA_DIR_LOST: &str = "data_dir_lost";
+
 /// Labels of the metric `grapevine_problems`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct ProblemLabel {

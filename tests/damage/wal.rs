@@ -8,6 +8,7 @@ use tempfile::TempDir;
 use super::repair::{HOUR, assert_complete, damage_command, flip, lines, problems, push, with_own_store};
 use crate::harness::cluster::{Site, agreed, grapevine};
 use crate::harness::files::files;
+use crate::harness::http::Request;
 use crate::harness::node::Serve;
 use crate::harness::until;
 
@@ -36,7 +37,7 @@ fn lost_records_are_reported_to_affected_queries_across_restarts_until_they_are_
     ];
     for damage in damages {
         let dir = TempDir::new().unwrap();
-        let serve = Serve::on(dir.path()).listing("log segment").listing("write-ahead log are lost");
+        let serve = Serve::on(dir.path()).listing("log segment").listing("write-ahead log").listing("backup");
         let node = serve.start();
         let time = node.now_ns() - 5 * HOUR;
         (0..STREAMS).for_each(|stream| push(&node, stream, LINES, time));
@@ -57,7 +58,14 @@ fn lost_records_are_reported_to_affected_queries_across_restarts_until_they_are_
             assert!(node.stop().success());
         }
         let node = serve.start();
+        let copy = TempDir::new().unwrap();
+        let back_up = || {
+            let paths = [dir.path(), copy.path()].map(|path| path.to_str().unwrap());
+            grapevine(&["backup", "--data-dir", paths[0], paths[1]]).status.code()
+        };
+        assert_eq!(back_up(), Some(5));
         assert_eq!(damage_command(&node, "acknowledge").0, 0);
+        assert_eq!(back_up(), Some(0));
         node.kill();
         let node = serve.start();
         assert_eq!((problems(&node, "damaged_wal"), lines(&node, time).warnings), (0, Vec::new()));
@@ -90,4 +98,26 @@ fn a_loss_clears_when_replicas_have_resent_the_records_unless_there_was_no_other
     assert_complete(&nodes[1], time, STREAMS * LINES);
     assert_eq!(problems(&nodes[0], "damaged_wal"), 1);
     assert!(lines(&nodes[1], time - 5 * HOUR).warnings.concat().contains("write-ahead log"));
+}
+
+#[test]
+fn a_node_rejects_pushes_and_is_not_ready_while_its_wal_directory_is_missing_or_replaced() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).listing("was unmounted, moved or deleted").start();
+    let (wal, moved) = (dir.path().join("wal"), dir.path().join("moved"));
+    let check_disk = || node.send(Request::post("/workers/disk/run", "")).unwrap().status;
+    let status_of_push = || {
+        let body =
+            format!(r#"{{"streams":[{{"stream":{{"app":"a"}},"values":[["{}","x"]]}}]}}"#, node.now_ns());
+        let request = Request::post("/loki/api/v1/push", body).header("Content-Type", "application/json");
+        node.send(request).unwrap().status
+    };
+    let statuses = || (check_disk(), node.get("/ready").status, status_of_push());
+    assert_eq!(statuses(), (200, 200, 204));
+    fs::rename(&wal, &moved).unwrap();
+    assert_eq!(statuses(), (500, 503, 429));
+    fs::create_dir(&wal).unwrap();
+    assert_eq!((statuses(), problems(&node, "data_dir_lost")), ((500, 503, 429), 1));
+    fs::rename(&moved, &wal).unwrap();
+    assert_eq!((statuses(), problems(&node, "data_dir_lost")), ((200, 200, 204), 0));
 }

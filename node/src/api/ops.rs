@@ -21,6 +21,7 @@ use crate::housekeeping::replaced::successors;
 use crate::ingester::Ingester;
 use crate::logging;
 use crate::metrics::Metrics;
+use crate::problems::DATA_DIR_LOST;
 use crate::replication::Replication;
 use crate::rules::Rules;
 pub use crate::version::LOKI_VERSION;
@@ -33,6 +34,19 @@ pub async fn ready(State(cluster): State<Option<Arc<Cluster>>>) -> Result<&'stat
     match cluster.as_ref().and_then(|cluster| cluster.waiting()) {
         Some(why) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {why}\n"))),
         None => Ok("ready\n"),
+    }
+}
+
+/// [`ready`], which also fails while the data directory is missing.
+pub(super) async fn ready_with_disk(
+    State(metrics): State<Arc<Metrics>>,
+    cluster: State<Option<Arc<Cluster>>>,
+) -> Result<&'static str, ApiError> {
+    match metrics.problems.find(DATA_DIR_LOST, "") {
+        Some(lost) => {
+            Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {}\n", lost.description)))
+        }
+        None => ready(cluster).await,
     }
 }
 

@@ -92,7 +92,7 @@ fn routes() -> Router<ApiState> {
         )
         .route("/loki/api/v1/format_query", get(query::format).post(query::format))
         .route("/loki/api/v1/status/buildinfo", get(ops::build_info))
-        .route("/ready", get(ops::ready))
+        .route("/ready", get(ops::ready_with_disk))
         .route("/ring", get(ring::ring))
         .route("/metrics", get(ops::metrics))
         .route("/config", get(ops::config))

@@ -1,7 +1,11 @@
 //! Disk watermarks at work: one worker measures and sets the gate that pushes ask, another gives up the oldest day
 //! while too much is in use. Days go one at a time, each followed by a new look.
 
-use std::sync::Arc;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
 
 use grapevine_storage::index::{Day, Index, IndexError};
 
@@ -12,6 +16,7 @@ use crate::config::server::Disk;
 use crate::disk::{DiskGate, Usage, Watermark, watermark};
 use crate::exec::Lane;
 use crate::metrics::Metrics;
+use crate::problems::{DATA_DIR_LOST, Problem};
 use crate::workers::worker::Worker;
 
 /// Keeps the disk from filling up.
@@ -26,11 +31,14 @@ pub(super) struct DiskSpace {
     pub(super) metrics: Arc<Metrics>,
     /// Gives up days.
     pub(super) relief: Arc<Worker>,
+    /// The WAL directory as it was at the first check. While it is open, no other directory can get its inode number.
+    pub(super) wal_dir: Arc<OnceLock<File>>,
 }
 
 impl DiskSpace {
     /// One look at the disk.
     pub(super) async fn watch_disk(&self) -> anyhow::Result<()> {
+        self.check_data_dir().await?;
         let (dir, spool) = (self.storage.env.data_dir.clone(), self.metrics.spool_bytes.get().max(0) as u64);
         let exec = self.storage.env.exec.clone();
         let usage = self.storage.env.exec.run(Lane::Disk, move || Usage::of(&exec, &dir, spool)).await?;
@@ -47,13 +55,36 @@ impl DiskSpace {
         Ok(())
     }
 
+    /// Rejects pushes while the WAL directory is missing or replaced. Writes to its open files would still succeed, but the
+    /// next start would not find them.
+    async fn check_data_dir(&self) -> anyhow::Result<()> {
+        let env = &self.storage.env;
+        if env.exec.disk_bytes().is_some() {
+            return Ok(());
+        }
+        let (path, first) = (env.data_dir.join("wal"), self.wal_dir.clone());
+        let Err(error) = env.exec.run(Lane::Disk, move || check_unchanged(&path, &first)).await else {
+            self.metrics.problems.clear(DATA_DIR_LOST, "");
+            return Ok(());
+        };
+        let description = format!(
+            "the data directory `{}` was unmounted, moved or deleted ({error}), so pushes are rejected",
+            env.data_dir.display()
+        );
+        let fix = "systemctl restart grapevine # after the disk is back".to_owned();
+        self.metrics.problems.report(DATA_DIR_LOST, "", Problem { description: description.clone(), fix });
+        self.disk.set(Watermark::ReadOnly, description.clone());
+        anyhow::bail!(description)
+    }
+
     /// Gives up the oldest day, if the last look at the disk found it too full.
     pub(super) async fn relieve(&self) -> anyhow::Result<()> {
         let (watermark, limits) = (self.disk.watermark(), &self.limits);
         // Where packs lie behind a network, giving them up frees nothing here.
         let is_local = self.storage.store.is_directory();
         let is_full = limits.retention_percent > 0 && watermark >= Watermark::Retention;
-        if !is_local || !is_full && limits.size_max.0 == 0 {
+        let is_lost = self.metrics.problems.find(DATA_DIR_LOST, "").is_some();
+        if is_lost || !is_local || !is_full && limits.size_max.0 == 0 {
             return Ok(());
         }
         let index = self.storage.index.clone();
@@ -67,6 +98,20 @@ impl DiskSpace {
             self.watch_disk().await?;
         }
         Ok(())
+    }
+}
+
+/// Fails if `path` no longer leads to the directory that it led to at first.
+fn check_unchanged(path: &Path, first: &OnceLock<File>) -> io::Result<()> {
+    let Some(first) = first.get() else {
+        // The directory does not exist before the first start of the ingester.
+        File::open(path).into_iter().for_each(|dir| drop(first.set(dir)));
+        return Ok(());
+    };
+    let (then, now) = (first.metadata()?, std::fs::metadata(path)?);
+    match (then.dev(), then.ino()) == (now.dev(), now.ino()) {
+        true => Ok(()),
+        false => Err(io::Error::other("`wal` is a different directory now")),
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use grapevine_storage::index::{Day, IndexError, PackId, PackRecord, PackState, holds};
 
 use super::compact::Unmergeable;
+use super::rebuild::Rebuilder;
 use super::slice::Unsliceable;
 use super::storage::Storage;
 use crate::exec::{Lane, lock};
@@ -33,7 +34,8 @@ type FileVersions = Vec<Option<(u64, u64, i64, i64)>>;
 enum Indexed {
     /// This node reads the pack, or is its primary.
     Needed(PackRecord),
-    /// Other nodes announced the pack, but it was never found. The worker `learn` keeps asking for it.
+    /// The index should have the pack but could never read it: it is too damaged for a rebuild, or other nodes announced
+    /// it and it was never found. The worker `learn` keeps asking for it.
     NeverFound,
     /// The pack was deleted or compacted, or holds only streams of other nodes.
     Obsolete,
@@ -43,6 +45,7 @@ enum Indexed {
 #[derive(Debug)]
 pub(super) struct Healer {
     pub(super) storage: Arc<Storage>,
+    pub(super) rebuilder: Arc<Rebuilder>,
     pub(super) unmergeable: Arc<Unmergeable>,
     pub(super) unsliceable: Arc<Unsliceable>,
     /// The files of each damaged pack at its last verification.
@@ -123,6 +126,7 @@ impl Healer {
                 lock(&self.versions).remove(key);
                 if was_damaged {
                     tracing::info!(key, "a damaged pack is intact again or no longer needed");
+                    self.rebuilder.retry(key);
                 }
             }
             Verdict::Damaged { reason, .. } if is_new && reason == Condition::Missing.reason() => {
@@ -171,7 +175,10 @@ impl Healer {
             }
             _ => Fetch::NoCopy,
         };
-        if fetched == Fetch::Spooled {
+        // A disk that corrupts what is written would otherwise cause one download after another.
+        if fetched == Fetch::Spooled
+            && verify_file(&env.exec, spool.path(key), id.0, None).await != Condition::Corrupted
+        {
             self.schedule_upload(key, day, id).await?;
             self.metrics.repaired_packs.inc();
             let reason = condition.reason();
@@ -199,6 +206,7 @@ impl Healer {
     async fn look_up(&self, key: &str, day: Day, id: PackId) -> Result<Indexed, IndexError> {
         let Some(index) = self.storage.open(day).await? else { return Ok(Indexed::Obsolete) };
         let (reach, is_primary) = (self.storage.ownership.reach(), self.storage.ownership.tends(key));
+        let is_unindexable = self.rebuilder.is_unindexable(day, key);
         let look = move || {
             let (record, places) = index.read(|snapshot| Ok((snapshot.pack(id)?, snapshot.places(id)?)))?;
             let mut tokens = places.iter().map(|(stream, _)| stream.token());
@@ -207,6 +215,7 @@ impl Healer {
                 Some(record) if is_read || is_primary || record.state == PackState::Spooled => {
                     Indexed::Needed(record)
                 }
+                None if is_unindexable => Indexed::NeverFound,
                 None if index.lost()?.iter().any(|(lost, _)| *lost == id) => Indexed::NeverFound,
                 _ => Indexed::Obsolete,
             })

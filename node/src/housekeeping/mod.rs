@@ -222,6 +222,7 @@ impl Housekeeper {
         Housekeeper {
             scrubber: Scrubber {
                 storage: storage.clone(),
+                rebuilder: rebuilder.clone(),
                 settings: config.housekeeping.clone().into(),
                 state: Default::default(),
                 metrics: metrics.clone(),
@@ -230,6 +231,7 @@ impl Housekeeper {
             },
             healer: Healer {
                 storage: storage.clone(),
+                rebuilder: rebuilder.clone(),
                 unmergeable: unmergeable.clone(),
                 unsliceable: unsliceable.clone(),
                 versions: Default::default(),
@@ -244,6 +246,7 @@ impl Housekeeper {
                 expiry: expiry.clone(),
                 metrics: metrics.clone(),
                 relief: background.relief.clone(),
+                wal_dir: Default::default(),
             },
             deleter: Deleter {
                 storage: storage.clone(),

@@ -77,8 +77,8 @@ struct Compared {
 pub(super) struct Rebuilder {
     pub(super) storage: Arc<Storage>,
     pub(super) retention: Arc<Retention>,
-    /// Days of which a pack cannot be read, so that their index stays incomplete.
-    pub(super) partial: Mutex<BTreeSet<Day>>,
+    /// Days whose index stays incomplete, with the keys of the packs that cannot be read.
+    pub(super) partial: Mutex<BTreeMap<Day, BTreeSet<String>>>,
     /// Packs that hold nothing of this node's.
     pub(super) foreign: Mutex<Foreign>,
     /// Rebuilds the index of days that lost it.
@@ -113,7 +113,7 @@ impl Rebuilder {
         for (day, is_incomplete) in days.into_iter().zip(states) {
             match is_incomplete {
                 // Unreadable packs are retried at the next reconciliation.
-                Ok(true) if !lock(&self.partial).contains(&day) => {
+                Ok(true) if !lock(&self.partial).contains_key(&day) => {
                     let found = self.reconcile_day(day).await?;
                     let (packs, unreadable) = (found.added.len(), found.unreadable.len());
                     tracing::info!(%day, packs, unreadable, "the index of a day has been rebuilt");
@@ -137,6 +137,7 @@ impl Rebuilder {
             let what = "its tombstones were unreadable too, so deleted lines reappear if their old packs are still stored";
             self.report(day, what);
         }
+        lock(&self.partial).retain(|day, _| days.binary_search(day).is_ok());
         lock(&self.reported).retain(|day| {
             let exists = days.binary_search(day).is_ok();
             if !exists {
@@ -276,11 +277,39 @@ impl Rebuilder {
         found.added.sort_unstable();
         found.unreadable.sort_unstable();
         // Otherwise answers go on to say that lines may be missing.
-        match found.unreadable.is_empty() {
-            true => self.set_complete(index).await?,
-            false => drop(lock(&self.partial).insert(day)),
+        if found.unreadable.is_empty() {
+            lock(&self.partial).remove(&day);
+            self.set_complete(index).await?;
+        } else if self.is_incomplete(index).await? {
+            lock(&self.partial).insert(day, found.unreadable.iter().map(|(key, _)| key.clone()).collect());
+            found.unreadable.iter().for_each(|(key, _)| self.storage.damage.suspect(key));
         }
         Ok(found)
+    }
+
+    async fn is_incomplete(&self, index: Option<Arc<DayIndex>>) -> Result<bool, IndexError> {
+        let look = move || index.map_or(Ok(true), |index| index.is_incomplete());
+        match self.storage.env.exec.run(Lane::Disk, look).await {
+            Err(IndexError::Closed) => Ok(false),
+            is_incomplete => is_incomplete,
+        }
+    }
+
+    /// The keys of the packs that kept the last rebuild of a day from completing.
+    pub(super) fn unindexable(&self, day: Day) -> BTreeSet<String> {
+        lock(&self.partial).get(&day).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn is_unindexable(&self, day: Day, key: &str) -> bool {
+        lock(&self.partial).get(&day).is_some_and(|keys| keys.contains(key))
+    }
+
+    /// Rebuilds a day again if this pack kept its last rebuild from completing.
+    pub(super) fn retry(&self, key: &str) {
+        if let Some(name) = PackName::parse(key).filter(|name| self.is_unindexable(name.day, key)) {
+            lock(&self.partial).remove(&name.day);
+            self.mending.wake();
+        }
     }
 
     /// `index` is the day as it was before the store was listed. If it has been replaced since, the new one stays incomplete.

@@ -46,7 +46,6 @@ impl Reconciler {
             "has no place in the ring yet, or has not heard of the others",
         )
         .await?;
-        lock(&self.rebuilder.partial).clear();
         lock(&self.unmergeable).clear();
         if self.storage.index.is_unsure() {
             self.rebuilder.note_missing_days().await?;

@@ -15,6 +15,7 @@ use grapevine_storage::pack::sliced::SlicedFilters;
 use grapevine_storage::pack::{PackError, ReadAt, names};
 use tokio::time::Instant;
 
+use super::rebuild::Rebuilder;
 use super::scrub_schedule::{Cursor, Schedule};
 use super::storage::Storage;
 use crate::config::server::Housekeeping;
@@ -35,6 +36,7 @@ const REPAIR_MAX: Duration = Duration::from_secs(600);
 #[derive(Debug)]
 pub(super) struct Scrubber {
     pub(super) storage: Arc<Storage>,
+    pub(super) rebuilder: Arc<Rebuilder>,
     pub(super) settings: Mutex<Housekeeping>,
     /// `None` before the first round.
     pub(super) state: tokio::sync::Mutex<Option<ScrubState>>,
@@ -146,6 +148,10 @@ impl Scrubber {
                     return Ok(());
                 }
                 self.verify_index(day).await?;
+                for key in self.rebuilder.unindexable(day) {
+                    self.storage.damage.recheck(&key);
+                    suspects.push(key);
+                }
                 cursor = Cursor { day: number, pack: None, ..cursor };
                 schedule.cursor = Some(cursor.clone());
             }
