@@ -219,6 +219,42 @@ fn damage_in_a_bucket_is_reported_until_the_pack_is_put_back_or_the_loss_is_ackn
 }
 
 #[test]
+fn a_pack_that_a_rebuild_cannot_read_is_reported_and_is_indexed_when_it_is_put_back() {
+    let dir = TempDir::new().unwrap();
+    let serve = single_node(dir.path());
+    let node = serve.start();
+    let time = node.now_ns();
+    push(&node, 0, LINES, time);
+    node.stop();
+    let (path, intact) = contents(&dir.path().join("packs")).remove(0);
+    fs::write(&path, "").unwrap();
+    fs::remove_dir_all(dir.path().join("index")).unwrap();
+
+    let node = serve.start();
+    assert_eq!(post(&node, "/workers/scrub/run"), 500);
+    assert_eq!((problems(&node, "damaged_pack"), damage_command(&node, "list").0), (1, 5));
+    assert!(!lines(&node, time).warnings.is_empty());
+    fs::write(&path, intact).unwrap();
+    until("the day is rebuilt", || lines(&node, time).warnings.is_empty().then_some(()));
+    assert_complete(&node, time, LINES);
+    assert_eq!(problems(&node, "damaged_pack"), 0);
+}
+
+#[test]
+fn offline_commands_use_the_chunk_store_with_which_the_node_last_ran() {
+    let dir = TempDir::new().unwrap();
+    let (data, store) = (dir.path().join("data"), dir.path().join("store"));
+    fs::create_dir(&store).unwrap();
+    let node = Serve::on(&data).set("chunk_store", store.to_str().unwrap()).start();
+    push(&node, 0, LINES, node.now_ns());
+    node.stop();
+    let data = data.to_str().unwrap();
+    assert_eq!(grapevine(&["fsck", "--deep", "--data-dir", data]).status.code(), Some(0));
+    let rebuilt = grapevine(&["index", "rebuild", "--data-dir", data]);
+    assert!(String::from_utf8_lossy(&rebuilt.stdout).contains(": 1 packs"), "{rebuilt:?}");
+}
+
+#[test]
 fn compaction_leaves_out_a_damaged_pack_so_that_it_can_still_be_put_back() {
     let dir = TempDir::new().unwrap();
     let node = single_node(dir.path()).start();

@@ -9,10 +9,11 @@ use grapevine_storage::index::{Index, IndexOptions};
 
 use super::lock::lock;
 use super::owner::Owner;
+use super::service::{Place, is_named};
 use super::sources::ConfigArgs;
+use crate::backup::source::Settings;
 use crate::clock::GuardedClock;
 use crate::cluster::home;
-use crate::config::Config;
 use crate::deletes::Deletes;
 use crate::disk::DiskGate;
 use crate::env::Env;
@@ -45,11 +46,13 @@ pub(super) struct Stopped {
 /// # Errors
 /// A node runs on the directory, or something cannot be opened.
 pub(super) async fn open(args: &ConfigArgs) -> Result<Stopped> {
-    open_with(&args.load()?).await
-}
-
-/// The same with a configuration that has been read.
-pub(super) async fn open_with(config: &Config) -> Result<Stopped> {
+    // With the wrong chunk store, every pack would appear to be missing.
+    let mut node = if is_named(args) { Place::with_unit(args)? } else { Place::by_hand(args)? };
+    if let Some(recorded) = Settings::recorded(&node.config.server.data_dir).filter(|_| args.config.is_none())
+    {
+        recorded.complete(&mut node.config);
+    }
+    let config = &node.config;
     crate::tls::install_crypto();
     let dir = config.server.data_dir.clone();
     anyhow::ensure!(
@@ -60,7 +63,7 @@ pub(super) async fn open_with(config: &Config) -> Result<Stopped> {
     let (_owner, _lock) = (Owner::of(&dir), lock(&dir)?);
     let mut env = Env::system(dir.clone());
     GuardedClock::install(&mut env).await;
-    let store = open_store(config, env.seed, |name| std::env::var(name).ok())?;
+    let store = open_store(config, env.seed, |name| node.variable(name))?;
     let index = Arc::new(Index::open(&dir.join("index"), IndexOptions::default())?);
     let spool = Spool::open(&dir.join("spool"))?;
     let limits = Arc::new(config.tenant_limits());

@@ -148,7 +148,7 @@ impl Place {
 }
 
 /// Whether the arguments name a node other than the service's.
-fn is_named(args: &ConfigArgs) -> bool {
+pub(super) fn is_named(args: &ConfigArgs) -> bool {
     args.data_dir.is_some()
         || args.config.is_some()
         || std::env::var_os("GRAPEVINE_DATA_DIR").is_some()
