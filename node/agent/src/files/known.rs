@@ -184,7 +184,7 @@ impl Known {
     /// How it begins, and how far it was read.
     pub(super) fn fingerprint(&self) -> (Print, Position) {
         match &self.open {
-            Some(open) => (open.tail.head(), open.tail.position()),
+            Some(open) => (open.tail.head_for(open.tail.position()), open.tail.position()),
             None => (self.record.head, self.record.position),
         }
     }
@@ -236,7 +236,9 @@ impl Known {
         let must_release = disk.is_short_of_descriptors();
         let (file, is_compressed) = found.open(disk)?;
         let origin = Origin::new(self.record.origin.clone());
-        let mut tail = Tail::new(file, is_compressed, self.fingerprint().1, encoding, origin)?;
+        let (head, position) = self.fingerprint();
+        let mut tail = Tail::new(file, is_compressed, position, encoding, origin)?;
+        tail.keep_head(head);
         let (mut is_resumed, mut released) = (self.seen.is_none() && tail.position().offset > 0, now);
         if let Some(before) = self.open.take() {
             is_resumed = before.is_resumed;
@@ -389,7 +391,7 @@ impl Known {
         let is_done =
             open.state == State::Reading && open.key.1 == self.record.id && position == open.tail.position();
         Record {
-            head: open.tail.head(),
+            head: open.tail.head_for(position),
             position,
             end: open.tail.end().filter(|_| is_done),
             ..self.record.clone()

@@ -99,6 +99,11 @@ impl<'a> Recognition<'a> {
         });
         for (index, file) in sought {
             let mut candidates = self.untaken(self.by_id.get(&file.record.id).filter(|_| !file.is_emptied()));
+            // Without a creation time, a file under another name may be a copy that reuses the inode number.
+            let may_be_reused = |at: &mut usize| {
+                file.record.job == job && file.record.id.born == 0 && self.found[*at].path != file.record.path
+            };
+            let renamed: Vec<usize> = candidates.extract_if(.., may_be_reused).collect();
             // Most have only grown; their directory may hold thousands with names like theirs.
             let mut taken = self.try_in(file, &candidates, encoding, now);
             if taken.is_some() {
@@ -108,12 +113,14 @@ impl<'a> Recognition<'a> {
                 candidates = self.untaken(self.by_stem.get(&stem(&file.record.log)));
                 candidates.retain(|at| may_have_become(file, &self.found[*at], self.disk, now));
                 candidates.extend(self.moved(file, now));
-                candidates.sort_unstable();
-                candidates.dedup();
                 // It was already searched for. A few equal bytes in a later file do not show that it has come back.
                 if file.is_superseded && file.fingerprint().0.length < IDENTICAL_BYTES_MIN {
                     candidates.clear();
                 }
+                candidates.extend(renamed);
+                candidates
+                    .sort_unstable_by_key(|at| (is_backup(&self.found[*at].path, &file.record.log), *at));
+                candidates.dedup();
                 taken = self.try_in(file, &candidates, encoding, now);
             }
             if let Some(at) = taken {
@@ -224,15 +231,10 @@ impl<'a> Recognition<'a> {
 
     /// If `first` is a copy of one of the other files, returns that file instead.
     fn longest(&self, first: usize, others: &[usize], log: &str) -> usize {
-        let is_backup = |at: usize| {
-            self.found[at].path != log && !is_numbered(split(&self.found[at].path).1, split(log).1)
-        };
+        let is_backup = |at: usize| is_backup(&self.found[at].path, log);
         let extends = |part: usize, whole: usize| {
-            let may_be_equal = is_backup(part) && !is_backup(whole);
-            // The current file may begin with the same banner as a rotated one.
-            if self.found[whole].path == log && !may_be_equal {
-                return Ok(false);
-            }
+            // If the rotated file only holds the same banner as the current one, it is then read as a new file.
+            let may_be_equal = is_backup(part) && !is_backup(whole) || self.found[whole].path == log;
             let (mut part, is_compressed) = self.found[part].open(self.disk)?;
             let (mut whole, _) = self.found[whole].open(self.disk)?;
             let head = head_of(&mut *part)?;
@@ -267,6 +269,11 @@ impl<'a> Recognition<'a> {
         shorter
             .filter(|other| is_rotated_from(of, &other.path) || uncompressed(&of.path) == Some(&other.path))
     }
+}
+
+/// Whether a file has neither the name of the log nor one that rotation gives.
+fn is_backup(path: &str, log: &str) -> bool {
+    path != log && !is_numbered(split(path).1, split(log).1)
 }
 
 fn is_rotated_from(found: &Found<'_>, log: &str) -> bool {

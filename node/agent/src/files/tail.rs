@@ -22,6 +22,10 @@ use crate::receipt::{Ledger, Origin, Receipts};
 
 /// Bytes at its beginning that a file is known by.
 const HEAD_BYTES: usize = 1024;
+/// Bytes at its beginning that a file is known by while lines in them are being sent. Many programs begin every file with
+/// the same header. After a crash, lines that were already sent are skipped by their numbers, which must not happen in
+/// a later file with that header.
+const LONG_HEAD_BYTES: usize = 16 << 10;
 /// Bytes before a position that are compared.
 const OVERLAP_BYTES: usize = 64;
 /// Maximum size of the text that [`Tail::lines_before`] returns.
@@ -47,7 +51,7 @@ impl Print {
 
     /// Of what a file has at an offset, so many bytes at most.
     fn at(file: &mut dyn OpenFile, offset: u64, length: u64) -> io::Result<Print> {
-        let mut bytes = vec![0; usize::try_from(length).unwrap_or(0).min(HEAD_BYTES)];
+        let mut bytes = vec![0; usize::try_from(length).unwrap_or(0).min(LONG_HEAD_BYTES)];
         let read = read_full(file, &mut bytes, offset)?;
         Ok(Print::of(&bytes[..read]))
     }
@@ -188,6 +192,8 @@ pub enum Read {
 pub struct Tail {
     file: Box<dyn OpenFile>,
     head: Print,
+    /// The fingerprint of what was read, up to [`LONG_HEAD_BYTES`].
+    long_head: Print,
     next: Position,
     /// The bytes that stand before the position.
     overlap: Vec<u8>,
@@ -234,6 +240,7 @@ impl Tail {
         Ok(Tail {
             file,
             head: Print::of(&head),
+            long_head: Print::default(),
             next,
             overlap,
             settled: next,
@@ -332,6 +339,29 @@ impl Tail {
     /// How it begins.
     pub fn head(&self) -> Print {
         self.head
+    }
+
+    /// The fingerprint that identifies the file together with `position`. It covers the lines after the position that may
+    /// have been sent, unless the position is far enough into the file to identify it.
+    pub(super) fn head_for(&self, position: Position) -> Print {
+        if self.long_head.length > position.offset.max(self.head.length) { self.long_head } else { self.head }
+    }
+
+    /// Keeps the fingerprint under which the file was recognized, for the lines that have not been read again yet.
+    pub(super) fn keep_head(&mut self, head: Print) {
+        self.long_head = head;
+    }
+
+    /// Extends the long fingerprint over the lines that were just read, and has the positions saved before they are sent.
+    fn extend_long_head(&mut self) {
+        let length = self.next.offset.min(LONG_HEAD_BYTES as u64);
+        if length > self.long_head.length.max(self.head.length)
+            && self.settled.offset < length
+            && let Ok(print) = Print::at(&mut *self.file, 0, length)
+        {
+            self.long_head = print;
+            self.ledger.origin().is_written.store(false, Ordering::Relaxed);
+        }
     }
 
     /// How far it has been read.
@@ -570,6 +600,7 @@ impl Tail {
 
     /// Ties lines to the current position, which is saved once they are acknowledged.
     fn with_receipts(&mut self, lines: Lines) -> Lines {
+        self.extend_long_head();
         Lines { receipts: self.ledger.open(self.next), ..lines }
     }
 

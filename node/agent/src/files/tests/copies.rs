@@ -199,3 +199,25 @@ fn a_program_that_always_writes_the_same_message_is_read_every_time() {
     });
     site.expect("done\ndone\n");
 }
+
+#[test]
+fn lines_that_were_sent_before_a_crash_keep_their_origin_if_the_next_file_has_the_same_long_header() {
+    let header = text(900..940);
+    let mut site = Site::new("a.log");
+    site.append("a.log", &(header.clone() + &text(0..3)));
+    site.tracker.look(site.now, &super::SystemDisk);
+    // The lines are read, but the position is saved before they are acknowledged.
+    let origin_of = |chunk: &crate::files::Chunk| {
+        let receipts = chunk.lines.receipts.line(1);
+        receipts.lines().next().unwrap().0.name.clone()
+    };
+    let origin = origin_of(&site.tracker.read(site.now).unwrap());
+    site.restart("a.log", |site| {
+        site.copy("a.log", "a.log.1");
+        fs::write(site.path("a.log"), header.clone() + &text(3..9)).unwrap();
+    });
+    site.tracker.look(site.now + 1, &super::SystemDisk);
+    let chunks = std::iter::from_fn(|| site.tracker.read(site.now + 1));
+    let lines: Vec<_> = chunks.map(|chunk| (origin_of(&chunk) == origin, chunk.lines.texts.len())).collect();
+    assert_eq!(lines, [(true, 43), (false, 46)]);
+}
