@@ -56,7 +56,7 @@ macro_rules! shipped {
 }
 
 /// All that come along.
-pub const SCENARIOS: [Shipped; 29] = shipped![
+pub const SCENARIOS: [Shipped; 30] = shipped![
     "lone-node",
     "three-nodes",
     "five-nodes-two-zones",
@@ -79,6 +79,7 @@ pub const SCENARIOS: [Shipped; 29] = shipped![
     "five-are-cut-in-two",
     "alerts-as-members-die",
     "agent-through-rotations",
+    "agent-through-copies",
     "bit-rot",
     "bit-rot-on-one-node",
     "two-damaged-replicas",

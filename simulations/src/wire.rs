@@ -27,13 +27,22 @@ const STATUS_BROKEN: u16 = 599;
 /// In the place of a method: `POST` with a body that is no JSON.
 pub const POST_PROTOBUF: &str = "POST application/x-protobuf";
 
+/// In the place of a method: `GET` by a client that disconnects before the response, which cancels the request.
+pub(crate) const GET_ABANDONED: &str = "ABANDON";
+/// How long such a client stays connected.
+const ABANDON_AFTER: Duration = Duration::from_millis(2);
+
 /// Answers what comes in at a socket. Never ends.
 pub async fn serve(router: Router, socket: Arc<Socket>) {
     loop {
         let (from, bytes) = socket.receive().await;
-        let Some((number, request)) = decode_request(bytes) else { continue };
+        let Some((number, mut request)) = decode_request(bytes) else { continue };
         let (router, socket) = (router.clone(), Arc::clone(&socket));
         tokio::spawn(async move {
+            if request.method() == GET_ABANDONED {
+                *request.method_mut() = axum::http::Method::GET;
+                return drop(timeout(ABANDON_AFTER, router.oneshot(request)).await);
+            }
             let Ok(response) = router.oneshot(request).await;
             socket.send_to(&encode_response(number, response).await, from);
         });

@@ -64,6 +64,7 @@ fn scenarios_that_come_along_hold_and_replay_event_by_event() {
         ("five-are-cut-in-two", 1),
         ("alerts-as-members-die", 2),
         ("agent-through-rotations", 16),
+        ("agent-through-copies", 16),
         ("bit-rot", 4),
         ("bit-rot-on-one-node", 8),
         ("two-damaged-replicas", 1),
@@ -79,7 +80,7 @@ fn scenarios_that_come_along_hold_and_replay_event_by_event() {
 
 #[test]
 fn a_complete_backup_restores_every_line_acknowledged_before_it_began() {
-    assert_eq!(hunt(&["backups"], true).run(11..14, true, &|_, _| ()).unwrap(), []);
+    assert_eq!(hunt(&["backups"], true).run(10..14, true, &|_, _| ()).unwrap(), []);
 }
 
 /// Packs that were merged into another are deleted a quarter of an hour later, or half of one where who should has not heard.
@@ -158,6 +159,7 @@ const PLANTED: &[(&str, &[&str])] = &[
     ("hides-gaps", &["five-are-cut-in-two"]),
     ("moves-positions-early", &["agent-through-rotations"]),
     ("knows-files-by-inode", &["agent-through-rotations"]),
+    ("compares-copies-by-head", &["agent-through-copies"]),
     ("alerts-with-others", &["alerts-as-members-die", "--minutes", "1", "--events", "0"]),
     ("begins-alerts-anew", &["alerts-as-members-die", "--faults", "crash", "--events", "8"]),
     ("retires-full-heads", &["needles-in-many-streams", "--faults", "disk-full", "--minutes", "0.7"]),
@@ -168,6 +170,8 @@ const PLANTED: &[(&str, &[&str])] = &[
     ("hides-wal-loss", &["bit-rot-on-one-node", "--faults", "rot-wal"]),
     ("scrubs-nothing", &["two-damaged-replicas"]),
     ("repairs-nothing", &["two-damaged-replicas"]),
+    ("accepts-damaged-copies", &["two-damaged-replicas"]),
+    ("leaks-cancelled-queries", &["little-memory", "--minutes", "0.1", "--events", "0"]),
     ("trusts-the-clock", &["wrong-clocks", "--faults", "wrong-clock"]),
     ("ignores-clones", &["cloned-node", "--faults", "clone"]),
     ("skips-pack-in-backup", &["backups", "--events", "0"]),

@@ -48,6 +48,10 @@ impl Clients {
             let streams = self.state().ledger.streams();
             let (Some(node), false) = (self.any_member(&mut random), streams.is_empty()) else { continue };
             let stream = streams[random.below(streams.len() as u64) as usize];
+            if self.scenario.workload.abandoned_queries {
+                let target = Workload::query_target(stream, &Workload::ALL, QUERY_LIMIT);
+                client.call(server(node), crate::wire::GET_ABANDONED, &target, &[], Duration::ZERO).await;
+            }
             match random.below(KINDS) {
                 kind if self.scenario.workload.needles && kind % 2 == 1 => {
                     self.seek(client, node, stream, &mut random).await;

@@ -158,6 +158,8 @@ pub struct Workload {
     pub needles: bool,
     /// Right after a push is acknowledged, every node is queried for its first stream.
     pub read_back: bool,
+    /// Each query is preceded by one whose client disconnects at once.
+    pub(crate) abandoned_queries: bool,
 }
 
 impl Default for Workload {
@@ -173,6 +175,7 @@ impl Default for Workload {
             at_once: false,
             needles: false,
             read_back: false,
+            abandoned_queries: false,
         }
     }
 }
