@@ -5,10 +5,17 @@
 
 use std::sync::{Mutex, MutexGuard};
 
-/// A bounded store of buffers that nobody uses.
+#[derive(Debug)]
+struct Kept {
+    buffers: Vec<Vec<u8>>,
+    /// How many buffers were asked for and not returned yet.
+    lent: usize,
+}
+
+/// A bounded store of unused buffers. It takes back only as many as were asked for, so buffers from elsewhere do not pile up.
 #[derive(Debug)]
 pub struct Spare {
-    kept: Mutex<Vec<Vec<u8>>>,
+    kept: Mutex<Kept>,
     most: usize,
     bytes_max: usize,
 }
@@ -16,16 +23,18 @@ pub struct Spare {
 impl Spare {
     /// Keeps `most` buffers of at most `bytes_max` bytes each; others go back to the system.
     pub const fn new(most: usize, bytes_max: usize) -> Self {
-        Spare { kept: Mutex::new(Vec::new()), most, bytes_max }
+        Spare { kept: Mutex::new(Kept { buffers: Vec::new(), lent: 0 }), most, bytes_max }
     }
 
-    fn kept(&self) -> MutexGuard<'_, Vec<Vec<u8>>> {
+    fn kept(&self) -> MutexGuard<'_, Kept> {
         self.kept.lock().expect("no one panics with the spare buffers locked")
     }
 
     /// The buffer that came last, with whatever is in it, or an empty one.
     pub fn take(&self) -> Vec<u8> {
-        self.kept().pop().unwrap_or_default()
+        let mut kept = self.kept();
+        kept.lent = self.most.min(kept.lent + 1);
+        kept.buffers.pop().unwrap_or_default()
     }
 
     /// Takes back a buffer.
@@ -34,8 +43,9 @@ impl Spare {
             return;
         }
         let mut kept = self.kept();
-        if kept.len() < self.most {
-            kept.push(buffer);
+        if kept.lent > 0 && kept.buffers.len() < self.most {
+            kept.lent -= 1;
+            kept.buffers.push(buffer);
         }
     }
 }
@@ -47,6 +57,8 @@ mod tests {
     #[test]
     fn so_many_buffers_are_kept_and_none_too_large() {
         let spare = Spare::new(2, 100);
+        spare.give(Vec::with_capacity(5));
+        assert_eq!([(); 3].map(|()| spare.take().capacity()), [0; 3], "nobody had asked for a buffer");
         for capacity in [0, 101, 10, 20, 30] {
             spare.give(Vec::with_capacity(capacity));
         }

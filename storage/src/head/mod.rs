@@ -38,7 +38,7 @@ struct FullBlock {
     origin: Origin,
 }
 
-/// Texts of blocks that have been sealed or have left, for new blocks: 32 MiB at most.
+/// Texts of blocks that have been sealed or have left, for new blocks: 64 MiB at most.
 static SPARE: Spare = Spare::new(128, 2 * BLOCK_TEXT_BYTES);
 
 impl Drop for FullBlock {
