@@ -29,10 +29,13 @@ pub fn link(alert: &Alert, external_url: &str) -> String {
 
 /// An alert as Alertmanager's API takes and gives it.
 pub(super) fn alert_json(alert: &Alert, external_url: &str) -> Json {
+    // The clock may have been set back. Moving the end instead would leave the alert firing in Alertmanager.
+    let starts_at =
+        if alert.resolved_at == 0 { alert.fired_at } else { alert.fired_at.min(alert.resolved_at) };
     json!({
         "labels": alert.labels,
         "annotations": alert.annotations,
-        "startsAt": rfc3339(alert.fired_at),
+        "startsAt": rfc3339(starts_at),
         "endsAt": if alert.resolved_at == 0 { "0001-01-01T00:00:00Z".to_owned() } else { rfc3339(alert.resolved_at) },
         "generatorURL": link(alert, external_url),
     })
@@ -48,6 +51,7 @@ pub fn for_alertmanager<'a>(
     let one = |alert: &'a Alert| {
         let mut json = alert_json(alert, external_url);
         if alert.resolved_at == 0 {
+            json["startsAt"] = rfc3339(alert.fired_at.min(valid_until)).into();
             json["endsAt"] = rfc3339(valid_until).into();
         }
         if !alert.proof.lines.is_empty() {

@@ -1,11 +1,59 @@
 //! Ready forms of webhooks: what each service wants to be posted.
 
+use jiff::tz::TimeZone;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use url::Url;
 
-use super::Message;
-use super::markup::{DISCORD, PLAIN, SLACK, TELEGRAM};
+use super::layout::Budget;
+use super::markup::{DISCORD, PLAIN, SLACK, TELEGRAM, discord_title};
+use super::{Localized, Message};
+
+/// ntfy accepts a message below 4,096 bytes in a request below 8,192 bytes.
+const NTFY_TEXT: Budget = Budget { max: 3800, size: json_size };
+/// Gotify messages are read on phones.
+const GOTIFY_TEXT: Budget = Budget { max: 16_000, size: json_size };
+/// Discord accepts 4,096 characters in the description of an embed.
+const DISCORD_TEXT: Budget = Budget { max: 4000, size: str::len };
+/// Slack truncates messages at 40,000 characters and recommends much shorter ones.
+const SLACK_TEXT: Budget = Budget { max: 7000, size: json_size };
+/// A Teams workflow accepts a card that is too large and then fails, which has been observed at 24 KB. With its title, a
+/// card stays below 20,000 bytes.
+const TEAMS_TEXT: Budget = Budget { max: 19_000, size: teams_size };
+/// Telegram accepts 4,096 characters, including the title.
+const TELEGRAM_BYTES_MAX: usize = 4000;
+
+/// The size of a text inside a JSON string.
+fn json_size(text: &str) -> usize {
+    Json::from(text).to_string().len() - 2
+}
+
+/// The size of a text as elements of a Teams card.
+fn teams_size(text: &str) -> usize {
+    teams_paragraphs(text).map(|paragraph| paragraph.to_string().len() + 1).sum()
+}
+
+fn teams_paragraphs(text: &str) -> impl Iterator<Item = Json> {
+    text.lines().filter(|line| !line.is_empty()).map(|line| teams_paragraph(line, "Default"))
+}
+
+/// Teams does not interpret Markdown in a `TextRun`.
+fn teams_paragraph(text: &str, weight: &str) -> Json {
+    json!({"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": text, "weight": weight}]})
+}
+
+/// The number of alerts that one message can list, if the name and the distinguishing labels of each take about 100 bytes.
+/// `None` stands for mail.
+pub fn alerts_max(form: Option<Form>) -> usize {
+    match form {
+        Some(Form::Ntfy | Form::Discord | Form::Telegram) => 25,
+        Some(Form::Slack) => 50,
+        Some(Form::Teams) => 80,
+        Some(Form::Gotify) => 100,
+        None => 1000,
+        Some(Form::Alertmanager) => 4000,
+    }
+}
 
 /// Whose webhook it is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -58,46 +106,46 @@ impl Message {
         self.firing.iter().map(|alert| of(alert.labels.get("severity"))).max().unwrap_or(Urgency::Over)
     }
 
-    /// The request that brings the message to a service at `url`.
+    /// [`Localized::request`] with times in UTC.
     pub fn request(&self, form: Form, url: &Url) -> Request {
-        let (mut url, title, urgency) = (url.clone(), self.title(), self.urgency());
+        self.in_zone(&TimeZone::UTC).request(form, url)
+    }
+}
+
+impl Localized<'_> {
+    /// The request that sends the message to a service at `url`, within that service's size limit.
+    pub fn request(&self, form: Form, url: &Url) -> Request {
+        let (mut url, title, urgency) = (url.clone(), self.title(), self.message.urgency());
         let colour = if urgency == Urgency::Over { 0x2e_a0_43 } else { 0xd1_24_2f };
         let body = match form {
             Form::Alertmanager => self.json(),
             Form::Ntfy => {
                 // As JSON it goes to the server's root: headers could not say everything.
-                let topic =
-                    url.path_segments().and_then(|mut path| path.next_back()).unwrap_or_default().to_owned();
-                if let Ok(mut path) = url.path_segments_mut() {
-                    path.pop().push("");
-                }
+                let path = url.path().trim_end_matches('/').to_owned();
+                let (root, topic) = path.rsplit_once('/').unwrap_or_default();
+                url.set_path(&format!("{root}/"));
                 let priority = [2, 2, 3, 4, 5][urgency as usize];
                 let tag = if urgency == Urgency::Over { "white_check_mark" } else { "rotating_light" };
-                json!({"topic": topic, "title": title, "message": self.written(&PLAIN, 3800), "priority": priority, "tags": [tag]})
+                json!({"topic": topic, "title": title, "message": self.render(&PLAIN, NTFY_TEXT), "priority": priority, "tags": [tag]})
             }
             Form::Gotify => {
                 let priority = [1, 3, 5, 7, 9][urgency as usize];
-                json!({"title": title, "message": self.written(&PLAIN, 16_000), "priority": priority})
+                json!({"title": title, "message": self.render(&PLAIN, GOTIFY_TEXT), "priority": priority})
             }
             Form::Discord => {
-                let embed =
-                    json!({"title": title, "description": self.written(&DISCORD, 3900), "color": colour});
+                let text = self.render(&DISCORD, DISCORD_TEXT);
+                let embed = json!({"title": discord_title(&title), "description": text, "color": colour});
                 json!({"embeds": [embed], "allowed_mentions": {"parse": []}})
             }
             Form::Slack => {
-                let text = self.written(&SLACK, 7000);
+                let text = self.render(&SLACK, SLACK_TEXT);
                 let attachment =
                     json!({"color": format!("#{colour:06x}"), "text": text, "mrkdwn_in": ["text"]});
                 json!({"text": (SLACK.escape)(&title), "attachments": [attachment]})
             }
             Form::Teams => {
-                // Runs of text are never read as Markdown.
-                let run = |text: &str, bold: bool| json!({"type": "TextRun", "text": text, "weight": if bold { "Bolder" } else { "Default" }});
-                let paragraph = |run: Json| json!({"type": "RichTextBlock", "inlines": [run]});
-                let text = self.written(&PLAIN, 12_000);
-                let rest =
-                    text.lines().filter(|line| !line.is_empty()).map(|line| paragraph(run(line, false)));
-                let body: Vec<Json> = std::iter::once(paragraph(run(&title, true))).chain(rest).collect();
+                let mut body = vec![teams_paragraph(&title, "Bolder")];
+                body.extend(teams_paragraphs(&self.render(&PLAIN, TEAMS_TEXT)));
                 let card = json!({
                     "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
                     "type": "AdaptiveCard",
@@ -110,7 +158,8 @@ impl Message {
             }
             Form::Telegram => {
                 let head = format!("<b>{}</b>\n", (TELEGRAM.escape)(&title));
-                let text = head + &self.written(&TELEGRAM, 3300);
+                let budget = Budget { max: TELEGRAM_BYTES_MAX.saturating_sub(head.len()), size: str::len };
+                let text = head + &self.render(&TELEGRAM, budget);
                 let mut body = json!({"text": text, "parse_mode": "HTML", "disable_web_page_preview": true});
                 if let Some((_, chat)) = url.query_pairs().find(|(name, _)| name == "chat_id") {
                     body["chat_id"] = chat.into();
@@ -124,11 +173,35 @@ impl Message {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
     use serde_json::Value as Json;
     use url::Url;
 
-    use super::Form;
-    use crate::message::tests::message;
+    use super::{Form, alerts_max};
+    use crate::message::Message;
+    use crate::message::tests::{hosts, message};
+
+    const CHATS: [Form; 6] =
+        [Form::Ntfy, Form::Gotify, Form::Discord, Form::Slack, Form::Teams, Form::Telegram];
+
+    /// Returns the body of the request, after checking it against the limits of the service.
+    fn within_limits(message: &Message, form: Form) -> Json {
+        let body = message.request(form, &Url::parse("https://x.example/y?chat_id=1").unwrap()).body;
+        let field = |pointer: &str| body.pointer(pointer).unwrap().as_str().unwrap();
+        let bytes = body.to_string().len();
+        let fits = match form {
+            Form::Ntfy => field("/message").len() < 4096 && bytes < 8192,
+            Form::Discord => {
+                field("/embeds/0/title").chars().count() <= 256
+                    && field("/embeds/0/description").len() <= 4096
+            }
+            Form::Telegram => field("/text").len() <= 4096,
+            Form::Slack => field("/attachments/0/text").len() <= 8000,
+            Form::Teams | Form::Gotify | Form::Alertmanager => bytes <= 20_000,
+        };
+        assert!(fits, "{form:?}: {bytes} bytes");
+        body
+    }
 
     fn request(form: Form, url: &str, annotation: &str, line: &str) -> (String, Json) {
         let mut message = message();
@@ -189,6 +262,82 @@ mod tests {
             let (_, body) = request(form, "https://x.example/y?chat_id=1", &long, &long);
             let text = body.pointer(field).unwrap().as_str().unwrap();
             assert!(text.len() <= most && text.contains("This is a trial"), "{form:?}: {}", text.len());
+        }
+    }
+
+    #[test]
+    fn an_ntfy_url_may_end_with_a_slash() {
+        for (url, root) in [("ops/", ""), ("ntfy/ops//?auth=a", "ntfy/?auth=a")] {
+            let (url, body) = request(Form::Ntfy, &format!("https://n.example/{url}"), "d", "l");
+            assert_eq!((url, &body["topic"]), (format!("https://n.example/{root}"), &"ops".into()));
+        }
+    }
+
+    #[test]
+    fn the_link_in_discord_is_not_escaped() {
+        let body = within_limits(&message(), Form::Discord);
+        assert!(body["embeds"][0]["description"].as_str().unwrap().ends_with("\n<http://here:3100/>"));
+    }
+
+    #[test]
+    fn labels_and_titles_cannot_mention_or_format() {
+        let mut message = message();
+        let value = "@everyone <!here> *b* `c` [d](http://e) ops@example.net";
+        message.firing[0].labels.insert("user".into(), value.into());
+        message.firing[0].annotations.insert("summary".into(), value.into());
+        for form in [Form::Slack, Form::Discord, Form::Telegram] {
+            let body = within_limits(&message, form).to_string();
+            assert!(!body.contains("@everyone") && !body.contains(" <!here>"), "{body}");
+        }
+        let slack = within_limits(&message, Form::Slack);
+        let shown = "@\u{200b}everyone &lt;!here&gt; ∗b∗ 'c' [d]\u{200b}(http://e) ops@example.net";
+        assert_eq!(slack["text"], format!("[FIRING:1] Trial: {shown}"));
+        let text = slack["attachments"][0]["text"].as_str().unwrap();
+        assert!(
+            text.contains("\n`alertname=Trial ") && text.contains(" *b* 'c' [d](http://e) ops@example.net`")
+        );
+        let discord = within_limits(&message, Form::Discord);
+        assert!(discord["embeds"][0]["title"].as_str().unwrap().contains(r"\*b\* \`c\` [d]\("), "{discord}");
+    }
+
+    #[test]
+    fn a_message_names_as_many_alerts_as_promised() {
+        for form in CHATS.map(Some).into_iter().chain([None, Some(Form::Alertmanager)]) {
+            let message = hosts(alerts_max(form));
+            let text = match form {
+                None => message.text(),
+                Some(Form::Alertmanager) => message.json()["alerts"].to_string(),
+                Some(form) => within_limits(&message, form).to_string().replace('\\', ""),
+            };
+            assert_eq!(text.matches(".berlin.example.net").count(), alerts_max(form), "{form:?}");
+            assert!(text.contains("here stand the last lines"), "{form:?}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(24))]
+
+        #[test]
+        fn any_alerts_fit_every_service_without_control_characters(
+            piece in "[a\"&<*_@`\\\\\n\r\x1b\u{9b}\u{202e}é😀 ]{1,6}",
+            repeats in prop::sample::select(vec![1, 30, 3000]),
+            count in prop::sample::select(vec![1, 3, 40, 300]),
+        ) {
+            let (mut message, text) = (hosts(count), piece.repeat(repeats));
+            for (at, alert) in message.firing.iter_mut().enumerate() {
+                alert.labels.extend([("all".into(), text.clone()), ("own".into(), format!("{at}{text}"))]);
+                alert.annotations.extend(["summary", "more"].map(|name| (name.into(), format!("{name}{text}"))));
+                alert.proof.lines[0].text.clone_from(&text);
+                alert.proof.query.clone_from(&text);
+            }
+            for form in CHATS {
+                let body = within_limits(&message, form).to_string();
+                prop_assert!(body.contains("Trial"), "{:?}: {}", form, body);
+                let body = body.replace(r"\\", "");
+                prop_assert!(!body.contains(r"\u00") && !body.contains(r"\r"));
+                let has_control = body.contains(['\u{9b}', '\u{202e}']);
+                prop_assert!(!has_control);
+            }
         }
     }
 }

@@ -1,78 +1,151 @@
-//! One way to write an alert, and how each language marks what is bold and what is code.
+//! How each markup language escapes untrusted text, and how it marks bold text, code and links.
 
-use grapevine_logql::series::format_value;
+use crate::cut;
 
-use super::alert::{headline, link};
-use crate::evaluate::{Alert, Phase};
-use crate::{cut, rfc3339};
+/// Separates characters that a chat service would otherwise interpret together.
+const ZERO_WIDTH_SPACE: char = '\u{200b}';
 
 /// A language that text is written in.
 pub(super) struct Markup {
-    /// Makes any text mean itself.
+    /// Escapes one line of text.
     pub(super) escape: fn(&str) -> String,
-    /// What stands around a headline.
+    /// Escapes a list of labels.
+    pub(super) labels: fn(&str) -> String,
+    /// Writes a URL so that it is shown as a link.
+    pub(super) link: fn(&str) -> String,
+    /// The delimiters of a headline.
     pub(super) bold: (&'static str, &'static str),
-    /// What stands around log lines.
+    /// The delimiters of a block of log lines.
     pub(super) code: (&'static str, &'static str),
-    /// Makes any text mean itself there.
+    /// Escapes a log line in such a block.
     pub(super) escape_code: fn(&str) -> String,
-    /// What stands before each of them.
+    /// The prefix of each log line.
     pub(super) indent: &'static str,
 }
 
-/// None at all.
+/// Plain text.
 pub(super) const PLAIN: Markup = Markup {
     escape: str::to_owned,
+    labels: str::to_owned,
+    link: str::to_owned,
     bold: ("", ""),
     code: ("", ""),
     escape_code: str::to_owned,
     indent: "    ",
 };
 
-/// Slack's `mrkdwn`.
+/// Slack's `mrkdwn`. Mattermost and Rocket.Chat read the same payload as Markdown.
 pub(super) const SLACK: Markup = Markup {
-    escape: entities,
+    escape: |text| entities(&without_mentions(&without_formatting(text))),
+    labels: |text| format!("`{}`", entities(&without_mentions(&without_backticks(text)))),
+    link: entities,
     bold: ("*", "*"),
     code: ("```\n", "```"),
-    escape_code: entities_in_code,
+    escape_code: |text| entities(&without_backticks(text)),
     indent: "",
 };
 
 /// The Markdown of Discord.
 pub(super) const DISCORD: Markup = Markup {
-    escape: backslashes,
+    escape: discord_text,
+    labels: discord_text,
+    link: |url| format!("<{url}>"),
     bold: ("**", "**"),
     code: ("```\n", "```"),
-    escape_code: without_fences,
+    escape_code: without_backticks,
     indent: "",
 };
 
 /// The HTML of Telegram.
 pub(super) const TELEGRAM: Markup = Markup {
-    escape: entities,
+    escape: telegram_text,
+    labels: telegram_text,
+    link: entities,
     bold: ("<b>", "</b>"),
     code: ("<pre>", "</pre>"),
     escape_code: entities,
     indent: "",
 };
 
+/// Whether a character controls a terminal, ends a line or changes the direction of the text around it.
+fn is_control(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{2028}' | '\u{2029}')
+}
+
+/// Returns `text` as one line of at most `bytes_max` bytes. As in log lines, color sequences are removed and other
+/// control characters become spaces.
+pub(super) fn one_line(text: &str, bytes_max: usize) -> String {
+    let (mut line, mut rest) = (String::new(), text);
+    while let Some(c) = rest.chars().next().filter(|_| line.len() <= bytes_max) {
+        if let Some(sequence) = rest.strip_prefix("\x1b[")
+            && let Some(after) = sequence.trim_start_matches(|c| matches!(c, '0'..=';')).strip_prefix('m')
+        {
+            rest = after;
+            continue;
+        }
+        line.push(if is_control(c) { ' ' } else { c });
+        rest = &rest[c.len_utf8()..];
+    }
+    cut(&line, bytes_max)
+}
+
 fn entities(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
-/// Nothing ends a block of code but its end.
-fn without_fences(text: &str) -> String {
-    text.replace("```", "'''").replace('`', "'")
+/// A backtick could end the code span or block that contains the text.
+fn without_backticks(text: &str) -> String {
+    text.replace('`', "'")
 }
 
-fn entities_in_code(text: &str) -> String {
-    entities(&without_fences(text))
+/// Breaks up mentions such as `@channel`. Mail addresses are unchanged.
+fn without_mentions(text: &str) -> String {
+    let (mut out, mut previous) = (String::with_capacity(text.len()), ' ');
+    for (at, c) in text.char_indices() {
+        out.push(c);
+        if c == '@' {
+            let mut name = text[at + 1..].split(|c: char| !c.is_ascii_alphanumeric());
+            let is_broadcast = name.next().is_some_and(|name| {
+                ["everyone", "channel", "here", "all"].iter().any(|all| all.eq_ignore_ascii_case(name))
+            });
+            if is_broadcast || !previous.is_ascii_alphanumeric() {
+                out.push(ZERO_WIDTH_SPACE);
+            }
+        }
+        previous = c;
+    }
+    out
 }
 
-fn backslashes(text: &str) -> String {
+/// Slack has no escape character, so formatting characters are replaced with similar ones. URLs keep theirs, and so do
+/// names such as `http_requests`, where an underscore has no effect.
+fn without_formatting(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        if c.is_ascii_punctuation() {
+    if text.trim_start().starts_with('#') {
+        out.push(ZERO_WIDTH_SPACE);
+    }
+    for word in text.split_inclusive(' ') {
+        let is_url = word.starts_with("https://") || word.starts_with("http://");
+        let mut previous = ' ';
+        for c in word.chars() {
+            match c {
+                '`' => out.push('\''),
+                '*' => out.push_str(if is_url { "%2A" } else { "∗" }),
+                '~' if !is_url => out.push('∼'),
+                '_' if !is_url && !previous.is_ascii_alphanumeric() => out.push('＿'),
+                '(' if previous == ']' => out.extend([ZERO_WIDTH_SPACE, c]),
+                c => out.push(c),
+            }
+            previous = c;
+        }
+    }
+    out
+}
+
+fn backslashes(text: &str, is_special: fn(&char) -> bool) -> String {
+    let mut out = String::with_capacity(text.len());
+    for c in without_mentions(text).chars() {
+        if is_special(&c) {
             out.push('\\');
         }
         out.push(c);
@@ -80,41 +153,18 @@ fn backslashes(text: &str) -> String {
     out
 }
 
-impl Markup {
-    /// An alert with its annotations, labels, lines and link; each text in at most so many bytes.
-    pub(super) fn alert(&self, external_url: &str, alert: &Alert, bytes_max: usize) -> String {
-        let text = |text: &str| (self.escape)(&cut(text, bytes_max));
-        let (state, since) = match alert.phase {
-            Phase::Resolved => ("RESOLVED", alert.resolved_at),
-            // When it was, its label says.
-            Phase::Firing | Phase::Pending if alert.late_at != 0 => ("FIRING (late)", alert.fired_at),
-            Phase::Firing | Phase::Pending => ("FIRING", alert.fired_at),
-        };
-        let name = alert.labels.get("alertname").map_or("", String::as_str);
-        let head = headline(alert).unwrap_or(name);
-        let mut out = format!("{}{}{}\n", self.bold.0, text(&format!("{state}: {head}")), self.bold.1);
-        for (_, annotation) in alert.annotations.iter().filter(|(_, annotation)| *annotation != head) {
-            if !annotation.is_empty() {
-                out += &format!("{}\n", text(annotation));
-            }
-        }
-        let labels: Vec<String> =
-            alert.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        let facts =
-            format!("{} · value {} · since {}", labels.join(" "), format_value(alert.value), rfc3339(since));
-        out += &format!("{}\n", text(&facts));
-        if !alert.proof.lines.is_empty() {
-            out += self.code.0;
-            for line in &alert.proof.lines {
-                let line = cut(&format!("{} {}", rfc3339(line.at), line.text), bytes_max);
-                out += &format!("{}{}\n", self.indent, (self.escape_code)(&line));
-            }
-            out += self.code.1;
-            out += if self.code.1.is_empty() { "" } else { "\n" };
-        }
-        if !external_url.is_empty() {
-            out += &format!("{}\n", (self.escape)(&link(alert, external_url)));
-        }
-        out
-    }
+fn discord_text(text: &str) -> String {
+    backslashes(text, char::is_ascii_punctuation)
+}
+
+/// Escapes the title of a Discord embed, which supports only inline formatting and at most 256 characters.
+pub(super) fn discord_title(title: &str) -> String {
+    let escape = |text: &str| backslashes(text, |c| r"\*_~`|<(".contains(*c));
+    let escaped = escape(title);
+    // Escaping at most doubles the number of characters.
+    if escaped.encode_utf16().count() <= 256 { escaped } else { escape(&cut(title, 128)) }
+}
+
+fn telegram_text(text: &str) -> String {
+    entities(&without_mentions(text))
 }

@@ -5,19 +5,22 @@
 
 mod alert;
 mod chat;
+mod layout;
 mod markup;
 mod template;
+mod webhook;
 
-use grapevine_logql::series::format_value;
-use serde_json::{Value as Json, json};
+use jiff::tz::TimeZone;
+use serde_json::Value as Json;
 
-use self::alert::{alert_json, headline};
-use self::markup::{Markup, PLAIN};
+use self::alert::headline;
+use self::layout::Budget;
+use self::markup::{PLAIN, one_line};
 use crate::evaluate::{Alert, Phase, Proof};
-use crate::{Labels, cut, rfc3339};
+use crate::{Labels, cut};
 
 pub use self::alert::{for_alertmanager, link};
-pub use self::chat::{Form, Request};
+pub use self::chat::{Form, Request, alerts_max};
 pub use self::template::{Body, BodyError};
 
 /// Bytes of a headline.
@@ -88,7 +91,20 @@ impl Message {
         if self.firing.is_empty() { "resolved" } else { "firing" }
     }
 
-    /// A headline: `[FIRING:2] BackupFailed`, and of a single alert its summary.
+    /// The labels or annotations that all alerts share.
+    fn common(&self, of: fn(&Alert) -> &Labels) -> Labels {
+        let mut alerts = self.alerts().map(of);
+        let mut common = alerts.next().cloned().unwrap_or_default();
+        alerts.for_each(|other| common.retain(|name, value| other.get(name) == Some(value)));
+        common
+    }
+
+    /// Returns a view that shows times in `zone`.
+    pub fn in_zone(&self, zone: &TimeZone) -> Localized<'_> {
+        Localized { message: self, zone: zone.clone() }
+    }
+
+    /// A headline: `[FIRING:2] BackupFailed`, followed by the summary if there is only one alert.
     pub fn title(&self) -> String {
         let count = if self.firing.is_empty() { String::new() } else { format!(":{}", self.firing.len()) };
         let name = self.group.get("alertname").or_else(|| self.alerts().next()?.labels.get("alertname"));
@@ -100,84 +116,45 @@ impl Message {
         {
             title = format!("{title}: {summary}");
         }
-        // A headline is one line wherever it stands.
+        let title = one_line(&title, usize::MAX);
         cut(&title.split_whitespace().collect::<Vec<_>>().join(" "), TITLE_BYTES_MAX)
     }
 
-    /// Plain text, as a mail has it.
+    /// [`Localized::text`] with times in UTC.
     pub fn text(&self) -> String {
-        self.written(&PLAIN, MAIL_BYTES_MAX)
+        self.in_zone(&TimeZone::UTC).text()
     }
 
-    /// All alerts in a markup, in at most so many bytes. What does not fit is counted.
-    fn written(&self, markup: &Markup, bytes_max: usize) -> String {
-        let total = self.firing.len() + self.resolved.len();
-        let mut out = String::new();
-        for (at, alert) in self.alerts().enumerate() {
-            let rest = (markup.escape)(&format!("… and {} more", total - at));
-            let room = bytes_max.saturating_sub(out.len() + rest.len() + 2);
-            // Each is shorter than the one before: an alert that says much must not keep the others from being told.
-            let most = if at == 0 { room } else { room / 2 };
-            let parts = [usize::MAX, 1000, 300, 100, 30].into_iter();
-            match parts
-                .map(|bytes| markup.alert(&self.external_url, alert, bytes))
-                .find(|text| text.len() <= most)
-            {
-                Some(text) => out += &text,
-                None => {
-                    out += &rest;
-                    break;
-                }
-            }
-            out.push('\n');
-        }
-        out.trim_end().to_owned()
-    }
-
-    /// As Alertmanager calls a webhook, so that what was written for that understands it; `lines` and `value` come on top.
+    /// [`Localized::json`] with times in UTC.
     pub fn json(&self) -> Json {
-        let common = |of: fn(&Alert) -> &Labels| {
-            let mut alerts = self.alerts().map(of);
-            let first = alerts.next().cloned().unwrap_or_default();
-            alerts.fold(first, |common, one| {
-                common.into_iter().filter(|(n, v)| one.get(n) == Some(v)).collect()
-            })
-        };
-        let alerts: Vec<Json> = self
-            .alerts()
-            .map(|alert| {
-                let mut json = alert_json(alert, &self.external_url);
-                json["status"] = if alert.phase == Phase::Resolved { "resolved" } else { "firing" }.into();
-                json["fingerprint"] = format!("{:016x}", alert.fingerprint()).into();
-                json["value"] = format_value(alert.value).into();
-                json["lines"] = alert
-                    .proof
-                    .lines
-                    .iter()
-                    .map(|line| json!({"at": rfc3339(line.at), "line": line.text}))
-                    .collect();
-                json
-            })
-            .collect();
-        json!({
-            "version": "4",
-            "groupKey": format!("{:?}", self.group),
-            "truncatedAlerts": 0,
-            "status": self.status(),
-            "receiver": self.receiver,
-            "groupLabels": self.group,
-            "commonLabels": common(|alert| &alert.labels),
-            "commonAnnotations": common(|alert| &alert.annotations),
-            "externalURL": self.external_url,
-            "alerts": alerts,
-            "title": self.title(),
-            "text": self.text(),
-        })
+        self.in_zone(&TimeZone::UTC).json()
+    }
+}
+
+/// A message whose text shows times in a time zone. JSON fields that hold a timestamp are always in UTC.
+#[derive(Clone, Debug)]
+pub struct Localized<'a> {
+    message: &'a Message,
+    zone: TimeZone,
+}
+
+impl Localized<'_> {
+    /// The same as [`Message::title`].
+    pub fn title(&self) -> String {
+        self.message.title()
+    }
+
+    /// The plain text body of a mail.
+    pub fn text(&self) -> String {
+        self.render(&PLAIN, Budget { max: MAIL_BYTES_MAX, size: str::len })
     }
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use jiff::tz::TimeZone;
+
+    use super::webhook::JSON_BYTES_MAX;
     use super::{Message, for_alertmanager};
     use crate::SECOND;
     use crate::evaluate::Phase;
@@ -186,6 +163,19 @@ pub(crate) mod tests {
 
     pub(crate) fn message() -> Message {
         Message::trial("ops", "http://here:3100/", NOW)
+    }
+
+    /// A message with one alert for each of `count` hosts.
+    pub(crate) fn hosts(count: usize) -> Message {
+        let mut message = message();
+        let template = message.firing.remove(0);
+        for host in 0..count {
+            let mut alert = template.clone();
+            alert.labels.insert("host".into(), format!("web-{host:05}.berlin.example.net"));
+            alert.labels.insert("pod".into(), format!("checkout-7d9f8b6c5d-{host:05}"));
+            message.firing.push(alert);
+        }
+        message
     }
 
     #[test]
@@ -203,15 +193,13 @@ pub(crate) mod tests {
 
     #[test]
     fn a_mail_has_the_lines_and_counts_what_does_not_fit() {
-        let mut message = message();
-        let text = message.text();
+        let text = message().text();
         assert!(
             text.contains("\n    2023-11-14T22:13:18.000Z here stand the last lines behind the alert\n"),
             "{text}"
         );
         assert!(text.contains("severity=info") && text.contains("This is a trial"), "{text}");
-        message.firing = vec![message.firing[0].clone(); 10_000];
-        let text = message.text();
+        let text = hosts(10_000).text();
         assert!(text.len() <= super::MAIL_BYTES_MAX && text.contains("… and "), "{}", text.len());
     }
 
@@ -226,5 +214,66 @@ pub(crate) mod tests {
         (alert.phase, alert.resolved_at) = (Phase::Resolved, NOW + SECOND);
         let json = for_alertmanager([&alert].into_iter(), "http://here", NOW + 60 * SECOND);
         assert_eq!(json[0]["endsAt"], "2023-11-14T22:13:21.000Z");
+    }
+
+    #[test]
+    fn an_alert_does_not_start_after_it_ends_when_the_clock_was_set_back() {
+        let mut message = message();
+        let json = for_alertmanager(message.firing.iter(), "", NOW - SECOND);
+        assert_eq!([&json[0]["startsAt"], &json[0]["endsAt"]], ["2023-11-14T22:13:19.000Z"; 2]);
+        (message.firing[0].phase, message.firing[0].resolved_at) = (Phase::Resolved, NOW - 2 * SECOND);
+        for json in [&for_alertmanager(message.firing.iter(), "", NOW)[0], &message.json()["alerts"][0]] {
+            assert_eq!([&json["startsAt"], &json["endsAt"]], ["2023-11-14T22:13:18.000Z"; 2]);
+        }
+    }
+
+    #[test]
+    fn text_uses_the_time_zone_and_timestamp_fields_stay_in_utc() {
+        let json = message().in_zone(&TimeZone::get("Asia/Kolkata").unwrap()).json();
+        let text = json["text"].as_str().unwrap();
+        assert!(text.contains("since 2023-11-15T03:43:20.000+05:30\n"), "{text}");
+        assert!(text.contains("    2023-11-15T03:43:18.000+05:30 here"), "{text}");
+        assert_eq!(json["alerts"][0]["startsAt"], "2023-11-14T22:13:20.000Z");
+        assert_eq!(json["alerts"][0]["lines"][0]["at"], "2023-11-14T22:13:18.000Z");
+    }
+
+    #[test]
+    fn only_the_author_of_a_rule_can_break_a_line() {
+        let mut message = message();
+        message.firing[0].annotations.insert("description".into(), "one\ntwo\n".into());
+        assert!(message.text().contains("\none\n  two\n"), "{}", message.text());
+        let value = "\x1b[31ma\x07\r\nRESOLVED: \u{202e}b";
+        message.firing[0].labels.insert("user".into(), value.into());
+        for name in ["summary", "description"] {
+            message.firing[0].annotations.insert(name.into(), format!("{name} {value}"));
+        }
+        let text = format!("{}\n{}", message.title(), message.text());
+        assert_eq!(text.matches("a   RESOLVED:  b").count(), 3, "{text}");
+        assert!(!text.contains(['\x1b', '\x07', '\r', '\u{202e}']), "{text:?}");
+        assert_eq!(message.json()["alerts"][0]["labels"]["user"], value);
+    }
+
+    #[test]
+    fn a_large_webhook_loses_lines_then_annotations_then_alerts() {
+        let large = "\"".repeat(50_000);
+        let mut message = hosts(60);
+        let check = |message: &Message| {
+            let json = message.json();
+            assert!(json.to_string().len() <= JSON_BYTES_MAX);
+            let (alerts, truncated) = (json["alerts"].as_array().unwrap(), &json["truncatedAlerts"]);
+            assert_eq!(*truncated, 60 - alerts.len());
+            let last = alerts.last().unwrap();
+            (alerts.len() == 60, last["annotations"].to_string().len() > 1000, last["lines"][0].is_object())
+        };
+        assert_eq!(check(&message), (true, false, true));
+        for alert in &mut message.firing {
+            alert.proof.lines[0].text.clone_from(&large);
+            alert.annotations.insert("a".into(), "a".repeat(1000));
+        }
+        assert_eq!(check(&message), (true, true, false));
+        message.firing.iter_mut().for_each(|alert| drop(alert.annotations.insert("a".into(), large.clone())));
+        assert_eq!(check(&message), (true, false, false));
+        message.firing.iter_mut().for_each(|alert| drop(alert.labels.insert("a".into(), large.clone())));
+        assert_eq!(check(&message), (false, false, false));
     }
 }

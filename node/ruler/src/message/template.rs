@@ -1,9 +1,10 @@
 //! A webhook's body by a template of the operator's, for services that have no ready form.
 
 use grapevine_logql::template::{Data, Template, TemplateError};
+use jiff::tz::TimeZone;
 use serde_json::Value as Json;
 
-use super::Message;
+use super::{Localized, Message};
 
 /// A template for the body; `{{ toJson .title }}` writes any text so that JSON stays JSON.
 #[derive(Debug)]
@@ -28,6 +29,14 @@ impl Body {
     /// # Errors
     /// A function was called with what it does not take.
     pub fn write(&self, message: &Message, now: i64) -> Result<Vec<u8>, BodyError> {
+        self.write_localized(&message.in_zone(&TimeZone::UTC), now)
+    }
+
+    /// Like [`Self::write`], with the times in `.text` in the message's time zone.
+    ///
+    /// # Errors
+    /// As [`Self::write`].
+    pub fn write_localized(&self, message: &Localized<'_>, now: i64) -> Result<Vec<u8>, BodyError> {
         let mut out = Vec::new();
         self.0.render_data(&data(message.json()), now, &mut out)?;
         Ok(out)
