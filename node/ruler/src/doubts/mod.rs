@@ -41,6 +41,12 @@ pub fn doubts(group: &Group, rule: &Rule, expr: &Expr, interval: i64) -> Vec<Str
     if rule.alert.is_empty() {
         return found;
     }
+    for label in texts::labels_with_value(group, rule) {
+        found.push(format!(
+            "the label `{label}` contains `$value`, so every change of the value starts a new alert and restarts \
+             `for`; move `$value` to an annotation"
+        ));
+    }
     comparisons(rule, sample, &mut found);
     if let Some((leaf, lines)) = counted_alone(sample)
         && (0.0..=FEW_LINES).contains(&lines)
@@ -340,5 +346,21 @@ mod tests {
             found("10s")
         );
         assert_eq!(found("2m"), Vec::<String>::new());
+    }
+
+    #[test]
+    fn the_value_in_a_label_is_reported() {
+        let expr = parse(r#"count_over_time({a="b"}[5m]) > 0"#).unwrap();
+        for (text, count) in [
+            ("{{ $value }}", 1),
+            ("{{.Value|humanize}}", 1),
+            ("{{ $labels.value }} $value", 0),
+            ("{{- if gt $value 9.0 }}high{{ else }}low{{ end }}", 0),
+        ] {
+            let rule =
+                Rule { alert: "A".into(), labels: [("n".into(), text.into())].into(), ..Rule::default() };
+            let found = doubts(&Group::default(), &rule, &expr, 60 * SECOND);
+            assert_eq!(found.iter().filter(|doubt| doubt.contains("label `n`")).count(), count, "{text}");
+        }
     }
 }

@@ -31,12 +31,29 @@ pub(super) fn ask_server(group: &Group, rule: &Rule) -> bool {
 }
 
 fn calls_query(text: &str) -> bool {
-    text.split("{{").skip(1).any(|part| {
-        let action = part.split("}}").next().unwrap_or_default();
-        action
-            .split(|c: char| !c.is_alphanumeric() && c != '_' && c != '$' && c != '.')
-            .any(|word| word == "query")
+    actions(text).flat_map(words).any(|word| word == "query")
+}
+
+/// The names of the labels whose templates use the sample's value.
+pub(super) fn labels_with_value<'a>(group: &'a Group, rule: &'a Rule) -> impl Iterator<Item = &'a String> {
+    let inherited = group.labels.iter().filter(|(name, _)| !rule.labels.contains_key(*name));
+    inherited.chain(&rule.labels).filter(|(_, text)| prints_value(text)).map(|(name, _)| name)
+}
+
+/// A condition such as `{{ if gt $value 10.0 }}` selects among a few fixed texts, so it does not count.
+fn prints_value(text: &str) -> bool {
+    actions(text).any(|action| {
+        let is_condition = words(action).next().is_some_and(|word| ["if", "else"].contains(&word));
+        !is_condition && words(action).any(|word| ["$value", ".Value", "$.Value"].contains(&word))
     })
+}
+
+fn actions(text: &str) -> impl Iterator<Item = &str> {
+    text.split("{{").skip(1).map(|part| part.split("}}").next().unwrap_or_default())
+}
+
+fn words(action: &str) -> impl Iterator<Item = &str> {
+    action.split(|c: char| !c.is_alphanumeric() && !"_$.".contains(c)).filter(|word| !word.is_empty())
 }
 
 /// Whether they count in minutes.
