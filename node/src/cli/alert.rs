@@ -9,6 +9,7 @@ use serde::Deserialize;
 use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::Exit;
+use super::terminal::Destination;
 
 /// Arguments of `grapevine alert`.
 #[derive(Debug, Args)]
@@ -20,7 +21,7 @@ pub struct AlertArgs {
 /// What to do.
 #[derive(Debug, Subcommand)]
 enum AlertCommand {
-    /// Have the node send each receiver a message that looks like any other.
+    /// Send a test notification to each receiver and Alertmanager.
     Test {
         #[command(flatten)]
         client: ClientArgs,
@@ -54,7 +55,7 @@ pub async fn run(args: AlertArgs) -> Result<Exit> {
     for Outcome { receiver, error } in &outcomes {
         match error {
             None => writeln!(out, "{receiver}: sent"),
-            Some(error) => writeln!(out, "{receiver}: NOT sent: {error}"),
+            Some(error) => writeln!(out, "{receiver}: NOT sent: {}", Destination::stdout().message(error)),
         }
         .context("write to standard output")?;
     }

@@ -10,6 +10,7 @@ use super::arguments::{ClientArgs, RangeArgs};
 use super::client::Client;
 use super::exit::Exit;
 use super::output::{LabelMap, out, show};
+use super::terminal::Destination;
 use crate::env::{SystemClock, WallClock};
 
 /// Arguments of `grapevine labels`.
@@ -74,9 +75,9 @@ fn bounds(range: &RangeArgs) -> Result<Vec<(&'static str, String)>> {
 }
 
 fn print(rows: impl Iterator<Item = String>) -> Result<Exit> {
-    let mut out = io::BufWriter::new(out());
+    let (mut out, destination) = (io::BufWriter::new(out()), Destination::stdout());
     for row in rows {
-        writeln!(out, "{row}").context("write to standard output")?;
+        writeln!(out, "{}", destination.row(&row)).context("write to standard output")?;
     }
     out.flush().context("write to standard output")?;
     Ok(Exit::Done)

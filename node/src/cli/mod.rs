@@ -43,6 +43,7 @@ pub mod serve;
 mod service;
 mod sources;
 pub mod tail;
+mod terminal;
 mod text;
 pub mod time;
 mod trust;

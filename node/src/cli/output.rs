@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use serde_json::json;
 
 use super::arguments::OutputFormat;
+use super::terminal::Destination;
 
 /// Standard output. Who reads it may have enough at any time, as `head` has: see [`reader_is_gone`].
 #[derive(Debug)]
@@ -80,6 +81,7 @@ pub struct Line {
 pub struct Printer {
     format: OutputFormat,
     colour: bool,
+    destination: Destination,
     /// Labels not worth repeating on each line.
     hidden: LabelMap,
 }
@@ -90,7 +92,14 @@ const PALETTE: [u8; 6] = [31, 32, 33, 34, 35, 36];
 impl Printer {
     /// Colours labels if `colour` is set.
     pub fn new(format: OutputFormat, colour: bool) -> Self {
-        Printer { format, colour, hidden: LabelMap::new() }
+        Printer { format, colour, destination: Destination::Other, hidden: LabelMap::new() }
+    }
+
+    /// A printer for standard output. On a terminal it colors labels and escapes control characters.
+    pub(super) fn for_stdout(format: OutputFormat) -> Self {
+        let destination = Destination::stdout();
+        let colour = destination == Destination::Terminal && std::env::var_os("NO_COLOR").is_none();
+        Printer { destination, ..Printer::new(format, colour) }
     }
 
     /// From now on leaves out labels that every line bears.
@@ -104,21 +113,27 @@ impl Printer {
     /// Those of `out`.
     pub fn line(&self, out: &mut impl Write, line: &Line) -> io::Result<()> {
         match self.format {
-            OutputFormat::Raw => writeln!(out, "{}", line.text),
+            OutputFormat::Raw => writeln!(out, "{}", self.destination.log_line(&line.text)),
             OutputFormat::Jsonl => {
                 let time = show_time(line.timestamp);
-                writeln!(out, "{}", json!({"labels": line.labels, "line": line.text, "timestamp": time}))
+                let json = json!({"labels": line.labels, "line": line.text, "timestamp": time});
+                writeln!(out, "{}", self.destination.json(&json.to_string()))
             }
             OutputFormat::Default => {
                 let labels = self.show_labels(&line.labels);
-                writeln!(out, "{} {labels} {}", show_time(line.timestamp), line.text)
+                writeln!(
+                    out,
+                    "{} {labels} {}",
+                    show_time(line.timestamp),
+                    self.destination.log_line(&line.text)
+                )
             }
         }
     }
 
     fn show_labels(&self, labels: &LabelMap) -> String {
         let shown: LabelMap = labels.iter().filter(|(n, _)| !self.hidden.contains_key(*n)).map(own).collect();
-        let text = show(&shown);
+        let text = self.destination.row(&show(&shown)).into_owned();
         if !self.colour {
             return text;
         }

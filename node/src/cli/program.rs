@@ -5,6 +5,7 @@
 use std::process::ExitCode;
 
 use super::exit::{self, Exit};
+use super::terminal::Destination;
 use super::{
     Cli, Command, agent, alert, backup, capacity, clock, cluster, config, damage, demo, doctor, fsck,
     generate, hash, help, index, labels, leave, output, pack, push, query, replace, restore, ring, rules,
@@ -46,7 +47,7 @@ pub fn main() -> ExitCode {
         if output::reader_is_gone(&error) {
             return Exit::Done;
         }
-        eprintln!("grapevine: {error:#}");
+        eprintln!("grapevine: {}", Destination::stderr().message(&format!("{error:#}")));
         exit::of(&error)
     });
     exit.into()

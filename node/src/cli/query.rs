@@ -17,6 +17,7 @@ use super::client::Client;
 use super::exit::{Exit, ExitError};
 use super::output::{LabelMap, Line, Printer, common, out, print, show, show_time};
 use super::pages::{Page, Pages};
+use super::terminal::{Destination, eprint_row};
 use super::time;
 use crate::env::{SystemClock, WallClock};
 
@@ -144,8 +145,7 @@ pub async fn run(args: QueryArgs) -> Result<Exit> {
     }
     let forward = args.forward || args.direction == Order::Forward;
     let mut pages = Pages::new(start, end, forward, args.limit, args.batch as usize);
-    let colour = io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    let mut printer = Printer::new(args.output, colour);
+    let mut printer = Printer::for_stdout(args.output);
     let mut exit = Exit::Done;
     let mut printed = 0;
     let began = Instant::now();
@@ -154,7 +154,7 @@ pub async fn run(args: QueryArgs) -> Result<Exit> {
         let answer = client.get("/loki/api/v1/query_range", &parameters);
         let answer: Answer = waiting(answer, PROGRESS_AFTER, &mut |line| args.tell(line)).await?;
         exit = warn(&answer.warnings, exit);
-        answer.data.explain.iter().for_each(|line| eprintln!("{line}"));
+        answer.data.explain.iter().for_each(|line| eprint_row(line));
         if answer.data.result_type != "streams" {
             print_numbers(&answer.data)?;
             return Ok(exit);
@@ -214,14 +214,14 @@ async fn instant(client: &Client, args: &QueryArgs, time: i64) -> Result<Exit> {
     parameters.extend(args.explain.then(|| ("explain", "true".to_owned())));
     let answer = client.get("/loki/api/v1/query", &parameters);
     let answer: Answer = waiting(answer, PROGRESS_AFTER, &mut |line| args.tell(line)).await?;
-    answer.data.explain.iter().for_each(|line| eprintln!("{line}"));
+    answer.data.explain.iter().for_each(|line| eprint_row(line));
     print_numbers(&answer.data)?;
     Ok(warn(&answer.warnings, Exit::Done))
 }
 
 fn warn(warnings: &[String], exit: Exit) -> Exit {
     for warning in warnings {
-        eprintln!("warning: {warning}");
+        eprint_row(&format!("warning: {warning}"));
     }
     if warnings.is_empty() { exit } else { Exit::Incomplete }
 }
@@ -251,7 +251,7 @@ fn hide_common(printer: &mut Printer, lines: &[Line], silent: bool) {
     if silent || shared.is_empty() || lines.len() < 2 {
         return;
     }
-    eprintln!("Common labels: {}", show(&shared));
+    eprint_row(&format!("Common labels: {}", show(&shared)));
     printer.hide(shared);
 }
 
@@ -266,7 +266,7 @@ fn print_lines(printer: &Printer, lines: &[Line]) -> Result<()> {
 /// Numbers as JSON, as logcli prints them.
 fn print_numbers(data: &Data) -> Result<()> {
     let text = serde_json::to_string_pretty(&data.result).context("print the answer")?;
-    print(format_args!("{text}\n"))
+    print(format_args!("{}\n", Destination::stdout().json(&text)))
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! `grapevine rules`: what is to be known of rules before they are relied on.
 
-use std::fmt::Write as _;
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 
@@ -11,6 +10,7 @@ use serde::Deserialize;
 use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::Exit;
+use super::terminal::Destination;
 
 /// Moments that are shown of each rule: the last ones.
 const SHOWN_MAX: usize = 5;
@@ -90,7 +90,8 @@ pub async fn run(args: RulesArgs) -> Result<Exit> {
     let shown = url::form_urlencoded::byte_serialize(since.as_bytes()).collect::<String>();
     let path = format!("/prometheus/api/v1/rules/test?since={shown}");
     let answer: Answer = Client::new(&client)?.ask(&path, text).await?;
-    io::stdout().write_all(report(&answer, &since).as_bytes()).context("write to standard output")?;
+    let report = report(&answer, &since, Destination::stdout());
+    io::stdout().write_all(report.as_bytes()).context("write to standard output")?;
     let is_well = |rule: &Tried| rule.error.is_empty() && rule.doubts.is_empty();
     Ok(if answer.complaints.is_empty() && answer.rules.iter().all(is_well) {
         Exit::Done
@@ -99,11 +100,11 @@ pub async fn run(args: RulesArgs) -> Result<Exit> {
     })
 }
 
-/// What is printed. Writing to a String cannot fail.
-fn report(answer: &Answer, since: &str) -> String {
-    let mut out = String::new();
+/// The text that is printed.
+fn report(answer: &Answer, since: &str, destination: Destination) -> String {
+    let mut rows = Vec::new();
     for complaint in &answer.complaints {
-        let _ = writeln!(out, "{complaint}");
+        rows.push(complaint.clone());
     }
     // What is doubtful about all alerts is said once.
     let mut alerts = answer.rules.iter().filter(|rule| !rule.alert.is_empty());
@@ -112,7 +113,7 @@ fn report(answer: &Answer, since: &str) -> String {
     let of_all = |doubt: &String| !others.is_empty() && others.iter().all(|rule| rule.doubts.contains(doubt));
     let common: Vec<&String> = first.iter().filter(|doubt| of_all(doubt)).collect();
     for doubt in &common {
-        let _ = writeln!(out, "all alerts: {doubt}");
+        rows.push(format!("all alerts: {doubt}"));
     }
     for rule in &answer.rules {
         let name = if rule.alert.is_empty() { &rule.record } else { &rule.alert };
@@ -123,32 +124,32 @@ fn report(answer: &Answer, since: &str) -> String {
             1 => format!("would have fired once in the last {since}"),
             times => format!("would have fired {times} times in the last {since}"),
         };
-        let _ = writeln!(out, "{name} ({}): {times}", rule.group);
+        rows.push(format!("{name} ({}): {times}", rule.group));
         if !rule.error.is_empty() {
-            let _ = writeln!(out, "  error: {}", rule.error);
+            rows.push(format!("  error: {}", rule.error));
         }
         for doubt in rule.doubts.iter().filter(|doubt| !common.contains(doubt)) {
-            let _ = writeln!(out, "  mend: {doubt}");
+            rows.push(format!("  mend: {doubt}"));
         }
         if rule.incomplete {
-            let _ = writeln!(out, "  some of what it looked at is missing");
+            rows.push("  some of what it looked at is missing".to_owned());
         }
         for fired in &rule.fired[rule.fired.len().saturating_sub(SHOWN_MAX)..] {
             let labels: Vec<String> =
                 fired.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
             let until = fired.until.as_deref().unwrap_or("now");
-            let _ = writeln!(out, "  {} until {until}  {}", fired.at, labels.join(" "));
+            rows.push(format!("  {} until {until}  {}", fired.at, labels.join(" ")));
             for line in &fired.lines {
-                let _ = writeln!(out, "    {} {}", line.at, line.line);
+                rows.push(format!("    {} {}", line.at, line.line));
             }
         }
     }
-    out
+    rows.iter().map(|row| destination.row(row).into_owned() + "\n").collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Answer, report};
+    use super::{Answer, Destination, report};
 
     #[test]
     fn a_report_says_when_with_which_lines_and_what_to_mend() {
@@ -163,6 +164,6 @@ mod tests {
         let expected = "rule `A`: the field `x` means nothing; take it out\n\
                         A (g): would have fired once in the last 7d\n  T1 until now  app=x\n    T0 lost\n\
                         B (g): would not have fired in the last 7d\n  mend: it never fires\n";
-        assert_eq!(report(&answer, "7d"), expected);
+        assert_eq!(report(&answer, "7d", Destination::Other), expected);
     }
 }

@@ -3,7 +3,7 @@
 //! A node restarts, and ends each tail after an hour. Then the tail connects again and asks from where it was, with some
 //! overlap for lines that came late; what has been printed is not printed twice.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use super::client::{self, Client};
 use super::exit::{Exit, ExitError};
 use super::output::{LabelMap, Line, Printer, out};
 use super::resume::Resume;
+use super::terminal::eprint_row;
 use super::trust;
 use crate::env::{SystemClock, WallClock};
 
@@ -71,9 +72,7 @@ struct Stream {
 /// The node cannot be reached at first, or refuses the tail.
 pub async fn run(args: TailArgs) -> Result<Exit> {
     let client = Client::new(&args.client)?;
-    let colour = io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    let mut tail =
-        Tail { printer: Printer::new(args.output, colour), resume: Resume::new(SystemClock.now()) };
+    let mut tail = Tail { printer: Printer::for_stdout(args.output), resume: Resume::new(SystemClock.now()) };
     let mut start = None;
     let mut wait = RETRY_FIRST;
     loop {
@@ -83,7 +82,7 @@ pub async fn run(args: TailArgs) -> Result<Exit> {
             Err(Ended::Broken(error)) if start.is_none() && !tail.resume.has_begun() => return Err(error),
             Err(Ended::Broken(error)) => {
                 if wait == RETRY_FIRST {
-                    eprintln!("{error:#}; connecting again");
+                    eprint_row(&format!("{error:#}; connecting again"));
                 }
                 tokio::time::sleep(wait).await;
                 wait = (wait * 2).min(RETRY_MAX);
@@ -157,7 +156,7 @@ impl Tail {
             }
         }
         out.flush().context("write to standard output")?;
-        frame.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+        frame.warnings.iter().for_each(|warning| eprint_row(&format!("warning: {warning}")));
         let dropped = frame.dropped_entries.map_or(0, |entries| entries.len());
         if dropped > 0 {
             eprintln!("warning: the node dropped {dropped} lines: this reader is too slow for them");
