@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
 
 use anyhow::Context as _;
+use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
@@ -51,12 +52,41 @@ pub fn show(metrics: &Metrics) {
     }
 }
 
-/// Starts the log.
+/// Parses `log.level`: a level, levels by module, or both.
+///
+/// `EnvFilter` reads any unknown word as the only module to log, so it would accept `verbose` and log nothing.
+fn filter(text: &str) -> Option<EnvFilter> {
+    let (mut directives, mut has_default, mut has_module) = (Vec::new(), false, false);
+    for directive in text.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
+        let (module, level) = directive.split_at(directive.rfind('=').map_or(0, |at| at + 1));
+        let level = if level.eq_ignore_ascii_case("warning") { "warn" } else { level };
+        has_default |= module.is_empty() && level.parse::<LevelFilter>().is_ok();
+        has_module |= !module.is_empty() || level.contains("::") || level.starts_with("grapevine");
+        directives.push(format!("{module}{level}"));
+    }
+    if !has_default {
+        directives.insert(0, "warn".into());
+    }
+    EnvFilter::try_new(directives.join(",")).ok().filter(|_| has_default || has_module)
+}
+
+/// The error message for a text that [`is_level`] rejects.
+pub(crate) fn invalid_level(text: &str) -> String {
+    format!("invalid log level `{text}`; use `error`, `warn`, `info`, `debug` or `trace`")
+}
+
+/// Starts the log. An unknown level is reported, and `info` is used instead.
 ///
 /// # Errors
-/// A level that is none.
+/// The level of a module cannot be parsed.
 pub fn start(log: &Log) -> anyhow::Result<()> {
-    let filter = EnvFilter::try_new(&log.level).with_context(|| format!("read log.level `{}`", log.level))?;
+    let level = if is_level(&log.level) {
+        log.level.as_str()
+    } else {
+        EnvFilter::try_new(&log.level).with_context(|| format!("read log.level `{}`", log.level))?;
+        "info"
+    };
+    let filter = filter(level).with_context(|| invalid_level(level))?;
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     match log.format {
         LogFormat::Text => {
@@ -72,7 +102,10 @@ pub fn start(log: &Log) -> anyhow::Result<()> {
             keep(Box::new(move |filter| handle.reload(filter).is_ok()));
         }
     }
-    *LEVEL.lock().expect(POISON) = Some(log.level.clone());
+    *LEVEL.lock().expect(POISON) = Some(level.to_owned());
+    if level != log.level {
+        tracing::warn!("{}; logging at level `info`", invalid_level(&log.level));
+    }
     Ok(())
 }
 
@@ -88,15 +121,35 @@ pub fn level() -> Option<String> {
 
 /// Whether a text is a level, as `log.level` takes it.
 pub fn is_level(level: &str) -> bool {
-    EnvFilter::try_new(level).is_ok()
+    filter(level).is_some()
 }
 
 /// Changes the level until the process ends; says whether it could.
 pub fn set_level(level: &str) -> bool {
-    let Ok(filter) = EnvFilter::try_new(level) else { return false };
+    let Some(filter) = filter(level) else { return false };
     let changed = CHANGE.get().is_some_and(|change| change(filter));
     if changed {
         *LEVEL.lock().expect(POISON) = Some(level.to_owned());
     }
     changed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::filter;
+
+    #[test]
+    fn only_known_levels_are_accepted_and_warnings_are_logged_by_default() {
+        for (text, expected) in [
+            ("INFO", "info"),
+            ("warning", "warn"),
+            ("error, hyper=Warning", "hyper=warn,error"),
+            ("grapevine::querier=debug", "grapevine::querier=debug,warn"),
+        ] {
+            assert_eq!(filter(text).unwrap().to_string(), expected);
+        }
+        for text in ["", " ", ",", "verbose", "fatal", "info,hyper=loud"] {
+            assert!(filter(text).is_none(), "{text}");
+        }
+    }
 }

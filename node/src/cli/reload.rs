@@ -13,6 +13,7 @@ use crate::config::Config;
 use crate::exec::{Exec, Lane};
 use crate::logging;
 use crate::node::Node;
+use crate::ruler::directory;
 
 /// Keys that one line of the log names; where more have changed it says how many.
 const NAMED_MAX: usize = 20;
@@ -75,13 +76,14 @@ impl Hangups {
                 }
             })
             .await;
+            directory::rescan();
         }
     }
 }
 
 fn take_over(node: &Node, config: &Config) -> Result<()> {
     let level = &config.log.level;
-    ensure!(logging::is_level(level), "`log.level` = `{level}` is no level; write it as `info`");
+    ensure!(logging::is_level(level), "`log.level`: {}", logging::invalid_level(level));
     let change = node.reload(config)?;
     if change.taken.iter().any(|key| key == "log.level") {
         logging::set_level(level);

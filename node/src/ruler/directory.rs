@@ -10,12 +10,19 @@ use anyhow::{Context, Result};
 use grapevine_ruler::group::{Group, Rule};
 use grapevine_ruler::promql::mend;
 use grapevine_storage::durable;
-use tokio::time::sleep;
+use serde::Deserialize;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::Ruler;
+use crate::config::Config;
+use crate::config::server::Tenancy;
 use crate::exec::Lane;
-use crate::rules::kept::Name;
-use crate::rules::{RulesError, read};
+use crate::rules::check::{over_limits, problems_beside};
+use crate::rules::kept::{Kept, Name};
+use crate::rules::{BYTES_MAX, RulesError, read};
+use crate::state_file;
 use crate::tenant::{SINGLE_TENANT, check_name};
 
 /// How often the directory is looked at.
@@ -27,8 +34,16 @@ const FILES_MAX: usize = 10_000;
 /// How rule files end.
 const ENDINGS: [&str; 3] = ["yml", "yaml", "rules"];
 
-/// What tells one state of a file from another.
-type Seen = (u64, Option<SystemTime>);
+/// Ends the wait for the next scan. It is global because SIGHUP is sent to the process.
+static RESCAN: Notify = Notify::const_new();
+
+/// The hash of a file's content, if it is readable, and its modification time. Tools such as Nix give all files the same time.
+type Seen = (Option<u64>, Option<SystemTime>);
+
+/// Scans the directory now instead of at the next interval.
+pub(crate) fn rescan() {
+    RESCAN.notify_one();
+}
 
 /// A rule file and whose it is.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,7 +95,94 @@ fn look(root: &Path, has_tenants: bool) -> Result<Found> {
             found.complaints.insert(format!("the folder `{}` {why}", path.display()));
         }
     }
+    found.complaints.extend(duplicates(&found));
     Ok(found)
+}
+
+/// Reports the groups that are defined twice. Files of the same name at the top and in `fake/` share a namespace.
+fn duplicates(found: &Found) -> Vec<String> {
+    let groups = |place: &Place| -> BTreeSet<String> {
+        read_file(&place.path).into_iter().flat_map(|(groups, _)| groups).map(|group| group.name).collect()
+    };
+    let mut duplicates = Vec::new();
+    for (first, last) in found.files.keys().zip(found.files.keys().skip(1)) {
+        if first.key() == last.key() {
+            let (ignored, used) = (first.path.display(), last.path.display());
+            duplicates.extend(groups(first).intersection(&groups(last)).map(|group| {
+                format!(
+                    "`{ignored}`, group `{group}`: ignored because `{used}` has the same group; rename one"
+                )
+            }));
+        }
+    }
+    duplicates
+}
+
+/// The result of checking `rules.directory` without a running node.
+#[derive(Debug, Default)]
+pub(crate) struct Report {
+    /// Rule files and groups that a node would reject.
+    pub(crate) errors: Vec<String>,
+    /// Files and fields that a node would skip.
+    pub(crate) warnings: Vec<String>,
+}
+
+/// The groups in a node's data directory, if they are readable. Unlike a node, this never repairs the file.
+fn stored_groups(data_dir: &Path) -> Vec<(Name, Kept)> {
+    #[derive(Deserialize)]
+    struct Stored {
+        groups: Vec<(Name, Kept)>,
+    }
+    let parse = |bytes: &[u8]| Ok(serde_json::from_slice::<Stored>(bytes)?.groups);
+    let stored = state_file::read(&data_dir.join("rules.json"), 4 * BYTES_MAX as u64, parse);
+    stored.ok().flatten().unwrap_or_default()
+}
+
+/// Checks every rule file as a node does when it loads them.
+pub(crate) fn check(config: &Config) -> Report {
+    let root = &config.rules.directory;
+    if root.as_os_str().is_empty() {
+        return Report::default();
+    }
+    let found = match look(root, config.server.tenancy == Tenancy::Header) {
+        Ok(found) => found,
+        Err(error) => return Report { errors: vec![format!("{error:#}")], warnings: Vec::new() },
+    };
+    let mut errors = duplicates(&found);
+    let mut warnings: Vec<String> =
+        found.complaints.iter().filter(|complaint| !errors.contains(complaint)).cloned().collect();
+    // A rule may use a series that another file records, or a group that was created through the API.
+    let mut recorded: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    let mut note = |tenant: &str, group: &Group| {
+        let names = group.rules.iter().map(|rule| rule.record.clone()).filter(|name| !name.is_empty());
+        recorded.entry(tenant.to_owned()).or_default().extend(names);
+    };
+    let stored = stored_groups(&config.server.data_dir);
+    for (name, kept) in &stored {
+        kept.group.iter().for_each(|group| note(&name.tenant, group));
+    }
+    for place in found.files.keys() {
+        let groups = read_file(&place.path).into_iter().flat_map(|(groups, _)| groups);
+        groups.for_each(|group| note(&place.tenant, &group));
+    }
+    let (limits, mut counts) = (config.tenant_limits(), BTreeMap::new());
+    for place in found.files.keys() {
+        let file = place.path.display();
+        let (groups, strangers) = read_file(&place.path).unwrap_or_else(|error| {
+            errors.push(format!("`{file}`: {error:#}"));
+            (Vec::new(), Vec::new())
+        });
+        warnings.extend(strangers.iter().map(|stranger| format!("`{file}`, {stranger}")));
+        for group in groups {
+            let count = counts.entry(&place.tenant).and_modify(|count| *count += 1).or_insert(1);
+            let mut problems = problems_beside(&group, recorded.entry(place.tenant.clone()).or_default());
+            problems.extend(over_limits(limits.of(&place.tenant), group.rules.len(), *count));
+            errors.extend(
+                problems.iter().map(|problem| format!("`{file}`, group `{}`: {problem}", group.name)),
+            );
+        }
+    }
+    Report { errors, warnings }
 }
 
 fn name_of(path: &Path) -> String {
@@ -112,7 +214,8 @@ fn add(found: &mut Found, tenant: &str, path: &Path) {
         return;
     }
     let place = Place { tenant: tenant.to_owned(), namespace: name_of(path), path: path.to_owned() };
-    found.files.insert(place, (meta.len(), meta.modified().ok()));
+    let hash = durable::read(path, FILE_BYTES_MAX).ok().flatten().map(|bytes| xxh3_64(&bytes));
+    found.files.insert(place, (hash, meta.modified().ok()));
 }
 
 /// The groups of a file, and what is strange about it.
@@ -123,6 +226,11 @@ fn read_file(path: &Path) -> Result<(Vec<Group>, Vec<String>)> {
 }
 
 impl Place {
+    /// The tenant and the namespace.
+    fn key(&self) -> (&str, &str) {
+        (&self.tenant, &self.namespace)
+    }
+
     fn has(&self, name: &Name) -> bool {
         name.tenant == self.tenant && name.namespace == self.namespace
     }
@@ -156,7 +264,8 @@ impl Ruler {
                     tracing::warn!(%error, "which rules came from files cannot be written");
                 }
             }
-            sleep(LOOK_EVERY).await;
+            // Both outcomes start the next scan.
+            let _ = timeout(LOOK_EVERY, RESCAN.notified()).await;
         }
     }
 
@@ -184,8 +293,13 @@ impl Ruler {
         let mut named = BTreeSet::new();
         // Files to be read, and which of their groups are wanted; none is all.
         let mut wanted: BTreeMap<Place, BTreeSet<String>> = BTreeMap::new();
-        for (place, seen) in &found.files {
-            if known.files.get(place) != Some(seen) {
+        // Files that share a namespace are read together: one may have a group that the other no longer overrides.
+        let changed: BTreeSet<(&str, &str)> = (known.files.keys().chain(found.files.keys()))
+            .filter(|place| known.files.get(place) != found.files.get(place))
+            .map(Place::key)
+            .collect();
+        for place in found.files.keys() {
+            if changed.contains(&place.key()) {
                 wanted.insert(place.clone(), BTreeSet::new());
                 continue;
             }
@@ -343,5 +457,24 @@ mod tests {
         assert!(complaints.contains("f.txt` is not read") && complaints.contains("more` is not looked into"));
         let (files, complaints) = names(true);
         assert!(files == "fake/c.yaml shop/d.rules" && complaints.contains("a.yml"), "{files} {complaints}");
+    }
+
+    #[tokio::test]
+    async fn a_group_in_two_files_of_one_namespace_is_reported_until_one_is_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("fake")).unwrap();
+        for (file, alert) in [("a.yml", "Top"), ("fake/a.yml", "Below")] {
+            let text = format!("groups: [{{name: g, rules: [{{alert: {alert}, expr: vector(1)}}]}}]");
+            fs::write(dir.path().join(file), text).unwrap();
+        }
+        let bed = Testbed::new(1, &[]).await;
+        let (ruler, mut brought) = (&bed.node.ruler, BTreeSet::new());
+        let alert = || bed.node.rules.list("fake", None)[0].group.rules[0].alert.clone();
+        let known = ruler.look_again(dir.path(), Found::default(), &mut brought).await;
+        assert!(known.complaints.first().unwrap().contains("fake/a.yml` has the same group"), "{known:?}");
+        assert_eq!(alert(), "Below");
+        fs::remove_file(dir.path().join("fake/a.yml")).unwrap();
+        let known = ruler.look_again(dir.path(), known, &mut brought).await;
+        assert!(known.complaints.is_empty() && alert() == "Top", "{known:?}");
     }
 }

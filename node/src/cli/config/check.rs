@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Result, anyhow};
 use clap::Args;
 
 use crate::access::Access;
@@ -16,6 +16,7 @@ use crate::config::check::{Fault, faults, line_of};
 use crate::config::server::listen_address;
 use crate::limits::retention::Retention;
 use crate::logging;
+use crate::ruler::directory;
 use crate::ruler::receivers::Receivers;
 
 /// Arguments of `grapevine config check`.
@@ -75,11 +76,14 @@ fn unusable(config: &Config, file: &str) -> Vec<Fault> {
         check("http.users", Access::open(&http.users).map(drop));
     }
     check("rules.receivers", Receivers::read(&config.rules.receivers).map(drop));
-    let level = &config.log.level;
-    check(
-        "log.level",
-        logging::is_level(level).then_some(()).with_context(|| format!("`{level}` is no level")),
-    );
+    let rule_files = directory::check(config);
+    rule_files.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    for error in rule_files.errors {
+        check("rules.directory", Err(anyhow!(error)));
+    }
+    if !logging::is_level(&config.log.level) {
+        check("log.level", Err(anyhow!(logging::invalid_level(&config.log.level))));
+    }
     let retention = Retention::new(&config.tenant_limits()).map(drop);
     check("limits.retention_stream", retention.map_err(Into::into));
     faults
