@@ -12,6 +12,8 @@ mod harness;
 mod accidents;
 /// The agent beside a node.
 mod agent;
+/// `amtool`, `config check`, and commands on a terminal.
+mod alert_tools;
 /// Alerts on their way to people, by others' servers.
 mod alerting;
 /// Backups and restores, with buckets, clusters and systemd.

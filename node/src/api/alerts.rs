@@ -46,7 +46,7 @@ struct Written {
     comment: String,
 }
 
-fn one(tenants: &Tenants) -> Result<&str> {
+pub(super) fn one(tenants: &Tenants) -> Result<&str> {
     match &tenants.0[..] {
         [tenant] => Ok(tenant),
         _ => Err(ApiError::bad("name one tenant\n")),
@@ -59,11 +59,11 @@ fn nanos(at: &str) -> Result<i64> {
     Ok(i64::try_from(time.as_nanosecond()).unwrap_or(i64::MAX))
 }
 
-fn answer(body: &Json) -> Response {
+pub(super) fn answer(body: &Json) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], body.to_string()).into_response()
 }
 
-fn as_json(id: &str, silence: &Silence, now: i64) -> Json {
+pub(super) fn as_json(id: &str, silence: &Silence, now: i64) -> Json {
     let state = match now {
         now if now >= silence.ends_at => "expired",
         now if now >= silence.starts_at => "active",
@@ -81,7 +81,7 @@ fn as_json(id: &str, silence: &Silence, now: i64) -> Json {
     })
 }
 
-/// `GET /alertmanager/api/v2/silences`
+/// Lists all silences of a tenant, like `GET /alertmanager/api/v2/silences` without filters.
 pub async fn silences(State(service): State<RuleService>, tenants: Tenants) -> Result<Response> {
     let (tenant, now) = (one(&tenants)?, service.env.clock.now());
     let all = |facts: &grapevine_ruler::facts::Facts| -> Json {
@@ -181,7 +181,7 @@ async fn keep(service: &RuleService, tenant: &str, id: &str, silence: Silence) -
     saved.map_err(|error| ApiError::internal(format!("the silence cannot be written: {error:#}\n")))
 }
 
-/// `POST /alerts/test`: sends each receiver, or the one that is named, a message that looks like any other.
+/// `POST /alerts/test`: sends a test notification to the named receiver, or to every receiver and Alertmanager.
 pub async fn test(State(service): State<RuleService>, UrlParams(params): UrlParams) -> Result<Response> {
     let (receivers, wanted) = (service.ruler.receivers(), params.get("receiver"));
     let mut outcomes = Vec::new();
@@ -192,11 +192,16 @@ pub async fn test(State(service): State<RuleService>, UrlParams(params): UrlPara
         let error = service.ruler.send(receiver, &message).await.err().map(|error| error.to_string());
         outcomes.push(json!({"receiver": name, "error": error}));
     }
+    if wanted.is_none() {
+        for (name, outcome) in service.ruler.test_alertmanagers().await {
+            outcomes.push(json!({"receiver": name, "error": outcome.err().map(|error| error.to_string())}));
+        }
+    }
     if outcomes.is_empty() {
         let known: Vec<&str> = receivers.list.keys().map(String::as_str).collect();
         let text = match wanted {
             Some(wanted) => format!("there is no receiver `{wanted}`, but: {}\n", known.join(", ")),
-            None => "there are no receivers: name a file of them in `rules.receivers`\n".into(),
+            None => "there are no receivers; set `rules.receivers` or `rules.alertmanager_url`\n".into(),
         };
         return Err(ApiError::new(StatusCode::NOT_FOUND, text));
     }

@@ -1,5 +1,6 @@
 //! Loki's HTTP API.
 
+mod alertmanager;
 pub mod alerts;
 pub mod auth;
 mod backup;

@@ -15,9 +15,9 @@ use super::rebinding::Names;
 pub use super::request::{Tenants, UrlParams};
 use super::state::ApiState;
 use super::{
-    alerts, auth, backup, capacity, clock, cross_site, damage, delete, detected, doctor, ingest, legacy,
-    memory, ops, page, patterns, prefix, published, query, rebinding, ring, rules, searches, tail, upload,
-    volume, workers,
+    alertmanager, alerts, auth, backup, capacity, clock, cross_site, damage, delete, detected, doctor,
+    ingest, legacy, memory, ops, page, patterns, prefix, published, query, rebinding, ring, rules, searches,
+    tail, upload, volume, workers,
 };
 use crate::access::Access;
 use crate::metrics::{self, Metrics};
@@ -73,7 +73,8 @@ fn routes() -> Router<ApiState> {
         .route("/prometheus/api/v1/alerts", get(rules::prometheus_alerts))
         .route("/prometheus/api/v1/rules/test", post(alerts::try_rules))
         .route("/alerts/test", post(alerts::test))
-        .route("/alertmanager/api/v2/silences", get(alerts::silences).post(alerts::set_silence))
+        .route("/alertmanager/api/v2/alerts", get(alertmanager::alerts))
+        .route("/alertmanager/api/v2/silences", get(alertmanager::silences).post(alerts::set_silence))
         .route("/alertmanager/api/v2/silence/{id}", get(alerts::silence).delete(alerts::end_silence))
         .route("/api/prom/query", get(legacy::query).post(legacy::query))
         .route("/api/prom/label", get(legacy::labels).post(legacy::labels))
