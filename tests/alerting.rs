@@ -4,18 +4,18 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-use crate::harness::client::Client;
+use crate::harness::client::{Client, forward};
 use crate::harness::cluster::{Site, agreed, grapevine, printed, ring};
 use crate::harness::daemon::{Daemon, Listener, free_port};
 use crate::harness::http::Request;
 use crate::harness::node::{Node, Serve};
 use crate::harness::push::{Form, Push};
 use crate::harness::tools::tool;
-use crate::harness::until;
+use crate::harness::{Random, until};
 
 const RULES: &str = r#"
 groups:
@@ -49,27 +49,53 @@ fn json(port: u16, path: &str) -> Value {
     Request::get(path).send(&format!("127.0.0.1:{port}")).unwrap().expect(200).json()
 }
 
+/// Returns the process and its port.
+fn start_alertmanager(program: &Path, dir: &Path, config: &str) -> (Daemon, u16) {
+    let (config, port) = (write(dir, "am.yml", config), free_port());
+    // Debian's looks for a file of its package at the place where that would be installed.
+    let shared = program.ancestors().nth(2).unwrap().join("share/prometheus");
+    let script = "mount -t tmpfs none /usr/share; cp -r \"$0\" /usr/share/; exec \"$@\"";
+    let daemon = Daemon::start(
+        Command::new("unshare")
+            .args(["--mount", "sh", "-c", script])
+            .args([&shared, program])
+            .arg(format!("--config.file={config}"))
+            .arg(format!("--storage.path={}", dir.join("am").display()))
+            .arg(format!("--web.listen-address=127.0.0.1:{port}"))
+            .arg("--cluster.listen-address="),
+        port,
+    );
+    (daemon, port)
+}
+
+/// Returns the process and the `[mail]` table for a receivers file in `dir`.
+fn start_mail_server(python: &Path, dir: &Path) -> (Daemon, String) {
+    let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let certificate = write(dir, "cert.pem", &certified.cert.pem());
+    let key = write(dir, "key.pem", &certified.signing_key.serialize_pem());
+    let port = free_port();
+    let daemon = Daemon::start(
+        Command::new(python)
+            .arg(format!("{}/../tests/clients/mailbox.py", env!("CARGO_MANIFEST_DIR")))
+            .args([&port.to_string(), &certificate, &key, "grapevine", "hush hush"]),
+        port,
+    );
+    write(dir, "password", "hush hush\n");
+    let table = format!(
+        "[mail]\nserver = '127.0.0.1:{port}'\nfrom = 'Grapevine <alerts@example.net>'\nusername = 'grapevine'\n\
+         password_file = 'password'\nca_cert = 'cert.pem'\n\n"
+    );
+    (daemon, table)
+}
+
 #[test]
 fn an_alert_reaches_alertmanager_mailboxes_and_prometheus_with_its_lines() {
     let tools = ["debian/usr/bin/prometheus-alertmanager", "debian/usr/bin/prometheus", "python/bin/python"];
     let [Some(alertmanager), Some(prometheus), Some(python)] = tools.map(tool) else { return };
     let dir = TempDir::new().unwrap();
     let here = |name: &str| dir.path().join(name).display().to_string();
-    let config = write(dir.path(), "am.yml", "route: {receiver: none}\nreceivers: [{name: none}]\n");
-    let am_port = free_port();
-    // Debian's looks for a file of its package at the place where that would be installed.
-    let shared = alertmanager.ancestors().nth(2).unwrap().join("share/prometheus");
-    let script = "mount -t tmpfs none /usr/share; cp -r \"$0\" /usr/share/; exec \"$@\"";
-    let _alertmanager = Daemon::start(
-        Command::new("unshare")
-            .args(["--mount", "sh", "-c", script])
-            .args([&shared, &alertmanager])
-            .arg(format!("--config.file={config}"))
-            .arg(format!("--storage.path={}", here("am")))
-            .arg(format!("--web.listen-address=127.0.0.1:{am_port}"))
-            .arg("--cluster.listen-address="),
-        am_port,
-    );
+    let (_alertmanager, am_port) =
+        start_alertmanager(&alertmanager, dir.path(), "route: {receiver: none}\nreceivers: [{name: none}]\n");
     let config = write(dir.path(), "prometheus.yml", "global: {}\n");
     let prometheus_port = free_port();
     let _prometheus = Daemon::start(
@@ -80,22 +106,8 @@ fn an_alert_reaches_alertmanager_mailboxes_and_prometheus_with_its_lines() {
             .arg("--web.enable-remote-write-receiver"),
         prometheus_port,
     );
-    let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    let certificate = write(dir.path(), "cert.pem", &certified.cert.pem());
-    let key = write(dir.path(), "key.pem", &certified.signing_key.serialize_pem());
-    let mail_port = free_port();
-    let mailbox = Daemon::start(
-        Command::new(python)
-            .arg(format!("{}/../tests/clients/mailbox.py", env!("CARGO_MANIFEST_DIR")))
-            .args([&mail_port.to_string(), &certificate, &key, "grapevine", "hush hush"]),
-        mail_port,
-    );
-    write(dir.path(), "password", "hush hush\n");
-    let receivers = format!(
-        "[mail]\nserver = '127.0.0.1:{mail_port}'\nfrom = 'Grapevine <alerts@example.net>'\nusername = 'grapevine'\n\
-         password_file = 'password'\nca_cert = 'cert.pem'\n\n[receivers.ops]\nmail = ['ops@example.net']\n\
-         group_interval = '1s'\n"
-    );
+    let (mailbox, mail) = start_mail_server(&python, dir.path());
+    let receivers = format!("{mail}[receivers.ops]\nmail = ['ops@example.net']\ngroup_interval = '1s'\n");
     let receivers = write(dir.path(), "receivers.toml", &receivers);
     write(dir.path(), "rules/backup.yml", RULES);
     let node = Serve::on(&dir.path().join("data"))
@@ -232,4 +244,122 @@ fn another_member_goes_on_with_an_alert_and_nobody_is_told_twice() {
     });
     let state = group(&nodes[1]).unwrap()["rules"][0]["state"].clone();
     assert_eq!((state, phone.posts("/").len()), ("firing".into(), 1), "{:?}", phone.posts("/"));
+}
+
+fn save_rule(client: &Client, expr: &str) {
+    let group = json!({"name": "g", "interval": "1s", "rules": [{"alert": "A", "expr": expr}]});
+    client.send(Request::post("/loki/api/v1/rules/n", group.to_string())).unwrap().expect(202);
+}
+
+#[test]
+fn a_webhook_receives_the_same_groups_from_the_node_as_from_alertmanager() {
+    let Some(program) = tool("debian/usr/bin/prometheus-alertmanager") else { return };
+    let (dir, hook) = (TempDir::new().unwrap(), Listener::start());
+    let config = format!(
+        "route: {{receiver: ops, group_by: [team], group_wait: 0s, group_interval: 1s}}\n\
+         receivers: [{{name: ops, webhook_configs: [{{url: '{}'}}]}}]\n",
+        hook.url("/alertmanager")
+    );
+    let (_alertmanager, port) = start_alertmanager(&program, dir.path(), &config);
+    let receivers = format!(
+        "group_by = ['team']\ngroup_interval = '1s'\n[receivers.ops]\nwebhook = '{}'\n",
+        hook.url("/node")
+    );
+    let node = Serve::on(&dir.path().join("data"))
+        .set("rules.receivers", &write(dir.path(), "receivers.toml", &receivers))
+        .set("rules.alertmanager_url", &format!("http://127.0.0.1:{port}/api/v2/alerts"))
+        .set("rules.external_labels", "{site = 'north'}")
+        .listing("no stream has")
+        .start();
+    save_rule(&node, r#"last_over_time({app="state"} | logfmt | unwrap on [1h]) by (team, host) > 0"#);
+    let essence = |body: &String| {
+        let body: Value = serde_json::from_str(body).unwrap();
+        let alerts = body["alerts"].as_array().unwrap().iter();
+        let mut alerts: Vec<String> =
+            alerts.map(|alert| format!("{} {}", alert["status"], alert["labels"])).collect();
+        alerts.sort();
+        (["status", "receiver", "groupLabels", "commonLabels"].map(|field| body[field].clone()), alerts)
+    };
+    let (mut random, mut is_on) = (Random(7), [false; 4]);
+    for step in 0..10 {
+        let host = (random.draw() % 4) as usize;
+        is_on[host] ^= true;
+        let labels = [("app", "state"), ("team", ["a", "b"][host % 2]), ("host", &host.to_string())];
+        node.push(
+            Form::Json,
+            &[Push::new(labels, vec![(node.now_ns(), format!("on={}", u8::from(is_on[host])))])],
+        );
+        let [ours, theirs] =
+            ["/node", "/alertmanager"].map(|path| until(path, || hook.posts(path).get(step).map(essence)));
+        assert_eq!(ours, theirs, "step {step}");
+    }
+}
+
+#[test]
+fn a_rejected_mailbox_is_reported_and_delays_no_other() {
+    let Some(python) = tool("python/bin/python") else { return };
+    let dir = TempDir::new().unwrap();
+    let (server, mail) = start_mail_server(&python, dir.path());
+    let to = "['a@example.net', 'unknown@example.net', 'full@example.net', 'b@example.net']";
+    let receivers = format!("{mail}[receivers.ops]\nmail = {to}\ngroup_interval = '1s'\n");
+    let node = Serve::on(&dir.path().join("data"))
+        .set("rules.receivers", &write(dir.path(), "receivers.toml", &receivers))
+        .listing("failed to send a notification")
+        .start();
+    save_rule(&node, "vector(1)");
+    until("the first mails", || (server.said().len() >= 2).then_some(()));
+    save_rule(&node, "vector(1) > 2");
+    let mails = until("the resolutions", || Some(server.said()).filter(|mails| mails.len() >= 4));
+    let summary = |mail: &String| {
+        let mail: Value = serde_json::from_str(mail).unwrap();
+        format!("{} {}", mail["to"], &mail["subject"].as_str().unwrap()[..2])
+    };
+    let mut mails: Vec<String> = mails.iter().map(summary).collect();
+    mails.sort();
+    let expected = [("a", "F"), ("a", "R"), ("b", "F"), ("b", "R")];
+    assert_eq!(mails, expected.map(|(to, status)| format!(r#"["{to}@example.net"] [{status}"#)));
+    until("doctor names both mailboxes", || {
+        let report = String::from_utf8(grapevine(&["doctor", "--addr", &node.url()]).stdout).unwrap();
+        (report.contains("<unknown@example.net>") && report.contains("<full@example.net>")).then_some(())
+    });
+}
+
+#[test]
+fn a_cleanly_stopped_node_makes_no_result_partial_and_acknowledges_nothing_alone() {
+    let (site, phone, dir) = (Site::new(), Listener::start(), TempDir::new().unwrap());
+    let receivers =
+        write(dir.path(), "receivers.toml", &format!("[receivers.phone]\nwebhook = '{}'\n", phone.url("/")));
+    let serve = |serve: Serve| serve.set("rules.receivers", &receivers).listing("");
+    let nodes = [site.serve(1), site.joining(2), site.joining(3)].map(|node| serve(node).start_listening());
+    agreed(&nodes);
+    let [first, second, third] = nodes;
+    fail_a_backup(&third);
+    let lines = |node: &Node| {
+        node.lines(&forward(
+            r#"{app="backup"}"#,
+            1_000_000_000 * (node.now_ns() / 1_000_000_000 - 600),
+            node.now_ns(),
+        ))
+    };
+    until("a complete result", || lines(&third).warnings.is_empty().then_some(()));
+    let log = third.last_words();
+    assert!(log.contains("queries stay complete"), "{log}");
+    for node in [&first, &second] {
+        assert_eq!((lines(node).len(), lines(node).warnings), (1, Vec::new()));
+    }
+    // This condition needs a complete result.
+    save_rule(&first, r#"absent_over_time({app="missing"}[1m])"#);
+    until("the notification", || phone.posts("/").first().cloned());
+
+    [&first, &second].into_iter().for_each(Node::pause);
+    let third = serve(site.serve(3)).start_listening();
+    let push = || {
+        let body = json!({"streams": [{"stream": {"app": "backup"}, "values": [[third.now_ns().to_string(), "x"]]}]});
+        let request =
+            Request::post("/loki/api/v1/push", body.to_string()).header("Content-Type", "application/json");
+        third.send(request).unwrap()
+    };
+    assert!(push().expect(503).text().contains("stopped cleanly"));
+    first.resume();
+    until("one witness is enough", || (push().status == 204).then_some(()));
 }

@@ -369,6 +369,10 @@ metrics! {
     notifications: Family<ReceiverLabel, Counter> = Family::default(), "loki_prometheus_notifications_sent";
     /// Messages about alerts that a receiver did not take; they are sent again.
     notification_errors: Family<ReceiverLabel, Counter> = Family::default(), "loki_prometheus_notifications_errors";
+    /// Notifications that wait to be sent to a receiver by this node.
+    notifications_queued: Family<ReceiverLabel, Gauge> = Family::default(), "loki_prometheus_notifications_queue_length";
+    /// Notifications that were dropped because the queue was full or the receiver rejected their content.
+    notifications_dropped: Family<ReceiverLabel, Counter> = Family::default(), "loki_prometheus_notifications_dropped";
     /// Panics since the start: 0, for one ends the process.
     panics: Counter = Counter::default(), "loki_panic";
 }

@@ -223,6 +223,7 @@ impl Node {
             metrics: metrics.clone(),
         })
         .await?;
+        ruler.note_replayed(&ingester);
         let ownership = ownership(placements.as_ref(), &announcing, &config);
         let housekeeper = Housekeeper::over(
             Storage::new(env.clone(), index.clone(), store.clone(), spool, ownership)

@@ -65,11 +65,23 @@ pub enum Bug {
     LeaksCancelledQueries,
     /// A backup leaves out a pack and reports its snapshot as complete.
     SkipsPackInBackup,
+    /// No alert fires on a partial result.
+    WaitsForCompleteResults,
+    /// A notification that fails is removed from its queue.
+    DropsFailedNotifications,
+    /// Recent evaluations are not repeated, so a line that is a few seconds late can miss its window.
+    MissesDelayedLines,
+    /// After the clock was set back, a group is not evaluated until the clock has caught up.
+    StallsAfterSetBack,
+    /// The time that the clock skips counts toward `repeat_interval`.
+    RepeatsAfterJumps,
+    /// A node that stopped cleanly acknowledges pushes alone after its restart.
+    BreaksStopPromise,
 }
 
 impl Bug {
     /// All there are.
-    pub const ALL: [Bug; 29] = [
+    pub const ALL: [Bug; 35] = [
         Bug::AnswersUnsynced,
         Bug::AnswersUnheld,
         Bug::ForgetsRepairs,
@@ -99,10 +111,16 @@ impl Bug {
         Bug::SkipsIndexChecksum,
         Bug::LeaksCancelledQueries,
         Bug::SkipsPackInBackup,
+        Bug::WaitsForCompleteResults,
+        Bug::DropsFailedNotifications,
+        Bug::MissesDelayedLines,
+        Bug::StallsAfterSetBack,
+        Bug::RepeatsAfterJumps,
+        Bug::BreaksStopPromise,
     ];
 }
 
-const _: () = assert!(Bug::SkipsPackInBackup as usize == Bug::ALL.len(), "the last bug is the last of all");
+const _: () = assert!(Bug::BreaksStopPromise as usize == Bug::ALL.len(), "the last bug is the last of all");
 
 /// A limit, and what stands for it in simulations, which would never reach it.
 pub(crate) const fn limit(real: usize, simulated: usize) -> usize {

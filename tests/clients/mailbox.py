@@ -1,5 +1,7 @@
 """A mail server that asks for TLS and a login, and prints each message as a line of JSON.
 
+It rejects the mailboxes `unknown` and `full`.
+
 mailbox.py PORT CERTIFICATE KEY USER PASSWORD
 """
 
@@ -17,6 +19,13 @@ port, certificate, key, user, password = sys.argv[1:]
 
 
 class Mailbox:
+    async def handle_RCPT(self, server, session, envelope, address, options):
+        refusals = {"unknown": "550 5.1.1 no such mailbox", "full": "452 4.2.2 mailbox full"}
+        if refusal := refusals.get(address.split("@")[0]):
+            return refusal
+        envelope.rcpt_tos.append(address)
+        return "250 OK"
+
     async def handle_DATA(self, server, session, envelope):
         message = email.message_from_bytes(envelope.content, policy=email.policy.default)
         told = {

@@ -111,21 +111,54 @@ pub enum Refused {
 /// Alerts of one rule by their labels.
 pub type Alerts = BTreeMap<Labels, Alert>;
 
+/// The circumstances of an evaluation.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Context<'a> {
+    /// What templates know as `$externalURL`.
+    pub external_url: &'a str,
+    /// What templates know as `$externalLabels`.
+    pub external_labels: &'a Labels,
+    /// Whether samples may be missing. Alerts without a sample then stay as they are.
+    pub is_partial: bool,
+}
+
+impl<'a> Context<'a> {
+    /// For a complete result.
+    pub fn new(external_url: &'a str, external_labels: &'a Labels) -> Self {
+        Context { external_url, external_labels, is_partial: false }
+    }
+}
+
 /// Takes in what an alert's expression gives at the moment `at` (ns). `external_url` is what templates know as
 /// `$externalURL`.
 ///
 /// # Errors
 /// [`Refused`]; then nothing has changed, but for alerts that are too many.
 pub fn evaluate(
-    (group, rule): (&Group, &Rule),
+    rule: (&Group, &Rule),
     alerts: &mut Alerts,
     samples: Vec<Sample>,
     at: i64,
     external_url: &str,
 ) -> Result<(), Refused> {
+    evaluate_in(rule, alerts, samples, at, Context::new(external_url, &Labels::new()))
+}
+
+/// Like [`evaluate`], with external labels and for results that may be partial.
+///
+/// # Errors
+/// As [`evaluate`].
+pub fn evaluate_in(
+    (group, rule): (&Group, &Rule),
+    alerts: &mut Alerts,
+    samples: Vec<Sample>,
+    at: i64,
+    context: Context<'_>,
+) -> Result<(), Refused> {
     let mut active: Alerts = BTreeMap::new();
     for sample in samples {
-        let alert = alert(group, rule, sample, at, external_url);
+        let alert = alert(group, rule, sample, at, context);
         match active.entry(alert.labels.clone()) {
             Entry::Occupied(_) => return Err(Refused::Twice),
             Entry::Vacant(place) => {
@@ -136,8 +169,8 @@ pub fn evaluate(
     alerts.retain(|labels, alert| {
         let seen = active.contains_key(labels);
         match alert.phase {
-            Phase::Pending => seen,
-            Phase::Resolved => !seen && at.saturating_sub(alert.resolved_at) <= RESOLVED_FOR,
+            Phase::Pending => seen || context.is_partial,
+            Phase::Resolved => !seen && at.abs_diff(alert.resolved_at) <= RESOLVED_FOR.unsigned_abs(),
             // Its samples are of the past.
             Phase::Firing if alert.late_at != 0 => {
                 if at.saturating_sub(alert.late_at) >= LATE_FIRES_FOR {
@@ -146,7 +179,7 @@ pub fn evaluate(
                 true
             }
             Phase::Firing => {
-                if !seen {
+                if !seen && !context.is_partial {
                     miss(alert, rule.keep_firing, at);
                 }
                 true
@@ -154,18 +187,15 @@ pub fn evaluate(
         }
     });
     for (labels, new) in active {
-        match alerts.entry(labels) {
-            Entry::Vacant(place) => {
-                place.insert(new);
-            }
-            Entry::Occupied(mut known) => {
-                let known = known.get_mut();
+        let alert = match alerts.entry(labels) {
+            Entry::Vacant(place) => place.insert(new),
+            Entry::Occupied(known) => {
+                let known = known.into_mut();
                 (known.value, known.annotations, known.kept_since) = (new.value, new.annotations, 0);
+                known
             }
-        }
-    }
-    for alert in alerts.values_mut().filter(|alert| alert.phase == Phase::Pending) {
-        if at.saturating_sub(alert.active_at) >= rule.hold {
+        };
+        if alert.phase == Phase::Pending && at.saturating_sub(alert.active_at) >= rule.hold {
             (alert.phase, alert.fired_at) = (Phase::Firing, at);
         }
     }
@@ -191,12 +221,12 @@ fn miss(alert: &mut Alert, keep_firing: i64, at: i64) {
     (alert.phase, alert.resolved_at) = (Phase::Resolved, at);
 }
 
-fn alert(group: &Group, rule: &Rule, sample: Sample, at: i64, external_url: &str) -> Alert {
+fn alert(group: &Group, rule: &Rule, sample: Sample, at: i64, context: Context<'_>) -> Alert {
     let mut series = sample.labels;
     series.remove("__name__");
     // `absent_over_time` names what it looked for.
     series.remove(LABEL);
-    let root = data(&series, sample.value, external_url);
+    let root = data(&series, sample.value, context);
     let mut labels = series.clone();
     for (name, text) in group.labels.iter().chain(&rule.labels) {
         set(&mut labels, name, expanded(text, &root, at));
@@ -230,11 +260,11 @@ fn set(labels: &mut Labels, name: &str, value: String) {
 const VARIABLES: &str = "{{$labels := .Labels}}{{$externalLabels := .ExternalLabels}}\
                          {{$externalURL := .ExternalURL}}{{$value := .Value}}";
 
-fn data(labels: &Labels, value: f64, external_url: &str) -> Data {
+fn data(labels: &Labels, value: f64, context: Context<'_>) -> Data {
     Data::map([
         ("Labels", Data::texts(labels)),
-        ("ExternalLabels", Data::map([])),
-        ("ExternalURL", external_url.into()),
+        ("ExternalLabels", Data::texts(context.external_labels)),
+        ("ExternalURL", context.external_url.into()),
         ("Value", Data::Number(value)),
     ])
 }
@@ -262,6 +292,17 @@ impl Alert {
     /// The same for the same labels, in every process.
     pub fn fingerprint(&self) -> u64 {
         fingerprint(&self.labels)
+    }
+
+    /// Distinguishes the times that an alert with these labels fired.
+    pub fn episode(&self) -> u64 {
+        fingerprint(&(&self.labels, self.fired_at))
+    }
+
+    /// The alert as it was before it was resolved.
+    #[must_use]
+    pub fn while_firing(&self) -> Alert {
+        Alert { phase: Phase::Firing, resolved_at: 0, ..self.clone() }
     }
 }
 
@@ -313,6 +354,19 @@ mod tests {
         ] {
             assert_eq!(phases(&rule(hold, keep), minutes), expected, "{hold} {keep} {minutes}");
         }
+    }
+
+    #[test]
+    fn a_partial_result_fires_an_alert_but_neither_resolves_it_nor_ends_its_wait() {
+        let (group, rule, none, mut alerts) = (Group::default(), rule(2, 0), Labels::new(), Alerts::new());
+        let context = super::Context { is_partial: true, ..super::Context::new("", &none) };
+        let phases = "x--x-".chars().zip(0..).map(|(seen, minute)| {
+            let samples = Vec::from_iter((seen == 'x').then(|| sample("x", 1.0)));
+            super::evaluate_in((&group, &rule), &mut alerts, samples, minute * MINUTE + 1, context).unwrap();
+            alerts.values().next().unwrap().phase
+        });
+        let (pending, firing) = (Phase::Pending, Phase::Firing);
+        assert_eq!(phases.collect::<Vec<_>>(), [pending, pending, pending, firing, firing]);
     }
 
     #[test]

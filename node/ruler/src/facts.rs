@@ -28,6 +28,20 @@ pub fn silence_bytes(silence: &Silence) -> usize {
     300 + silence.comment.len() + silence.created_by.len() + matchers.sum::<usize>()
 }
 
+fn label_bytes(labels: &Labels) -> usize {
+    labels.iter().map(|(name, value)| name.len() + value.len() + 16).sum()
+}
+
+/// The approximate size of an alert in bytes.
+pub(crate) fn alert_bytes(alert: &Alert) -> usize {
+    let lines = alert.proof.lines.iter().map(|line| line.text.len() + 16).sum::<usize>();
+    200 + 2 * label_bytes(&alert.labels)
+        + label_bytes(&alert.annotations)
+        + label_bytes(&alert.series)
+        + lines
+        + alert.proof.query.len()
+}
+
 /// What a fact is about. Groups come first: see [`Facts::groups`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub enum Key {
@@ -77,25 +91,16 @@ pub enum Key {
 impl Fact {
     /// About how many bytes it takes.
     pub fn bytes(&self) -> usize {
-        let labels = |labels: &Labels| labels.iter().map(|(n, v)| n.len() + v.len() + 16).sum::<usize>();
-        let alert = |alert: &Alert| {
-            let lines = alert.proof.lines.iter().map(|line| line.text.len() + 16).sum::<usize>();
-            200 + 2 * labels(&alert.labels)
-                + labels(&alert.annotations)
-                + labels(&alert.series)
-                + lines
-                + alert.proof.query.len()
-        };
         100 + match &self.what {
             What::Group(state) => {
                 state.rules.iter().map(|rule| 100 + rule.problem.len() + 24 * rule.fired.len()).sum::<usize>()
-                    + state.alerts().map(alert).sum::<usize>()
+                    + state.alerts().map(alert_bytes).sum::<usize>()
             }
             What::Told(told) => 16 * (told.firing.len() + told.resolved.len()),
             What::Silence(silence) => silence.comment.len() + 100 * silence.matchers.len(),
-            What::Recorded(rules) => rules.values().flatten().map(labels).sum::<usize>(),
+            What::Recorded(rules) => rules.values().flatten().map(label_bytes).sum::<usize>(),
             What::Late(late) => {
-                late.iter().map(|late| 40 + late.labels.as_ref().map_or(0, labels)).sum::<usize>()
+                late.iter().map(|late| 40 + late.labels.as_ref().map_or(0, label_bytes)).sum::<usize>()
             }
         }
     }
@@ -232,7 +237,11 @@ impl Facts {
     /// Notes what is so from now on.
     pub fn put(&mut self, key: Key, what: What, now: i64, by: u64) {
         // Who could not tell may be cut off: what it repeats must not count for more than what others found out meanwhile.
-        let is_unsure = matches!(&what, What::Group(state) if state.is_unsure());
+        // An alert that fired on a partial result is a finding of its own.
+        let repeats = |state: &GroupState| {
+            self.group(&key).map(GroupState::outcome).unwrap_or_default() == state.outcome()
+        };
+        let is_unsure = matches!(&what, What::Group(state) if state.is_unsure() && repeats(state));
         let now = if is_unsure { now.saturating_sub(KEPT_FOR / 2) } else { now };
         let after = self.0.get(&key).map_or(i64::MIN, |known| known.at.saturating_add(1));
         self.0.insert(key, Fact { at: now.max(after), by, what });

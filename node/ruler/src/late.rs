@@ -4,6 +4,8 @@
 //! moments that missed them. What would have fired then, and did not, fires now: under its own time, which its label `late`
 //! names.
 
+use std::collections::BTreeMap;
+
 use bincode::{Decode, Encode};
 use grapevine_logql::ast::{BinaryOp, Expr, RangeAggregation, RangeOp, SampleExpr};
 use grapevine_logql::selector::Selector;
@@ -23,6 +25,13 @@ pub const KNOWN_FOR: i64 = 2 * 3600 * SECOND;
 pub const BACK_MAX: i64 = 7 * 86_400 * SECOND;
 /// Times that are remembered of a rule; of more the youngest.
 const FIRED_MAX: usize = 1000;
+/// Times that ended within this period (ns) are kept up to the higher limit. Their evaluations may still be repeated, which
+/// would fire a forgotten alert again.
+const FIRED_RECENTLY: i64 = 3 * 3600 * SECOND;
+const FIRED_RECENTLY_MAX: usize = 3 * ALERTS_MAX;
+/// How long after its timestamp a line can become visible without being noted as late, ns: the age from which lines are
+/// noted, and the longest time that a push takes.
+pub const SETTLE: i64 = 40 * SECOND;
 
 /// Lines that came late to a stream.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -70,6 +79,20 @@ pub fn missed(expr: &Expr, hold: i64, late: &[Late], at: i64, interval: i64) -> 
     missed.map(|(first, last)| (before(first.saturating_sub(hold)).min(first), last))
 }
 
+/// Whether a line that arrives within [`SETTLE`] can miss every evaluation whose window contains it. The recent evaluations
+/// of such a rule must be repeated. `interval` and `query_offset` are those of its group, in ns.
+pub fn has_short_window(expr: &Expr, interval: i64, query_offset: i64) -> bool {
+    let (mut leaves, needed) = (Vec::new(), interval.saturating_add(SETTLE).saturating_sub(query_offset));
+    matches!(expr, Expr::Sample(sample) if gains(sample, &mut leaves))
+        && leaves.iter().any(|leaf| leaf.range.interval.saturating_add(leaf.range.offset) < needed)
+}
+
+/// The first and the last of the evaluations before `at` that took place at or after `since`. All values are ns.
+pub fn evaluations_since(since: i64, at: i64, interval: i64) -> Option<(i64, i64)> {
+    let count = at.saturating_sub(since) / interval.max(1);
+    (count > 0).then(|| (at.saturating_sub(count.saturating_mul(interval)), at.saturating_sub(interval)))
+}
+
 fn is_asked(selector: &Selector, lines: &Late) -> bool {
     lines.labels.as_ref().is_none_or(|labels| {
         let pairs: Vec<(&str, &str)> =
@@ -100,7 +123,7 @@ impl RuleState {
     /// Remembers when its alerts fired, once it was looked at for the moment `at` (ns).
     pub fn remember(&mut self, at: i64) {
         let firing = self.alerts.values().filter(|alert| alert.phase == Phase::Firing && alert.late_at == 0);
-        let mut firing: std::collections::BTreeMap<u64, i64> =
+        let mut firing: BTreeMap<u64, i64> =
             firing.map(|alert| (alert.fingerprint(), alert.active_at)).collect();
         for fired in self.fired.iter_mut().filter(|fired| fired.to == 0) {
             if firing.remove(&fired.alert).is_none() {
@@ -109,8 +132,14 @@ impl RuleState {
         }
         self.fired.extend(firing.into_iter().map(|(alert, from)| Fired { alert, from, to: 0 }));
         self.fired.retain(|fired| fired.to == 0 || at.saturating_sub(fired.to) <= BACK_MAX);
-        let more = self.fired.len().saturating_sub(FIRED_MAX);
-        self.fired.drain(..more);
+        let mut excess = self.fired.len().saturating_sub(FIRED_MAX);
+        self.fired.retain(|fired| {
+            let is_dropped = excess > 0 && fired.to != 0 && at.saturating_sub(fired.to) > FIRED_RECENTLY;
+            excess -= usize::from(is_dropped);
+            !is_dropped
+        });
+        let excess = self.fired.len().saturating_sub(FIRED_RECENTLY_MAX);
+        self.fired.drain(..excess);
     }
 
     /// Takes in what its alerts would have been up to the moment `last`, had no line come late. `at` is the present one, and
@@ -135,15 +164,20 @@ impl RuleState {
             }
             self.remember(at);
         }
+        let mut history: BTreeMap<u64, Vec<(i64, i64)>> = BTreeMap::new();
+        self.fired
+            .iter()
+            .for_each(|fired| history.entry(fired.alert).or_default().push((fired.from, fired.to)));
         for alert in past.alerts {
             let id = alert.fingerprint();
             let is_over = alert.resolved_at != 0;
             let end = if is_over { alert.resolved_at } else { last.saturating_add(interval) };
-            let was_told = |fired: &Fired| {
-                fired.alert == id && fired.from <= end && (fired.to == 0 || fired.to >= alert.active_at)
-            };
-            let goes_on = !is_over && last == at;
-            if goes_on || self.fired.iter().any(was_told) || self.alerts.len() >= ALERTS_MAX {
+            let overlaps = |(from, to): &(i64, i64)| *from <= end && (*to == 0 || *to >= alert.active_at);
+            let was_told = history.get(&id).is_some_and(|times| times.iter().any(overlaps));
+            let is_active =
+                self.alerts.get(&alert.labels).is_some_and(|known| known.phase != Phase::Resolved);
+            let goes_on = !is_over && (last == at || end == at && is_active);
+            if goes_on || was_told || self.alerts.len() >= ALERTS_MAX {
                 continue;
             }
             self.fired.push(Fired { alert: id, from: alert.active_at, to: end.min(at).max(1) });
@@ -174,6 +208,19 @@ mod tests {
     fn late(from: i64, to: i64, came_at: i64) -> Late {
         let labels = Some(Labels::from([("app".into(), "a".into())]));
         Late { labels, from: from * MINUTE, to: to * MINUTE, came_at: came_at * MINUTE }
+    }
+
+    #[test]
+    fn recent_evaluations_are_repeated_only_for_windows_that_a_delayed_line_can_miss() {
+        let is_short = |query: &str, offset| super::has_short_window(&parse(query).unwrap(), MINUTE, offset);
+        assert!(is_short(r#"count_over_time({a="b"}[1m]) > 0"#, 0));
+        assert!(!is_short(r#"count_over_time({a="b"}[1m]) > 0"#, MINUTE));
+        assert!(!is_short(r#"count_over_time({a="b"}[2m]) > 0"#, 0));
+        assert!(!is_short(r#"absent_over_time({a="b"}[1m])"#, 0));
+        assert_eq!(
+            [65, 90, 91].map(|since| super::evaluations_since(since, 100, 10)),
+            [Some((70, 90)), Some((90, 90)), None]
+        );
     }
 
     #[test]

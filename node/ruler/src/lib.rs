@@ -5,11 +5,13 @@
 //! group      a rule group as it was written
 //! schedule   when it is evaluated
 //! evaluate   from samples to alerts: `for`, `keep_firing_for`, `limit`, labels and annotations
+//! monotone   which expressions may fire on a partial result
 //! evidence   which lines stand behind an alert
 //! recorded   series that rules record, as streams; and rules that ask for them by name
 //! state      what is known of a group and its rules
 //! facts      what members tell each other: state of groups, what was told, silences
 //! notify     who is to be told now: grouping, repeats, silences
+//! queue      notifications that wait to be delivered
 //! message    the same for people, in the form that each receiver wants
 //! doubts     rules that cannot fire, with the reason and the mend
 //! rehearse   when a rule would have fired
@@ -24,8 +26,10 @@ pub mod facts;
 pub mod group;
 pub mod late;
 pub mod message;
+pub mod monotone;
 pub mod notify;
 pub mod promql;
+pub mod queue;
 pub mod recorded;
 pub mod rehearse;
 pub mod schedule;

@@ -3,12 +3,15 @@
 //!
 //! Nothing is remembered here but what was told: the rest follows from the alerts. So any member can go on.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use crate::SECOND;
 use crate::evaluate::{Alert, Phase};
 use crate::facts::Told;
 use crate::silence::{Matcher, Silence};
+use crate::{Labels, SECOND};
+
+/// A time that lies further ahead than this (ns) stems from a different clock, and is not waited for.
+pub(crate) const CLOCK_TOLERANCE: i64 = 5 * SECOND;
 
 /// In [`Rhythm::group_by`]: each alert alone.
 pub const EACH_ALONE: &str = "...";
@@ -53,13 +56,16 @@ pub struct Wish {
 pub struct Due<'a> {
     /// What its alerts have in common.
     pub group: Vec<(String, String)>,
-    /// What fires, oldest first. If this and `resolved` are empty, there is nothing to say, only to remember.
+    /// What is reported as firing, oldest first; some of it may be resolved by now. If this and `resolved` are empty, there is nothing to say, only to remember.
     pub firing: Vec<&'a Alert>,
     /// What is resolved.
     pub resolved: Vec<&'a Alert>,
     /// What will have been told.
     pub told: Told,
 }
+
+/// The labels that the alerts of one notification have in common.
+pub type GroupLabels = Vec<(String, String)>;
 
 /// The messages that a receiver is to get now. `told` knows what it was told of a group.
 pub fn due<'a>(
@@ -69,71 +75,110 @@ pub fn due<'a>(
     told: impl Fn(&[(String, String)]) -> Option<Told>,
     now: i64,
 ) -> Vec<Due<'a>> {
-    let mut groups: BTreeMap<Vec<(String, String)>, Vec<&'a Alert>> = BTreeMap::new();
-    for alert in alerts {
-        let is_wanted = alert.phase != Phase::Pending
-            && wish.when.iter().all(|matcher| matcher.fits(&alert.labels))
-            && !silences.iter().any(|silence| silence.silences(&alert.labels, now));
-        if is_wanted {
-            groups.entry(group_of(alert, &wish.rhythm.group_by)).or_default().push(alert);
-        }
-    }
-    let messages = groups.into_iter().filter_map(|(group, alerts)| {
-        let before = told(&group).unwrap_or_default();
-        message(wish, group, alerts, &before, now)
-    });
+    let messages =
+        groups(wish, alerts, &Labels::new(), silences, now).into_iter().filter_map(|(group, alerts)| {
+            let before = told(&group).unwrap_or_default();
+            Some(Due { group, ..message(wish, &alerts, &before, now, Some(now))? })
+        });
     messages.collect()
 }
 
-fn group_of(alert: &Alert, group_by: &[String]) -> Vec<(String, String)> {
+/// Whether an alert satisfies all matchers. `external` are labels that notifications add where the alert lacks them.
+pub fn matches(matchers: &[Matcher], alert: &Alert, external: &Labels) -> bool {
+    let labels_for =
+        |matcher: &Matcher| if alert.labels.contains_key(&matcher.name) { &alert.labels } else { external };
+    matchers.iter().all(|matcher| matcher.fits(labels_for(matcher)))
+}
+
+/// Groups the alerts that a receiver wants and that are not silenced.
+pub fn groups<'a>(
+    wish: &Wish,
+    alerts: impl Iterator<Item = &'a Alert>,
+    external: &Labels,
+    silences: &[&Silence],
+    now: i64,
+) -> BTreeMap<GroupLabels, Vec<&'a Alert>> {
+    let mut groups: BTreeMap<GroupLabels, Vec<&'a Alert>> = BTreeMap::new();
+    for alert in alerts.filter(|alert| alert.phase != Phase::Pending && matches(&wish.when, alert, external))
+    {
+        // An alert that was resolved during a silence is not sent when the silence ends.
+        let times = [now, if alert.phase == Phase::Resolved { alert.resolved_at } else { now }];
+        let is_silenced = silences.iter().any(|silence| {
+            times.iter().any(|time| (silence.starts_at..silence.ends_at).contains(time))
+                && !silence.matchers.is_empty()
+                && matches(&silence.matchers, alert, external)
+        });
+        if !is_silenced {
+            groups.entry(group_of(alert, &wish.rhythm.group_by)).or_default().push(alert);
+        }
+    }
+    groups
+}
+
+fn group_of(alert: &Alert, group_by: &[String]) -> GroupLabels {
     let alone = group_by.iter().any(|name| name == EACH_ALONE);
     let belongs = |(name, _): &(&String, &String)| alone || group_by.contains(name);
     alert.labels.iter().filter(belongs).map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-fn message<'a>(
+/// Whether an alert was resolved before any notification named it.
+pub(crate) fn is_unreported(alert: &Alert, told: &Told) -> bool {
+    let id = alert.fingerprint();
+    // Release 0.1.1 records fingerprints instead of episodes.
+    let was_resolved = told.resolved.contains(&alert.episode())
+        || told.resolved.contains(&id) && alert.resolved_at <= told.at;
+    alert.phase == Phase::Resolved && !told.firing.contains(&id) && !was_resolved
+}
+
+/// The next notification for one group of alerts, if one is due. Its `group` is empty. `repeat_time` is the time by which
+/// `repeat_interval` is measured, or `None` if nothing is to be repeated now.
+pub(crate) fn message<'a>(
     wish: &Wish,
-    group: Vec<(String, String)>,
-    alerts: Vec<&'a Alert>,
+    alerts: &[&'a Alert],
     before: &Told,
     now: i64,
+    repeat_time: Option<i64>,
 ) -> Option<Due<'a>> {
-    let (mut firing, resolved): (Vec<&Alert>, Vec<&Alert>) =
-        alerts.into_iter().partition(|alert| alert.phase == Phase::Firing);
-    firing.sort_by_key(|alert| alert.fired_at);
-    let ids = |alerts: &[&Alert]| alerts.iter().map(|alert| alert.fingerprint()).collect::<BTreeSet<u64>>();
-    let (firing_ids, resolved_ids) = (ids(&firing), ids(&resolved));
+    let was_firing = |alert: &&Alert| before.firing.contains(&alert.fingerprint());
+    let (mut firing, all_resolved): (Vec<&Alert>, Vec<&Alert>) =
+        alerts.iter().partition(|alert| alert.phase == Phase::Firing);
+    let mut resolved: Vec<&Alert> = all_resolved.iter().copied().filter(was_firing).collect();
+    let unreported: Vec<&Alert> =
+        all_resolved.iter().copied().filter(|alert| is_unreported(alert, before)).collect();
+    // Alerts that have disappeared or are silenced do not count. If they come back, they are new.
+    let is_new_group = resolved.is_empty() && !firing.iter().any(was_firing);
     let rhythm = &wish.rhythm;
-    // Of an alert that nobody knows any more, or that is silenced, nothing can be said: if it comes back, it is new.
-    let told_to_fire: BTreeSet<u64> = before
-        .firing
-        .iter()
-        .copied()
-        .filter(|id| firing_ids.contains(id) || resolved_ids.contains(id))
-        .collect();
-    // Who was told that nothing fires any more begins anew.
-    let is_due = if told_to_fire.is_empty() {
-        firing.first().is_some_and(|first| now >= first.fired_at.saturating_add(rhythm.group_wait))
+    let is_due = if is_new_group {
+        let first = firing.iter().chain(&unreported).map(|alert| alert.fired_at).min()?;
+        now >= first.saturating_add(rhythm.group_wait) || first.saturating_sub(now) > CLOCK_TOLERANCE
     } else {
-        // Of those that it was told fire: others it never heard of.
-        let newly_resolved = resolved_ids.iter().any(|id| told_to_fire.contains(id));
-        let all_over = firing.is_empty() && newly_resolved;
-        let has_changed =
-            !firing_ids.is_subset(&told_to_fire) || all_over || (newly_resolved && !wish.firing_only);
-        let since = now.saturating_sub(before.at);
-        (has_changed && since >= rhythm.group_interval)
-            || (!firing.is_empty() && since >= rhythm.repeat_interval)
+        let has_changed = !firing.iter().all(was_firing)
+            || !unreported.is_empty()
+            || !resolved.is_empty() && (firing.is_empty() || !wish.firing_only);
+        let has_passed = |time: i64, interval: i64| time.saturating_sub(before.at) >= interval;
+        has_changed && has_passed(now, rhythm.group_interval)
+            || !firing.is_empty() && repeat_time.is_some_and(|time| has_passed(time, rhythm.repeat_interval))
     };
-    let resolved: Vec<&Alert> = resolved
-        .into_iter()
-        .filter(|alert| !wish.firing_only && told_to_fire.contains(&alert.fingerprint()))
-        .collect();
-    is_due.then_some(Due {
-        group,
-        firing,
-        resolved,
-        told: Told { at: now, firing: firing_ids, resolved: resolved_ids },
-    })
+    if !is_due {
+        return None;
+    }
+    let mut told = Told {
+        at: now,
+        firing: firing.iter().map(|alert| alert.fingerprint()).collect(),
+        resolved: all_resolved.iter().map(|alert| alert.episode()).collect(),
+    };
+    if wish.firing_only {
+        resolved.clear();
+        firing.extend(unreported);
+    } else if is_new_group && firing.is_empty() {
+        // Many receivers ignore the resolution of a group that they have not seen firing.
+        told.firing = unreported.iter().map(|alert| alert.fingerprint()).collect();
+        firing = unreported;
+    } else {
+        resolved.extend(unreported);
+    }
+    firing.sort_by_key(|alert| alert.fired_at);
+    Some(Due { group: Vec::new(), firing, resolved, told })
 }
 
 #[cfg(test)]
@@ -217,9 +262,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_over_before_anyone_was_told_stays_untold() {
-        let short = |minute: i64| vec![alert("A", "a", 1, (minute > 1).then_some(2))];
-        assert!(story(&wish(5, 5, 60), &[], 30, short).is_empty());
+    fn an_alert_that_is_resolved_before_its_first_notification_is_still_reported() {
+        let short =
+            |minute: i64| Vec::from_iter((minute > 0).then(|| alert("A", "a", 1, (minute > 1).then_some(2))));
+        assert_eq!(story(&wish(5, 5, 60), &[], 30, short), ["6+a", "11-a"]);
+        let firing_only = Wish { firing_only: true, ..wish(5, 5, 60) };
+        assert_eq!(story(&firing_only, &[], 30, short), ["6+a"]);
+        let behind = |minute| [vec![alert("A", "b", 0, None)], short(minute)].concat();
+        assert_eq!(story(&wish(0, 5, 60), &[], 30, behind), ["0+b", "5+b-a"]);
+        let matchers = Matcher::read_all(r#"app="a""#).unwrap();
+        let silence = Silence { matchers, ends_at: 3 * MINUTE, ..Silence::default() };
+        assert_eq!(story(&wish(0, 5, 60), &[&silence], 30, behind), ["0+b"]);
     }
 
     #[test]

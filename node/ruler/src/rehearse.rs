@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use grapevine_logql::series::Series;
 
 use crate::Labels;
-use crate::evaluate::{Alert, Alerts, Phase, Refused, Sample, evaluate};
+use crate::evaluate::{Alert, Alerts, Context, Phase, Refused, Sample, evaluate_in};
 use crate::group::{Group, Rule};
 
 /// Alerts that are told of; the others are counted.
@@ -61,10 +61,24 @@ impl Timeline {
 /// # Errors
 /// What evaluating the rule would have said.
 pub fn rehearse(
+    rule: (&Group, &Rule),
+    series: Vec<Series>,
+    moments: (i64, i64, i64),
+    external_url: &str,
+) -> Result<Rehearsal, Refused> {
+    rehearse_in(rule, series, moments, Context::new(external_url, &Labels::new()), TOLD_MAX)
+}
+
+/// Like [`rehearse`], and lists up to `alerts_max` alerts.
+///
+/// # Errors
+/// As [`rehearse`].
+pub fn rehearse_in(
     (group, rule): (&Group, &Rule),
     series: Vec<Series>,
     (start, end, step): (i64, i64, i64),
-    external_url: &str,
+    context: Context<'_>,
+    alerts_max: usize,
 ) -> Result<Rehearsal, Refused> {
     let mut timeline = Timeline::new(series);
     let mut alerts = Alerts::new();
@@ -75,12 +89,12 @@ pub fn rehearse(
     while at <= end {
         let samples = timeline.samples_at(at.div_euclid(1_000_000));
         if !samples.is_empty() || !alerts.is_empty() {
-            evaluate((group, rule), &mut alerts, samples, at, external_url)?;
+            evaluate_in((group, rule), &mut alerts, samples, at, context)?;
         }
         for (labels, alert) in &alerts {
             if alert.phase == Phase::Firing && !firing.contains_key(labels) {
                 rehearsal.times += 1;
-                let place = (rehearsal.alerts.len() < TOLD_MAX).then(|| {
+                let place = (rehearsal.alerts.len() < alerts_max).then(|| {
                     rehearsal.alerts.push(alert.clone());
                     rehearsal.alerts.len() - 1
                 });

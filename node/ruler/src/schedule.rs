@@ -3,18 +3,20 @@
 /// The last moment up to `now` at which a group is to be evaluated, if that is after `last`. Moments that were missed are
 /// passed over: an alert goes by what is, not by what was.
 ///
+/// If `last` lies more than an interval ahead, the clock was set back, and the group is due as well.
+///
 /// `identity` spreads groups over the interval; `interval` is in ns.
 pub fn due(identity: u64, interval: i64, last: i64, now: i64) -> Option<i64> {
     let interval = interval.max(1);
     let offset = (identity % interval.unsigned_abs()) as i64;
     let moment = now.saturating_sub((now.saturating_sub(offset)).rem_euclid(interval));
-    (moment > last).then_some(moment)
+    (moment > last || last.saturating_sub(now) > interval).then_some(moment)
 }
 
 /// How many moments between two evaluations were passed over.
 pub fn missed(interval: i64, last: i64, at: i64) -> u64 {
     let steps = at.saturating_sub(last) / interval.max(1);
-    if last == 0 { 0 } else { steps.saturating_sub(1).unsigned_abs() }
+    if last == 0 || at <= last { 0 } else { steps.saturating_sub(1).unsigned_abs() }
 }
 
 #[cfg(test)]
@@ -29,6 +31,8 @@ mod tests {
             let at = due(identity, interval, i64::MIN, now).unwrap();
             prop_assert!(at <= now && now - at < interval);
             prop_assert_eq!(due(identity, interval, at, now), None);
+            prop_assert_eq!(due(identity, interval, at + interval, at), None);
+            prop_assert_eq!(due(identity, interval, at + 2 * interval, at), Some(at));
             prop_assert_eq!(due(identity, interval, at, at + interval - 1), None);
             prop_assert_eq!(due(identity, interval, at, at + interval), Some(at + interval));
             prop_assert_eq!(due(identity, interval, at, at + 3 * interval + interval / 2), Some(at + 3 * interval));

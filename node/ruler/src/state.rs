@@ -193,6 +193,27 @@ impl GroupState {
         }
     }
 
+    /// Continues at the time `at` (ns) after the clock was set back. Durations that are running keep their length.
+    pub fn set_back(&mut self, at: i64) {
+        let (last, jump) = (self.evaluated_at, self.evaluated_at.saturating_sub(at));
+        let shift = |time: &mut i64| *time = if *time == 0 { 0 } else { time.saturating_sub(jump) };
+        for rule in &mut self.rules {
+            // `fired_at` stays, because it identifies the notifications that were sent.
+            for alert in rule.alerts.values_mut().filter(|alert| alert.phase != Phase::Resolved) {
+                [&mut alert.active_at, &mut alert.kept_since, &mut alert.late_at].into_iter().for_each(shift);
+            }
+            rule.fired.iter_mut().filter(|fired| fired.to == 0).for_each(|fired| fired.to = last);
+            if rule.well_since != 0 {
+                (rule.unwell_since, rule.well_since) = (0, 0);
+            }
+            [&mut rule.unwell_since, &mut rule.evaluated_at, &mut rule.missing_at]
+                .into_iter()
+                .for_each(shift);
+        }
+        self.caught_up.until.retain(|member, _| ![UNSEEN, TRIES].contains(member));
+        (self.evaluated_at, self.caught_up.at, self.caught_up.took) = (at, at, 0);
+    }
+
     /// What is known of a rule; of a new one nothing.
     pub fn rule(&self, identity: u64) -> Option<&RuleState> {
         self.rules.iter().find(|rule| rule.identity == identity)

@@ -223,11 +223,14 @@ pub async fn prometheus_rules(
         return refusal(StatusCode::INTERNAL_SERVER_ERROR, "server_error", "no valid org id found");
     };
     let now = service.env.clock.now();
+    let undelivered = service.ruler.delivery_warnings(tenant);
     let active = |listed: Listed| {
         let state = service.ruler.alerts().look(|facts| facts.group(&key(tenant, &listed)).cloned());
         let is_active = state.is_some() || now - listed.at >= POLL;
         is_active
-            .then(|| active(&service, tenant, &listed, &state.unwrap_or_default(), kind, &params))
+            .then(|| {
+                active(&service, tenant, &listed, &state.unwrap_or_default(), kind, &params, &undelivered)
+            })
             .flatten()
     };
     let groups: Vec<Json> = service.rules.list(tenant, None).into_iter().filter_map(active).collect();
@@ -250,6 +253,7 @@ fn active(
     state: &GroupState,
     kind: Kind,
     params: &Params,
+    undelivered: &[String],
 ) -> Option<Json> {
     let asked = |name: &str, value: &str| {
         let given = |name: &str| params.all(name).map(str::to_owned).collect::<Vec<String>>();
@@ -272,6 +276,7 @@ fn active(
         if let Some(known) = known {
             let mut doubts = service.ruler.doubts(tenant, group, rule);
             doubts.extend(Some(known.missing.clone()).filter(|missing| !missing.is_empty()));
+            doubts.extend(undelivered.iter().filter(|_| !rule.alert.is_empty()).cloned());
             if !doubts.is_empty() {
                 body["doubts"] = json!(doubts);
             }

@@ -79,9 +79,11 @@ pub(crate) const FORGET: Method = first(38);
 pub(crate) const PACK_RANGES: Method = first(40);
 /// Waits until all packs that this node flushed have been announced to the caller.
 pub(crate) const ANNOUNCED: Method = first(50);
+/// Makes, withdraws or lists the promises of nodes that stop cleanly.
+pub(crate) const STOP_PROMISE: Method = first(51);
 
 /// All methods.
-pub const ALL: [Method; 33] = [
+pub const ALL: [Method; 34] = [
     REPLICATE,
     COMPARE,
     CATCH_UP,
@@ -115,6 +117,7 @@ pub const ALL: [Method; 33] = [
     PROBLEMS,
     FORGET,
     ANNOUNCED,
+    STOP_PROMISE,
 ];
 
 /// Leads calls to those who answer them.

@@ -19,6 +19,7 @@ pub mod report;
 pub mod share;
 mod show;
 pub mod status;
+pub(crate) mod stopped;
 pub mod unheard;
 
 /// The former name of [`unheard`].
@@ -52,6 +53,7 @@ use self::home::{Home, HomeError, Wish};
 use self::methods::Dispatch;
 use self::pulse::Pulse;
 use self::status::Asked;
+use self::stopped::Stopped;
 use self::unheard::Unheard;
 use crate::config::Config;
 use crate::config::cluster::Meant;
@@ -81,6 +83,7 @@ pub struct Cluster {
     unheard: Arc<Unheard>,
     awake: Mutex<Awake>,
     forgotten: Arc<Forgotten>,
+    stopped: Stopped,
     /// Why this node must stop, once another instance of it has taken its place.
     superseded: watch::Sender<Option<String>>,
 }
@@ -140,6 +143,10 @@ impl Cluster {
         let home = Arc::new(Mutex::new(home));
         Ok(Some(Arc::new(Self {
             forgotten: Arc::new(Forgotten::new(home.clone(), env.exec.clone())),
+            stopped: Stopped::new(
+                env.clock.clone(),
+                config.cluster.stop_promise.then_some(meant.forget_after),
+            ),
             settings,
             replication_factor: meant.replication_factor,
             write_acks: meant.write_acks,
@@ -183,6 +190,11 @@ impl Cluster {
     /// The nodes that dropped out of the ring without leaving, and that no operator has dismissed.
     pub(crate) fn forgotten(&self) -> BTreeSet<NodeId> {
         self.forgotten.names()
+    }
+
+    /// The promises of nodes that have stopped cleanly.
+    pub(crate) fn stopped(&self) -> &Stopped {
+        &self.stopped
     }
 
     /// Stops reporting a forgotten node on all nodes. Returns whether any node reported it.

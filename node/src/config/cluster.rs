@@ -54,6 +54,10 @@ table! {
         /// What SIGTERM means: `stay`, for a node that will be back, or `leave`, to hand over and be a member no
         /// more, as `grapevine leave` does.
         on_stop: OnStop = OnStop::Stay,
+        /// Whether a node that is stopped with SIGTERM hands its recent entries to the other replicas, so that queries do not
+        /// warn while it is down. In return, after its restart it rejects pushes until it has reached a node that stayed
+        /// up, or for a little more than `forget_after`. Starting a node with `false` ends that wait.
+        stop_promise: bool = true,
         /// How long handing over may take. A node that is not done by then stops all the same, as one that stays: its
         /// log keeps what is left.
         leave_timeout: Period = Period::seconds(10 * 60),

@@ -38,6 +38,8 @@ impl Config {
             alertmanager_authorization_file: rules.alertmanager_authorization_file,
             remote_write_authorization_file: rules.remote_write_authorization_file,
             external_url: rules.external_url,
+            external_labels: rules.external_labels,
+            time_zone: rules.time_zone,
             ..config.rules
         };
         Change { taken: differing(self, &config), restart: differing(&config, new), config }

@@ -1,8 +1,10 @@
 //! The keys of alerting: where rules come from, and who is told.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use grapevine_ruler::late::BACK_MAX;
+use jiff::tz::TimeZone;
 
 use super::keys::table;
 use super::units::Period;
@@ -30,6 +32,11 @@ table! {
         receivers: PathBuf = PathBuf::new(),
         /// The address under which people reach this node, for links in what they are told. Empty leaves links away.
         external_url: String = String::new(),
+        /// Labels that are added to every alert in notifications and for Alertmanager, such as `{ site = "north" }`. An
+        /// alert's own labels take precedence. Templates can read them as `$externalLabels`.
+        external_labels: BTreeMap<String, String> = BTreeMap::new(),
+        /// The time zone of timestamps in mail and chat messages, such as `Europe/Berlin`.
+        time_zone: String = "UTC".to_owned(),
         /// Where recorded series go by Prometheus' remote write, such as `http://prometheus:9090/api/v1/write`. They are
         /// kept here in any case.
         remote_write_url: String = String::new(),
@@ -57,6 +64,11 @@ impl Rules {
         (!url.is_empty()).then(|| http_url("rules.remote_write_url", url)).transpose()
     }
 
+    /// The time zone of messages.
+    pub(crate) fn zone(&self) -> TimeZone {
+        TimeZone::get(&self.time_zone).unwrap_or(TimeZone::UTC)
+    }
+
     /// Checks what types cannot say.
     ///
     /// # Errors
@@ -64,6 +76,23 @@ impl Rules {
     pub fn validate(&self) -> Result<(), String> {
         self.alertmanagers()?;
         self.remote_write()?;
+        if TimeZone::get(&self.time_zone).is_err() {
+            return Err(format!(
+                "`rules.time_zone`: unknown time zone `{}`; use a name such as `Europe/Berlin`",
+                self.time_zone
+            ));
+        }
+        let is_name = |name: &str| {
+            name.starts_with(|first: char| !first.is_ascii_digit())
+                && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+        };
+        if let Some((name, _)) =
+            self.external_labels.iter().find(|(name, value)| !is_name(name) || value.is_empty())
+        {
+            return Err(format!(
+                "`rules.external_labels`: `{name}` is not a valid label name, or its value is empty"
+            ));
+        }
         if !self.external_url.is_empty() {
             http_url("rules.external_url", &self.external_url)?;
         }

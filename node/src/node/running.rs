@@ -55,6 +55,10 @@ pub async fn run<T>(node: &Arc<Node>, loops: Loops, serve: impl Future<Output = 
         }
         Err(_) => tracing::warn!("packing took too long and was left; the log keeps everything"),
     }
+    node.ruler.finish().await;
+    if let Some(replication) = &node.replication {
+        replication.prepare_stop().await;
+    }
     if let Some(cluster) = &node.cluster {
         cluster.stop().await;
     }

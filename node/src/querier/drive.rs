@@ -89,6 +89,10 @@ impl Warnings {
         }
     }
 
+    pub(super) fn remove(&mut self, text: &str) {
+        self.texts.retain(|other| other != text);
+    }
+
     /// As the answer shows them.
     pub fn into_texts(mut self) -> Vec<String> {
         if self.more > 0 {

@@ -94,6 +94,11 @@ pub trait Freshness: Send + Sync + fmt::Debug {
     /// returns what may be missing, for people.
     async fn catch_up(&self, share: &Share, unconfirmed: &[Unconfirmed], deadline: Instant) -> Vec<String>;
 
+    /// The nodes that have stopped cleanly, and hold no acknowledged entry that the others lack.
+    async fn stopped(&self, _: Instant) -> Vec<NodeId> {
+        Vec::new()
+    }
+
     /// Why this node cannot answer for a share, if it cannot: another owner is asked then.
     fn unreadable(&self, _: &Share) -> Option<String> {
         None

@@ -58,6 +58,8 @@ struct Fan {
     pulse: Option<Arc<Pulse>>,
     /// The pushes that a reader of release 0.1.0 may be told to fetch. It takes them in one by one, which is slow beside a repair.
     first_release_fetches: usize,
+    /// The nodes whose absence does not make the result partial.
+    stopped: Vec<NodeId>,
     /// Ends with the query.
     standby: JoinSet<()>,
 }
@@ -77,7 +79,15 @@ impl Fan {
                 first_release_fetches = UNCONFIRMED_USUAL;
             }
         }
-        Fan { neighbours, view, spread, pulse, first_release_fetches, standby: JoinSet::new() }
+        Fan {
+            neighbours,
+            view,
+            spread,
+            pulse,
+            first_release_fetches,
+            stopped: Vec::new(),
+            standby: JoinSet::new(),
+        }
     }
 }
 
@@ -95,6 +105,10 @@ impl<'q> Scatter<'q> {
         let mut notes = Notes::default();
         let mut unconfirmed: Arc<[Unconfirmed]> = Arc::default();
         if let Some(fan) = &mut fan {
+            fan.stopped = querier.freshness().stopped(deadline).await;
+            for node in &fan.stopped {
+                fan.spread.handle_failure(node, &Share::of([]), "it has stopped");
+            }
             let standby = Standby { exec: querier.env.exec.clone(), ingester: querier.ingester.clone() };
             fan.standby.spawn(standby.watch(
                 fan.neighbours.clone(),
@@ -235,6 +249,7 @@ impl<'q> Scatter<'q> {
             }
             notes.warnings.add(unreached(node));
         }
+        fan.iter().flat_map(|fan| &fan.stopped).for_each(|node| notes.warnings.remove(&unreached(node)));
         notes
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use futures_util::future::join_all;
+use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Method, Refusal, RefusalCode, Reply, Request, Served};
 use grapevine_storage::atom::PushId;
 use tokio::time::{Instant, sleep};
@@ -76,12 +77,17 @@ impl Comparer {
     /// # Errors
     /// Some do not take it.
     pub(super) async fn settle_all(&self, within: Duration) -> Result<()> {
+        self.settle_except(within, &BTreeSet::new()).await
+    }
+
+    /// Like [`Self::settle_all`], without some nodes that gossip may still take for alive.
+    pub(super) async fn settle_except(&self, within: Duration, stopped: &BTreeSet<NodeId>) -> Result<()> {
         let give_up = Instant::now() + within;
         let mut wanted: Option<BTreeSet<PushId>> = None;
         loop {
             let placement = self.owners.placement();
             let mut doubts = self.doubts(&placement).await;
-            doubts.retain(|member, _| placement.is_live(member));
+            doubts.retain(|member, _| placement.is_live(member) && !stopped.contains(member));
             // What comes in meanwhile was not acknowledged before.
             let wanted = wanted.get_or_insert_with(|| doubts.values().flat_map(|d| d.pushes()).collect());
             doubts.values_mut().for_each(|doubts| doubts.keep(wanted));

@@ -100,6 +100,10 @@ impl Freshness for Fresh {
         warnings
     }
 
+    async fn stopped(&self, deadline: Instant) -> Vec<NodeId> {
+        self.0.promises.confirmed(deadline).await
+    }
+
     fn unreadable(&self, share: &Share) -> Option<String> {
         self.0.confirmer.unlearnt(share)
     }

@@ -22,15 +22,17 @@ use super::leave::Departure;
 use super::owners::Owners;
 use super::pending::Pending;
 use super::placements::Placements;
+use super::promise::Promises;
 use super::ranges::RangesHandler;
 use super::spot_check::SpotChecks;
+use super::stop::CleanStop;
 use super::take::{Taker, Takes};
 use super::takings::Takings;
 use super::widen::Widener;
 use super::{Parts, Replication, fetch, find, flush, hear, learn, leave};
 use crate::cluster::methods::{
     ALERTS, ANNOUNCE, CATCH_UP, COMPARE, DELETES, FAREWELL, FLUSH, GIVEN_UP, LEARNT, PACK, PACK_RANGES,
-    PACK_SETS, REPLICATE, RULES, SEARCHES, SETTLE, STAND_BY, UNCONFIRMED, UNCONFIRMED_TIMED,
+    PACK_SETS, REPLICATE, RULES, SEARCHES, SETTLE, STAND_BY, STOP_PROMISE, UNCONFIRMED, UNCONFIRMED_TIMED,
 };
 use crate::push::stream_cache::StreamCache;
 use crate::querier::standby::Standby;
@@ -114,8 +116,11 @@ impl Replication {
         let supplies =
             Supplies { env: env.clone(), owners: owners.clone(), ingester: ingester.clone(), cache };
 
+        let promises = Arc::new(Promises::new(env.clone(), owners.clone(), metrics.clone()));
+
         let methods = cluster.methods();
-        methods.register(&[REPLICATE], Arc::new(Takes(taker.clone())));
+        methods.register(&[STOP_PROMISE], promises.clone());
+        methods.register(&[REPLICATE], Arc::new(Takes(taker.clone(), promises.clone())));
         methods.register(&[COMPARE], Arc::new(Compares(comparer.clone())));
         methods.register(&[ANNOUNCE], Arc::new(hear::Hears(listener)));
         methods.register(&[LEARNT], Arc::new(leave::Tells(owners.clone())));
@@ -136,6 +141,13 @@ impl Replication {
         methods.register(&[ALERTS], Arc::new(Collects(exchange.alerts.clone())));
 
         Arc::new(Replication {
+            clean_stop: CleanStop {
+                owners: owners.clone(),
+                comparer: comparer.clone(),
+                announcing: announcing.clone(),
+                promises: promises.clone(),
+            },
+            promises,
             deliverer: Arc::new(Deliverer {
                 env: env.clone(),
                 owners: owners.clone(),

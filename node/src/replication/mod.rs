@@ -53,12 +53,14 @@ mod patience;
 pub mod pending;
 pub mod placement;
 pub mod placements;
+mod promise;
 pub mod quorum;
 mod ranges;
 pub(crate) mod recovery;
 mod rules;
 mod searches;
 mod spot_check;
+mod stop;
 mod take;
 mod takings;
 mod widen;
@@ -96,6 +98,8 @@ use self::leave::Departure;
 use self::owners::Owners;
 use self::placement::Placement;
 pub use self::placements::Placements;
+use self::promise::Promises;
+use self::stop::CleanStop;
 use crate::cluster::Cluster;
 use crate::deletes::Deletes;
 use crate::disk::DiskGate;
@@ -104,7 +108,7 @@ use crate::ingester::Ingester;
 use crate::ingester::spool::Spool;
 use crate::metrics::Metrics;
 use crate::push::batch::PushBatch;
-use crate::push::error::PushError;
+use crate::push::error::{ErrorCode, PushError};
 use crate::rules::Rules;
 use crate::rules::alerts::KnownAlerts;
 use crate::rules::kept::Name as RuleName;
@@ -154,6 +158,8 @@ pub struct Replication {
     catch_up: CatchUp,
     flusher: Flusher,
     departure: Departure,
+    promises: Arc<Promises>,
+    clean_stop: CleanStop,
 }
 
 impl Replication {
@@ -163,7 +169,8 @@ impl Replication {
             self.comparer.tell_news(),
             self.comparer.compare_all(),
             self.announcer.announce_all(),
-            self.learner.keep_learning()
+            self.learner.keep_learning(),
+            self.promises.withdraw()
         );
     }
 
@@ -182,7 +189,20 @@ impl Replication {
     /// # Errors
     /// Too few members could be reached, or had room. Some may hold the push all the same.
     pub async fn push(&self, tenant: Arc<str>, batch: PushBatch) -> Result<(), PushError> {
+        self.promises.admit().await.map(drop).map_err(|why| PushError::new(ErrorCode::Unavailable, why))?;
         self.deliverer.push(tenant, batch).await
+    }
+
+    /// Prepares a clean stop, after which queries on other nodes are complete without this one. No push is accepted any more.
+    pub(crate) async fn prepare_stop(&self) {
+        match Box::pin(self.clean_stop.prepare()).await {
+            Ok(()) => {
+                tracing::info!("the other replicas hold all entries of this node; queries stay complete")
+            }
+            Err(error) => {
+                tracing::info!(reason = format!("{error:#}"), "queries will warn while this node is stopped");
+            }
+        }
     }
 
     /// Has every live member pack and ship what is its to pack; returns when all have.

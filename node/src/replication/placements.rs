@@ -48,9 +48,12 @@ impl Placements {
         placement.is_active(placement.me()) && placement.live_peers().all(|peer| learnt.from(peer))
     }
 
-    /// Whether so many members are half of all, or more; those that were not heard of since the start count.
+    /// Whether so many members are half of all, or more; those that were not heard of since the start count. Nodes
+    /// that have stopped cleanly do not.
     pub fn are_half(&self, members: usize) -> bool {
-        members * 2 >= self.cluster.size()
+        let view = self.cluster.view();
+        let stopped = self.cluster.stopped().held(&view).into_keys().filter(|node| view.peer(node).is_some());
+        members * 2 + stopped.count() >= self.cluster.size()
     }
 
     /// As of now.

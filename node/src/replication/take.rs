@@ -13,6 +13,7 @@ use super::compare::fate;
 use super::confirmed::run_of;
 use super::message::{Fate, Replicate};
 use super::owners::Owners;
+use super::promise::Promises;
 use super::takings::Takings;
 use crate::disk::{DiskGate, Gate};
 use crate::env::Env;
@@ -38,12 +39,14 @@ pub(super) struct Brought {
 }
 
 /// Takes in what others bring.
-pub(super) struct Takes(pub(super) Arc<Taker>);
+pub(super) struct Takes(pub(super) Arc<Taker>, pub(super) Arc<Promises>);
 
 impl Handler for Takes {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
         Box::pin(async move {
+            let admitted = self.1.admit().await.map_err(|why| Refusal::new(RefusalCode::Unavailable, why))?;
             self.0.take(&request.body).await?;
+            drop(admitted);
             Ok(reply.send(Bytes::new()).await?)
         })
     }

@@ -7,15 +7,18 @@ use grapevine_logql::ast::Expr;
 use grapevine_logql::range::Steps;
 use grapevine_logql::series::QueryValue;
 use grapevine_ruler::SECOND;
-use grapevine_ruler::evaluate::{Alert, Phase, Proof, Sample, evaluate};
+use grapevine_ruler::evaluate::{Alert, Context, Phase, Proof, Sample, evaluate_in};
 use grapevine_ruler::evidence::{Evidence, line};
 use grapevine_ruler::group::{Group, Rule};
+use grapevine_ruler::monotone::is_monotone;
 use grapevine_ruler::state::RuleState;
 use grapevine_storage::index::TimeRange;
 
 use super::Ruler;
+use super::mutex::lock;
 use super::recording::Recorded;
 use super::trial::{NOBODY, bytes_of_one_alert, selectors};
+use crate::planted::{self, Bug};
 use crate::querier::answer::Value;
 use crate::querier::{Asker, LogQuery};
 use crate::rules::kept::Name;
@@ -39,6 +42,11 @@ pub(super) enum Trouble {
     Unsure(String),
 }
 
+/// Whether an alert with this expression may fire on a partial result.
+pub(super) fn fires_on_partial(expr: &Expr) -> bool {
+    is_monotone(expr) && !planted::is(Bug::WaitsForCompleteResults)
+}
+
 impl Ruler {
     /// Takes in what a rule's expression gives; gives back what is to be recorded.
     pub(super) async fn evaluate_rule(
@@ -50,7 +58,10 @@ impl Ruler {
     ) -> Result<Vec<Recorded>, Trouble> {
         let asked_at = at.saturating_sub(group.query_offset.unwrap_or(0));
         let asker = Asker::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
-        let samples = self.samples(&asker, expr, asked_at).await?;
+        let (samples, missing) = self.samples(&asker, expr, asked_at).await?;
+        if let Some(missing) = missing.as_ref().filter(|_| rule.alert.is_empty() || !fires_on_partial(expr)) {
+            return Err(Trouble::Unsure(missing.clone()));
+        }
         if rule.alert.is_empty() {
             return Ok(samples.into_iter().map(|sample| Recorded::new(group, rule, sample)).collect());
         }
@@ -68,8 +79,7 @@ impl Ruler {
                 )));
             }
         }
-        let url = &self.parts.config.external_url;
-        evaluate((group, rule), &mut state.alerts, samples, at, url)
+        evaluate_in((group, rule), &mut state.alerts, samples, at, self.context(missing.is_some()))
             .map_err(|error| Trouble::Bad(error.to_string()))?;
         let lacks_proof = |alert: &&mut Alert| {
             alert.phase == Phase::Firing
@@ -82,8 +92,16 @@ impl Ruler {
                 alert.proof = proof;
             }
         }
+        lock(&self.fired_lines).entry(name.clone()).or_default().remove_repeats(&mut state.alerts, at);
         self.doubt(name, (group, rule), state, expr, at).await;
-        Ok(Vec::new())
+        missing.map_or(Ok(Vec::new()), |missing| Err(Trouble::Unsure(missing)))
+    }
+
+    pub(super) fn context(&self, is_partial: bool) -> Context<'_> {
+        let config = &self.parts.config;
+        let mut context = Context::new(&config.external_url, &config.external_labels);
+        context.is_partial = is_partial;
+        context
     }
 
     /// Says of a rule that is new, and now and then of one that is quiet, why it may never fire.
@@ -120,14 +138,17 @@ impl Ruler {
         }
     }
 
-    /// What an expression gives at a moment.
-    async fn samples(&self, asker: &Asker, expr: &Expr, at: i64) -> Result<Vec<Sample>, Trouble> {
+    /// The result of an expression at a time, and what is missing from it if it is partial.
+    async fn samples(
+        &self,
+        asker: &Asker,
+        expr: &Expr,
+        at: i64,
+    ) -> Result<(Vec<Sample>, Option<String>), Trouble> {
         let answer = self.parts.querier.numbers(asker, expr, &Steps::instant(at)).await;
         let answer = answer.map_err(|error| Trouble::Bad(error.to_string()))?;
-        if !answer.warnings.is_empty() {
-            return Err(Trouble::Unsure(answer.warnings.join("; ")));
-        }
-        Ok(match answer.value {
+        let missing = (!answer.warnings.is_empty()).then(|| answer.warnings.join("; "));
+        let samples = match answer.value {
             Value::Numbers(QueryValue::Vector(vector)) => {
                 let labels = |sample: &grapevine_logql::series::Sample| {
                     sample.labels.pairs().iter().cloned().collect()
@@ -141,7 +162,8 @@ impl Ruler {
                 vec![Sample { labels: Default::default(), value }]
             }
             Value::Numbers(QueryValue::Matrix(_)) | Value::Lines(_) => Vec::new(),
-        })
+        };
+        Ok((samples, missing))
     }
 
     /// The last lines behind an alert; none if they cannot be had, which keeps no alert from leaving.

@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout};
 use super::Ruler;
 use super::asking::Trouble;
 use super::identity::{identified, key_of, with_states};
+use super::jumps::nanos;
 use super::mutex::lock;
 use super::trial::selectors;
 use crate::metrics::RuleGroupLabel;
@@ -32,6 +33,8 @@ use crate::rules::kept::{Kept, Name};
 const RULES_AT_ONCE: usize = 4;
 /// After how long others are told of the rules that are done, while some still run; and how often from then on.
 const TELL_EVERY: Duration = Duration::from_secs(1);
+/// After the clock was set back, evaluations are repeated for the size of the jump, and at least for this long, ns.
+const SKIPPED_MIN: i64 = 3600 * SECOND;
 
 /// A group while it is evaluated.
 struct Round<'a> {
@@ -65,7 +68,21 @@ impl Ruler {
         let by = self.me();
         let before = self.parts.alerts.look(|facts| facts.group(&key_of(name)).cloned());
         let is_known = |state: &GroupState| !planted::is(Bug::BeginsAlertsAnew) || state.by == by;
-        let before = before.filter(is_known).unwrap_or_default();
+        let mut before = before.filter(is_known).unwrap_or_default();
+        if before.evaluated_at > at {
+            tracing::info!(
+                group = name.label().rule_group,
+                "the clock was set back; evaluating at the new time"
+            );
+            lock(&self.fired_lines).entry(name.clone()).or_default().on_set_back(before.evaluated_at);
+            let jump = before.evaluated_at.saturating_sub(at);
+            before.set_back(at);
+            // If the clock was wrong before, the evaluations for the true time were skipped.
+            if kept.at <= at {
+                let skipped = jump.max(SKIPPED_MIN).min(self.parts.config.late_lines.nanos());
+                before.note_missed(at.saturating_sub(skipped), self.interval(group));
+            }
+        }
         let rules: Vec<(u64, &Rule)> = identified(group).collect();
         let present = rules.iter().map(|(identity, _)| *identity).collect();
         let gone = before.without(&present, at);
@@ -175,6 +192,7 @@ impl Ruler {
     /// anew.
     pub(super) async fn end_rules(&self) {
         let (now, groups) = (self.parts.env.clock.now(), self.parts.rules.known());
+        lock(&self.fired_lines).retain(|name, _| groups.get(name).is_some_and(|kept| kept.group.is_some()));
         let changed: Vec<(&Name, &Kept, GroupState)> = self.parts.alerts.look(|facts| {
             let changed = with_states(&groups, facts).filter_map(|(name, kept, state)| {
                 let state = state.filter(|state| state.written_at != kept.at)?;
@@ -210,9 +228,4 @@ fn lanes(round: &Round<'_>) -> Vec<Vec<usize>> {
     let (bound, free): (Vec<usize>, Vec<usize>) = (0..round.rules.len()).partition(is_bound);
     let free = free.into_iter().map(|nth| vec![nth]);
     Some(bound).filter(|bound| !bound.is_empty()).into_iter().chain(free).collect()
-}
-
-/// A length of time in ns.
-pub(super) fn nanos(duration: Duration) -> i64 {
-    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
 }

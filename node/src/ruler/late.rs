@@ -1,19 +1,24 @@
 //! Looks at alerts again for the moments that missed lines, once these have come.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_ruler::evaluate::Alert;
+use grapevine_logql::ast::Expr;
+use grapevine_ruler::evaluate::{ALERTS_MAX, Alert};
 use grapevine_ruler::facts::{Key, What};
 use grapevine_ruler::group::{Group, Rule};
-use grapevine_ruler::late::{KNOWN_FOR, Late, missed};
-use grapevine_ruler::rehearse::rehearse;
+use grapevine_ruler::late::{KNOWN_FOR, Late, SETTLE, evaluations_since, has_short_window, missed};
+use grapevine_ruler::rehearse::rehearse_in;
 use grapevine_ruler::state::{GroupState, Health, RuleState};
 use tokio::time::{Instant, sleep};
 
 use super::Ruler;
-use super::evaluation::nanos;
+use super::asking::fires_on_partial;
 use super::identity::identified;
+use super::jumps::nanos;
+use crate::ingester::Ingester;
+use crate::planted::{self, Bug};
 use crate::querier::Asker;
 use crate::rules::kept::{Kept, Name};
 
@@ -44,7 +49,10 @@ impl Ruler {
                 let own = facts.late(&tenant).filter(|(by, _)| *by == member).flat_map(|(_, late)| late);
                 own.filter(|late| now.saturating_sub(late.came_at) <= KNOWN_FOR).cloned().collect()
             });
-            late.extend(found);
+            // Groups remember the last notice that they have seen, so the times must rise even if the clock is set back.
+            let last = late.iter().map(|late| late.came_at).max().unwrap_or(i64::MIN);
+            let now = now.max(last.saturating_add(1));
+            late.extend(found.into_iter().map(|late| Late { came_at: now, ..late }));
             if late.len() > LATE_MAX {
                 let from = late.iter().map(|late| late.from).min().unwrap_or(now);
                 let to = late.iter().map(|late| late.to).max().unwrap_or(now);
@@ -58,89 +66,129 @@ impl Ruler {
         }
     }
 
-    /// Looks at a group's alerts again, if lines came late that they ask for; says whether anything is different. What cannot
-    /// be told now is tried again the next time. Moments at which nobody evaluated, or nobody could tell, are made up for as well.
+    /// Treats the entries that the write-ahead log has restored as late. The node may have crashed before it noted them.
+    pub(crate) fn note_replayed(&self, ingester: &Ingester) {
+        let mut newest_group = BTreeMap::<&str, i64>::new();
+        let groups = self.parts.rules.known();
+        for (name, kept) in groups.iter().filter(|(_, kept)| kept.group.is_some()) {
+            let newest = newest_group.entry(&name.tenant).or_insert(kept.at);
+            *newest = kept.at.max(*newest);
+        }
+        let (now, back) = (self.parts.env.clock.now(), self.parts.config.late_lines.nanos());
+        for (_, head) in ingester.heads().all().into_iter().filter(|_| back > 0) {
+            let (Some(since), Some((first, last))) = (newest_group.get(&*head.tenant), head.time_range())
+            else {
+                continue;
+            };
+            // Entries from before a rule existed must not fire it.
+            let span = (first.max(*since).max(now.saturating_sub(back)), last.min(now));
+            if span.0 <= span.1 {
+                self.late.note(&head.tenant, [(None, span)].into());
+            }
+        }
+    }
+
+    /// Repeats past evaluations of a group: those that late lines affect, those that were skipped or had a partial result,
+    /// and the most recent ones of rules with a short window. Returns whether `state` has changed. What fails is repeated
+    /// after the next evaluation.
     pub(super) async fn catch_up(&self, name: &Name, kept: &Kept, state: &mut GroupState, at: i64) -> bool {
-        let Some(group) =
-            kept.group.as_ref().filter(|_| !state.is_unsure() && state.caught_up.has_rested(at))
-        else {
+        let back = self.parts.config.late_lines.nanos();
+        let Some(group) = kept.group.as_ref().filter(|_| state.caught_up.has_rested(at)) else {
             return false;
         };
+        // The clock may have been set back since the group was saved.
+        let created = if kept.at <= at { kept.at } else { i64::MIN };
         let (mut late, mut until) = (Vec::new(), state.caught_up.until.clone());
         self.parts.alerts.look(|facts| {
             for (member, lines) in facts.late(&name.tenant) {
-                // What came before there was the group is of no interest to it.
-                let seen = until.get(&member).copied().unwrap_or(kept.at);
+                // Lines that arrived before the group existed do not concern it.
+                let seen = until.get(&member).copied().unwrap_or(created);
                 late.extend(lines.iter().filter(|lines| lines.came_at > seen).cloned());
                 let last = lines.iter().map(|lines| lines.came_at).max();
                 until.insert(member, seen.max(last.unwrap_or(seen)));
             }
         });
-        let back = self.parts.config.late_lines.nanos();
+        let (interval, offset) = (self.interval(group), group.query_offset.unwrap_or(0));
         let is_sure = state.rules.iter().all(|rule| rule.health != Health::Unsure);
-        let unseen = state.caught_up.missed_since().filter(|_| back > 0 && is_sure);
+        let unseen = state.caught_up.missed_since().filter(|_| back > 0);
         if let Some(since) = unseen {
-            let (from, to) = (since.saturating_add(1), at.min(since.saturating_add(back)));
-            late.push(Late { labels: None, from, to, came_at: at });
+            let from = since.saturating_sub(SETTLE).max(created).saturating_add(1);
+            // While results are partial, the skipped evaluations are repeated only once, for the rules that can use them.
+            if is_sure || state.caught_up.at <= since {
+                late.push(Late { labels: None, from, to: at.min(since.saturating_add(back)), came_at: at });
+            }
         }
-        if late.is_empty() {
+        let rested = interval.saturating_add(state.caught_up.took.saturating_mul(10));
+        let unsettled = at.saturating_sub(rested).saturating_sub(SETTLE).max(at.saturating_sub(back));
+
+        let (mut has_repeated, mut is_complete, began) = (!late.is_empty(), true, Instant::now());
+        for (identity, rule) in identified(group).filter(|(_, rule)| !rule.alert.is_empty()) {
+            let state = state.rules.iter_mut().find(|state| state.identity == identity);
+            // An invalid expression is reported by each evaluation.
+            let (Some(state), Ok(expr)) = (state, self.parts.rules.parse(&name.tenant, &rule.expr)) else {
+                continue;
+            };
+            if state.health == Health::Unsure && !fires_on_partial(&expr) {
+                is_complete = false;
+                continue;
+            }
+            let asked_at = at.saturating_sub(offset);
+            let is_short = state.health != Health::Bad && has_short_window(&expr, interval, offset);
+            let since = unsettled.saturating_sub(rule.hold).max(created).saturating_sub(offset);
+            let recent = evaluations_since(since, asked_at, interval)
+                .filter(|_| is_short && back > 0 && !planted::is(Bug::MissesDelayedLines));
+            for range in missed(&expr, rule.hold, &late, asked_at, interval).into_iter().chain(recent) {
+                has_repeated = true;
+                match self.repeat(name, (group, rule, &expr), state, range, asked_at).await {
+                    Ok(is_partial) => is_complete &= !is_partial,
+                    Err(problem) => {
+                        is_complete = false;
+                        tracing::warn!(
+                            rule = rule.alert,
+                            problem,
+                            "failed to evaluate a rule for late lines; retrying"
+                        );
+                    }
+                }
+            }
+        }
+        if !has_repeated {
             return false;
         }
-        let (mut can_tell, began) = (true, Instant::now());
-        for (identity, rule) in identified(group).filter(|(_, rule)| !rule.alert.is_empty()) {
-            let Some(state) = state.rules.iter_mut().find(|state| state.identity == identity) else {
-                continue;
-            };
-            let Err(problem) = self.catch_up_rule(name, (group, rule), state, &late, at).await else {
-                continue;
-            };
-            can_tell = false;
-            tracing::warn!(
-                rule = rule.alert,
-                problem,
-                "lines came late, and whether they alert cannot be told yet"
-            );
-        }
-        if can_tell {
+        if is_complete {
             state.caught_up.until = until;
         }
-        if unseen.is_some() {
-            state.caught_up.make_up(can_tell);
+        if unseen.is_some() && is_sure {
+            state.caught_up.make_up(is_complete);
         }
         (state.caught_up.at, state.caught_up.took) = (at, nanos(began.elapsed()));
         true
     }
 
-    async fn catch_up_rule(
+    /// Repeats the evaluations of a rule from `from` to `to`. Returns whether the result was partial.
+    async fn repeat(
         &self,
         name: &Name,
-        (group, rule): (&Group, &Rule),
+        (group, rule, expr): (&Group, &Rule, &Expr),
         state: &mut RuleState,
-        late: &[Late],
+        (from, to): (i64, i64),
         at: i64,
-    ) -> Result<(), String> {
-        if state.health == Health::Unsure {
-            return Err(state.problem.clone());
-        }
-        // One that is no query says so whenever it is evaluated.
-        let Ok(expr) = self.parts.rules.parse(&name.tenant, &rule.expr) else { return Ok(()) };
-        let (interval, at) = (self.interval(group), at.saturating_sub(group.query_offset.unwrap_or(0)));
-        let Some((from, to)) = missed(&expr, rule.hold, late, at, interval) else { return Ok(()) };
+    ) -> Result<bool, String> {
+        let interval = self.interval(group);
         let asker = Asker::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
-        let (series, is_incomplete) = self.past(&asker, &expr, (from, to, interval)).await?;
-        if is_incomplete {
-            return Err("something is missing".into());
+        let (series, is_partial) = self.past(&asker, expr, (from, to, interval)).await?;
+        if is_partial && !fires_on_partial(expr) {
+            return Ok(true);
         }
-        let url = &self.parts.config.external_url;
         let past =
-            rehearse((group, rule), series, (from, to, interval), url).map_err(|error| error.to_string())?;
-        state.catch_up(rule.hold, past, to, (at, interval));
+            rehearse_in((group, rule), series, (from, to, interval), self.context(false), 3 * ALERTS_MAX);
+        state.catch_up(rule.hold, past.map_err(|error| error.to_string())?, to, (at, interval));
         let lacks_proof = |alert: &&mut Alert| alert.late_at == at && alert.proof.query.is_empty();
         for alert in state.alerts.values_mut().filter(lacks_proof).take(PROOFS_MAX) {
-            if let Some(proof) = self.proof(&asker, &expr, alert, alert.fired_at).await {
+            if let Some(proof) = self.proof(&asker, expr, alert, alert.fired_at).await {
                 alert.proof = proof;
             }
         }
-        Ok(())
+        Ok(is_partial)
     }
 }

@@ -6,8 +6,13 @@
 //! evaluation evaluates a group: its rules beside each other where they may
 //! asking     asks what a rule asks, and finds the lines behind alerts
 //! late       looks at alerts again for lines that came late
-//! telling    sends what is due to receivers and Alertmanagers, and calls the dead man's switch
-//! lease      lets one member at a time do that
+//! jumps      keeps clock jumps from repeating notifications
+//! telling    queues the notifications that are due, one queue for each `destination`
+//! delivery   sends queued notifications in order; `sending` decides about retries
+//! external   adds external labels and the tenant
+//! alertmanager, deadman   send alerts to Alertmanagers, and call the dead man's switch
+//! health     reports destinations that fail
+//! lease      lets one node at a time notify a tenant's receivers
 //! receivers  who is told, and how: a file of the operator's
 //! outbox     the wires: HTTP and SMTP
 //! recording  keeps recorded series as streams; what waits in `queue`, `remote` sends to a Prometheus
@@ -15,17 +20,25 @@
 //! trial      when rules would have fired, and which cannot
 //! ```
 //!
-//! **Invariant.** An answer that lacks something changes no alert.
+//! **Invariant.** A partial result resolves no alert, and fires one only if the complete result would.
 
+mod alertmanager;
 mod asking;
-mod directory;
+mod deadman;
+mod delivery;
+mod destination;
+pub(crate) mod directory;
 mod evaluation;
+mod external;
+mod health;
 pub mod identity;
+mod jumps;
 mod late;
 mod lease;
 mod mutex;
 pub mod outbox;
 mod queue;
+mod received;
 pub mod receivers;
 mod recording;
 mod remote;
@@ -36,7 +49,7 @@ mod telling;
 mod tests;
 pub mod trial;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
@@ -48,10 +61,12 @@ use grapevine_ruler::{SECOND, fingerprint};
 use grapevine_storage::stream::StreamId;
 use tokio::time::sleep;
 
+use self::jumps::{FiredLines, Jumps};
 use self::outbox::{Outbox, SystemOutbox};
 use self::queue::Queue;
+use self::received::Received;
 use self::receivers::Receivers;
-use self::sending::Sending;
+use self::sending::{DeadmanState, Sending};
 use crate::config::latest::{Latest, TooOften};
 use crate::config::rules::Rules as RulesConfig;
 use crate::distributor::Distributor;
@@ -111,6 +126,12 @@ pub struct Ruler {
     /// Groups whose evaluation is under way.
     evaluating: Mutex<BTreeSet<Name>>,
     sending: Mutex<Sending>,
+    /// Held while a notification queue is read and rewritten.
+    queue_lock: Mutex<()>,
+    alertmanagers: Mutex<BTreeMap<(url::Url, Name), Received>>,
+    deadman: Mutex<DeadmanState>,
+    jumps: Mutex<Jumps>,
+    fired_lines: Mutex<BTreeMap<Name, FiredLines>>,
     remote: Option<Queue>,
     /// Whether it was said that alerts reach nobody.
     complained: AtomicBool,
@@ -134,6 +155,11 @@ impl Ruler {
             outbox: OnceLock::new(),
             evaluating: Mutex::default(),
             sending: Mutex::default(),
+            queue_lock: Mutex::default(),
+            alertmanagers: Mutex::default(),
+            deadman: Mutex::default(),
+            jumps: Mutex::default(),
+            fired_lines: Mutex::default(),
             remote,
             complained: AtomicBool::new(false),
             late,
@@ -155,6 +181,14 @@ impl Ruler {
             self.tell_of_late_lines(),
             self.send_series(),
         );
+    }
+
+    /// Saves and replicates what would otherwise be lost when the node stops.
+    pub(crate) async fn finish(&self) {
+        self.pass_on_late_lines().await;
+        if let Err(error) = self.parts.alerts.save().await {
+            tracing::warn!(error = format!("{error:#}"), "failed to save the state of alerts");
+        }
     }
 
     /// Sends by this instead of over the network.
@@ -200,7 +234,7 @@ impl Ruler {
     /// called last, ns.
     async fn ask_after_sleep(&self, last: &mut i64) {
         let now = self.parts.env.clock.now();
-        let was_asleep = *last != 0 && now.saturating_sub(*last) > ASLEEP;
+        let was_asleep = *last != 0 && now.abs_diff(*last) > ASLEEP.unsigned_abs();
         *last = now;
         if was_asleep {
             self.ask_others().await;

@@ -5,17 +5,23 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use lettre::address::Envelope;
 use lettre::message::header::ContentType;
 use lettre::message::{Mailbox, MessageBuilder};
 use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{Certificate, Tls, TlsParameters};
 use lettre::{AsyncSmtpTransport, AsyncTransport, Message, Tokio1Executor};
+use reqwest::header::{DATE, RETRY_AFTER};
+use tokio::time::timeout;
 use url::Url;
 
 use super::receivers::{MailServer, MailTls};
 
 /// How long anyone may take to answer.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// How long one SMTP transaction may take.
+const MAIL_TIMEOUT: Duration = Duration::from_secs(30);
+const USER_AGENT: &str = concat!("grapevine/", env!("CARGO_PKG_VERSION"));
 /// Bytes of a file with a secret.
 const SECRET_BYTES_MAX: u64 = 64 << 10;
 /// Bytes of an answer that are read for the reason of a refusal.
@@ -34,6 +40,24 @@ pub struct SendError {
 impl SendError {
     fn later(reason: impl ToString) -> Self {
         SendError { is_final: false, reason: reason.to_string() }
+    }
+}
+
+/// A [`SendError`] with what the server said about it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Failure {
+    /// The error.
+    pub error: SendError,
+    /// The HTTP status or SMTP reply code, if there was a response.
+    pub status: Option<u16>,
+    /// How long the server asks not to be called.
+    pub retry_after: Option<Duration>,
+}
+
+impl From<SendError> for Failure {
+    fn from(error: SendError) -> Self {
+        Failure { error, status: None, retry_after: None }
     }
 }
 
@@ -86,6 +110,31 @@ pub trait Outbox: Send + Sync + std::fmt::Debug {
     /// # Errors
     /// The server did not take it.
     async fn mail(&self, mail: Mail) -> Result<(), SendError>;
+
+    /// Like [`Outbox::post`], with the details of a failure.
+    ///
+    /// # Errors
+    /// The server did not accept the request.
+    async fn deliver(&self, post: Post) -> Result<(), Failure> {
+        Ok(self.post(post).await?)
+    }
+
+    /// Sends a GET request.
+    ///
+    /// # Errors
+    /// The server did not accept the request.
+    async fn get(&self, url: Url) -> Result<(), Failure> {
+        self.deliver(Post { url, headers: Vec::new(), authorization_file: PathBuf::new(), body: Vec::new() })
+            .await
+    }
+
+    /// Sends a mail to only one of its recipients.
+    ///
+    /// # Errors
+    /// The server did not accept it.
+    async fn mail_to(&self, mail: Mail, mailbox: &Mailbox) -> Result<(), Failure> {
+        Ok(self.mail(Mail { to: vec![mailbox.clone()], ..mail }).await?)
+    }
 }
 
 /// The network.
@@ -101,7 +150,8 @@ impl SystemOutbox {
         }
         // Whoever sends on elsewhere is not who was meant.
         let redirect = reqwest::redirect::Policy::none();
-        let http = grapevine_agent::send::push::client_builder().timeout(PATIENCE).redirect(redirect).build();
+        let http = grapevine_agent::send::push::client_builder().user_agent(USER_AGENT);
+        let http = http.timeout(PATIENCE).redirect(redirect).build();
         let http = http.map_err(|error| SendError::later(format!("set up HTTP: {error}")))?;
         Ok(self.http.get_or_init(|| http))
     }
@@ -110,6 +160,21 @@ impl SystemOutbox {
 #[async_trait]
 impl Outbox for SystemOutbox {
     async fn post(&self, post: Post) -> Result<(), SendError> {
+        self.deliver(post).await.map_err(|failure| failure.error)
+    }
+
+    /// Each recipient gets a transaction of its own, since one rejected recipient would end a shared one.
+    async fn mail(&self, mail: Mail) -> Result<(), SendError> {
+        let mut errors = Vec::new();
+        for mailbox in &mail.to {
+            errors.extend(self.mail_to(mail.clone(), mailbox).await.err().map(|failure| failure.error));
+        }
+        let reasons: Vec<&str> = errors.iter().map(|error| error.reason.as_str()).collect();
+        let is_final = errors.iter().all(|error| error.is_final);
+        if errors.is_empty() { Ok(()) } else { Err(SendError { is_final, reason: reasons.join("; ") }) }
+    }
+
+    async fn deliver(&self, post: Post) -> Result<(), Failure> {
         let mut request = self.http()?.post(post.url).body(post.body);
         for (name, value) in post.headers {
             request = request.header(name, value);
@@ -117,31 +182,20 @@ impl Outbox for SystemOutbox {
         if !post.authorization_file.as_os_str().is_empty() {
             request = request.header(reqwest::header::AUTHORIZATION, secret(&post.authorization_file)?);
         }
-        let mut answer =
-            request.send().await.map_err(|error| SendError::later(cause(error.without_url())))?;
-        let status = answer.status();
-        if status.is_success() {
-            return Ok(());
-        }
-        let mut text = Vec::new();
-        while text.len() < REASON_BYTES_MAX
-            && let Ok(Some(more)) = answer.chunk().await
-        {
-            text.extend_from_slice(&more);
-        }
-        text.truncate(REASON_BYTES_MAX);
-        let text = String::from_utf8_lossy(&text);
-        // Too many, or too early: everything else of 4xx would be refused again.
-        let is_final = status.is_client_error() && ![408, 425, 429].contains(&status.as_u16());
-        Err(SendError { is_final, reason: format!("it answers {status}: {}", text.trim()) })
+        send(request).await
     }
 
-    async fn mail(&self, mail: Mail) -> Result<(), SendError> {
+    async fn get(&self, url: Url) -> Result<(), Failure> {
+        send(self.http()?.get(url)).await
+    }
+
+    async fn mail_to(&self, mail: Mail, mailbox: &Mailbox) -> Result<(), Failure> {
         crate::tls::install_crypto();
         let broken = |reason: String| SendError { is_final: true, reason };
-        let message =
-            message(&mail).map_err(|error| broken(format!("the mail cannot be written: {error}")))?;
-        let server = &mail.server;
+        let invalid = |error: lettre::error::Error| broken(format!("the mail cannot be written: {error}"));
+        let (server, message) = (&mail.server, message(&mail).map_err(invalid)?.formatted());
+        let envelope =
+            Envelope::new(Some(server.from.email.clone()), vec![mailbox.email.clone()]).map_err(invalid)?;
         let transport = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(&server.host)
             .port(server.port)
             .tls(tls(server).map_err(|error| broken(format!("set up TLS: {error}")))?)
@@ -152,9 +206,47 @@ impl Outbox for SystemOutbox {
                 transport.credentials(Credentials::new(username.clone(), secret(&server.password_file)?))
             }
         };
-        let sent = transport.build().send(message).await;
-        sent.map(drop).map_err(|error| SendError { is_final: error.is_permanent(), reason: cause(error) })
+        // The transport's own timeout covers only the connect.
+        let sent = timeout(MAIL_TIMEOUT, transport.build().send_raw(&envelope, &message)).await;
+        let timed_out =
+            |_| SendError::later(format!("the mail server did not respond within {MAIL_TIMEOUT:?}"));
+        sent.map_err(timed_out)?.map(drop).map_err(|error| {
+            let (is_final, status) = (error.is_permanent(), error.status().map(u16::from));
+            let reason = format!("mail to {}: {}", mailbox.email, cause(error));
+            Failure { status, ..SendError { is_final, reason }.into() }
+        })
     }
+}
+
+async fn send(request: reqwest::RequestBuilder) -> Result<(), Failure> {
+    let mut response = request.send().await.map_err(|error| SendError::later(cause(error.without_url())))?;
+    let status = response.status();
+    if status.is_success() {
+        return Ok(());
+    }
+    let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
+    let retry_after = header(RETRY_AFTER).and_then(|value| retry_after(value, header(DATE)));
+    let mut text = Vec::new();
+    while text.len() < REASON_BYTES_MAX
+        && let Ok(Some(more)) = response.chunk().await
+    {
+        text.extend_from_slice(&more);
+    }
+    text.truncate(REASON_BYTES_MAX);
+    let text = String::from_utf8_lossy(&text).replace(char::is_control, " ");
+    let is_final = status.is_client_error() && ![408, 425, 429].contains(&status.as_u16());
+    let error = SendError { is_final, reason: format!("the response is {status}: {}", text.trim()) };
+    Err(Failure { error, status: Some(status.as_u16()), retry_after })
+}
+
+/// Parses `Retry-After`: seconds or a date. A date is compared with the server's own `Date` header if there is one.
+fn retry_after(value: &str, date: Option<&str>) -> Option<Duration> {
+    if let Ok(seconds) = value.trim().parse::<f64>() {
+        return Duration::try_from_secs_f64(seconds).ok();
+    }
+    let parse = |text: &str| jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text.trim()).ok();
+    let now = date.and_then(parse).unwrap_or_else(jiff::Timestamp::now);
+    parse(value)?.duration_since(now).try_into().ok()
 }
 
 fn message(mail: &Mail) -> Result<Message, lettre::error::Error> {
@@ -195,9 +287,57 @@ fn cause(error: impl std::error::Error) -> String {
     let mut texts = vec![error.to_string()];
     let mut next = error.source();
     while let Some(error) = next {
-        texts.push(error.to_string());
+        let text = error.to_string();
+        if !texts.iter().any(|outer| outer.contains(&text)) {
+            texts.push(text);
+        }
         next = error.source();
     }
-    texts.dedup();
     texts.join(": ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MAIL_TIMEOUT, Mail, MailServer, MailTls, Outbox, SystemOutbox, retry_after};
+
+    #[tokio::test]
+    async fn a_mail_server_that_stops_responding_times_out() {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = MailServer {
+            host: "127.0.0.1".into(),
+            port: listener.local_addr().unwrap().port(),
+            tls: MailTls::None,
+            ca_cert: Default::default(),
+            from: "a@example.net".parse().unwrap(),
+            username: None,
+            password_file: Default::default(),
+        };
+        let to = vec!["b@example.net".parse().unwrap()];
+        let mail = Mail { server, to, subject: "s".into(), text: "t".into(), id: "1".into() };
+        let sending = tokio::spawn(async move { SystemOutbox::default().mail(mail).await });
+        let (mut socket, _) = listener.accept().await.unwrap();
+        socket.write_all(b"220 ready\r\n").await.unwrap();
+        socket.read_exact(&mut [0; 4]).await.unwrap();
+        tokio::time::pause();
+        tokio::time::advance(MAIL_TIMEOUT).await;
+        let error = sending.await.unwrap().unwrap_err();
+        assert!(!error.is_final && error.reason.contains("did not respond"), "{error}");
+    }
+
+    #[test]
+    fn retry_after_is_seconds_or_a_date_on_the_servers_clock() {
+        let date = Some("Wed, 21 Oct 2015 07:28:00 GMT");
+        let values = [
+            "120",
+            " 1.5",
+            "Wed, 21 Oct 2015 07:29:30 GMT",
+            "Wed, 21 Oct 2015 07:00:00 GMT",
+            "-1",
+            "NaN",
+            "soon",
+        ];
+        let millis = values.map(|value| retry_after(value, date).map(|wait| wait.as_millis()));
+        assert_eq!(millis, [Some(120_000), Some(1500), Some(90_000), None, None, None, None]);
+    }
 }

@@ -68,6 +68,10 @@ impl Ruler {
             authorization_file: self.parts.config.remote_write_authorization_file.clone(),
             body,
         };
-        self.outbox().post(post).await
+        self.outbox().deliver(post).await.map_err(|failure| {
+            // These show a mistake in the configuration, which the operator can correct.
+            let is_final = failure.error.is_final && !matches!(failure.status, Some(401 | 403 | 404 | 405));
+            SendError { is_final, ..failure.error }
+        })
     }
 }

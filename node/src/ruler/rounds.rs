@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use super::identity::with_states;
 use super::mutex::lock;
 use super::{Ruler, TICK};
+use crate::planted::{self, Bug};
 use crate::rules::kept::{Kept, Name};
 
 /// Groups that are evaluated at once.
@@ -77,6 +78,7 @@ impl Ruler {
             let group = kept.group.as_ref().filter(|group| !group.rules.is_empty())?;
             let (last, interval) = (state.map_or(0, |state| state.evaluated_at), self.interval(group));
             let at = if last == 0 { now } else { schedule::due(fingerprint(name), interval, last, now)? };
+            let at = Some(at).filter(|at| *at > last || !planted::is(Bug::StallsAfterSetBack))?;
             let missed = schedule::missed(interval, last, at);
             let is_taken_over = missed > 0 || state.is_none_or(|state| state.by != me || state.is_unsure());
             Some(Due { name: name.clone(), at, missed, is_taken_over })

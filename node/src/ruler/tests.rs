@@ -183,7 +183,8 @@ async fn an_answer_that_lacks_something_changes_no_alert_and_becomes_one_itself(
     assert_eq!(site.posts.told().len(), 1, "neither fires nor is resolved");
     // By now the line is out of the window, and nothing is missing any more.
     site.go_to(NOW + 9 * MINUTE).await;
-    assert_eq!(site.posts.told()[1..], [("resolved".into(), "Failed".into())]);
+    let expected = [("resolved".into(), "Failed".into()), ("firing".into(), "RuleCannotTell".into())];
+    assert_eq!(site.posts.told()[1..], expected);
 }
 
 #[tokio::test]
@@ -299,6 +300,128 @@ async fn who_does_not_answer_is_told_later() {
     let site = site.restart().await;
     site.go_to(NOW + MINUTE).await;
     assert_eq!(site.posts.told().len(), 1);
+}
+
+fn at_once() -> String {
+    FAILED.replace("  for: 1m\n", "")
+}
+
+fn statuses(site: &Site) -> Vec<String> {
+    site.posts.told().into_iter().map(|(status, _)| status).collect()
+}
+
+#[tokio::test]
+async fn an_alert_that_ends_during_an_outage_is_delivered_in_order_after_a_restart() {
+    let site = Site::new().await;
+    site.rules(&at_once()).await;
+    site.line(NOW - SECOND, "failed").await;
+    *site.posts.is_closed.lock().unwrap() = true;
+    for minute in [0, 6, 60] {
+        site.go_to(NOW + minute * MINUTE).await;
+    }
+    assert!(
+        site.rule("Failed").await["doubts"].to_string().contains("cannot be delivered to the receiver hook")
+    );
+    *site.posts.is_closed.lock().unwrap() = false;
+    let site = site.restart().await;
+    site.go_to(NOW + 61 * MINUTE).await;
+    assert_eq!(statuses(&site), ["firing", "resolved"]);
+    assert!(!site.rule("Failed").await["doubts"].to_string().contains("cannot be delivered"));
+}
+
+#[tokio::test]
+async fn a_partial_result_fires_a_threshold_but_not_a_ratio() {
+    let site = Site::new().await;
+    let ratio = "- alert: Ratio\n  expr: 'sum(count_over_time({app=\"a\"} |= \"failed\" [5m])) / \
+                 sum(count_over_time({app=\"a\"} |= \"e\" [5m])) > 0.9'\n";
+    site.rules(&(at_once() + ratio)).await;
+    site.line(NOW - 2 * SECOND, "fine").await;
+    site.bed.flush().await;
+    site.bed.lose_packs();
+    site.line(NOW - SECOND, "failed").await;
+    site.go_to(NOW).await;
+    assert_eq!(site.posts.told(), [("firing".to_owned(), "Failed".to_owned())]);
+    assert_eq!(site.rule("Ratio").await["health"], "unknown");
+}
+
+#[tokio::test]
+async fn a_line_that_just_misses_its_only_evaluation_fires_once() {
+    let site = Site::new().await;
+    site.rules(&at_once().replace("[5m]", "[1m]")).await;
+    site.go_to(NOW).await;
+    site.go_to(NOW + MINUTE).await;
+    site.line(NOW + MINUTE - SECOND, "failed").await;
+    for minute in 2..5 {
+        site.go_to(NOW + minute * MINUTE).await;
+        assert_eq!(statuses(&site), ["firing"]);
+    }
+}
+
+#[tokio::test]
+async fn after_the_clock_was_set_back_new_lines_fire_and_old_ones_do_not_fire_again() {
+    let site = Site::new().await;
+    site.rules(&at_once()).await;
+    site.line(NOW - SECOND, "failed").await;
+    for minute in [0, 6, -60, 0, 6] {
+        site.go_to(NOW + minute * MINUTE).await;
+    }
+    assert_eq!(statuses(&site), ["firing", "resolved"]);
+    site.go_to(NOW - 30 * MINUTE).await;
+    site.line(NOW - 30 * MINUTE, "failed again").await;
+    site.go_to(NOW - 29 * MINUTE).await;
+    assert_eq!(statuses(&site), ["firing", "resolved", "firing"]);
+}
+
+#[tokio::test]
+async fn a_clock_that_jumps_ahead_does_not_repeat_a_notification() {
+    let site = Site::new().await;
+    site.rules("- alert: Always\n  expr: vector(1)\n").await;
+    for hour in [0, 5, 0, 50] {
+        site.go_to(NOW + hour * 60 * MINUTE).await;
+    }
+    assert_eq!(statuses(&site), ["firing"]);
+}
+
+#[tokio::test]
+async fn notifications_have_the_tenant_the_external_labels_and_local_times() {
+    let flags = [
+        ("tenancy", "header"),
+        ("rules.external_labels", "{site='north'}"),
+        ("rules.time_zone", "Asia/Tokyo"),
+    ];
+    let site = Site::over(tempfile::tempdir().unwrap(), &flags, None).await;
+    let group =
+        "name: g\nrules: [{alert: A, expr: vector(1), annotations: {at: '{{ $externalLabels.site }}'}}]";
+    site.bed.call_text("POST", "/loki/api/v1/rules/n", &[("X-Scope-OrgID", "bakery")], group).await;
+    site.go_to(NOW).await;
+    let body = site.posts.bodies.lock().unwrap().remove(0);
+    assert_eq!(body["commonLabels"], json!({"alertname": "A", "site": "north", "tenant": "bakery"}));
+    assert_eq!(
+        (&body["groupLabels"]["tenant"], &body["commonAnnotations"]["at"]),
+        (&json!("bakery"), &json!("north"))
+    );
+    assert!(body["text"].as_str().unwrap().contains("2023-11-15T07:13:20.000+09:00"), "{body}");
+}
+
+#[tokio::test]
+async fn alertmanager_receives_an_alert_that_ended_while_it_was_down_as_firing() {
+    let flags = [("rules.alertmanager_url", "http://nowhere.invalid/api/v2/alerts")];
+    let site = Site::over(tempfile::tempdir().unwrap(), &flags, None).await;
+    let ruler = &site.bed.node.ruler;
+    ruler.tell_these(Default::default());
+    site.rules(&at_once()).await;
+    site.line(NOW - SECOND, "failed").await;
+    for (minute, is_closed) in [(0, true), (6, true), (30, false), (31, false)] {
+        *site.posts.is_closed.lock().unwrap() = is_closed;
+        site.go_to(NOW + minute * MINUTE).await;
+        super::mutex::lock(&ruler.sending).outages.clear();
+        let mut tasks = JoinSet::new();
+        ruler.tell_alertmanagers(&mut tasks);
+        tasks.join_all().await;
+    }
+    let bodies = site.posts.bodies.lock().unwrap();
+    let ends: Vec<&Json> = bodies.iter().map(|body| &body[0]["endsAt"]).collect();
+    assert_eq!(ends, [&json!("2023-11-14T22:44:20.000Z")]);
 }
 
 #[tokio::test]

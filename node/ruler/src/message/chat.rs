@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use url::Url;
 
-use super::layout::Budget;
+use super::budget::Budget;
 use super::markup::{DISCORD, PLAIN, SLACK, TELEGRAM, discord_title};
 use super::{Localized, Message};
 

@@ -7,6 +7,7 @@ use grapevine_logql::series::format_value;
 
 use super::Localized;
 use super::alert::{headline, link};
+use super::budget::Budget;
 use super::markup::{Markup, one_line};
 use crate::evaluate::{Alert, Phase};
 use crate::{Labels, rfc3339};
@@ -19,27 +20,6 @@ const FULL_DETAILS: usize = 3;
 const SUMMARIES: [(usize, usize); 3] = [(200, 1000), (80, 200), (40, 80)];
 /// The same limits for the labels that all alerts share.
 const COMMON_LABELS: (usize, usize) = (60, 300);
-
-/// The room that a service has for text.
-#[derive(Clone, Copy)]
-pub(super) struct Budget {
-    /// The limit, in the unit of `size`.
-    pub(super) max: usize,
-    /// The size of complete lines of text in the request. The sizes of two texts must add up.
-    pub(super) size: fn(&str) -> usize,
-}
-
-impl Budget {
-    /// Returns all parts if they fit beside `reserved`. Stops rendering at the first part that does not.
-    fn all(self, reserved: usize, parts: impl Iterator<Item = String>) -> Option<Vec<String>> {
-        let mut used = reserved;
-        let fitting = parts.map(|part| {
-            used += (self.size)(&part);
-            (used <= self.max).then_some(part)
-        });
-        fitting.collect()
-    }
-}
 
 impl Localized<'_> {
     /// Renders the alerts in a markup language, within a budget.

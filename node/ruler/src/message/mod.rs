@@ -4,6 +4,7 @@
 //! form escapes it for its own language.
 
 mod alert;
+mod budget;
 mod chat;
 mod layout;
 mod markup;
@@ -14,7 +15,7 @@ use jiff::tz::TimeZone;
 use serde_json::Value as Json;
 
 use self::alert::headline;
-use self::layout::Budget;
+use self::budget::Budget;
 use self::markup::{PLAIN, one_line};
 use crate::evaluate::{Alert, Phase, Proof};
 use crate::{Labels, cut};

@@ -1,0 +1,148 @@
+//! Sends the state of alerts to external Alertmanagers, which group and route them by themselves.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use grapevine_ruler::SECOND;
+use grapevine_ruler::evaluate::Alert;
+use grapevine_ruler::message::{Message, for_alertmanager};
+use serde_json::Value as Json;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use url::Url;
+
+use super::Ruler;
+use super::jumps::nanos;
+use super::mutex::lock;
+use super::outbox::{Failure, Post, SendError};
+use super::received::{Batch, RESEND, state_of};
+use super::telling::reportable;
+use crate::metrics::ReceiverLabel;
+use crate::rules::kept::Name;
+
+/// How long an alert fires in Alertmanager if it was already resolved when it could be sent, and how long a test alert does,
+/// ns. It is longer than Alertmanager's default `group_wait`.
+const BRIEFLY: i64 = 60 * SECOND;
+const PATH: &str = "/api/v2/alerts";
+
+/// The name of an Alertmanager in logs and problems. It has no credentials or query.
+pub(super) fn name_of(url: &Url) -> String {
+    format!("Alertmanager {}{}", url.origin().ascii_serialization(), url.path().trim_end_matches('/'))
+}
+
+impl Ruler {
+    /// Sends each Alertmanager the groups that this node evaluates.
+    pub(super) fn tell_alertmanagers(self: &Arc<Self>, tasks: &mut JoinSet<()>) {
+        // The configuration has been validated.
+        let urls = self.parts.config.alertmanagers().unwrap_or_default();
+        let (wall, now, groups) = (self.parts.env.clock.now(), Instant::now(), self.parts.rules.known());
+        let mut received = lock(&self.alertmanagers);
+        received.retain(|(url, name), _| groups.contains_key(name) && urls.contains(url));
+        for url in urls {
+            let is_ready = lock(&self.sending).is_ready(&name_of(&url), now);
+            let batches = self.parts.alerts.look(|facts| {
+                let mut own: BTreeMap<&Name, _> = reportable(&groups, facts, wall).collect();
+                own.retain(|name, _| self.is_mine(name));
+                for name in own.keys() {
+                    received.entry((url.clone(), (*name).clone())).or_default();
+                }
+                let mut batches = Vec::new();
+                for ((_, name), received) in received.iter_mut().filter(|((to, _), _)| *to == url) {
+                    let alerts: Vec<&Alert> =
+                        own.get(name).into_iter().flatten().map(|alert| &**alert).collect();
+                    if received.observe(&alerts, now) && is_ready {
+                        let episodes = alerts.iter().map(|alert| alert.episode()).collect();
+                        batches.push((received.batch(name, &alerts), (state_of(&alerts), episodes)));
+                    }
+                }
+                batches
+            });
+            if !batches.is_empty() && lock(&self.sending).reserve(&name_of(&url), now) {
+                tasks.spawn(self.clone().post_batches(url, batches));
+            }
+        }
+    }
+
+    async fn post_batches(self: Arc<Self>, url: Url, batches: Vec<(Batch, (u64, BTreeSet<u64>))>) {
+        let (destination, mut failed) = (name_of(&url), None);
+        for (batch, state) in batches {
+            let sent = Instant::now();
+            match self.post_alerts(&url, &batch.name.tenant, self.body_of(&batch)).await {
+                Ok(()) => {
+                    let mut received = lock(&self.alertmanagers);
+                    received
+                        .entry((url.clone(), batch.name.clone()))
+                        .or_default()
+                        .on_accepted(&batch, &state, sent);
+                }
+                // A group that is rejected must not block the others.
+                Err(failure) if failure.error.is_final => failed = Some(failure),
+                Err(failure) => {
+                    failed = Some(failure);
+                    break;
+                }
+            }
+        }
+        let mut sending = lock(&self.sending);
+        match failed {
+            None => sending.on_success(&destination, 0),
+            Some(failure) => {
+                if !sending.outages.contains_key(&destination) {
+                    let (host, error) = (url.host_str(), &failure.error);
+                    tracing::warn!(host, %error, "failed to send alerts to an Alertmanager; retrying");
+                }
+                sending.on_failure(&destination, &failure, Instant::now());
+            }
+        }
+        sending.release(&destination);
+    }
+
+    fn body_of(&self, batch: &Batch) -> Json {
+        let (now, groups) = (self.parts.env.clock.now(), self.parts.rules.known());
+        let group = groups.get(&batch.name).and_then(|kept| kept.group.as_ref());
+        let lifetime = group.map_or(0, |group| self.interval(group)).max(nanos(RESEND)).saturating_mul(4);
+        let mut all = Vec::new();
+        for (alerts, lifetime) in [(&batch.current, lifetime), (&batch.missed, BRIEFLY)] {
+            let exported: Vec<Alert> =
+                alerts.iter().map(|alert| self.exported(alert, &batch.name.tenant)).collect();
+            let valid_until = now.saturating_add(lifetime);
+            if let Json::Array(alerts) =
+                for_alertmanager(exported.iter(), &self.parts.config.external_url, valid_until)
+            {
+                all.extend(alerts);
+            }
+        }
+        Json::Array(all)
+    }
+
+    /// Sends a test alert to each Alertmanager, and returns their names and the results.
+    pub(crate) async fn test_alertmanagers(&self) -> Vec<(String, Result<(), SendError>)> {
+        let (now, external_url) = (self.parts.env.clock.now(), &self.parts.config.external_url);
+        let groups = self.parts.rules.known();
+        let tenant = groups.keys().next().map_or(crate::tenant::SINGLE_TENANT, |name| &name.tenant);
+        let alerts = Message::trial("", external_url, now).firing;
+        let alerts: Vec<Alert> = alerts.iter().map(|alert| self.exported(alert, tenant)).collect();
+        let mut results = Vec::new();
+        for url in self.parts.config.alertmanagers().unwrap_or_default() {
+            let body = for_alertmanager(alerts.iter(), external_url, now.saturating_add(BRIEFLY));
+            let sent = self.post_alerts(&url, tenant, body).await;
+            results.push((name_of(&url), sent.map_err(|failure| failure.error)));
+        }
+        results
+    }
+
+    async fn post_alerts(&self, url: &Url, tenant: &str, body: Json) -> Result<(), Failure> {
+        let mut to = url.clone();
+        to.set_path(&format!("{}{PATH}", url.path().trim_end_matches('/').trim_end_matches(PATH)));
+        let headers =
+            vec![("content-type", "application/json".to_owned()), ("x-scope-orgid", tenant.to_owned())];
+        let authorization_file = self.parts.config.alertmanager_authorization_file.clone();
+        let post = Post { url: to, headers, authorization_file, body: body.to_string().into_bytes() };
+        let sent = self.outbox().deliver(post).await;
+        let label = ReceiverLabel { alertmanager: url.host_str().unwrap_or_default().to_owned() };
+        let metrics = &self.parts.metrics;
+        let counted = if sent.is_ok() { &metrics.notifications } else { &metrics.notification_errors };
+        counted.get_or_create(&label).inc();
+        sent
+    }
+}

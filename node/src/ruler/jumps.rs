@@ -1,0 +1,105 @@
+//! Keeps clock jumps from repeating notifications. It is given the times and does no I/O.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use grapevine_ruler::evaluate::{ALERTS_MAX, Alert, Alerts, Phase};
+use grapevine_ruler::{SECOND, fingerprint};
+use tokio::time::Instant;
+
+/// The wall clock has jumped if it gains this much on the monotonic clock between two observations, ns.
+const JUMP_MIN: i64 = 2 * SECOND;
+const JUMPS_MAX: usize = 16;
+
+/// A length of time in ns.
+pub(super) fn nanos(duration: Duration) -> i64 {
+    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
+}
+
+/// The recent forward jumps of the wall clock.
+#[derive(Debug, Default)]
+pub(super) struct Jumps {
+    last: Option<(i64, Instant)>,
+    /// The wall clock before and after each jump.
+    forward: VecDeque<(i64, i64)>,
+}
+
+impl Jumps {
+    pub(super) fn observe(&mut self, wall: i64, now: Instant) {
+        let Some((last_wall, last)) = self.last.replace((wall, now)) else { return };
+        let expected = last_wall.saturating_add(nanos(now - last));
+        if wall.saturating_sub(expected) > JUMP_MIN {
+            self.forward.push_back((expected, wall));
+        } else if expected.saturating_sub(wall) > JUMP_MIN {
+            self.forward.iter_mut().for_each(|(_, after)| *after = wall.min(*after));
+            self.forward.retain(|(before, after)| before < after);
+        }
+        self.forward.drain(..self.forward.len().saturating_sub(JUMPS_MAX));
+    }
+
+    /// How much of the time since `wall` the clock has skipped, ns.
+    pub(super) fn since(&self, wall: i64) -> i64 {
+        let later = self.forward.iter().filter(|(before, _)| *before >= wall);
+        later.fold(0, |sum, (before, after)| sum.saturating_add(after.saturating_sub(*before)))
+    }
+}
+
+/// The lines for which a group's alerts have fired. After the clock was set back, those lines pass through the rules' windows
+/// a second time.
+#[derive(Debug, Default)]
+pub(super) struct FiredLines {
+    recent: BTreeSet<u64>,
+    /// The previous content of `recent`, which is replaced when it is full.
+    older: BTreeSet<u64>,
+    before_jump: BTreeSet<u64>,
+    /// The latest time that the group was evaluated for before the jump, ns.
+    repeats_until: i64,
+}
+
+impl FiredLines {
+    /// The clock was set back after the evaluation for the time `last`.
+    pub(super) fn on_set_back(&mut self, last: i64) {
+        self.before_jump = &self.recent | &self.older;
+        self.repeats_until = self.repeats_until.max(last);
+    }
+
+    /// Removes the alerts that began to fire at `at` although their newest line fired them before the jump.
+    pub(super) fn remove_repeats(&mut self, alerts: &mut Alerts, at: i64) {
+        let key = |alert: &Alert| {
+            let line = alert.proof.lines.last().filter(|_| alert.phase == Phase::Firing)?;
+            Some(fingerprint(&(&alert.labels, line.at, &line.text)))
+        };
+        if at > self.repeats_until {
+            self.before_jump.clear();
+        }
+        alerts.retain(|_, alert| {
+            alert.fired_at != at || !key(alert).is_some_and(|key| self.before_jump.contains(&key))
+        });
+        if self.recent.len() >= ALERTS_MAX {
+            self.older = std::mem::take(&mut self.recent);
+        }
+        self.recent.extend(alerts.values().filter_map(key));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use grapevine_ruler::SECOND;
+    use tokio::time::Instant;
+
+    use super::Jumps;
+
+    #[test]
+    fn a_forward_jump_counts_for_earlier_times_until_it_is_corrected() {
+        let (mut jumps, start) = (Jumps::default(), Instant::now());
+        let mut observe = |wall: i64, uptime: u64| {
+            jumps.observe(wall * SECOND, start + Duration::from_secs(uptime));
+            [100, 1111].map(|since| jumps.since(since * SECOND) / SECOND)
+        };
+        assert_eq!([observe(100, 0), observe(110, 10)], [[0, 0]; 2]);
+        assert_eq!(observe(1111, 11), [1000, 0]);
+        assert_eq!(observe(111, 12), [0, 0]);
+    }
+}
