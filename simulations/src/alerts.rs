@@ -3,25 +3,34 @@
 //! Each alarm is a line of its own, and so an alert of its own. Once all faults are over, people were told once that it
 //! fires and once that it does not any more, whoever died meanwhile. A message may come twice only where something was wrong,
 //! at that moment, with the member that sent it first: it may have sent it and told nobody.
+//!
+//! A *short alarm* has a window as long as its interval, and its line arrives late. It must be notified at least once. The
+//! *constant alarm* fires throughout, and must not be repeated. The receiver is unavailable from time to time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use grapevine::ruler::outbox::{Mail, Outbox, Post, SendError};
 use grapevine_ruler::evaluate::Phase;
-use grapevine_ruler::facts::What;
 use grapevine_ruler::late::LABEL;
 use serde::Deserialize;
 
 use crate::det;
 use crate::member::Nodes;
+use crate::scenario::format::Expect;
 use crate::trace;
 
 /// The rules, as the API takes a group: an alarm fires after half a minute and is over after two.
 pub const RULES: &str = "name: alarms\ninterval: 5s\nrules:\n- alert: Alarm\n  expr: sum by (alarm) \
                          (count_over_time({job=\"alarms\"} | logfmt alarm [2m])) > 0\n  for: 30s\n";
+/// The group for the short alarms and the constant one.
+pub(crate) const MORE_RULES: &str = "name: more\ninterval: 5s\nrules:\n- alert: Short\n  expr: sum by (alarm) \
+                                     (count_over_time({job=\"short\"} | logfmt alarm [5s])) > 0\n\
+                                     - alert: Constant\n  expr: vector(1)\n  labels: {alarm: '999999'}\n";
+/// The number of the constant alarm. Short alarms have higher numbers.
+pub(crate) const CONSTANT: u64 = 999_999;
 /// Who is told: each alarm by itself, and of each change at once.
 pub const RECEIVERS: &str =
     "group_by = ['alarm']\ngroup_interval = '1s'\n\n[receivers.people]\nwebhook = 'http://people.invalid/'\n";
@@ -37,7 +46,11 @@ pub struct Alerts(Arc<Mutex<Known>>);
 #[derive(Debug, Default)]
 struct Known {
     /// Alarms whose lines were acknowledged.
-    owed: Vec<u64>,
+    owed: BTreeMap<u64, Duration>,
+    is_receiver_down: bool,
+    /// The evaluation times that were seen on any node, and when the last new one was.
+    evaluations: BTreeSet<i64>,
+    evaluated_at: Option<Duration>,
     told: BTreeMap<u64, Vec<Telling>>,
     /// Since when each node took an alarm to be active, ns.
     since: BTreeMap<(usize, u64), i64>,
@@ -62,7 +75,7 @@ impl Known {
     }
 
     /// What is wrong with the messages that say one thing about an alarm.
-    fn judge(&self, alarm: u64, fires: bool) -> Option<String> {
+    fn judge(&self, alarm: u64, fires: bool, may_repeat: bool) -> Option<String> {
         let what = if fires { "fires" } else { "is over" };
         let all = self.told.get(&alarm).into_iter().flatten().filter(|telling| telling.fires == fires);
         let all: Vec<&Telling> = all.collect();
@@ -70,7 +83,8 @@ impl Known {
         if all.is_empty() && !self.told.get(&alarm).into_iter().flatten().any(is_late) {
             return Some(format!("nobody was told that alarm {alarm} {what}"));
         }
-        let twice = all.windows(2).find(|pair| !self.was_unwell(pair[0].node, pair[0].at, UNHEARD))?;
+        let twice =
+            all.windows(2).find(|pair| !may_repeat && !self.was_unwell(pair[0].node, pair[0].at, UNHEARD))?;
         let [first, second] =
             [twice[0], twice[1]].map(|telling| format!("node {} at {:.1?}", telling.node, telling.at));
         Some(format!("people were told twice that alarm {alarm} {what}: by {first}, and by {second}"))
@@ -95,7 +109,18 @@ impl Alerts {
 
     /// The line of an alarm was acknowledged.
     pub fn owe(&self, alarm: u64) {
-        self.known().owed.push(alarm);
+        self.known().owed.insert(alarm, det::elapsed());
+    }
+
+    /// Starts or ends an outage of the receiver.
+    pub(crate) fn set_receiver_down(&self, is_down: bool) {
+        self.known().is_receiver_down = is_down;
+    }
+
+    /// Reports a pause between two evaluations that is longer than `limit`, once.
+    pub(crate) fn stall(&self, limit: Duration) -> Option<String> {
+        let since = self.known().evaluated_at.take_if(|at| det::elapsed() - *at > limit)?;
+        Some(format!("no rule was evaluated for {limit:?} after {since:.1?}"))
     }
 
     /// What carries a node's messages.
@@ -110,11 +135,13 @@ impl Alerts {
         let mut wrong = Vec::new();
         for (number, node) in nodes.all() {
             let active: Vec<(u64, i64)> = node.ruler.alerts().look(|facts| {
-                let states = facts.iter().filter_map(|(_, fact)| match &fact.what {
-                    What::Group(state) => Some(state),
-                    _ => None,
-                });
-                let alerts = states.flat_map(|state| state.alerts());
+                let states = facts.groups().filter(|([.., group], _)| *group == "alarms");
+                let states: Vec<_> = states.map(|(_, state)| state).collect();
+                let mut known = self.known();
+                if states.iter().any(|state| known.evaluations.insert(state.evaluated_at)) {
+                    known.evaluated_at = Some(now);
+                }
+                let alerts = states.into_iter().flat_map(|state| state.alerts());
                 let active = alerts.filter(|alert| alert.phase != Phase::Resolved && alert.late_at == 0);
                 active
                     .filter_map(|alert| Some((alert.labels.get("alarm")?.parse().ok()?, alert.active_at)))
@@ -135,9 +162,26 @@ impl Alerts {
 
     /// What is wrong with what people were told.
     pub fn judge(&self) -> Vec<String> {
-        let known = self.known();
-        let both = |alarm: &u64| [true, false].map(|fires| known.judge(*alarm, fires));
-        let mut wrong: Vec<String> = known.owed.iter().flat_map(both).flatten().collect();
+        self.judge_by(&Expect::default())
+    }
+
+    pub(crate) fn judge_by(&self, expect: &Expect) -> Vec<String> {
+        let (known, mut wrong) = (self.known(), Vec::new());
+        for (&alarm, &acknowledged) in &known.owed {
+            let may_repeat = alarm > CONSTANT || alarm < CONSTANT && expect.alarms_may_refire;
+            wrong.extend(known.judge(alarm, true, may_repeat));
+            wrong.extend(known.judge(alarm, false, may_repeat).filter(|_| alarm != CONSTANT));
+            let tellings = known.told.get(&alarm).map_or(&[][..], Vec::as_slice);
+            if alarm != CONSTANT && tellings.iter().rfind(|one| !one.is_late).is_some_and(|last| last.fires) {
+                wrong.push(format!("the last notification says that alarm {alarm} still fires"));
+            }
+            let delay = tellings.first().map(|first| first.at.saturating_sub(acknowledged));
+            if let Some(delay) =
+                delay.filter(|delay| expect.alerts_within.is_some_and(|limit| *delay > limit.0))
+            {
+                wrong.push(format!("alarm {alarm} was notified after {delay:.1?}"));
+            }
+        }
         if known.owed.is_empty() {
             wrong.push("no alarm was taken: nothing was looked at".into());
         }
@@ -166,6 +210,9 @@ struct Told {
 #[async_trait]
 impl Outbox for Remembers {
     async fn post(&self, post: Post) -> Result<(), SendError> {
+        if self.alerts.known().is_receiver_down {
+            return Err(SendError { is_final: false, reason: "the receiver is down".into() });
+        }
         trace::event("told", self.node, &post.body);
         let broken = |error: serde_json::Error| SendError { is_final: true, reason: error.to_string() };
         let message: Message = serde_json::from_slice(&post.body).map_err(broken)?;
@@ -212,7 +259,8 @@ mod tests {
     fn what_nobody_was_told_of_or_twice_is_caught() {
         assert_eq!(wrong(&[(0, 10, true), (1, 100, false)]), [""; 0]);
         assert_eq!(wrong(&[]).len(), 2);
-        assert_eq!(wrong(&[(0, 10, true)]), ["nobody was told that alarm 1 is over"]);
+        assert_eq!(wrong(&[(0, 10, true)])[0], "nobody was told that alarm 1 is over");
+        assert!(wrong(&[(0, 10, false), (0, 20, true)])[0].contains("still fires"));
         let twice = wrong(&[(0, 10, true), (1, 11, true), (1, 100, false)]);
         assert!(twice.len() == 1 && twice[0].contains("told twice"), "{twice:?}");
         assert_eq!(

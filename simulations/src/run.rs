@@ -152,6 +152,8 @@ struct Member {
     belongs: bool,
     /// It was told to stop; afterwards others may be.
     stopping: Option<(Vec<usize>, Duration)>,
+    /// How long it stays down after its next clean stop, if not as briefly as usual.
+    stays_down: Option<Duration>,
     leaving: bool,
     paused_until: Duration,
     /// How far its wall clock is from the true time, ns.
@@ -280,7 +282,7 @@ impl Run {
         self.drill()?;
         self.await_released_memory(bound)?;
         if self.scenario.expect.alerts {
-            self.alerts.judge().iter().for_each(|wrong| self.clients.tell(wrong));
+            self.alerts.judge_by(&self.scenario.expect).iter().for_each(|wrong| self.clients.tell(wrong));
         }
         state(None, "all works again; all power goes once more");
         for node in self.belonging() {
@@ -367,6 +369,9 @@ impl Run {
             excesses.iter().for_each(|excess| self.clients.tell(excess));
             if self.scenario.expect.alerts {
                 self.alerts.look(&self.nodes).iter().for_each(|wrong| self.clients.tell(wrong));
+                let stall =
+                    self.scenario.expect.evaluations_within.and_then(|limit| self.alerts.stall(limit.0));
+                stall.iter().for_each(|stall| self.clients.tell(stall));
             }
         }
         self.note_trouble();
@@ -412,7 +417,7 @@ impl Run {
             ensure!(told.is_some(), "node {node} ended by itself");
             state(Some(node), "has stopped");
         }
-        let restart = self.cluster.now() + RESTART;
+        let restart = self.cluster.now() + self.members[node].stays_down.take().unwrap_or(RESTART);
         self.due.push((restart, Due::Start(node)));
         self.upgrade_next(restart, told);
         Ok(())

@@ -56,7 +56,7 @@ macro_rules! shipped {
 }
 
 /// All that come along.
-pub const SCENARIOS: [Shipped; 30] = shipped![
+pub const SCENARIOS: [Shipped; 33] = shipped![
     "lone-node",
     "three-nodes",
     "five-nodes-two-zones",
@@ -78,6 +78,9 @@ pub const SCENARIOS: [Shipped; 30] = shipped![
     "one-of-three-goes-and-comes",
     "five-are-cut-in-two",
     "alerts-as-members-die",
+    "alerts-without-a-node",
+    "alerts-as-clocks-jump",
+    "clean-stop-behind-a-partition",
     "agent-through-rotations",
     "agent-through-copies",
     "bit-rot",

@@ -46,6 +46,8 @@ pub enum Fault {
     Join { nodes: Vec<usize> },
     /// Nodes leave in good order.
     Leave { nodes: Vec<usize> },
+    /// Nodes are stopped cleanly, and started after `down`.
+    Stop { nodes: Vec<usize>, down: Duration },
     /// Nodes are stopped in good order and started again, one after the other.
     Upgrade { nodes: Vec<usize>, apart: Duration },
     /// Wall clocks are wrong for a while. With `down`, the nodes lose power and start with the wrong time.

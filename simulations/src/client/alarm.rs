@@ -5,32 +5,46 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::{AGAIN, Clients, Phase, server, told};
-use crate::alerts::{Alerts, RULES};
+use crate::alerts::{Alerts, CONSTANT, MORE_RULES, RULES};
 use crate::det;
 use crate::random::Random;
 use crate::wire::Client;
 
 /// Between two alarms at least, and so much again at most, ms.
 const PAUSE_MS: u64 = 4000;
+/// The longest delay of a short alarm's line, ms. Nodes note lines as late from 15 seconds on.
+const DELAY_MS_MAX: u64 = 25_000;
 
 impl Clients {
     /// Gives the nodes a rule, and lines that it fires for, for as long as there are faults.
     pub(super) async fn alarm_all(&self, client: &Client) {
         let Some(alerts) = self.alerts() else { return };
         let mut random = Random::of_part(self.lines.seed, "alarms");
-        self.must(client, &mut random, "/loki/api/v1/rules/simulation", RULES.as_bytes(), 202).await;
+        for rules in [RULES, MORE_RULES] {
+            self.must(client, &mut random, "/loki/api/v1/rules/simulation", rules.as_bytes(), 202).await;
+        }
+        alerts.owe(CONSTANT);
+        let created = det::elapsed();
+        let mut is_receiver_down = false;
         for alarm in 0.. {
             sleep(Duration::from_millis(random.within(PAUSE_MS..=2 * PAUSE_MS))).await;
             if self.phase() > Phase::Faults {
                 break;
             }
-            let at = det::wall_nanos(det::elapsed(), 0).to_string();
-            let stream = serde_json::json!({"job": "alarms"});
-            let values = [[at, format!("alarm={alarm}")]];
-            let body = serde_json::json!({"streams": [{"stream": stream, "values": values}]}).to_string();
+            let changes = random.permille(if is_receiver_down { 250 } else { 80 });
+            is_receiver_down ^= changes && self.scenario.expect.alerts_within.is_none();
+            alerts.set_receiver_down(is_receiver_down);
+            let delay = Duration::from_millis(random.below(DELAY_MS_MAX)).min(det::elapsed() - created);
+            let lines = [("alarms", alarm, Duration::ZERO), ("short", CONSTANT + 1 + alarm, delay)];
+            let streams = lines.map(|(job, alarm, delay)| {
+                let at = det::wall_nanos(det::elapsed() - delay, 0).to_string();
+                serde_json::json!({"stream": {"job": job}, "values": [[at, format!("alarm={alarm}")]]})
+            });
+            let body = serde_json::json!({"streams": streams}).to_string();
             self.must(client, &mut random, "/loki/api/v1/push", body.as_bytes(), 204).await;
-            alerts.owe(alarm);
+            lines.into_iter().for_each(|(_, alarm, _)| alerts.owe(alarm));
         }
+        alerts.set_receiver_down(false);
     }
 
     /// Posts something to one member after the other until one takes it.

@@ -100,6 +100,12 @@ impl Run {
                 }
             }
             Fault::Leave { nodes } => nodes.into_iter().for_each(|node| self.leave(node)),
+            Fault::Stop { nodes, down } => {
+                for node in nodes {
+                    self.members[node].stays_down = Some(down);
+                    self.due.push((now, Due::Upgrade(vec![node], Duration::ZERO)));
+                }
+            }
             Fault::Upgrade { nodes, apart } => self.due.push((now, Due::Upgrade(nodes, apart))),
         }
         Ok(())

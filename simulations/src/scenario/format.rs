@@ -349,6 +349,8 @@ pub enum Fault {
     Join { at: Period, nodes: Nodes },
     /// Lets nodes leave in good order.
     Leave { at: Period, nodes: Nodes },
+    /// Stops nodes cleanly, all at once, and starts them after `down`.
+    Stop { at: Period, nodes: Nodes, down: Period },
     /// Stops nodes in good order and starts them again, the next when the one before has been up for `apart`.
     Upgrade { at: Period, nodes: Nodes, apart: Period },
 }
@@ -384,6 +386,12 @@ pub struct Expect {
     /// Whether there are alarms, of each of which people are told once that it fires and once that it is over. They last for
     /// two minutes: `quiet` must be longer.
     pub alerts: bool,
+    /// How long it may take from an alarm's line to its notification. With this, the receiver has no outages.
+    pub(crate) alerts_within: Option<Period>,
+    /// How long rules may go without an evaluation.
+    pub(crate) evaluations_within: Option<Period>,
+    /// Whether an alarm may fire again, as it does when a clock jumps over its line and back.
+    pub(crate) alarms_may_refire: bool,
     /// Whether there is a machine with an agent, each line of whose logs arrives once. Faults may last four minutes at most.
     pub agent: bool,
     /// Whether the agent's logs are also copied, replaced by longer copies and rotated into another directory.
@@ -421,6 +429,9 @@ impl Default for Expect {
             expiry_within: None,
             tails: false,
             alerts: false,
+            alerts_within: None,
+            evaluations_within: None,
+            alarms_may_refire: false,
             ties: Ties::default(),
             quiet: Period::ZERO,
             amplification: None,

@@ -323,6 +323,9 @@ impl Names<'_> {
             }
             Written::Join { at, nodes } => (at.0, Fault::Join { nodes: self.originals(nodes)? }),
             Written::Leave { at, nodes } => (at.0, Fault::Leave { nodes: self.originals(nodes)? }),
+            Written::Stop { at, nodes, down } => {
+                (at.0, Fault::Stop { nodes: self.originals(nodes)?, down: down.0 })
+            }
             Written::Upgrade { at, nodes, apart } => {
                 (at.0, Fault::Upgrade { nodes: self.nodes(nodes)?, apart: apart.0 })
             }
