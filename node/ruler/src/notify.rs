@@ -90,6 +90,15 @@ pub fn matches(matchers: &[Matcher], alert: &Alert, external: &Labels) -> bool {
     matchers.iter().all(|matcher| matcher.fits(labels_for(matcher)))
 }
 
+/// Whether a silence covers an alert at a time (ns).
+pub fn is_silenced(silences: &[&Silence], alert: &Alert, external: &Labels, time: i64) -> bool {
+    silences.iter().any(|silence| {
+        (silence.starts_at..silence.ends_at).contains(&time)
+            && !silence.matchers.is_empty()
+            && matches(&silence.matchers, alert, external)
+    })
+}
+
 /// Groups the alerts that a receiver wants and that are not silenced.
 pub fn groups<'a>(
     wish: &Wish,
@@ -103,12 +112,7 @@ pub fn groups<'a>(
     {
         // An alert that was resolved during a silence is not sent when the silence ends.
         let times = [now, if alert.phase == Phase::Resolved { alert.resolved_at } else { now }];
-        let is_silenced = silences.iter().any(|silence| {
-            times.iter().any(|time| (silence.starts_at..silence.ends_at).contains(time))
-                && !silence.matchers.is_empty()
-                && matches(&silence.matchers, alert, external)
-        });
-        if !is_silenced {
+        if !times.into_iter().any(|time| is_silenced(silences, alert, external, time)) {
             groups.entry(group_of(alert, &wish.rhythm.group_by)).or_default().push(alert);
         }
     }

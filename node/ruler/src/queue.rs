@@ -116,7 +116,6 @@ impl Facts {
 }
 
 /// Fills the queues of one destination.
-#[derive(Debug)]
 pub struct Planner<'a> {
     /// How the destination groups and repeats.
     pub wish: &'a Wish,
@@ -126,6 +125,14 @@ pub struct Planner<'a> {
     pub now: i64,
     /// The highest number of a queued notification.
     pub last_number: u64,
+    /// Whether a silence covers an alert at a time (ns).
+    pub is_silenced: &'a dyn Fn(&Alert, i64) -> bool,
+}
+
+impl std::fmt::Debug for Planner<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Planner").field("wish", self.wish).field("now", &self.now).finish_non_exhaustive()
+    }
 }
 
 impl Planner<'_> {
@@ -138,12 +145,27 @@ impl Planner<'_> {
         before: &Told,
         jumped: i64,
     ) -> Option<[(Key, What); 2]> {
-        let by_labels = queue.resolved().chain(live.iter().copied()).map(|alert| (&alert.labels, alert));
+        let is_silenced = self.is_silenced;
+        let is_muted = |alert: &Alert| is_silenced(alert, self.now);
+        let was_notified = |alert: &Alert| before.firing.contains(&alert.fingerprint());
+        // An alert that the receiver does not know, and that ended in a silence, is never sent.
+        let live = live.iter().copied().filter(|alert| {
+            let is_hidden =
+                alert.phase == Phase::Resolved && (is_muted(alert) || is_silenced(alert, alert.resolved_at));
+            !is_hidden || was_notified(alert)
+        });
+        let by_labels = queue.resolved().chain(live).map(|alert| (&alert.labels, alert));
         let alerts: Vec<&Alert> = by_labels.collect::<BTreeMap<&Labels, _>>().into_values().collect();
         let queued = queue.notifications().count();
         let repeat_time = (queued == 0).then_some(self.now.saturating_sub(jumped));
-        let due =
-            message(self.wish, &alerts, before, self.now, repeat_time).filter(|_| queued < NOTIFICATIONS_MAX);
+        let (muted, audible): (Vec<&Alert>, Vec<&Alert>) = alerts.iter().partition(|alert| is_muted(alert));
+        let mut due = message(self.wish, &audible, before, self.now, repeat_time)
+            .filter(|_| queued < NOTIFICATIONS_MAX);
+        if let Some(due) = &mut due {
+            // Their resolutions wait for the end of the silence.
+            let owed = muted.iter().filter(|alert| alert.phase == Phase::Resolved && was_notified(alert));
+            due.told.firing.extend(owed.map(|alert| alert.fingerprint()));
+        }
         let told = due.as_ref().map_or(before, |due| &due.told);
         let waits = |alert: &&Alert| {
             alert.phase == Phase::Resolved && told.firing.contains(&alert.fingerprint())
@@ -197,7 +219,7 @@ mod tests {
     use proptest::{prop_assert, prop_assert_eq, proptest};
 
     use super::{NOTIFICATIONS_MAX, Planner, QueueId};
-    use crate::evaluate::{Alerts, Phase, Sample, evaluate};
+    use crate::evaluate::{Alert, Alerts, Phase, Sample, evaluate};
     use crate::facts::Facts;
     use crate::group::{Group, Rule};
     use crate::notify::{Rhythm, Wish};
@@ -212,6 +234,7 @@ mod tests {
         wish: Wish,
         alerts: Alerts,
         facts: Facts,
+        silence: std::ops::Range<i64>,
         /// The hosts and their states in each delivered notification.
         received: Vec<Vec<(String, Phase)>>,
     }
@@ -233,7 +256,8 @@ mod tests {
             .unwrap();
             let queue = ID.queue(&self.facts);
             let last_number = queue.notifications().map(|one| one.number).max().unwrap_or(0);
-            let mut planner = Planner { wish: &self.wish, alerts_max: 100, now, last_number };
+            let is_silenced = &|_: &Alert, time| self.silence.contains(&time);
+            let mut planner = Planner { wish: &self.wish, alerts_max: 100, now, last_number, is_silenced };
             let told = ID.told(&self.facts).cloned().unwrap_or_default();
             let planned = planner.plan((ID, queue), &self.alerts.values().collect::<Vec<_>>(), &told, jumped);
             planned.into_iter().flatten().for_each(|(key, what)| self.facts.put(key, what, now, 1));
@@ -266,6 +290,30 @@ mod tests {
             let phase = if firing_only { Phase::Firing } else { Phase::Resolved };
             prop_assert_eq!(last, fired.map(|host| (host.to_string(), phase)).collect());
             prop_assert_eq!(site.facts.queues().count(), 0);
+        }
+    }
+
+    #[test]
+    fn a_resolution_during_a_silence_is_sent_at_its_end_and_the_next_incident_is_notified() {
+        for (firing_only, minutes) in [(false, 20), (false, 90), (true, 20), (true, 90)] {
+            let wish = Wish { firing_only, ..Wish::default() };
+            let mut site = Site { wish, silence: 2 * MINUTE..minutes * MINUTE, ..Site::default() };
+            for minute in 1..minutes + 12 {
+                let hosts: &[usize] = match minute {
+                    1..10 => &[0],
+                    10..15 => &[1],
+                    _ if minute >= minutes + 10 => &[0],
+                    _ => &[],
+                };
+                site.step(minute * MINUTE, 0, hosts, true);
+                assert!(minute >= minutes || site.received.len() == 1);
+            }
+            let phases: &[Phase] = match firing_only {
+                true => &[Phase::Firing, Phase::Firing],
+                false => &[Phase::Firing, Phase::Resolved, Phase::Firing],
+            };
+            let expected: Vec<_> = phases.iter().map(|phase| vec![("0".to_owned(), *phase)]).collect();
+            assert_eq!(site.received, expected);
         }
     }
 

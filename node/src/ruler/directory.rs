@@ -45,6 +45,9 @@ pub(crate) fn rescan() {
     RESCAN.notify_one();
 }
 
+/// The kind of problem for a rule file with an error.
+const RULE_FILES: &str = "invalid_rule_files";
+
 /// A rule file and whose it is.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
@@ -285,6 +288,10 @@ impl Ruler {
         for complaint in found.complaints.difference(&known.complaints) {
             tracing::warn!(complaint, "a rule file is not as it should be");
         }
+        let error = |place: &Place| {
+            format!("the rule file `{}` has an error, so its rules were not updated", place.path.display())
+        };
+        self.report_invalid_files(RULE_FILES, found.refused.keys().map(error));
         found
     }
 
@@ -430,9 +437,13 @@ mod tests {
         write("b.yml", "  - {record: 'app:lines', expr: 'sum(rate({a='}\n");
         let known = ruler.look_again(dir.path(), known, &mut brought).await;
         assert!(rules() == [1, 1] && known.complaints.len() == 1, "what it was before stays: {known:?}");
+        let is_reported =
+            || ruler.parts.metrics.problems.by_kind().iter().any(|(kind, _)| *kind == super::RULE_FILES);
+        assert!(is_reported());
         fs::remove_file(dir.path().join("b.yml")).unwrap();
         ruler.look_again(dir.path(), known, &mut brought).await;
         assert_eq!(rules(), [1], "what no file has any more goes");
+        assert!(!is_reported());
     }
 
     #[test]

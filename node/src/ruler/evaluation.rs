@@ -67,6 +67,7 @@ impl Ruler {
         let began = Instant::now();
         let by = self.me();
         let before = self.parts.alerts.look(|facts| facts.group(&key_of(name)).cloned());
+        let based_on = before.as_ref().map_or(0, |state| state.evaluated_at);
         let is_known = |state: &GroupState| !planted::is(Bug::BeginsAlertsAnew) || state.by == by;
         let mut before = before.filter(is_known).unwrap_or_default();
         if before.evaluated_at > at {
@@ -118,7 +119,7 @@ impl Ruler {
             if done > told {
                 // Whoever takes over begins this moment anew.
                 let so_far = state(before.evaluated_at, before.took);
-                self.note(vec![(key_of(name), What::Group(so_far))]).await;
+                self.note_unless_superseded(name, so_far, (based_on, at)).await;
                 told = done;
             }
         }
@@ -130,10 +131,31 @@ impl Ruler {
         self.record_alerts(name, &before, &state, at).await;
         let recorded = std::mem::take(&mut *lock(&round.recorded));
         self.end_series(name, &present, recorded, at).await;
-        self.note(vec![(key_of(name), What::Group(state.clone()))]).await;
-        if self.catch_up(name, kept, &mut state, at).await {
+        if self.note_unless_superseded(name, state.clone(), (based_on, at)).await
+            && self.catch_up(name, kept, &mut state, at).await
+        {
+            self.note_unless_superseded(name, state, (based_on, at)).await;
+        }
+    }
+
+    /// Stores the result of the evaluation for the time `at`, which started from that for `based_on`. Returns false instead if
+    /// another node has stored a later result meanwhile, since alerts that it resolved would fire again.
+    async fn note_unless_superseded(
+        &self,
+        name: &Name,
+        state: GroupState,
+        (based_on, at): (i64, i64),
+    ) -> bool {
+        let is_superseded = self.parts.alerts.look(|facts| {
+            facts.group(&key_of(name)).is_some_and(|other| {
+                let is_later = other.evaluated_at > at || other.evaluated_at == at && !other.is_unsure();
+                other.by != state.by && other.evaluated_at != based_on && is_later
+            })
+        });
+        if !is_superseded {
             self.note(vec![(key_of(name), What::Group(state))]).await;
         }
+        !is_superseded
     }
 
     async fn evaluate_lane(&self, round: &Round<'_>, lane: Vec<usize>) {

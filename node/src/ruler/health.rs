@@ -22,6 +22,14 @@ const QUEUED_MAX: i64 = 30 * SECOND;
 const DROPPED_SHOWN: Duration = Duration::from_secs(86_400);
 
 impl Ruler {
+    /// Replaces the errors that are reported for one kind of file.
+    pub(super) fn report_invalid_files(&self, kind: &'static str, errors: impl IntoIterator<Item = String>) {
+        let problems = errors.into_iter().map(|description| {
+            (description.clone(), Problem { description, fix: "grapevine config check".to_owned() })
+        });
+        self.parts.metrics.problems.replace(kind, problems);
+    }
+
     pub(super) fn report_delivery_problems(&self) {
         let (receivers, metrics) = (self.receivers(), &self.parts.metrics);
         let mut queued: BTreeMap<String, usize> =

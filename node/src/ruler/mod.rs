@@ -13,8 +13,9 @@
 //! alertmanager, deadman   send alerts to Alertmanagers, and call the dead man's switch
 //! health     reports destinations that fail
 //! lease      lets one node at a time notify a tenant's receivers
+//! lost       resolves alerts that were lost in a failover
 //! receivers  who is told, and how: a file of the operator's
-//! outbox     the wires: HTTP and SMTP
+//! outbox     sends over HTTP and `smtp`
 //! recording  keeps recorded series as streams; what waits in `queue`, `remote` sends to a Prometheus
 //! directory  brings in rule files
 //! trial      when rules would have fired, and which cannot
@@ -35,6 +36,7 @@ pub mod identity;
 mod jumps;
 mod late;
 mod lease;
+mod lost;
 mod mutex;
 pub mod outbox;
 mod queue;
@@ -44,6 +46,7 @@ mod recording;
 mod remote;
 mod rounds;
 mod sending;
+mod smtp;
 mod telling;
 #[cfg(test)]
 mod tests;
@@ -62,6 +65,7 @@ use grapevine_storage::stream::StreamId;
 use tokio::time::sleep;
 
 use self::jumps::{FiredLines, Jumps};
+use self::lost::Unresolved;
 use self::outbox::{Outbox, SystemOutbox};
 use self::queue::Queue;
 use self::received::Received;
@@ -89,6 +93,9 @@ const ASLEEP: i64 = 5 * SECOND;
 const SAVE_EVERY: Duration = Duration::from_secs(2);
 /// The same in times of that where no alert has changed: when rules were looked at.
 const SAVE_ALL_EVERY: u64 = 15;
+
+/// The kind of problem for a receivers file with an error.
+const RECEIVERS: &str = "invalid_receivers";
 
 /// What alerting works with.
 #[derive(Debug)]
@@ -131,6 +138,7 @@ pub struct Ruler {
     alertmanagers: Mutex<BTreeMap<(url::Url, Name), Received>>,
     deadman: Mutex<DeadmanState>,
     jumps: Mutex<Jumps>,
+    unresolved: Mutex<Unresolved>,
     fired_lines: Mutex<BTreeMap<Name, FiredLines>>,
     remote: Option<Queue>,
     /// Whether it was said that alerts reach nobody.
@@ -159,6 +167,7 @@ impl Ruler {
             alertmanagers: Mutex::default(),
             deadman: Mutex::default(),
             jumps: Mutex::default(),
+            unresolved: Mutex::default(),
             fired_lines: Mutex::default(),
             remote,
             complained: AtomicBool::new(false),
@@ -213,7 +222,9 @@ impl Ruler {
     /// # Errors
     /// It cannot be used; then the receivers stay.
     pub fn reload(&self) -> anyhow::Result<()> {
-        self.tell_these(Receivers::read(&self.parts.config.receivers)?);
+        let receivers = Receivers::read(&self.parts.config.receivers);
+        self.report_invalid_files(RECEIVERS, receivers.as_ref().err().map(|error| format!("{error:#}")));
+        self.tell_these(receivers?);
         Ok(())
     }
 

@@ -5,17 +5,18 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use lettre::Message;
 use lettre::address::Envelope;
 use lettre::message::header::ContentType;
 use lettre::message::{Mailbox, MessageBuilder};
 use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{Certificate, Tls, TlsParameters};
-use lettre::{AsyncSmtpTransport, AsyncTransport, Message, Tokio1Executor};
 use reqwest::header::{DATE, RETRY_AFTER};
 use tokio::time::timeout;
 use url::Url;
 
 use super::receivers::{MailServer, MailTls};
+use super::smtp;
 
 /// How long anyone may take to answer.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -196,25 +197,22 @@ impl Outbox for SystemOutbox {
         let (server, message) = (&mail.server, message(&mail).map_err(invalid)?.formatted());
         let envelope =
             Envelope::new(Some(server.from.email.clone()), vec![mailbox.email.clone()]).map_err(invalid)?;
-        let transport = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(&server.host)
-            .port(server.port)
-            .tls(tls(server).map_err(|error| broken(format!("set up TLS: {error}")))?)
-            .timeout(Some(PATIENCE));
-        let transport = match &server.username {
-            None => transport,
-            Some(username) => {
-                transport.credentials(Credentials::new(username.clone(), secret(&server.password_file)?))
-            }
+        let tls = tls(server).map_err(|error| broken(format!("set up TLS: {error}")))?;
+        let credentials = match &server.username {
+            None => None,
+            Some(username) => Some(Credentials::new(username.clone(), secret(&server.password_file)?)),
         };
-        // The transport's own timeout covers only the connect.
-        let sent = timeout(MAIL_TIMEOUT, transport.build().send_raw(&envelope, &message)).await;
+        let sending =
+            smtp::send((&server.host, server.port, tls), credentials, &envelope, &message, PATIENCE);
         let timed_out =
             |_| SendError::later(format!("the mail server did not respond within {MAIL_TIMEOUT:?}"));
-        sent.map_err(timed_out)?.map(drop).map_err(|error| {
+        let accepted = timeout(MAIL_TIMEOUT, sending).await.map_err(timed_out)?.map_err(|error| {
             let (is_final, status) = (error.is_permanent(), error.status().map(u16::from));
             let reason = format!("mail to {}: {}", mailbox.email, cause(error));
             Failure { status, ..SendError { is_final, reason }.into() }
-        })
+        })?;
+        accepted.quit().await;
+        Ok(())
     }
 }
 
@@ -298,11 +296,14 @@ fn cause(error: impl std::error::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{MAIL_TIMEOUT, Mail, MailServer, MailTls, Outbox, SystemOutbox, retry_after};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
+    use tokio::task::JoinHandle;
 
-    #[tokio::test]
-    async fn a_mail_server_that_stops_responding_times_out() {
-        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use super::{MAIL_TIMEOUT, Mail, MailServer, MailTls, Outbox, SendError, SystemOutbox, retry_after};
+
+    /// Starts to send a mail, and returns the server's end of the connection after its greeting.
+    async fn start_mail() -> (JoinHandle<Result<(), SendError>>, TcpStream) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = MailServer {
             host: "127.0.0.1".into(),
@@ -318,6 +319,35 @@ mod tests {
         let sending = tokio::spawn(async move { SystemOutbox::default().mail(mail).await });
         let (mut socket, _) = listener.accept().await.unwrap();
         socket.write_all(b"220 ready\r\n").await.unwrap();
+        (sending, socket)
+    }
+
+    #[tokio::test]
+    async fn a_mail_is_delivered_although_the_server_does_not_respond_to_quit() {
+        let (sending, mut socket) = start_mail().await;
+        let dialog = [
+            ("\r\n", "250 hi"),
+            ("\r\n", "250 ok"),
+            ("\r\n", "250 ok"),
+            ("\r\n", "354 go"),
+            ("\r\n.\r\n", "250 queued"),
+        ];
+        for (end, reply) in dialog {
+            let mut request = Vec::new();
+            while !request.ends_with(end.as_bytes()) {
+                request.push(socket.read_u8().await.unwrap());
+            }
+            socket.write_all(format!("{reply}\r\n").as_bytes()).await.unwrap();
+        }
+        assert_eq!(socket.read_u8().await.unwrap(), b'Q');
+        tokio::time::pause();
+        tokio::time::advance(MAIL_TIMEOUT).await;
+        assert_eq!(sending.await.unwrap(), Ok(()));
+    }
+
+    #[tokio::test]
+    async fn a_mail_server_that_stops_responding_times_out() {
+        let (sending, mut socket) = start_mail().await;
         socket.read_exact(&mut [0; 4]).await.unwrap();
         tokio::time::pause();
         tokio::time::advance(MAIL_TIMEOUT).await;

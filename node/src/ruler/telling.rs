@@ -1,13 +1,13 @@
 //! The notification loop: it turns changes of alerts into queued notifications, and starts their delivery.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_ruler::evaluate::Alert;
 use grapevine_ruler::facts::{Facts, Key, What};
-use grapevine_ruler::notify::groups;
+use grapevine_ruler::notify::{groups, is_silenced};
 use grapevine_ruler::queue::{Planner, Queue, QueueId, add_waiting_groups};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -92,9 +92,15 @@ impl Ruler {
         let (now, rules) = (self.parts.env.clock.now(), self.parts.rules.known());
         lock(&self.jumps).observe(now, Instant::now());
         self.parts.alerts.look(|facts| {
+            let lost = self.lost_alerts(facts, now);
             let (mut tenants, mut queues) = (BTreeMap::<&str, Vec<Cow<'_, Alert>>>::new(), Queues::new());
             for (name, alerts) in reportable(&rules, facts, now) {
                 tenants.entry(&name.tenant).or_default().extend(alerts);
+            }
+            let mut lost_ids = BTreeSet::new();
+            for (tenant, alert) in &lost {
+                lost_ids.insert((tenant.as_str(), alert.fingerprint()));
+                tenants.entry(tenant).or_default().push(Cow::Borrowed(alert));
             }
             for (id, queue) in facts.queues() {
                 tenants.entry(id.tenant).or_default();
@@ -105,36 +111,60 @@ impl Ruler {
                 for destination in destinations.iter().filter(|destination| destination.wants(tenant)) {
                     let queues =
                         queues.get(&(destination.name.as_str(), tenant)).map_or(&[][..], Vec::as_slice);
-                    changes.extend(self.plan_for((destination, tenant), &alerts, queues, facts, now));
+                    changes.extend(self.plan_for(
+                        (destination, tenant),
+                        (&alerts, &lost_ids),
+                        queues,
+                        facts,
+                        now,
+                    ));
                 }
             }
             changes
         })
     }
 
+    /// The alerts that were lost in a failover, as resolved, with their tenants.
+    fn lost_alerts(&self, facts: &Facts, now: i64) -> Vec<(String, Alert)> {
+        if self.parts.replication.is_none() {
+            return Vec::new();
+        }
+        let alerts =
+            facts.groups().flat_map(|([tenant, ..], state)| state.alerts().map(move |alert| (tenant, alert)));
+        lock(&self.unresolved).observe(alerts, now, Instant::now())
+    }
+
+    /// `lost` are the tenants and fingerprints of the alerts that were lost in a failover.
     fn plan_for(
         &self,
         (destination, tenant): (&Destination<'_>, &str),
-        alerts: &[Cow<'_, Alert>],
+        (alerts, lost): (&[Cow<'_, Alert>], &BTreeSet<(&str, u64)>),
         queues: &[(QueueId<'_>, Queue<'_>)],
         facts: &Facts,
         now: i64,
     ) -> Vec<(Key, What)> {
         let (wish, external) = (&destination.receiver.wish, self.external_labels(tenant));
         let silences: Vec<_> = facts.silences(tenant).map(|(_, silence)| silence).collect();
-        let mut groups = groups(wish, alerts.iter().map(|alert| &**alert), &external, &silences, now);
+        let mut groups = groups(wish, alerts.iter().map(|alert| &**alert), &external, &[], now);
+        let is_silenced = &|alert: &Alert, time: i64| is_silenced(&silences, alert, &external, time);
         add_waiting_groups(&mut groups, queues.iter().copied());
         let numbers = queues.iter().flat_map(|(_, queue)| queue.notifications()).map(|queued| queued.number);
         let last_number = numbers.max().unwrap_or(0);
-        let mut planner = Planner { wish, alerts_max: destination.alerts_max(), now, last_number };
+        let mut planner =
+            Planner { wish, alerts_max: destination.alerts_max(), now, last_number, is_silenced };
         // This covers a jump while the node was not running.
         let unconfirmed = now.saturating_sub(self.parts.env.clock.confirmed());
         let mut changes = Vec::new();
-        for (group, alerts) in &groups {
+        for (group, alerts) in &mut groups {
             let id = QueueId { tenant, destination: &destination.name, group };
             // Release 0.1.1 keeps one record for all mailboxes of a receiver.
             let of_receiver = QueueId { destination: destination.receiver_name, ..id };
             let told = id.told(facts).or_else(|| of_receiver.told(facts)).cloned().unwrap_or_default();
+            alerts.retain(|alert| {
+                lost.is_empty()
+                    || !lost.contains(&(tenant, alert.fingerprint()))
+                    || told.firing.contains(&alert.fingerprint())
+            });
             let jumped = lock(&self.jumps).since(told.at).max(unconfirmed);
             let jumped = if planted::is(Bug::RepeatsAfterJumps) { 0 } else { jumped };
             changes.extend(planner.plan((id, id.queue(facts)), alerts, &told, jumped).into_iter().flatten());

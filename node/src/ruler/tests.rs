@@ -474,6 +474,18 @@ async fn silences_are_kept_by_alertmanagers_api_and_hold() {
 }
 
 #[tokio::test]
+async fn an_invalid_receivers_file_is_a_problem_until_it_is_corrected() {
+    let site = Site::new().await;
+    let ruler = &site.bed.node.ruler;
+    for (text, is_valid) in [("[receivers.hook", false), ("", true)] {
+        std::fs::write(&ruler.parts.config.receivers, text).unwrap();
+        assert_eq!(ruler.reload().is_ok(), is_valid);
+        let problems = ruler.parts.metrics.problems.by_kind();
+        assert_eq!(problems.iter().all(|(kind, _)| *kind != super::RECEIVERS), is_valid);
+    }
+}
+
+#[tokio::test]
 async fn what_fires_is_resolved_when_its_rule_or_group_is_no_more() {
     let site = Site::new().await;
     let rule = FAILED.replace("  for: 1m\n", "");
