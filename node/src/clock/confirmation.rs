@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// A gap is accepted after an uptime of its size divided by this, unless the configured delay is shorter.
 const GAP_PER_WAIT: i64 = 10;
 /// A gap of at most a minute is accepted without asking other nodes, and clocks this close always agree.
-const NEGLIGIBLE: i64 = 60_000_000_000;
+pub(crate) const NEGLIGIBLE: i64 = 60_000_000_000;
 
 /// The times of another node, in nanoseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, bincode::Encode, bincode::Decode)]

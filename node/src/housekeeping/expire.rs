@@ -2,16 +2,18 @@
 //! and the objects that no query needs any more deleted once queries that began before are over.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use grapevine_storage::index::{Among, Day, DayIndex, IndexError, PackId, StreamRecord, TimeRange};
 use grapevine_storage::stream::StreamId;
+use tokio::time::Instant;
 
 use super::judge::Judged;
 use super::storage::{Storage, fingerprint};
+use crate::clock::confirmation::NEGLIGIBLE;
 use crate::config::latest::{Latest, TooOften};
 use crate::config::units::Period;
-use crate::exec::Lane;
+use crate::exec::{Lane, lock};
 use crate::limits::retention::Retention;
 use crate::metrics::Metrics;
 use crate::workers::worker::Worker;
@@ -23,6 +25,8 @@ pub(super) struct Expiry {
     pub(super) retention: Arc<Retention>,
     /// How long an object is left where it is once nothing new asks for it.
     pub(super) delete_after: Latest<Period>,
+    /// Since when the wall clock has been ahead of the confirmed time.
+    pub(super) unconfirmed_since: Mutex<Option<Instant>>,
     /// What has expired of packs that hold others' streams too.
     pub(super) judged: Arc<Judged>,
     pub(super) metrics: Arc<Metrics>,
@@ -149,6 +153,14 @@ impl Expiry {
         Ok(())
     }
 
+    /// For how much uptime (ns) the wall clock has been ahead of the confirmed time, if it is.
+    fn unconfirmed_for(&self, now: i64) -> Option<i64> {
+        let is_ahead = now.saturating_sub(self.storage.env.clock.confirmed()) > NEGLIGIBLE;
+        let mut since = lock(&self.unconfirmed_since);
+        *since = is_ahead.then(|| since.unwrap_or_else(Instant::now));
+        since.map(|since| i64::try_from(since.elapsed().as_nanos()).unwrap_or(i64::MAX))
+    }
+
     /// Deletes what was given up long enough ago.
     async fn delete_given_up(&self, day: Day) -> anyhow::Result<()> {
         let Some(index) = self.storage.open(day).await? else { return Ok(()) };
@@ -161,7 +173,9 @@ impl Expiry {
         let (now, after) = (self.storage.env.clock.now(), self.delete_after.nanos());
         let patience =
             |key: &str| if self.storage.ownership.deletes(key) { after } else { after.saturating_mul(2) };
-        let is_due = |key: &str, when: i64| when <= now.saturating_sub(patience(key));
+        // The clock may have jumped over the wait, so uptime must show that it has passed.
+        let waited = self.unconfirmed_for(now).unwrap_or(i64::MAX);
+        let is_due = |key: &str, when: i64| now.saturating_sub(when).min(waited) >= patience(key);
         let due = given_up.into_iter().filter(|(key, when)| is_due(key, *when));
         let due: Vec<String> = due.map(|(key, _)| key).collect();
         for key in &due {

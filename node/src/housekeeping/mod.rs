@@ -188,6 +188,7 @@ impl Housekeeper {
             storage: storage.clone(),
             retention: retention.clone(),
             delete_after: config.housekeeping.delete_after.into(),
+            unconfirmed_since: Default::default(),
             judged: judged.clone(),
             metrics: metrics.clone(),
             worker: background.retention.clone(),
