@@ -19,6 +19,8 @@ pub(super) struct Received {
     last: Option<(u64, Instant)>,
     /// The episodes that it has accepted as firing.
     firing: BTreeSet<u64>,
+    /// The episodes that it has accepted as resolved.
+    resolved: BTreeSet<u64>,
     /// Alerts that fired and that it has not accepted yet, by episode.
     unsent: BTreeMap<u64, Alert>,
     /// The episodes that were sent after they had ended. They expire by themselves.
@@ -54,9 +56,12 @@ impl Received {
         let firing = alerts.iter().filter(|alert| alert.phase == Phase::Firing);
         let firing: BTreeSet<u64> = firing.map(|alert| alert.fingerprint()).collect();
         let missed = self.unsent.values().filter(|alert| !firing.contains(&alert.fingerprint()));
+        // Alertmanager may notify a resolution each time it receives it, so only the periodic request repeats one.
+        let is_periodic = self.last.is_some_and(|(state, _)| state == state_of(alerts));
         let is_current = |alert: &&Alert| {
-            alert.phase == Phase::Firing
-                || !self.unsent.contains_key(&alert.episode()) && !self.expiring.contains(&alert.episode())
+            let episode = alert.episode();
+            let is_missed = self.unsent.contains_key(&episode) || self.expiring.contains(&episode);
+            alert.phase == Phase::Firing || !is_missed && (is_periodic || !self.resolved.contains(&episode))
         };
         let current = alerts.iter().copied().filter(is_current).cloned().collect();
         Batch { name: name.clone(), current, missed: missed.cloned().collect() }
@@ -73,6 +78,9 @@ impl Received {
         let labels: BTreeSet<u64> = firing.clone().chain(&batch.missed).map(Alert::fingerprint).collect();
         self.unsent.retain(|_, alert| !labels.contains(&alert.fingerprint()));
         self.firing = firing.map(Alert::episode).collect();
+        let resolved = batch.current.iter().filter(|alert| alert.phase == Phase::Resolved);
+        self.resolved.extend(resolved.map(Alert::episode));
+        self.resolved.retain(|episode| episodes.contains(episode) && !self.firing.contains(episode));
         self.expiring.extend(batch.missed.iter().map(Alert::episode));
         self.expiring.retain(|episode| episodes.contains(episode));
         self.last = Some((*state, sent));
