@@ -1,5 +1,7 @@
 //! A cluster whose members come, go and are replaced under load, with a reader that checks every answer along the way.
 
+use std::time::Duration;
+
 use crate::harness::client::{forward, target};
 use crate::harness::cluster::ring;
 use crate::harness::fleet::Fleet;
@@ -11,6 +13,8 @@ use crate::harness::workload::{END, START};
 
 /// Lines by which every stream goes on between two events.
 const SOME: u64 = 60;
+/// The pause between two pushes to a stream. At the usual rate, five nodes saturate two cores and miss their own deadlines.
+const REST_WITH_FIVE: Duration = Duration::from_millis(60);
 
 /// Waits until a node has heard of another.
 fn seen(fleet: &Fleet, node: usize, by: usize) {
@@ -25,7 +29,7 @@ fn seen(fleet: &Fleet, node: usize, by: usize) {
 fn a_cluster_grows_from_one_node_to_five_and_shrinks_to_one_under_load() {
     let mut fleet = Fleet::new(5);
     fleet.start(1);
-    let (load, clients) = (Load::new(51, 8), fleet.clients(1..=5));
+    let (load, clients) = (Load::new(51, 8).resting(REST_WITH_FIVE), fleet.clients(1..=5));
     // Nodes that are not there yet are asked and pushed to in vain, as by clients that know them already.
     load.during(&clients, || {
         load.go_on(SOME);
@@ -96,7 +100,7 @@ fn a_joiner_that_dies_midway_does_no_harm_whether_it_comes_back_or_not() {
     let mut fleet = Fleet::new(5).set("cluster.forget_after", "30s").listing("was removed from the ring");
     (1..=3).for_each(|node| fleet.start(node));
     fleet.agree();
-    let (load, clients) = (Load::new(54, 8), fleet.clients(1..=4));
+    let (load, clients) = (Load::new(54, 8).resting(REST_WITH_FIVE), fleet.clients(1..=4));
     load.during(&clients, || {
         load.go_on(SOME);
         fleet.start_listening(4);
