@@ -1,4 +1,4 @@
-//! Decides when a destination is tried again after a failure, and with which notification.
+//! Decides when to retry a destination after a failure, and which notification to send.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
