@@ -152,6 +152,7 @@ const PLANTED: &[(&str, &[&str])] = &[
     ("reads-unlearnt", &["grows-and-shrinks", "--minutes", "1"]),
     ("lets-go-unindexed", &["three-nodes"]),
     ("doubts-nothing", &["three-nodes"]),
+    ("asks-replicas-once", &["flush-during-query"]),
     ("ignores-strict-quorum", &["strict-quorum"]),
     ("keeps-silent", &["partition-and-heal", "--minutes", "1"]),
     ("reads-twice", &["three-nodes", "--minutes", "0.2", "--events", "0"]),
