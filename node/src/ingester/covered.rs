@@ -1,23 +1,77 @@
-//! Which pushes packs hold already: what of a stream need not be kept, nor be taken in again from an owner that was away.
+//! Remembers which pushes are already in packs, so that a replica that was down does not send them again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use grapevine_storage::atom::{PushId, PushSet};
+use grapevine_storage::atom::{PushId, PushRun, PushSet};
 use grapevine_storage::index::{Day, Index, IndexError};
 
 use super::heads::HeadKey;
+use crate::exec::lock;
 
-/// How long it is remembered that a push is covered. An owner that was away for longer brings entries that are stored a
-/// second time; they are one when read, and one again once packs are merged.
+/// How long a flushed push is remembered. A replica that was down for longer may resend entries, which are then stored
+/// twice. Queries and compaction deduplicate them.
 pub const MEMORY: Duration = Duration::from_secs(6 * 60 * 60);
+/// How often old pushes are dropped from memory.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(30 * 60);
+/// The number of most recent days whose flushed pushes are loaded at startup.
+const LOADED_DAYS: usize = 3;
+
+/// The highest sequence number of each origin.
+type Watermark = BTreeMap<u64, u64>;
+
+/// Tells old pushes from recent ones by their sequence numbers. The time at which a push was added cannot do that, because
+/// the announcement of a compacted pack repeats all pushes of its source packs.
+#[derive(Debug, Default)]
+struct Ages {
+    current: Watermark,
+    /// Earlier values of `current`, oldest first, each with its time.
+    history: VecDeque<(i64, Watermark)>,
+    /// Pushes up to these numbers were flushed more than [`MEMORY`] ago.
+    expired: Watermark,
+}
+
+impl Ages {
+    /// Moves on to the time `now`. Returns true if more pushes have expired. A clock that is set back counts as advancing.
+    fn advance(&mut self, now: i64) -> bool {
+        let age = |at: i64| Duration::from_nanos(now.abs_diff(at));
+        if self.history.back().is_none_or(|(at, _)| age(*at) >= EXPIRY_INTERVAL) {
+            self.history.push_back((now, std::mem::take(&mut self.current)));
+        }
+        let mut has_expired = false;
+        while let Some((_, watermark)) = self.history.pop_front_if(|(at, _)| age(*at) >= MEMORY) {
+            watermark.into_iter().for_each(|(origin, last)| raise(&mut self.expired, origin, last));
+            has_expired = true;
+        }
+        has_expired
+    }
+
+    /// The runs of a set that have not wholly expired.
+    fn recent<'a>(&'a self, pushes: &'a PushSet) -> impl Iterator<Item = PushRun> + 'a {
+        pushes.runs().filter(|run| self.expired.get(&run.origin).is_none_or(|last| last_of(run) > *last))
+    }
+
+    fn record(&mut self, pushes: &PushSet) {
+        pushes.runs().for_each(|run| raise(&mut self.current, run.origin, last_of(&run)));
+    }
+}
+
+fn raise(watermark: &mut Watermark, origin: u64, sequence: u64) {
+    let highest = watermark.entry(origin).or_default();
+    *highest = sequence.max(*highest);
+}
+
+fn last_of(run: &PushRun) -> u64 {
+    run.first.saturating_add(run.more)
+}
 
 /// What is covered, by tenant, day and stream.
 #[derive(Debug, Default)]
 pub struct Covered {
     sets: Mutex<BTreeMap<HeadKey, Known>>,
     turns: Mutex<Turns>,
+    ages: Mutex<Ages>,
 }
 
 /// When something of a day was added last: what was seen in a head, and is not there any more, has left it since.
@@ -35,20 +89,20 @@ struct Known {
 }
 
 impl Covered {
-    /// What the index remembers.
+    /// Loads the flushed pushes of the most recent days from the index.
     ///
     /// # Errors
     /// The index cannot be read.
     pub fn load(index: &Index) -> Result<Self, IndexError> {
         let covered = Covered::default();
-        for day in index.days()? {
+        for day in index.days()?.into_iter().rev().take(LOADED_DAYS) {
             let Some(open) = index.day(day)? else { continue };
             if !open.overview()?.has_covers {
                 continue;
             }
             for known in open.read(|snapshot| snapshot.covers(None))? {
                 let key = HeadKey { tenant: known.tenant.into(), day, id: known.cover.stream };
-                covered.add(&key, &known.cover.pushes, known.at);
+                covered.insert(&mut lock(&covered.ages), &key, &known.cover.pushes, known.at);
             }
         }
         Ok(covered)
@@ -64,9 +118,21 @@ impl Covered {
 
     /// Notes that these are covered, as of a moment. To be called before they leave their head.
     pub fn add(&self, key: &HeadKey, pushes: &PushSet, at: i64) {
+        let mut ages = lock(&self.ages);
+        if ages.advance(at) {
+            self.sets().retain(|_, known| {
+                known.pushes = ages.recent(&known.pushes).collect();
+                !known.pushes.is_empty()
+            });
+        }
+        self.insert(&mut ages, key, pushes, at);
+    }
+
+    fn insert(&self, ages: &mut Ages, key: &HeadKey, pushes: &PushSet, at: i64) {
+        ages.record(pushes);
         let mut sets = self.sets();
         let known = sets.entry(key.clone()).or_default();
-        known.pushes.merge(pushes);
+        ages.recent(pushes).for_each(|run| known.pushes.insert_run(run));
         known.at = known.at.max(at);
         drop(sets);
         let mut turns = self.turns();
@@ -104,6 +170,23 @@ mod tests {
     use grapevine_storage::stream::StreamId;
 
     use super::{Covered, HeadKey};
+
+    #[test]
+    fn memory_levels_off_although_compactions_repeat_all_pushes_of_a_stream() {
+        const MINUTE: i64 = 60_000_000_000;
+        let key = |stream| HeadKey { tenant: "t".into(), day: Day(1), id: StreamId(stream) };
+        // Every other push belongs to another stream, so no two are joined into a run.
+        let push = |minute: i64| PushId { origin: 1, sequence: 2 * minute as u64 };
+        let covered = Covered::default();
+        covered.add(&key(2), &[PushId { origin: 2, sequence: 0 }].into_iter().collect(), 0);
+        for minute in 0..24 * 60 {
+            let first = if minute % 60 == 0 { 0 } else { minute };
+            covered.add(&key(1), &(first..=minute).map(push).collect(), minute * MINUTE);
+            assert!(covered.contains(&key(1), push((minute - 6 * 60).max(0))), "minute {minute}");
+            assert!(covered.sets()[&key(1)].pushes.run_count() <= 7 * 60, "minute {minute}");
+        }
+        assert_eq!(covered.sets().len(), 1, "the idle stream is forgotten");
+    }
 
     #[test]
     fn what_is_covered_is_forgotten_once_nothing_is_added_any_more() {

@@ -1,6 +1,5 @@
-//! Which pushes a pack holds, stream by stream: by it, the owners of a stream in a cluster know which of their
-//! entries they need not keep, and need not send to each other. Kept for hours, not for ever: without it an owner that
-//! was away that long merely stores some entries a second time, which are one when read.
+//! Records which pushes a pack holds for each stream. Replicas use this to release entries from their heads, and to avoid
+//! sending them to each other again. If a record is lost, some entries are stored twice and deduplicated when they are read.
 
 use heed::RoTxn;
 
