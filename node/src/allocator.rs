@@ -1,4 +1,10 @@
-//! What the C library's allocator is told.
+//! Configures the C library's allocator, and returns its free memory to the operating system.
+
+use std::time::Duration;
+
+use crate::exec::{Exec, Lane};
+
+const TRIM_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Sets glibc's allocator up for blocks that are filled on one thread and freed on another. To be called before any thread is
 /// started. `limit` is the memory that the process may use.
@@ -30,5 +36,14 @@ pub(crate) fn give_back() {
     // SAFETY: takes the allocator's own locks, and touches nothing that is in use.
     unsafe {
         libc::malloc_trim(0);
+    }
+}
+
+/// Calls [`give_back`] periodically. Otherwise the free gaps between long-lived allocations stay resident, and the RSS of a
+/// busy node grows for hours.
+pub(crate) async fn trim_periodically(exec: Exec) {
+    loop {
+        tokio::time::sleep(TRIM_INTERVAL).await;
+        exec.run(Lane::Disk, give_back).await;
     }
 }

@@ -7,6 +7,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Node;
+use crate::allocator;
 use crate::ingester::Loops;
 
 /// How long heads may take to be packed when a node stops; what is not is in the log.
@@ -33,6 +34,9 @@ pub async fn begin(node: &Arc<Node>, loops: Loops, rounds: Rounds) -> JoinSet<()
             async move { Box::pin(node.housekeeper.run(&node.ingester)).await }
         });
         working.spawn(node.ruler.clone().run());
+        if !node.env.exec.is_inline() {
+            working.spawn(allocator::trim_periodically(node.env.exec.clone()));
+        }
         working.spawn({
             let node = node.clone();
             async move { node.watch_backups().await }
