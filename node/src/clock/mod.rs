@@ -8,6 +8,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -60,14 +61,14 @@ impl GuardedClock {
 
     /// The current state, if there is one.
     pub(crate) fn state(&self) -> Option<Confirmation> {
-        lock(&self.state).map(|(state, at)| state.after(nanos_between(at, Instant::now())))
+        lock(&self.state).map(|(state, at)| state.after(nanos(at.elapsed())))
     }
 
     /// Changes the state. If there is none yet, it starts at the time `start`.
     pub(crate) fn update(&self, start: i64, change: impl FnOnce(&mut Confirmation, i64)) -> Confirmation {
         let mut kept = lock(&self.state);
         let now = Instant::now();
-        let current = kept.map(|(state, at)| state.after(nanos_between(at, now)));
+        let current = kept.map(|(state, at)| state.after(nanos(now - at)));
         let mut state = current.unwrap_or(Confirmation::starting_at(start));
         change(&mut state, self.wall.now());
         *kept = Some((state, now));
@@ -118,6 +119,7 @@ pub(crate) async fn restore_time(env: &Env, confirmed: i64) -> io::Result<()> {
     env.exec.run(Lane::Disk, move || state_file::write(&path, &text)).await
 }
 
-fn nanos_between(earlier: Instant, later: Instant) -> i64 {
-    i64::try_from(later.duration_since(earlier).as_nanos()).unwrap_or(i64::MAX)
+/// A duration in ns. It saturates at 292 years.
+pub(crate) fn nanos(duration: Duration) -> i64 {
+    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
 }

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::judge::Judged;
 use super::storage::{Storage, fingerprint};
 use crate::clock::confirmation::NEGLIGIBLE;
+use crate::clock::nanos;
 use crate::config::latest::{Latest, TooOften};
 use crate::config::units::Period;
 use crate::exec::{Lane, lock};
@@ -158,7 +159,7 @@ impl Expiry {
         let is_ahead = now.saturating_sub(self.storage.env.clock.confirmed()) > NEGLIGIBLE;
         let mut since = lock(&self.unconfirmed_since);
         *since = is_ahead.then(|| since.unwrap_or_else(Instant::now));
-        since.map(|since| i64::try_from(since.elapsed().as_nanos()).unwrap_or(i64::MAX))
+        since.map(|since| nanos(since.elapsed()))
     }
 
     /// Deletes what was given up long enough ago.

@@ -12,11 +12,11 @@ use tokio::time::Instant;
 use url::Url;
 
 use super::Ruler;
-use super::jumps::nanos;
-use super::mutex::lock;
 use super::outbox::{Failure, Post, SendError};
 use super::received::{Batch, RESEND, state_of};
 use super::telling::reportable;
+use crate::clock::nanos;
+use crate::exec::lock;
 use crate::metrics::ReceiverLabel;
 use crate::rules::kept::Name;
 

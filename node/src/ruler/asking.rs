@@ -15,9 +15,9 @@ use grapevine_ruler::state::RuleState;
 use grapevine_storage::index::TimeRange;
 
 use super::Ruler;
-use super::mutex::lock;
 use super::recording::Recorded;
 use super::trial::{NOBODY, bytes_of_one_alert, selectors};
+use crate::exec::lock;
 use crate::planted::{self, Bug};
 use crate::querier::answer::Value;
 use crate::querier::{Asker, LogQuery};

@@ -9,11 +9,11 @@ use tokio::time::Instant;
 
 use super::Ruler;
 use super::identity::with_states;
-use super::jumps::nanos;
-use super::mutex::lock;
 use super::outbox::{Failure, Post, SendError};
 use super::receivers::Address;
 use super::sending::DeadmanState;
+use crate::clock::nanos;
+use crate::exec::lock;
 
 /// Its name among the destinations.
 pub(super) const DEADMAN: &str = "the dead man's switch";

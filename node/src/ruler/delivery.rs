@@ -14,9 +14,9 @@ use tokio::time::Instant;
 
 use super::Ruler;
 use super::destination::Destination;
-use super::mutex::lock;
 use super::outbox::{Failure, Mail, Post, SendError};
 use super::receivers::{Receiver, Way};
+use crate::exec::lock;
 use crate::metrics::ReceiverLabel;
 use crate::planted::{self, Bug};
 

@@ -8,7 +8,7 @@ use grapevine_ruler::SECOND;
 use super::Ruler;
 use super::alertmanager::name_of;
 use super::deadman::DEADMAN;
-use super::mutex::lock;
+use crate::exec::lock;
 use crate::metrics::ReceiverLabel;
 use crate::problems::Problem;
 

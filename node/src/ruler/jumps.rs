@@ -1,20 +1,16 @@
 //! Keeps clock jumps from repeating notifications. It is given the times and does no I/O.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::time::Duration;
 
 use grapevine_ruler::evaluate::{ALERTS_MAX, Alert, Alerts, Phase};
 use grapevine_ruler::{SECOND, fingerprint};
 use tokio::time::Instant;
 
+use crate::clock::nanos;
+
 /// The wall clock has jumped if it gains this much on the monotonic clock between two observations, ns.
 const JUMP_MIN: i64 = 2 * SECOND;
 const JUMPS_MAX: usize = 16;
-
-/// A length of time in ns.
-pub(super) fn nanos(duration: Duration) -> i64 {
-    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
-}
 
 /// The recent forward jumps of the wall clock.
 #[derive(Debug, Default)]

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::Ruler;
 use super::asking::fires_on_partial;
 use super::identity::identified;
-use super::jumps::nanos;
+use crate::clock::nanos;
 use crate::ingester::Ingester;
 use crate::planted::{self, Bug};
 use crate::querier::Asker;

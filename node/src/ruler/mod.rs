@@ -37,7 +37,6 @@ mod jumps;
 mod late;
 mod lease;
 mod lost;
-mod mutex;
 pub mod outbox;
 mod queue;
 mod received;

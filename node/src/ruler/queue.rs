@@ -11,8 +11,7 @@ use prost::Message;
 use tokio::sync::Notify;
 use url::Url;
 
-use super::mutex::lock;
-use crate::exec::{Exec, Lane};
+use crate::exec::{Exec, Lane, lock};
 
 /// Writes that may wait; beyond it the oldest go. At ten groups a minute, a week.
 const WAITING_MAX: usize = 100_000;

@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::identity::with_states;
-use super::mutex::lock;
 use super::{Ruler, TICK};
+use crate::exec::lock;
 use crate::planted::{self, Bug};
 use crate::rules::kept::{Kept, Name};
 

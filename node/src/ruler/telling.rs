@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep};
 
 use super::destination::Destination;
 use super::identity::with_states;
-use super::mutex::lock;
 use super::{Ruler, TICK};
+use crate::exec::lock;
 use crate::planted::{self, Bug};
 use crate::rules::kept::{Groups, Name};
 

@@ -414,7 +414,7 @@ async fn alertmanager_receives_an_alert_that_ended_while_it_was_down_as_firing()
     for (minute, is_closed) in [(0, true), (6, true), (30, false), (31, false)] {
         *site.posts.is_closed.lock().unwrap() = is_closed;
         site.go_to(NOW + minute * MINUTE).await;
-        super::mutex::lock(&ruler.sending).outages.clear();
+        crate::exec::lock(&ruler.sending).outages.clear();
         let mut tasks = JoinSet::new();
         ruler.tell_alertmanagers(&mut tasks);
         tasks.join_all().await;
