@@ -17,6 +17,8 @@ use crate::{Labels, SECOND, late};
 
 /// How long a fact is kept that nobody renews, ns: longer than any repeat interval that makes sense.
 const KEPT_FOR: i64 = 30 * 86_400 * SECOND;
+/// How far a complete result ranks ahead of a partial one for the same time, ns.
+const COMPLETE_LEAD: i64 = 1_000_000;
 /// How long a silence is remembered after its end, ns.
 const SILENCE_KEPT_FOR: i64 = 5 * 86_400 * SECOND;
 /// The most bytes of ended silences that are kept for one tenant: some thousand of the usual size.
@@ -148,7 +150,7 @@ pub enum What {
 /// Something that is known, and from whom.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Fact {
-    /// When it was written, ns; each later one about the same is greater, whatever the clock says.
+    /// When it was written or, for a rule group, evaluated, ns. Each later version is greater, whatever the clock says.
     pub at: i64,
     /// Who wrote it: of two at once the greater counts.
     pub by: u64,
@@ -236,15 +238,28 @@ impl Facts {
 
     /// Notes what is so from now on.
     pub fn put(&mut self, key: Key, what: What, now: i64, by: u64) {
-        // Who could not tell may be cut off: what it repeats must not count for more than what others found out meanwhile.
-        // An alert that fired on a partial result is a finding of its own.
-        let repeats = |state: &GroupState| {
-            self.group(&key).map(GroupState::outcome).unwrap_or_default() == state.outcome()
+        let now = match (&key, &what) {
+            (Key::Group { .. }, What::Group(state)) => self.rank(&key, state, now),
+            _ => now,
         };
-        let is_unsure = matches!(&what, What::Group(state) if state.is_unsure() && repeats(state));
-        let now = if is_unsure { now.saturating_sub(KEPT_FOR / 2) } else { now };
         let after = self.0.get(&key).map_or(i64::MIN, |known| known.at.saturating_add(1));
         self.0.insert(key, Fact { at: now.max(after), by, what });
+    }
+
+    /// The time by which a group's new state competes with states that other nodes write concurrently. It is the time that
+    /// was evaluated, so that a node which finishes an old evaluation late does not undo newer ones.
+    fn rank(&self, key: &Key, state: &GroupState, now: i64) -> i64 {
+        // The node may be cut off. A partial result that changes no alert must not replace what others have found.
+        if state.is_unsure()
+            && self.group(key).map(GroupState::outcome).unwrap_or_default() == state.outcome()
+        {
+            return now.saturating_sub(KEPT_FOR / 2);
+        }
+        match state.rules.iter().map(|rule| rule.evaluated_at).fold(state.evaluated_at, i64::max) {
+            0 => now,
+            at if state.is_partial() => at,
+            at => at.saturating_add(COMPLETE_LEAD),
+        }
     }
 
     /// Takes in what another member knows; says whether any of it is new.
@@ -317,6 +332,9 @@ mod tests {
     use proptest::{prop_assert, prop_assert_eq, proptest};
 
     use super::{Fact, Facts, Key, SILENCE_KEPT_FOR, Told, What};
+    use crate::SECOND;
+    use crate::evaluate::{Sample, evaluate};
+    use crate::group::{Group, Rule};
     use crate::silence::Silence;
     use crate::state::{GroupState, Health, RuleState};
 
@@ -378,6 +396,26 @@ mod tests {
         let common = put(&Facts::default(), Health::Good, 100);
         let (sure, unsure) = (put(&common, Health::Good, 200), put(&common, Health::Unsure, 300));
         assert_eq!((both(&sure, &unsure), both(&common, &unsure)), (sure, unsure));
+    }
+
+    #[test]
+    fn a_later_evaluation_and_then_a_complete_result_wins_whenever_it_was_written() {
+        let key = Key::Group { tenant: "t".into(), namespace: "n".into(), group: "g".into() };
+        let written = |evaluated: i64, health, written: i64| {
+            let (evaluated_at, mut facts) = (evaluated * SECOND, Facts::default());
+            let mut rule = RuleState { health, evaluated_at, ..RuleState::default() };
+            let samples = vec![Sample { labels: Default::default(), value: 1.0 }];
+            evaluate((&Group::default(), &Rule::default()), &mut rule.alerts, samples, evaluated_at, "")
+                .unwrap();
+            let state = GroupState { evaluated_at, rules: vec![rule], ..GroupState::default() };
+            facts.put(key.clone(), What::Group(state), written * SECOND, 1);
+            facts
+        };
+        let complete = written(10, Health::Good, 11);
+        assert_eq!(both(&complete, &written(5, Health::Good, 30)), complete);
+        assert_eq!(both(&complete, &written(10, Health::Unsure, 30)), complete);
+        let later = written(15, Health::Unsure, 16);
+        assert_eq!(both(&complete, &later), later);
     }
 
     #[test]

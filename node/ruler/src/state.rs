@@ -185,10 +185,15 @@ impl GroupState {
             && evaluated.all(|rule| rule.health != Health::Good)
     }
 
+    /// Whether the last result of any rule was partial.
+    pub fn is_partial(&self) -> bool {
+        self.rules.iter().any(|rule| rule.health == Health::Unsure)
+    }
+
     /// Notes whether this moment, or some since the one that was evaluated `last`, are to be made up for; all is in ns.
     pub fn note_missed(&mut self, last: i64, interval: i64) {
         let has_gap = last != 0 && self.evaluated_at.saturating_sub(last) >= interval.saturating_mul(2);
-        if has_gap || self.rules.iter().any(|rule| rule.health == Health::Unsure) {
+        if has_gap || self.is_partial() {
             self.caught_up.until.entry(UNSEEN).or_insert(if last == 0 { self.evaluated_at } else { last });
         }
     }

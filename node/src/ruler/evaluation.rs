@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use grapevine_logql::ast::Expr;
-use grapevine_ruler::facts::What;
+use grapevine_ruler::facts::{Fact, What};
 use grapevine_ruler::group::{Group, Rule};
 use grapevine_ruler::recorded::LABEL;
 use grapevine_ruler::state::{GroupState, Health, RuleState};
@@ -66,8 +66,9 @@ impl Ruler {
         };
         let began = Instant::now();
         let by = self.me();
-        let before = self.parts.alerts.look(|facts| facts.group(&key_of(name)).cloned());
-        let based_on = before.as_ref().map_or(0, |state| state.evaluated_at);
+        let key = key_of(name);
+        let (before, based_on) =
+            self.parts.alerts.look(|facts| (facts.group(&key).cloned(), facts.get(&key).map(version)));
         let is_known = |state: &GroupState| !planted::is(Bug::BeginsAlertsAnew) || state.by == by;
         let mut before = before.filter(is_known).unwrap_or_default();
         if before.evaluated_at > at {
@@ -119,7 +120,7 @@ impl Ruler {
             if done > told {
                 // Whoever takes over begins this moment anew.
                 let so_far = state(before.evaluated_at, before.took);
-                self.note_unless_superseded(name, so_far, (based_on, at)).await;
+                self.note_unless_superseded(name, so_far, based_on).await;
                 told = done;
             }
         }
@@ -131,27 +132,27 @@ impl Ruler {
         self.record_alerts(name, &before, &state, at).await;
         let recorded = std::mem::take(&mut *lock(&round.recorded));
         self.end_series(name, &present, recorded, at).await;
-        if self.note_unless_superseded(name, state.clone(), (based_on, at)).await
+        if state.is_partial() && state.outcome() != before.outcome() {
+            // The unreachable node may have stored a result while the queries waited for it.
+            self.ask_others().await;
+        }
+        if self.note_unless_superseded(name, state.clone(), based_on).await
             && self.catch_up(name, kept, &mut state, at).await
         {
-            self.note_unless_superseded(name, state, (based_on, at)).await;
+            self.note_unless_superseded(name, state, based_on).await;
         }
     }
 
-    /// Stores the result of the evaluation for the time `at`, which started from that for `based_on`. Returns false instead if
-    /// another node has stored a later result meanwhile, since alerts that it resolved would fire again.
+    /// Stores the result of an evaluation that started from the version `based_on`. Returns false instead if another node has
+    /// stored a result meanwhile, since its changes would be undone. The next evaluation then continues from that result.
     async fn note_unless_superseded(
         &self,
         name: &Name,
         state: GroupState,
-        (based_on, at): (i64, i64),
+        based_on: Option<(i64, u64)>,
     ) -> bool {
-        let is_superseded = self.parts.alerts.look(|facts| {
-            facts.group(&key_of(name)).is_some_and(|other| {
-                let is_later = other.evaluated_at > at || other.evaluated_at == at && !other.is_unsure();
-                other.by != state.by && other.evaluated_at != based_on && is_later
-            })
-        });
+        let is_foreign = |fact: &Fact| fact.by != self.parts.alerts.me() && Some(version(fact)) != based_on;
+        let is_superseded = self.parts.alerts.look(|facts| facts.get(&key_of(name)).is_some_and(is_foreign));
         if !is_superseded {
             self.note(vec![(key_of(name), What::Group(state))]).await;
         }
@@ -237,6 +238,10 @@ impl Ruler {
             self.note(vec![(key_of(name), What::Group(state))]).await;
         }
     }
+}
+
+fn version(fact: &Fact) -> (i64, u64) {
+    (fact.at, fact.by)
 }
 
 /// Rules by their place in the group: those of a lane come one after another.

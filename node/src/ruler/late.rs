@@ -109,7 +109,7 @@ impl Ruler {
             }
         });
         let (interval, offset) = (self.interval(group), group.query_offset.unwrap_or(0));
-        let is_sure = state.rules.iter().all(|rule| rule.health != Health::Unsure);
+        let is_sure = !state.is_partial();
         let unseen = state.caught_up.missed_since().filter(|_| back > 0);
         if let Some(since) = unseen {
             let from = since.saturating_sub(SETTLE).max(created).saturating_add(1);

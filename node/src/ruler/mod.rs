@@ -86,6 +86,9 @@ use crate::rules::late::LateLines;
 
 /// How often it is looked whether something is due.
 const TICK: Duration = Duration::from_secs(1);
+/// How long evaluations and notifications wait for the other nodes. It is longer than a node needs to notice that it is cut
+/// off. After that, a duplicate notification is better than none.
+const HELD_MAX: Duration = Duration::from_secs(30);
 /// After so long without a look this node was asleep, ns.
 const ASLEEP: i64 = 5 * SECOND;
 /// How long what is known may be on no disk.

@@ -8,10 +8,10 @@ use grapevine_ruler::state::GroupState;
 use grapevine_ruler::{fingerprint, schedule};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::identity::with_states;
-use super::{Ruler, TICK};
+use super::{HELD_MAX, Ruler, TICK};
 use crate::exec::lock;
 use crate::planted::{self, Bug};
 use crate::rules::kept::{Kept, Name};
@@ -47,14 +47,20 @@ impl Ruler {
     pub(super) async fn begin_rounds(self: Arc<Self>) {
         let (all, mut places) = (Arc::new(Semaphore::new(GROUPS_AT_ONCE)), Places::default());
         // Dropped with this: then evaluations end as well.
-        let mut evaluations = JoinSet::new();
+        let (mut evaluations, mut held_since) = (JoinSet::new(), None);
         loop {
             while evaluations.try_join_next().is_some() {}
             self.end_rules().await;
             let mut due = self.due();
+            let mut is_held = false;
             if due.iter().any(|round| round.is_taken_over) {
-                self.ask_others().await;
+                is_held = !self.ask_others().await;
                 due = self.due();
+            }
+            held_since = is_held.then(|| held_since.unwrap_or_else(Instant::now));
+            // An evaluation that starts from an outdated state would restart `for` timers and fire resolved alerts again.
+            if held_since.is_some_and(|since| since.elapsed() < HELD_MAX) {
+                due.retain(|round| !round.is_taken_over);
             }
             for Due { name, at, missed, .. } in due {
                 self.parts.metrics.rule_rounds_missed.get_or_create(&name.label()).inc_by(missed);
@@ -80,7 +86,7 @@ impl Ruler {
             let at = if last == 0 { now } else { schedule::due(fingerprint(name), interval, last, now)? };
             let at = Some(at).filter(|at| *at > last || !planted::is(Bug::StallsAfterSetBack))?;
             let missed = schedule::missed(interval, last, at);
-            let is_taken_over = missed > 0 || state.is_none_or(|state| state.by != me || state.is_unsure());
+            let is_taken_over = missed > 0 || state.is_none_or(|state| state.by != me || state.is_partial());
             Some(Due { name: name.clone(), at, missed, is_taken_over })
         };
         let mut due: Vec<Due> =

@@ -14,16 +14,13 @@ use tokio::time::{Instant, sleep};
 
 use super::destination::Destination;
 use super::identity::with_states;
-use super::{Ruler, TICK};
+use super::{HELD_MAX, Ruler, TICK};
 use crate::exec::lock;
 use crate::planted::{self, Bug};
 use crate::rules::kept::{Groups, Name};
 
 /// How long the loop waits for further changes after an alert has changed.
 const GATHER: Duration = Duration::from_millis(200);
-/// How long notifications wait for the other nodes and for the lease. It is longer than a node needs to notice that it is cut
-/// off. After that, a duplicate notification is better than none.
-const HELD_MAX: Duration = Duration::from_secs(30);
 
 /// The queues that are not empty, by destination and tenant.
 type Queues<'f> = BTreeMap<(&'f str, &'f str), Vec<(QueueId<'f>, Queue<'f>)>>;
