@@ -164,7 +164,18 @@ pub(crate) fn message<'a>(
             || !firing.is_empty() && repeat_time.is_some_and(|time| has_passed(time, rhythm.repeat_interval))
     };
     if !is_due {
-        return None;
+        // No notification reports these resolutions. They are recorded, so that an alert that fires again is a change.
+        let is_unrecorded = wish.firing_only && !resolved.is_empty() && firing.iter().any(was_firing);
+        return is_unrecorded.then(|| {
+            let mut told = before.clone();
+            resolved.iter().for_each(|alert| _ = told.firing.remove(&alert.fingerprint()));
+            told.resolved = all_resolved
+                .iter()
+                .filter(|alert| !is_unreported(alert, before))
+                .map(|alert| alert.episode())
+                .collect();
+            Due { group: Vec::new(), firing: Vec::new(), resolved: Vec::new(), told }
+        });
     }
     let mut told = Told {
         at: now,
@@ -277,6 +288,20 @@ mod tests {
         let matchers = Matcher::read_all(r#"app="a""#).unwrap();
         let silence = Silence { matchers, ends_at: 3 * MINUTE, ..Silence::default() };
         assert_eq!(story(&wish(0, 5, 60), &[&silence], 30, behind), ["0+b"]);
+    }
+
+    #[test]
+    fn a_firing_only_receiver_gets_an_alert_that_fires_again_while_another_keeps_firing() {
+        let alerts = |minute: i64| {
+            let again = match minute {
+                0..10 => alert("A", "a", 0, None),
+                10..20 => alert("A", "a", 0, Some(10)),
+                _ => alert("A", "a", 20, None),
+            };
+            vec![again, alert("A", "b", 0, None)]
+        };
+        let firing_only = Wish { firing_only: true, ..wish(0, 5, 60) };
+        assert_eq!(story(&firing_only, &[], 30, alerts), ["0+a+b", "20+b+a"]);
     }
 
     #[test]
