@@ -75,11 +75,13 @@ pub fn due<'a>(
     told: impl Fn(&[(String, String)]) -> Option<Told>,
     now: i64,
 ) -> Vec<Due<'a>> {
-    let messages =
-        groups(wish, alerts, &Labels::new(), silences, now).into_iter().filter_map(|(group, alerts)| {
-            let before = told(&group).unwrap_or_default();
-            Some(Due { group, ..message(wish, &alerts, &before, now, Some(now))? })
-        });
+    let external = Labels::new();
+    let is_silenced = |alert: &Alert, time| is_silenced(silences, alert, &external, time);
+    let audible = alerts.filter(|alert| !is_hidden(alert, now, is_silenced));
+    let messages = groups(wish, audible, &external).into_iter().filter_map(|(group, alerts)| {
+        let before = told(&group).unwrap_or_default();
+        Some(Due { group, ..message(wish, &alerts, &before, now, Some(now))? })
+    });
     messages.collect()
 }
 
@@ -99,22 +101,21 @@ pub fn is_silenced(silences: &[&Silence], alert: &Alert, external: &Labels, time
     })
 }
 
-/// Groups the alerts that a receiver wants and that are not silenced.
+/// Whether an alert is silenced now, or was when it was resolved.
+pub(crate) fn is_hidden(alert: &Alert, now: i64, is_silenced: impl Fn(&Alert, i64) -> bool) -> bool {
+    is_silenced(alert, now) || alert.phase == Phase::Resolved && is_silenced(alert, alert.resolved_at)
+}
+
+/// Groups the alerts that a receiver wants.
 pub fn groups<'a>(
     wish: &Wish,
     alerts: impl Iterator<Item = &'a Alert>,
     external: &Labels,
-    silences: &[&Silence],
-    now: i64,
 ) -> BTreeMap<GroupLabels, Vec<&'a Alert>> {
     let mut groups: BTreeMap<GroupLabels, Vec<&'a Alert>> = BTreeMap::new();
     for alert in alerts.filter(|alert| alert.phase != Phase::Pending && matches(&wish.when, alert, external))
     {
-        // An alert that was resolved during a silence is not sent when the silence ends.
-        let times = [now, if alert.phase == Phase::Resolved { alert.resolved_at } else { now }];
-        if !times.into_iter().any(|time| is_silenced(silences, alert, external, time)) {
-            groups.entry(group_of(alert, &wish.rhythm.group_by)).or_default().push(alert);
-        }
+        groups.entry(group_of(alert, &wish.rhythm.group_by)).or_default().push(alert);
     }
     groups
 }

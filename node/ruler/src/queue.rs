@@ -2,16 +2,18 @@
 //!
 //! A queue is saved and replicated as a fact, so it survives restarts and failover. Release 0.1.1 must be able to decode
 //! every fact. A queue therefore has the form of a [`GroupState`], under a key that no release uses for a rule group:
-//! each notification is a [`RuleState`] whose `identity` is its number, and the one with the number 0 holds the resolved
-//! alerts that wait for the group's next notification.
+//! each notification is a [`RuleState`] whose `identity` is its number, and the one with the number 0 holds the *open*
+//! alerts. Those are the resolved alerts that wait for the group's next notification, and the labels of the firing alerts
+//! that were notified. A firing alert can disappear from its rule's state, for example in a failover, and is then resolved
+//! from this record.
 
 use std::collections::BTreeMap;
 
-use crate::Labels;
-use crate::evaluate::{Alert, Alerts, Phase};
+use crate::evaluate::{Alert, Alerts, Phase, Proof};
 use crate::facts::{Facts, Key, Told, What, alert_bytes};
-use crate::notify::{CLOCK_TOLERANCE, GroupLabels, Wish, is_unreported, message};
+use crate::notify::{CLOCK_TOLERANCE, GroupLabels, Wish, is_hidden, is_unreported, message};
 use crate::state::{GroupState, RuleState};
+use crate::{Labels, SECOND};
 
 /// Precedes the destination in the key of a queue.
 const PREFIX: &str = "\0queue ";
@@ -19,8 +21,10 @@ const PREFIX: &str = "\0queue ";
 const NOTIFICATIONS_MAX: usize = 16;
 /// A notification with more alerts than its service can show is split into at most this many.
 const PARTS_MAX: usize = 10;
-/// The number of the entry that holds the waiting resolved alerts.
-const RESOLVED: u64 = 0;
+/// The number of the entry that holds the open alerts.
+const OPEN: u64 = 0;
+/// How long an alert that has disappeared may take to come back before it counts as resolved, ns.
+const MISSING_MAX: i64 = 30 * SECOND;
 
 /// Identifies a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,7 +62,7 @@ impl QueueId<'_> {
 
     /// The facts that remove the notifications with these numbers.
     pub fn remove(&self, facts: &Facts, numbers: std::ops::RangeInclusive<u64>) -> [(Key, What); 2] {
-        let stays = |entry: &&RuleState| entry.identity == RESOLVED || !numbers.contains(&entry.identity);
+        let stays = |entry: &&RuleState| entry.identity == OPEN || !numbers.contains(&entry.identity);
         let entries = self.queue(facts).0.iter().filter(stays).cloned().collect();
         self.facts(entries, self.told(facts).cloned().unwrap_or_default())
     }
@@ -89,7 +93,7 @@ impl Notification<'_> {
 impl<'f> Queue<'f> {
     /// The notifications, oldest first.
     pub fn notifications(self) -> impl Iterator<Item = Notification<'f>> {
-        let entries = self.0.iter().filter(|entry| entry.identity != RESOLVED);
+        let entries = self.0.iter().filter(|entry| entry.identity != OPEN);
         entries.map(|entry| Notification {
             number: entry.identity,
             queued_at: entry.evaluated_at,
@@ -97,13 +101,13 @@ impl<'f> Queue<'f> {
         })
     }
 
-    fn resolved(self) -> impl Iterator<Item = &'f Alert> {
-        self.0.iter().filter(|entry| entry.identity == RESOLVED).flat_map(|entry| entry.alerts.values())
+    fn open(self) -> impl Iterator<Item = &'f Alert> {
+        self.0.iter().filter(|entry| entry.identity == OPEN).flat_map(|entry| entry.alerts.values())
     }
 }
 
 impl Facts {
-    /// All queues that are not empty.
+    /// All queues that have notifications or open alerts.
     pub fn queues(&self) -> impl Iterator<Item = (QueueId<'_>, Queue<'_>)> {
         self.iter().filter_map(|(key, fact)| match (key, &fact.what) {
             (Key::Told { tenant, receiver, group }, What::Group(state)) if !state.rules.is_empty() => {
@@ -127,6 +131,8 @@ pub struct Planner<'a> {
     pub last_number: u64,
     /// Whether a silence covers an alert at a time (ns).
     pub is_silenced: &'a dyn Fn(&Alert, i64) -> bool,
+    /// The phase of the tenant's alert with these labels, if a rule has one.
+    pub phase_of: &'a dyn Fn(&Labels) -> Option<Phase>,
 }
 
 impl std::fmt::Debug for Planner<'_> {
@@ -150,63 +156,100 @@ impl Planner<'_> {
         let was_notified = |alert: &Alert| before.firing.contains(&alert.fingerprint());
         // An alert that the receiver does not know, and that ended in a silence, is never sent.
         let live = live.iter().copied().filter(|alert| {
-            let is_hidden =
-                alert.phase == Phase::Resolved && (is_muted(alert) || is_silenced(alert, alert.resolved_at));
-            !is_hidden || was_notified(alert)
+            alert.phase != Phase::Resolved || was_notified(alert) || !is_hidden(alert, self.now, is_silenced)
         });
-        let by_labels = queue.resolved().chain(live).map(|alert| (&alert.labels, alert));
-        let alerts: Vec<&Alert> = by_labels.collect::<BTreeMap<&Labels, _>>().into_values().collect();
+        let waiting = queue.open().filter(|alert| alert.phase == Phase::Resolved);
+        let by_labels: BTreeMap<&Labels, &Alert> =
+            waiting.chain(live).map(|alert| (&alert.labels, alert)).collect();
+        let absent =
+            queue.open().filter(|alert| !by_labels.contains_key(&alert.labels) && was_notified(alert));
+        let (lost, missing): (Vec<Alert>, Vec<Alert>) = absent
+            .filter_map(|alert| self.follow_absent(alert))
+            .partition(|alert| alert.phase == Phase::Resolved);
+        let alerts: Vec<&Alert> = by_labels.into_values().chain(&lost).collect();
         let queued = queue.notifications().count();
         let repeat_time = (queued == 0).then_some(self.now.saturating_sub(jumped));
         let (muted, audible): (Vec<&Alert>, Vec<&Alert>) = alerts.iter().partition(|alert| is_muted(alert));
         let mut due = message(self.wish, &audible, before, self.now, repeat_time)
             .filter(|_| queued < NOTIFICATIONS_MAX);
         if let Some(due) = &mut due {
-            // Their resolutions wait for the end of the silence.
-            let owed = muted.iter().filter(|alert| alert.phase == Phase::Resolved && was_notified(alert));
-            due.told.firing.extend(owed.map(|alert| alert.fingerprint()));
+            // Their resolutions wait for the end of the silence, or until the missing alerts count as resolved.
+            let owed =
+                muted.iter().copied().filter(|alert| alert.phase == Phase::Resolved && was_notified(alert));
+            due.told.firing.extend(owed.chain(&missing).map(Alert::fingerprint));
         }
         let told = due.as_ref().map_or(before, |due| &due.told);
-        let waits = |alert: &&Alert| {
-            alert.phase == Phase::Resolved && told.firing.contains(&alert.fingerprint())
-                || is_unreported(alert, told)
-        };
-        let resolved: Vec<&Alert> = alerts.iter().copied().filter(waits).collect();
+        let is_open =
+            |alert: &&Alert| told.firing.contains(&alert.fingerprint()) || is_unreported(alert, told);
+        let open = alerts.iter().copied().filter(is_open).map(|alert| (alert, 0));
+        let mut open: Vec<(&Alert, i64)> =
+            open.chain(missing.iter().map(|alert| (alert, alert.kept_since))).collect();
+        open.sort_by_key(|(alert, _)| &alert.labels);
         let was_set_back = told.at.saturating_sub(self.now) > CLOCK_TOLERANCE;
-        let is_same = resolved.iter().map(|alert| alert.episode()).eq(queue.resolved().map(Alert::episode));
+        let is_same = open
+            .iter()
+            .map(|(alert, missing_since)| (&alert.labels, alert.fired_at, alert.phase, *missing_since))
+            .eq(queue.open().map(|alert| (&alert.labels, alert.fired_at, alert.phase, alert.kept_since)));
         if due.is_none() && is_same && !was_set_back {
             return None;
         }
 
         let mut entries: Vec<RuleState> =
-            queue.0.iter().filter(|entry| entry.identity != RESOLVED).cloned().collect();
+            queue.0.iter().filter(|entry| entry.identity != OPEN).cloned().collect();
         if let Some(due) = &due {
             let firing = due.firing.iter().map(|alert| alert.while_firing());
             let all: Vec<Alert> = firing.chain(due.resolved.iter().copied().cloned()).collect();
             for part in all.chunks(self.alerts_max.max(all.len().div_ceil(PARTS_MAX)).max(1)) {
                 self.last_number = self.last_number.saturating_add(1).max(self.now.max(0).unsigned_abs());
-                entries.push(self.entry(self.last_number, part.iter()));
+                entries.push(self.entry(self.last_number, part.iter().cloned()));
             }
         }
-        if !resolved.is_empty() {
-            entries.push(self.entry(RESOLVED, resolved.into_iter()));
+        if !open.is_empty() {
+            entries.push(self.entry(OPEN, open.into_iter().map(|(alert, since)| open_record(alert, since))));
         }
         Some(id.facts(entries, Told { at: told.at.min(self.now), ..told.clone() }))
     }
 
-    fn entry<'a>(&self, number: u64, alerts: impl Iterator<Item = &'a Alert>) -> RuleState {
-        let alerts = alerts.map(|alert| (alert.labels.clone(), alert.clone())).collect();
+    /// What becomes of a notified alert that is neither firing nor resolved in its group. Returns `None` if it fires outside
+    /// the group, because the receiver's settings have changed.
+    fn follow_absent(&self, alert: &Alert) -> Option<Alert> {
+        let alert = alert.clone();
+        Some(match (self.phase_of)(&alert.labels) {
+            Some(Phase::Firing) => return None,
+            Some(Phase::Pending) => Alert { kept_since: 0, ..alert },
+            _ if alert.kept_since == 0 => Alert { kept_since: self.now, ..alert },
+            _ if self.now.abs_diff(alert.kept_since) < MISSING_MAX.unsigned_abs() => alert,
+            _ => Alert { phase: Phase::Resolved, resolved_at: self.now, ..alert },
+        })
+    }
+
+    fn entry(&self, number: u64, alerts: impl Iterator<Item = Alert>) -> RuleState {
+        let alerts = alerts.map(|alert| (alert.labels.clone(), alert)).collect();
         RuleState { identity: number, evaluated_at: self.now, alerts, ..RuleState::default() }
     }
 }
 
-/// Adds the groups that only have resolved alerts waiting, so that they are planned too.
-pub fn add_waiting_groups<'f>(
+/// An open alert as it is stored. `kept_since` says since when it is missing, and is 0 if it is not. A firing alert loses its
+/// texts, since every destination has a copy of it for as long as it fires.
+fn open_record(alert: &Alert, missing_since: i64) -> Alert {
+    let alert = Alert { kept_since: missing_since, ..alert.clone() };
+    match alert.phase {
+        Phase::Firing => {
+            Alert { annotations: Labels::new(), series: Labels::new(), proof: Proof::default(), ..alert }
+        }
+        _ => alert,
+    }
+}
+
+/// Adds the groups that only have open alerts, so that they are planned too.
+pub fn add_open_groups<'f>(
     groups: &mut BTreeMap<GroupLabels, Vec<&Alert>>,
     queues: impl Iterator<Item = (QueueId<'f>, Queue<'f>)>,
 ) {
-    for (id, _) in queues.filter(|(_, queue)| queue.resolved().next().is_some()) {
-        groups.entry(id.group.to_vec()).or_default();
+    for (id, queue) in queues {
+        if queue.open().next().is_some() && !groups.contains_key(id.group) {
+            groups.insert(id.group.to_vec(), Vec::new());
+        }
     }
 }
 
@@ -222,7 +265,8 @@ mod tests {
     use crate::evaluate::{Alert, Alerts, Phase, Sample, evaluate};
     use crate::facts::Facts;
     use crate::group::{Group, Rule};
-    use crate::notify::{Rhythm, Wish};
+    use crate::notify::{Rhythm, Wish, groups};
+    use crate::silence::Matcher;
     use crate::{Labels, SECOND};
 
     const MINUTE: i64 = 60 * SECOND;
@@ -254,12 +298,19 @@ mod tests {
                 "",
             )
             .unwrap();
+            self.notify(now, jumped, is_up);
+        }
+
+        fn notify(&mut self, now: i64, jumped: i64, is_up: bool) {
             let queue = ID.queue(&self.facts);
             let last_number = queue.notifications().map(|one| one.number).max().unwrap_or(0);
             let is_silenced = &|_: &Alert, time| self.silence.contains(&time);
-            let mut planner = Planner { wish: &self.wish, alerts_max: 100, now, last_number, is_silenced };
+            let phase_of = &|labels: &Labels| self.alerts.get(labels).map(|alert| alert.phase);
+            let mut planner =
+                Planner { wish: &self.wish, alerts_max: 100, now, last_number, is_silenced, phase_of };
             let told = ID.told(&self.facts).cloned().unwrap_or_default();
-            let planned = planner.plan((ID, queue), &self.alerts.values().collect::<Vec<_>>(), &told, jumped);
+            let live = groups(&self.wish, self.alerts.values(), &Labels::new()).into_values().flatten();
+            let planned = planner.plan((ID, queue), &live.collect::<Vec<_>>(), &told, jumped);
             planned.into_iter().flatten().for_each(|(key, what)| self.facts.put(key, what, now, 1));
             let numbers: Vec<u64> = ID.queue(&self.facts).notifications().map(|one| one.number).collect();
             for next in numbers.into_iter().filter(|_| is_up) {
@@ -328,5 +379,50 @@ mod tests {
         assert_eq!(site.received.len(), 2);
         site.step(2 * day, 0, &[0, 1], true);
         assert_eq!(site.received.len(), 3, "real time still causes a repeat");
+    }
+
+    /// A site whose receiver knows that the hosts 0 and 1 fire, and whose rule has then lost the alert of host 0.
+    fn with_lost_alert() -> (Site, Alert) {
+        let rhythm = Rhythm { group_interval: SECOND, ..Rhythm::default() };
+        let mut site = Site { wish: Wish { rhythm, ..Wish::default() }, ..Site::default() };
+        site.step(MINUTE, 0, &[0, 1], true);
+        let (_, lost) = site.alerts.pop_first().unwrap();
+        (site, lost)
+    }
+
+    fn phases_of_host_0(site: &Site) -> Vec<Phase> {
+        site.received.iter().flatten().filter(|(host, _)| host == "0").map(|(_, phase)| *phase).collect()
+    }
+
+    #[test]
+    fn an_alert_that_disappears_is_resolved_once_although_its_group_is_notified_meanwhile() {
+        let (mut site, _) = with_lost_alert();
+        site.step(2 * MINUTE, 0, &[1], true);
+        site.step(2 * MINUTE + 29 * SECOND, 0, &[1, 2], true);
+        assert_eq!((site.received.len(), phases_of_host_0(&site)), (2, vec![Phase::Firing]));
+        for minute in 3..6 {
+            site.step(minute * MINUTE, 0, &[1, 2], true);
+            assert_eq!(phases_of_host_0(&site), [Phase::Firing, Phase::Resolved]);
+        }
+    }
+
+    #[test]
+    fn an_alert_that_disappears_and_comes_back_causes_no_notification() {
+        let (mut site, lost) = with_lost_alert();
+        site.notify(2 * MINUTE, 0, true);
+        for (minute, phase) in [(3, Phase::Pending), (4, Phase::Pending), (5, Phase::Firing)] {
+            site.alerts.insert(lost.labels.clone(), Alert { phase, ..lost.clone() });
+            site.notify(minute * MINUTE, 0, true);
+        }
+        assert_eq!(site.received.len(), 1);
+    }
+
+    #[test]
+    fn an_alert_that_a_receiver_no_longer_wants_is_not_reported_as_resolved() {
+        let mut site = Site::default();
+        site.step(MINUTE, 0, &[0], true);
+        site.wish.when = Matcher::read_all("host=1").unwrap();
+        (2..20).for_each(|minute| site.step(minute * MINUTE, 0, &[0], true));
+        assert_eq!((site.received.len(), site.facts.queues().count()), (1, 0));
     }
 }

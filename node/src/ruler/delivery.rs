@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use grapevine_ruler::evaluate::{Alert, Phase};
-use grapevine_ruler::facts::{Fact, Key, What};
+use grapevine_ruler::facts::{Fact, Facts, Key, What};
 use grapevine_ruler::fingerprint;
 use grapevine_ruler::message::Message;
 use grapevine_ruler::notify::GroupLabels;
-use grapevine_ruler::queue::{Notification, QueueId};
+use grapevine_ruler::queue::{Notification, Queue, QueueId};
 use lettre::message::Mailbox;
 use tokio::time::Instant;
 
@@ -38,8 +38,9 @@ impl Ruler {
         let receivers = self.receivers();
         let destinations = receivers.destinations();
         if let Some(destination) = destinations.iter().find(|known| known.name == destination) {
-            while self.deliver_next(destination, &tenant).await
-                && self.may_continue(&tenant, is_overdue).await
+            // The other nodes get each notification before it is sent, so that they can send its resolution.
+            while self.may_continue(&tenant, is_overdue).await
+                && self.deliver_next(destination, &tenant).await
             {}
         }
         lock(&self.sending).release(&destination);
@@ -113,6 +114,13 @@ impl Ruler {
         })
     }
 
+    /// The queues that have notifications for this node to send.
+    pub(super) fn own_queues<'f>(&self, facts: &'f Facts) -> impl Iterator<Item = (QueueId<'f>, Queue<'f>)> {
+        facts
+            .queues()
+            .filter(|(id, queue)| queue.notifications().next().is_some() && self.is_teller(id.tenant))
+    }
+
     /// Applies changes to the queues. They are computed under a lock, so that no other change gets lost.
     pub(super) fn change_queues(&self, changes: impl FnOnce() -> Vec<(Key, What)>) -> Vec<(Key, Fact)> {
         let _exclusive = lock(&self.queue_lock);
@@ -136,7 +144,7 @@ impl Ruler {
     pub(super) fn overflow(&self) -> Vec<(Key, What)> {
         self.parts.alerts.look(|facts| {
             let mut destinations = BTreeMap::<_, Vec<(u64, usize, QueueId<'_>)>>::new();
-            for (id, queue) in facts.queues().filter(|(id, _)| self.is_teller(id.tenant)) {
+            for (id, queue) in self.own_queues(facts) {
                 let sizes = queue.notifications().map(|queued| (queued.number, queued.bytes(), id));
                 destinations.entry((id.destination, id.tenant)).or_default().extend(sizes);
             }

@@ -35,7 +35,7 @@ impl Ruler {
         let mut queued: BTreeMap<String, usize> =
             receivers.destinations().into_iter().map(|destination| (destination.name, 0)).collect();
         self.parts.alerts.look(|facts| {
-            for (id, queue) in facts.queues().filter(|(id, _)| self.is_teller(id.tenant)) {
+            for (id, queue) in self.own_queues(facts) {
                 queued
                     .get_mut(id.destination)
                     .into_iter()

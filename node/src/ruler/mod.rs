@@ -13,7 +13,6 @@
 //! alertmanager, deadman   send alerts to Alertmanagers, and call the dead man's switch
 //! health     reports destinations that fail
 //! lease      lets one node at a time notify a tenant's receivers
-//! lost       resolves alerts that were lost in a failover
 //! receivers  who is told, and how: a file of the operator's
 //! outbox     sends over HTTP and `smtp`
 //! recording  keeps recorded series as streams; what waits in `queue`, `remote` sends to a Prometheus
@@ -36,7 +35,6 @@ pub mod identity;
 mod jumps;
 mod late;
 mod lease;
-mod lost;
 pub mod outbox;
 mod queue;
 mod received;
@@ -64,7 +62,6 @@ use grapevine_storage::stream::StreamId;
 use tokio::time::sleep;
 
 use self::jumps::{FiredLines, Jumps};
-use self::lost::Unresolved;
 use self::outbox::{Outbox, SystemOutbox};
 use self::queue::Queue;
 use self::received::Received;
@@ -93,7 +90,9 @@ const HELD_MAX: Duration = Duration::from_secs(30);
 const ASLEEP: i64 = 5 * SECOND;
 /// How long what is known may be on no disk.
 const SAVE_EVERY: Duration = Duration::from_secs(2);
-/// The same in times of that where no alert has changed: when rules were looked at.
+/// How long a notification queue from another node may be on no disk. It usually changes twice within this time.
+const SAVE_QUEUES_AFTER: Duration = Duration::from_millis(200);
+/// After how many periods of `SAVE_EVERY` the state is saved although no alert has changed.
 const SAVE_ALL_EVERY: u64 = 15;
 
 /// The kind of problem for a receivers file with an error.
@@ -140,7 +139,6 @@ pub struct Ruler {
     alertmanagers: Mutex<BTreeMap<(url::Url, Name), Received>>,
     deadman: Mutex<DeadmanState>,
     jumps: Mutex<Jumps>,
-    unresolved: Mutex<Unresolved>,
     fired_lines: Mutex<BTreeMap<Name, FiredLines>>,
     remote: Option<Queue>,
     /// Whether it was said that alerts reach nobody.
@@ -169,7 +167,6 @@ impl Ruler {
             alertmanagers: Mutex::default(),
             deadman: Mutex::default(),
             jumps: Mutex::default(),
-            unresolved: Mutex::default(),
             fired_lines: Mutex::default(),
             remote,
             complained: AtomicBool::new(false),
@@ -311,7 +308,12 @@ impl Ruler {
 
     async fn keep_saving(&self) {
         for nth in 1_u64.. {
-            sleep(SAVE_EVERY).await;
+            tokio::select! {
+                biased;
+                () = sleep(SAVE_EVERY) => {}
+                // If this node forgot in a crash what another one has sent, it would send that again after a failover.
+                () = self.parts.alerts.queue_replicated() => sleep(SAVE_QUEUES_AFTER).await,
+            }
             if !self.parts.alerts.is_urgent() && !nth.is_multiple_of(SAVE_ALL_EVERY) {
                 continue;
             }

@@ -1,14 +1,16 @@
 //! The notification loop: it turns changes of alerts into queued notifications, and starts their delivery.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_ruler::evaluate::Alert;
+use grapevine_ruler::Labels;
+use grapevine_ruler::evaluate::{Alert, Phase};
 use grapevine_ruler::facts::{Facts, Key, What};
 use grapevine_ruler::notify::{groups, is_silenced};
-use grapevine_ruler::queue::{Planner, Queue, QueueId, add_waiting_groups};
+use grapevine_ruler::queue::{Planner, Queue, QueueId, add_open_groups};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -54,19 +56,30 @@ impl Ruler {
     pub(super) async fn tell_receivers(self: &Arc<Self>, tasks: &mut JoinSet<()>, is_overdue: bool) -> bool {
         let (receivers, asked_at) = (self.receivers(), self.parts.env.clock.now());
         let destinations = receivers.destinations();
-        if self.plan(&destinations).is_empty() && self.waiting(&destinations).is_empty() {
+        lock(&self.jumps).observe(asked_at, Instant::now());
+        let plan = |facts: &Facts| self.plan(&destinations, facts, asked_at);
+        let (planned, planned_on) = self.parts.alerts.look(|facts| {
+            let planned = plan(facts);
+            let digest = (!planned.is_empty()).then(|| facts.digest());
+            (planned, digest)
+        });
+        if planned.is_empty() && self.waiting(&destinations).is_empty() {
             return false;
         }
         // Another node may have sent the notifications already.
         let is_heard = self.ask_others().await;
         let mut is_held = false;
         let mut may_act = |tenant: &str| {
-            let may_act = is_overdue || is_heard && self.has_lease(tenant, asked_at);
+            let may_act =
+                (is_overdue || is_heard && self.has_lease(tenant, asked_at)) && self.is_teller(tenant);
             is_held |= !may_act;
             may_act
         };
         let mut news = self.change_queues(|| {
-            self.plan(&destinations).into_iter().filter(|(key, _)| may_act(key.tenant())).collect()
+            let is_outdated = |facts: &Facts| planned_on.is_some_and(|digest| digest != facts.digest());
+            let planned =
+                self.parts.alerts.look(|facts| if is_outdated(facts) { plan(facts) } else { planned });
+            planned.into_iter().filter(|(key, _)| may_act(key.tenant())).collect()
         });
         if !news.is_empty() {
             news.extend(self.change_queues(|| self.overflow()));
@@ -81,87 +94,61 @@ impl Ruler {
         is_held
     }
 
-    /// The changes to the queues of the tenants that this node notifies.
-    fn plan(&self, destinations: &[Destination<'_>]) -> Vec<(Key, What)> {
+    /// The changes to the queues of the tenants that this node notifies. It changes nothing itself.
+    fn plan(&self, destinations: &[Destination<'_>], facts: &Facts, now: i64) -> Vec<(Key, What)> {
         if destinations.is_empty() {
             return Vec::new();
         }
-        let (now, rules) = (self.parts.env.clock.now(), self.parts.rules.known());
-        lock(&self.jumps).observe(now, Instant::now());
-        self.parts.alerts.look(|facts| {
-            let lost = self.lost_alerts(facts, now);
-            let (mut tenants, mut queues) = (BTreeMap::<&str, Vec<Cow<'_, Alert>>>::new(), Queues::new());
-            for (name, alerts) in reportable(&rules, facts, now) {
-                tenants.entry(&name.tenant).or_default().extend(alerts);
-            }
-            let mut lost_ids = BTreeSet::new();
-            for (tenant, alert) in &lost {
-                lost_ids.insert((tenant.as_str(), alert.fingerprint()));
-                tenants.entry(tenant).or_default().push(Cow::Borrowed(alert));
-            }
-            for (id, queue) in facts.queues() {
-                tenants.entry(id.tenant).or_default();
-                queues.entry((id.destination, id.tenant)).or_default().push((id, queue));
-            }
-            let mut changes = Vec::new();
-            for (tenant, alerts) in tenants.into_iter().filter(|(tenant, _)| self.is_teller(tenant)) {
-                for destination in destinations.iter().filter(|destination| destination.wants(tenant)) {
-                    let queues =
-                        queues.get(&(destination.name.as_str(), tenant)).map_or(&[][..], Vec::as_slice);
-                    changes.extend(self.plan_for(
-                        (destination, tenant),
-                        (&alerts, &lost_ids),
-                        queues,
-                        facts,
-                        now,
-                    ));
-                }
-            }
-            changes
-        })
-    }
-
-    /// The alerts that were lost in a failover, as resolved, with their tenants.
-    fn lost_alerts(&self, facts: &Facts, now: i64) -> Vec<(String, Alert)> {
-        if self.parts.replication.is_none() {
-            return Vec::new();
+        let rules = self.parts.rules.known();
+        let (mut tenants, mut queues) = (BTreeMap::<&str, Vec<Cow<'_, Alert>>>::new(), Queues::new());
+        for (name, alerts) in reportable(&rules, facts, now) {
+            tenants.entry(&name.tenant).or_default().extend(alerts);
         }
-        let alerts =
-            facts.groups().flat_map(|([tenant, ..], state)| state.alerts().map(move |alert| (tenant, alert)));
-        lock(&self.unresolved).observe(alerts, now, Instant::now())
+        for (id, queue) in facts.queues() {
+            tenants.entry(id.tenant).or_default();
+            queues.entry((id.destination, id.tenant)).or_default().push((id, queue));
+        }
+        let mut changes = Vec::new();
+        for (tenant, alerts) in tenants.into_iter().filter(|(tenant, _)| self.is_teller(tenant)) {
+            for destination in destinations.iter().filter(|destination| destination.wants(tenant)) {
+                let queues = queues.get(&(destination.name.as_str(), tenant)).map_or(&[][..], Vec::as_slice);
+                changes.extend(self.plan_for((destination, tenant), &alerts, queues, facts, now));
+            }
+        }
+        changes
     }
 
-    /// `lost` are the tenants and fingerprints of the alerts that were lost in a failover.
     fn plan_for(
         &self,
         (destination, tenant): (&Destination<'_>, &str),
-        (alerts, lost): (&[Cow<'_, Alert>], &BTreeSet<(&str, u64)>),
+        alerts: &[Cow<'_, Alert>],
         queues: &[(QueueId<'_>, Queue<'_>)],
         facts: &Facts,
         now: i64,
     ) -> Vec<(Key, What)> {
         let (wish, external) = (&destination.receiver.wish, self.external_labels(tenant));
         let silences: Vec<_> = facts.silences(tenant).map(|(_, silence)| silence).collect();
-        let mut groups = groups(wish, alerts.iter().map(|alert| &**alert), &external, &[], now);
+        let mut groups = groups(wish, alerts.iter().map(|alert| &**alert), &external);
         let is_silenced = &|alert: &Alert, time: i64| is_silenced(&silences, alert, &external, time);
-        add_waiting_groups(&mut groups, queues.iter().copied());
+        let phases = LazyCell::new(|| {
+            let states = facts.groups().filter(|([owner, ..], _)| *owner == tenant);
+            let all = states.flat_map(|(_, state)| state.alerts()).chain(alerts.iter().map(|alert| &**alert));
+            all.map(|alert| (&alert.labels, alert.phase)).collect::<BTreeMap<&Labels, Phase>>()
+        });
+        let phase_of = &|labels: &Labels| phases.get(labels).copied();
+        add_open_groups(&mut groups, queues.iter().copied());
         let numbers = queues.iter().flat_map(|(_, queue)| queue.notifications()).map(|queued| queued.number);
         let last_number = numbers.max().unwrap_or(0);
         let mut planner =
-            Planner { wish, alerts_max: destination.alerts_max(), now, last_number, is_silenced };
+            Planner { wish, alerts_max: destination.alerts_max(), now, last_number, is_silenced, phase_of };
         // This covers a jump while the node was not running.
         let unconfirmed = now.saturating_sub(self.parts.env.clock.confirmed());
         let mut changes = Vec::new();
-        for (group, alerts) in &mut groups {
+        for (group, alerts) in &groups {
             let id = QueueId { tenant, destination: &destination.name, group };
             // Release 0.1.1 keeps one record for all mailboxes of a receiver.
             let of_receiver = QueueId { destination: destination.receiver_name, ..id };
             let told = id.told(facts).or_else(|| of_receiver.told(facts)).cloned().unwrap_or_default();
-            alerts.retain(|alert| {
-                lost.is_empty()
-                    || !lost.contains(&(tenant, alert.fingerprint()))
-                    || told.firing.contains(&alert.fingerprint())
-            });
             let jumped = lock(&self.jumps).since(told.at).max(unconfirmed);
             let jumped = if planted::is(Bug::RepeatsAfterJumps) { 0 } else { jumped };
             changes.extend(planner.plan((id, id.queue(facts)), alerts, &told, jumped).into_iter().flatten());
@@ -173,8 +160,8 @@ impl Ruler {
     fn waiting(&self, destinations: &[Destination<'_>]) -> Vec<(String, String)> {
         self.parts.alerts.look(|facts| {
             let mut oldest = BTreeMap::<&str, (u64, &str)>::new();
-            for (id, queue) in facts.queues() {
-                if let Some(first) = queue.notifications().next().filter(|_| self.is_teller(id.tenant)) {
+            for (id, queue) in self.own_queues(facts) {
+                if let Some(first) = queue.notifications().next() {
                     let known = oldest.entry(id.destination).or_insert((first.number, id.tenant));
                     *known = (first.number, id.tenant).min(*known);
                 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use async_trait::async_trait;
 use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
+use grapevine_ruler::facts::{Key, What};
 use grapevine_storage::chunk_store::{ChunkStore, StoreOptions};
 use object_store::memory::InMemory;
 use object_store::path::Path;
@@ -327,6 +328,24 @@ async fn an_alert_that_ends_during_an_outage_is_delivered_in_order_after_a_resta
     site.go_to(NOW + 61 * MINUTE).await;
     assert_eq!(statuses(&site), ["firing", "resolved"]);
     assert!(!site.rule("Failed").await["doubts"].to_string().contains("cannot be delivered"));
+}
+
+#[tokio::test]
+async fn a_notified_alert_that_disappears_from_its_rule_is_resolved_after_a_restart() {
+    let site = Site::new().await;
+    site.rules(&at_once()).await;
+    site.line(NOW - SECOND, "failed").await;
+    site.go_to(NOW).await;
+    // Another node's state replaces this one, as in a failover.
+    let key = Key::Group { tenant: "fake".into(), namespace: "n".into(), group: "g".into() };
+    let mut state = site.bed.node.ruler.alerts().look(|facts| facts.group(&key).cloned()).unwrap();
+    state.rules[0].alerts.clear();
+    site.bed.node.ruler.note(vec![(key, What::Group(state))]).await;
+    let site = site.restart().await;
+    for minute in 6..9 {
+        site.go_to(NOW + minute * MINUTE).await;
+    }
+    assert_eq!(statuses(&site), ["firing", "resolved"]);
 }
 
 #[tokio::test]

@@ -35,6 +35,7 @@ pub struct KnownAlerts {
     me: u64,
     facts: RwLock<Facts>,
     changed: Notify,
+    queue_replicated: Notify,
     unsaved: AtomicBool,
     /// Whether something of it is more than that rules were looked at.
     urgent: AtomicBool,
@@ -61,6 +62,7 @@ impl KnownAlerts {
             path,
             facts: RwLock::new(facts),
             changed: Notify::new(),
+            queue_replicated: Notify::new(),
             unsaved: AtomicBool::new(false),
             urgent: AtomicBool::new(false),
             saving: tokio::sync::Mutex::default(),
@@ -125,7 +127,15 @@ impl KnownAlerts {
         );
         if !theirs.is_empty() {
             let is_urgent = theirs.iter().any(|(key, fact)| self.is_news(key, &fact.what));
-            self.change(is_urgent, |facts| facts.learn(theirs));
+            let (queues, others): (Vec<_>, Vec<_>) =
+                theirs.into_iter().partition(|(key, _)| matches!(key, Key::Told { .. }));
+            let has_new_queue = self.change(is_urgent, |facts| {
+                facts.learn(others);
+                facts.learn(queues)
+            });
+            if has_new_queue {
+                self.queue_replicated.notify_one();
+            }
         }
         Ok(())
     }
@@ -133,6 +143,11 @@ impl KnownAlerts {
     /// Waits until something has changed.
     pub async fn changed(&self) {
         self.changed.notified().await;
+    }
+
+    /// Waits until another node's change to a notification queue has arrived.
+    pub(crate) async fn queue_replicated(&self) {
+        self.queue_replicated.notified().await;
     }
 
     /// Writes what has changed since the last time, durably.
