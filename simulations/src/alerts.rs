@@ -14,6 +14,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use grapevine::ruler::outbox::{Mail, Outbox, Post, SendError};
 use grapevine_ruler::evaluate::Phase;
+use grapevine_ruler::facts::{Key, What};
 use grapevine_ruler::late::LABEL;
 use serde::Deserialize;
 
@@ -48,8 +49,9 @@ struct Known {
     /// Alarms whose lines were acknowledged.
     owed: BTreeMap<u64, Duration>,
     is_receiver_down: bool,
-    /// The evaluation times that were seen on any node, and when the last new one was.
-    evaluations: BTreeSet<i64>,
+    /// The evaluations that were seen on any node, and when the last new one was. Each has its time and the version of its
+    /// result, since a clock that is set back repeats times.
+    evaluations: BTreeSet<(i64, i64)>,
     evaluated_at: Option<Duration>,
     told: BTreeMap<u64, Vec<Telling>>,
     /// Since when each node took an alarm to be active, ns.
@@ -135,13 +137,21 @@ impl Alerts {
         let mut wrong = Vec::new();
         for (number, node) in nodes.all() {
             let active: Vec<(u64, i64)> = node.ruler.alerts().look(|facts| {
-                let states = facts.groups().filter(|([.., group], _)| *group == "alarms");
-                let states: Vec<_> = states.map(|(_, state)| state).collect();
+                let states = facts.iter().filter_map(|(key, fact)| match (key, &fact.what) {
+                    (Key::Group { group, .. }, What::Group(state)) if group == "alarms" => {
+                        Some((state, fact.at))
+                    }
+                    _ => None,
+                });
+                let states: Vec<_> = states.collect();
                 let mut known = self.known();
-                if states.iter().any(|state| known.evaluations.insert(state.evaluated_at)) {
+                if states
+                    .iter()
+                    .any(|(state, version)| known.evaluations.insert((state.evaluated_at, *version)))
+                {
                     known.evaluated_at = Some(now);
                 }
-                let alerts = states.into_iter().flat_map(|state| state.alerts());
+                let alerts = states.into_iter().flat_map(|(state, _)| state.alerts());
                 let active = alerts.filter(|alert| alert.phase != Phase::Resolved && alert.late_at == 0);
                 active
                     .filter_map(|alert| Some((alert.labels.get("alarm")?.parse().ok()?, alert.active_at)))

@@ -102,7 +102,7 @@ fn is_asked(selector: &Selector, lines: &Late) -> bool {
 }
 
 /// Whether more lines can make an expression say something that it did not say without; and what it counts.
-fn gains<'e>(sample: &'e SampleExpr, leaves: &mut Vec<&'e RangeAggregation>) -> bool {
+pub(crate) fn gains<'e>(sample: &'e SampleExpr, leaves: &mut Vec<&'e RangeAggregation>) -> bool {
     match sample {
         SampleExpr::Range(range) => {
             leaves.push(range);
@@ -132,14 +132,16 @@ impl RuleState {
         }
         self.fired.extend(firing.into_iter().map(|(alert, from)| Fired { alert, from, to: 0 }));
         self.fired.retain(|fired| fired.to == 0 || at.saturating_sub(fired.to) <= BACK_MAX);
-        let mut excess = self.fired.len().saturating_sub(FIRED_MAX);
-        self.fired.retain(|fired| {
+        // The entries for lines have a limit of their own.
+        let (lines, mut times): (Vec<Fired>, Vec<Fired>) = self.fired.drain(..).partition(Fired::is_line);
+        let mut excess = times.len().saturating_sub(FIRED_MAX);
+        times.retain(|fired| {
             let is_dropped = excess > 0 && fired.to != 0 && at.saturating_sub(fired.to) > FIRED_RECENTLY;
             excess -= usize::from(is_dropped);
             !is_dropped
         });
-        let excess = self.fired.len().saturating_sub(FIRED_RECENTLY_MAX);
-        self.fired.drain(..excess);
+        let excess = times.len().saturating_sub(FIRED_RECENTLY_MAX);
+        self.fired.extend(lines.into_iter().chain(times.into_iter().skip(excess)));
     }
 
     /// Takes in what its alerts would have been up to the moment `last`, had no line come late. `at` is the present one, and

@@ -16,6 +16,7 @@
 //! doubts     rules that cannot fire, with the reason and the mend
 //! rehearse   when a rule would have fired
 //! late       lines that come late
+//! replay     lines that pass a window again after the clock was set back
 //! promql     what to say to who asks as one asks Prometheus
 //! ```
 
@@ -32,6 +33,7 @@ pub mod promql;
 pub mod queue;
 pub mod recorded;
 pub mod rehearse;
+mod replay;
 pub mod schedule;
 pub mod silence;
 pub mod state;

@@ -58,7 +58,7 @@ pub struct RuleState {
     pub missing_at: i64,
     /// Its alerts.
     pub alerts: Alerts,
-    /// When they fired.
+    /// When they fired, and for which lines.
     pub fired: Vec<Fired>,
 }
 
@@ -208,6 +208,7 @@ impl GroupState {
                 [&mut alert.active_at, &mut alert.kept_since, &mut alert.late_at].into_iter().for_each(shift);
             }
             rule.fired.iter_mut().filter(|fired| fired.to == 0).for_each(|fired| fired.to = last);
+            rule.expect_replay(last);
             if rule.well_since != 0 {
                 (rule.unwell_since, rule.well_since) = (0, 0);
             }

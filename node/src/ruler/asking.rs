@@ -17,7 +17,6 @@ use grapevine_storage::index::TimeRange;
 use super::Ruler;
 use super::recording::Recorded;
 use super::trial::{NOBODY, bytes_of_one_alert, selectors};
-use crate::exec::lock;
 use crate::planted::{self, Bug};
 use crate::querier::answer::Value;
 use crate::querier::{Asker, LogQuery};
@@ -92,7 +91,7 @@ impl Ruler {
                 alert.proof = proof;
             }
         }
-        lock(&self.fired_lines).entry(name.clone()).or_default().remove_repeats(&mut state.alerts, at);
+        state.remove_repeats(expr, at);
         self.doubt(name, (group, rule), state, expr, at).await;
         missing.map_or(Ok(Vec::new()), |missing| Err(Trouble::Unsure(missing)))
     }

@@ -76,7 +76,6 @@ impl Ruler {
                 group = name.label().rule_group,
                 "the clock was set back; evaluating at the new time"
             );
-            lock(&self.fired_lines).entry(name.clone()).or_default().on_set_back(before.evaluated_at);
             let jump = before.evaluated_at.saturating_sub(at);
             before.set_back(at);
             // If the clock was wrong before, the evaluations for the true time were skipped.
@@ -215,7 +214,6 @@ impl Ruler {
     /// anew.
     pub(super) async fn end_rules(&self) {
         let (now, groups) = (self.parts.env.clock.now(), self.parts.rules.known());
-        lock(&self.fired_lines).retain(|name, _| groups.get(name).is_some_and(|kept| kept.group.is_some()));
         let changed: Vec<(&Name, &Kept, GroupState)> = self.parts.alerts.look(|facts| {
             let changed = with_states(&groups, facts).filter_map(|(name, kept, state)| {
                 let state = state.filter(|state| state.written_at != kept.at)?;

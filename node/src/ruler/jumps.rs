@@ -1,9 +1,8 @@
-//! Keeps clock jumps from repeating notifications. It is given the times and does no I/O.
+//! Keeps forward jumps of the clock from repeating notifications. It is given the times and does no I/O.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
-use grapevine_ruler::evaluate::{ALERTS_MAX, Alert, Alerts, Phase};
-use grapevine_ruler::{SECOND, fingerprint};
+use grapevine_ruler::SECOND;
 use tokio::time::Instant;
 
 use crate::clock::nanos;
@@ -37,44 +36,6 @@ impl Jumps {
     pub(super) fn since(&self, wall: i64) -> i64 {
         let later = self.forward.iter().filter(|(before, _)| *before >= wall);
         later.fold(0, |sum, (before, after)| sum.saturating_add(after.saturating_sub(*before)))
-    }
-}
-
-/// The lines for which a group's alerts have fired. After the clock was set back, those lines pass through the rules' windows
-/// a second time.
-#[derive(Debug, Default)]
-pub(super) struct FiredLines {
-    recent: BTreeSet<u64>,
-    /// The previous content of `recent`, which is replaced when it is full.
-    older: BTreeSet<u64>,
-    before_jump: BTreeSet<u64>,
-    /// The latest time that the group was evaluated for before the jump, ns.
-    repeats_until: i64,
-}
-
-impl FiredLines {
-    /// The clock was set back after the evaluation for the time `last`.
-    pub(super) fn on_set_back(&mut self, last: i64) {
-        self.before_jump = &self.recent | &self.older;
-        self.repeats_until = self.repeats_until.max(last);
-    }
-
-    /// Removes the alerts that began to fire at `at` although their newest line fired them before the jump.
-    pub(super) fn remove_repeats(&mut self, alerts: &mut Alerts, at: i64) {
-        let key = |alert: &Alert| {
-            let line = alert.proof.lines.last().filter(|_| alert.phase == Phase::Firing)?;
-            Some(fingerprint(&(&alert.labels, line.at, &line.text)))
-        };
-        if at > self.repeats_until {
-            self.before_jump.clear();
-        }
-        alerts.retain(|_, alert| {
-            alert.fired_at != at || !key(alert).is_some_and(|key| self.before_jump.contains(&key))
-        });
-        if self.recent.len() >= ALERTS_MAX {
-            self.older = std::mem::take(&mut self.recent);
-        }
-        self.recent.extend(alerts.values().filter_map(key));
     }
 }
 

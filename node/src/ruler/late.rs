@@ -183,12 +183,17 @@ impl Ruler {
         let past =
             rehearse_in((group, rule), series, (from, to, interval), self.context(false), 3 * ALERTS_MAX);
         state.catch_up(rule.hold, past.map_err(|error| error.to_string())?, to, (at, interval));
-        let lacks_proof = |alert: &&mut Alert| alert.late_at == at && alert.proof.query.is_empty();
+        // After the clock was set back, the lines show whether an alert that fires now is a repetition.
+        let is_replaying = state.is_replaying(at);
+        let lacks_proof = |alert: &&mut Alert| {
+            (alert.late_at == at || is_replaying && alert.fired_at == at) && alert.proof.query.is_empty()
+        };
         for alert in state.alerts.values_mut().filter(lacks_proof).take(PROOFS_MAX) {
             if let Some(proof) = self.proof(&asker, expr, alert, alert.fired_at).await {
                 alert.proof = proof;
             }
         }
+        state.remove_repeats(expr, at);
         Ok(is_partial)
     }
 }

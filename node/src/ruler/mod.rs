@@ -61,7 +61,7 @@ use grapevine_ruler::{SECOND, fingerprint};
 use grapevine_storage::stream::StreamId;
 use tokio::time::sleep;
 
-use self::jumps::{FiredLines, Jumps};
+use self::jumps::Jumps;
 use self::outbox::{Outbox, SystemOutbox};
 use self::queue::Queue;
 use self::received::Received;
@@ -139,7 +139,6 @@ pub struct Ruler {
     alertmanagers: Mutex<BTreeMap<(url::Url, Name), Received>>,
     deadman: Mutex<DeadmanState>,
     jumps: Mutex<Jumps>,
-    fired_lines: Mutex<BTreeMap<Name, FiredLines>>,
     remote: Option<Queue>,
     /// Whether it was said that alerts reach nobody.
     complained: AtomicBool,
@@ -167,7 +166,6 @@ impl Ruler {
             alertmanagers: Mutex::default(),
             deadman: Mutex::default(),
             jumps: Mutex::default(),
-            fired_lines: Mutex::default(),
             remote,
             complained: AtomicBool::new(false),
             late,

@@ -392,6 +392,29 @@ async fn after_the_clock_was_set_back_new_lines_fire_and_old_ones_do_not_fire_ag
 }
 
 #[tokio::test]
+async fn old_lines_do_not_fire_again_although_the_node_restarts_while_its_clock_is_behind() {
+    let mut site = Site::new().await;
+    site.rules(&at_once()).await;
+    site.line(NOW - SECOND, "failed").await;
+    for minute in [0, 6, -60, 0, 6] {
+        site.go_to(NOW + minute * MINUTE).await;
+        site = site.restart().await;
+    }
+    assert_eq!(statuses(&site), ["firing", "resolved"]);
+}
+
+#[tokio::test]
+async fn repeated_evaluations_do_not_fire_old_lines_after_the_clock_was_set_back() {
+    let site = Site::new().await;
+    site.rules(FAILED).await;
+    site.line(NOW - SECOND, "failed").await;
+    for minute in [0, 1, 7, 20, 3, 4, 5, 10, 20] {
+        site.go_to(NOW + minute * MINUTE).await;
+    }
+    assert_eq!(statuses(&site), ["firing", "resolved"]);
+}
+
+#[tokio::test]
 async fn a_clock_that_jumps_ahead_does_not_repeat_a_notification() {
     let site = Site::new().await;
     site.rules("- alert: Always\n  expr: vector(1)\n").await;
