@@ -12,6 +12,7 @@
 //! facts      what members tell each other: state of groups, what was told, silences
 //! notify     who is to be told now: grouping, repeats, silences
 //! queue      notifications that wait to be delivered
+//! backlog    alerts that wait for an unreachable Alertmanager
 //! message    the same for people, in the form that each receiver wants
 //! doubts     rules that cannot fire, with the reason and the mend
 //! rehearse   when a rule would have fired
@@ -20,6 +21,7 @@
 //! promql     what to say to who asks as one asks Prometheus
 //! ```
 
+pub mod backlog;
 pub mod doubts;
 pub mod evaluate;
 pub mod evidence;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use grapevine_ruler::SECOND;
+use grapevine_ruler::backlog::BacklogId;
 use grapevine_ruler::evaluate::Alert;
 use grapevine_ruler::message::{Message, for_alertmanager};
 use serde_json::Value as Json;
@@ -38,28 +39,55 @@ impl Ruler {
         let (wall, now, groups) = (self.parts.env.clock.now(), Instant::now(), self.parts.rules.known());
         let mut received = lock(&self.alertmanagers);
         received.retain(|(url, name), _| groups.contains_key(name) && urls.contains(url));
+        let mut backlogs = Vec::new();
         for url in urls {
-            let is_ready = lock(&self.sending).is_ready(&name_of(&url), now);
-            let batches = self.parts.alerts.look(|facts| {
+            let alertmanager = &name_of(&url);
+            let is_ready = lock(&self.sending).is_ready(alertmanager, now);
+            let is_failing = lock(&self.sending).outages.contains_key(alertmanager);
+            let (mut batches, mut dropped) = (Vec::new(), 0);
+            self.parts.alerts.look(|facts| {
                 let mut own: BTreeMap<&Name, _> = reportable(&groups, facts, wall).collect();
+                for id in facts.backlogs().filter(|id| id.alertmanager == alertmanager) {
+                    let [tenant, namespace, group] = id.group.map(str::to_owned);
+                    if let Some((name, _)) = groups.get_key_value(&Name { tenant, namespace, group }) {
+                        own.entry(name).or_default();
+                    }
+                }
                 own.retain(|name, _| self.is_mine(name));
                 for name in own.keys() {
                     received.entry((url.clone(), (*name).clone())).or_default();
                 }
-                let mut batches = Vec::new();
                 for ((_, name), received) in received.iter_mut().filter(|((to, _), _)| *to == url) {
                     let alerts: Vec<&Alert> =
                         own.get(name).into_iter().flatten().map(|alert| &**alert).collect();
-                    if received.observe(&alerts, now) && is_ready {
+                    dropped += received.observe(&alerts);
+                    if own.contains_key(name) {
+                        let id =
+                            BacklogId { alertmanager, group: [&name.tenant, &name.namespace, &name.group] };
+                        received.restore(id.alerts(facts));
+                        backlogs.extend(received.backlog_change(is_failing).map(|alerts| id.store(alerts)));
+                    }
+                    if is_ready && received.is_due(&alerts, now) {
                         let episodes = alerts.iter().map(|alert| alert.episode()).collect();
                         batches.push((received.batch(name, &alerts), (state_of(&alerts), episodes)));
                     }
                 }
-                batches
             });
-            if !batches.is_empty() && lock(&self.sending).reserve(&name_of(&url), now) {
+            if dropped > 0 {
+                tracing::warn!(
+                    host = url.host_str(),
+                    dropped,
+                    "the backlog for an Alertmanager is full; dropped alerts"
+                );
+                self.count_dropped(alertmanager, dropped as u64);
+            }
+            if !batches.is_empty() && lock(&self.sending).reserve(alertmanager, now) {
                 tasks.spawn(self.clone().post_batches(url, batches));
             }
+        }
+        if !backlogs.is_empty() {
+            let (ruler, news) = (self.clone(), self.parts.alerts.put(backlogs));
+            tasks.spawn(async move { ruler.publish(news).await });
         }
     }
 

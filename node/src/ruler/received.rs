@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use grapevine_ruler::evaluate::{ALERTS_MAX, Alert, Phase};
+use grapevine_ruler::backlog::Space;
+use grapevine_ruler::evaluate::{Alert, Phase};
 use grapevine_ruler::fingerprint;
 use tokio::time::Instant;
 
@@ -23,6 +24,10 @@ pub(super) struct Received {
     resolved: BTreeSet<u64>,
     /// Alerts that fired and that it has not accepted yet, by episode.
     unsent: BTreeMap<u64, Alert>,
+    /// The episodes in the stored backlog, as this node last read or wrote it.
+    stored: BTreeSet<u64>,
+    /// The firing episodes that did not fit into `unsent`.
+    overflow: BTreeSet<u64>,
     /// The episodes that were sent after they had ended. They expire by themselves.
     expiring: BTreeSet<u64>,
 }
@@ -41,13 +46,48 @@ pub(super) fn state_of(alerts: &[&Alert]) -> u64 {
 }
 
 impl Received {
-    /// Remembers the firing alerts that were not sent yet. Returns whether a request is due.
-    pub(super) fn observe(&mut self, alerts: &[&Alert], now: Instant) -> bool {
-        for alert in alerts.iter().filter(|alert| alert.phase == Phase::Firing) {
-            if !self.firing.contains(&alert.episode()) && self.unsent.len() < ALERTS_MAX {
-                self.unsent.entry(alert.episode()).or_insert_with(|| (*alert).clone());
+    /// Takes over the alerts that another node, or this one before a restart, has stored.
+    pub(super) fn restore<'a>(&mut self, stored: impl Iterator<Item = &'a Alert>) {
+        let known = std::mem::take(&mut self.stored);
+        for alert in stored {
+            self.stored.insert(alert.episode());
+            if !known.contains(&alert.episode()) {
+                self.unsent.insert(alert.episode(), alert.clone());
             }
         }
+    }
+
+    /// The new content of the stored backlog, if it has to change. Nothing is stored while requests succeed.
+    pub(super) fn backlog_change(&mut self, is_failing: bool) -> Option<impl Iterator<Item = &Alert>> {
+        if !is_failing && self.stored.is_empty() || self.unsent.keys().eq(&self.stored) {
+            return None;
+        }
+        self.stored = self.unsent.keys().copied().collect();
+        Some(self.unsent.values())
+    }
+
+    /// Remembers the firing alerts that were not sent yet. Returns how many alerts are dropped, because they did not fit into
+    /// the backlog and have now ended.
+    pub(super) fn observe(&mut self, alerts: &[&Alert]) -> usize {
+        let (mut space, mut ended) =
+            (Space::beside(self.unsent.values()), std::mem::take(&mut self.overflow));
+        for alert in alerts.iter().filter(|alert| alert.phase == Phase::Firing) {
+            let episode = alert.episode();
+            ended.remove(&episode);
+            if self.firing.contains(&episode) || self.unsent.contains_key(&episode) {
+                continue;
+            }
+            if space.take(alert) {
+                self.unsent.insert(episode, (*alert).clone());
+            } else {
+                self.overflow.insert(episode);
+            }
+        }
+        ended.difference(&self.firing).count()
+    }
+
+    /// Whether a request is due.
+    pub(super) fn is_due(&self, alerts: &[&Alert], now: Instant) -> bool {
         let is_fresh = self.last.is_some_and(|(state, at)| state == state_of(alerts) && now - at < RESEND);
         !self.unsent.is_empty() || !alerts.is_empty() && !is_fresh
     }
@@ -84,5 +124,23 @@ impl Received {
         self.expiring.extend(batch.missed.iter().map(Alert::episode));
         self.expiring.retain(|episode| episodes.contains(episode));
         self.last = Some((*state, sent));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_ruler::evaluate::Alert;
+    use grapevine_ruler::message::Message;
+
+    use super::Received;
+
+    #[test]
+    fn alerts_that_do_not_fit_into_the_backlog_are_counted_once_they_end() {
+        let mut large = Message::trial("", "", 1).firing.remove(0);
+        large.annotations.insert("text".into(), "x".repeat(3 << 20));
+        let alerts = [1, 2, 3].map(|fired_at| Alert { fired_at, ..large.clone() });
+        let (mut received, all) = (Received::default(), alerts.each_ref());
+        assert_eq!([&all[..], &all, &[], &[]].map(|firing| received.observe(firing)), [0, 0, 1, 0]);
+        assert_eq!(received.backlog_change(true).map(Iterator::count), Some(2));
     }
 }

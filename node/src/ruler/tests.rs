@@ -447,19 +447,34 @@ async fn notifications_have_the_tenant_the_external_labels_and_local_times() {
 
 #[tokio::test]
 async fn alertmanager_receives_an_alert_that_ended_while_it_was_down_as_firing() {
+    alertmanager_outage(false).await;
+}
+
+#[tokio::test]
+async fn an_alert_that_alertmanager_missed_is_sent_once_across_restarts() {
+    alertmanager_outage(true).await;
+}
+
+async fn alertmanager_outage(restarts: bool) {
     let flags = [("rules.alertmanager_url", "http://nowhere.invalid/api/v2/alerts")];
-    let site = Site::over(tempfile::tempdir().unwrap(), &flags, None).await;
-    let ruler = &site.bed.node.ruler;
-    ruler.tell_these(Default::default());
+    let mut site = Site::over(tempfile::tempdir().unwrap(), &flags, None).await;
     site.rules(&at_once()).await;
     site.line(NOW - SECOND, "failed").await;
     for (minute, is_closed) in [(0, true), (6, true), (30, false), (31, false)] {
+        let ruler = &site.bed.node.ruler;
+        ruler.tell_these(Default::default());
         *site.posts.is_closed.lock().unwrap() = is_closed;
         site.go_to(NOW + minute * MINUTE).await;
         crate::exec::lock(&ruler.sending).outages.clear();
-        let mut tasks = JoinSet::new();
-        ruler.tell_alertmanagers(&mut tasks);
-        tasks.join_all().await;
+        // The second pass stores the result of the first one's request.
+        for _ in 0..2 {
+            let mut tasks = JoinSet::new();
+            ruler.tell_alertmanagers(&mut tasks);
+            tasks.join_all().await;
+        }
+        if restarts {
+            site = site.restart().await;
+        }
     }
     let bodies = site.posts.bodies.lock().unwrap();
     let ends: Vec<&Json> = bodies.iter().map(|body| &body[0]["endsAt"]).collect();
