@@ -4,41 +4,12 @@ const { execFile, execFileSync } = require("node:child_process");
 const { readFileSync, writeFileSync } = require("node:fs");
 const { join } = require("node:path");
 const { promisify } = require("node:util");
-const axe = readFileSync(require.resolve("axe-core/axe.min.js"), "utf8");
-const { startNode, startCluster, openSite, push, openBrowser, PATIENCE_MS } = require("./site.cjs");
+const { startNode, startCluster, openSite, push, PATIENCE_MS } = require("./site.cjs");
+const { binary, dir, run, step, text, shows, search, accessible } = require("./steps.cjs");
 
-const [binary, dir] = process.argv.slice(2);
 const SETTINGS = ["limits.max_line_size=8MB"];
 const HOSTILE = "<img src=x onerror=\"document.title='run'\"> \u001b[31mred\u001b[0m javascript:alert(1) needle";
 const HOUR = 3_600_000;
-
-const step = (says) => console.log(`${(performance.now() / 1000).toFixed(1)} s: ${says}`);
-const text = (page, selector) => page.locator(selector).first().innerText();
-/** Waits until the page shows something. */
-const shows = (page, says) => page.getByText(says).first().waitFor();
-
-/** Nothing that keeps somebody from using the page, in light and in dark. */
-async function accessible(page, state) {
-  for (const colorScheme of ["light", "dark"]) {
-    await page.emulateMedia({ colorScheme });
-    // By the debugger's way in: the page's own policy lets no foreign script run.
-    await page.evaluate(axe);
-    // In the dark only the colours are others.
-    const rules = colorScheme === "light" ? {} : { runOnly: ["color-contrast"] };
-    const { violations } = await page.evaluate((rules) => globalThis.axe.run(document, { resultTypes: ["violations"], ...rules }), rules);
-    const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
-    assert.deepEqual(serious.map(({ id, nodes }) => `${id}: ${nodes.slice(0, 3).map((node) => node.html.slice(0, 200)).join(" ; ")}`), [], `${state}, ${colorScheme}`);
-  }
-  const overflows = await page.evaluate(() => document.documentElement.scrollWidth > innerWidth);
-  assert.ok(!overflows, `${state} must not be moved sideways`);
-}
-
-async function search(page, words) {
-  await page.keyboard.press("/");
-  if (words) await page.keyboard.type(words);
-  else await page.keyboard.press("Delete");
-  await page.keyboard.press("Enter");
-}
 
 async function freshNode(page, site) {
   step("a fresh node says how to send the first line, and notices it");
@@ -365,35 +336,12 @@ async function phone(browser, site) {
   await page.close();
 }
 
-(async () => {
-  const site = await openSite(await startNode(binary, dir, SETTINGS));
-  const browser = await openBrowser(["--host-resolver-rules=MAP stranger.invalid 127.0.0.1"]);
-  try {
-    const page = await browser.newPage({ viewport: { width: 1440, height: 900 } });
-    page.setDefaultTimeout(PATIENCE_MS);
-    const errors = [];
-    page.on("pageerror", (error) => errors.push(String(error.stack)));
-    page.on("console", (message) => /Content Security Policy/.test(message.text()) && errors.push(message.text()));
-    page.on("request", (request) => /^(blob|data):/.test(request.url()) || assert.ok(request.url().startsWith(site.url), `${request.url()} is not the node's`));
-    await freshNode(page, site);
-    await fill(site);
-    for (const part of [readLines, hostileLines, narrow, around, byMouse, waysOut, manualLinks, otherWays, saveAll, follow]) await part(page, site);
-    await phone(browser, site);
-    await foreignName(browser, site);
-    await memberDies(browser);
-    await logIn(browser);
-    assert.deepEqual(errors, []);
-  } catch (error) {
-    const [page] = browser.contexts().flatMap((context) => context.pages());
-    if (process.env.SCREENSHOT) await page?.screenshot({ path: process.env.SCREENSHOT });
-    console.error(await page?.locator("body").innerText().catch(() => ""));
-    throw error;
-  } finally {
-    await browser.close();
-    site.close();
-    await site.node?.stop();
-  }
-})().catch((error) => {
-  console.error(error);
-  process.exit(1);
+run({ settings: SETTINGS, browserFlags: ["--host-resolver-rules=MAP stranger.invalid 127.0.0.1"] }, async ({ page, site, browser }) => {
+  await freshNode(page, site);
+  await fill(site);
+  for (const part of [readLines, hostileLines, narrow, around, byMouse, waysOut, manualLinks, otherWays, saveAll, follow]) await part(page, site);
+  await phone(browser, site);
+  await foreignName(browser, site);
+  await memberDies(browser);
+  await logIn(browser);
 });

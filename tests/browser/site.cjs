@@ -107,10 +107,10 @@ async function openSite(node) {
   return site;
 }
 
-/** Pushes lines: `[labels, [[ms, text], …]]`. */
-async function push(site, streams) {
-  const body = JSON.stringify({ streams: streams.map(([stream, lines]) => ({ stream, values: lines.map(([ms, text]) => [`${Math.floor(ms)}000000`, text]) })) });
-  const answer = await fetch(`${site.url}loki/api/v1/push`, { method: "POST", headers: { "Content-Type": "application/json" }, body });
+/** Pushes lines: `[labels, [[ms, text, metadata?], …]]`. */
+async function push(site, streams, headers = {}) {
+  const body = JSON.stringify({ streams: streams.map(([stream, lines]) => ({ stream, values: lines.map(([ms, ...rest]) => [`${Math.floor(ms)}000000`, ...rest]) })) });
+  const answer = await fetch(`${site.url}loki/api/v1/push`, { method: "POST", headers: { "Content-Type": "application/json", ...headers }, body });
   if (!answer.ok) throw new Error(`a push was refused: ${answer.status} ${await answer.text()}`);
 }
 
