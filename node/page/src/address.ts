@@ -4,8 +4,13 @@ import { tenant } from "./api";
 import type { Kept, Source } from "./query";
 import { DAY, last, readRange, zone, type Range } from "./when";
 
-export const VIEWS = ["lines", "patterns", "values", "chart", "cluster", "manual"] as const;
+const SEARCH_VIEWS = ["lines", "patterns", "values", "chart"] as const;
+export const VIEWS = [...SEARCH_VIEWS, "dashboards", "alerts", "cluster", "manual"] as const;
 export type View = (typeof VIEWS)[number];
+
+/** Whether a view shows the results of the search. */
+export const isSearchView = (view: View): boolean => SEARCH_VIEWS.some((one) => one === view);
+const hasParams = (view: string): boolean => view === "dashboards" || view === "alerts";
 
 /** A field that is a column, and its width in characters. */
 export interface Column {
@@ -39,24 +44,26 @@ export interface Search {
   readonly page: string;
   /** The anchor of the heading on that page to scroll to. */
   readonly heading: string;
+  /** The URL parameters of the dashboards and alerts views, under any name that is not in `RESERVED`. Empty values are omitted. */
+  readonly params: Readonly<Record<string, string>>;
 }
 
+const RESERVED = new Set("q is not t from to view columns whole live around scope with by page heading zone tenant".split(" "));
 const DEFAULT_RANGE = "1h";
 const COLUMN_WIDTH = 16;
-const SOURCES: readonly Source[] = ["label", "line", "json", "logfmt"];
 const isName = (name: string): boolean => /^[a-zA-Z_]\w*$/.test(name);
 
 /** Nothing asked yet. */
 export function blank(): Search {
   const range = last(DEFAULT_RANGE);
-  return { text: "", kept: [], range, view: "lines", columns: [], whole: false, live: false, around: undefined, by: "", page: "", heading: "" };
+  return { text: "", kept: [], range, view: "lines", columns: [], whole: false, live: false, around: undefined, by: "", page: "", heading: "", params: {} };
 }
 
 const keptText = ({ name, value, source }: Kept): string => `${source === "label" ? "" : `${source}.`}${name}:${value}`;
 
 function readKept(text: string, not: boolean): Kept[] {
-  const [, source = "label", name = "", value = ""] = /^(?:(line|json|logfmt)\.)?([a-zA-Z_]\w*):([^]*)$/.exec(text) ?? [];
-  return isName(name) ? [{ name, value, not, source: SOURCES.find((known) => known === source) ?? "label" }] : [];
+  const [, source = "label", name = "", value = ""] = /^(?:(line|json|logfmt|any)\.)?([a-zA-Z_]\w*):([^]*)$/.exec(text) ?? [];
+  return isName(name) ? [{ name, value, not, source: source as Source }] : [];
 }
 
 /** The part of the address behind `#`. `isSaved` leaves the moment out: a saved search is relative to the time when it is opened. */
@@ -84,6 +91,7 @@ export function write(search: Search, isSaved = false): string {
   add("by", search.by);
   add("page", search.page);
   add("heading", search.view === "manual" && search.heading);
+  if (hasParams(search.view)) Object.entries(search.params).forEach(([name, value]) => add(name, !RESERVED.has(name) && value));
   add("zone", zone.name);
   add("tenant", tenant.name);
   return new URLSearchParams(pairs).toString();
@@ -119,6 +127,7 @@ export function read(hash: string, isFresh: boolean): Search {
     by: isName(get("by")) ? get("by") : "",
     page: get("page"),
     heading: get("heading"),
+    params: hasParams(get("view")) ? Object.fromEntries([...given].filter(([name]) => !RESERVED.has(name))) : {},
   };
 }
 

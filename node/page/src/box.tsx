@@ -4,7 +4,8 @@ import { Component, type JSX } from "preact";
 import { mistake, offers, spoken, type Offer, type Offers } from "./complete";
 import type { Facet } from "./counts";
 import { isLogQL, type Kept } from "./query";
-import { ownZone, dayName, last, readRange, shown, zone, type Range } from "./when";
+import { TimePicker } from "./time-picker";
+import type { Range } from "./when";
 
 interface Props {
   own(box: Box): void;
@@ -26,7 +27,6 @@ interface Props {
   drop(kept: Kept): void;
   leave(): void;
   choose(range: Range): void;
-  chooseZone(name: string): void;
 }
 
 interface State {
@@ -34,19 +34,15 @@ interface State {
   offers: Offers;
   chosen: number;
   isTyping: boolean;
-  isTimeOpen: boolean;
-  time: string;
 }
 
-const PRESETS = ["15m", "1h", "6h", "24h", "7d", "30d"];
 /** So long without a key is a pause. */
 const PAUSE_MS = 250;
 const QUIET: Offers = { from: 0, items: [] };
 
 export class Box extends Component<Props, State> {
-  override state: State = { text: this.props.text, offers: QUIET, chosen: -1, isTyping: false, isTimeOpen: false, time: "" };
+  override state: State = { text: this.props.text, offers: QUIET, chosen: -1, isTyping: false };
   private input: HTMLInputElement | null = null;
-  private timeInput: HTMLInputElement | null = null;
   private form: HTMLFormElement | null = null;
   private asking = 0;
   private pause = 0;
@@ -68,10 +64,6 @@ export class Box extends Component<Props, State> {
   focus(): void {
     this.input?.focus();
     this.input?.select();
-  }
-
-  openTime(): void {
-    this.setState({ isTimeOpen: true, time: "", offers: QUIET }, () => this.timeInput?.focus());
   }
 
   private readonly change = async (): Promise<void> => {
@@ -140,23 +132,18 @@ export class Box extends Component<Props, State> {
     event.stopPropagation();
   };
 
-  private chooseTime(range: Range): void {
-    this.setState({ isTimeOpen: false });
-    this.props.choose(range);
-  }
-
   private readonly left = (event: FocusEvent): void => {
     if (this.form?.contains(event.relatedTarget as Node | null)) return;
     if (this.pause) {
       this.typedEnough();
       this.paused();
     }
-    this.setState({ offers: QUIET, isTimeOpen: false, isTyping: false });
+    this.setState({ offers: QUIET, isTyping: false });
   };
 
   override render(): JSX.Element {
     const { kept, range, when, around, error, asked } = this.props;
-    const { text, offers, chosen, isTyping, isTimeOpen } = this.state;
+    const { text, offers, chosen, isTyping } = this.state;
     const wrong = error && !isTyping && text === asked ? mistake(text, error) : undefined;
     const isOpen = offers.items.length > 0;
     return (
@@ -177,7 +164,7 @@ export class Box extends Component<Props, State> {
             onInput={() => void this.change()} onKeyDown={this.key} />
           {wrong && <span class="wrong" style={{ left: `calc(12px + ${wrong.at}ch)`, width: `${wrong.length}ch` }} />}
         </span>
-        <button type="button" class="when" aria-expanded={isTimeOpen} aria-haspopup="dialog" onClick={() => (isTimeOpen ? this.setState({ isTimeOpen: false }) : this.openTime())}>{when || shown(range)}</button>
+        <TimePicker range={range} label={when} choose={this.props.choose} />
         <div class="fits" hidden={!isOpen && !wrong}>
           {wrong && !isOpen && <p class="error" role="alert">{wrong.near.length ? <>Unknown name “{text.slice(wrong.at, wrong.at + wrong.length)}”. Did you mean:</> : explained(error)}</p>}
           {wrong && !isOpen && wrong.near.map((name) => (
@@ -191,43 +178,9 @@ export class Box extends Component<Props, State> {
             ))}
           </ul>
         </div>
-        {isTimeOpen && this.time()}
       </form>
     );
   }
-
-  private time(): JSX.Element {
-    const { time } = this.state;
-    const found = time ? readRange(time) : [];
-    const choose = (event: KeyboardEvent): void => {
-      if (event.key === "Enter" && found[0]) this.chooseTime(found[0].range);
-      else if (event.key === "Escape") this.setState({ isTimeOpen: false }, () => this.form?.querySelector<HTMLElement>(".when")?.focus());
-      else return;
-      event.preventDefault();
-      event.stopPropagation();
-    };
-    return (
-      <div class="fits time" role="dialog" aria-label="Time range">
-        <input ref={(input) => void (this.timeInput = input)} value={time} aria-label="Enter a time range" placeholder="yesterday 3pm, 15:10, 2 days, 9:00 to 9:30" onKeyDown={choose}
-          onInput={(event) => this.setState({ time: event.currentTarget.value })} />
-        {time && !found.length && <p class="error" role="status">Invalid time range. Enter a duration or a time in the past.</p>}
-        <ul>
-          {found.map(({ says, range }, at) => <li key={says}><button type="button" onClick={() => this.chooseTime(range)}>{says}</button>{at === 0 && <small>Enter</small>}</li>)}
-          {!time && PRESETS.map((words) => <li key={words}><button type="button" onClick={() => this.chooseTime(last(words))}>{shown(last(words))}</button><small>or type {words}</small></li>)}
-          {!time && <li><button type="button" onClick={() => this.chooseTime(readRange("today")[0]?.range ?? last("24h"))}>Today</button><small>{dayName(Date.now())}</small></li>}
-          {!time && <li><button type="button" onClick={() => this.chooseTime(last("all"))}>All time</button><small>or type all</small></li>}
-        </ul>
-        <label>Time zone <select value={zone.name || ownZone()} onChange={(event) => this.props.chooseZone(event.currentTarget.value)}>
-          {zones().map((name) => <option key={name} value={name}>{name}</option>)}
-        </select></label>
-      </div>
-    );
-  }
-}
-
-function zones(): string[] {
-  const all = Intl.supportedValuesOf?.("timeZone") ?? [];
-  return [...new Set([zone.name || ownZone(), ownZone(), "UTC", ...all])];
 }
 
 /** What the node says of a mistake, without the place, which is underlined. */

@@ -1,11 +1,11 @@
 // The entry point: lays out the search box, sidebar and results, and handles keyboard shortcuts.
 
 import { render, type JSX } from "preact";
-import { write } from "./address";
+import { isSearchView, write } from "./address";
 import { needsLogin, tenant } from "./api";
 import { Bars } from "./bars";
 import { Box } from "./box";
-import { Cluster, ring, type Ring } from "./cluster";
+import { Cluster } from "./cluster";
 import { mistake } from "./complete";
 import { copy, Fresh, Nothing } from "./empty";
 import { Head, missing } from "./head";
@@ -14,18 +14,19 @@ import { clean, hostLabel, hostOf, identity, type Line } from "./line";
 import { List } from "./list";
 import { Login } from "./login";
 import { Manual } from "./manual";
+import { NavBar } from "./nav";
 import { page } from "./page";
 import { marker, SERVICE, type Kept } from "./query";
 import { currentRows } from "./rows";
 import { SavedSearches } from "./saved";
-import { Account, loadSession } from "./session";
+import { loadSession } from "./session";
 import { alike, Facets, Fields, ThisLine } from "./side";
-import { brief, clock, shown, zone } from "./when";
+import { initTheme } from "./theme";
+import { brief, clock, shown } from "./when";
 import { Chart, Patterns, TopValues } from "./ways";
 
 const root = document.querySelector("#app") as HTMLElement;
 let [list, bars, box] = [null as List | null, null as Bars | null, null as Box | null];
-let members: Ring | undefined;
 let [isHelp, isNarrowing] = [false, false];
 
 /** Of the lines drawn last. A weak map of all that were ever drawn holds up the collector for frames. */
@@ -52,38 +53,26 @@ const ask = (text: string): void => page.go({ text, kept: [], around: undefined,
 
 function Top(): JSX.Element {
   const { search, error, counts, around } = page;
-  const isLines = search.view !== "cluster" && search.view !== "manual";
-  const silent = members?.members.filter((member) => !member.live).length ?? 0;
-  const count = members?.members.length ?? 1;
   const line = around?.line;
   return (
-    <header>
-      <a class="name" href="./">Grapevine</a>
-      <div class="top">
+    <header class="banner">
+      <NavBar />
+      {isSearchView(search.view) && <div class="top">
         <Box own={(one) => void (box = one)} text={search.around ? search.around.text : search.text} kept={search.around ? [] : search.kept} range={search.range}
           when={search.around ? "Any time" : search.live ? "Now" : ""} error={error?.status === 400 ? error.message : ""} asked={search.text} facets={counts?.facets ?? []}
           around={line ? `context of ${clock(line.ms)}${hostOf(line) && ` on ${hostOf(line)}`}` : search.around ? "context" : ""}
-          ask={(text) => (search.around ? page.go({ around: { ...search.around, text } }) : page.go({ text, view: isLines ? search.view : "lines" }))}
+          ask={(text) => (search.around ? page.go({ around: { ...search.around, text } }) : page.go({ text }))}
           type={(text) => void page.type(text)} keep={keep} drop={(kept) => page.drop(kept)} leave={() => page.go({ around: undefined })}
-          choose={(range) => page.go({ range, live: false, around: undefined, view: isLines ? search.view : "lines" })}
-          chooseZone={(name) => {
-            zone.name = name;
-            page.go({}, true);
-          }} />
-        {isLines && !page.isMetric && <button type="button" class="do" onClick={() => page.go({ live: !search.live, around: undefined, view: "lines" })}>{search.live ? "Stop live tail" : "Live tail"}</button>}
-        <button type="button" class={silent ? "warn" : ""} aria-current={search.view === "cluster" ? "page" : undefined} onClick={() => page.go({ view: "cluster", live: false, around: undefined })}>
-          {silent ? `${count - silent} of ${count} nodes` : `${count} node${count === 1 ? "" : "s"}`}
-        </button>
-        <button type="button" aria-current={search.view === "manual" ? "page" : undefined} onClick={() => page.go({ view: "manual", live: false, around: undefined })}>Manual</button>
-        {!needsLogin(error) && <Account />}
-      </div>
+          choose={(range) => page.go({ range, live: false, around: undefined })} />
+        {!page.isMetric && <button type="button" class="do" onClick={() => page.go({ live: !search.live, around: undefined, view: "lines" })}>{search.live ? "Stop live tail" : "Live tail"}</button>}
+      </div>}
     </header>
   );
 }
 
 function Side(): JSX.Element {
   const { search, counts, feed, around } = page;
-  const isLines = search.view !== "cluster" && search.view !== "manual" && !page.isEmpty;
+  const isLines = !page.isEmpty;
   return (
     <aside aria-label="Filters" class={isNarrowing ? "open" : ""}>
       {isNarrowing && <button type="button" class="do close" onClick={() => { isNarrowing = false; draw(); }}>Done</button>}
@@ -149,8 +138,10 @@ function Lines(): JSX.Element {
 
 function Main(): JSX.Element {
   const { search, feed, error, turn, isEmpty, span } = page;
+  if (search.view === "dashboards") return <div class="page" />;
   if (search.view === "cluster") return <Cluster search={ask} />;
   if (search.view === "manual") return <Manual search={search} open={(name) => page.go({ page: name, heading: "" })} />;
+  if (search.view === "alerts") return <div class="page" />;
   if (needsLogin(error)) return <Login />;
   if (isEmpty) return <Fresh />;
   const asked = { query: page.query, range: span ? { words: "", ...span } : search.range, turn };
@@ -186,8 +177,8 @@ function App(): JSX.Element {
   return (
     <>
       <Top />
-      <Side />
-      <main>{<Main />}</main>
+      {isSearchView(search.view) && <Side />}
+      <main class={isSearchView(search.view) ? "" : "wide"}><Main /></main>
       <footer>
         {shownKeys(search, Boolean(feed?.lines.length)).map(([key, says]) => <span key={key}><kbd>{key}</kbd>{says}</span>)}
         {feed && !search.around && <code>{feed.query.slice(0, 500)}</code>}
@@ -228,7 +219,7 @@ const keys: Record<string, () => void> = {
     draw();
   },
   w: () => page.go({ whole: !page.search.whole }, true),
-  t: () => box?.openTime(),
+  t: () => document.querySelector<HTMLElement>(".when")?.click(),
   f: () => page.go({ live: !page.search.live, around: undefined, view: "lines" }),
   " ": () => (page.search.live ? (page.isPaused ? page.resume() : page.pause()) : list?.move(20)),
   c: () => page.selected && copy(page.selected.text),
@@ -242,7 +233,7 @@ const keys: Record<string, () => void> = {
 
 addEventListener("keydown", (event) => {
   const target = event.target as HTMLElement;
-  if (event.ctrlKey || event.metaKey || event.altKey || isHelp) return;
+  if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
   if (/^(INPUT|SELECT|TEXTAREA)$/.test(target.tagName)) return;
   // What has the focus keeps the keys that it knows.
   if (/^(BUTTON|A)$/.test(target.tagName) && /^( |Enter)$/.test(event.key)) return;
@@ -258,12 +249,8 @@ addEventListener("click", (event) => {
   if (button && !button.closest("form, .menu, dialog")) button.blur();
 });
 
+initTheme();
 page.draw = draw;
 page.start();
 draw();
 void loadSession();
-// Lines come first.
-setTimeout(() => void ring().then((found) => {
-  members = found;
-  draw();
-}), 300);

@@ -1,6 +1,6 @@
 // The UI's state and the actions that change it. Components only render it.
 
-import { read, write, type Around, type Search } from "./address";
+import { isSearchView, read, write, type Around, type Search } from "./address";
 import { ask, Refused, type StreamsAnswer } from "./api";
 import { Counts, inBars } from "./counts";
 import { Feed, fitting } from "./feed";
@@ -80,7 +80,8 @@ class Page {
 
   /** Changes what is asked. A change that only looks at the same lines in another way asks nothing. */
   go(changes: Partial<Search>, isOnlyLooks = false): void {
-    const next = { ...this.search, ...changes };
+    const isSameView = (changes.view ?? this.search.view) === this.search.view;
+    const next = { ...this.search, params: isSameView ? this.search.params : {}, ...changes };
     const isSameMoment = "range" in changes || isOnlyLooks || next.around !== undefined;
     // A range said in words ends now, whenever something is asked.
     this.search = next.range.words && !isSameMoment && this.isRecent(next.range.to) ? { ...next, range: last(next.range.words) } : next;
@@ -102,7 +103,7 @@ class Page {
       if (!isWhole || typing !== this.typing) return;
     }
     const { view } = this.search;
-    this.go({ text, view: view === "cluster" || view === "manual" ? "lines" : view });
+    this.go({ text, view: isSearchView(view) ? view : "lines" });
     this.wasTyped = true;
   }
 
@@ -112,7 +113,7 @@ class Page {
 
   keep(kept: Kept): void {
     const others = this.search.kept.filter((one) => one.name !== kept.name || (kept.not && one.not && one.value !== kept.value));
-    this.go({ kept: [...others, kept], around: undefined, view: this.search.view === "cluster" ? "lines" : this.search.view });
+    this.go({ kept: [...others, kept], around: undefined, view: isSearchView(this.search.view) ? this.search.view : "lines" });
   }
 
   drop(kept: Kept): void {
@@ -131,7 +132,7 @@ class Page {
     [this.waiting, this.came, this.isPaused, this.liveState] = [[], 0, false, ""];
     const { view, around, live, text } = this.search;
     if (!this.feed) this.sought = around ? around.text : text;
-    if (view === "cluster" || view === "manual") return this.draw();
+    if (!isSearchView(view)) return this.draw();
     if (around) void this.startAround(around);
     else if (this.isMetric) this.draw();
     else if (live) this.startLive();
@@ -141,7 +142,7 @@ class Page {
   /** Whether lines are searched or followed, rather than counted or looked around. */
   private get isSearch(): boolean {
     const { view, around } = this.search;
-    return !around && !this.isMetric && view !== "cluster" && view !== "manual";
+    return !around && !this.isMetric && isSearchView(view);
   }
 
   /** What finds and counts the lines of the search. It is shown once there are some; until then, but not for long, those of the

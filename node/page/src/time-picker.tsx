@@ -1,0 +1,78 @@
+// The time range picker: a button that opens the presets, a field for a typed range, and the time zone.
+
+import { Component, type JSX } from "preact";
+import { page } from "./page";
+import { dayName, last, ownZone, readRange, shown, zone, type Range } from "./when";
+
+const PRESETS = ["15m", "1h", "6h", "24h", "7d", "30d"];
+
+interface Props {
+  readonly range: Range;
+  /** Replaces the range on the button while the range does not apply. */
+  readonly label?: string;
+  choose(range: Range): void;
+}
+
+export class TimePicker extends Component<Props, { isOpen: boolean; time: string }> {
+  override state = { isOpen: false, time: "" };
+  private input: HTMLInputElement | null = null;
+  private button: HTMLButtonElement | null = null;
+
+  private choose(range: Range): void {
+    this.setState({ isOpen: false });
+    this.props.choose(range);
+  }
+
+  private readonly onKeyDown = (event: KeyboardEvent): void => {
+    if (event.key !== "Escape" || !this.state.isOpen) return;
+    event.stopPropagation();
+    this.setState({ isOpen: false }, () => this.button?.focus());
+  };
+
+  override render({ range, label }: Props): JSX.Element {
+    const { isOpen } = this.state;
+    return (
+      <div class="time-picker" tabIndex={-1} onKeyDown={this.onKeyDown} onFocusOut={(event) => event.currentTarget.contains(event.relatedTarget as Node | null) || this.setState({ isOpen: false })}>
+        <button type="button" class="when" ref={(button) => void (this.button = button)} aria-expanded={isOpen} aria-haspopup="dialog"
+          onClick={() => this.setState({ isOpen: !isOpen, time: "" }, () => this.input?.focus())}>{label || shown(range)}</button>
+        {isOpen && this.menu()}
+      </div>
+    );
+  }
+
+  private menu(): JSX.Element {
+    const { time } = this.state;
+    const found = time ? readRange(time) : [];
+    const onEnter = (event: KeyboardEvent): void => {
+      if (event.key !== "Enter") return;
+      event.preventDefault();
+      if (found[0]) this.choose(found[0].range);
+    };
+    return (
+      <div class="fits time" role="dialog" aria-label="Time range">
+        <input ref={(input) => void (this.input = input)} value={time} aria-label="Enter a time range" placeholder="yesterday 3pm, 15:10, 2 days, 9:00 to 9:30" onKeyDown={onEnter}
+          onInput={(event) => this.setState({ time: event.currentTarget.value })} />
+        {time && !found.length && <p class="error" role="status">Invalid time range. Enter a duration or a time in the past.</p>}
+        <ul>
+          {found.map(({ says, range }, at) => <li key={says}><button type="button" onClick={() => this.choose(range)}>{says}</button>{at === 0 && <small>Enter</small>}</li>)}
+          {!time && PRESETS.map((words) => <li key={words}><button type="button" onClick={() => this.choose(last(words))}>{shown(last(words))}</button><small>or type {words}</small></li>)}
+          {!time && <li><button type="button" onClick={() => this.choose(readRange("today")[0]?.range ?? last("24h"))}>Today</button><small>{dayName(Date.now())}</small></li>}
+          {!time && <li><button type="button" onClick={() => this.choose(last("all"))}>All time</button><small>or type all</small></li>}
+        </ul>
+        <label>Time zone <select value={zone.name || ownZone()} onChange={(event) => setZone(event.currentTarget.value)}>
+          {zones().map((name) => <option key={name} value={name}>{name}</option>)}
+        </select></label>
+      </div>
+    );
+  }
+}
+
+function zones(): string[] {
+  const all = Intl.supportedValuesOf?.("timeZone") ?? [];
+  return [...new Set([zone.name || ownZone(), ownZone(), "UTC", ...all])];
+}
+
+function setZone(name: string): void {
+  zone.name = name;
+  page.go({}, true);
+}
