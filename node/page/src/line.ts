@@ -1,6 +1,7 @@
 // A log line's source, level and display form. Log content is untrusted and is only ever rendered as text.
 
 import type { Labels, StreamsAnswer } from "./api";
+import { textFields } from "./details/fields";
 import { LEVEL, SERVICE } from "./query";
 
 export interface Line {
@@ -14,6 +15,8 @@ export interface Line {
   readonly stream: Labels;
   /** What else the node knows of this line. */
   readonly more: Labels | undefined;
+  /** The part of `more` that the query extracted or computed. */
+  readonly parsed: Labels | undefined;
 }
 
 let made = 0;
@@ -24,16 +27,16 @@ const nanoseconds = (t: string): string => t.padStart(19, "0");
 const LEVELS = new Map(["unknown", "debug", "info", "warn", "error"].map((level) => [level, { [LEVEL]: level }]));
 const shared = (more: Labels): Labels => (Object.keys(more).length === 1 && LEVELS.get(more[LEVEL] ?? "")) || more;
 
-export function line(t: string, text: string, stream: Labels, more?: Labels): Line {
+export function line(t: string, text: string, stream: Labels, more?: Labels, parsed?: Labels): Line {
   const padded = nanoseconds(t);
-  return { id: ++made, t: padded, ms: Number(padded.slice(0, -6)), text, stream, more: more && shared(more) };
+  return { id: ++made, t: padded, ms: Number(padded.slice(0, -6)), text, stream, more: more && shared(more), parsed };
 }
 
 /** The lines of an answer, newest first. */
 export function linesOf(answer: StreamsAnswer): Line[] {
   const lines = answer.data.result.flatMap(({ stream, values }) => values.map(([t, text, others]) => {
     const more = others?.parsed ? { ...others.structuredMetadata, ...others.parsed } : others?.structuredMetadata;
-    return line(t, text, stream, more);
+    return line(t, text, stream, more, others?.parsed);
   }));
   return sorted(lines);
 }
@@ -91,6 +94,9 @@ export function clean(text: string): string {
   if (!IS_ODD.test(even)) return even;
   return text.includes("\x1b[") ? inked(text).text : plain(even);
 }
+
+/** Like `clean`, but also replaces line breaks, for a value that must fit in one row. */
+export const oneLine = (text: string): string => clean(text).replaceAll("\n", "⏎");
 
 const plain = (text: string): string =>
   text.replace(/\r$/gm, "").replace(ESCAPES, "").replace(UNSEEN, (odd) => (odd < " " ? String.fromCharCode(0x2400 + odd.charCodeAt(0)) : "\ufffd"));
@@ -274,9 +280,11 @@ export function cut(parts: readonly Piece[], places: readonly number[]): Piece[]
 /** A field of a line: a label, or what stands in its text as JSON or as key=value. */
 export function fieldOf(one: Line, name: string): string {
   const known = one.more?.[name] ?? one.stream[name];
-  if (known !== undefined) return known;
+  if (typeof known === "string") return known;
   const text = one.text.length > SHOWN_MAX ? one.text.slice(0, SHOWN_MAX) : one.text;
-  if (/^\s*\{/.test(text)) return inJson(text, name);
+  for (const field of textFields(one.text)) if (field.name === name || `${field.name}_extracted` === name) return field.value;
+  if (/^\s*\{/.test(text)) return "";
+  // A pair can also follow punctuation, as in `(user=ada)`.
   let from = 0;
   for (;;) {
     const at = text.indexOf(`${name}=`, from);
@@ -287,28 +295,6 @@ export function fieldOf(one: Line, name: string): string {
     }
     from = at + 1;
   }
-}
-
-function inJson(text: string, name: string): string {
-  let found: unknown;
-  try {
-    found = JSON.parse(text);
-  } catch {
-    return "";
-  }
-  const read = (value: unknown, rest: string): string => {
-    if (typeof value !== "object" || value === null) return "";
-    for (const [key, inner] of Object.entries(value)) {
-      const flat = key.replace(/\W/g, "_");
-      if (flat === rest) return typeof inner === "object" ? JSON.stringify(inner) : String(inner);
-      if (rest.startsWith(`${flat}_`)) {
-        const deeper = read(inner, rest.slice(flat.length + 1));
-        if (deeper) return deeper;
-      }
-    }
-    return "";
-  };
-  return read(found, name);
 }
 
 /** A pattern for lines that differ only where this one has numbers and names with numbers in them. */

@@ -4,6 +4,7 @@ import "./when";
 import "./query";
 import "./rows";
 import "./line";
+import "./details";
 import "./feed";
 import "./complete";
 import "./download";
