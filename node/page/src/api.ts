@@ -37,6 +37,17 @@ function form(params: Params): URLSearchParams {
   return new URLSearchParams(given.map(([name, value]) => [name, String(value)]));
 }
 
+/** Formats nanoseconds for `start` and `end`. The node would read a number before March 1973 as microseconds or milliseconds. */
+export function timestamp(ns: bigint): string {
+  if (ns >= 10n ** 17n) return ns.toString();
+  return ns <= 0n ? "0" : new Date(Number(ns / 1_000_000n)).toISOString().replace("Z", `${(ns % 1_000_000n).toString().padStart(6, "0")}Z`);
+}
+
+export const toNs = (ms: number): bigint => BigInt(Math.floor(ms)) * 1_000_000n;
+
+/** The `start` and `end` parameters for a range in milliseconds. */
+export const bounds = (from: number, to: number): Params => ({ start: timestamp(toNs(from)), end: timestamp(toNs(Math.ceil(to))) });
+
 /** The address of a path of the API. */
 export function address(path: string, params: Params = {}): URL {
   const url = new URL(path, base);
@@ -70,11 +81,11 @@ export async function ask<T>(path: string, params: Params = {}, signal?: AbortSi
 }
 
 /** Sends a change; the answer's text. */
-export async function change(method: string, path: string, body?: unknown): Promise<string> {
+export async function change(method: string, path: string, body?: unknown, params: Params = {}, signal?: AbortSignal): Promise<string> {
   const request: RequestInit = body === undefined
     ? { method }
     : { method, body: JSON.stringify(body), headers: { "Content-Type": "application/json" } };
-  return (await send(address(path), request)).text();
+  return (await send(address(path, params), { ...request, signal: signal ?? null })).text();
 }
 
 /** The text of something that is served beside the API. */
@@ -97,15 +108,26 @@ export async function logIn(name: string, password: string): Promise<boolean> {
     send(address(AT_THE_ROOT), { headers }).then(() => undefined, (error: unknown) => (error instanceof Refused ? error : new Refused(0, String(error))));
   const refused = await refusal({ Authorization: header });
   if (refused && (needsLogin(refused) || !refused.status || refused.status === 429)) throw refused;
+  await cacheCredentials(name, password);
+  const isRemembered = !needsLogin(await refusal({}));
+  if (!isRemembered) login.header = header;
+  return isRemembered;
+}
+
+/** Responds to the node's challenge with these credentials, which replace those in the browser's authentication cache. */
+async function cacheCredentials(name: string, password: string): Promise<void> {
   await new Promise((done) => {
     const request = new XMLHttpRequest();
     request.open("GET", address(AT_THE_ROOT), true, name, password);
     request.onloadend = done;
     request.send();
   });
-  const isRemembered = !needsLogin(await refusal({}));
-  if (!isRemembered) login.header = header;
-  return isRemembered;
+}
+
+/** Browsers have no API to clear their authentication cache, but they evict an entry that the server rejects. */
+export async function forgetPassword(): Promise<void> {
+  login.header = "";
+  await cacheCredentials("logged-out", "logged-out");
 }
 
 /** Whether a question was given up rather than answered badly. */

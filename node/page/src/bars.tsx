@@ -3,7 +3,7 @@
 import { Component, type JSX } from "preact";
 import type { Counts } from "./counts";
 import { grouped } from "./number";
-import { brief, DAY, dayShort, HOUR, lasted, MINUTE, minutes, clock, offset, SECOND, zone } from "./when";
+import { brief, DAY, dayName, dayShort, HOUR, lasted, MINUTE, minutes, clock, offset, SECOND, zone } from "./when";
 
 interface Props {
   own(bars: Bars | null): void;
@@ -19,7 +19,7 @@ interface State {
 }
 
 const HEIGHT = 46;
-const TICKS = [1, 2, 5, 10, 15, 30].flatMap((step) => [step * SECOND, step * MINUTE]).concat([1, 2, 3, 6, 12].map((step) => step * HOUR), [1, 2, 5, 10, 30, 90, 365].map((step) => step * DAY)).sort((a, b) => a - b);
+const TICKS = [1, 2, 5, 10, 15, 30].flatMap((step) => [step * SECOND, step * MINUTE]).concat([1, 2, 3, 6, 12].map((step) => step * HOUR), [1, 2, 5, 10, 30, 90, 365, 730, 1826, 3652].map((step) => step * DAY)).sort((a, b) => a - b);
 
 export class Bars extends Component<Props, State> {
   override state: State = { drag: undefined, over: -1 };
@@ -146,7 +146,7 @@ function ticks(from: number, to: number): { at: number; text: string }[] {
   for (let at = Math.ceil((from + ahead) / step) * step - ahead; at <= to; at += step) {
     const share = (at - from) / (to - from);
     if (share < 0.13 || share > 0.97) continue;
-    found.push({ at, text: step >= DAY ? dayShort(at) : step < MINUTE ? clock(at).slice(0, 8) : to - from > DAY ? brief(at, from + 10 * 365 * DAY) : minutes(at) });
+    found.push({ at, text: step >= 90 * DAY ? dayName(at).replace(/^\w+ \d+ (\w{3})\w*/, "$1") : step >= DAY ? dayShort(at) : step < MINUTE ? clock(at).slice(0, 8) : to - from > DAY ? brief(at, from + 10 * 365 * DAY) : minutes(at) });
   }
   return found;
 }

@@ -1,6 +1,6 @@
 // Counts the results by time, level and label with metric queries, starting from the newest interval.
 
-import { ask, isAborted, Refused, type Labels, type NumbersAnswer } from "./api";
+import { ask, bounds, isAborted, Refused, type Labels, type NumbersAnswer } from "./api";
 import { tone, type Tone } from "./line";
 import { LEVEL, SERVICE } from "./query";
 import { DAY, HOUR, MINUTE, SECOND } from "./when";
@@ -19,6 +19,8 @@ export type Valued = readonly [string, number];
 export interface Facet {
   readonly name: string;
   readonly values: readonly Valued[];
+  /** Whether rarer values may have been left out. */
+  readonly isTruncated?: boolean;
 }
 
 const STEPS = [10, 20, 50, 100, 200, 500, 1, 2, 5, 10, 15, 30].map((step, place) => (place < 6 ? step : step * SECOND))
@@ -28,8 +30,10 @@ const BARS_MAX = 61;
 const AT_ONCE = 3 * HOUR;
 /** Nodes refuse to look at more unless they are told otherwise. */
 const AT_ONCE_MAX = 30 * DAY;
-/** Values that are shown of a label, and labels that are. */
-const VALUES = 6;
+/** The number of values to request for a label: the default `limits.max_query_series`, or a few if the node rejects that. */
+const VALUES_MAX = 500;
+const VALUES_MIN = 10;
+/** Maximum number of labels in the sidebar. */
 const LABELS = 6;
 /** More values than that tell lines apart rather than together. */
 const CARDINALITY_MAX = 500;
@@ -141,8 +145,7 @@ export class Counts {
     } catch (error) {
       if (!(error instanceof Refused) || error.status !== 400) throw error;
       for (const name of by) {
-        const answer = await instant(`topk(${VALUES}, sum by (${name}) (${counted}))`);
-        this.facets = [...this.facets, { name, values: tally(answer, name) }];
+        this.facets = [...this.facets, await topValues(name, counted, this.to, this.stopping.signal)];
         this.changed();
       }
     }
@@ -151,13 +154,31 @@ export class Counts {
   private async labels(): Promise<string[]> {
     const selector = /\{[^}]*\}/.exec(this.query)?.[0];
     type Detected = { detectedLabels?: { label: string; cardinality: number }[] };
-    const params = { query: selector, start: `${Math.floor(this.from)}000000`, end: `${Math.floor(this.to)}000000` };
+    const newest = Math.min(this.to, Date.now() + HOUR);
+    const params = { query: selector, ...bounds(Math.max(this.from, newest - AT_ONCE_MAX), newest) };
     const found = await ask<Detected>("loki/api/v1/detected_labels", params, this.stopping.signal).catch(() => ask<Detected>("loki/api/v1/detected_labels", {}, this.stopping.signal));
     const useful = (found.detectedLabels ?? []).filter(({ label, cardinality }) => label !== SERVICE && label !== LEVEL && cardinality <= CARDINALITY_MAX);
     const rank = (label: string): number => (/^(host|hostname|instance|node|machine)$/.test(label) ? 0 : 1);
     useful.sort((one, other) => rank(one.label) - rank(other.label) || one.cardinality - other.cardinality);
     return [SERVICE, ...useful.slice(0, LABELS).map(({ label }) => label)];
   }
+}
+
+/** How many lines a query has in a range. */
+export async function countOf(query: string, from: number, to: number): Promise<number> {
+  const length = Math.max(1, Math.round(to - from));
+  type Answer = { data: { result: { value: [number, string] }[] } };
+  const answer = await ask<Answer>("loki/api/v1/query", { query: `sum(count_over_time(${query} [${length}ms]))`, time: to / 1000 });
+  return Number(answer.data.result[0]?.value[1] ?? 0);
+}
+
+/** The most frequent values of a label in `counted`, which is a range aggregation. */
+export async function topValues(name: string, counted: string, to: number, signal?: AbortSignal): Promise<Facet> {
+  const top = async (limit: number): Promise<Facet> => {
+    const response = await ask<NumbersAnswer>("loki/api/v1/query", { query: `topk(${limit}, sum by (${name}) (${counted}))`, time: to / 1000 }, signal);
+    return { name, values: tally(response, name), isTruncated: response.data.result.length >= limit };
+  };
+  return top(VALUES_MAX).catch((error: unknown) => (error instanceof Refused && error.status === 400 ? top(VALUES_MIN) : Promise.reject(error)));
 }
 
 function tally(answer: NumbersAnswer, name: string): Valued[] {

@@ -1,7 +1,6 @@
 // Exports all matching lines as text, JSON lines or CSV. CSV cells are escaped against formula injection.
 
-import { ask, type StreamsAnswer } from "./api";
-import { toNs } from "./feed";
+import { ask, timestamp, toNs, type StreamsAnswer } from "./api";
 import { fieldOf, hostOf, levelOf, linesOf, serviceOf, type Line } from "./line";
 
 export type Format = "text" | "json" | "csv";
@@ -47,7 +46,7 @@ export async function download(
     const stop = start + month < end ? start + month : end;
     let cursor = "start";
     while (cursor) {
-      const params = { query, start: start.toString(), end: stop.toString(), limit: PAGE, direction: "forward", cursor };
+      const params = { query, start: timestamp(start), end: timestamp(stop), limit: PAGE, direction: "forward", cursor };
       const answer = await ask<StreamsAnswer>("loki/api/v1/query_range", params, signal);
       const lines = linesOf(answer).reverse();
       answer.warnings?.forEach((text) => warnings.add(text));
@@ -56,14 +55,15 @@ export async function download(
       cursor = answer.data.next ?? "";
     }
   }
-  save(new Blob(parts, { type: "application/octet-stream" }), from, format);
+  const name = `lines-${new Date(from).toISOString().slice(0, 16).replace(":", "")}.${FORMATS.find(([name]) => name === format)?.[2] ?? "txt"}`;
+  saveFile(new Blob(parts, { type: "application/octet-stream" }), name);
   return [...warnings];
 }
 
-function save(file: Blob, from: number, format: Format): void {
+export function saveFile(file: Blob, name: string): void {
   const link = document.createElement("a");
   link.href = URL.createObjectURL(file);
-  link.download = `lines-${new Date(from).toISOString().slice(0, 16).replace(":", "")}.${FORMATS.find(([name]) => name === format)?.[2] ?? "txt"}`;
+  link.download = name;
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
 }

@@ -1,7 +1,8 @@
 // Infinite scrolling in both directions: fetches pages of lines from the API and keeps a limited number of them in order.
 
-import { ask, isAborted, Refused, type StreamsAnswer } from "./api";
+import { ask, isAborted, Refused, timestamp, toNs, type StreamsAnswer } from "./api";
 import { linesOf, sorted, type Line } from "./line";
+import { findOldest, type Oldest } from "./oldest";
 import { DAY, HOUR, MINUTE } from "./when";
 
 const PATH = "loki/api/v1/query_range";
@@ -17,8 +18,6 @@ const WINDOW_MAX = 30 * DAY;
 /** A search that has read this long goes on in larger steps, or in smaller ones. */
 const QUICK = 400;
 const SLOW = 3000;
-/** With nothing for so long, there was nothing before. */
-const SILENCE_MAX = 400 * DAY;
 
 /** Something said among the lines, above those older than its moment. */
 export interface Note {
@@ -27,7 +26,6 @@ export interface Note {
   readonly tone: "warn" | "";
 }
 
-export const toNs = (ms: number): bigint => BigInt(Math.floor(ms)) * NS;
 const padded = (t: bigint): string => (t < 0n ? 0n : t).toString().padStart(19, "0");
 
 /** How many of the lines may be kept, one at least; counted from the newest, or from the oldest. */
@@ -62,7 +60,7 @@ export class Feed {
   private floor: bigint;
   private next: { cursor: string; start: bigint; end: bigint } | undefined;
   private window: number;
-  private quietSince: number;
+  private oldest: Oldest | undefined;
   private isReadingNewer = false;
   private isHalted = false;
   private hasCursors = true;
@@ -74,7 +72,7 @@ export class Feed {
     this.floor = toNs(from) + 1n;
     this.olderTo = toNs(to) + 1n;
     this.newerFrom = this.olderTo;
-    this.readTo = this.quietSince = to;
+    this.readTo = to;
     this.window = Math.max(HOUR, Math.min(WINDOW_MAX, (to - from) / 20));
   }
 
@@ -113,7 +111,13 @@ export class Feed {
   }
 
   private async olderPage(limit: number): Promise<void> {
-    const floor = this.isComplete ? 0n : this.floor;
+    if (this.isComplete) this.oldest ??= await findOldest();
+    const floor = this.isComplete ? toNs(this.oldest?.from ?? this.from) : this.floor;
+    if (this.isComplete && !this.next && this.olderTo <= floor) {
+      if (this.oldest?.warning) this.note(padded(floor), `The list may be incomplete: ${this.oldest.warning}`, "warn");
+      this.isAtStart = true;
+      return;
+    }
     const span = toNs(this.window);
     const end = this.next?.end ?? this.olderTo;
     const start = this.next?.start ?? (end - span > floor ? end - span : floor);
@@ -133,9 +137,7 @@ export class Feed {
       else if (took > SLOW) this.window = Math.max(MINUTE, this.window / 4);
     }
     this.readTo = this.next && last ? last.ms : Number(start / NS);
-    if (found.length) this.quietSince = this.readTo;
     if (!this.next && start <= floor) this.isComplete = true;
-    if (this.isComplete && !this.next && (start <= 0n || this.quietSince - this.readTo > SILENCE_MAX)) this.isAtStart = true;
     this.changed();
   }
 
@@ -177,7 +179,7 @@ export class Feed {
   }
 
   private async page(start: bigint, end: bigint, limit: number, direction: string, cursor = "start"): Promise<StreamsAnswer> {
-    const params = { query: this.query, start: start.toString(), end: end.toString(), limit, direction };
+    const params = { query: this.query, start: timestamp(start), end: timestamp(end), limit, direction };
     if (!this.hasCursors) return this.pageWithout(params, limit);
     try {
       return await ask<StreamsAnswer>(PATH, { ...params, cursor }, this.stopping.signal);
@@ -242,7 +244,7 @@ export class Feed {
     // What went is read again when somebody scrolls there.
     this.olderTo = BigInt(last.t);
     this.next = undefined;
-    this.readTo = this.quietSince = last.ms;
+    this.readTo = last.ms;
     this.isAtStart = false;
     this.isComplete = this.olderTo <= this.floor;
   }

@@ -1,7 +1,6 @@
 // Live tail: receives lines over a WebSocket, and fills gaps with range queries.
 
-import { address, ask, fitsSocket, isAborted, type Labels, type StreamsAnswer } from "./api";
-import { toNs } from "./feed";
+import { address, ask, fitsSocket, isAborted, type Labels, toNs, type StreamsAnswer } from "./api";
 import { hostLabel, line, linesOf, sorted, type Line } from "./line";
 import { LEVEL, SERVICE } from "./query";
 
@@ -35,6 +34,17 @@ const BATCH_MS = 200;
 const UNNOTICED = 15_000;
 /** Lines may arrive a little after their own time. */
 const LATE = 5_000;
+
+/** The lines that arrived over the WebSocket, which does not separate labels from metadata. */
+const tailed = new WeakSet<Line>();
+
+/** Returns a line of `query` with its labels and metadata separated. A tailed line is fetched again for that. */
+export async function categorized(one: Line, query: string): Promise<Line> {
+  if (!tailed.has(one)) return one;
+  const params = { query, start: one.t, end: (BigInt(one.t) + 1n).toString(), limit: PAGE };
+  const found = await ask<StreamsAnswer>("loki/api/v1/query_range", params).then(linesOf, () => []);
+  return found.find(({ text, stream }) => text === one.text && Object.entries(stream).every(([name, value]) => one.stream[name] === value)) ?? one;
+}
 
 export class Live {
   private socket: WebSocket | undefined;
@@ -145,6 +155,7 @@ export class Live {
       const [own, more] = apart(stream);
       return values.map(([t, text]) => line(t, text, own, more));
     });
+    for (const one of lines) tailed.add(one);
     this.held = this.held.concat(lines);
     this.batch ||= window.setTimeout(() => {
       this.batch = 0;

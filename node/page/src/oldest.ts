@@ -1,0 +1,51 @@
+// Finds the time of the oldest stored line, where "All time" starts and where scrolling ends.
+
+import { ask, bounds, Refused, type StreamsAnswer } from "./api";
+import { countOf } from "./counts";
+import { linesOf } from "./line";
+import { SERVICE } from "./query";
+import { brief, DAY, HOUR } from "./when";
+
+/** The default `limits.max_query_length`. It applies to range and label queries, but not to instant queries. */
+const MONTH = 30 * DAY;
+const ALL = `{${SERVICE}=~".+"}`;
+
+export interface Oldest {
+  /** A time just before the oldest line, or undefined if there are no lines. */
+  readonly from: number | undefined;
+  /** Explains why there may be older lines nevertheless. */
+  readonly warning?: string;
+}
+
+/** Whether there are lines in the 30 days before `end`. It reads only the index. */
+export async function hasLinesInMonth(end = Date.now() + HOUR): Promise<boolean> {
+  return Boolean((await ask<{ data?: unknown[] }>("loki/api/v1/labels", bounds(end - MONTH, end))).data?.length);
+}
+
+export async function findOldest(): Promise<Oldest> {
+  const now = Date.now() + HOUR;
+  let from = now;
+  while (from > 0 && (await hasLinesInMonth(from).catch(() => false))) from -= MONTH;
+  try {
+    // There can be older lines beyond a gap of any length. Usually there are none, and then this count reads nothing.
+    if (from > 0 && (await countOf(ALL, 0, from))) from = await firstMonth(from);
+    else if (from === now) return { from: undefined };
+  } catch (error) {
+    from -= MONTH;
+    return { from, warning: `lines before ${brief(from)} were not searched: ${error instanceof Refused ? error.message : String(error)}` };
+  }
+  const params = { query: ALL, ...bounds(from, from + MONTH), limit: 1, direction: "forward" };
+  const [first] = await ask<StreamsAnswer>("loki/api/v1/query_range", params).then(linesOf, () => []);
+  return { from: Math.max(0, (first?.ms ?? from) - 1) };
+}
+
+/** Bisects the time before `end`, which must have lines, and returns the start of a month that has the oldest one. */
+async function firstMonth(end: number): Promise<number> {
+  let [low, high] = [0, end];
+  while (high - low > MONTH) {
+    const middle = Math.floor((low + high) / 2);
+    if (await countOf(ALL, low, middle)) high = middle;
+    else low = middle;
+  }
+  return low;
+}
