@@ -10,7 +10,7 @@ export type View = (typeof VIEWS)[number];
 
 /** Whether a view shows the results of the search. */
 export const isSearchView = (view: View): boolean => SEARCH_VIEWS.some((one) => one === view);
-const hasParams = (view: string): boolean => view === "dashboards" || view === "alerts";
+const hasParams = (view: string): boolean => ["dashboards", "alerts", "chart", "values"].includes(view);
 
 /** A field that is a column, and its width in characters. */
 export interface Column {
@@ -44,13 +44,13 @@ export interface Search {
   readonly page: string;
   /** The anchor of the heading on that page to scroll to. */
   readonly heading: string;
-  /** The URL parameters of the dashboards and alerts views, under any name that is not in `RESERVED`. Empty values are omitted. */
+  /** The URL parameters that belong to the current view, under any name that is not in `RESERVED`. Empty values are omitted. */
   readonly params: Readonly<Record<string, string>>;
 }
 
 const RESERVED = new Set("q is not t from to view columns whole live around scope with by page heading zone tenant".split(" "));
 const DEFAULT_RANGE = "1h";
-const COLUMN_WIDTH = 16;
+export const COLUMN_WIDTH = 16;
 const isName = (name: string): boolean => /^[a-zA-Z_]\w*$/.test(name);
 
 /** Nothing asked yet. */
@@ -66,14 +66,26 @@ function readKept(text: string, not: boolean): Kept[] {
   return isName(name) ? [{ name, value, not, source: source as Source }] : [];
 }
 
+type Filters = Pick<Search, "text" | "kept">;
+
+/** The URL parameters for the search text and the clicked filters. */
+export function writeFilters({ text, kept }: Filters): string {
+  return new URLSearchParams([...(text ? [["q", text]] : []), ...kept.map((one) => [one.not ? "not" : "is", keptText(one)])]).toString();
+}
+
+export function readFilters(given: URLSearchParams): Filters {
+  return {
+    text: given.get("q") ?? "",
+    kept: [...given].flatMap(([name, value]) => (name === "is" || name === "not" ? readKept(value, name === "not") : [])),
+  };
+}
+
 /** The part of the address behind `#`. `isSaved` leaves the moment out: a saved search is relative to the time when it is opened. */
 export function write(search: Search, isSaved = false): string {
-  const pairs: [string, string][] = [];
+  const pairs = [...new URLSearchParams(writeFilters(search))];
   const add = (name: string, value: string | undefined | false): void => {
     if (value) pairs.push([name, value]);
   };
-  add("q", search.text);
-  search.kept.forEach((kept) => add(kept.not ? "not" : "is", keptText(kept)));
   add("t", search.range.words);
   if (!search.live && !(isSaved && search.range.words)) {
     add("from", new Date(search.range.from).toISOString());
@@ -116,8 +128,7 @@ export function read(hash: string, isFresh: boolean): Search {
   const [t = "", id = ""] = get("around").split(".");
   const scope = get("scope");
   return {
-    text: get("q"),
-    kept: [...given].flatMap(([name, value]) => (name === "is" || name === "not" ? readKept(value, name === "not") : [])),
+    ...readFilters(given),
     range: isRange && !(isFresh && words) ? { words, from, to } : asked,
     view: VIEWS.find((view) => view === get("view")) ?? "lines",
     columns: readColumns(get("columns")),

@@ -3,6 +3,7 @@
 import { Component, type JSX } from "preact";
 import { mistake, offers, spoken, type Offer, type Offers } from "./complete";
 import type { Facet } from "./counts";
+import { oneLine } from "./line";
 import { isLogQL, type Kept } from "./query";
 import { TimePicker } from "./time-picker";
 import type { Range } from "./when";
@@ -40,6 +41,14 @@ interface State {
 const PAUSE_MS = 250;
 const QUIET: Offers = { from: 0, items: [] };
 
+const FILTER_VALUE_MAX = 48;
+
+/** A filter in words, such as "service is not shop". A long value is shortened in the middle. */
+export function describeFilter({ name, value, not }: Kept): string {
+  const short = value.length > FILTER_VALUE_MAX ? `${value.slice(0, FILTER_VALUE_MAX / 2)}…${value.slice(-FILTER_VALUE_MAX / 2)}` : value;
+  return `${spoken(name)} is ${not ? "not " : ""}${oneLine(short) || "empty"}`;
+}
+
 export class Box extends Component<Props, State> {
   override state: State = { text: this.props.text, offers: QUIET, chosen: -1, isTyping: false };
   private input: HTMLInputElement | null = null;
@@ -51,6 +60,10 @@ export class Box extends Component<Props, State> {
 
   override componentDidMount(): void {
     this.props.own(this);
+  }
+
+  override componentWillUnmount(): void {
+    this.typedEnough();
   }
 
   override componentDidUpdate(before: Readonly<Props>): void {
@@ -152,13 +165,13 @@ export class Box extends Component<Props, State> {
           {around && <span class="chip"><span>{around}</span><button type="button" aria-label="Close context" onClick={this.props.leave}>×</button></span>}
           {kept.map((one) => (
             <span class={one.not ? "chip not" : "chip"} key={`${one.name} ${one.value} ${one.not}`}>
-              <span class="path"><bdi>{spoken(one.name)} is {one.not && "not "}{one.value || "empty"}</bdi></span>
+              <span class="path"><bdi>{describeFilter(one)}</bdi></span>
               <button type="button" aria-label={`Remove ${spoken(one.name)} filter`} onClick={() => this.props.drop(one)}>×</button>
             </span>
           ))}
         </span>}
         <span class="typed">
-          <input ref={(input) => void (this.input = input)} value={text} placeholder="Search for text or enter LogQL" autocomplete="off" autocapitalize="off" spellcheck={false}
+          <input ref={(input) => void (this.input = input)} value={text} placeholder="Search text, field:value or LogQL" autocomplete="off" autocapitalize="off" spellcheck={false}
             role="combobox" aria-label="Search logs" aria-expanded={isOpen} aria-controls="fits" aria-autocomplete="list" enterkeyhint="search"
             aria-activedescendant={chosen >= 0 ? `fit-${chosen}` : undefined} aria-invalid={wrong ? "true" : undefined}
             onInput={() => void this.change()} onKeyDown={this.key} />

@@ -7,6 +7,7 @@ import { grouped } from "./number";
 import { SERVICE } from "./query";
 import { Rules } from "./rules";
 import { Sources } from "./sources";
+import { may, mayRead, session } from "./session";
 import { DAY } from "./when";
 
 interface Member {
@@ -24,7 +25,7 @@ interface Member {
   error: string | null;
 }
 
-export interface Ring {
+interface Ring {
   cluster: string;
   node: string;
   replication_factor: number;
@@ -49,10 +50,27 @@ interface State {
 }
 
 const AGAIN_MS = 5000;
+const BADGE_POLL_MS = 30_000;
 
-/** The members; none where the node stands alone or does not tell this person. */
-export async function ring(): Promise<Ring | undefined> {
-  return ask<Ring>("ring", { format: "json" }).catch(() => undefined);
+const fetchRing = (): Promise<Ring> => ask<Ring>("ring", { format: "json" });
+
+/** Shows in the navigation bar how many nodes are down. */
+export class NodesDown extends Component<object, { count: number }> {
+  private timer = 0;
+
+  override componentDidMount(): void {
+    const poll = (): void => void fetchRing().then(({ members }) => this.setState({ count: members.filter(({ live }) => !live).length }), () => undefined);
+    poll();
+    this.timer = window.setInterval(() => document.hidden || poll(), BADGE_POLL_MS);
+  }
+
+  override componentWillUnmount(): void {
+    clearInterval(this.timer);
+  }
+
+  override render(): JSX.Element | null {
+    return this.state.count ? <span class="badge">{this.state.count} down</span> : null;
+  }
 }
 
 function size(bytes: number): string {
@@ -85,7 +103,8 @@ export class Cluster extends Component<{ search(query: string): void }, State> {
   private isGone = false;
 
   override componentDidMount(): void {
-    void this.look();
+    if (session.clustered === false) this.setState({ alone: true });
+    else if (may("admin")) void this.look();
     void this.once();
   }
 
@@ -96,7 +115,7 @@ export class Cluster extends Component<{ search(query: string): void }, State> {
 
   private async look(): Promise<void> {
     try {
-      const found = await ask<Ring>("ring", { format: "json" });
+      const found = await fetchRing();
       if (!this.isGone) this.setState({ ring: found, error: undefined });
     } catch (error) {
       if (this.isGone) return;
@@ -109,7 +128,8 @@ export class Cluster extends Component<{ search(query: string): void }, State> {
   private async once(): Promise<void> {
     const now = Date.now();
     const params = { query: `{${SERVICE}=~".+"}`, start: `${now - DAY}000000`, end: `${now}000000` };
-    void ask<{ entries: number }>("loki/api/v1/index/stats", params).then(({ entries }) => this.setState({ linesADay: entries })).catch(() => undefined);
+    if (mayRead()) void ask<{ entries: number }>("loki/api/v1/index/stats", params).then(({ entries }) => this.setState({ linesADay: entries })).catch(() => undefined);
+    if (!may("admin")) return;
     void ask<Worker[]>("workers").then((workers) => this.setState({ workers })).catch(() => undefined);
     void text("metrics").then((all) => {
       const used = /^grapevine_disk_used_ratio (\S+)/m.exec(all)?.[1];
@@ -124,7 +144,8 @@ export class Cluster extends Component<{ search(query: string): void }, State> {
     return (
       <div class="page">
         {error && <p class="error" role="alert">{error.message}</p>}
-        {!ring && !alone && !error && <p role="status">Loading cluster status…</p>}
+        {!ring && !alone && !error && (may("admin") ? <p role="status">Loading cluster status…</p>
+          : <><h1>Cluster</h1><p>The status of the nodes is visible to users with the <code>admin</code> permission.</p></>)}
         {alone && <><h1>Single node</h1>
           <p>This node stores the only copy of each line. A cluster of three nodes stores three copies and keeps working when one node fails. See <code>grapevine cluster --help</code>.{disk !== undefined && ` The disk is ${Math.round(100 * disk)}% full.`}</p></>}
         {ring && this.members(ring, linesADay)}

@@ -2,12 +2,15 @@
 
 import { Component, type JSX } from "preact";
 import { ask, base, type StreamsAnswer } from "./api";
-import { labelNames, near, spoken } from "./complete";
+import { describeFilter } from "./box";
+import { CopyButton } from "./clipboard";
+import { labelNames, near } from "./complete";
+import { countOf } from "./counts";
 import { clean, hostOf, linesOf, serviceOf, type Line } from "./line";
 import { grouped } from "./number";
-import { countOf, page } from "./page";
+import { page } from "./page";
 import type { Search } from "./address";
-import { isLogQL, logql, type Kept } from "./query";
+import { isLogQL, logql } from "./query";
 import { DAY, last, minutes, shown } from "./when";
 
 interface Way {
@@ -23,13 +26,11 @@ interface State {
   isDone: boolean;
 }
 
-const said = ({ name, value, not }: Kept): string => `${spoken(name)} ${not ? "is not" : "is"} ${value}`;
-
 /** Ways out of a search that finds nothing, those that change least first. */
 function changes(search: Search): [string, Partial<Search>][] {
   const { text, kept, range } = search;
   const now = Date.now();
-  const ways: [string, Partial<Search>][] = kept.map((one) => [`Without “${said(one)}”`, { kept: kept.filter((other) => other !== one) }]);
+  const ways: [string, Partial<Search>][] = kept.map((one) => [`Without “${describeFilter(one)}”`, { kept: kept.filter((other) => other !== one) }]);
   if (text && !isLogQL(text) && kept.length) ways.push([`Without “${text}”`, { text: "" }]);
   if (kept.length > 1) ways.push(["Without any filters", { kept: [] }]);
   const words = isLogQL(text) ? [] : text.split(/\s+/).filter(Boolean);
@@ -82,7 +83,7 @@ export class Nothing extends Component<{ readonly search: Search }, State> {
       const { from, to } = this.props.search.range;
       const params = { "match[]": logql("", sources), start: `${Math.floor(from)}000000`, end: `${Math.ceil(to)}000000` };
       const found = await ask<{ data?: unknown[] }>("loki/api/v1/series", params).catch(() => undefined);
-      if (found && !found.data?.length && !this.isGone) this.setState({ reason: `There is no stream where ${sources.map(said).join(" and ")}.` });
+      if (found && !found.data?.length && !this.isGone) this.setState({ reason: `There is no stream where ${sources.map(describeFilter).join(" and ")}.` });
     }
     const missing = [...asked, ...kept.filter((one) => one.source === "label").map((one) => one.name)].find((name) => !known.includes(name));
     if (!missing || this.isGone) return;
@@ -117,7 +118,7 @@ export class Nothing extends Component<{ readonly search: Search }, State> {
             ))}
           </tbody>
         </table>}
-        <p class="after"><button type="button" class="do" onClick={() => void page.feed?.older(true)}>Search all older logs</button></p>
+        {search.range.words !== "all" && <p class="after"><button type="button" class="do" onClick={() => page.go({ range: last("all") })}>Search all older logs</button></p>}
       </div>
     );
   }
@@ -140,31 +141,10 @@ export function Fresh(): JSX.Element {
       <p>Send logs in one of these ways. They appear here as soon as they arrive.</p>
       {ways.map(([title, command]) => (
         <section key={title}>
-          <h2>{title} <button type="button" class="do" onClick={(event) => copy(command, event.currentTarget)}>Copy</button></h2>
+          <h2>{title} <CopyButton text={command}>Copy</CopyButton></h2>
           <pre tabIndex={0}>{command}</pre>
         </section>
       ))}
     </div>
   );
-}
-
-/** Copies text and says so on the button. Without HTTPS browsers only know the old way. */
-export function copy(text: string, button?: HTMLElement): void {
-  const done = (): void => {
-    if (!button) return;
-    const before = button.textContent;
-    button.textContent = "Copied";
-    setTimeout(() => (button.textContent = before), 1200);
-  };
-  const older = (): void => {
-    const area = document.createElement("textarea");
-    area.value = text;
-    document.body.append(area);
-    area.select();
-    document.execCommand("copy");
-    area.remove();
-    done();
-  };
-  if (navigator.clipboard) void navigator.clipboard.writeText(text).then(done, older);
-  else older();
 }

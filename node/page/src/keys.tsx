@@ -1,20 +1,28 @@
-// The keyboard shortcut hints in the footer, and the dialog that lists all shortcuts.
+// The keyboard shortcut hints in the footer, and the help dialog.
 
 import { Component, type JSX } from "preact";
-import type { Search } from "./address";
+import { write, type Search } from "./address";
+import { page } from "./page";
 
 const KEYS: readonly (readonly [string, string])[] = [
-  ["/", "search"], ["j k", "select the next or previous line"], ["Enter", "show the line's context"], ["Esc", "back"], ["w", "toggle line wrapping"],
+  ["/", "search"], ["j k", "select the next or previous line"], ["d", "show or hide the line's details"], ["Enter", "show the line's context"],
+  ["Esc", "back"], ["w", "toggle line wrapping"],
   ["t", "time range"], ["f", "start or stop live tail"], ["Space", "pause or resume live tail; otherwise page down"], ["c", "copy the line"],
-  ["l", "lines"], ["p", "patterns"], ["?", "shortcuts"],
+  ["l", "lines"], ["p", "patterns"], ["h", "query history"], ["?", "help"],
 ];
 
-/** What the foot shows: the keys that make sense now. */
+const SYNTAX: readonly (readonly [string, string])[] = [
+  ["timeout db", "both words, in the text or metadata"], ["\"timed out\"", "a phrase"], ["conn*", "a wildcard"], ["-healthz", "lines without the word"],
+  ["get OR post", "either word"], ["level:error", "a label, metadata, JSON or logfmt field"], ["status=502", "an exact value"],
+  ["status>=500", "a numeric comparison"], ["user:*", "lines that have the field"], ["{app=\"shop\"}", "a LogQL query"],
+];
+
+/** The shortcuts that the footer shows in the current state. */
 export function shownKeys(search: Search, hasLines: boolean): readonly (readonly [string, string])[] {
-  if (!hasLines) return [["/", "search"], ["?", "shortcuts"]];
-  if (search.around) return [["/", "search"], ["j k", "move"], ["Esc", "back"], ["w", "wrap lines"], ["?", "shortcuts"]];
-  const moves = [["/", "search"], ["j k", "move"], ["Enter", "context"], ["w", "wrap lines"]] as const;
-  return search.live ? [...moves, ["Space", "pause or resume"], ["f", "stop live tail"], ["?", "shortcuts"]] : [...moves, ["t", "time range"], ["f", "live tail"], ["?", "shortcuts"]];
+  if (!hasLines) return [["/", "search"]];
+  if (search.around) return [["/", "search"], ["j k", "move"], ["d", "details"], ["Esc", "back"], ["w", "wrap lines"]];
+  const moves = [["/", "search"], ["j k", "move"], ["d", "details"], ["Enter", "context"]] as const;
+  return search.live ? [...moves, ["Space", "pause or resume"]] : [...moves, ["w", "wrap lines"]];
 }
 
 export class Help extends Component<{ close(): void }> {
@@ -26,11 +34,19 @@ export class Help extends Component<{ close(): void }> {
 
   override render(): JSX.Element {
     return (
-      <dialog ref={(dialog) => void (this.dialog = dialog)} aria-label="Keyboard shortcuts" onClose={this.props.close} onClick={(event) => event.target === this.dialog && this.dialog?.close()}>
-        <h2>Keyboard shortcuts</h2>
-        <dl>{KEYS.map(([key, says]) => <div key={key}><dt><kbd>{key}</kbd></dt><dd>{says}</dd></div>)}</dl>
-        <p>A search matches lines that contain all of its words, ignoring case. Use quotes to search for an <code>"exact phrase"</code>. A search that starts with <code>{"{"}</code> is LogQL.</p>
-        <button type="button" class="do" onClick={() => this.dialog?.close()}>Close</button>
+      <dialog ref={(dialog) => void (this.dialog = dialog)} class="help" aria-label="Help" onClose={this.props.close} onClick={(event) => event.target === this.dialog && this.dialog?.close()}>
+        <div>
+          <button type="button" class="do" onClick={() => this.dialog?.close()}>Close</button>
+          <section>
+            <h2>Search syntax</h2>
+            <dl>{SYNTAX.map(([example, meaning]) => <div key={example}><dt><code>{example}</code></dt><dd>{meaning}</dd></div>)}</dl>
+            <p><a class="do" href={`#${write({ ...page.search, view: "manual", page: "search", heading: "" })}`} onClick={() => this.dialog?.close()}>Full syntax reference</a></p>
+          </section>
+          <section>
+            <h2>Keyboard shortcuts</h2>
+            <dl>{KEYS.map(([key, says]) => <div key={key}><dt><kbd>{key}</kbd></dt><dd>{says}</dd></div>)}</dl>
+          </section>
+        </div>
       </dialog>
     );
   }

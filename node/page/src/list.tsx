@@ -4,7 +4,7 @@
 import { Component, type JSX } from "preact";
 import type { Column } from "./address";
 import { Columns } from "./columns";
-import { BREAK, breaks, clean, coloured, cut, fieldOf, folded, hostOf, inked, levelShown, pieces, rowsOf, serviceOf, SHOWN_MAX, tone, type Line, type Piece } from "./line";
+import { BREAK, breaks, clean, coloured, cut, fieldOf, folded, hostOf, inked, levelShown, oneLine, pieces, rowsOf, serviceOf, SHOWN_MAX, tone, type Line, type Piece } from "./line";
 import { grouped } from "./number";
 import { isTold, type Row } from "./rows";
 import { clock } from "./when";
@@ -33,6 +33,8 @@ export interface Shown {
   /** The line that one looks around. */
   readonly centre: Line | undefined;
   readonly whole: boolean;
+  /** The line that is wrapped even if `whole` is off. */
+  readonly expanded: Line | undefined;
   readonly sought: RegExp | undefined;
   readonly columns: readonly Column[];
   readonly label: string;
@@ -45,6 +47,8 @@ export interface Shown {
   near(line: Line): string;
   link(line: Line): string;
   select(line: Line | undefined): void;
+  /** Selects a line and opens its details. */
+  inspect(line: Line): void;
   open(line: Line): void;
   older(): void;
   newer(): void;
@@ -83,6 +87,7 @@ export class List extends Component<Shown, Place> {
   private widest = 0;
   private anchor: { row: Row; below: number } | undefined;
   private hasScrolled = false;
+  private centeredLayout = "";
   /** Elements that are used again for other rows: to change a text is cheaper than to make an element. */
   private pool = 1;
   /** How far it is scrolled. */
@@ -135,8 +140,8 @@ export class List extends Component<Shown, Place> {
 
   private heightOf(row: Row, width: number): number {
     if (isTold(row)) return TOLD;
-    const { selected, centre, whole } = this.props;
-    const isOpen = whole || row === selected || row === centre;
+    const { expanded, centre, whole } = this.props;
+    const isOpen = whole || row === expanded || row === centre;
     const extra = row === centre && this.props.actions ? ACTIONS : 0;
     if (!isOpen && !this.state.isNarrow) return ROW;
     let rows = this.heights.get(row);
@@ -151,11 +156,11 @@ export class List extends Component<Shown, Place> {
 
   /** Where each row begins. */
   private layOut(): void {
-    const { rows, selected, centre, whole, columns } = this.props;
+    const { rows, expanded, centre, whole, columns } = this.props;
     const { width, character, isNarrow } = this.state;
     const known = rows === this.rows ? this.count : -1;
     if (known !== rows.length) this.widen(rows);
-    const key = [selected?.id, centre?.id, whole, width, character, isNarrow, columns.map((column) => column.width), this.widest].join();
+    const key = [expanded?.id, centre?.id, whole, width, character, isNarrow, columns.map((column) => column.width), this.widest].join();
     if (known === rows.length && key === this.laidOut) return;
     const isSame = key === this.laidOut;
     if (!isSame) this.heights = new WeakMap();
@@ -208,7 +213,11 @@ export class List extends Component<Shown, Place> {
     this.hasMoved = false;
     if (centre && !this.hasScrolled) {
       const at = rows.indexOf(centre);
-      if (at >= 0) this.scrollTo((this.offsets[at] ?? 0) - (box.clientHeight - this.heightOf(centre, this.characters)) / 2);
+      // Only a new layout centers the line, so the render that scrolling causes cannot scroll again.
+      const layout = `${at} ${this.count} ${this.state.height} ${this.laidOut}`;
+      const isNew = layout !== this.centeredLayout;
+      this.centeredLayout = layout;
+      if (at >= 0 && isNew) this.scrollTo((this.offsets[at] ?? 0) - (box.clientHeight - this.heightOf(centre, this.characters)) / 2);
     } else if (hasMoved && this.anchor && !(isTop && box.scrollTop < 2)) {
       // What one reads stays where it is, whatever comes above it.
       const at = rows.indexOf(this.anchor.row);
@@ -223,7 +232,10 @@ export class List extends Component<Shown, Place> {
     const { box } = this;
     const wanted = Math.max(0, Math.round(top));
     if (!box || Math.abs(box.scrollTop - wanted) < 1) return;
+    const before = box.scrollTop;
     box.scrollTop = wanted;
+    // The browser clamps the position near the end of the list. Rendering again would then only repeat this call, without end.
+    if (box.scrollTop === before) return;
     this.top = box.scrollTop;
     this.forceUpdate();
   }
@@ -273,7 +285,7 @@ export class List extends Component<Shown, Place> {
     const row = this.rows[Number(target.closest("li[data-at]")?.getAttribute("data-at") ?? -1)];
     if (!row || isTold(row) || target.closest("a, button")) return;
     if (event.type === "dblclick") this.props.open(row);
-    else if (getSelection()?.isCollapsed !== false) this.props.select(row);
+    else if (getSelection()?.isCollapsed !== false) this.props.inspect(row);
   };
 
   /** What is selected over several rows is copied as the lines are, not as they are drawn. */
@@ -348,23 +360,23 @@ export class List extends Component<Shown, Place> {
     const kinds = `lines${centre ? " around" : ""}${this.props.whole ? " whole" : ""}${columns.length ? " fields" : ""}`;
     const grid = { "--grid": this.grid };
     return (
-      <>
-      {columns.length > 0 && !this.state.isNarrow && <Columns columns={columns} before={[12, centre ? 8 : 0, this.widths.level, this.widths.host, this.widths.service].filter(Boolean).length} grid={grid} change={this.props.arrange} />}
-      <div class="scroll" tabIndex={0} ref={(box) => void (this.box = box)} onScroll={this.onScroll} onWheel={this.onWheel}
-        onTouchMove={() => void (this.hasScrolled = true)} onCopy={this.onCopy} onClick={this.onClick} onDblClick={this.onClick}>
-        <ol class={kinds} aria-label={label} style={{ ...grid, paddingTop: `${this.offsets[first] ?? 0}px`, paddingBottom: `${all - (this.offsets[last] ?? all)}px` }}>
-          {rows.slice(first, last).map((row, place) => this.row(row, first + place))}
-          {end && last === rows.length && <li class="end">{end}</li>}
-        </ol>
+      <div class="list">
+        {columns.length > 0 && !this.state.isNarrow && <Columns columns={columns} before={[12, centre ? 8 : 0, this.widths.level, this.widths.host, this.widths.service].filter(Boolean).length} grid={grid} change={this.props.arrange} />}
+        <div class="scroll" tabIndex={0} ref={(box) => void (this.box = box)} onScroll={this.onScroll} onWheel={this.onWheel}
+          onPointerDown={() => void (this.hasScrolled = true)} onCopy={this.onCopy} onClick={this.onClick} onDblClick={this.onClick}>
+          <ol class={kinds} aria-label={label} style={{ ...grid, paddingTop: `${this.offsets[first] ?? 0}px`, paddingBottom: `${all - (this.offsets[last] ?? all)}px` }}>
+            {rows.slice(first, last).map((row, place) => this.row(row, first + place))}
+            {end && last === rows.length && <li class="end">{end}</li>}
+          </ol>
+        </div>
       </div>
-      </>
     );
   }
 
   private row(row: Row, at: number): JSX.Element {
     if (isTold(row)) return <li key={`told ${at}`} class={`told ${row.tone}`}>{row.told}</li>;
-    const { selected, centre, whole, sought, columns, actions } = this.props;
-    const isOpen = whole || row === selected || row === centre;
+    const { selected, expanded, centre, whole, sought, columns, actions } = this.props;
+    const isOpen = whole || row === expanded || row === centre;
     // Rows that end with a word are a little shorter than they might be.
     const width = this.state.isNarrow ? Math.floor(this.characters * (NARROW_ROWS - 0.5)) : this.characters;
     const text = isOpen ? this.wholeText(row).trimEnd() : "";
@@ -375,7 +387,7 @@ export class List extends Component<Shown, Place> {
       const places = breaks(isOpen ? text : shown.map((one) => one.text).join(""), this.characters);
       shown = cut(shown, isOpen ? places : places.slice(0, NARROW_ROWS - 1));
     }
-    const level = levelShown(row);
+    const level = oneLine(levelShown(row));
     const isHere = row === selected || row === centre;
     const { host, service, level: levels } = this.widths;
     const isPlain = !isOpen && !this.state.isNarrow;
@@ -383,7 +395,7 @@ export class List extends Component<Shown, Place> {
     const fit = isPlain ? padded : (text: string): string => text;
     const key = (at + this.pool - (this.drawn.origin % this.pool)) % this.pool;
     if (isPlain && !centre && !columns.length && this.isFlying) {
-      const before = clock(row.ms) + SPACE + fit(level, levels) + fit(clean(hostOf(row)), host) + fit(clean(serviceOf(row)), service);
+      const before = clock(row.ms) + SPACE + fit(level, levels) + fit(oneLine(hostOf(row)), host) + fit(oneLine(serviceOf(row)), service);
       return <li key={key} data-at={at} class={`plain ${tone(level)}`} style={{ height: `${ROW}px` }}>{before + shown.map((one) => one.text).join("")}</li>;
     }
     return (
@@ -393,9 +405,9 @@ export class List extends Component<Shown, Place> {
         {isPlain && SPACE}
         {centre && <i>{isPlain ? difference(row, centre).padStart(8) + SPACE : difference(row, centre)}</i>}
         {levels > 0 && <em class={tone(level)}>{fit(level, levels)}</em>}
-        {host > 0 && <b>{fit(clean(hostOf(row)), host)}</b>}
-        {service > 0 && <b>{fit(clean(serviceOf(row)), service)}</b>}
-        {columns.map(({ name, width }) => <b class="field">{fit(clean(fieldOf(row, name)).slice(0, 300), width)}</b>)}
+        {host > 0 && <b>{fit(oneLine(hostOf(row)), host)}</b>}
+        {service > 0 && <b>{fit(oneLine(serviceOf(row)), service)}</b>}
+        {columns.map(({ name, width }) => <b class="field">{fit(oneLine(fieldOf(row, name)).slice(0, 300), width)}</b>)}
         <p>{shown.map(piece)}</p>
         {row === centre && actions}
       </li>

@@ -3,7 +3,7 @@
 import { Component, type JSX } from "preact";
 import { logIn, Refused } from "./api";
 import { page } from "./page";
-import { logInWithProvider, session } from "./session";
+import { loadSession, logInWithProvider, session } from "./session";
 
 interface State {
   error: string;
@@ -26,7 +26,7 @@ export class Login extends Component<object, State> {
       const isRemembered = await logIn(String(given.get("name")), String(given.get("password")));
       // All that was chosen is in the address.
       if (isRemembered) location.reload();
-      else page.start();
+      else await loadSession().then(() => page.start());
     } catch (error) {
       const isWrong = error instanceof Refused && error.status === 401;
       this.setState({ isAsking: false, error: isWrong ? "Invalid username or password." : error instanceof Error ? error.message : String(error) });

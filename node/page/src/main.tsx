@@ -1,14 +1,17 @@
 // The entry point: lays out the search box, sidebar and results, and handles keyboard shortcuts.
 
 import { render, type JSX } from "preact";
-import { isSearchView, write } from "./address";
+import { isSearchView, write, type Search, type View } from "./address";
 import { needsLogin, tenant } from "./api";
 import { Bars } from "./bars";
 import { Box } from "./box";
+import { copy, CopyButton } from "./clipboard";
 import { Cluster } from "./cluster";
 import { mistake } from "./complete";
-import { copy, Fresh, Nothing } from "./empty";
+import { Details } from "./details/panel";
+import { Fresh, Nothing } from "./empty";
 import { Head, missing } from "./head";
+import { History, recordSearch } from "./history";
 import { Help, shownKeys } from "./keys";
 import { clean, hostLabel, hostOf, identity, type Line } from "./line";
 import { List } from "./list";
@@ -19,7 +22,7 @@ import { page } from "./page";
 import { marker, SERVICE, type Kept } from "./query";
 import { currentRows } from "./rows";
 import { SavedSearches } from "./saved";
-import { loadSession } from "./session";
+import { hasSession, isLoggedOut, mayRead, syncSession } from "./session";
 import { alike, Facets, Fields, ThisLine } from "./side";
 import { initTheme } from "./theme";
 import { brief, clock, shown } from "./when";
@@ -27,7 +30,7 @@ import { Chart, Patterns, TopValues } from "./ways";
 
 const root = document.querySelector("#app") as HTMLElement;
 let [list, bars, box] = [null as List | null, null as Bars | null, null as Box | null];
-let [isHelp, isNarrowing] = [false, false];
+let [isHelp, isNarrowing, isQueryExpanded] = [false, false, false];
 
 /** Of the lines drawn last. A weak map of all that were ever drawn holds up the collector for frames. */
 const identities = new Map<Line, string>();
@@ -44,12 +47,21 @@ const keep = (kept: Kept): void => {
   page.keep(kept);
 };
 
-function column(name: string): void {
-  const { columns } = page.search;
-  page.go({ columns: columns.some((one) => one.name === name) ? columns.filter((one) => one.name !== name) : [...columns, { name, width: 16 }] }, true);
+const ask = (text: string): void => page.go({ text, kept: [], around: undefined, view: "lines" });
+
+const showsLogin = (): boolean => needsLogin(page.error) || (isLoggedOut() && !page.error && !page.feed?.lines.length);
+/** Whether the search box and the sidebar are shown. */
+const hasSearch = (): boolean => isSearchView(page.search.view) && !showsLogin() && (mayRead() || !page.error);
+
+function showHelp(): void {
+  isHelp = true;
+  draw();
 }
 
-const ask = (text: string): void => page.go({ text, kept: [], around: undefined, view: "lines" });
+function closeDetails(): void {
+  page.select(page.selected, false);
+  requestAnimationFrame(() => list?.focus());
+}
 
 function Top(): JSX.Element {
   const { search, error, counts, around } = page;
@@ -57,13 +69,14 @@ function Top(): JSX.Element {
   return (
     <header class="banner">
       <NavBar />
-      {isSearchView(search.view) && <div class="top">
+      {hasSearch() && <div class="top" onFocusOut={draw}>
         <Box own={(one) => void (box = one)} text={search.around ? search.around.text : search.text} kept={search.around ? [] : search.kept} range={search.range}
           when={search.around ? "Any time" : search.live ? "Now" : ""} error={error?.status === 400 ? error.message : ""} asked={search.text} facets={counts?.facets ?? []}
           around={line ? `context of ${clock(line.ms)}${hostOf(line) && ` on ${hostOf(line)}`}` : search.around ? "context" : ""}
           ask={(text) => (search.around ? page.go({ around: { ...search.around, text } }) : page.go({ text }))}
           type={(text) => void page.type(text)} keep={keep} drop={(kept) => page.drop(kept)} leave={() => page.go({ around: undefined })}
           choose={(range) => page.go({ range, live: false, around: undefined })} />
+        <History />
         {!page.isMetric && <button type="button" class="do" onClick={() => page.go({ live: !search.live, around: undefined, view: "lines" })}>{search.live ? "Stop live tail" : "Live tail"}</button>}
       </div>}
     </header>
@@ -79,17 +92,19 @@ function Side(): JSX.Element {
       {isLines && around && <ThisLine key={around.line.t} line={around.line} keep={keep} ask={ask} />}
       {isLines && !search.around && counts && <>
         <Facets facets={counts.facets} keep={keep} />
-        {feed && feed.lines.length > 0 && !search.live && counts.isSettled && <Fields key={feed.id} query={feed.query} from={feed.from} to={feed.to} columns={search.columns} keep={keep} column={column} />}
+        {feed && feed.lines.length > 0 && !search.live && counts.isSettled && <Fields key={feed.id} query={feed.query} from={feed.from} to={feed.to} columns={search.columns} keep={keep} column={(name) => page.toggleColumn(name)} />}
       </>}
       {isLines && !search.around && <SavedSearches search={search} open={(hash) => void (location.hash = hash)} />}
     </aside>
   );
 }
+
 function actions(line: Line): JSX.Element {
   return (
     <div>
-      <button type="button" class="do" onClick={(event) => copy(line.text, event.currentTarget)}>Copy line</button>
-      <button type="button" class="do" onClick={(event) => copy(location.href, event.currentTarget)}>Copy link</button>
+      <button type="button" class="do" onClick={() => page.select(line, true)}>Details</button>
+      <CopyButton text={line.text}>Copy line</CopyButton>
+      <CopyButton text={location.href}>Copy link</CopyButton>
       <button type="button" class="do" onClick={() => ask(alike(line))}>Similar lines</button>
     </div>
   );
@@ -109,6 +124,7 @@ function Lines(): JSX.Element {
   const { feed, counts, search, around } = page;
   const all = feed ? currentRows(feed, !search.around && !search.live) : [];
   const prefix = `#${write({ ...search, around: undefined, live: false })}&scope=all&around=`;
+  const link = (line: Line): string => `${prefix}${line.t.replace(/^0+/, "")}.${identityOf(line)}`;
   const nearOf = (line: Line): string => {
     const centre = around?.line;
     if (!centre) return "";
@@ -119,30 +135,29 @@ function Lines(): JSX.Element {
   return (
     <>
       {counts && !search.around && <Bars key={`bars ${feed?.id}`} own={(one) => void (bars = one)} counts={counts} isLive={search.live} missing={missing()} zoom={(from, to) => page.go({ range: { words: "", from, to } })} />}
-      {feed && <List key={`list ${feed.id}`} own={(one) => void (list = one)} rows={all} selected={page.selected} centre={around?.line} whole={search.whole}
-        sought={marker(page.sought)} columns={search.columns} label={`Lines${search.text && !search.around ? " found" : ""}, newest first`}
-        {...(around ? { actions: actions(around.line) } : {})} end={<End />} isTop={search.live && !page.isPaused} near={nearOf}
-        link={(line) => `${prefix}${line.t.replace(/^0+/, "")}.${identityOf(line)}`}
-        select={(line) => {
-          page.selected = line;
-          page.pause();
-          draw();
-        }}
-        open={(line) => page.open(line)} older={() => void feed.older(true)}
-        newer={() => void (!search.live && feed.hasNewer() && feed.newer())}
-        seen={(newest, oldest) => bars?.seen(newest, oldest)}
-        scrolled={(isAtTop) => !isAtTop && page.pause()} arrange={(columns) => page.go({ columns }, true)} />}
+      <div class="results">
+        {feed && <List key={`list ${feed.id}`} own={(one) => void (list = one)} rows={all} selected={page.selected} centre={around?.line} whole={search.whole}
+          sought={marker(page.sought)} columns={search.columns} label={`Lines${search.text && !search.around ? " found" : ""}, newest first`}
+          {...(around ? { actions: actions(around.line) } : {})} end={<End />} isTop={search.live && !page.isPaused} near={nearOf}
+          link={link} select={(line) => page.select(line)} inspect={(line) => page.select(line, true)} expanded={page.details ? undefined : page.selected}
+          open={(line) => page.open(line)} older={() => void feed.older(true)}
+          newer={() => void (!search.live && feed.hasNewer() && feed.newer())}
+          seen={(newest, oldest) => bars?.seen(newest, oldest)}
+          scrolled={(isAtTop) => !isAtTop && page.pause()} arrange={(columns) => page.go({ columns }, true)} />}
+        {page.details && <Details line={page.details} search={search} href={link(page.details)} close={closeDetails} />}
+      </div>
     </>
   );
 }
 
 function Main(): JSX.Element {
   const { search, feed, error, turn, isEmpty, span } = page;
+  if (search.view !== "manual" && showsLogin()) return <Login />;
+  if (search.view === "cluster" && !hasSession()) return <div class="page" />;
   if (search.view === "dashboards") return <div class="page" />;
   if (search.view === "cluster") return <Cluster search={ask} />;
   if (search.view === "manual") return <Manual search={search} open={(name) => page.go({ page: name, heading: "" })} />;
   if (search.view === "alerts") return <div class="page" />;
-  if (needsLogin(error)) return <Login />;
   if (isEmpty) return <Fresh />;
   const asked = { query: page.query, range: span ? { words: "", ...span } : search.range, turn };
   const zoom = (from: number, to: number): void => page.go({ range: { words: "", from, to } });
@@ -160,6 +175,7 @@ function Main(): JSX.Element {
         }}><label>Tenant <input name="tenant" class="tenant" placeholder="Tenant ID" autofocus /></label></form>}
         {error.status !== 400 && <button type="button" class="do" onClick={() => page.start()}>Retry</button>}</div>}
       {error && !(feed?.lines.length && search.view === "lines") ? null
+        : page.isMetric && search.range.words === "all" && !span ? null
         : page.isMetric ? <Chart key={key} {...asked} {...by} isMetric zoom={zoom} search={ask} />
         : isNothing && search.view === "lines" ? (feed.isComplete && isEmpty !== undefined ? <Nothing key={turn} search={search} /> : null)
         : search.view !== "lines" && !span ? null
@@ -171,22 +187,45 @@ function Main(): JSX.Element {
   );
 }
 
+/** The search as LogQL. A click shows all of a long query. */
+function GeneratedQuery(): JSX.Element {
+  const query = (page.search.around && page.feed?.query) || page.query;
+  return (
+    <div class="logql">
+      <button type="button" title="The search as LogQL" aria-expanded={isQueryExpanded} onClick={() => { isQueryExpanded = !isQueryExpanded; draw(); }}><code>{query}</code></button>
+      <CopyButton text={query}>Copy LogQL</CopyButton>
+    </div>
+  );
+}
+
 function App(): JSX.Element {
   const { search, feed } = page;
   const selected = page.selected;
   return (
     <>
       <Top />
-      {isSearchView(search.view) && <Side />}
-      <main class={isSearchView(search.view) ? "" : "wide"}><Main /></main>
+      {hasSearch() && <Side />}
+      <main class={hasSearch() ? "" : "wide"}><Main /></main>
       <footer>
         {shownKeys(search, Boolean(feed?.lines.length)).map(([key, says]) => <span key={key}><kbd>{key}</kbd>{says}</span>)}
-        {feed && !search.around && <code>{feed.query.slice(0, 500)}</code>}
+        <button type="button" onClick={showHelp}><kbd aria-hidden="true">?</kbd>help</button>
+        {hasSearch() && <GeneratedQuery />}
       </footer>
       <div class="unseen" role="status">{selected && `${clock(selected.ms)} ${hostOf(selected)} ${clean(selected.text.slice(0, 300))}`}</div>
       {isHelp && <Help close={() => { isHelp = false; draw(); list?.focus(); }} />}
     </>
   );
+}
+
+const TITLES: Partial<Record<View, string>> = { dashboards: "Dashboards", alerts: "Alerts", cluster: "Cluster", manual: "Docs" };
+const title = ({ view, text, kept, live, range }: Search): string => TITLES[view] ?? `${text || (kept[0]?.value ?? "All lines")}, ${live ? "live" : shown(range).toLowerCase()}`;
+
+let recordedTurn = 0;
+/** Adds each search to the history once. The partial searches that run while the user types are left out. */
+function updateHistory(): void {
+  if (recordedTurn === page.turn || !hasSession() || !hasSearch() || document.activeElement?.matches(".typed input")) return;
+  recordedTurn = page.turn;
+  recordSearch();
 }
 
 let [isDrawing, isOpening] = [false, true];
@@ -197,14 +236,16 @@ function draw(): void {
   (isOpening ? queueMicrotask : requestAnimationFrame)(() => {
     isDrawing = false;
     isOpening &&= Boolean(page.feed?.isReading && !page.feed.lines.length);
-    const { search } = page;
-    document.title = `${search.text || (search.kept[0]?.value ?? "All lines")}, ${search.live ? "live" : shown(search.range).toLowerCase()}: Grapevine`;
+    syncSession();
+    updateHistory();
+    document.title = `${title(page.search)}: Grapevine`;
     render(<App />, root);
   });
 }
 
-const keys: Record<string, () => void> = {
-  "/": () => box?.focus(),
+const press = (selector: string): void => document.querySelector<HTMLElement>(selector)?.click();
+
+const searchKeys: Record<string, () => void> = {
   j: () => list?.move(1),
   k: () => list?.move(-1),
   ArrowDown: () => list?.move(1),
@@ -214,21 +255,36 @@ const keys: Record<string, () => void> = {
   Enter: () => page.selected && page.open(page.selected),
   Escape: () => {
     if (isNarrowing) isNarrowing = false;
+    else if (page.details) closeDetails();
     else if (page.search.around) return page.go({ around: undefined });
     else page.selected = undefined;
     draw();
   },
   w: () => page.go({ whole: !page.search.whole }, true),
-  t: () => document.querySelector<HTMLElement>(".when")?.click(),
   f: () => page.go({ live: !page.search.live, around: undefined, view: "lines" }),
   " ": () => (page.search.live ? (page.isPaused ? page.resume() : page.pause()) : list?.move(20)),
   c: () => page.selected && copy(page.selected.text),
   l: () => page.go({ view: "lines" }, true),
   p: () => page.go({ view: "patterns" }, true),
-  "?": () => {
-    isHelp = true;
-    draw();
+  d: () => {
+    if (!page.selected) list?.move(1);
+    if (page.details) closeDetails();
+    else page.select(page.selected, true);
   },
+  h: () => press(".history > button"),
+};
+
+const globalKeys: Record<string, () => void> = {
+  "/": () => {
+    if (!isSearchView(page.search.view)) {
+      page.go({ view: "lines" });
+      // The box must exist before the next key arrives.
+      render(<App />, root);
+    }
+    box?.focus();
+  },
+  t: () => press(".when"),
+  "?": showHelp,
 };
 
 addEventListener("keydown", (event) => {
@@ -236,8 +292,9 @@ addEventListener("keydown", (event) => {
   if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
   if (/^(INPUT|SELECT|TEXTAREA)$/.test(target.tagName)) return;
   // What has the focus keeps the keys that it knows.
-  if (/^(BUTTON|A)$/.test(target.tagName) && /^( |Enter)$/.test(event.key)) return;
-  const action = keys[event.key];
+  if (/^(BUTTON|A|SUMMARY)$/.test(target.tagName) && /^( |Enter)$/.test(event.key)) return;
+  if (target.closest(".details") && /^(Arrow|Page| )/.test(event.key)) return;
+  const action = globalKeys[event.key] ?? (hasSearch() ? searchKeys[event.key] : undefined);
   if (!action) return;
   event.preventDefault();
   action();
@@ -246,11 +303,10 @@ addEventListener("keydown", (event) => {
 // A button that was clicked by mouse must not take the keys that move through the lines: Space would click it again.
 addEventListener("click", (event) => {
   const button = event.detail > 0 && (event.target as Element).closest("button");
-  if (button && !button.closest("form, .menu, dialog")) button.blur();
+  if (button && !button.closest("form, .menu, .time-picker, .details, dialog")) button.blur();
 });
 
 initTheme();
 page.draw = draw;
 page.start();
 draw();
-void loadSession();

@@ -2,20 +2,30 @@
 
 import type { ComponentChildren, JSX } from "preact";
 import { isSearchView, write, type View } from "./address";
+import { NodesDown } from "./cluster";
 import { page } from "./page";
-import { Account } from "./session";
+import { Account, isLoggedOut, may, mayRead, session } from "./session";
 import { currentTheme, setTheme, THEMES, type Theme } from "./theme";
 
 const THEME_NAMES: Readonly<Record<Theme, string>> = { system: "System", light: "Light", dark: "Dark" };
 
+function isOffered(view: View): boolean {
+  if (view === "manual" || mayRead()) return true;
+  // Before a login, the search tab leads to the login form.
+  return view === "cluster" ? may("admin") : view === "lines" && isLoggedOut();
+}
+
 /** A link that keeps the search, so that the user can return to it. */
-function Tab({ view, children }: { view: View; children: ComponentChildren }): JSX.Element {
+function Tab({ view, children }: { view: View; children: ComponentChildren }): JSX.Element | null {
+  if (!isOffered(view)) return null;
   const { search } = page;
   const changes = { view, live: false, around: undefined, params: {} };
   const isCurrent = view === (isSearchView(search.view) ? "lines" : search.view);
   const open = (event: MouseEvent): void => {
     if (event.ctrlKey || event.metaKey || event.shiftKey) return;
     event.preventDefault();
+    // After a mouse click, Enter must act on the selected line, not on this link.
+    if (event.detail > 0) (event.currentTarget as HTMLElement).blur();
     page.go(changes);
   };
   return <a href={`#${write({ ...search, ...changes })}`} aria-current={isCurrent ? "page" : undefined} onClick={open}>{children}</a>;
@@ -29,7 +39,7 @@ export function NavBar(): JSX.Element {
         <Tab view="lines">Search</Tab>
         <Tab view="dashboards">Dashboards</Tab>
         <Tab view="alerts">Alerts</Tab>
-        <Tab view="cluster">Cluster</Tab>
+        <Tab view="cluster">Cluster{session.clustered && may("admin") && <NodesDown />}</Tab>
         <Tab view="manual">Docs</Tab>
       </nav>
       <select aria-label="Theme" value={currentTheme()} onChange={(event) => setTheme(event.currentTarget.value as Theme)}>

@@ -1,13 +1,14 @@
 // The UI's state and the actions that change it. Components only render it.
 
-import { isSearchView, read, write, type Around, type Search } from "./address";
-import { ask, Refused, type StreamsAnswer } from "./api";
-import { Counts, inBars } from "./counts";
+import { COLUMN_WIDTH, isSearchView, read, write, type Around, type Search } from "./address";
+import { ask, Refused, timestamp, type StreamsAnswer } from "./api";
+import { countOf, Counts, inBars } from "./counts";
 import { Feed, fitting } from "./feed";
 import { hostLabel, identity, levelOf, linesOf, tone, type Line } from "./line";
-import { Live, type State } from "./live";
+import { categorized, Live, type State } from "./live";
+import { findOldest, hasLinesInMonth } from "./oldest";
 import { isLogQL, isMetric, logql, SERVICE, type Kept } from "./query";
-import { brief, clock, DAY, HOUR, last, MINUTE, SECOND } from "./when";
+import { brief, clock, HOUR, last, MINUTE, SECOND } from "./when";
 
 /** Lines that are kept while following, as many that wait while somebody reads, and the characters of either. */
 const LIVE_MAX = 10_000;
@@ -38,6 +39,8 @@ class Page {
   sought = "";
   around: Surroundings | undefined;
   selected: Line | undefined;
+  /** The line in the detail panel, if that is open. It follows the selection. */
+  details: Line | undefined;
   /** Lines that came while somebody reads: how many, and the newest of them. */
   came = 0;
   waiting: Line[] = [];
@@ -80,8 +83,9 @@ class Page {
 
   /** Changes what is asked. A change that only looks at the same lines in another way asks nothing. */
   go(changes: Partial<Search>, isOnlyLooks = false): void {
-    const isSameView = (changes.view ?? this.search.view) === this.search.view;
-    const next = { ...this.search, params: isSameView ? this.search.params : {}, ...changes };
+    const { view = this.search.view } = changes;
+    const keepsParams = view === this.search.view || (isSearchView(view) && isSearchView(this.search.view));
+    const next = { ...this.search, params: keepsParams ? this.search.params : {}, ...changes };
     const isSameMoment = "range" in changes || isOnlyLooks || next.around !== undefined;
     // A range said in words ends now, whenever something is asked.
     this.search = next.range.words && !isSameMoment && this.isRecent(next.range.to) ? { ...next, range: last(next.range.words) } : next;
@@ -120,9 +124,30 @@ class Page {
     this.go({ kept: this.search.kept.filter((one) => one !== kept) });
   }
 
-  /** Asks what the search says. */
+  toggleColumn(name: string): void {
+    const { columns } = this.search;
+    const others = columns.filter((column) => column.name !== name);
+    this.go({ columns: others.length < columns.length ? others : [...columns, { name, width: COLUMN_WIDTH }] }, true);
+  }
+
+  select(line: Line | undefined, hasDetails = this.details !== undefined): void {
+    this.selected = line;
+    this.details = hasDetails ? line : undefined;
+    if (this.details) void this.completeDetails(this.details);
+    if (line) this.pause();
+    this.draw();
+  }
+
+  private async completeDetails(line: Line): Promise<void> {
+    const complete = await categorized(line, this.query);
+    if (this.details === line) this.details = complete;
+    this.draw();
+  }
+
+  /** Runs the current search. */
   start(): void {
     this.turn++;
+    this.details = undefined;
     clearTimeout(this.timer);
     this.feed?.stop();
     this.counts?.stop();
@@ -134,8 +159,8 @@ class Page {
     if (!this.feed) this.sought = around ? around.text : text;
     if (!isSearchView(view)) return this.draw();
     if (around) void this.startAround(around);
-    else if (this.isMetric) this.draw();
-    else if (live) this.startLive();
+    else if (this.isMetric && this.search.range.words !== "all") this.draw();
+    else if (live && !this.isMetric) this.startLive();
     else void this.startLines();
   }
 
@@ -171,12 +196,13 @@ class Page {
   private async startLines(): Promise<void> {
     const turn = this.turn;
     const { range } = this.search;
-    // "Everything" begins where the lines do: else most bars would be empty.
-    const begin = range.words === "all" ? await firstLine(range.from).catch(() => range.from) : range.from;
+    const oldest = range.words === "all" ? await findOldest() : undefined;
     if (turn !== this.turn) return;
-    const { from, to, step } = inBars(begin, range.to);
+    const { from, to, step } = inBars(oldest ? Math.min(oldest.from ?? range.to, range.to - MINUTE) : range.from, range.to);
     this.span = { from, to };
+    if (this.isMetric) return this.draw();
     const { feed, counts } = this.find(from, to, step);
+    if (oldest?.warning) feed.warnings.add(oldest.warning);
     await feed.older();
     if (turn !== this.turn) return;
     if (feed.problem) {
@@ -195,7 +221,7 @@ class Page {
   /** Whether there is any line; if not, it is waited for. */
   private async lookForFirst(turn: number): Promise<void> {
     const wasEmpty = this.isEmpty;
-    const has = await hasLines(wasEmpty ? 1 : 24).catch(() => undefined);
+    const has = await hasLinesInMonth().then(async (has) => has || (await findOldest()).from !== undefined).catch(() => undefined);
     if (turn !== this.turn) return;
     if (has !== undefined) this.isEmpty = !has;
     if (wasEmpty && !this.isEmpty) return this.go({ range: last(this.search.range.words || "1h") });
@@ -251,7 +277,7 @@ class Page {
 
   resume(): void {
     this.isPaused = false;
-    this.selected = undefined;
+    this.select(undefined);
     // Where some of them were too many, what is older is read again when somebody scrolls there: no gap stays unseen.
     const most = this.came > this.waiting.length ? this.waiting.length : LIVE_MAX;
     this.feed?.put(this.waiting, most, LIVE_CHARACTERS_MAX);
@@ -264,7 +290,7 @@ class Page {
     this.draw();
     try {
       const t = BigInt(around.t);
-      const params = { query: `{${SERVICE}=~".+"}`, start: around.t, end: (t + 1n).toString(), limit: 1000, direction: "backward" };
+      const params = { query: `{${SERVICE}=~".+"}`, start: timestamp(t), end: timestamp(t + 1n), limit: 1000, direction: "backward" };
       const found = linesOf(await ask<StreamsAnswer>("loki/api/v1/query_range", params));
       const line = found.find((one) => identity(one) === around.id) ?? found[0];
       if (turn !== this.turn) return;
@@ -308,40 +334,6 @@ class Page {
   open(line: Line): void {
     this.go({ around: { t: line.t.replace(/^0+/, ""), id: identity(line), scope: "all", text: "" }, live: false, view: "lines" });
   }
-}
-
-const MONTH = 30 * DAY;
-
-/** Whether there is any line in the month that ends then. */
-async function hasLinesBefore(end: number): Promise<boolean> {
-  const found = await ask<{ data?: unknown[] }>("loki/api/v1/labels", { start: `${end - MONTH}000000`, end: `${end}000000` });
-  return Boolean(found.data?.length);
-}
-
-/** Whether there is any line in the last so many months: a node refuses more than a month at once. */
-async function hasLines(months: number): Promise<boolean> {
-  for (let month = 0; month < months; month++) if (await hasLinesBefore(Date.now() + HOUR - month * MONTH)) return true;
-  return false;
-}
-
-/** When the first line was written; months without any end the search for it. */
-async function firstLine(earliest: number): Promise<number> {
-  let [end, silent] = [Date.now(), 0];
-  let first = end - MONTH;
-  for (; end > earliest && silent < 3; end -= MONTH) {
-    if (await hasLinesBefore(end)) [first, silent] = [end - MONTH, 0];
-    else silent++;
-  }
-  const params = { query: `{${SERVICE}=~".+"}`, start: `${first}000000`, end: `${first + MONTH}000000`, limit: 1, direction: "forward" };
-  return linesOf(await ask<StreamsAnswer>("loki/api/v1/query_range", params))[0]?.ms ?? first;
-}
-
-/** How many lines a query has in a range. */
-export async function countOf(query: string, from: number, to: number): Promise<number> {
-  const length = Math.max(1, Math.round(to - from));
-  type Answer = { data: { result: { value: [number, string] }[] } };
-  const answer = await ask<Answer>("loki/api/v1/query", { query: `sum(count_over_time(${query} [${length}ms]))`, time: to / 1000 });
-  return Number(answer.data.result[0]?.value[1] ?? 0);
 }
 
 export const page = new Page();

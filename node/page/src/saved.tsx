@@ -3,6 +3,7 @@
 import { Component, type JSX } from "preact";
 import { write, type Search } from "./address";
 import { ask, change, Refused } from "./api";
+import { may } from "./session";
 
 interface Saved {
   name: string;
@@ -50,7 +51,7 @@ export class SavedSearches extends Component<{ readonly search: Search; open(has
 
   override render(): JSX.Element | null {
     const { known, isNaming, leaving, error } = this.state;
-    if (!known) return null;
+    if (!known || (!known.length && !may("write"))) return null;
     return (
       <section>
         <h2>Saved searches</h2>
@@ -58,11 +59,11 @@ export class SavedSearches extends Component<{ readonly search: Search; open(has
           {known.map(({ name, search }) => (
             <li key={name}>
               <button type="button" class="value" onClick={() => this.props.open(search)}>{name}</button>
-              <button type="button" class="not" onClick={() => (leaving === name ? void this.tell("DELETE", name) : this.setState({ leaving: name }))} onBlur={() => this.setState({ leaving: "" })}>
-                {leaving === name ? "confirm" : "delete"}<span class="unseen"> {name}</span></button>
+              {may("write") && <button type="button" class="not" onClick={() => (leaving === name ? void this.tell("DELETE", name) : this.setState({ leaving: name }))} onBlur={() => this.setState({ leaving: "" })}>
+                {leaving === name ? "confirm" : "delete"}<span class="unseen"> {name}</span></button>}
             </li>
           ))}
-          {!isNaming && <li><button type="button" class="value" onClick={() => this.setState({ isNaming: true })}>Save this search</button></li>}
+          {!isNaming && may("write") && <li><button type="button" class="value" onClick={() => this.setState({ isNaming: true })}>Save this search</button></li>}
         </ul>
         {isNaming && <form class="name-it" onSubmit={this.save} onKeyDown={(event) => event.key === "Escape" && this.setState({ isNaming: false })}>
           <input name="name" aria-label="Search name" placeholder="Name, then Enter" maxLength={100} ref={(input) => input?.focus()} />

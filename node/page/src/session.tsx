@@ -1,7 +1,7 @@
-// Login and logout with OpenID Connect. The session is in a cookie that scripts cannot read.
+// The signed-in user, the permissions, and logout.
 
 import type { JSX } from "preact";
-import { address, ask, change } from "./api";
+import { address, ask, change, forgetPassword, tenant } from "./api";
 import { page } from "./page";
 
 interface Session {
@@ -9,13 +9,16 @@ interface Session {
   oidc: boolean;
   user: string | null;
   /** How the user is authenticated: "none" on a node without users, and null before a login. Older nodes omit this field and the next two. */
-  method?: "none" | "password" | "token" | "proxy" | "oidc" | null;
+  method?: "none" | "password" | "ldap" | "token" | "proxy" | "oidc" | null;
   permissions?: readonly string[];
   clustered?: boolean;
 }
 
 export const session: Session = { oidc: false, user: null };
 let isLoaded = false;
+let requestedTenant: string | undefined;
+
+export const hasSession = (): boolean => isLoaded;
 
 /** Whether the user has a permission. It is false until the session has loaded, so call it while rendering. */
 export const may = (permission: string): boolean => isLoaded && (session.permissions?.includes(permission) ?? true);
@@ -23,13 +26,25 @@ export const may = (permission: string): boolean => isLoaded && (session.permiss
 const RETRY_MS = 5000;
 let logoutError = "";
 
+/** Whether the user can search logs. An auditor can search the audit trail. */
+export const mayRead = (): boolean => !isLoaded || may("read") || may("audit");
+
+export const isLoggedOut = (): boolean => session.method === null;
+
+/** Loads the session, unless it was already requested for the current tenant. Permissions depend on the tenant. */
+export function syncSession(): void {
+  if (requestedTenant !== tenant.name) void loadSession();
+}
+
 export async function loadSession(): Promise<void> {
+  const name = (requestedTenant = tenant.name);
   try {
-    Object.assign(session, await ask<Session>("auth/session"));
+    const loaded = await ask<Session>("auth/session");
+    if (name === tenant.name) Object.assign(session, loaded);
   } catch (error) {
     // A node of an older release has no such route, and responds with a 4xx status.
     const { status = 0 } = error as { status?: number };
-    if (status < 400 || status >= 500) setTimeout(() => void loadSession(), RETRY_MS);
+    if (status < 400 || status === 429 || status >= 500) return void setTimeout(() => void loadSession(), RETRY_MS);
   }
   isLoaded = true;
   page.draw();
@@ -42,7 +57,9 @@ export function logInWithProvider(): void {
 
 async function logOut(): Promise<void> {
   try {
-    await change("POST", "auth/logout");
+    if (session.oidc) await change("POST", "auth/logout");
+    if (session.method === "password" || session.method === "ldap") await forgetPassword();
+    if ((await ask<Session>("auth/session")).user !== null) throw new Error("The browser still sends your credentials. Close it to log out.");
     location.reload();
   } catch (error) {
     logoutError = error instanceof Error ? error.message : String(error);
@@ -52,11 +69,13 @@ async function logOut(): Promise<void> {
 
 export function Account(): JSX.Element | null {
   if (session.user === null) return null;
+  // A proxy adds these credentials to every request, so only the proxy can end the session.
+  const canLogOut = session.method !== "proxy" && session.method !== "token";
   return (
     <div class="account">
       <span title={session.user}>{session.user}</span>
-      <button type="button" onClick={() => void logOut()}>Log out</button>
-      {logoutError && <b class="warn" role="alert" title={logoutError}>Logout failed</b>}
+      {canLogOut && <button type="button" onClick={() => void logOut()}>Log out</button>}
+      {logoutError && <b class="warn" role="alert">Logout failed. {logoutError}</b>}
     </div>
   );
 }

@@ -1,17 +1,19 @@
 // The sidebar: label and field values of the results or of one line. Clicking a value filters by it; `not` excludes it.
 
 import { Component, type JSX } from "preact";
-import { ask, type NumbersAnswer } from "./api";
+import { ask, bounds } from "./api";
 import type { Column } from "./address";
 import { spoken } from "./complete";
-import type { Facet, Valued } from "./counts";
-import { patternOf, tone, type Line } from "./line";
+import { countOf, topValues, type Facet } from "./counts";
+import { oneLine, patternOf, tone, type Line } from "./line";
 import { grouped } from "./number";
-import { countOf, page } from "./page";
+import { page } from "./page";
 import { LEVEL, quoted, SERVICE, type Kept, type Source } from "./query";
-import { HOUR } from "./when";
+import { DAY, HOUR } from "./when";
 
+/** The number of values that a list starts with, and that each click adds. */
 const VALUES = 6;
+const VALUES_STEP = 50;
 const FIELDS = 8;
 
 interface Field {
@@ -23,25 +25,44 @@ interface Field {
 /** Paths differ at their ends. */
 const isPath = (value: string): boolean => /^\/.*\//.test(value);
 
-/** A heading and its values. */
-export function Values(props: { name: string; source: Source; values: readonly Valued[]; keep(kept: Kept): void }): JSX.Element {
-  const { name, source, values, keep } = props;
-  const title = spoken(name);
-  const kept = (value: string, not: boolean): Kept => ({ name, value, not, source: name === LEVEL ? "line" : source });
-  return (
-    <section>
-      <h2>{title}</h2>
-      <ul>
-        {values.slice(0, VALUES).map(([value, count]) => (
-          <li key={value}>
-            <button type="button" class="value" onClick={() => keep(kept(value, false))}>{name === LEVEL && <i class={tone(value)} />}{isPath(value) ? <span class="path"><bdi>{value}</bdi></span> : value}</button>
-            <button type="button" class="not" onClick={() => keep(kept(value, true))}>not<span class="unseen"> {value}</span></button>
-            <small>{grouped(count)}</small>
-          </li>
-        ))}
-      </ul>
-    </section>
-  );
+interface ValuesProps extends Facet {
+  readonly source: Source;
+  keep(kept: Kept): void;
+}
+
+/** The most frequent values of a label or field. The list can be expanded, and then searched. */
+class Values extends Component<ValuesProps, { limit: number; filter: string }> {
+  override state = { limit: VALUES, filter: "" };
+
+  override render({ name, source, values, isTruncated, keep }: ValuesProps): JSX.Element {
+    const { limit, filter } = this.state;
+    const isExpanded = limit > VALUES;
+    const matching = values.filter(([value]) => value.toLowerCase().includes(filter.toLowerCase()));
+    const more = Math.min(VALUES_STEP, matching.length - limit);
+    const kept = (value: string, not: boolean): Kept => ({ name, value, not, source: name === LEVEL ? "line" : source });
+    return (
+      <section>
+        <h2>{spoken(name)}</h2>
+        {isExpanded && <input class="input" type="search" value={filter} placeholder="Find a value" aria-label={`Find a value of ${spoken(name)}`}
+          onInput={(event) => this.setState({ filter: event.currentTarget.value })} />}
+        <ul>
+          {matching.slice(0, limit).map(([value, count]) => (
+            <li key={value}>
+              <button type="button" class="value" title={oneLine(value)} onClick={() => keep(kept(value, false))}>
+                {name === LEVEL && <i class={tone(value)} />}{isPath(value) ? <span class="path"><bdi>{oneLine(value)}</bdi></span> : oneLine(value)}
+              </button>
+              <button type="button" class="not" onClick={() => keep(kept(value, true))}>not<span class="unseen"> {value}</span></button>
+              <small>{grouped(count)}</small>
+            </li>
+          ))}
+        </ul>
+        {isTruncated && more <= 0 && <p><small>Only the most frequent values are listed. Search for <code>{name}:value</code> to find another.</small></p>}
+        {values.length > VALUES && <button type="button" class="do" onClick={() => this.setState(more > 0 ? { limit: limit + VALUES_STEP } : { limit: VALUES, filter: "" })}>
+          {more > 0 ? `Show ${more} more` : "Show fewer"}
+        </button>}
+      </section>
+    );
+  }
 }
 
 interface FieldsProps {
@@ -55,7 +76,7 @@ interface FieldsProps {
 
 interface FieldsState {
   fields: Field[];
-  values: Readonly<Record<string, Valued[]>>;
+  values: Readonly<Record<string, Facet>>;
   isAll: boolean;
 }
 
@@ -78,7 +99,9 @@ export class Fields extends Component<FieldsProps, FieldsState> {
 
   private async load(): Promise<void> {
     const { query, from, to } = this.props;
-    const params = { query, start: `${Math.floor(from)}000000`, end: `${Math.floor(to)}000000`, line_limit: 500 };
+    // The node samples the newest lines, and rejects a range of more than 30 days.
+    const newest = Math.min(to, (page.feed?.lines[0]?.ms ?? to) + 1);
+    const params = { query, ...bounds(Math.max(Math.min(from, newest - 1), newest - 30 * DAY), newest), line_limit: 500 };
     const found = await ask<{ fields?: Field[] }>("loki/api/v1/detected_fields", params).catch(() => ({ fields: [] }));
     if (this.isGone) return;
     this.setState({ fields: (found.fields ?? []).filter((field) => field.label !== LEVEL && !field.label.endsWith("_extracted")).sort((one, other) => Number(one.cardinality === 1) - Number(other.cardinality === 1) || one.cardinality - other.cardinality || (one.label < other.label ? -1 : 1)) });
@@ -92,9 +115,8 @@ export class Fields extends Component<FieldsProps, FieldsState> {
       const parser = this.parserOf(name);
       const parse = parser === "line" ? "" : ` | ${parser} | drop __error__, __error_details__`;
       const counted = `count_over_time(${query}${parse} | ${name}!="" [${Math.round(to - from)}ms])`;
-      const answer = await ask<NumbersAnswer>("loki/api/v1/query", { query: `topk(${VALUES}, sum by (${name}) (${counted}))`, time: to / 1000 }).catch(() => undefined);
-      const values = answer?.data.result.map(({ metric, value }): Valued => [metric[name] ?? "", Number(value?.[1] ?? 0)]) ?? [];
-      if (!this.isGone) this.setState(({ values: known }) => ({ values: { ...known, [name]: values.sort((one, other) => other[1] - one[1]) } }));
+      const facet = await topValues(name, counted, to).catch(() => ({ name, values: [] }));
+      if (!this.isGone) this.setState(({ values }) => ({ values: { ...values, [name]: facet } }));
     }
   }
 
@@ -113,7 +135,7 @@ export class Fields extends Component<FieldsProps, FieldsState> {
     if (!fields.length) return null;
     return (
       <>
-        {columns.map(({ name }) => values[name]?.length ? <Values key={name} name={name} source={this.parserOf(name)} values={values[name]} keep={keep} /> : null)}
+        {columns.map(({ name }) => values[name]?.values?.length ? <Values key={name} {...values[name]} source={this.parserOf(name)} keep={keep} /> : null)}
         <section>
           <h2>Fields as columns</h2>
           <ul>
@@ -140,7 +162,7 @@ export class Facets extends Component<FacetsProps> {
   }
 
   override render({ facets, keep }: FacetsProps): JSX.Element {
-    return <>{facets.map(({ name, values }) => <Values key={name} name={name} source="label" values={values} keep={keep} />)}</>;
+    return <>{facets.map((facet) => <Values key={facet.name} {...facet} source="label" keep={keep} />)}</>;
   }
 }
 
@@ -179,7 +201,7 @@ export class ThisLine extends Component<LineProps, { now?: number; before?: numb
           <ul>
             {[...more, ...labels].map(([name, value, source]) => (
               <li key={name}>
-                <button type="button" class="value" onClick={() => keep({ name, value, not: false, source })}>{spoken(name)} <b>{value}</b></button>
+                <button type="button" class="value" onClick={() => keep({ name, value, not: false, source })}>{spoken(name)} <b>{oneLine(value)}</b></button>
                 <button type="button" class="not" onClick={() => keep({ name, value, not: true, source })}>not<span class="unseen"> {value}</span></button>
               </li>
             ))}

@@ -94,7 +94,8 @@ export function brief(at: number, now = Date.now()): string {
 /** What the button of the time box shows. */
 export function shown(range: Range, now = Date.now()): string {
   const isNow = Math.abs(now - range.to) < 2 * MINUTE;
-  if (range.words && isNow) return range.words === "all" ? "All time" : `Last ${spoken(range.words)}`;
+  if (range.words === "all") return isNow ? "All time" : `All time until ${brief(range.to, now)}`;
+  if (range.words && isNow) return `Last ${spoken(range.words)}`;
   const to = dayNumber(range.from) === dayNumber(range.to) ? brief(range.to, range.from) : brief(range.to, now);
   return isNow ? `Since ${brief(range.from, now)}` : `${brief(range.from, now)} – ${to}`;
 }
@@ -195,8 +196,8 @@ export interface Offer {
 /** The last hour, or however much is said so. */
 export function last(words: string, now = Date.now()): Range {
   const [, count = "1", unit = "h"] = /^(\d+)([smhdwy])$/.exec(words) ?? [];
-  const length = words === "all" ? 10 * 365 * DAY : Number(count) * (UNITS[unit]?.[0] ?? HOUR);
-  return { words, from: now - length, to: now };
+  const length = words === "all" ? now : Number(count) * (UNITS[unit]?.[0] ?? HOUR);
+  return { words, from: Math.max(0, now - length), to: now };
 }
 
 /** What a text in the time box may mean, the likeliest first; nothing if it means nothing. */

@@ -1,0 +1,40 @@
+// The searches that the detail panel starts.
+
+import type { Search } from "../address";
+import { ask, bounds } from "../api";
+import type { Line } from "../line";
+import { page } from "../page";
+import { isLogQL, quoted as phrase, quoted } from "../query";
+import { HOUR, type Range } from "../when";
+import type { Field } from "./fields";
+import { traceSearch, type Trace } from "./trace";
+
+/** The selected time range, extended to include `margin` milliseconds around a line. Scrolling can reach lines outside the range. */
+export function rangeAround({ ms }: Line, margin = 1): Range {
+  const { range } = page.search;
+  const [from, to] = [Math.max(0, ms - margin), Math.max(ms + 1, Math.min(Date.now(), ms + margin))];
+  return range.from <= from && to <= range.to ? range : { words: "", from: Math.min(range.from, from), to: Math.max(range.to, to) };
+}
+
+/** Replaces the search with one across all services. */
+export function searchAll(line: Line, search: Partial<Search>): void {
+  page.go({ text: "", kept: [], around: undefined, live: false, view: "lines", range: rangeAround(line), ...search });
+}
+
+export function filterBy({ name, value, source, raw }: Field, not: boolean): void {
+  if (raw === undefined) return page.keep({ name, value, not, source: source === "label" || source === "line" ? source : ("any" as Field["source"]) });
+  const { text } = page.search;
+  const term = isLogQL(text) ? `${not ? "!=" : "|="} ${quoted(raw)}` : `${not ? "-" : ""}${phrase(raw)}`;
+  page.go({ text: `${text} ${term}`.trim(), around: undefined });
+}
+
+export function showAllWith(line: Line, { name, value, source, raw, isComputed }: Field): void {
+  // A field that the query computed does not exist without that query.
+  if (raw !== undefined || isComputed) return searchAll(line, { text: phrase(raw ?? value) });
+  searchAll(line, { kept: [{ name, value, not: false, source: source === "label" ? source : ("any" as Field["source"]) }] });
+}
+
+export async function showTrace(line: Line, trace: Trace): Promise<void> {
+  const labels = await ask<{ data?: string[] }>("loki/api/v1/labels", bounds(line.ms - HOUR, line.ms + HOUR)).catch(() => undefined);
+  searchAll(line, { text: traceSearch(trace, labels?.data ?? []), range: rangeAround(line, HOUR) });
+}

@@ -1,0 +1,91 @@
+// The detail panel, which shows the selected line in full, with its fields and links.
+
+import { Component, createRef, type JSX } from "preact";
+import type { Search } from "../address";
+import { ask } from "../api";
+import { CopyButton } from "../clipboard";
+import type { Line } from "../line";
+import { page } from "../page";
+import { alike } from "../side";
+import { clock, dayName } from "../when";
+import { rangeAround, searchAll, showTrace } from "./actions";
+import { FieldList, LongText } from "./field-list";
+import { fieldsOf, PARSED_MAX } from "./fields";
+import { findJson, indented } from "./json";
+import { expand, type Link } from "./links";
+import { traceOf } from "./trace";
+
+interface Props {
+  readonly line: Line;
+  readonly search: Search;
+  /** The relative URL of the line's context. */
+  readonly href: string;
+  close(): void;
+}
+
+interface State {
+  links: readonly Link[];
+}
+
+let configuredLinks: readonly Link[] | undefined;
+
+export class Details extends Component<Props, State> {
+  override state: State = { links: configuredLinks ?? [] };
+  private readonly root = createRef<HTMLElement>();
+  private wasClicked = false;
+
+  override componentDidMount(): void {
+    this.root.current?.focus({ preventScroll: true });
+    // After a failure, the next panel tries again.
+    if (!configuredLinks) ask<State>("page/links").then(({ links }) => this.setState({ links: (configuredLinks = links) }), () => undefined);
+  }
+
+  /** The UI renders for each page of results and each batch of a live tail, and parsing the line again would slow those down. */
+  override shouldComponentUpdate(props: Props, state: State): boolean {
+    return props.line !== this.props.line || props.search !== this.props.search || state.links !== this.state.links;
+  }
+
+  /** The panel can open under the pointer in the middle of a double click on a line, which must still open the context. */
+  private readonly onClick = (event: MouseEvent): void => {
+    if (event.detail === 2 && !this.wasClicked) {
+      event.preventDefault();
+      event.stopPropagation();
+      page.open(this.props.line);
+    }
+    this.wasClicked = true;
+  };
+
+  override render({ line, href, close }: Props): JSX.Element {
+    const fields = fieldsOf(line);
+    const trace = traceOf(fields, line.text);
+    const json = line.text.length <= PARSED_MAX ? findJson(line.text) : undefined;
+    const context = { line, fields, traceId: trace?.id, range: rangeAround(line) };
+    return (
+      <section class="details" aria-label="Line details" tabIndex={-1} ref={this.root} onClickCapture={this.onClick}>
+        <div class="details-title">
+          <h2>{clock(line.ms)} <small>{dayName(line.ms)}</small></h2>
+          <button type="button" aria-label="Close details" title="Close (Esc)" onClick={close}>×</button>
+        </div>
+        <div class="details-actions">
+          <button type="button" class="do" onClick={() => page.open(line)}>Show context</button>
+          <button type="button" class="do" onClick={() => searchAll(line, { text: alike(line) })}>Similar lines</button>
+          <CopyButton text={line.text}>Copy line</CopyButton>
+          <CopyButton text={new URL(href, location.href).href}>Copy link</CopyButton>
+        </div>
+        <div class="details-links">
+          {trace && <button type="button" class="button" onClick={() => void showTrace(line, trace)}>All lines of this trace</button>}
+          {this.state.links.map((link) => {
+            const url = expand(link, context);
+            return url && <a class="button" href={url} target="_blank" rel="noopener noreferrer">{link.name}<span aria-hidden="true"> ↗</span></a>;
+          })}
+        </div>
+        <div key={line.id}>
+          <LongText text={json ? indented(json) : line.text} />
+          <FieldList title="Fields" line={line} fields={fields.filter(({ source, isComputed }) => source === "json" || source === "logfmt" || isComputed)} />
+          <FieldList title="Metadata" line={line} fields={fields.filter(({ source, isComputed }) => source === "line" && !isComputed)} />
+          <FieldList title="Labels" line={line} fields={fields.filter(({ source }) => source === "label")} />
+        </div>
+      </section>
+    );
+  }
+}
