@@ -1,5 +1,5 @@
-// What tests, pictures and measurements of the page have in common: a node, a proxy that keeps its address below a path while
-// the node comes and goes, lines, and a browser.
+// Fixtures for the web UI's tests, screenshots and benchmarks: nodes, a browser, and a reverse proxy with a path prefix whose address
+// stays the same when a node restarts.
 const { spawn, spawnSync } = require("node:child_process");
 const { createSocket } = require("node:dgram");
 const { existsSync, readFileSync } = require("node:fs");
@@ -7,14 +7,14 @@ const http = require("node:http");
 const { join } = require("node:path");
 const { chromium } = require("playwright-core");
 
-// Far beyond what a busy machine needs.
+// The timeout is long enough for an overloaded machine.
 const PATIENCE_MS = Number(process.env.PATIENCE_MS ?? 120_000);
-// A folder whose page is shown instead of the node's own: to try a change without building the node.
+// A directory to serve the UI from, to try a change without rebuilding the node.
 const { PAGE } = process.env;
 const QUIET = ["--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-sync", "--disable-background-networking",
   "--disable-component-update", "--disable-dev-shm-usage"];
 
-/** Starts `grapevine serve` on a free port; gives its address and its process. */
+/** Starts `grapevine serve` on a free port. */
 function startNode(binary, dir, settings = [], flags = []) {
   const options = ["--data-dir", dir, "--http-listen", "127.0.0.1:0", ...settings.map((one) => `--set=${one}`), ...flags];
   const node = spawn(binary, ["serve", ...options], { stdio: ["ignore", "ignore", "pipe"] });
@@ -29,7 +29,7 @@ function startNode(binary, dir, settings = [], flags = []) {
   });
 }
 
-/** Starts a cluster of so many members, `n0` and so on. */
+/** Starts a cluster whose nodes are named `n0`, `n1` and so on. */
 async function startCluster(binary, dir, count) {
   const { stdout, stderr } = spawnSync(binary, ["cluster", "init", "--data-dir", join(dir, "n0")], { encoding: "utf8" });
   const [token] = /gv1-[0-9a-f]+/.exec(stdout + stderr);
@@ -62,7 +62,7 @@ function ended(node, signal) {
   });
 }
 
-/** Answers with a file of `PAGE`, packed and kept as the node's own are. */
+/** Responds with a file from `PAGE`, with the same compression and caching as the node. */
 function own(answer, file, version) {
   const kinds = { html: "text/html; charset=utf-8", js: "text/javascript; charset=utf-8", css: "text/css; charset=utf-8", svg: "image/svg+xml" };
   const packed = join(PAGE, `${file}.gz`);
@@ -72,8 +72,8 @@ function own(answer, file, version) {
   answer.end(readFileSync(isPacked ? packed : join(PAGE, file)));
 }
 
-/** Passes `/logs/…` on to the node that `site.node` is. While there is none it refuses, as a proxy does; WebSockets also where the
- * site `hasNoSockets`. */
+/** Forwards `/logs/…` to `site.node`, and responds with 502 while that is down. It rejects WebSockets if
+ * `site.hasNoSockets` is set. */
 async function openSite(node) {
   const site = { node };
   const options = (question) => ({ port: site.node?.port ?? 1, host: "127.0.0.1", method: question.method, path: question.url.replace(/^\/logs/, ""), headers: question.headers });

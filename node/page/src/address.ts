@@ -12,19 +12,19 @@ export type View = (typeof VIEWS)[number];
 export const isSearchView = (view: View): boolean => SEARCH_VIEWS.some((one) => one === view);
 const hasParams = (view: string): boolean => ["dashboards", "alerts", "chart", "values"].includes(view);
 
-/** A field that is a column, and its width in characters. */
+/** A field that is shown as a column. The width is in characters. */
 export interface Column {
   readonly name: string;
   readonly width: number;
 }
 
-/** What lies around a line. */
+/** The state of the context view. */
 export interface Around {
-  /** The line: its moment in nanoseconds, and what tells it from others of that moment. */
+  /** The line's timestamp in nanoseconds. `id` distinguishes lines with the same timestamp. */
   readonly t: string;
   readonly id: string;
   readonly scope: "all" | "host" | "stream";
-  /** A filter of its own. */
+  /** The search text that filters only the context. */
   readonly text: string;
 }
 
@@ -34,7 +34,7 @@ export interface Search {
   readonly range: Range;
   readonly view: View;
   readonly columns: readonly Column[];
-  /** Whether long lines are shown whole. */
+  /** Whether long lines are wrapped. */
   readonly whole: boolean;
   readonly live: boolean;
   readonly around: Around | undefined;
@@ -53,7 +53,7 @@ const DEFAULT_RANGE = "1h";
 export const COLUMN_WIDTH = 16;
 const isName = (name: string): boolean => /^[a-zA-Z_]\w*$/.test(name);
 
-/** Nothing asked yet. */
+/** The default search. */
 export function blank(): Search {
   const range = last(DEFAULT_RANGE);
   return { text: "", kept: [], range, view: "lines", columns: [], whole: false, live: false, around: undefined, by: "", page: "", heading: "", params: {} };
@@ -80,7 +80,7 @@ export function readFilters(given: URLSearchParams): Filters {
   };
 }
 
-/** The part of the address behind `#`. `isSaved` leaves the moment out: a saved search is relative to the time when it is opened. */
+/** Returns the URL fragment. With `isSaved`, a relative range omits its absolute times, so that it ends when the search is opened. */
 export function write(search: Search, isSaved = false): string {
   const pairs = [...new URLSearchParams(writeFilters(search))];
   const add = (name: string, value: string | undefined | false): void => {
@@ -115,7 +115,7 @@ function readColumns(text: string): Column[] {
     .map(([name = "", width]) => ({ name, width: Math.min(200, Math.max(4, Number(width) || COLUMN_WIDTH)) }));
 }
 
-/** Reads an address. With `isFresh` a range said in words ends now, else where it ended when the address was made. */
+/** Parses a URL fragment. With `isFresh`, a relative range ends now instead of at the time in the URL. */
 export function read(hash: string, isFresh: boolean): Search {
   const given = new URLSearchParams(hash.replace(/^#/, ""));
   const get = (name: string): string => given.get(name) ?? "";

@@ -3,32 +3,32 @@
 export type Labels = Readonly<Record<string, string>>;
 export type Params = Readonly<Record<string, string | number | undefined>>;
 
-/** The folder the page was opened in. */
+/** The URL of the directory that the UI was loaded from. */
 export const base = new URL(".", location.href);
 
-/** Whose lines are read, where a node keeps several apart. */
+/** The selected tenant on a multi-tenant node. */
 export const tenant = { name: "" };
 
-/** Who asks, as long as this page is open, if the browser does not remember it by itself. */
+/** The `Authorization` header for this tab, if the browser does not cache the credentials. */
 const login = { header: "" };
 
-/** Whether a WebSocket would say all that the node must know: a page cannot give it headers. */
+/** Whether a WebSocket can be used. Scripts cannot add headers to its handshake. */
 export const fitsSocket = (): boolean => !tenant.name && !login.header;
 
-/** What the node said instead of an answer. */
+/** A failed request. The status is 0 if there was no response. */
 export class Refused extends Error {
   constructor(readonly status: number, text: string) {
     super(text);
   }
 }
 
-/** Longer questions travel in the body, where proxies do not cut them. */
+/** Longer queries are sent in the body, because proxies limit the length of URLs. */
 const URL_CHARACTERS_MAX = 4000;
 
 const JSON_HEADERS: Readonly<Record<string, string>> = {
   Accept: "application/json",
   "X-Loki-Response-Encoding-Flags": "categorize-labels",
-  // Without it the browser would ask for a login in a dialog of its own.
+  // This header prevents the browser's own login dialog.
   "X-Requested-With": "XMLHttpRequest",
 };
 
@@ -48,7 +48,7 @@ export const toNs = (ms: number): bigint => BigInt(Math.floor(ms)) * 1_000_000n;
 /** The `start` and `end` parameters for a range in milliseconds. */
 export const bounds = (from: number, to: number): Params => ({ start: timestamp(toNs(from)), end: timestamp(toNs(Math.ceil(to))) });
 
-/** The address of a path of the API. */
+/** The URL of an API path. */
 export function address(path: string, params: Params = {}): URL {
   const url = new URL(path, base);
   url.search = form(params).toString();
@@ -71,7 +71,7 @@ async function send(url: URL, request: RequestInit): Promise<Response> {
   throw new Refused(response.status, text || `The node responded with status ${response.status}.`);
 }
 
-/** Asks something and reads the answer as JSON. */
+/** Sends a query and parses the JSON response. */
 export async function ask<T>(path: string, params: Params = {}, signal?: AbortSignal): Promise<T> {
   const url = address(path, params);
   const isLong = url.search.length > URL_CHARACTERS_MAX;
@@ -80,7 +80,7 @@ export async function ask<T>(path: string, params: Params = {}, signal?: AbortSi
   return (await (await send(url, { ...request, signal: signal ?? null })).json()) as T;
 }
 
-/** Sends a change; the answer's text. */
+/** Sends a request with an optional JSON body, and returns the text of the response. */
 export async function change(method: string, path: string, body?: unknown, params: Params = {}, signal?: AbortSignal): Promise<string> {
   const request: RequestInit = body === undefined
     ? { method }
@@ -88,19 +88,19 @@ export async function change(method: string, path: string, body?: unknown, param
   return (await send(address(path, params), { ...request, signal: signal ?? null })).text();
 }
 
-/** The text of something that is served beside the API. */
+/** Fetches a plain text resource. */
 export async function text(path: string): Promise<string> {
   return (await send(address(path), { headers: { Accept: "text/plain, */*" } })).text();
 }
 
-/** Whether the node wants to know who asks. */
+/** Whether an error means that the user must log in. */
 export const needsLogin = (error: Refused | undefined): boolean => error?.status === 401 && !error.message.includes("org id");
 
-/** A path beside all others, so that browsers send a login that was right there with every question. */
+/** A top-level path. Browsers reuse credentials for the whole directory in which they were accepted. */
 const AT_THE_ROOT = "searches";
 
-/** Logs in. The browser then remembers it until it is closed, where no script can read it, as with a dialog of its own;
- * false where it does not, and only this page does. */
+/** Logs in, and returns whether the browser stored the credentials in its authentication cache, which scripts cannot read.
+ * Otherwise they last only until the page is reloaded. */
 export async function logIn(name: string, password: string): Promise<boolean> {
   const bytes = new TextEncoder().encode(`${name}:${password}`);
   const header = `Basic ${btoa(String.fromCharCode(...bytes))}`;
@@ -130,7 +130,7 @@ export async function forgetPassword(): Promise<void> {
   await cacheCredentials("logged-out", "logged-out");
 }
 
-/** Whether a question was given up rather than answered badly. */
+/** Whether a request was cancelled. */
 export function isAborted(error: unknown): boolean {
   return error instanceof DOMException && error.name === "AbortError";
 }

@@ -50,7 +50,7 @@ export class Bars extends Component<Props, State> {
     this.place();
   }
 
-  /** Marks what is on the screen now. */
+  /** Marks the time range of the visible lines. */
   seen(newest: number, oldest: number): void {
     this.shown = { newest, oldest };
     this.place();
@@ -138,7 +138,7 @@ export class Bars extends Component<Props, State> {
   }
 }
 
-/** Round moments of the zone, about six of them, none so near to an edge that its text would not fit. */
+/** About six round local times for the axis, without those whose label would not fit at an edge. */
 function ticks(from: number, to: number): { at: number; text: string }[] {
   const step = TICKS.find((step) => (to - from) / step <= 7) ?? 365 * DAY;
   const found: { at: number; text: string }[] = [];

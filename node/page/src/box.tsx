@@ -13,16 +13,16 @@ interface Props {
   readonly text: string;
   readonly kept: readonly Kept[];
   readonly range: Range;
-  /** What the button of the time says, if it is not a range that can be chosen. */
+  /** The label of the time range button while the range does not apply. */
   readonly when: string;
   readonly error: string;
   /** The text that the error is about. */
   readonly asked: string;
   readonly facets: readonly Facet[];
-  /** The line that one looks around, in words. */
+  /** Describes the line whose context is shown. */
   readonly around: string;
   ask(text: string): void;
-  /** Somebody paused while typing. */
+  /** Called when the user pauses while typing. */
   type(text: string): void;
   keep(kept: Kept): void;
   drop(kept: Kept): void;
@@ -37,7 +37,7 @@ interface State {
   isTyping: boolean;
 }
 
-/** So long without a key is a pause. */
+/** The debounce delay for searching while typing. */
 const PAUSE_MS = 250;
 const QUIET: Offers = { from: 0, items: [] };
 
@@ -55,7 +55,7 @@ export class Box extends Component<Props, State> {
   private form: HTMLFormElement | null = null;
   private asking = 0;
   private pause = 0;
-  /** What was last searched while typing. */
+  /** The text of the last search that ran while typing. */
   private typed: string | undefined;
 
   override componentDidMount(): void {
@@ -68,7 +68,7 @@ export class Box extends Component<Props, State> {
 
   override componentDidUpdate(before: Readonly<Props>): void {
     const { text } = this.props;
-    // Whoever types is ahead of what is searched for them.
+    // The input can be ahead of the running search, and must not be overwritten by it.
     if (before.text === text || this.state.text === text || this.typed === text) return;
     this.typed = undefined;
     this.setState({ text, offers: QUIET, isTyping: false });
@@ -95,7 +95,7 @@ export class Box extends Component<Props, State> {
     this.props.type(this.state.text);
   };
 
-  /** Leaves what is typed to whatever is asked next. */
+  /** Cancels the pending search of the typed text. */
   private typedEnough(): void {
     clearTimeout(this.pause);
     this.pause = 0;
@@ -123,7 +123,7 @@ export class Box extends Component<Props, State> {
     this.asking++;
     this.typedEnough();
     this.setState({ offers: QUIET, isTyping: false });
-    // From here on the keys move through the lines.
+    // Without the focus in the input, the keyboard shortcuts work again.
     this.input?.blur();
     this.props.ask(this.state.text);
   }
@@ -196,7 +196,7 @@ export class Box extends Component<Props, State> {
   }
 }
 
-/** What the node says of a mistake, without the place, which is underlined. */
+/** The node's parse error without its position, which the box underlines. */
 function explained(error: string): string {
   const text = error.replace(/^parse error( at line \d+, col \d+)? ?: ?/, "").replace(/^syntax error: /, "");
   return `Invalid LogQL: ${text.slice(0, 300)}.`;

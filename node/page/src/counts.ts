@@ -15,7 +15,7 @@ export interface Bar {
 /** A value, and how many lines have it. */
 export type Valued = readonly [string, number];
 
-/** What the side shows of one label. */
+/** The values of one label in the sidebar. */
 export interface Facet {
   readonly name: string;
   readonly values: readonly Valued[];
@@ -26,19 +26,19 @@ export interface Facet {
 const STEPS = [10, 20, 50, 100, 200, 500, 1, 2, 5, 10, 15, 30].map((step, place) => (place < 6 ? step : step * SECOND))
   .concat([1, 2, 5, 10, 15, 30].map((step) => step * MINUTE), [1, 2, 3, 6, 12].map((step) => step * HOUR), [1, 2, 7, 14, 30, 60, 120].map((step) => step * DAY));
 const BARS_MAX = 61;
-/** A short range is counted at once, a long one in parts, so that one sees it go on. */
+/** Longer ranges are counted in several requests, to show progress. */
 const AT_ONCE = 3 * HOUR;
-/** Nodes refuse to look at more unless they are told otherwise. */
+/** The default `limits.max_query_length`. */
 const AT_ONCE_MAX = 30 * DAY;
 /** The number of values to request for a label: the default `limits.max_query_series`, or a few if the node rejects that. */
 const VALUES_MAX = 500;
 const VALUES_MIN = 10;
 /** Maximum number of labels in the sidebar. */
 const LABELS = 6;
-/** More values than that tell lines apart rather than together. */
+/** Labels with more values are not useful for grouping. */
 const CARDINALITY_MAX = 500;
 
-/** The range in whole bars: it is what is counted and what is read, so both agree. */
+/** Extends a range to whole histogram bars. The list uses the same range, so that it agrees with the counts. */
 export function inBars(from: number, to: number): { from: number; to: number; step: number } {
   const step = STEPS.find((step) => (to - from) / step <= BARS_MAX - 1) ?? 365 * DAY;
   return { from: Math.floor(from / step) * step, to: Math.ceil(to / step) * step, step };
@@ -48,15 +48,15 @@ export class Counts {
   bars: Bar[] = [];
   facets: Facet[] = [];
   total = 0;
-  /** Counted back to here. */
+  /** The time back to which lines have been counted. */
   back: number;
   isDone = false;
-  /** Whether nothing more will come, neither counts nor values. */
+  /** Whether all requests for counts and values have ended. */
   isSettled = false;
   warnings = new Set<string>();
   problem = "";
   leftMs = 0;
-  /** Raised with each change. */
+  /** Incremented on each change. */
   changes = 0;
   private readonly stopping = new AbortController();
 
@@ -114,7 +114,7 @@ export class Counts {
     }
   }
 
-  /** Adds a line that came in; what is older than the range leaves it. */
+  /** Counts a tailed line, and drops the bars that have left the range. */
   follow(ms: number, kind: Tone): void {
     this.changes++;
     const first = this.bars[0];
@@ -139,7 +139,7 @@ export class Counts {
       ask<NumbersAnswer>("loki/api/v1/query", { query, time: this.to / 1000 }, this.stopping.signal);
     const counted = `count_over_time(${this.query} [${length}ms])`;
     try {
-      // One look at the lines for all labels; a node refuses it where there are too many streams.
+      // One query counts all labels. The node rejects it if there are too many series.
       const answer = await instant(`sum by (${by.join(", ")}) (${counted})`);
       this.facets = tidy(by.map((name) => ({ name, values: tally(answer, name) })));
     } catch (error) {
@@ -188,16 +188,16 @@ function tally(answer: NumbersAnswer, name: string): Valued[] {
     if (value) sums.set(named, (sums.get(named) ?? 0) + Number(value[1]));
   }
   const rank = (value: string): number => (name === LEVEL ? ["error", "warn", ""].indexOf(tone(value)) : 0);
-  // The worst levels come first, whatever their number.
+  // Levels are sorted by severity first.
   return [...sums].filter(([named]) => named).sort(([value, one], [than, other]) => rank(value) - rank(than) || other - one);
 }
 
-/** Labels that say the same as one before them are left out: the service's name is made of one of them. */
+/** Omits labels that repeat the values of an earlier one, such as the label that `service_name` is derived from. */
 function tidy(facets: readonly Facet[]): Facet[] {
   const seen = new Set<string>();
   return facets.filter(({ name, values }) => {
     const said = values.map(([value, count]) => `${value} ${count}`);
-    // One value for all lines narrows nothing.
+    // A label with a single value is useless as a filter.
     const isNews = values.length > 1 && said.some((one) => !seen.has(one));
     said.forEach((one) => seen.add(one));
     return isNews || name === LEVEL;

@@ -14,13 +14,13 @@ const PAGE = 5000;
 /** `2026-12-18T15:10:44.318123456Z` */
 const exact = (line: Line): string => new Date(line.ms).toISOString().replace("Z", `${line.t.slice(-6)}Z`);
 
-/** A cell that a spreadsheet takes for text: what begins like a formula gets an apostrophe, which it does not show. */
+/** Quotes a CSV cell. A leading apostrophe keeps spreadsheets from evaluating it as a formula. */
 export function cell(text: string): string {
   const safe = /^[=+\-@\t\r\n＝＋－＠]/.test(text) ? `'${text}` : text;
   return `"${safe.replaceAll("\"", "\"\"")}"`;
 }
 
-/** Lines as they stand in a file. */
+/** Formats lines for a file. */
 export function written(lines: readonly Line[], format: Format, columns: readonly string[]): string {
   if (format === "text") return lines.map((line) => `${line.text}\n`).join("");
   if (format === "json") return lines.map((line) => `${JSON.stringify({ time: exact(line), labels: { ...line.stream, ...line.more }, line: line.text })}\n`).join("");
@@ -32,14 +32,14 @@ export function heading(format: Format, columns: readonly string[]): string {
   return format === "csv" ? `\ufeff${["time", "level", "host", "service", ...columns, "line"].map(cell).join(",")}\r\n` : "";
 }
 
-/** Reads all lines, the oldest first, and hands them to the browser as a file. */
+/** Fetches all lines, oldest first, and saves them as a file. Returns the warnings of the queries. */
 export async function download(
   query: string, from: number, to: number, format: Format, columns: readonly string[], signal: AbortSignal, told: (lines: number) => void,
 ): Promise<string[]> {
   const parts: BlobPart[] = [heading(format, columns)];
   const warnings = new Set<string>();
   let count = 0;
-  // A node refuses more than a month at once unless it is told otherwise.
+  // This is the default `limits.max_query_length`.
   const month = toNs(30 * 86_400_000);
   const end = toNs(to) + 1n;
   for (let start = toNs(from) + 1n; start < end; start += month) {

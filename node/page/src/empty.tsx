@@ -26,7 +26,7 @@ interface State {
   isDone: boolean;
 }
 
-/** Ways out of a search that finds nothing, those that change least first. */
+/** Alternatives to a search without results, with the smallest changes first. */
 function changes(search: Search): [string, Partial<Search>][] {
   const { text, kept, range } = search;
   const now = Date.now();
@@ -67,13 +67,13 @@ export class Nothing extends Component<{ readonly search: Search }, State> {
       const found = await ask<StreamsAnswer>("loki/api/v1/query_range", params).then(linesOf).catch(() => []);
       if (this.isGone) return;
       this.setState(({ ways }) => ({ ways: [...ways, { says, changes: change, count, newest: found[0] }] }));
-      // The shortest time that brings lines is enough.
+      // Only the shortest range with results is suggested.
       if (change.range) break;
     }
     this.setState({ isDone: true });
   }
 
-  /** Labels that nobody sends are the commonest reason. */
+  /** Checks for the most common cause: labels that no stream has. */
   private async explain({ text, kept }: Search): Promise<void> {
     const known = await labelNames();
     const selector = isLogQL(text) ? (/\{([^}]*)\}/.exec(text)?.[1] ?? "") : "";
@@ -124,7 +124,7 @@ export class Nothing extends Component<{ readonly search: Search }, State> {
   }
 }
 
-/** A node without a line: commands that hold its own address. The page notices the first one by itself. */
+/** Shows how to send logs to a node that has none. */
 export function Fresh(): JSX.Element {
   const push = new URL("loki/api/v1/push", base).href;
   const now = "$(date +%s%N)";

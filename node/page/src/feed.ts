@@ -6,20 +6,20 @@ import { findOldest, type Oldest } from "./oldest";
 import { DAY, HOUR, MINUTE } from "./when";
 
 const PATH = "loki/api/v1/query_range";
-/** The first page fills a screen; those after it are read ahead, and are taken in within a frame. */
+/** Lines per request. The first page fills the screen, and later ones are small enough to process within a frame. */
 const FIRST = 200;
 const PAGE = 500;
-/** Lines and characters that are kept; beyond, those farthest from the reader go, and come back when scrolled to. */
+/** Limits on the lines in memory. Those farthest from the viewport are evicted, and fetched again when needed. */
 const LINES_MAX = 200_000;
 const CHARACTERS_MAX = 40_000_000;
 const NS = 1_000_000n;
-/** Nodes refuse longer questions unless they are told otherwise. */
+/** The default `limits.max_query_length`. */
 const WINDOW_MAX = 30 * DAY;
-/** A search that has read this long goes on in larger steps, or in smaller ones. */
+/** The time window of a request grows after a faster response and shrinks after a slower one. Both are in milliseconds. */
 const QUICK = 400;
 const SLOW = 3000;
 
-/** Something said among the lines, above those older than its moment. */
+/** A notice in the list, above the lines that are older than `t`. */
 export interface Note {
   readonly t: string;
   readonly text: string;
@@ -28,7 +28,7 @@ export interface Note {
 
 const padded = (t: bigint): string => (t < 0n ? 0n : t).toString().padStart(19, "0");
 
-/** How many of the lines may be kept, one at least; counted from the newest, or from the oldest. */
+/** The number of lines that fit the limits, counted from the newest or the oldest. One line always fits. */
 export function fitting(lines: readonly Line[], most: number, characters: number, isFromOldest = false): number {
   let count = 0;
   for (let left = characters; count < lines.length && count < most; count++) {
@@ -41,17 +41,17 @@ export function fitting(lines: readonly Line[], most: number, characters: number
 let made = 0;
 
 export class Feed {
-  /** Counts the feeds of this page, to tell them apart. */
+  /** Unique within this tab. */
   readonly id = ++made;
-  /** The same array for as long as it only grows at its end. */
+  /** The array keeps its identity while lines are only appended. */
   lines: Line[] = [];
   notes: Note[] = [];
   warnings = new Set<string>();
   problem: Refused | undefined;
-  /** Whether the older end is being read, and how far back it is. */
+  /** Whether older lines are being fetched. `readTo` is the time that has been reached. */
   isReading = false;
   readTo: number;
-  /** Whether all of the range is read, and whether there is nothing before it either. */
+  /** Whether the whole range has been fetched. `isAtStart` means that there are no older lines either. */
   isComplete = false;
   isAtStart = false;
   tookMs = 0;
@@ -67,7 +67,7 @@ export class Feed {
   private characters = 0;
   private readonly stopping = new AbortController();
 
-  /** Lines after `from` and not after `to`; both ends can be read on from. */
+  /** The range excludes `from` and includes `to`. Scrolling can continue beyond both ends. */
   constructor(readonly query: string, readonly from: number, readonly to: number, private readonly changed: () => void) {
     this.floor = toNs(from) + 1n;
     this.olderTo = toNs(to) + 1n;
@@ -80,7 +80,7 @@ export class Feed {
     this.stopping.abort();
   }
 
-  /** Leaves it at what was found until somebody scrolls on. */
+  /** Stops fetching until the user scrolls again. */
   halt(): void {
     this.isHalted = true;
   }
@@ -89,7 +89,7 @@ export class Feed {
     return this.stopping.signal.aborted;
   }
 
-  /** Reads on at the older end. Beyond the range only where `beyond` says so. */
+  /** Fetches older lines. With `beyond`, it continues past the start of the range. */
   async older(beyond = false): Promise<void> {
     if (this.isReading || this.isAtStart || (this.isComplete && !beyond)) return;
     this.isReading = true;
@@ -141,7 +141,7 @@ export class Feed {
     this.changed();
   }
 
-  /** The node may allow less at once than is usual. */
+  /** Shrinks the window if the node has a lower `limits.max_query_length` than the default. */
   private narrower(error: unknown): undefined {
     const isTooLong = error instanceof Refused && /time range exceeds the limit/.test(error.message);
     if (!isTooLong || this.window <= MINUTE) throw error;
@@ -149,7 +149,7 @@ export class Feed {
     return undefined;
   }
 
-  /** Reads on at the newer end; how many lines there were. */
+  /** Fetches newer lines, and returns their number. */
   async newer(until = Date.now()): Promise<number> {
     const end = toNs(until) + 1n;
     if (this.isReadingNewer || end <= this.newerFrom) return 0;
@@ -190,7 +190,7 @@ export class Feed {
     }
   }
 
-  /** A strict node has no cursors: the last moment of a full page is left for the next one. */
+  /** Pages without cursors, for a node in strict mode. The lines with the last timestamp of a full page are left to the next page. */
   private async pageWithout(params: { start: string; end: string; direction: string }, limit: number): Promise<StreamsAnswer> {
     const answer = await ask<StreamsAnswer>(PATH, { ...params, limit }, this.stopping.signal);
     const times = answer.data.result.flatMap(({ values }) => values.map(([t]) => t)).sort();
@@ -203,7 +203,7 @@ export class Feed {
 
   private warn(answer: StreamsAnswer, t: string): void {
     for (const text of answer.warnings ?? []) {
-      // Above the newest line that may have others beside it.
+      // The notice goes above the newest line of the partial response.
       if (!this.warnings.has(text)) this.notes.push({ t: `${t}+`, text: `Lines below this point may be incomplete: ${text}`, tone: "warn" });
       this.warnings.add(text);
     }
@@ -215,7 +215,7 @@ export class Feed {
 
   /** Puts older lines at the end, and evicts the newest if there are too many. */
   private add(found: Line[]): void {
-    // In place: a copy for each page would be garbage enough to hold up frames.
+    // Copying the array for each page would cause garbage collection pauses.
     this.lines.push(...found);
     this.characters += found.reduce((sum, one) => sum + one.text.length, 0);
     if (!this.isFull(LINES_MAX, CHARACTERS_MAX)) return;
@@ -241,7 +241,7 @@ export class Feed {
     this.forget(this.lines.splice(keep));
     const last = this.lines.at(-1);
     if (!last) return;
-    // What went is read again when somebody scrolls there.
+    // Evicted lines are fetched again when the user scrolls to them.
     this.olderTo = BigInt(last.t);
     this.next = undefined;
     this.readTo = last.ms;
@@ -257,7 +257,7 @@ export class Feed {
     this.characters -= gone.reduce((sum, one) => sum + one.text.length, 0);
   }
 
-  /** From here on newer lines come from elsewhere. */
+  /** Records that the live tail has delivered the lines up to this time. */
   seenUntil(ms: number): void {
     const until = toNs(ms);
     if (until > this.newerFrom) this.newerFrom = until;

@@ -12,7 +12,7 @@ const WAYS: readonly (readonly [View, string])[] = [["lines", "Lines"], ["patter
 
 const many = (count: number, one: string): string => `${grouped(count)} ${one}${count === 1 ? "" : "s"}`;
 
-/** What is missing, once and in few words. */
+/** The warnings about partial results, without duplicates. */
 export function missing(): string {
   return [...new Set([...(page.feed?.warnings ?? []), ...(page.counts?.warnings ?? [])])].join("; ");
 }

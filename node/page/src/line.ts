@@ -5,7 +5,7 @@ import { textFields } from "./details/fields";
 import { LEVEL, SERVICE } from "./query";
 
 export interface Line {
-  /** Counts the lines of this page, to tell them apart. */
+  /** Unique within this tab. */
   readonly id: number;
   /** Nanoseconds since 1970; all have 19 digits, so they compare as text. */
   readonly t: string;
@@ -13,7 +13,7 @@ export interface Line {
   readonly text: string;
   /** The stream's labels, shared by its lines. */
   readonly stream: Labels;
-  /** What else the node knows of this line. */
+  /** Structured metadata, and the labels that the query extracted. */
   readonly more: Labels | undefined;
   /** The part of `more` that the query extracted or computed. */
   readonly parsed: Labels | undefined;
@@ -23,7 +23,7 @@ let made = 0;
 
 const nanoseconds = (t: string): string => t.padStart(19, "0");
 
-/** Of most lines the node knows nothing but one of a few levels: they share what says so. */
+/** Most lines have no metadata but a level. They share these objects to save memory. */
 const LEVELS = new Map(["unknown", "debug", "info", "warn", "error"].map((level) => [level, { [LEVEL]: level }]));
 const shared = (more: Labels): Labels => (Object.keys(more).length === 1 && LEVELS.get(more[LEVEL] ?? "")) || more;
 
@@ -32,7 +32,7 @@ export function line(t: string, text: string, stream: Labels, more?: Labels, par
   return { id: ++made, t: padded, ms: Number(padded.slice(0, -6)), text, stream, more: more && shared(more), parsed };
 }
 
-/** The lines of an answer, newest first. */
+/** The lines of a response, newest first. */
 export function linesOf(answer: StreamsAnswer): Line[] {
   const lines = answer.data.result.flatMap(({ stream, values }) => values.map(([t, text, others]) => {
     const more = others?.parsed ? { ...others.structuredMetadata, ...others.parsed } : others?.structuredMetadata;
@@ -41,12 +41,12 @@ export function linesOf(answer: StreamsAnswer): Line[] {
   return sorted(lines);
 }
 
-/** Newest first; lines of one moment stay in their order. */
+/** Sorts newest first, and keeps the order of lines with the same timestamp. */
 export function sorted(lines: Line[]): Line[] {
   return lines.sort((one, other) => (one.t < other.t ? 1 : one.t > other.t ? -1 : one.id - other.id));
 }
 
-/** The same for the same line, on every visit. */
+/** A stable hash of a line's labels and text, for links. */
 export function identity(one: Line): string {
   let hash = 0x811c9dc5;
   const labels = Object.entries(one.stream).sort(([a], [b]) => (a < b ? -1 : 1)).flat().join("\n");
@@ -57,7 +57,7 @@ export function identity(one: Line): string {
 
 export type Tone = "error" | "warn" | "";
 
-/** How a level is coloured. */
+/** The color class of a level. */
 export function tone(level: string): Tone {
   if (/^(error|err|fatal|critical|crit|alert|emerg|panic)/i.test(level)) return "error";
   return /^warn/i.test(level) ? "warn" : "";
@@ -65,13 +65,13 @@ export function tone(level: string): Tone {
 
 export const levelOf = (one: Line): string => one.more?.[LEVEL] ?? one.stream[LEVEL] ?? one.stream.level ?? "";
 
-/** An ordinary level is left blank: the eye stops where something differs. */
+/** Only warnings and errors are shown, so that they stand out. */
 export const levelShown = (one: Line): string => (tone(levelOf(one)) ? levelOf(one) : "");
 
-/** Labels that say on which machine a line was written. */
+/** Labels that can name the host, in order of preference. */
 export const HOSTS = ["host", "hostname", "instance", "node", "node_name", "nodename", "machine", "pod", "server"];
 
-/** The one that a stream has. */
+/** The host label of a stream. */
 export const hostLabel = (stream: Labels): string | undefined => HOSTS.find((name) => stream[name]);
 export const hostOf = (one: Line): string => one.stream[hostLabel(one.stream) ?? ""] ?? "";
 export const serviceOf = (one: Line): string => {
@@ -79,15 +79,15 @@ export const serviceOf = (one: Line): string => {
   return name === "unknown_service" ? "" : name;
 };
 
-/** Text of a line that is drawn at most: more would stall the page, and nobody reads it. */
+/** Maximum number of characters that a row renders. More would slow down the list. */
 export const SHOWN_MAX = 20_000;
 
-// Escape codes of terminals, and what would reorder or hide text.
+// Terminal escape sequences, and characters that would reorder or hide text.
 const ESCAPES = /\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)?|[@-Z\\-_])/g;
 const UNSEEN = /[\x00-\x08\x0b-\x1f\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069]/g;
 const IS_ODD = /[\x00-\x08\x0b-\x1f\x7f-\x9f\u200e\u200f\u202a-\u202e\u2066-\u2069]/;
 
-/** A line's text without what a terminal would obey. */
+/** Removes escape sequences, makes control characters visible, and truncates to `SHOWN_MAX`. */
 export function clean(text: string): string {
   const cut = text.length > SHOWN_MAX ? text.slice(0, SHOWN_MAX) : text;
   const even = cut.includes("\t") ? cut.replaceAll("\t", "    ") : cut;
@@ -101,18 +101,18 @@ export const oneLine = (text: string): string => clean(text).replaceAll("\n", "�
 const plain = (text: string): string =>
   text.replace(/\r$/gm, "").replace(ESCAPES, "").replace(UNSEEN, (odd) => (odd < " " ? String.fromCharCode(0x2400 + odd.charCodeAt(0)) : "\ufffd"));
 
-/** A stretch of a line's text that a terminal would have coloured, and the classes that do it here. */
+/** A span of text with an ANSI style, and its CSS classes. */
 export interface Ink {
   readonly from: number;
   readonly to: number;
   readonly as: string;
 }
 
-/** Stretches that are coloured; a line with more is a picture, and nobody reads it. */
+/** Maximum number of styled spans in a line. */
 const INKS_MAX = 200;
 const INK = /\x1b\[([\d;:]*)m/g;
 
-/** The text of `clean`, and what a terminal would have coloured; in one row if it `isFlat`. */
+/** Like `clean`, but also returns the styled spans. `isFlat` replaces line breaks. */
 export function inked(text: string, isFlat = false): { text: string; inks: Ink[] } {
   const inks: Ink[] = [];
   const style = { colour: 0, isBold: false };
@@ -133,7 +133,7 @@ export function inked(text: string, isFlat = false): { text: string; inks: Ink[]
   return { text: isFlat ? found.replace(/( ⏎ ?)+$/, "") : found, inks };
 }
 
-/** Colours are numbered as terminals do: 1 red, 2 green, 3 yellow, 4 blue, 5 magenta, 6 cyan, 8 grey; 0 is that of text. */
+/** Applies SGR codes. The colors are 0 default, 1 red, 2 green, 3 yellow, 4 blue, 5 magenta, 6 cyan and 8 gray. */
 function obey(style: { colour: number; isBold: boolean }, codes: readonly number[]): void {
   for (let at = 0; at < codes.length; at++) {
     const code = codes[at] ?? 0;
@@ -150,10 +150,10 @@ function obey(style: { colour: number; isBold: boolean }, codes: readonly number
   }
 }
 
-/** Black and white are the ground and the text, whichever is which. */
+/** Black and white both become the default color, so that they are readable in either theme. */
 const named = (colour: number): number => (colour === 7 ? 0 : colour);
 
-/** One of a terminal's 256 colours. */
+/** Maps the 256-color palette to the basic colors. */
 function numbered(colour: number): number {
   if (colour < 16) return colour === 8 ? 8 : named(colour % 8);
   if (colour >= 232) return colour < 248 ? 8 : 0;
@@ -168,20 +168,20 @@ function nearest([red = 0, green = 0, blue = 0]: readonly number[]): number {
   return colour === 7 && most < 190 ? 8 : named(colour);
 }
 
-/** A piece of a line: marked as found, less important, or neither. */
+/** A part of a line's text: highlighted, dimmed or plain. */
 export interface Piece {
   readonly text: string;
   readonly is?: "found" | "low";
-  /** Where it stands in the line's text. */
+  /** The offset in the line's text. */
   readonly at?: number;
-  /** The classes that colour it. */
+  /** The CSS classes of its ANSI style. */
   readonly as?: string;
 }
 
-// The time that a program wrote itself: it stands in a column of its own already.
+// A timestamp at the start of a line. It is dimmed, because the list has a column for the time.
 const STAMP = /^\W{0,3}(?:\d{4}[-/.]\d\d[-/.]\d\d[T ]\d\d:\d\d:\d\d[.,\d]*(?:Z|[+-]\d\d:?\d\d)?|(?:[A-Z][a-z]{2} )?[A-Z][a-z]{2} [ \d]\d \d\d:\d\d:\d\d(?: \d{4})?)\]?(?: -)?/;
 
-/** Cuts text where something was found; the text itself begins at `start`. */
+/** Splits text at the matches. `start` is the offset of the text in its line. */
 export function pieces(text: string, sought: RegExp | undefined, start = 0): Piece[] {
   const stamp = STAMP.exec(text)?.[0] ?? "";
   const found: Piece[] = stamp && !sought?.test(stamp) ? [{ text: stamp, is: "low" }] : [];
@@ -198,7 +198,7 @@ export function pieces(text: string, sought: RegExp | undefined, start = 0): Pie
   return found;
 }
 
-/** The same pieces, coloured as a terminal would have done; what was found keeps its mark. */
+/** Applies ANSI styles to the pieces that are not highlighted. */
 export function coloured(parts: readonly Piece[], inks: readonly Ink[]): Piece[] {
   return parts.flatMap((part) => {
     if (part.at === undefined) return [part];
@@ -218,10 +218,10 @@ export function coloured(parts: readonly Piece[], inks: readonly Ink[]): Piece[]
 
 const inOneRow = (text: string): string => text.replace(/\n\s*/g, " ⏎ ");
 
-/** As much of a text as fits, and a sign that there is more. */
+/** Truncates text with an ellipsis. */
 const ended = (text: string, width: number): string => (text.length > width ? `${text.slice(0, width - 1)}…` : text);
 
-/** A line in one row of so many characters: a long one is folded in its middle, so that what was found stays in sight. */
+/** Fits a line into one row. If the first match would be cut off, the middle of the line is omitted instead. */
 export function folded(text: string, sought: RegExp | undefined, width: number): Piece[] {
   const flat = text.includes("\n") ? inOneRow(text.trimEnd()) : text;
   if (flat.length <= width) return pieces(flat, sought);
@@ -236,8 +236,8 @@ export function folded(text: string, sought: RegExp | undefined, width: number):
   return [...pieces(head, sought), { text: " … ", is: "low" }, ...pieces(ended(tail, left), sought, flat.length - tail.length)];
 }
 
-/** Where the rows of a text begin that is cut at its spaces into rows of so many characters. All characters have one width, so
- * this page cuts by itself, and knows how high a line is before it is drawn. */
+/** The offsets at which a text wraps, preferably after spaces. Wrapping here instead of in the browser gives the height of a line
+ * before it is rendered. */
 export function breaks(text: string, width: number): number[] {
   const found: number[] = [];
   for (let start = 0; text.length - start > 0;) {
@@ -259,10 +259,10 @@ export function rowsOf(text: string, width: number): number {
   return own + (text.length > width ? breaks(text.trimEnd(), width).length : 0);
 }
 
-/** Ends a row where the text itself does not: whoever copies gets it without. */
+/** A line break that wrapping inserted. It is removed from copied text. */
 export const BREAK = "\u200b\n";
 
-/** The same pieces with their rows ended. */
+/** Inserts line breaks into the pieces at these offsets. */
 export function cut(parts: readonly Piece[], places: readonly number[]): Piece[] {
   let [at, next] = [0, 0];
   return parts.map((part) => {
@@ -277,7 +277,7 @@ export function cut(parts: readonly Piece[], places: readonly number[]): Piece[]
   });
 }
 
-/** A field of a line: a label, or what stands in its text as JSON or as key=value. */
+/** The value of a label, metadata, JSON or logfmt field, for a column. */
 export function fieldOf(one: Line, name: string): string {
   const known = one.more?.[name] ?? one.stream[name];
   if (typeof known === "string") return known;
@@ -297,7 +297,7 @@ export function fieldOf(one: Line, name: string): string {
   }
 }
 
-/** A pattern for lines that differ only where this one has numbers and names with numbers in them. */
+/** A pattern in which each word with a digit is a placeholder. */
 export function patternOf(text: string): string {
   const short = clean(text).slice(0, 300).split("\n")[0] ?? "";
   const holes = short.replace(/<_>/g, " ").replace(/[\w.\-]*\d[\w.\-]*/g, "<_>").replace(/(<_>)([^\s\w]{0,2}<_>)+/g, "<_>");

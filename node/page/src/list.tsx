@@ -11,26 +11,26 @@ import { clock } from "./when";
 
 const ROW = 20;
 const TOLD = 28;
-/** Rows of text below which a phone folds a line, their height, and what stands around them. */
+/** On a phone: the maximum number of text rows of a collapsed line, their height, and the height of the rest of the item. */
 const NARROW_ROWS = 3;
 const NARROW_ROW = 18;
 const NARROW_EXTRA = 18 + 10 + 1;
-/** The buttons below the line that one looks around, and its margins. */
+/** The height of the buttons and margins of the context's central line. */
 const ACTIONS = 24 + 10 + 6;
-/** Rows drawn beyond the edges. */
+/** Rows that are rendered outside the viewport. */
 const AHEAD = 8;
-/** When so many pixels are left, more is read. */
+/** More lines are fetched within this many pixels of an end. */
 const NEAR = 10_000;
-/** While leaps of so many pixels follow each other within so many ms nobody reads or clicks: rows are bare text, which is quicker. */
+/** Jumps of `LEAP` pixels within `FLIGHT` ms of each other count as fast scrolling, during which rows are plain text. */
 const LEAP = 10 * ROW;
 const FLIGHT = 100;
 
 export interface Shown {
-  /** Tells who wants to move through the lines that they are there. */
+  /** Receives the list when it mounts, and null when it unmounts. */
   own(list: List | null): void;
   readonly rows: readonly Row[];
   readonly selected: Line | undefined;
-  /** The line that one looks around. */
+  /** The line whose context is shown. */
   readonly centre: Line | undefined;
   readonly whole: boolean;
   /** The line that is wrapped even if `whole` is off. */
@@ -38,12 +38,12 @@ export interface Shown {
   readonly sought: RegExp | undefined;
   readonly columns: readonly Column[];
   readonly label: string;
-  /** What stands below the line that one looks around. */
+  /** The buttons below `centre`. */
   readonly actions?: JSX.Element;
-  /** What stands behind the last line. */
+  /** The content after the last line. */
   readonly end: JSX.Element | null;
   readonly isTop: boolean;
-  /** How near a line is to the one looked around: `stream`, `host` or nothing. */
+  /** What a line shares with `centre`: "stream", "host" or "". */
   near(line: Line): string;
   link(line: Line): string;
   select(line: Line | undefined): void;
@@ -52,7 +52,7 @@ export interface Shown {
   open(line: Line): void;
   older(): void;
   newer(): void;
-  /** Time of the newest and the oldest line in sight. */
+  /** Reports the times of the newest and the oldest visible line. */
   seen(newest: number, oldest: number): void;
   scrolled(isAtTop: boolean): void;
   arrange(columns: readonly Column[]): void;
@@ -79,7 +79,7 @@ export class List extends Component<Shown, Place> {
   private offsets = new Float64Array(1);
   private laidOut = "";
   private rows: readonly Row[] = [];
-  /** How many of them are laid out, and whether any in sight may be others than before. */
+  /** The number of rows that are laid out. `hasMoved` says whether the visible ones may have changed. */
   private count = 0;
   private hasMoved = false;
   private heights = new WeakMap<Line, number>();
@@ -88,13 +88,13 @@ export class List extends Component<Shown, Place> {
   private anchor: { row: Row; below: number } | undefined;
   private hasScrolled = false;
   private centeredLayout = "";
-  /** Elements that are used again for other rows: to change a text is cheaper than to make an element. */
+  /** The number of elements that are reused for rows. Changing text is cheaper than creating elements. */
   private pool = 1;
-  /** How far it is scrolled. */
+  /** The scroll position. */
   private top = 0;
-  /** For where rows are drawn, which, and one that had the first element. */
+  /** The state of the last render. `origin` is the row that uses the first element of the pool. */
   private drawn = { rows: this.rows, top: 0, ahead: 0, first: 0, last: 0, origin: 0 };
-  /** Leaps in a row, and what ends them. */
+  /** The number of consecutive jumps, and the timer that ends fast scrolling. */
   private flight: { leaps: number; landing?: ReturnType<typeof setTimeout> } = { leaps: 0 };
 
   override componentDidMount(): void {
@@ -154,7 +154,7 @@ export class List extends Component<Shown, Place> {
     return clean(line.text) + (left > 0 ? ` … and ${grouped(left)} more characters; copy or download the line to see them` : "");
   }
 
-  /** Where each row begins. */
+  /** Computes the offset of each row. */
   private layOut(): void {
     const { rows, expanded, centre, whole, columns } = this.props;
     const { width, character, isNarrow } = this.state;
@@ -166,7 +166,7 @@ export class List extends Component<Shown, Place> {
     if (!isSame) this.heights = new WeakMap();
     const characters = this.characters;
     const offsets = rows.length < this.offsets.length ? this.offsets : new Float64Array(2 * rows.length + 1);
-    // Rows that were added at the end move none of those before them.
+    // Appending rows does not change the offsets of earlier ones.
     const isLonger = isSame && known > 0;
     if (isLonger && offsets !== this.offsets) offsets.set(this.offsets);
     let at = isLonger ? (this.offsets[known] ?? 0) : 0;
@@ -176,7 +176,7 @@ export class List extends Component<Shown, Place> {
       if (row) at += this.heightOf(row, characters);
     }
     offsets[rows.length] = at;
-    // Rows that come below those in sight change nothing there.
+    // Rows that are appended below the viewport do not affect it.
     this.hasMoved ||= known !== rows.length && !(isLonger && this.top + this.state.height <= (offsets[known] ?? 0));
     [this.rows, this.count, this.laidOut, this.offsets] = [rows, rows.length, key, offsets];
   }
@@ -219,7 +219,7 @@ export class List extends Component<Shown, Place> {
       this.centeredLayout = layout;
       if (at >= 0 && isNew) this.scrollTo((this.offsets[at] ?? 0) - (box.clientHeight - this.heightOf(centre, this.characters)) / 2);
     } else if (hasMoved && this.anchor && !(isTop && box.scrollTop < 2)) {
-      // What one reads stays where it is, whatever comes above it.
+      // The visible rows keep their position when rows are inserted above them.
       const at = rows.indexOf(this.anchor.row);
       if (at >= 0) this.scrollTo((this.offsets[at] ?? 0) + this.anchor.below);
     }
@@ -263,7 +263,7 @@ export class List extends Component<Shown, Place> {
   private readonly onScroll = (): void => {
     const { box } = this;
     if (!box) return;
-    // Before anything is changed: afterwards each question would have the page laid out.
+    // Reading these after a change to the DOM would force a layout.
     const { scrollTop, scrollHeight, clientHeight } = box;
     const isMoved = Math.abs(scrollTop - this.top) > 1;
     this.top = scrollTop;
@@ -271,7 +271,7 @@ export class List extends Component<Shown, Place> {
     if (isMoved) this.props.scrolled(scrollTop < 2);
     if (scrollHeight - scrollTop - clientHeight < NEAR && scrollTop > 0) this.props.older();
     if (scrollTop < NEAR && this.props.centre) this.props.newer();
-    // Still in this frame, unless the whole page is drawn in it.
+    // Renders in this frame, unless the whole UI already has.
     requestAnimationFrame(() => this.drawn.top !== this.top && this.forceUpdate());
   };
 
@@ -288,7 +288,7 @@ export class List extends Component<Shown, Place> {
     else if (getSelection()?.isCollapsed !== false) this.props.inspect(row);
   };
 
-  /** What is selected over several rows is copied as the lines are, not as they are drawn. */
+  /** A selection of several rows copies the original lines, not their shortened form. */
   private readonly onCopy = (event: ClipboardEvent): void => {
     const selection = getSelection();
     const ends = [selection?.anchorNode, selection?.focusNode].map((node) => {
@@ -308,7 +308,7 @@ export class List extends Component<Shown, Place> {
     event.preventDefault();
   };
 
-  /** Moves on by lines or screens; the keyboard's way to scroll. */
+  /** Moves the selection by a number of lines. */
   move(by: number): void {
     const { rows, selected } = this.props;
     this.hasScrolled = true;
@@ -350,7 +350,7 @@ export class List extends Component<Shown, Place> {
     const { top, state: { height } } = this;
     const [upper, lower] = [this.indexAt(top), this.indexAt(top + height) + 1];
     if (Math.abs(top - this.drawn.top) >= LEAP && rows === this.drawn.rows) this.leap();
-    // Where hardly a row stays the elements keep their order, and nobody is about to see what lies beyond the edges.
+    // After a jump, reordering the elements or rendering rows outside the viewport would be wasted work.
     const isLeap = this.isFlying || upper >= this.drawn.last || lower <= this.drawn.first;
     const ahead = isLeap ? 0 : top === this.drawn.top ? this.drawn.ahead : AHEAD;
     const [first, last] = [Math.max(0, upper - ahead), Math.min(rows.length, lower + ahead)];
@@ -377,7 +377,7 @@ export class List extends Component<Shown, Place> {
     if (isTold(row)) return <li key={`told ${at}`} class={`told ${row.tone}`}>{row.told}</li>;
     const { selected, expanded, centre, whole, sought, columns, actions } = this.props;
     const isOpen = whole || row === expanded || row === centre;
-    // Rows that end with a word are a little shorter than they might be.
+    // Wrapping at spaces leaves part of each row unused.
     const width = this.state.isNarrow ? Math.floor(this.characters * (NARROW_ROWS - 0.5)) : this.characters;
     const text = isOpen ? this.wholeText(row).trimEnd() : "";
     const ink = row.text.includes("\x1b[") ? inked(row.text, !isOpen) : undefined;
@@ -391,7 +391,7 @@ export class List extends Component<Shown, Place> {
     const isHere = row === selected || row === centre;
     const { host, service, level: levels } = this.widths;
     const isPlain = !isOpen && !this.state.isNarrow;
-    // Most rows are one run of text, padded to its columns: to lay out a grid for each takes several times as long.
+    // Most rows are one run of padded text, because a grid takes several times as long to lay out.
     const fit = isPlain ? padded : (text: string): string => text;
     const key = (at + this.pool - (this.drawn.origin % this.pool)) % this.pool;
     if (isPlain && !centre && !columns.length && this.isFlying) {

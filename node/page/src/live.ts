@@ -4,13 +4,13 @@ import { address, ask, fitsSocket, isAborted, type Labels, toNs, type StreamsAns
 import { hostLabel, line, linesOf, sorted, type Line } from "./line";
 import { LEVEL, SERVICE } from "./query";
 
-/** How the connection is. */
+/** The state of the connection. */
 export type State = "following" | "lost" | "refused";
 
 export interface Heard {
   /** Lines, newest first. */
   lines(found: Line[]): void;
-  /** They were missed while there was no connection since this moment. */
+  /** Reports the number of lines that were fetched after the connection was lost at this time. */
   filled(count: number, since: number): void;
   state(state: State, why: string): void;
 }
@@ -21,18 +21,18 @@ interface Frame {
   warnings?: string[];
 }
 
-/** What is remembered to know a line again that comes twice. */
+/** The number of recent lines that are remembered to detect duplicates. */
 const REMEMBERED = 20_000;
 const RETRY_MIN = 500;
 const RETRY_MAX = 5_000;
-/** Lines of one page, and pages of one gap: what is older is found by scrolling. */
+/** The page size and the maximum number of pages for filling a gap. Scrolling fetches the rest. */
 const PAGE = 1000;
 const PAGES_MAX = 20;
-/** Lines are shown so often while they come: nobody reads faster, and each time costs the same. */
+/** New lines are rendered in batches at this interval. */
 const BATCH_MS = 200;
-/** A node notices within this time that it does not hear a member. */
+/** The time that a node can take to notice that another one is unreachable. */
 const UNNOTICED = 15_000;
-/** Lines may arrive a little after their own time. */
+/** How long after its timestamp a line may arrive. */
 const LATE = 5_000;
 
 /** The lines that arrived over the WebSocket, which does not separate labels from metadata. */
@@ -51,22 +51,22 @@ export class Live {
   private retry = RETRY_MIN;
   private timer = 0;
   private lostAt = 0;
-  /** Since when a member may have taken in lines unheard. */
+  /** The time since which the tail may have missed lines of an unreachable node. */
   private gapAt = 0;
-  /** How often the tail has said so. */
+  /** The number of frames with warnings. */
   private warned = 0;
-  /** Lines that were shown, with their times: all of those after `knownFrom`. */
+  /** The keys and times of the lines that were shown. The map is complete after `knownFrom`. */
   private seen = new Map<string, number>();
   private knownFrom: number;
   private ended = false;
   private isFilling = false;
-  /** Some proxies let no WebSocket through: then the node is asked again and again. */
+  /** Polling replaces the WebSocket if a proxy does not forward it. */
   private isPolling = !fitsSocket();
   private held: Line[] = [];
   private batch = 0;
   private readonly stopping = new AbortController();
 
-  /** `since`: the moment up to which lines are known. */
+  /** `since` is the time up to which lines have been fetched. */
   constructor(private readonly query: string, private since: number, known: readonly Line[], private readonly heard: Heard) {
     this.knownFrom = since;
     known.slice(0, REMEMBERED / 2).forEach((one) => this.seen.set(key(one), one.ms));
@@ -114,7 +114,7 @@ export class Live {
     if (!this.ended) this.timer = window.setTimeout(() => void this.poll(), 1000);
   }
 
-  /** Fetches what came since the last line, while what comes now is held back. */
+  /** Fetches the lines that were missed, and buffers new ones in the meantime. */
   private async fill(): Promise<void> {
     this.isFilling = true;
     const { warned } = this;
@@ -185,12 +185,12 @@ export class Live {
   }
 }
 
-/** What a line is known by. Not by all of its labels: a tail gives more of them than a query does. */
+/** Identifies a line. It uses only some labels, because a tail returns more of them than a query. */
 function key({ t, stream, text }: Line): string {
   return [t, stream[SERVICE], stream[hostLabel(stream) ?? ""], text.length, text.slice(0, 200)].join(" ");
 }
 
-/** A tail mixes what the node knows of a line into the stream's labels. */
+/** Separates the level from the labels. A tail returns metadata as labels. */
 function apart(labels: Record<string, string>): [Labels, Labels | undefined] {
   const { [LEVEL]: level, ...own } = labels;
   return [own, level === undefined ? undefined : { [LEVEL]: level }];

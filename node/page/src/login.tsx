@@ -24,7 +24,7 @@ export class Login extends Component<object, State> {
     this.setState({ isAsking: true, error: "" });
     try {
       const isRemembered = await logIn(String(given.get("name")), String(given.get("password")));
-      // All that was chosen is in the address.
+      // The URL holds the whole state, so a reload loses nothing.
       if (isRemembered) location.reload();
       else await loadSession().then(() => page.start());
     } catch (error) {

@@ -32,7 +32,7 @@ const root = document.querySelector("#app") as HTMLElement;
 let [list, bars, box] = [null as List | null, null as Bars | null, null as Box | null];
 let [isHelp, isNarrowing, isQueryExpanded] = [false, false, false];
 
-/** Of the lines drawn last. A weak map of all that were ever drawn holds up the collector for frames. */
+/** A cache for recently rendered lines. A weak map of all lines would cause garbage collection pauses. */
 const identities = new Map<Line, string>();
 const IDENTITIES_MAX = 300;
 function identityOf(line: Line): string {
@@ -110,7 +110,7 @@ function actions(line: Line): JSX.Element {
   );
 }
 
-/** What stands behind the last line: how far the search is, or what else there is. */
+/** The end of the list: the progress of the search, or a button to continue it. */
 function End(): JSX.Element | null {
   const { feed } = page;
   if (!feed) return null;
@@ -291,7 +291,7 @@ addEventListener("keydown", (event) => {
   const target = event.target as HTMLElement;
   if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
   if (/^(INPUT|SELECT|TEXTAREA)$/.test(target.tagName)) return;
-  // What has the focus keeps the keys that it knows.
+  // The focused control handles its own keys.
   if (/^(BUTTON|A|SUMMARY)$/.test(target.tagName) && /^( |Enter)$/.test(event.key)) return;
   if (target.closest(".details") && /^(Arrow|Page| )/.test(event.key)) return;
   const action = globalKeys[event.key] ?? (hasSearch() ? searchKeys[event.key] : undefined);
@@ -300,7 +300,7 @@ addEventListener("keydown", (event) => {
   action();
 });
 
-// A button that was clicked by mouse must not take the keys that move through the lines: Space would click it again.
+// A button loses the focus after a mouse click. Otherwise Space would press it again instead of scrolling.
 addEventListener("click", (event) => {
   const button = event.detail > 0 && (event.target as Element).closest("button");
   if (button && !button.closest("form, .menu, .time-picker, .details, dialog")) button.blur();

@@ -10,22 +10,22 @@ import { findOldest, hasLinesInMonth } from "./oldest";
 import { isLogQL, isMetric, logql, SERVICE, type Kept } from "./query";
 import { brief, clock, HOUR, last, MINUTE, SECOND } from "./when";
 
-/** Lines that are kept while following, as many that wait while somebody reads, and the characters of either. */
+/** Limits on the lines of a live tail. They apply separately to the list and to the lines that are buffered during a pause. */
 const LIVE_MAX = 10_000;
 const LIVE_CHARACTERS_MAX = 5_000_000;
-/** How far around a line is counted. */
+/** The context's counts cover this time before and after the line. */
 export const AROUND_MS = 10 * SECOND;
-/** Time that the bars show while following. */
+/** The range of the histogram during a live tail. */
 const LIVE_RANGE = 2 * MINUTE;
-/** How often a node without a line is asked whether there is one. */
+/** The interval for polling a node that has no lines yet. */
 const FIRST_LINE_MS = 1500;
-/** How long the lines of the last search stay while those of the next one are looked for. */
+/** How long the previous results stay visible while a new search runs. */
 const STAY_MS = 1000;
 
-/** How long counting leaves the machine to the lines that were just found. */
+/** Counting starts after this delay, so that the first lines render sooner. */
 const COUNT_AFTER_MS = 50;
 
-/** What is known of a line's surroundings. */
+/** The line whose context is shown, and the number of lines in each scope. */
 export interface Surroundings {
   readonly line: Line;
   readonly counts: Readonly<Record<Around["scope"], number | undefined>>;
@@ -35,32 +35,32 @@ class Page {
   search: Search;
   feed: Feed | undefined;
   counts: Counts | undefined;
-  /** What the lines that are shown were searched for. */
+  /** The search text of the visible results, for highlighting. */
   sought = "";
   around: Surroundings | undefined;
   selected: Line | undefined;
   /** The line in the detail panel, if that is open. It follows the selection. */
   details: Line | undefined;
-  /** Lines that came while somebody reads: how many, and the newest of them. */
+  /** The number of lines that arrived during a pause. `waiting` holds the newest of them. */
   came = 0;
   waiting: Line[] = [];
   isPaused = false;
   liveState: State | "" = "";
   liveWhy = "";
-  /** Whether the node has no line at all; unknown until it was asked. */
+  /** Whether the node has no lines at all, or undefined until that is known. */
   isEmpty: boolean | undefined;
-  /** The range of the search in whole bars; not known yet while the first line of all is looked for. */
+  /** The range of the search in whole bars. For "All time", it is undefined until the oldest line is found. */
   span: { readonly from: number; readonly to: number } | undefined;
   /** Incremented for each search; components of an older search are reset. */
   turn = 0;
   error: Refused | undefined;
   draw: () => void = () => undefined;
-  /** The feed of a search, rather than of a tail or of what was around a line. */
+  /** The most recent feed that does not belong to a context. */
   private found: Feed | undefined;
   private live: Live | undefined;
   private timer = 0;
   private typing = 0;
-  /** Whether the last search was one that is being typed: all of these are one step back. */
+  /** Whether the last search ran while typing. Such searches share one entry in the browser's history. */
   private wasTyped = false;
 
   constructor() {
@@ -81,13 +81,13 @@ class Page {
     return isMetric(this.search.text) && isLogQL(this.search.text);
   }
 
-  /** Changes what is asked. A change that only looks at the same lines in another way asks nothing. */
+  /** Changes the search and runs it. With `isOnlyLooks`, only the presentation changes and no query is sent. */
   go(changes: Partial<Search>, isOnlyLooks = false): void {
     const { view = this.search.view } = changes;
     const keepsParams = view === this.search.view || (isSearchView(view) && isSearchView(this.search.view));
     const next = { ...this.search, params: keepsParams ? this.search.params : {}, ...changes };
     const isSameMoment = "range" in changes || isOnlyLooks || next.around !== undefined;
-    // A range said in words ends now, whenever something is asked.
+    // A relative range ends at the time of each new search.
     this.search = next.range.words && !isSameMoment && this.isRecent(next.range.to) ? { ...next, range: last(next.range.words) } : next;
     const hash = `#${write(this.search)}`;
     const isSameStep = isOnlyLooks || (this.wasTyped && "text" in changes);
@@ -98,7 +98,7 @@ class Page {
     else this.start();
   }
 
-  /** Searches what is being typed. LogQL waits until it is whole, and a number until somebody asks for it. */
+  /** Searches while the user types. LogQL runs only once it parses, and a metric query only after Enter. */
   async type(text: string): Promise<void> {
     if (this.search.around || text === this.search.text || isMetric(text)) return;
     const typing = ++this.typing;
@@ -164,14 +164,14 @@ class Page {
     else void this.startLines();
   }
 
-  /** Whether lines are searched or followed, rather than counted or looked around. */
+  /** Whether the view shows the results of a log query or a live tail. */
   private get isSearch(): boolean {
     const { view, around } = this.search;
     return !around && !this.isMetric && isSearchView(view);
   }
 
-  /** What finds and counts the lines of the search. It is shown once there are some; until then, but not for long, those of the
-   * last search stay. */
+  /** Creates the feed and the counts of the search. They replace the previous results when the first lines arrive, or after
+   * `STAY_MS`. */
   private find(from: number, to: number, step: number): { feed: Feed; counts: Counts } {
     const { turn, search: { text } } = this;
     const counts = new Counts(this.query, from, to, step, this.draw);
@@ -218,7 +218,7 @@ class Page {
     if (turn === this.turn) await counts.count();
   }
 
-  /** Whether there is any line; if not, it is waited for. */
+  /** Checks whether the node has any lines, and polls until it does. */
   private async lookForFirst(turn: number): Promise<void> {
     const wasEmpty = this.isEmpty;
     const has = await hasLinesInMonth().then(async (has) => has || (await findOldest()).from !== undefined).catch(() => undefined);
@@ -268,7 +268,7 @@ class Page {
     this.draw();
   }
 
-  /** Nothing moves while somebody reads. */
+  /** Pauses the display of a live tail. */
   pause(): void {
     if (!this.search.live || this.isPaused) return;
     this.isPaused = true;
@@ -278,7 +278,7 @@ class Page {
   resume(): void {
     this.isPaused = false;
     this.select(undefined);
-    // Where some of them were too many, what is older is read again when somebody scrolls there: no gap stays unseen.
+    // If the buffer overflowed, the older lines are evicted too, so that scrolling fetches them without a gap.
     const most = this.came > this.waiting.length ? this.waiting.length : LIVE_MAX;
     this.feed?.put(this.waiting, most, LIVE_CHARACTERS_MAX);
     [this.waiting, this.came] = [[], 0];
@@ -301,7 +301,7 @@ class Page {
       await Promise.all([feed.older(true), feed.newer(Math.min(Date.now(), line.ms + 30 * MINUTE))]);
       if (turn !== this.turn) return;
       const same = feed.lines.find((one) => one.t === line.t && one.text === line.text);
-      // A filter of one's own may leave the line itself out.
+      // The context's filter may exclude the line itself.
       if (same) this.around = { ...this.around, line: (this.selected = same) };
       else feed.put([line]);
       this.draw();
@@ -312,7 +312,7 @@ class Page {
     }
   }
 
-  /** What chooses the lines of a line's stream, or of its host. */
+  /** The filters that select a line's stream or host. */
   scoped(line: Line, scope: Around["scope"]): Kept[] {
     const host = hostLabel(line.stream);
     const names = scope === "stream" ? Object.keys(line.stream) : scope === "host" && host ? [host] : [];
@@ -330,7 +330,7 @@ class Page {
     }));
   }
 
-  /** Opens what was around a line. */
+  /** Opens the context of a line. */
   open(line: Line): void {
     this.go({ around: { t: line.t.replace(/^0+/, ""), id: identity(line), scope: "all", text: "" }, live: false, view: "lines" });
   }

@@ -13,7 +13,7 @@ interface Saved {
 interface State {
   known: Saved[] | undefined;
   isNaming: boolean;
-  /** The one that was told to go, once: it goes for everybody, so it takes a second click. */
+  /** The search whose deletion awaits confirmation. Deleting it affects all users. */
   leaving: string;
   error: string;
 }
@@ -28,7 +28,7 @@ export class SavedSearches extends Component<{ readonly search: Search; open(has
   }
 
   private async load(): Promise<void> {
-    // A node that has no such path is of an older version: then nothing is offered.
+    // Older nodes do not have this route, and the section is then hidden.
     const found = await ask<{ searches: Saved[] }>(PATH).catch(() => undefined);
     this.setState({ known: found?.searches });
   }

@@ -22,7 +22,7 @@ interface Field {
   parsers: string[] | null;
 }
 
-/** Paths differ at their ends. */
+/** Paths are truncated at the start, because they usually differ at the end. */
 const isPath = (value: string): boolean => /^\/.*\//.test(value);
 
 interface ValuesProps extends Facet {
@@ -80,7 +80,7 @@ interface FieldsState {
   isAll: boolean;
 }
 
-/** Fields of JSON and logfmt, as columns; of those that are one, the values. */
+/** Lists the fields that can become columns, and the values of those that are columns. */
 export class Fields extends Component<FieldsProps, FieldsState> {
   override state: FieldsState = { fields: [], values: {}, isAll: false };
   private isGone = false;
@@ -122,7 +122,7 @@ export class Fields extends Component<FieldsProps, FieldsState> {
 
   private parserOf(name: string): Source {
     const known = this.state.fields.find((field) => field.label === name);
-    // The node looks at some lines only: in others there may be more.
+    // The node samples only some lines, so it can miss a field.
     if (!known) return page.feed?.lines[0]?.text.startsWith("{") ? "json" : "logfmt";
     const parser = known.parsers?.[0];
     return parser === "json" || parser === "logfmt" ? parser : "line";
@@ -172,13 +172,13 @@ interface LineProps {
   ask(query: string): void;
 }
 
-/** Lines that differ only where this one has numbers. */
+/** A query for the lines that differ from this one only in numbers. */
 export function alike(line: Line): string {
   const service = line.stream[SERVICE];
   return `{${SERVICE}${service ? `=${quoted(service)}` : "=~\".+\""}} |> ${quoted(patternOf(line.text))}`;
 }
 
-/** One line: its labels, and how often there were lines like it. */
+/** The sidebar of a context: the line's labels, and the number of similar lines. */
 export class ThisLine extends Component<LineProps, { now?: number; before?: number }> {
   override componentDidMount(): void {
     const [query, { ms }] = [alike(this.props.line), this.props.line];
@@ -188,7 +188,7 @@ export class ThisLine extends Component<LineProps, { now?: number; before?: numb
 
   override render(): JSX.Element {
     const { line, keep, ask } = this.props;
-    // The service's name is made of another label, and a level that nobody knows says nothing.
+    // Omits an unknown level, and a `service_name` that repeats the label `service`.
     const isNews = ([name, value]: [string, string]): boolean =>
       !(name === SERVICE && Object.entries(line.stream).some(([other, same]) => other !== name && spoken(name) === other && same === value)) && !(name === LEVEL && value === "unknown");
     const labels = Object.entries(line.stream).filter(isNews).map(([name, value]) => [name, value, "label"] as const);

@@ -5,16 +5,16 @@ export const MINUTE = 60 * SECOND;
 export const HOUR = 60 * MINUTE;
 export const DAY = 24 * HOUR;
 
-/** A range of time. What was written for it is kept, so that "1h" can be asked again later. */
+/** A time range. `words` is its relative form, such as "1h", or empty for an absolute range. */
 export interface Range {
   readonly words: string;
   readonly from: number;
   readonly to: number;
 }
 
-/** Empty for the browser's own, which needs no `Intl`: its first use holds up the first lines. */
+/** The selected time zone. It is empty for the browser's zone, to avoid the slow first use of `Intl`. */
 export const zone = { name: "" };
-/** What the browser's own zone is called. */
+/** The name of the browser's time zone. */
 export const ownZone = (): string => Intl.DateTimeFormat().resolvedOptions().timeZone || "UTC";
 
 const formats = new Map<string, Intl.DateTimeFormat>();
@@ -27,10 +27,10 @@ function format(options: Intl.DateTimeFormatOptions): Intl.DateTimeFormat {
 }
 
 const offsets = new Map<string, number>();
-/** The last answer: lines are asked about one after another. */
+/** Caches the last result, because consecutive lines have similar times. */
 let latest = { quarter: Number.NaN, zone: "", offset: 0 };
 
-/** How far the zone is ahead of UTC at a moment, ms. Zones change at quarters of an hour. */
+/** The zone's UTC offset in milliseconds. Offsets change only on quarter hours. */
 export function offset(at: number): number {
   const quarter = Math.floor(at / (15 * MINUTE));
   if (latest.quarter !== quarter || latest.zone !== zone.name) latest = { quarter, zone: zone.name, offset: lookUp(quarter) };
@@ -52,7 +52,7 @@ function lookUp(quarter: number): number {
   return shown - moment;
 }
 
-/** The clock of the zone as a text: `2026-12-18T15:10:44.318`. */
+/** The local time, such as `2026-12-18T15:10:44.318`. */
 function local(at: number): string {
   return new Date(at + offset(at)).toISOString().slice(0, 23);
 }
@@ -61,13 +61,13 @@ function local(at: number): string {
 export const clock = (at: number): string => local(at).slice(11);
 /** `15:10` */
 export const minutes = (at: number): string => local(at).slice(11, 16);
-/** Counts days in the zone. */
+/** The number of local days since 1970. */
 export const dayNumber = (at: number): number => Math.floor((at + offset(at)) / DAY);
 
 const MONTH_NAMES = ["January", "February", "March", "April", "May", "June", "July", "August", "September", "October", "November", "December"];
 const DAY_NAMES = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 
-/** `Friday 18 December 2026`. Without `Intl`, whose first use would hold up the frame in which one scrolls past midnight. */
+/** `Friday 18 December 2026`. It avoids `Intl`, whose first use would interrupt scrolling. */
 export function dayName(at: number): string {
   const date = new Date(at + offset(at));
   return [DAY_NAMES[date.getUTCDay()], date.getUTCDate(), MONTH_NAMES[date.getUTCMonth()], date.getUTCFullYear()].join(" ");
@@ -76,14 +76,14 @@ export function dayName(at: number): string {
 /** `18 Dec` */
 export const dayShort = (at: number): string => dayName(at).replace(/^\w+ (\d+ \w{3}).*/, "$1");
 
-/** The moment at which the zone's clock shows this. */
+/** Converts a local date and time to a timestamp. */
 function moment(year: number, month: number, day: number, hour = 0, minute = 0, second = 0, ms = 0): number {
   const shown = Date.UTC(year, month, day, hour, minute, second, ms);
   const first = shown - offset(shown);
   return shown - offset(first);
 }
 
-/** A moment as briefly as it can be told apart: the day only if it is not today. */
+/** Formats a time, with the date only if it is not today. */
 export function brief(at: number, now = Date.now()): string {
   const time = local(at).slice(11, 19).replace(/:00$/, "");
   if (dayNumber(at) === dayNumber(now)) return time;
@@ -91,7 +91,7 @@ export function brief(at: number, now = Date.now()): string {
   return `${dayShort(at)}${year} ${time}`;
 }
 
-/** What the button of the time box shows. */
+/** The label of a time range. */
 export function shown(range: Range, now = Date.now()): string {
   const isNow = Math.abs(now - range.to) < 2 * MINUTE;
   if (range.words === "all") return isNow ? "All time" : `All time until ${brief(range.to, now)}`;
@@ -120,13 +120,13 @@ export function lasted(ms: number): string {
 
 const MONTHS = MONTH_NAMES.map((name) => name.slice(0, 3).toLowerCase());
 const DAYS = DAY_NAMES.map((name) => name.slice(0, 3).toLowerCase());
-/** How long a moment is that was written so precisely. */
+/** A parsed time. `length` is the precision with which it was written. */
 interface Moment {
   at: number;
   length: number;
 }
 
-/** Reads a moment, in the past where there is a choice. */
+/** Parses a time. An ambiguous one is taken to be in the past. */
 export function readMoment(written: string, now = Date.now()): Moment | undefined {
   let text = written.trim().toLowerCase();
   if (text === "now") return { at: now, length: 0 };
@@ -138,7 +138,7 @@ export function readMoment(written: string, now = Date.now()): Moment | undefine
     const at = Date.parse(written.trim());
     return Number.isNaN(at) ? undefined : { at, length: SECOND };
   }
-  // The time of day is taken out of the text; what is left names the day.
+  // After the time of day is removed, the rest of the text is the date.
   let [hour, minute, second, ms, length] = [0, 0, 0, 0, DAY];
   const time = /(?:^|[ t,]|at )(?:(\d{1,2}):(\d\d)(?::(\d\d)(?:[.,](\d{1,3}))?)? ?(am|pm)?|(\d{1,2}) ?(am|pm)|(noon)|(midnight))$/.exec(text);
   if (time) {
@@ -155,7 +155,7 @@ export function readMoment(written: string, now = Date.now()): Moment | undefine
   const day = readDay(text, now);
   if (!day) return undefined;
   let at = moment(day[0], day[1], day[2], hour, minute, second, ms);
-  // 23:50 said at ten past midnight is yesterday's.
+  // A time of day that is still to come means yesterday.
   if (!text && at > now) at = moment(day[0], day[1], day[2] - 1, hour, minute, second, ms);
   return { at, length };
 }
@@ -187,20 +187,20 @@ function valid(year: number, month: number, day: number): [number, number, numbe
   return date.getUTCMonth() === month && date.getUTCDate() === day ? [year, month, day] : undefined;
 }
 
-/** A range, and what it is in words. */
+/** A time range and its description. */
 export interface Offer {
   says: string;
   range: Range;
 }
 
-/** The last hour, or however much is said so. */
+/** The range for a relative form such as "1h" or "all". */
 export function last(words: string, now = Date.now()): Range {
   const [, count = "1", unit = "h"] = /^(\d+)([smhdwy])$/.exec(words) ?? [];
   const length = words === "all" ? now : Number(count) * (UNITS[unit]?.[0] ?? HOUR);
   return { words, from: Math.max(0, now - length), to: now };
 }
 
-/** What a text in the time box may mean, the likeliest first; nothing if it means nothing. */
+/** The possible meanings of a typed time range, most likely first. */
 export function readRange(written: string, now = Date.now()): Offer[] {
   const text = written.trim().toLowerCase();
   if (/^(all|everything|ever)$/.test(text)) return [{ says: "All time", range: last("all", now) }];
@@ -212,7 +212,7 @@ export function readRange(written: string, now = Date.now()): Offer[] {
   const cut = /^(.+?) *(?: to | until | till | - |–|\.\.) *(.+)$/.exec(text);
   if (cut) {
     const from = readMoment(cut[1] ?? "", now);
-    // "15:10 to 15:20" of yesterday: the second half may leave the day out.
+    // The end can omit the date, as in "yesterday 15:10 to 15:20".
     const day = /^[\d:apm ]+$/.test(cut[2] ?? "") && from ? `${local(from.at).slice(0, 10)} ` : "";
     const to = readMoment(day + (cut[2] ?? ""), now) ?? readMoment(cut[2] ?? "", now);
     if (!from || !to || to.at <= from.at) return [];
