@@ -22,6 +22,7 @@ use crate::ast::{LabelFormatSource, LabelSpec, LineFilter, Stage};
 use crate::compile_error::CompileError;
 use crate::labels::{DUPLICATE_SUFFIX, LabelSet};
 use crate::level::{self, LEVEL_LABEL, LevelSources};
+use crate::search::{SearchFilter, StreamSearch};
 use crate::stage::extract::Needs;
 use crate::stage::fields::Fields;
 pub(crate) use crate::stage::gate::Asked;
@@ -53,6 +54,7 @@ pub struct Options {
 pub struct Pipeline {
     steps: Vec<Step>,
     any_values: AnyValues<'static>,
+    search: Option<SearchFilter>,
     /// How many line filters come first.
     leading: usize,
     needs: Needs,
@@ -83,6 +85,7 @@ impl Pipeline {
     ) -> Result<Pipeline, CompileError> {
         let mut stages = reorder(stages);
         let any_values = AnyValues::extract(&mut stages);
+        let search = SearchFilter::extract(&mut stages);
         let mut steps = Vec::with_capacity(stages.len());
         for (place, stage) in stages.iter().enumerate() {
             steps.push(Step::compile(stage, place, gates(&stages, place, asked)?)?);
@@ -90,7 +93,7 @@ impl Pipeline {
         let leading = steps.iter().take_while(|step| matches!(step, Step::LineFilter(_))).count();
         let reads = Reads::of(&stages)?;
         let level = reads.level_use(&stages, wanted);
-        Ok(Pipeline { steps, any_values, leading, needs: reads.needs(wanted), level })
+        Ok(Pipeline { steps, any_values, search, leading, needs: reads.needs(wanted), level })
     }
 
     /// The labels that parsers extract, or `None` for all.
@@ -119,6 +122,10 @@ impl Pipeline {
         StreamPipeline {
             pipeline: self,
             any_values: self.any_values.for_stream(labels),
+            search: self
+                .search
+                .as_ref()
+                .map(|search| Box::new(search.for_stream(labels, options.levels.clone()))),
             labels: set,
             scratch: Scratch::new(self.steps.len(), options.now),
             level,
@@ -131,6 +138,7 @@ impl Pipeline {
 pub struct StreamPipeline<'p> {
     pipeline: &'p Pipeline,
     any_values: AnyValues<'p>,
+    search: Option<Box<StreamSearch<'p>>>,
     labels: LabelSet,
     scratch: Scratch,
     level: Option<Level>,
@@ -180,7 +188,10 @@ impl StreamPipeline<'_> {
         let run = |step: &Step, this: &mut Self| {
             step.run(line, &mut this.labels, &pipeline.needs, &mut this.scratch)
         };
-        if !leading.iter().all(|step| run(step, self)) || !self.any_values.passes(line, metadata) {
+        if !leading.iter().all(|step| run(step, self))
+            || !self.any_values.passes(line, metadata)
+            || self.search.as_mut().is_some_and(|search| !search.passes(line, metadata))
+        {
             return false;
         }
         self.run_steps(rest, (line, None), metadata, run)

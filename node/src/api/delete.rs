@@ -5,10 +5,10 @@ use std::sync::Arc;
 use axum::extract::{FromRef, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
-use grapevine_logql::any_value;
 use grapevine_logql::ast::{LineOp, LineOperand, LogExpr, Stage};
 use grapevine_logql::parse::parse_any_log;
 use grapevine_logql::quantity::format_go_duration;
+use grapevine_logql::{any_value, search};
 use serde_json::{Value, json};
 
 use super::error::ApiError;
@@ -113,6 +113,11 @@ pub async fn create(
 /// Rejects a request with `__any__` unless all nodes support that filter. An older node would treat it as a filter on an
 /// ordinary label, and report the request as processed without deleting anything.
 async fn check_support(service: &Service, log: &LogExpr) -> Result<(), ApiError> {
+    if log.stages.iter().any(|stage| search::text_of(stage).is_some()) {
+        return Err(ApiError::bad(
+            "a delete request cannot use __search__, which matches loosely; use line and label filters\n",
+        ));
+    }
     let has_filter = log.stages.iter().any(|stage| any_value::value_of(stage).is_some());
     let Some(cluster) = service.cluster.as_ref().filter(|_| has_filter) else { return Ok(()) };
     let Some(node) = node_without_any_filter(cluster.peers(), &cluster.view(), cluster.me()).await else {

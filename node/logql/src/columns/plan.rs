@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::any_value::ANY_LABEL;
 use crate::ast::{LabelFilter, LabelFormatSource, LabelSpec, MatchOp, RangeOp, Stage};
+use crate::entry_filter;
 use crate::labels::{DUPLICATE_SUFFIX, ERROR_LABEL};
 use crate::leaf_scan::LeafScan;
 use crate::level::LEVEL_LABEL;
@@ -113,7 +113,10 @@ impl ColumnPlan {
         let SeriesBy::Only(grouping) = &leaf.by else { return Err(RowsNeeded::AllLabels) };
         let after_unwrap = leaf.unwrap.iter().flat_map(|unwrap| &unwrap.filters);
         let filters: Vec<&LabelFilter> = label_filters(&leaf.stages).chain(after_unwrap).collect();
-        if filters.iter().any(|filter| has_ip(filter) || filter.labels().contains(&ANY_LABEL)) {
+        if filters
+            .iter()
+            .any(|filter| has_ip(filter) || filter.labels().into_iter().any(entry_filter::is_name))
+        {
             return Err(RowsNeeded::Label);
         }
         let scan = Box::new(LeafScan::compile(leaf).map_err(|_| RowsNeeded::Stage)?);

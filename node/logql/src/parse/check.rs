@@ -1,12 +1,12 @@
-//! Checks for queries that are grammatical but that Loki rejects, and for invalid uses of `__any__`.
+//! Checks for queries that are grammatical but that Loki rejects, and for invalid uses of Grapevine's extensions.
 
 use super::{ParseError, Parsed};
-use crate::any_value::{self, ANY_LABEL};
 use crate::ast::{Grouping, LabelFilter, MatchOp, Matcher, RangeAggregation, RangeOp, Stage, VectorOp};
 use crate::number::parse_float;
 use crate::pattern::{Pattern, PatternError};
 use crate::re2::name_given_twice;
 use crate::regex_words::{compile, compile_anchored};
+use crate::{entry_filter, search};
 
 /// Loki's error for a selector that matches every stream.
 const NEEDS_A_MATCHER: &str = "queries require at least one regexp or equality matcher that does not have an \
@@ -46,23 +46,26 @@ fn matches_absent(matcher: &Matcher) -> bool {
     }
 }
 
-/// A label filter stage may use `__any__` only on its own, with `=` and a string.
+/// A label filter stage may use `__any__` or `__search__` only on its own, with `=` and a string.
 pub(super) fn stage(stage: Stage) -> Parsed<Stage> {
+    if let Some(Err(error)) = search::text_of(&stage).map(search::parse) {
+        return refuse(error.to_string());
+    }
     match stage {
-        Stage::LabelFilter(filter) if any_value::value_of(&stage).is_none() => {
-            without_any_label(filter).map(Stage::LabelFilter)
+        Stage::LabelFilter(filter) if !entry_filter::is_stage(&stage) => {
+            without_reserved_label(filter).map(Stage::LabelFilter)
         }
         stage => Ok(stage),
     }
 }
 
-/// Rejects a filter that uses `__any__`.
-pub(super) fn without_any_label(filter: LabelFilter) -> Parsed<LabelFilter> {
-    match filter.labels().contains(&ANY_LABEL) {
-        true => refuse(
-            r#"invalid use of __any__; write | __any__="value" as a separate stage, before any unwrap"#,
-        ),
-        false => Ok(filter),
+/// Rejects a filter that uses `__any__` or `__search__`.
+pub(super) fn without_reserved_label(filter: LabelFilter) -> Parsed<LabelFilter> {
+    match filter.labels().into_iter().find(|name| entry_filter::is_name(name)) {
+        Some(name) => refuse(format!(
+            r#"invalid use of {name}; write | {name}="value" as a separate stage, before any unwrap"#
+        )),
+        None => Ok(filter),
     }
 }
 

@@ -6,8 +6,8 @@
 //! a filter may be a long chain.
 
 use super::{ParseError, Parsed, Parser};
-use crate::any_value::ANY_LABEL;
 use crate::ast::{BinaryOp, CompareOp, LabelFilter, MatchOp};
+use crate::entry_filter;
 use crate::lex::{Kind, Symbol};
 use crate::limits::TREE_DEPTH_MAX;
 
@@ -111,7 +111,7 @@ impl Parser<'_> {
         };
         self.bump()?;
         // Subqueries use `__any__=="…"`; see `Printer::text_filter`.
-        if name == ANY_LABEL && op == CompareOp::Equal {
+        if entry_filter::is_name(&name) && op == CompareOp::Equal {
             return self.matched(name, MatchOp::Equal);
         }
         self.quantity(name, op)

@@ -122,7 +122,7 @@ impl Parser<'_> {
         };
         let mut filters = Vec::new();
         while self.eat(Symbol::Pipe)? {
-            filters.push(check::without_any_label(self.label_filter(&["IDENTIFIER", "("])?)?);
+            filters.push(check::without_reserved_label(self.label_filter(&["IDENTIFIER", "("])?)?);
         }
         Ok(Unwrap { label, conversion, filters })
     }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::any_value;
 use crate::ast::{
     Grouping, LabelFilter, LabelFormat, LabelFormatSource, LineFilter, LogExpr, MatchOp, Matcher,
     RangeAggregation, RangeOp, Stage, Unwrap, VectorAggregation, VectorOp,
 };
+use crate::entry_filter;
 use crate::labels::ERROR_LABEL;
 use crate::level::LEVEL_LABEL;
 use crate::pipeline::{Wanted, split_leading};
@@ -277,7 +277,7 @@ fn is_parser(stage: &Stage) -> bool {
 
 pub(crate) fn stage_reads_text(stage: &Stage) -> bool {
     match stage {
-        Stage::LabelFilter(_) => any_value::value_of(stage).is_some(),
+        Stage::LabelFilter(_) => entry_filter::is_stage(stage),
         Stage::Drop(_) | Stage::Keep(_) => false,
         Stage::LabelFormat(formats) => {
             formats.iter().any(|format| matches!(format.source, LabelFormatSource::Template(_)))

@@ -1,11 +1,11 @@
 //! Log expressions: selectors and stages.
 
 use super::{Printer, Style};
-use crate::any_value::ANY_LABEL;
 use crate::ast::{
     CompareOp, Extraction, LabelFilter, LabelFormat, LabelFormatSource, LabelSpec, LineFilter, LineOperand,
     LogExpr, MatchOp, Matcher, Stage,
 };
+use crate::entry_filter;
 use crate::number::format_plain;
 use crate::quantity::{format_bytes, format_go_duration};
 use crate::quote::{push_quoted, push_quoted_bytes};
@@ -141,7 +141,7 @@ impl Printer {
         let Matcher { name, op, value } = matcher;
         // Release 0.1.1 would run `__any__="…"` as a filter on an ordinary label. It cannot parse `==` before a string, so
         // it rejects the subquery instead.
-        if self.style == Style::Exact && name == ANY_LABEL && *op == MatchOp::Equal {
+        if self.style == Style::Exact && entry_filter::is_name(name) && *op == MatchOp::Equal {
             self.push(name);
             self.push("==");
             return self.quoted(value);

@@ -100,7 +100,7 @@ fn compare<T: PartialOrd, E: Display>(
     }
 }
 
-fn holds<T: PartialOrd>(op: CompareOp, a: &T, b: &T) -> bool {
+pub(crate) fn holds<T: PartialOrd>(op: CompareOp, a: &T, b: &T) -> bool {
     match op {
         CompareOp::Equal => a == b,
         CompareOp::NotEqual => a != b,

@@ -1,0 +1,52 @@
+//! Derives the text that every match of a search contains, so that skip indexes can prune chunks.
+
+use super::parse::{Condition, parse};
+
+/// The maximum number of characters of a literal. A longer one prunes no more, and takes longer to compile.
+const LITERAL_CHARACTERS_MAX: usize = 48;
+/// The maximum number of alternatives. With more, few chunks are pruned.
+const ALTERNATIVES_MAX: usize = 16;
+
+/// Literals of which a matching entry contains at least one, ignoring case, in its line or in a metadata value.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Required {
+    /// The literals, none of which is empty.
+    pub any_of: Vec<String>,
+    /// Whether the value of a stream label may contain the literal instead.
+    pub may_be_in_label: bool,
+}
+
+/// The requirements that every match of a search meets.
+pub fn required(search: &str) -> Vec<Required> {
+    parse(search).map(|condition| of(&condition)).unwrap_or_default()
+}
+
+fn of(condition: &Condition) -> Vec<Required> {
+    match condition {
+        Condition::Text(pattern) => pattern.literals().filter_map(|text| literal(text, false)).collect(),
+        // A multi-tenant query adds this label, so the index does not have it.
+        Condition::Field(term) if term.applies_to("__tenant_id__") => Vec::new(),
+        Condition::Field(term) => {
+            Vec::from_iter(literal(&String::from_utf8_lossy(term.literal().needle()), true))
+        }
+        Condition::Not(_) => Vec::new(),
+        Condition::All(parts) => parts.iter().flat_map(of).collect(),
+        Condition::Any(parts) => Vec::from_iter(of_alternatives(parts)),
+    }
+}
+
+fn literal(text: &str, may_be_in_label: bool) -> Option<Required> {
+    let any_of = vec![text.chars().take(LITERAL_CHARACTERS_MAX).collect()];
+    (!text.is_empty()).then_some(Required { any_of, may_be_in_label })
+}
+
+/// Joins the most selective requirement of each alternative.
+fn of_alternatives(parts: &[Condition]) -> Option<Required> {
+    let mut all = Required::default();
+    for part in parts {
+        let best = of(part).into_iter().max_by_key(|one| one.any_of.iter().map(String::len).min())?;
+        all.any_of.extend(best.any_of);
+        all.may_be_in_label |= best.may_be_in_label;
+    }
+    (all.any_of.len() <= ALTERNATIVES_MAX).then_some(all)
+}

@@ -1,0 +1,190 @@
+//! Tests of the search syntax, from the text of a query to the entries that it matches.
+
+use proptest::prelude::{prop, proptest};
+
+use super::parse::{DEPTH_MAX, TOKENS_MAX};
+use super::required;
+use crate::ast::Expr;
+use crate::columns::ColumnPlan;
+use crate::level::LevelSources;
+use crate::parse::{parse, parse_log};
+use crate::pipeline::{Options, Pipeline, Wanted};
+use crate::plan::{MetricPlan, PlanOptions};
+use crate::print::to_query;
+use crate::quote::quote;
+
+const LABELS: [(&str, &str); 2] = [("host", "web-1"), ("service_name", "shop")];
+
+fn query(search: &str) -> String {
+    format!(r#"{{host="web-1"}} | __search__={}"#, quote(search))
+}
+
+fn matches(search: &str, line: &str, metadata: &[(&str, &str)]) -> bool {
+    let pipeline = Pipeline::compile(&parse_log(&query(search)).unwrap().stages, &Wanted::All).unwrap();
+    let options = Options { levels: Some(LevelSources::usual()), now: 0 };
+    pipeline.stream(&LABELS, &options).process(1, line.as_bytes(), metadata).is_some()
+}
+
+#[track_caller]
+fn check(search: &str, found: &[&str], others: &[&str]) {
+    let matching = found.iter().chain(others).copied().filter(|line| matches(search, line, &[]));
+    assert_eq!(Vec::from_iter(matching), found, "{search}");
+}
+
+#[test]
+fn words_match_anywhere_in_any_order_and_case() {
+    check("", &["", "a"], &[]);
+    check("refused conn", &["Connection REFUSED"], &["connection", "refused"]);
+    check("größe ΟΔΌΣ 错误", &["GRÖßE οδός 发生错误了"], &["grosse οδός 错误"]);
+    check(r#""reset by""#, &["Reset by peer"], &["by reset"]);
+    check(r#""say \"hi\"" "C:\dir\\""#, &[r#"say "hi" C:\dir\"#], &[r#"say "hi" C:\dir"#]);
+    check(r#""-a" "OR" "b*" "c:d""#, &["-a or b* c:d"], &["-a or bb c:d", "-a or b* c=d"]);
+}
+
+#[test]
+fn a_wildcard_stays_within_a_word() {
+    check("conn*", &["Connected", "db.conn", "disconnect,connect"], &["disconnected", "con"]);
+    check("time*out", &["timeout", "TIMED_OUT"], &["time is out"]);
+    check("*Exception", &["IOException"], &["except"]);
+    check("*", &["", "a"], &[]);
+    check("***", &["*** alarm"], &["alarm"]);
+}
+
+#[test]
+fn or_binds_tighter_than_a_space_and_less_tightly_than_and() {
+    check("x a OR b", &["x a", "x b"], &["b", "x"]);
+    check("x AND a OR b", &["x a", "b"], &["a", "x"]);
+    check("(x a) OR (b -c)", &["x a", "b"], &["a", "b c"]);
+    check(r#"-(a OR "b c") NOT d"#, &["c b"], &["a", "b c", "d"]);
+    check("(f(x) OR g())", &["f(x)", "g()"], &["f(x", "g("]);
+    check("status=502 OR timeout", &[r#"{"status":502}"#, "timeout"], &["502"]);
+    check("a or b", &["a or b"], &["a", "b"]);
+}
+
+#[test]
+fn an_unfinished_search_is_not_an_error() {
+    for search in ["a OR", "(a", "a AND", "(a OR )"] {
+        check(search, &["a"], &["b"]);
+    }
+    check("NOT", &["not"], &["b"]);
+}
+
+#[test]
+fn a_name_is_a_label_metadata_or_a_field() {
+    let lines = [r#"{"status":502}"#, r#"{"Status": "502"}"#, "a=b status=502", r#"INFO {"status":502}"#];
+    let others = [r#"{"status":200,"bytes":502}"#, "status=5021", "up_status=502", "status=502.5", "502"];
+    for search in ["status=502", "status:502", "status = 502", r#"status=="502""#, "status:(404 OR 502)"] {
+        check(search, &lines, &others);
+        assert!(matches(search, "status=200", &[("status", "502")]), "{search}");
+    }
+    for search in ["-status=502", "status!=502", "status!=(404 OR 502)"] {
+        check(search, &others, &lines);
+    }
+    check("host:web-1 service=SHOP", &["", "host=other"], &[]);
+    check("host:web", &["host=web"], &[""]);
+    check(
+        "http.user-agent:curl",
+        &[r#"{"http":{"user-agent":"curl/8"}}"#, "http.user-agent=curl"],
+        &["curl"],
+    );
+    check("path=/a/ü", &[r#"{"path":"\/a\/\u00fc"}"#], &["path=/a/ü/b"]);
+    check("user:*", &["user=a"], &["user a", "a=user"]);
+    check("id=9007199254740993", &[r#"{"id":9007199254740993}"#], &[r#"{"id":9007199254740992}"#]);
+}
+
+#[test]
+fn a_colon_matches_a_word_of_the_value_and_an_equals_sign_all_of_it() {
+    check("msg:timeout", &[r#"msg="read timeout.""#, "msg=timeout"], &["msg=timeouts", "msg=a b=timeout"]);
+    check("msg=timeout", &["msg=Timeout"], &[r#"msg="read timeout""#, "msg=timeout-2"]);
+    check(r#"msg="a b""#, &[r#"{"msg":"a b"}"#], &[r#"{"msg":"a b c"}"#]);
+    check("path=/api/*/x", &[r#"{"path":"/api/v 1/x"}"#], &[r#"{"path":"/api/x"}"#]);
+}
+
+#[test]
+fn comparisons_skip_values_of_another_kind() {
+    for search in ["status>=500", "status:>499", "status >= 500"] {
+        check(
+            search,
+            &["status=500", r#"{"status":"1000"}"#, "status=503, retrying"],
+            &["status=99", "status=ok", ""],
+        );
+    }
+    check("took>1s", &["took=1500ms", "took=2m"], &["took=900ms", "took=5"]);
+    check("size<=1KB t<-1.5", &["size=1000 t=-2"], &["size=2KB t=-2", "size=1 t=-1"]);
+}
+
+#[test]
+fn level_includes_the_detected_level() {
+    let errors = ["[ERROR] disk", "lvl=err", r#"{"severity":"Error"}"#];
+    check("level:error", &errors, &[r#"level=info msg="no error""#, "fine"]);
+    check("level=WARNING", &["WARN a", "level=warning"], &errors);
+    check("level:notice", &["level=notice"], &errors);
+    check("level>=warn", &["WARN a", "fatal: b"], &["INFO a", "fine"]);
+    assert!(matches("level:error", "", &[("severity_number", "17")]));
+}
+
+#[test]
+fn text_that_looks_like_syntax_finds_its_lines() {
+    let texts = "https://example.org/a?b=c&d=e 12:30:45 T12:30 localhost:8080 std::vector Vec<String> aa:bb:cc fe80::1 \
+        C:\\Temp YWJj== --force -> sshd(pam_unix)[7]: (pam_unix)[7]: (uid=0) \"status\":502 {\"a\":1} error: a=b=c \
+        Main.java:42 q=cats&n=5 f() ) :) key=>value it's 5\" user=(null)";
+    for text in texts.split(' ') {
+        check(text, &[&format!("before {text} after"), &format!("[{text}]")], &["other"]);
+    }
+    check("id=42", &["GET /?id=42&a=b id=7", "id=42, done"], &["GET /?uid=42"]);
+}
+
+#[test]
+fn words_match_metadata_values_but_short_numbers_not_inside_ids() {
+    let metadata = [("trace_id", "4bf92f3502b34da6"), ("stack", "java.io.IOException\n at A(A.java:404)")];
+    let check = |search| matches(search, "failed", &metadata);
+    let found = ["4BF92F3502B34DA6", "4bf92f35", "4bf*", "failed ioexception", "A.java:404", "404"];
+    assert_eq!(found.map(check), [true; 6]);
+    assert_eq!(["502", "trace_id", "-exception", "shop"].map(check), [false; 4]);
+}
+
+#[test]
+fn searches_past_the_limits_and_other_uses_of_the_name_are_rejected() {
+    let error = |query: &str| parse(query).unwrap_err().to_string();
+    check(&"a ".repeat(TOKENS_MAX), &["a"], &["b"]);
+    assert!(error(&query(&"a ".repeat(TOKENS_MAX + 1))).contains("more than 1000 terms"));
+    assert!(error(&query(&"NOT (".repeat(DEPTH_MAX))).contains("nested"));
+    for stage in [r#"__search__!="a""#, r#"__search__="a" or b="c""#, r#"unwrap a | __search__="a""#] {
+        assert!(error(&format!(r#"rate({{a="b"}} | {stage} [1m])"#)).contains("invalid use of __search__"));
+    }
+}
+
+#[test]
+fn a_metric_query_reads_the_lines_and_its_subqueries_use_the_reserved_operator() {
+    let expr = parse(&format!("sum(count_over_time({} | json | n=1 [1m]))", query("a"))).unwrap();
+    assert!(to_query(&expr).contains(r#"__search__=="a""#));
+    assert_eq!(parse(&to_query(&expr)).unwrap(), expr);
+    let Expr::Sample(sample) = expr else { panic!("expected a metric query") };
+    let plan = MetricPlan::new(&sample, PlanOptions { discover_levels: false }).unwrap();
+    ColumnPlan::of_leaf(&plan.leaves[0]).unwrap_err();
+}
+
+const PIECES: &str = r#"ab|AB|web|host|level|err|É|é|5| | | OR | AND |NOT |[-:=*()"\\<>!]"#;
+
+proptest! {
+    #[test]
+    fn every_match_has_the_required_literals(
+        search in prop::collection::vec(PIECES, 0..7),
+        entries in prop::collection::vec((prop::collection::vec(PIECES, 0..12), PIECES), 20),
+    ) {
+        let search = search.concat();
+        for (line, value) in entries.iter().filter(|(line, value)| matches(&search, &line.concat(), &[("ab", value)])) {
+            for one in required(&search) {
+                let labels = if one.may_be_in_label { "web-1\nshop" } else { "" };
+                let text = format!("{}\n{value}\n{labels}", line.concat()).to_lowercase();
+                assert!(one.any_of.iter().any(|literal| text.contains(literal)), "{one:?} in {text}");
+            }
+        }
+    }
+
+    #[test]
+    fn any_text_in_quotes_is_literal(text in r#"[a "\\*()=:-]{1,12}"#) {
+        let escaped = regex::Regex::new(r#"(\\*)("|$)"#).unwrap().replace_all(&text, "$1$1$2").replace('"', "\\\"");
+        check(&format!("\"{escaped}\""), &[&text], &[&text[1..]]);
+    }
+}

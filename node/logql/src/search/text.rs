@@ -1,0 +1,116 @@
+//! Case-insensitive text patterns with the wildcard `*`. They are matched in linear time against [folded](fold) text.
+
+use memchr::memmem::Finder;
+
+use super::lex::Value;
+
+/// A hexadecimal word that is shorter than this occurs in many IDs and timestamps by chance.
+const DISTINCT_DIGITS_MIN: usize = 8;
+
+/// Replaces the contents of `out` with the text in lower case, and returns them.
+pub(super) fn fold<'o>(text: &[u8], out: &'o mut Vec<u8>) -> &'o [u8] {
+    out.clear();
+    if text.is_ascii() {
+        out.extend(text.iter().map(u8::to_ascii_lowercase));
+        return out;
+    }
+    for chunk in text.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            out.extend_from_slice(fold_char(c).encode_utf8(&mut [0; 4]).as_bytes());
+        }
+        out.extend_from_slice(chunk.invalid());
+    }
+    out
+}
+
+/// Characters that fold to the same one must also be equal under `(?i)`, which is how skip indexes are consulted.
+fn fold_char(c: char) -> char {
+    let mut lower = c.to_lowercase();
+    match (lower.next(), lower.next()) {
+        (Some('ς'), None) => 'σ',
+        (Some(lower), None) => lower,
+        _ => c,
+    }
+}
+
+/// Whether a text ends with a letter or a digit.
+fn ends_in_word(text: &[u8]) -> bool {
+    text.last().is_some_and(u8::is_ascii_alphanumeric)
+}
+
+/// A word or a phrase.
+#[derive(Debug)]
+pub(crate) struct TextPattern {
+    /// The folded literals between the wildcards. There is at least one, and it may be empty.
+    pieces: Vec<Finder<'static>>,
+}
+
+impl TextPattern {
+    fn new<'p>(pieces: impl IntoIterator<Item = &'p str>) -> Self {
+        let finder = |piece: &str| Finder::new(fold(piece.as_bytes(), &mut Vec::new())).into_owned();
+        TextPattern { pieces: pieces.into_iter().map(finder).collect() }
+    }
+
+    pub(super) fn literal(text: &str) -> Self {
+        Self::new([text])
+    }
+
+    /// In quotes, and in a word with several in a row, asterisks are literal.
+    pub(super) fn of(value: &Value<'_>) -> Self {
+        match value.is_quoted || value.text.contains("**") {
+            true => Self::literal(&value.text),
+            false => Self::new(value.text.split('*')),
+        }
+    }
+
+    /// The literals that every match contains.
+    pub(super) fn literals(&self) -> impl Iterator<Item = &str> {
+        self.pieces.iter().map(|piece| str::from_utf8(piece.needle()).expect("folding keeps UTF-8 valid"))
+    }
+
+    /// Whether the pattern occurs in a text. A pattern with wildcards starts at the start of a word and spans no space.
+    pub(super) fn is_in(&self, text: &[u8]) -> bool {
+        let (first, rest) = (&self.pieces[0], &self.pieces[1..]);
+        if rest.is_empty() {
+            return first.find(text).is_some();
+        }
+        let starts_word = first.needle().first().is_some_and(u8::is_ascii_alphanumeric);
+        let is_in_run = |run: &[u8]| {
+            let start = first.find_iter(run).find(|at| !starts_word || !ends_in_word(&run[..*at]));
+            start.is_some_and(|at| occur_in_order(rest, &run[at + first.needle().len()..]))
+        };
+        occur_in_order(&self.pieces, text) && text.split(u8::is_ascii_whitespace).any(is_in_run)
+    }
+
+    /// Whether the pattern occurs at a place for which `fits` accepts the text before and the text after it. A pattern
+    /// with wildcards has no fixed ends, so it only has to occur.
+    pub(super) fn is_between(&self, text: &[u8], fits: impl Fn(&[u8], &[u8]) -> bool) -> bool {
+        let [piece] = &self.pieces[..] else { return self.is_in(text) };
+        piece.find_iter(text).any(|at| fits(&text[..at], &text[at + piece.needle().len()..]))
+    }
+
+    /// Like [`Self::is_in`], but `502` does not match inside an ID.
+    pub(super) fn is_in_metadata(&self, value: &[u8]) -> bool {
+        let word = self.pieces[0].needle();
+        if word.len() >= DISTINCT_DIGITS_MIN || !word.iter().all(u8::is_ascii_hexdigit) {
+            return self.is_in(value);
+        }
+        self.is_between(value, |before, after| {
+            !ends_in_word(before) && !after.first().is_some_and(u8::is_ascii_alphanumeric)
+        })
+    }
+
+    /// Whether the pattern matches the whole text.
+    pub(super) fn equals(&self, text: &[u8]) -> bool {
+        let [first, middle @ .., last] = &self.pieces[..] else { return text == self.pieces[0].needle() };
+        let inner = text.strip_prefix(first.needle()).and_then(|rest| rest.strip_suffix(last.needle()));
+        inner.is_some_and(|inner| occur_in_order(middle, inner))
+    }
+}
+
+fn occur_in_order(pieces: &[Finder<'_>], text: &[u8]) -> bool {
+    pieces
+        .iter()
+        .try_fold(text, |rest, piece| Some(&rest[piece.find(rest)? + piece.needle().len()..]))
+        .is_some()
+}
