@@ -7,11 +7,15 @@ use grapevine_logql::ast::{
 };
 use grapevine_logql::level::LEVEL_LABEL;
 use grapevine_logql::pipeline::{Term, held, split_leading, terms};
+use grapevine_logql::search::{self, Required};
 use grapevine_storage::index::{Matcher, Test};
 pub use grapevine_storage::scan::ParsedLabel;
 use grapevine_storage::scan::{LineFilter, Needle, Predicate};
-use grapevine_storage::skip_index::ValueOrigin;
+use grapevine_storage::skip_index::{TextScope, ValueOrigin};
 use grapevine_storage::stream::Labels;
+
+/// The maximum number of search terms that are looked up in skip indexes. Each is compiled to a regular expression.
+const SEARCH_LOOKUPS_MAX: usize = 8;
 
 /// An expression that does not compile. The message matches Loki's where Loki has one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -57,7 +61,7 @@ pub fn of_filters(filters: &[AstFilter]) -> Result<Pushed, BadExpression> {
 /// The values that a line's labels must have, as far as skip indexes can prune by them.
 ///
 /// # Errors
-/// Does not fail in practice, because no expression is compiled.
+/// Does not fail in practice, because a lookup that does not compile is left out.
 pub fn parsed_labels(stages: &[Stage]) -> Result<Vec<ParsedLabel>, BadExpression> {
     let (mut origin, mut labels) = (ValueOrigin::Stored, Vec::new());
     for stage in stages {
@@ -73,7 +77,16 @@ pub fn parsed_labels(stages: &[Stage]) -> Result<Vec<ParsedLabel>, BadExpression
     labels.extend(
         any_values.filter_map(|value| ParsedLabel::with_value(ANY_LABEL, value, ValueOrigin::Anywhere)),
     );
+    let required = stages.iter().filter_map(search::text_of).flat_map(search::required);
+    labels.extend(required.take(SEARCH_LOOKUPS_MAX).filter_map(|required| text_lookup(&required)));
     Ok(labels)
+}
+
+fn text_lookup(required: &Required) -> Option<ParsedLabel> {
+    let needle = |literal: &String| Needle::Regex(format!("(?i){}", regex::escape(literal)));
+    let predicate = Predicate { negated: false, any_of: required.any_of.iter().map(needle).collect() };
+    let scope = if required.may_be_in_label { TextScope::MetadataAndLabels } else { TextScope::Metadata };
+    ParsedLabel::with_text(LineFilter::new(&[predicate]).ok()?, scope)
 }
 
 /// Collects the equality matchers that every line must satisfy, except those on labels that the pipeline generates.

@@ -9,7 +9,7 @@ use super::packs::{self, PackId, Place};
 use super::table::Tables;
 use super::{IndexError, TimeRange, postings};
 use crate::scan::{LineFilter, ParsedLabel};
-use crate::skip_index::{RemainingChunks, Sidecars, ValueOrigin, prune_pack};
+use crate::skip_index::{RemainingChunks, Sidecars, TextScope, ValueOrigin, prune_pack};
 use crate::stream::StreamId;
 
 /// The chunks of a tenant's day that may match a query, ordered by stream.
@@ -43,7 +43,11 @@ fn is_stream_label(
     label: &ParsedLabel,
 ) -> Result<bool, IndexError> {
     let Some(lookup) = label.lookup() else {
-        return postings::has_name(tables.postings, txn, tenant, &label.name);
+        return match label.text.scope {
+            Some(TextScope::Metadata) => Ok(false),
+            Some(TextScope::MetadataAndLabels) => is_in_label_value(tables, txn, tenant, &label.text),
+            None => postings::has_name(tables.postings, txn, tenant, &label.name),
+        };
     };
     let mut names = BTreeSet::new();
     match lookup.origin {
@@ -60,6 +64,24 @@ fn is_stream_label(
         }
     }
     Ok(false)
+}
+
+/// Whether the value of any stream label matches a filter.
+fn is_in_label_value(
+    tables: &Tables,
+    txn: &RoTxn<'_>,
+    tenant: &str,
+    text: &LineFilter,
+) -> Result<bool, IndexError> {
+    let (mut names, mut is_found) = (BTreeSet::new(), false);
+    postings::names(tables, txn, tenant, &mut names)?;
+    for name in names {
+        postings::each_value(tables, txn, tenant, &name, |value, _| {
+            is_found = is_found || text.is_match(value.as_bytes());
+            Ok(())
+        })?;
+    }
+    Ok(is_found)
 }
 
 /// Returns `None` if too few chunks are pruned.

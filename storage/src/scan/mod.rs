@@ -24,7 +24,7 @@ use crate::pack::{PackError, ReadAt};
 use crate::skip_index::bit_sliced::BitSlicedFilters;
 use crate::skip_index::ngram::InvertedIndex;
 use crate::skip_index::ngram::keys::KeyQuery;
-use crate::skip_index::{BloomFilter, BloomQuery, LabelLookup, RemainingChunks};
+use crate::skip_index::{BloomFilter, BloomQuery, LabelLookup, RemainingChunks, TextScope};
 
 /// A search term.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +65,8 @@ pub struct LineFilter {
     of_indexes: Vec<RequiredLiterals<KeyQuery>>,
     /// Set only in [`ParsedLabel::text`]. It is here because a new field would break code that constructs that struct.
     pub(crate) lookup: Option<Arc<LabelLookup>>,
+    /// Set only by [`ParsedLabel::with_text`], and here for the same reason.
+    pub(crate) scope: Option<TextScope>,
 }
 
 /// A label value that a query requires, and that a parser may extract from the line. Create it with
@@ -73,7 +75,7 @@ pub struct LineFilter {
 pub struct ParsedLabel {
     /// The label's name. If a stream label or structured metadata supplies the value, the line need not contain it.
     pub name: String,
-    /// A filter that passes every line, but requires of chunks the literals that a line needs to produce the value.
+    /// A filter that requires of chunks the literals that a line needs to produce the value.
     pub text: LineFilter,
 }
 
@@ -94,6 +96,7 @@ impl LineFilter {
             of_filters: Vec::new(),
             of_indexes: Vec::new(),
             lookup: None,
+            scope: None,
         };
         parsed
             .iter()

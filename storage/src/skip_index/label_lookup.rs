@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::escapes::{ESCAPE_PREFIX, is_word_character};
 use super::prune::apply;
 use super::runs::ChunkRuns;
-use super::{BloomFilter, Condition, RemainingChunks, SkipIndex};
+use super::{BloomFilter, Condition, RemainingChunks, SkipIndex, TextScope};
 use crate::index::{IndexError, PackId};
 use crate::scan::{LineFilter, ParsedLabel};
 use crate::stream::Labels;
@@ -85,7 +85,7 @@ impl ParsedLabel {
     }
 
     /// Whether a chunk of a stream may have a line with this label, given the chunk's own Bloom filter. `has_metadata`
-    /// says whether the chunk may have any structured metadata, and is called only if sidecars have not decided that.
+    /// says whether its [metadata may supply the label](Self::may_be_in_metadata), and is called only if sidecars have not decided that.
     pub fn may_be_in(
         &self,
         stream: &Labels,
@@ -94,7 +94,14 @@ impl ParsedLabel {
         has_metadata: impl FnOnce() -> bool,
     ) -> bool {
         let Some(lookup) = self.lookup() else {
-            return stream.get(&self.name).is_some() || self.text.may_match(filter) || has_metadata();
+            let is_label = match self.text.scope {
+                Some(TextScope::Metadata) => false,
+                Some(TextScope::MetadataAndLabels) => {
+                    stream.iter().any(|(_, value)| self.text.is_match(value.as_bytes()))
+                }
+                None => stream.get(&self.name).is_some(),
+            };
+            return is_label || self.text.may_match(filter) || has_metadata();
         };
         let is_wanted = |name: &str| lookup.origin == ValueOrigin::Anywhere || name == self.name;
         if stream.iter().any(|(name, value)| is_wanted(name) && value == lookup.value) {

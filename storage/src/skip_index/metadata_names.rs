@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use super::{Condition, RemainingChunks, Sidecars, SkipIndex};
+use super::{Condition, RemainingChunks, SidecarKind, Sidecars, SkipIndex};
 use crate::index::{IndexError, PackId};
 use crate::pack::column::Column;
 use crate::pack::cursor::{Cursor, put_string, put_varint, with_crc, without_crc};
@@ -85,19 +85,25 @@ impl MetadataNamesWriter {
 /// # Errors
 /// The file cannot be read, or is damaged.
 pub fn chunks_with(source: &impl ReadAt, label: &str) -> Result<Vec<RangeInclusive<u32>>, PackError> {
+    read_runs(source, Some(label))
+}
+
+/// Without a label, returns the chunks that have any metadata.
+fn read_runs(source: &impl ReadAt, label: Option<&str>) -> Result<Vec<RangeInclusive<u32>>, PackError> {
     let length = source.length().map_err(|source| PackError::Read { offset: 0, length: 0, source })?;
     let bytes = without_crc(PART, &read(source, 0..length.min(FILE_BYTES_MAX))?, 0)?;
     Ok(runs_of(&bytes, label)?)
 }
 
-fn runs_of(bytes: &[u8], label: &str) -> Result<Vec<RangeInclusive<u32>>, FormatError> {
+fn runs_of(bytes: &[u8], label: Option<&str>) -> Result<Vec<RangeInclusive<u32>>, FormatError> {
     let mut cursor = Cursor::new(PART, bytes);
     if cursor.take(MAGIC.len())? != MAGIC {
         return Err(cursor.error("unknown file type or version"));
     }
     let mut runs = Vec::new();
     for _ in 0..cursor.count(2)? {
-        let is_wanted = label.starts_with(cursor.string()?);
+        let name = cursor.string()?;
+        let is_wanted = label.is_none_or(|label| label.starts_with(name));
         for _ in 0..cursor.count(2)? {
             let (first, further) = (cursor.varint_u32()?, cursor.varint_u32()?);
             runs.extend(is_wanted.then(|| first..=first.saturating_add(further)));
@@ -117,9 +123,12 @@ impl SkipIndex for MetadataNameSidecars<'_> {
         condition: Condition<'_>,
         remaining: &mut RemainingChunks,
     ) -> Result<(), IndexError> {
-        if let Condition::MetadataName(label) = condition
-            && let Some(chunks) = self.0.chunks_with_metadata(pack, label)
-        {
+        let chunks = match condition {
+            Condition::MetadataName(label) => self.0.chunks_with_metadata(pack, label),
+            Condition::AnyMetadata => self.0.read(SidecarKind::Names, pack, |file| read_runs(&file, None)),
+            _ => None,
+        };
+        if let Some(chunks) = chunks {
             remaining.retain(&chunks);
         }
         Ok(())
@@ -206,7 +215,7 @@ mod tests {
         for _ in 0..2_000 {
             let mut bytes = file.to_vec();
             bytes[random.below(file.len() as u64) as usize] ^= 1 + random.below(255) as u8;
-            drop(runs_of(&bytes[..bytes.len() - 4], "pod"));
+            drop(runs_of(&bytes[..bytes.len() - 4], Some("pod")));
             assert!(chunks_with(&Bytes::from(bytes), "pod").is_err());
         }
         assert!((0..file.len()).all(|length| chunks_with(&file.slice(..length), "pod").is_err()));

@@ -35,6 +35,7 @@ mod remaining;
 mod row;
 mod runs;
 mod sidecars;
+mod text_lookup;
 
 pub use self::bloom::{BloomFilter, BloomQuery};
 pub use self::group_bloom::{GroupBloomFilter, group_bloom_filters};
@@ -43,3 +44,4 @@ pub use self::label_lookup::ValueOrigin;
 pub(crate) use self::prune::{Condition, SkipIndex, prune_pack};
 pub use self::remaining::RemainingChunks;
 pub use self::sidecars::{NewSidecar, Sidecar, SidecarDirectory, SidecarKind, Sidecars};
+pub use self::text_lookup::TextScope;

@@ -1,6 +1,6 @@
 //! The interface of all skip indexes, and the pruning of one pack through it.
 
-use super::{RemainingChunks, label_lookup};
+use super::{RemainingChunks, label_lookup, text_lookup};
 use crate::index::{IndexError, PackId};
 use crate::scan::{LineFilter, ParsedLabel};
 
@@ -9,6 +9,8 @@ use crate::scan::{LineFilter, ParsedLabel};
 pub(crate) enum Condition<'a> {
     /// The literals that a line filter requires.
     Text(&'a LineFilter),
+    /// Any structured metadata.
+    AnyMetadata,
     /// Structured metadata that can produce the label with this name.
     MetadataName(&'a str),
     /// Structured metadata of any name with this value.
@@ -60,8 +62,10 @@ pub(crate) fn prune_pack(
 ) -> Result<(), IndexError> {
     apply(indexes, pack, Condition::Text(filter), remaining)?;
     for label in labels {
-        if remaining.count() > 0 {
-            label_lookup::prune(indexes, pack, label, remaining)?;
+        match label.text.scope {
+            _ if remaining.count() == 0 => break,
+            Some(_) => text_lookup::prune(indexes, pack, &label.text, remaining)?,
+            None => label_lookup::prune(indexes, pack, label, remaining)?,
         }
     }
     Ok(())
@@ -93,7 +97,7 @@ mod tests {
             let applies = match condition {
                 Condition::Text(filter) => self.is_for_text && filter.has_demands(),
                 Condition::MetadataName(_) => !self.is_for_text,
-                Condition::MetadataValue(_) | Condition::WordEscape => false,
+                Condition::AnyMetadata | Condition::MetadataValue(_) | Condition::WordEscape => false,
             };
             if applies {
                 self.lookups.set(self.lookups.get() + 1);

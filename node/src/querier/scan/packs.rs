@@ -283,11 +283,16 @@ impl Packs {
     /// Whether a chunk may have structured metadata. It is false only if the columns are local and show that it has
     /// none.
     pub fn may_have_metadata(&self, chunk: &PackedChunk) -> bool {
+        self.any_column(chunk, |column| column.has_metadata())
+    }
+
+    /// Whether the column of any block of a chunk passes a test, or cannot be read locally.
+    pub(crate) fn any_column(&self, chunk: &PackedChunk, test: impl Fn(&Column<'_>) -> bool) -> bool {
         let Some(file) = self.local(chunk) else { return true };
         let Ok((entry, columns)) = columns(chunk, &ChunkSource::File(file)) else { return true };
         (0..entry.blocks.len()).any(|block| {
             let column = entry.column_range(block).and_then(|range| columns.get(range));
-            column.and_then(|column| Column::parse(column).ok()).is_none_or(|column| column.has_metadata())
+            column.and_then(|column| Column::parse(column).ok()).is_none_or(|column| test(&column))
         })
     }
 

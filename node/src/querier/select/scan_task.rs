@@ -1,6 +1,5 @@
 //! Scan tasks: the data of each stream, divided into units that one thread reads at a time.
 
-use std::cell::LazyCell;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
@@ -177,9 +176,9 @@ impl ScanTask {
             });
             let Some(found) = found else { return true };
             // A label may also come from structured metadata, which Bloom filters do not cover.
-            let has_metadata = LazyCell::new(|| packs.may_have_metadata(chunk));
             let may_have = |label: &ParsedLabel| {
-                label.may_be_in(&stream.labels, (chunk.pack, chunk.chunk.number), &found, || *has_metadata)
+                let in_metadata = || packs.any_column(chunk, |column| label.may_be_in_metadata(column));
+                label.may_be_in(&stream.labels, (chunk.pack, chunk.chunk.number), &found, in_metadata)
             };
             filter.may_match(&found) && parsed.iter().all(may_have)
         });

@@ -12,12 +12,12 @@ use crate::querier::result::Value;
 use crate::querier::{LogQuery, Querier};
 use crate::testbed::{Entry, SECOND, Testbed, with_params};
 
-const NOW: i64 = 1_700_000_000 * SECOND;
+pub(super) const NOW: i64 = 1_700_000_000 * SECOND;
 const DAY: i64 = 86_400 * SECOND;
 const START: i64 = NOW - 3600 * SECOND;
 const STREAMS: u64 = 18;
 /// Enough for a Bloom filter in each chunk, and for an n-gram index of the pack.
-const LINES: u64 = 800;
+pub(super) const LINES: u64 = 800;
 
 /// The trace ID of a line.
 pub(super) fn trace_id(stream: u64, line: u64) -> String {
@@ -46,7 +46,7 @@ pub(super) async fn fill(bed: &Testbed) {
 }
 
 /// Returns the timestamps of the matching lines, and the number of chunks that were read.
-async fn lookup(bed: &Testbed, stages: &str) -> (Vec<i64>, u64) {
+pub(super) async fn lookup(bed: &Testbed, stages: &str) -> (Vec<i64>, u64) {
     let query = format!(r#"{{app=~".+"}} {stages}"#);
     let Expr::Log(log) = Querier::parse(&query).unwrap() else { panic!("{query} is a log query") };
     let query = LogQuery { log, start: START, end: NOW, limit: 100_000, forward: true, interval: 0 };

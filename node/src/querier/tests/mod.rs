@@ -6,6 +6,7 @@ mod explain;
 mod lookup;
 mod reference;
 mod remote;
+mod search;
 mod selective;
 mod slices;
 mod streams;
