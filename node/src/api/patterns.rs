@@ -1,9 +1,9 @@
-//! `/loki/api/v1/patterns`: the frequent line patterns of a stream selector.
+//! `/loki/api/v1/patterns`: the frequent line patterns of a log query.
 
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
-use grapevine_logql::ast::LogExpr;
+use grapevine_logql::ast::{Expr, LogExpr};
 use grapevine_logql::parse::parse_selector;
 use serde_json::{Value, json};
 
@@ -43,18 +43,31 @@ pub async fn patterns(
     guard::check_query(&limits, &expr)?;
     let bounds = guard::look_back(&limits, bounds, now);
     guard::check_length(&limits, bounds)?;
-    let selector = parse_selector(&params.query()).map_err(|error| ApiError::bad(error.to_string()))?;
-    let log = LogExpr { selector, stages: Vec::new() };
+    let lines_min = lines_min(&params)?;
+    let log = match expr {
+        Expr::Log(log) if !service.strict => log,
+        // Loki accepts only a selector.
+        _ => {
+            let selector =
+                parse_selector(&params.query()).map_err(|error| ApiError::bad(error.to_string()))?;
+            LogExpr { selector, stages: Vec::new() }
+        }
+    };
     let query = PatternQuery { log, start: bounds.start, end: bounds.end, step };
     let answer = service.querier.patterns(&asker(&service, &tenants), query).await?;
     for pattern in answer.patterns.iter().take(PATTERNS_MAX) {
         hold_tree(8 + 2 * pattern.counts.len(), json_bytes_of(pattern.text.as_bytes()))?;
     }
-    Ok(respond(&service.env.exec, &headers, &body(&answer)).await)
+    Ok(respond(&service.env.exec, &headers, &body(&answer, lines_min)).await)
 }
 
-fn body(answer: &PatternResult) -> Value {
-    let frequent = answer.patterns.iter().filter(|pattern| pattern.counts.values().sum::<u64>() >= LINES_MIN);
+fn lines_min(params: &Params) -> Result<u64, ApiError> {
+    let Some(text) = params.get("min_lines") else { return Ok(LINES_MIN) };
+    text.parse().map_err(|_| ApiError::bad(format!("invalid min_lines {text:?}; use a whole number")))
+}
+
+fn body(answer: &PatternResult, lines_min: u64) -> Value {
+    let frequent = answer.patterns.iter().filter(|pattern| pattern.counts.values().sum::<u64>() >= lines_min);
     let data: Vec<Value> = frequent.take(PATTERNS_MAX).map(pattern).collect();
     let mut body = json!({
         "status": "success",
@@ -112,5 +125,19 @@ mod tests {
         assert_eq!(found["data"], expected);
         assert_eq!(found["stats"]["sampledOneIn"], 1);
         assert_eq!(found["stats"]["linesMatched"], 98);
+    }
+
+    #[tokio::test]
+    async fn the_patterns_of_a_filtered_query_add_up_to_its_lines() {
+        let bed = Testbed::new(START + 100 * SECOND, &[]).await;
+        let text = |n| if n % 10 == 0 { "Failed password" } else { "session opened for root" };
+        let line = |n| (&[("app", "a")][..], START + n, text(n).to_owned(), Vec::new());
+        bed.push(&Vec::from_iter((0..50).map(line))).await;
+        for query in [r#"{app="a"} |= "Failed""#, r#"{app="a"} | __search__="-session""#] {
+            let params = [("query", query), ("min_lines", "1"), ("step", "10s")];
+            let expected =
+                json!([{"pattern": "Failed password", "level": "unknown", "samples": [[1_700_000_000, 5]]}]);
+            assert_eq!(bed.get("/loki/api/v1/patterns", &params).await["data"], expected, "{query}");
+        }
     }
 }

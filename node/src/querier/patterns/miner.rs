@@ -221,6 +221,12 @@ mod tests {
     }
 
     #[test]
+    fn a_list_of_values_is_one_wildcard_whatever_its_length() {
+        let line = |items| format!("delete{}", String::from_iter((0..items).map(|n| format!(" blk_{n}"))));
+        assert_eq!(mine(&[&line(100), &line(40)]), [("delete <_>".to_owned(), 2)]);
+    }
+
+    #[test]
     fn levels_and_buckets_are_counted_apart() {
         let mut miner = Miner::new(10);
         for (level, at) in [("info", 3), ("info", 9), ("info", 10), ("error", 11), ("info", -1)] {

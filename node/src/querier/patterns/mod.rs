@@ -5,6 +5,7 @@
 //! and the counts of equal templates are summed.
 
 pub mod miner;
+mod sampler;
 pub mod template;
 pub mod words;
 
@@ -21,10 +22,11 @@ use grapevine_logql::pipeline::{Pipeline, Wanted};
 use grapevine_logql::print::to_query;
 use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 use grapevine_storage::index::TimeRange;
-use grapevine_storage::scan::LineFilter;
+use grapevine_storage::scan::{LineFilter, ParsedLabel};
 use tokio::time::Instant;
 
 use self::miner::{BUCKET_BYTES, CLUSTERS_MAX, Miner, Pattern};
+use self::sampler::Sampler;
 use super::Querier;
 use super::context::QueryContext;
 use super::diagnostics::QueryDiagnostics;
@@ -43,9 +45,6 @@ use crate::cluster::methods;
 #[doc(hidden)]
 pub use crate::compat::querier::patterns::*;
 use crate::pushdown;
-
-/// The maximum number of lines that one query mines. They take about one second on one core.
-const LINES_MAX: u64 = 500_000;
 
 /// A pattern query.
 #[derive(Clone, Debug)]
@@ -77,8 +76,9 @@ struct PatternJob {
     pipeline: Pipeline,
     filter: LineFilter,
     span: Span,
+    parsed_labels: Vec<ParsedLabel>,
     options: OptionsOf,
-    one_in: u64,
+    sampler: Sampler,
 }
 
 struct PatternLocal {
@@ -178,17 +178,20 @@ impl Subquery for PatternSubquery {
         let pipeline = Pipeline::compile(&log.stages, &Wanted::All)
             .map_err(|error| QueryError::Bad(stage_error(&log.stages, &error)))?;
         let filter = pushdown::of_stages(&log.stages)?.filter;
-        let mut works = querier.choose(piece, &log.selector, &filter, &[])?.all(span, notes).await?;
+        let parsed_labels = pushdown::parsed_labels(&log.stages)?;
+        let mut works =
+            querier.choose(piece, &log.selector, &filter, &parsed_labels)?.all(span, notes).await?;
         works.sort_by_key(|work| (work.stream.tenant.clone(), work.stream.id, work.first));
-        let one_in = works.iter().map(ScanTask::entries).sum::<u64>().div_ceil(LINES_MAX).max(1);
+        let sampler = Sampler::new(works.iter().map(ScanTask::entries).sum(), !log.stages.is_empty());
         let options = OptionsOf::of_piece(piece);
-        let job = Arc::new(PatternJob { pipeline, filter, span, options, one_in });
+        let job = Arc::new(PatternJob { pipeline, filter, span, parsed_labels, options, sampler });
         let (miner, memory) = (Miner::new(self.step), budget::reservation());
         let local = PatternLocal { scanner: Scanner::new(), miner, memory, passed: 0 };
         let (exec, packs) = (&querier.env.exec, &querier.packs);
         let done = drive(exec, packs, &job, works, vec![local], &mut notes.warnings).await?;
-        let mut mined = Mined { patterns: BTreeMap::new(), one_in };
+        let mut mined = self.nothing(&piece.asker);
         for local in done {
+            mined.one_in = sampler.weight_max(local.passed);
             notes.stats.merge(&local.scanner.stats);
             budget::hold(local.miner.bytes())?;
             for Pattern { text, level, counts } in local.miner.finish() {
@@ -263,6 +266,10 @@ impl Job for PatternJob {
         &self.filter
     }
 
+    fn parsed_labels(&self) -> &[ParsedLabel] {
+        &self.parsed_labels
+    }
+
     fn reads_text(&self) -> bool {
         true
     }
@@ -298,9 +305,9 @@ impl Job for PatternJob {
                 let Some(outcome) = stages.process(line.timestamp, line.line, line.metadata) else {
                     return ControlFlow::Continue(());
                 };
-                if passed.is_multiple_of(self.one_in) {
+                if let Some(weight) = self.sampler.weight(*passed) {
                     let level = levels.detect(&labels, line.metadata, line.line, &mut buffer);
-                    miner.add(level, line.timestamp, outcome.line, self.one_in);
+                    miner.add(level, line.timestamp, outcome.line, weight);
                 }
                 *passed += 1;
                 memory.resize(miner.bytes()).map_or_else(ControlFlow::Break, ControlFlow::Continue)

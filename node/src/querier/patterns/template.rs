@@ -5,6 +5,8 @@ use super::miner::Cluster;
 const WILDCARD: &str = "<_>";
 /// A word with digits counts as constant once it has been the same in this many lines.
 const CONSTANT_LINES: u64 = 8;
+/// A longer run of variable words is a list, which gets one wildcard for all its items.
+const RUN_WORDS_MAX: usize = 8;
 
 /// Renders the template, with `<_>` for the parts that vary.
 pub fn render(cluster: &Cluster) -> String {
@@ -61,8 +63,13 @@ fn joins(cluster: &Cluster, word: usize) -> bool {
     matches!(&cluster.example[one.range.end..next.range.start], b":" | b"," | b"." | b"/" | b";" | b"@")
 }
 
-/// The last word of the run of joined variable words that starts at `from`. Words without digits stay separate.
+/// The last word of the run of joined variable words that starts at `from`. Words without digits stay separate,
+/// except in a list.
 fn end_of_run(cluster: &Cluster, variable: &[bool], from: usize) -> usize {
+    let words = variable[from..].iter().take_while(|is_variable| **is_variable).count();
+    if words > RUN_WORDS_MAX {
+        return from + words - 1;
+    }
     let digits = |n: usize| cluster.words[n].has_digit;
     let mut last = from;
     while last + 1 < variable.len()
