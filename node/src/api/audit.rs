@@ -31,8 +31,9 @@ use crate::tenant::tenants;
 const PARAMETERS: [&str; 9] =
     ["start", "end", "since", "time", "limit", "cursor", "regexp", "request_id", "log_level"];
 /// Routes that clients poll, and that reveal no logs. Like pushes, they are recorded only if access is denied.
-const POLLED_ROUTES: [&str; 5] = [
+const POLLED_ROUTES: [&str; 6] = [
     "/metrics",
+    "/page/links",
     "/loki/api/v1/status/buildinfo",
     "/loki/api/v1/drilldown-limits",
     "/loki/api/v1/cache/generation_numbers",

@@ -51,6 +51,10 @@ const PUSH: [&str; 8] = [
 /// The permission that a request needs, or `None` if the route is public.
 pub(super) fn needed(method: &Method, path: &str) -> Option<Permission> {
     let reads = method == Method::GET || method == Method::HEAD;
+    // The links name internal hosts.
+    if path == "/page/links" {
+        return Some(Permission::Read);
+    }
     // The web UI's files are the same for all users and contain no log data. The UI shows its own login form.
     let is_page = path == "/" || path.starts_with("/page/");
     if path == "/ready" || LOGIN.contains(&path) || is_page && reads || is_public_probe(method, path) {

@@ -2,22 +2,24 @@
 //!
 //! A client that requests `/` without accepting HTML gets a 404.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use axum::body::Bytes;
-use axum::extract::{Path, RawQuery};
+use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
 use memchr::memmem;
+use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::header::text;
 use super::ops::not_found;
-use super::respond::takes_gzip;
+use super::respond::{self, takes_gzip};
 use super::state::ApiState;
 use crate::manual;
+use crate::node::Node;
 
 /// The content security policy. It allows only resources from this node and forbids framing, so a log line that was
 /// injected as HTML could do no harm.
@@ -85,6 +87,7 @@ pub fn routes() -> Router<ApiState> {
     Router::new()
         .route("/", any(index))
         .route("/page/{name}", get(file))
+        .route("/page/links", get(links))
         .route("/page/manual", get(manual_pages))
         .route("/page/manual/{name}", get(manual_page))
 }
@@ -96,6 +99,10 @@ async fn index(method: Method, headers: HeaderMap) -> Response {
         true => answer(&INDEX, None, &headers),
         false => not_found().await.into_response(),
     }
+}
+
+async fn links(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response {
+    respond::json(&node.env.exec, &headers, &json!({"links": node.config.ui.links})).await
 }
 
 async fn file(Path(name): Path<String>, RawQuery(query): RawQuery, headers: HeaderMap) -> Response {

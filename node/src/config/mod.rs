@@ -22,6 +22,7 @@ pub mod rules;
 pub mod server;
 mod sources;
 pub mod suggest;
+pub mod ui;
 pub mod units;
 
 use std::collections::BTreeMap;
@@ -44,6 +45,7 @@ use self::server::{
     ChunkStore, Disk, DiskWritten, Head, HeadWritten, Housekeeping, HousekeepingWritten, Log, LogWritten,
     Memory, MemoryWritten, S3, S3Written, Server, ServerWritten, Wal, WalWritten,
 };
+use self::ui::{Ui, UiWritten};
 use crate::limits::{Limits, LimitsWritten, TenantLimits};
 
 pub use self::keys::Key;
@@ -95,6 +97,8 @@ pub struct Config {
     pub agent: Agent,
     /// The audit trail.
     pub audit: Audit,
+    /// The web UI.
+    pub ui: Ui,
     /// The node's own log.
     pub log: Log,
     /// Limits of every tenant.
@@ -133,6 +137,7 @@ struct Written {
     grpc: GrpcWritten,
     agent: AgentWritten,
     audit: AuditWritten,
+    ui: UiWritten,
     log: LogWritten,
     limits: LimitsWritten,
     tenants: BTreeMap<String, TenantWritten>,
@@ -203,6 +208,7 @@ pub fn tables() -> Vec<KeyTable> {
         Gelf::table(),
         Grpc::table(),
         Agent::table(),
+        Ui::table(),
         Log::table(),
         Limits::table(),
         // It comes after `[limits]`, so that a misplaced `retention_period` is taken to mean the logs.
@@ -280,6 +286,7 @@ impl Config {
             grpc: written.grpc.over(&Grpc::default()),
             agent: written.agent.over(&Agent::default()),
             audit: written.audit.over(&Audit::default()),
+            ui: written.ui.over(&Ui::default()),
             log: written.log.over(&Log::default()),
             tenants: tenants
                 .map(|(name, tenant)| (name, Tenant { limits: tenant.limits.over(&limits) }))
@@ -310,6 +317,7 @@ impl Config {
         self.gelf.validate().map_err(ConfigError::Value)?;
         self.grpc.validate().map_err(ConfigError::Value)?;
         self.check_whose_lines().map_err(ConfigError::Value)?;
+        self.ui.validate().map_err(ConfigError::Value)?;
         self.audit.validate().map_err(ConfigError::Value)?;
         if self.tenants.contains_key(AUDIT_TENANT) {
             return value(format!(

@@ -1,5 +1,6 @@
 //! `/auth/*`: login to the web UI with OpenID Connect, and logout.
 
+mod session;
 mod site;
 #[cfg(test)]
 mod tests;
@@ -15,13 +16,11 @@ use axum::routing::{get, post};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
-use serde_json::json;
 use url::form_urlencoded;
 
 use self::site::Site;
 use super::auth::refused;
 use super::error::ApiError;
-use super::respond;
 use super::state::ApiState;
 use crate::access::login::Denial;
 use crate::access::oidc::Oidc;
@@ -47,7 +46,7 @@ pub(super) fn routes() -> Router<ApiState> {
         .route("/auth/login", get(login))
         .route("/auth/callback", get(callback))
         .route("/auth/logout", post(logout))
-        .route("/auth/session", get(session))
+        .route("/auth/session", get(session::describe))
         .route_layer(map_response(uncached))
 }
 
@@ -197,13 +196,4 @@ async fn logout(State(node): State<Arc<Node>>, headers: HeaderMap) -> Result<Res
         response.headers_mut().insert(header::SET_COOKIE, site.cookie(cookies::SESSION, "", 0));
     }
     Ok(response)
-}
-
-/// `GET /auth/session`: says whether OpenID Connect is configured, and whose session the request has.
-async fn session(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response {
-    let oidc = enabled(&node).ok().map(|(_, oidc)| oidc);
-    let session =
-        oidc.filter(|_| !headers.contains_key(header::AUTHORIZATION)).and_then(|oidc| oidc.session(&headers));
-    let body = json!({"oidc": oidc.is_some(), "user": session.map(|(_, session)| session.identity.name)});
-    respond::json(&node.env.exec, &headers, &body).await
 }

@@ -69,7 +69,10 @@ async fn a_session_survives_a_restart_until_it_expires_or_the_user_logs_out() {
     let bed = bed.restart().await;
     assert_eq!([read_with(&bed, &kept).await, read_with(&bed, &ended).await], [200, 401]);
     let (_, body) = bed.call_with("GET", "/auth/session", &[("Cookie", &kept)], None).await;
-    assert_eq!(body, r#"{"oidc":true,"user":"ada"}"#);
+    assert_eq!(
+        body,
+        r#"{"clustered":false,"method":"oidc","oidc":true,"permissions":["read"],"user":"ada"}"#
+    );
     let file = std::fs::read_to_string(bed.dir.path().join("sessions.json")).unwrap();
     assert!(file.contains("ada") && !file.contains(kept.split_once('=').unwrap().1), "{file}");
     bed.set_clock(NOW + 7199 * SECOND);

@@ -151,8 +151,8 @@ pub(super) const SECTIONS: &[Section] = &[
             (
                 "GET POST",
                 "/loki/api/v1/patterns",
-                "Returns frequent line patterns and their counts. Parameters: `query`, the time range and \
-                 `step`.",
+                "Returns frequent line patterns and their counts. Parameters: `query`, which may have a \
+                 pipeline, the time range, `step`, and `min_lines` (30), below which a pattern is omitted.",
             ),
             (
                 "GET POST",
@@ -290,6 +290,7 @@ pub(super) const SECTIONS: &[Section] = &[
         routes: &[
             ("GET", "/", "Serves the web UI if the client accepts `text/html`, and 404 otherwise."),
             ("GET", "/page/{name}", "Serves a script, style sheet or icon of the web UI."),
+            ("GET", "/page/links", "Lists the links of the setting `ui.links`."),
             ("GET", "/page/manual", "Lists the pages of this manual."),
             ("GET", "/page/manual/{name}", "Returns a page of this manual as Markdown."),
             (
@@ -307,7 +308,8 @@ pub(super) const SECTIONS: &[Section] = &[
             (
                 "GET",
                 "/auth/session",
-                "Returns whether OpenID Connect is configured (`oidc`), and the name of the cookie's `user`.",
+                "Returns whether OpenID Connect is configured (`oidc`), the `user`, the login `method`, the \
+                 `permissions` for the request's tenant, and whether the node is `clustered`.",
             ),
             ("GET", "/searches", "Lists the tenant's saved searches."),
             (
