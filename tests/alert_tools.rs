@@ -153,6 +153,8 @@ fn a_terminal_gets_colors_but_no_other_control_sequences_and_a_pipe_gets_every_b
         let shown = on_terminal(command);
         assert!(shown.contains("\x1b[31mred") && shown.ends_with("forged\x1b[0m"), "{shown:?}");
     }
+    let table = on_terminal(r#""$G" query 'sum by (user) (count_over_time({app="a"}[5m]))'"#);
+    assert!(table.lines().any(|row| row.split_whitespace().eq(["user", "TIME", "VALUE"])), "{table}");
     let piped = grapevine(&["query", "--addr", &node.url(), "-o", "raw", r#"{app="a"}"#]);
     assert_eq!(piped.stdout, format!("{line}\n").as_bytes());
     assert_eq!(printed(&grapevine(&["labels", "--addr", &node.url(), "user"])), HOSTILE);

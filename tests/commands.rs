@@ -44,6 +44,26 @@ fn lines_pushed_from_a_pipe_are_queried_in_their_order() {
 }
 
 #[test]
+fn a_search_needs_no_logql_and_says_when_the_limit_cut_it() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).start();
+    printed(&node, &["push", "--label=job=web"], "status=502 /cart\nstatus=503 /healthz\nstatus=200 /\n");
+    let query = |arguments: &[&str]| {
+        let output = run(&node, &[&["query", "-oraw", "--forward"], arguments].concat(), "");
+        let [lines, notes] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
+        assert!(output.status.success(), "{arguments:?}: {notes}");
+        (lines, notes.contains("stopped at the limit"))
+    };
+    let first = || "status=502 /cart\n".to_owned();
+    for search in [&["status>=500 -healthz"][..], &["-healthz", "job:web", "status>=500"], &["502"]] {
+        assert_eq!(query(search), (first(), false), "{search:?}");
+    }
+    assert_eq!(query(&["--limit=1", "status:*"]), (first(), true));
+    assert_eq!(query(&["--limit=1", "--quiet", "status:*"]), (first(), false));
+    assert_eq!(run(&node, &["query", r#"{job="web"}"#, "cart"], "").status.code(), Some(2));
+}
+
+#[test]
 fn files_are_pushed_with_their_names() {
     let dir = TempDir::new().unwrap();
     let node = Serve::on(&dir.path().join("data")).start();

@@ -24,6 +24,7 @@ pub mod index;
 pub mod labels;
 pub mod leave;
 mod lock;
+mod metric_table;
 pub mod notify;
 mod offline;
 pub mod output;
@@ -42,9 +43,11 @@ pub mod restore;
 mod resume;
 pub mod ring;
 pub mod rules;
+mod search;
 pub mod serve;
 mod service;
 mod sources;
+mod table;
 pub mod tail;
 mod terminal;
 mod text;
@@ -101,7 +104,7 @@ pub enum Command {
     Upgrade(upgrade::UpgradeArgs),
     /// Decommission a node: hand off its data, remove it from the cluster and stop it.
     Leave(leave::LeaveArgs),
-    /// Run a LogQL log query or metric query.
+    /// Search the logs, or run a LogQL log query or metric query.
     Query(query::QueryArgs),
     /// Stream matching log lines as they arrive (live tail).
     Tail(tail::TailArgs),

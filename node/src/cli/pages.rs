@@ -35,6 +35,8 @@ pub struct Pages {
     /// Whether the edge's timestamp has more lines than a page.
     stuck: bool,
     done: bool,
+    /// Whether a response had more lines than were wanted.
+    has_surplus: bool,
 }
 
 impl Pages {
@@ -53,6 +55,7 @@ impl Pages {
             edge_time: None,
             stuck: false,
             done: start >= end,
+            has_surplus: false,
         }
     }
 
@@ -94,6 +97,7 @@ impl Pages {
                 _ => new.push(line),
             }
         }
+        self.has_surplus |= new.len() > self.wanted;
         new.truncate(self.wanted);
         self.wanted -= new.len();
         if page.whole {
@@ -107,6 +111,16 @@ impl Pages {
             None => {}
         }
         Ok(new)
+    }
+
+    /// Whether the limit is known to have cut the result.
+    pub(super) fn has_surplus(&self) -> bool {
+        self.has_surplus
+    }
+
+    /// Raises the limit by one line.
+    pub(super) fn want_another(&mut self) {
+        self.wanted = self.wanted.saturating_add(1);
     }
 
     /// Moves past a timestamp whose lines have all been returned.

@@ -26,7 +26,7 @@ pub fn main() -> ExitCode {
     if let Some(exit) = help::page(&arguments) {
         return exit.into();
     }
-    let command = Cli::parse().command;
+    let command = parse_arguments().command;
     // The allocator must know a node's budget before the first thread starts.
     let config = if let Command::Serve(args) = &command { Some(args.load_config()) } else { None };
     let budget = config.iter().flatten().map(|config| config.memory.budget.0).find(|bytes| *bytes > 0);
@@ -96,4 +96,15 @@ async fn run(command: Command, config: Option<anyhow::Result<Config>>) -> anyhow
         Command::Completions(args) => generate::completions(&args),
         Command::Man => generate::man(),
     }
+}
+
+/// Parses the command line, or exits with the help or a usage error.
+fn parse_arguments() -> Cli {
+    let arguments: Vec<std::ffi::OsString> = std::env::args_os().collect();
+    Cli::try_parse_from(&arguments).unwrap_or_else(|error| {
+        match super::search::with_negated_terms(&arguments) {
+            Some(arguments) => Cli::parse_from(arguments),
+            None => error.exit(),
+        }
+    })
 }

@@ -15,8 +15,10 @@ use tokio::time::{Instant, timeout};
 use super::arguments::{ClientArgs, OutputFormat, RangeArgs};
 use super::client::Client;
 use super::exit::{Exit, ExitError};
+use super::metric_table::metric_table;
 use super::output::{LabelMap, Line, Printer, common, out, print, show, show_time};
 use super::pages::{Page, Pages};
+use super::search::to_logql;
 use super::terminal::{Destination, eprint_row};
 use super::time;
 use crate::env::{SystemClock, WallClock};
@@ -24,12 +26,16 @@ use crate::env::{SystemClock, WallClock};
 /// The delay before the first progress message on standard error, and the interval between the following
 /// ones.
 const PROGRESS_AFTER: Duration = Duration::from_secs(2);
+/// How long the command looks for a line beyond its limit. That search may have to read the rest of the time range.
+const LIMIT_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Arguments of `grapevine query`.
 #[derive(Debug, Args)]
 pub struct QueryArgs {
-    /// LogQL query.
+    /// LogQL query, or a search such as 'level:error -healthz'. See `grapevine help search`.
     pub query: String,
+    /// More search terms.
+    terms: Vec<String>,
     #[command(flatten)]
     client: ClientArgs,
     #[command(flatten)]
@@ -58,7 +64,7 @@ pub struct QueryArgs {
     /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: OutputFormat,
-    /// Do not print the common labels or progress messages.
+    /// Do not print the common labels, progress messages, or the note that the limit cut the result.
     #[arg(long, short)]
     quiet: bool,
 }
@@ -139,7 +145,12 @@ fn since(text: &str) -> Result<i64> {
 }
 
 /// Runs the command.
-pub async fn run(args: QueryArgs) -> Result<Exit> {
+pub async fn run(mut args: QueryArgs) -> Result<Exit> {
+    let logql = to_logql(&args.query, &args.terms, args.instant || args.step.is_some())?;
+    if logql != args.query {
+        args.tell(&format!("LogQL: {logql}"));
+        args.query = logql;
+    }
     let client = Client::new(&args.client)?;
     let (start, end) = args.range.resolve(SystemClock.now())?;
     if args.instant {
@@ -158,7 +169,7 @@ pub async fn run(args: QueryArgs) -> Result<Exit> {
         exit = warn(&answer.warnings, exit);
         answer.data.explain.iter().for_each(|line| eprint_row(line));
         if answer.data.result_type != "streams" {
-            print_numbers(&answer.data)?;
+            print_numbers(&answer.data, args.output)?;
             return Ok(exit);
         }
         let lines = pages.handle_answer(page, lines_of(answer.data.result, forward)?);
@@ -172,7 +183,32 @@ pub async fn run(args: QueryArgs) -> Result<Exit> {
             args.tell(&format!("… {printed} lines so far"));
         }
     }
+    if !args.quiet {
+        report_limit(&client, &args, pages, forward).await;
+    }
     Ok(exit)
+}
+
+/// Says on standard error if the limit cut the result. The requested lines are printed, so a failure is not an error.
+async fn report_limit(client: &Client, args: &QueryArgs, pages: Pages, forward: bool) {
+    let more = match timeout(LIMIT_CHECK_TIMEOUT, has_more(client, args, pages, forward)).await {
+        Ok(Ok(false)) => return,
+        Ok(Ok(true)) => "more lines match",
+        Ok(Err(_)) | Err(_) => "more lines may match",
+    };
+    eprint_row(&format!("note: stopped at the limit of {}, and {more}; use --limit 0 for all", args.limit));
+}
+
+/// Whether there is a line after those that were printed.
+async fn has_more(client: &Client, args: &QueryArgs, mut pages: Pages, forward: bool) -> Result<bool> {
+    pages.want_another();
+    let mut is_found = pages.has_surplus();
+    while let Some(page) = pages.poll_next().filter(|_| !is_found) {
+        let answer: Answer = client.get("/loki/api/v1/query_range", &args.parameters(page, forward)).await?;
+        let lines = pages.handle_answer(page, lines_of(answer.data.result, forward)?);
+        is_found = !lines.map_err(anyhow::Error::msg)?.is_empty();
+    }
+    Ok(is_found)
 }
 
 impl QueryArgs {
@@ -217,7 +253,7 @@ async fn instant(client: &Client, args: &QueryArgs, time: i64) -> Result<Exit> {
     let answer = client.get("/loki/api/v1/query", &parameters);
     let answer: Answer = waiting(answer, PROGRESS_AFTER, &mut |line| args.tell(line)).await?;
     answer.data.explain.iter().for_each(|line| eprint_row(line));
-    print_numbers(&answer.data)?;
+    print_numbers(&answer.data, args.output)?;
     Ok(warn(&answer.warnings, Exit::Done))
 }
 
@@ -267,8 +303,11 @@ fn print_lines(printer: &Printer, lines: &[Line]) -> Result<()> {
     out.flush().context("write to standard output")
 }
 
-/// Prints a metric result as JSON, like logcli.
-fn print_numbers(data: &Data) -> Result<()> {
+/// Prints a metric result as a table on a terminal, and otherwise as JSON, like logcli.
+fn print_numbers(data: &Data, format: OutputFormat) -> Result<()> {
+    if format == OutputFormat::Default && Destination::stdout() == Destination::Terminal {
+        return print(metric_table(&data.result_type, &data.result)?);
+    }
     let text = serde_json::to_string_pretty(&data.result).context("print the result")?;
     print(format_args!("{}\n", Destination::stdout().json(&text)))
 }

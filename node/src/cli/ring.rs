@@ -7,6 +7,7 @@ use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::Exit;
 use super::output::print;
+use super::table::aligned;
 use crate::api::ring::{moving, size};
 use crate::cluster::report::{MemberReport, Report};
 
@@ -53,15 +54,7 @@ const HEADINGS: [&str; 10] =
 fn table(report: &Report) -> String {
     let rows: Vec<[String; HEADINGS.len()]> =
         std::iter::once(HEADINGS.map(str::to_owned)).chain(report.members.iter().map(row)).collect();
-    let widths: Vec<usize> = (0..HEADINGS.len())
-        .map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0))
-        .collect();
-    let mut text = String::new();
-    for row in &rows {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
-        text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
-        text.push('\n');
-    }
+    let mut text = aligned(&rows);
     text.push_str(&format!(
         "ring {} of cluster {}, as seen by {}\n",
         report.ring_hash, report.cluster, report.node

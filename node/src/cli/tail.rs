@@ -20,6 +20,7 @@ use super::client::{self, Client};
 use super::exit::{Exit, ExitError};
 use super::output::{LabelMap, Line, Printer, out};
 use super::resume::Resume;
+use super::search::to_logql;
 use super::terminal::eprint_row;
 use crate::env::{SystemClock, WallClock};
 use crate::tls::trust;
@@ -36,8 +37,10 @@ const PASSING: [&str; 4] = ["shutting down", "max duration", "closed the connect
 /// Arguments of `grapevine tail`.
 #[derive(Debug, Args)]
 pub struct TailArgs {
-    /// LogQL log query. Metric queries are not supported.
+    /// LogQL log query, or a search such as 'level:error -healthz'. Metric queries are not supported.
     query: String,
+    /// More search terms.
+    terms: Vec<String>,
     #[command(flatten)]
     client: ClientArgs,
     /// Maximum number of lines from the past hour to print first.
@@ -71,7 +74,8 @@ struct Stream {
 ///
 /// # Errors
 /// The first connection fails, or the node rejects the tail.
-pub async fn run(args: TailArgs) -> Result<Exit> {
+pub async fn run(mut args: TailArgs) -> Result<Exit> {
+    args.query = to_logql(&args.query, &args.terms, false)?;
     let client = Client::new(&args.client)?;
     let mut tail = Tail { printer: Printer::for_stdout(args.output), resume: Resume::new(SystemClock.now()) };
     let mut start = None;

@@ -1,0 +1,72 @@
+//! Formats the result of a metric query as a table for a terminal.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::output::{LabelMap, show_time};
+use super::table::aligned;
+use super::terminal::Destination;
+
+/// Unix seconds and a value.
+type Sample = (f64, String);
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Series {
+    metric: LabelMap,
+    value: Option<Sample>,
+    values: Vec<Sample>,
+}
+
+/// Returns a table with a column for each label and a row for each sample.
+pub(super) fn metric_table(result_type: &str, result: &Value) -> Result<String> {
+    let all: serde_json::Result<Vec<Series>> = match result_type {
+        "scalar" => {
+            Sample::deserialize(result).map(|one| vec![Series { value: Some(one), ..Series::default() }])
+        }
+        _ => Vec::deserialize(result),
+    };
+    let all = all.context("parse the series in the response")?;
+    if all.is_empty() {
+        return Ok("The result has no series.\n".to_owned());
+    }
+    let names: BTreeSet<&str> =
+        all.iter().flat_map(|series| series.metric.keys()).map(String::as_str).collect();
+    let cell = |text: &str| Destination::Terminal.row(text).replace('\t', "\\t");
+    let mut rows: Vec<Vec<String>> = vec![names.iter().copied().chain(["TIME", "VALUE"]).map(cell).collect()];
+    for series in &all {
+        for (seconds, value) in series.value.iter().chain(&series.values) {
+            let time = show_time(((seconds * 1000.0).round() as i64).saturating_mul(1_000_000));
+            let labels = names.iter().map(|name| series.metric.get(*name).map_or("-", String::as_str));
+            rows.push(labels.chain([time.as_str(), value.as_str()]).map(cell).collect());
+        }
+    }
+    Ok(aligned(&rows))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::metric_table;
+
+    #[test]
+    fn each_sample_is_a_row_under_the_labels_of_all_series() {
+        let matrix = json!([
+            {"metric": {"app": "café\n"}, "values": [[60, "1"], [120, "2.5"]]},
+            {"metric": {"host": "a"}, "values": [[60, "NaN"]]},
+        ]);
+        let expected = [
+            r"app     host  TIME                  VALUE",
+            r"café\n  -     1970-01-01T00:01:00Z  1",
+            r"café\n  -     1970-01-01T00:02:00Z  2.5",
+            r"-       a     1970-01-01T00:01:00Z  NaN",
+        ];
+        assert_eq!(Vec::from_iter(metric_table("matrix", &matrix).unwrap().lines()), expected);
+        assert!(metric_table("scalar", &json!([0.5, "2"])).unwrap().ends_with("00:00:00.5Z  2\n"));
+        assert_eq!(metric_table("vector", &json!([])).unwrap(), "The result has no series.\n");
+    }
+}
