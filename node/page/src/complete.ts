@@ -3,7 +3,7 @@
 import { ask } from "./api";
 import type { Facet } from "./counts";
 import { grouped } from "./number";
-import { isLogQL, LEVEL, SERVICE, type Kept } from "./query";
+import { isLogQL, LEVEL, phrase, SERVICE, type Kept } from "./query";
 
 export interface Offer {
   readonly text: string;
@@ -76,7 +76,7 @@ function fitting(all: readonly (readonly [string, string])[], begun: string): (r
 
 /** What fits behind `text`, which ends at the caret. */
 export async function offers(text: string, facets: readonly Facet[]): Promise<Offers> {
-  if (!isLogQL(text)) return ofWord(text, facets);
+  if (!isLogQL(text)) return (await ofField(text)) ?? ofWord(text, facets);
   const bare = text.replace(/"(?:[^"\\]|\\.)*"|`[^`]*`/g, (quoted) => "_".repeat(quoted.length));
   const value = /([a-zA-Z_]\w*)\s*(?:=~|!~|!=|=)\s*"([^"]*)$/.exec(text);
   if (value && bare.lastIndexOf("{") > bare.lastIndexOf("}")) {
@@ -97,9 +97,23 @@ export async function offers(text: string, facets: readonly Facet[]): Promise<Of
   return NONE;
 }
 
+const LEVELS: readonly string[] = ["error", "warn", "info", "debug", "trace", "critical", "fatal"];
+
+/** The values for a search term such as `host:we`, if its name is that of a label. */
+async function ofField(text: string): Promise<Offers | undefined> {
+  const [, name, begun = ""] = /(?:^|[\s(])-?([a-zA-Z_]\w*)(?::|!?=)([^\s"]*)$/.exec(text) ?? [];
+  if (!name) return undefined;
+  const label = [LEVEL, ...(await labelNames())].find((known) => known === name || spoken(known) === name);
+  if (!label) return undefined;
+  const found = fitting((label === LEVEL ? LEVELS : await valuesOf(label)).map((one) => [one, ""] as const), begun);
+  const items = found.map(([one]): Offer => ({ text: one, says: "", insert: `${/^[\w.-]+$/.test(one) ? one : phrase(one)} ` }));
+  return { from: text.length - begun.length, items };
+}
+
 function ofWord(text: string, facets: readonly Facet[]): Offers {
   const word = /\S+$/.exec(text)?.[0] ?? "";
-  if (word.length < 2) return NONE;
+  // A filter applies to the whole search, so it cannot replace an operand.
+  if (word.length < 2 || /^-|^(OR|AND|NOT)$/.test(word) || /\b(OR|NOT)\s+\S+$/.test(text)) return NONE;
   const items = facets.flatMap(({ name, values }) => values.filter(([value]) => value.toLowerCase().includes(word.toLowerCase())).slice(0, 3).map(([value, count]) => ({
     text: `${spoken(name)} is ${value}`,
     says: `${grouped(count)} lines`,

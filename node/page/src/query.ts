@@ -1,9 +1,9 @@
 // Builds a LogQL query from the search text and the filters that were added by clicking.
 
-/** Where a value comes from: a stream's label, what the node knows of a line, or what stands in it as JSON or key=value. */
-export type Source = "label" | "line" | "json" | "logfmt";
+/** Where a value comes from: a stream label, the line's structured metadata, a JSON or logfmt field, or any of these. */
+export type Source = "label" | "line" | "json" | "logfmt" | "any";
 
-/** Something kept or left out. */
+/** A filter that keeps or excludes a value. */
 export interface Kept {
   readonly name: string;
   readonly value: string;
@@ -21,7 +21,7 @@ const IS_METRIC = new RegExp(`^\\s*\\(*\\s*(${FUNCTIONS})\\b\\s*(by|without|\\()
 
 /** Text as LogQL quotes it. */
 export function quoted(text: string): string {
-  // A half of a character is none to the node.
+  // The node rejects unpaired surrogates.
   return JSON.stringify(text.replace(/[\ud800-\udbff](?![\udc00-\udfff])|(?<![\ud800-\udbff])[\udc00-\udfff]/g, "\ufffd"));
 }
 
@@ -32,18 +32,22 @@ export function isLogQL(text: string): boolean {
   return /^\s*\{\s*([a-zA-Z_]\w*\s*(=|!|$)|\}|$)/.test(text) || (isMetric(text) && /[{(]\s*[\w{(]/.test(text));
 }
 
-/** The words of a search; what is in quotes is one. */
+/** Quotes any text as one literal search term. Backslashes are escapes only directly before a quote. */
+export const phrase = (text: string): string => `"${text.replace(/\\+/g, (run: string, at: number) => (/^"?$/.test(text.charAt(at + run.length)) ? run + run : run)).replaceAll("\"", "\\\"")}"`;
+
+/** A negation, a field name with its operator, and a phrase or a word. A negated group is one match. */
+const TERM = /(?:-|NOT\s+)\([^)]*\)?|\(*(-(?!-)|NOT\s+)?([a-zA-Z_@][\w.@/-]*(?::?[<>]=?|[!=:]?=|:(?!\/\/))\(?)?(?:"((?:\\"|[^"])+)"\)*(?=\s|$)|(\S+))/g;
+
+/** The texts that a search looks for, in order to highlight them. The node decides which lines match. */
 export function words(text: string): string[] {
-  const found = text.matchAll(/"([^"]+)"|(\S+)/g);
-  return [...found].map((match) => match[1] ?? match[2] ?? "").filter((word) => word !== "\"");
+  return [...text.matchAll(TERM)].flatMap(([, negation, field = "", inQuotes, word = ""]): string[] => {
+    if (negation || /[!<>]/.test(field) || /^(OR|AND)$/.test(word)) return [];
+    if (inQuotes) return [inQuotes.replaceAll("\\\"", "\"")];
+    return (word.includes("(") ? word : word.replace(/\)+$/, "")).split("*").filter(Boolean);
+  });
 }
 
 const escaped = (word: string): string => word.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
-
-function filter(word: string): string {
-  const hasCase = word.toLowerCase() !== word.toUpperCase();
-  return hasCase ? ` |~ ${quoted(`(?i)${escaped(word)}`)}` : ` |= ${quoted(word)}`;
-}
 
 const matcher = ({ name, value, not }: Kept): string => `${name}${not ? "!=" : "="}${quoted(value)}`;
 
@@ -67,15 +71,20 @@ function selectorEnds(query: string): number[] {
   return ends;
 }
 
-function stages(kept: readonly Kept[]): string {
-  const parsers = new Set(kept.map((one) => one.source).filter((source) => source === "json" || source === "logfmt"));
-  const parse = [...parsers].map((parser) => ` | ${parser}`).join("");
-  // A line that is no JSON is no error here: it has no such field.
-  const forgive = parse && " | drop __error__, __error_details__";
-  return parse + forgive + kept.map((one) => ` | ${matcher(one)}`).join("");
+/** The stages that extract the fields of these sources. A line in another format has no such fields, which is not an error. */
+function parsers(sources: readonly Source[]): string {
+  const stages = (["json", "logfmt"] as const).filter((parser) => sources.includes(parser) || sources.includes("any"));
+  return stages.length ? ` | ${stages.join(" | ")} | drop __error__, __error_details__` : "";
 }
 
-/** All of it as LogQL. */
+/** Appends the stages that make a field a label, wherever it is stored. */
+export const withField = (query: string, name: string): string => (name === SERVICE || name === LEVEL ? query : query + parsers(["any"]));
+
+function stages(kept: readonly Kept[]): string {
+  return parsers(kept.map((one) => one.source)) + kept.map((one) => ` | ${matcher(one)}`).join("");
+}
+
+/** The LogQL for the text of the search box and the filters. */
 export function logql(text: string, kept: readonly Kept[]): string {
   const labels = kept.filter((one) => one.source === "label");
   const others = stages(kept.filter((one) => one.source !== "label"));
@@ -89,12 +98,13 @@ export function logql(text: string, kept: readonly Kept[]): string {
     }
     return isMetric(query) ? query : query + others;
   }
-  // One of them must be there, or the node would refuse to read every stream.
+  // A selector needs at least one matcher that rejects the empty value.
   const all = labels.some((one) => !one.not && one.value) ? [] : [`${SERVICE}=~".+"`];
-  return `{${[...all, ...labels.map(matcher)].join(", ")}}${words(text).map(filter).join("")}${others}`;
+  const search = text.trim() && ` | __search__=${quoted(text.trim())}`;
+  return `{${[...all, ...labels.map(matcher)].join(", ")}}${search}${others}`;
 }
 
-/** Finds in a line what was searched for, if that can be told without running a stranger's expression. */
+/** An expression for the text to highlight. It uses only literals, because a shared link could contain a slow expression. */
 export function marker(text: string): RegExp | undefined {
   const sought: string[] = [];
   if (!isLogQL(text)) sought.push(...words(text).map(escaped));

@@ -1,16 +1,15 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { isLogQL, logql, marker, quoted, words, type Kept } from "../src/query";
+import { isLogQL, logql, marker, phrase, quoted, words, type Kept } from "../src/query";
 import { texts } from "./seeded";
 
 const kept = (name: string, value: string, not = false, source: Kept["source"] = "label"): Kept => ({ name, value, not, source });
 
 test("words become filters over all sources", () => {
   const check = (text: string, chosen: Kept[], expected: string): void => assert.equal(logql(text, chosen), expected);
-  check("connection", [], String.raw`{service_name=~".+"} |~ "(?i)connection"`);
-  check("connection 10.0.4.11", [], String.raw`{service_name=~".+"} |~ "(?i)connection" |= "10.0.4.11"`);
-  check('"reset by peer"', [kept("host", "a\"b")], String.raw`{host="a\"b"} |~ "(?i)reset by peer"`);
-  check("a+b", [], String.raw`{service_name=~".+"} |~ "(?i)a\\+b"`);
+  check(" level:error -healthz ", [], `{service_name=~".+"} | __search__="level:error -healthz"`);
+  check('"reset by peer"', [kept("host", "a\"b")], String.raw`{host="a\"b"} | __search__="\"reset by peer\""`);
+  check("", [kept("user", "x", false, "any")], `{service_name=~".+"} | json | logfmt | drop __error__, __error_details__ | user="x"`);
   check("", [kept("host", "a", true)], `{service_name=~".+", host!="a"}`);
   check("", [kept("detected_level", "error", false, "line")], `{service_name=~".+"} | detected_level="error"`);
   check("", [kept("user", "x", true, "json")], `{service_name=~".+"} | json | drop __error__, __error_details__ | user!="x"`);
@@ -20,6 +19,14 @@ test("what is kept goes into the selectors of LogQL", () => {
   const host = [kept("host", "a")];
   assert.equal(logql(`{app="}{"} |= "{x}"`, host), `{app="}{", host="a"} |= "{x}"`);
   assert.equal(logql(`sum(rate({app="a"}[1m])) / sum(rate({}[1m]))`, host), `sum(rate({app="a", host="a"}[1m])) / sum(rate({host="a"}[1m]))`);
+});
+
+test("only the text that a line must contain is highlighted", () => {
+  assert.deepEqual(words(`(conn* OR "reset by") -healthz NOT ping -(a b) user:ada status>=500 a!=b http://x/ f(x)`), ["conn", "reset by", "ada", "http://x/", "f(x)"]);
+});
+
+test("a phrase escapes quotes and the backslashes before them", () => {
+  assert.equal(phrase('C:\\a "b\\" c\\'), String.raw`"C:\a \"b\\\" c\\"`);
 });
 
 test("words are told from LogQL", () => {
@@ -32,7 +39,7 @@ test("no text leaves its quotes", () => {
     if (isLogQL(text)) continue;
     const query = logql(text, [kept("host", text)]);
     const bare = query.replace(/"(?:[^"\\]|\\.)*"/g, "_");
-    assert.ok(/^\{(service_name=~_, )?host=_\}( \|[~=] _)*$/.test(bare), `${quoted(text)} gave ${query}`);
+    assert.ok(/^\{(service_name=~_, )?host=_\}( \| __search__=_)?$/.test(bare), `${quoted(text)} gave ${query}`);
     marker(text)?.test(text);
     words(text).forEach((word) => assert.ok(word));
   }
