@@ -13,6 +13,7 @@ pub const PAGES: &[(&str, &str)] = &[
     ("agent", include_str!("../manual/agent.md")),
     ("pipeline", include_str!("../manual/pipeline.md")),
     ("querying", include_str!("../manual/querying.md")),
+    ("search", include_str!("../manual/search.md")),
     ("alerts", include_str!("../manual/alerts.md")),
     ("storage", include_str!("../manual/storage.md")),
     ("backup", include_str!("../manual/backup.md")),
