@@ -43,6 +43,7 @@ mod query;
 mod received;
 pub mod receivers;
 mod recording;
+mod redact;
 mod remote_write;
 mod retry;
 mod scheduler;

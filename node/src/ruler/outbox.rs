@@ -5,17 +5,19 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use grapevine_ruler::cut;
 use lettre::Message;
 use lettre::address::Envelope;
 use lettre::message::header::ContentType;
 use lettre::message::{Mailbox, MessageBuilder};
 use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{Certificate, Tls, TlsParameters};
-use reqwest::header::{DATE, RETRY_AFTER};
+use reqwest::header::{AUTHORIZATION, DATE, RETRY_AFTER};
 use tokio::time::timeout;
 use url::Url;
 
 use super::receivers::{MailServer, MailTls};
+use super::redact::redact;
 use super::smtp;
 
 /// The timeout for an HTTP request, and for connecting to a mail server.
@@ -27,6 +29,8 @@ const USER_AGENT: &str = concat!("grapevine/", env!("CARGO_PKG_VERSION"));
 const SECRET_BYTES_MAX: u64 = 64 << 10;
 /// How many bytes of an error response are included in the error.
 const REASON_BYTES_MAX: usize = 300;
+/// How many bytes are read, so that a secret which starts in the included part is recognized.
+const RESPONSE_BYTES_MAX: usize = 16 << 10;
 
 /// A failure to send. It does not include the URL, which may contain a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -181,7 +185,7 @@ impl Outbox for SystemOutbox {
             request = request.header(name, value);
         }
         if !post.authorization_file.as_os_str().is_empty() {
-            request = request.header(reqwest::header::AUTHORIZATION, secret(&post.authorization_file)?);
+            request = request.header(AUTHORIZATION, secret(&post.authorization_file)?);
         }
         send(request).await
     }
@@ -217,7 +221,12 @@ impl Outbox for SystemOutbox {
 }
 
 async fn send(request: reqwest::RequestBuilder) -> Result<(), Failure> {
-    let mut response = request.send().await.map_err(|error| SendError::later(cause(error.without_url())))?;
+    let failed = |error: reqwest::Error| SendError::later(cause(error.without_url()));
+    let (client, request) = request.build_split();
+    let request = request.map_err(failed)?;
+    let authorization = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
+    let authorization = authorization.unwrap_or_default().to_owned();
+    let mut response = client.execute(request).await.map_err(failed)?;
     let status = response.status();
     if status.is_success() {
         return Ok(());
@@ -225,13 +234,14 @@ async fn send(request: reqwest::RequestBuilder) -> Result<(), Failure> {
     let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
     let retry_after = header(RETRY_AFTER).and_then(|value| retry_after(value, header(DATE)));
     let mut text = Vec::new();
-    while text.len() < REASON_BYTES_MAX
+    while text.len() < RESPONSE_BYTES_MAX
         && let Ok(Some(more)) = response.chunk().await
     {
         text.extend_from_slice(&more);
     }
-    text.truncate(REASON_BYTES_MAX);
-    let text = String::from_utf8_lossy(&text).replace(char::is_control, " ");
+    text.truncate(RESPONSE_BYTES_MAX);
+    let text = redact(&String::from_utf8_lossy(&text), response.url(), &authorization);
+    let text = cut(&text, REASON_BYTES_MAX).replace(char::is_control, " ");
     let is_final = status.is_client_error() && ![408, 425, 429].contains(&status.as_u16());
     let error =
         SendError { is_final, reason: format!("the server responded with {status}: {}", text.trim()) };
