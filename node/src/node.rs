@@ -61,6 +61,7 @@ use crate::replication::pack_sync::pending::Pending;
 use crate::replication::read_repair::ClusterReadRepair;
 use crate::replication::recovery::Recovery;
 use crate::replication::{self, Placements, Replication};
+use crate::ruler::status::RulerStatusHandler;
 use crate::ruler::{self, Ruler};
 use crate::rules::Rules;
 use crate::rules::alerts::KnownAlerts;
@@ -324,6 +325,9 @@ impl Node {
         cluster.methods().register(&[methods::GROWTH], Arc::new(Teller(Arc::downgrade(&grows))));
         cluster.methods().register(&[methods::FACTS], Arc::new(self.doctor()));
         cluster.methods().register(&[methods::PROBLEMS], Arc::new(self.checkup()));
+        cluster
+            .methods()
+            .register(&[methods::RULER_STATUS], Arc::new(RulerStatusHandler(self.ruler.clone())));
         cluster.methods().register(&[methods::CLOCK], Arc::new(ClockHandler(self.clock.clone())));
         cluster.methods().register(&[methods::ALIVE], Arc::new(LivenessHandler(cluster.pulse().clone())));
         if let Some(replication) = &self.replication {

@@ -17,6 +17,7 @@ use super::request::{Tenants, UrlParams};
 use super::rule_access;
 use super::state::RuleService;
 use crate::exec::Lane;
+use crate::rules::Listed;
 use crate::rules::kept::Name;
 
 /// Clients expect a firing alert to end in the future. This is Alertmanager's default `resolve_timeout`.
@@ -53,11 +54,7 @@ pub(super) async fn alerts(
 ) -> Result<Response> {
     let (tenant, now) = (one(&tenants)?, service.env.clock.now());
     let groups = rule_access::groups(&service, tenant, None);
-    let groups: BTreeSet<(&str, &str)> =
-        groups.iter().map(|listed| (listed.namespace.as_str(), listed.group.name.as_str())).collect();
-    let is_listed = |name: &Name| groups.contains(&(name.namespace.as_str(), name.group.as_str()));
-    let (mut alerts, silences) =
-        (service.ruler.active_alerts(tenant, is_listed), silences_of(&service, tenant));
+    let (mut alerts, silences) = (firing_alerts(&service, tenant, &groups), silences_of(&service, tenant));
     let external_url = service.config.rules.external_url.clone();
     let list = move || {
         let (active, silenced) = (flag(&params, "active")?, flag(&params, "silenced")?);
@@ -83,7 +80,20 @@ pub(super) async fn alerts(
     service.env.exec.run(Lane::Scan, list).await
 }
 
-fn silences_of(service: &RuleService, tenant: &str) -> Vec<(String, Silence)> {
+/// The firing alerts of these groups, each with the names of its receivers.
+pub(super) fn firing_alerts(
+    service: &RuleService,
+    tenant: &str,
+    groups: &[Listed],
+) -> Vec<(Alert, Vec<String>)> {
+    let groups: BTreeSet<(&str, &str)> =
+        groups.iter().map(|listed| (listed.namespace.as_str(), listed.group.name.as_str())).collect();
+    let is_listed = |name: &Name| groups.contains(&(name.namespace.as_str(), name.group.as_str()));
+    service.ruler.active_alerts(tenant, is_listed)
+}
+
+/// The silences that the request may access, with their IDs.
+pub(super) fn silences_of(service: &RuleService, tenant: &str) -> Vec<(String, Silence)> {
     let own = |(id, silence): (&str, &Silence)| (id.to_owned(), silence.clone());
     let is_accessible = |(_, silence): &(&str, &Silence)| rule_access::allows_silence(tenant, silence);
     service.ruler.alerts().look(|facts| facts.silences(tenant).filter(is_accessible).map(own).collect())
@@ -103,7 +113,7 @@ fn flag(params: &Params, name: &str) -> Result<bool> {
 }
 
 /// For each alert, the IDs of the active silences that match it. Each regular expression is compiled once.
-fn silenced_by<'a>(
+pub(super) fn silenced_by<'a>(
     alerts: &[(Alert, Vec<String>)],
     silences: &'a [(String, Silence)],
     now: i64,

@@ -211,10 +211,8 @@ pub async fn test(State(service): State<RuleService>, UrlParams(params): UrlPara
         let error = service.ruler.send(receiver, &message).await.err().map(|error| error.to_string());
         outcomes.push(json!({"receiver": name, "error": error}));
     }
-    if wanted.is_none() {
-        for (name, outcome) in service.ruler.test_alertmanagers().await {
-            outcomes.push(json!({"receiver": name, "error": outcome.err().map(|error| error.to_string())}));
-        }
+    for (name, outcome) in service.ruler.test_alertmanagers(wanted).await {
+        outcomes.push(json!({"receiver": name, "error": outcome.err().map(|error| error.to_string())}));
     }
     if outcomes.is_empty() {
         let known: Vec<&str> = receivers.list.keys().map(String::as_str).collect();

@@ -31,7 +31,9 @@ use crate::tenant::tenants;
 const PARAMETERS: [&str; 9] =
     ["start", "end", "since", "time", "limit", "cursor", "regexp", "request_id", "log_level"];
 /// Routes that clients poll, and that reveal no logs. Like pushes, they are recorded only if access is denied.
-const POLLED_ROUTES: [&str; 6] = [
+const POLLED_ROUTES: [&str; 8] = [
+    "/alerts/receivers",
+    "/alerts/summary",
     "/metrics",
     "/page/links",
     "/loki/api/v1/status/buildinfo",
@@ -49,6 +51,7 @@ fn classify(method: &Method, path: &str) -> (&'static str, bool) {
     match path {
         _ if is_push(path) => ("push", true),
         "/prometheus/api/v1/rules/test" => ("query", true),
+        "/alerts/receivers" | "/alerts/rules" | "/alerts/summary" => (change("rules"), true),
         "/loki/api/v1/delete" => (change("delete"), true),
         "/config/tenant/v1/limits" => ("read", true),
         "/auth/logout" => ("logout", false),

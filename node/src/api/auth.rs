@@ -27,7 +27,10 @@ const ORG_ID: &str = "x-scope-orgid";
 /// Maximum number of groups that an error message lists.
 const GROUPS_LISTED_MAX: usize = 20;
 /// Prefixes of read-only paths. [`needed`] checks the exceptions first.
-const READ: [&str; 5] = [
+const READ: [&str; 8] = [
+    "/alerts/receivers",
+    "/alerts/rules",
+    "/alerts/summary",
     "/loki/api/v1/",
     "/api/prom/",
     "/prometheus/api/v1/",
@@ -35,7 +38,7 @@ const READ: [&str; 5] = [
     "/config/tenant/v1/limits",
 ];
 /// Path prefixes of rules and silences. Changing either needs the `write` permission.
-const RULES: [&str; 3] = ["/loki/api/v1/rules", "/api/prom/rules", "/alertmanager/api/v2/"];
+const RULES: [&str; 4] = ["/alerts/rules", "/loki/api/v1/rules", "/api/prom/rules", "/alertmanager/api/v2/"];
 const LOGIN: [&str; 4] = ["/auth/login", "/auth/callback", "/auth/logout", "/auth/session"];
 const PUSH: [&str; 8] = [
     "/loki/api/v1/push",

@@ -50,12 +50,14 @@ fn too_large() -> ApiError {
 
 /// The requested backtest period in nanoseconds, if there is one.
 pub(super) fn since(params: &Params) -> Result<Option<i64>, ApiError> {
-    let read = |since| {
-        parse_prometheus_duration(since).map_err(|_| {
-            ApiError::bad(format!("invalid duration `{since}`; use a value such as 90s, 15m or 7d\n"))
-        })
-    };
-    params.get("since").map(read).transpose()
+    params.get("since").map(duration).transpose()
+}
+
+/// Parses a duration of a rule or a backtest into nanoseconds.
+pub(super) fn duration(text: &str) -> Result<i64, ApiError> {
+    parse_prometheus_duration(text).map_err(|_| {
+        ApiError::bad(format!("invalid duration `{text}`; use a value such as 90s, 15m or 7d\n"))
+    })
 }
 
 /// Backtests each rule over the last `back` nanoseconds.

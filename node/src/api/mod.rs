@@ -1,5 +1,6 @@
 //! Loki's HTTP API.
 
+mod alerting;
 mod alertmanager;
 pub mod alerts;
 mod audit;

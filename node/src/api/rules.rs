@@ -199,7 +199,7 @@ pub async fn remove(
 }
 
 /// Notifies the other nodes. The change stays valid if that fails, because they receive it in a later sync.
-async fn tell_members(service: &RuleService, names: &[Name]) {
+pub(super) async fn tell_members(service: &RuleService, names: &[Name]) {
     if let Some(replication) = &service.replication {
         replication.tell_rules(names).await;
     }
@@ -246,7 +246,7 @@ pub async fn prometheus_rules(
     success(StatusCode::OK, &json!({"groups": groups}))
 }
 
-fn key(tenant: &str, listed: &Listed) -> Key {
+pub(super) fn key(tenant: &str, listed: &Listed) -> Key {
     Key::Group {
         tenant: tenant.into(),
         namespace: listed.namespace.clone(),
@@ -342,7 +342,7 @@ fn active_rule(rule: &Rule, state: &RuleState) -> Json {
     body
 }
 
-fn named(phase: Phase) -> &'static str {
+pub(super) fn named(phase: Phase) -> &'static str {
     match phase {
         Phase::Pending => "pending",
         Phase::Firing => "firing",

@@ -17,9 +17,9 @@ use super::rebinding::Names;
 pub use super::request::{Tenants, UrlParams};
 use super::state::ApiState;
 use super::{
-    alertmanager, alerts, audit, auth, backup, capacity, clock, cross_site, damage, delete, detected, doctor,
-    gelf, grpc, ingest, legacy, login, memory, misdirected, ops, page, patterns, policy, prefix, published,
-    query, rebinding, ring, rules, searches, senders, tail, upload, volume, workers,
+    alerting, alertmanager, alerts, audit, auth, backup, capacity, clock, cross_site, damage, delete,
+    detected, doctor, gelf, grpc, ingest, legacy, login, memory, misdirected, ops, page, patterns, policy,
+    prefix, published, query, rebinding, ring, rules, searches, senders, tail, upload, volume, workers,
 };
 use crate::access::Access;
 use crate::metrics::{self, Metrics};
@@ -143,6 +143,7 @@ pub(super) fn routes() -> Router<ApiState> {
         .route("/ring/rotate-key", post(ring::rotate_key))
         .route("/services", get(ops::services))
         .route("/log_level", get(ops::log_level).post(ops::set_log_level))
+        .merge(alerting::routes())
         .merge(login::routes())
         .merge(ring_routes())
         .merge(rule_routes("/loki/api/v1/rules"))

@@ -87,9 +87,11 @@ pub(crate) const ANNOUNCED: Method = first(50);
 pub(crate) const STOP_PROMISE: Method = first(51);
 /// Applies one step of a key rotation.
 pub(crate) const ROTATE_KEY: Method = first(60);
+/// Returns the state of a tenant's receivers on a node, or the rule groups that the node loads from files.
+pub(crate) const RULER_STATUS: Method = first(65);
 
 /// All methods.
-pub const ALL: [Method; 37] = [
+pub const ALL: [Method; 38] = [
     REPLICATE,
     COMPARE,
     CATCH_UP,
@@ -127,6 +129,7 @@ pub const ALL: [Method; 37] = [
     ANNOUNCED,
     STOP_PROMISE,
     ROTATE_KEY,
+    RULER_STATUS,
 ];
 
 /// Routes calls to their handlers.

@@ -210,7 +210,12 @@ impl Replication {
     /// Syncs alert state with all live nodes that respond in time. Returns whether at least half of all nodes
     /// took part.
     pub async fn swap_alerts(&self) -> bool {
-        self.exchange.swap_alerts().await
+        self.exchange.sync_with_live(&*self.exchange.alerts).await
+    }
+
+    /// Like [`Self::swap_alerts`], for rule groups.
+    pub(crate) async fn sync_rules(&self) -> bool {
+        self.exchange.sync_with_live(&*self.exchange.rules).await
     }
 
     /// Sends changes of alert state to all live nodes.

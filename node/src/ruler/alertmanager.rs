@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use grapevine_ruler::SECOND;
 use grapevine_ruler::backlog::BacklogId;
 use grapevine_ruler::evaluate::Alert;
 use grapevine_ruler::message::{Message, for_alertmanager};
+use grapevine_ruler::{SECOND, fingerprint};
 use serde_json::Value as Json;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use url::Url;
 
 use super::Ruler;
+use super::history::Attempt;
 use super::notifier::reportable;
 use super::outbox::{Failure, Post, SendError};
 use super::received::{Batch, RESEND, state_of};
@@ -95,7 +96,12 @@ impl Ruler {
         let (destination, mut failed) = (name_of(&url), None);
         for (batch, state) in batches {
             let sent = Instant::now();
-            match self.post_alerts(&url, &batch.name.tenant, self.body_of(&batch)).await {
+            let result = self.post_alerts(&url, &batch.name.tenant, self.body_of(&batch)).await;
+            // The periodic resends of unchanged alerts count as one notification.
+            let (id, alerts) =
+                (fingerprint(&(&batch.name, &state)), batch.current.iter().chain(&batch.missed));
+            self.record_attempt(&destination, Attempt::of(&batch.name.tenant, id, alerts), &result);
+            match result {
                 Ok(()) => {
                     let mut received = lock(&self.alertmanagers);
                     received
@@ -143,8 +149,11 @@ impl Ruler {
         Json::Array(all)
     }
 
-    /// Sends a test alert to each Alertmanager, and returns their names and the results.
-    pub(crate) async fn test_alertmanagers(&self) -> Vec<(String, Result<(), SendError>)> {
+    /// Sends a test alert to the named Alertmanager or to all, and returns their names and the results.
+    pub(crate) async fn test_alertmanagers(
+        &self,
+        wanted: Option<&str>,
+    ) -> Vec<(String, Result<(), SendError>)> {
         let (now, external_url) = (self.parts.env.clock.now(), &self.parts.config.external_url);
         let groups = self.parts.rules.known();
         let tenant = groups.keys().next().map_or(crate::tenant::SINGLE_TENANT, |name| &name.tenant);
@@ -152,9 +161,14 @@ impl Ruler {
         let alerts: Vec<Alert> = alerts.iter().map(|alert| self.exported(alert, tenant)).collect();
         let mut results = Vec::new();
         for url in self.parts.config.alertmanagers().unwrap_or_default() {
+            let name = name_of(&url);
+            if wanted.is_some_and(|wanted| wanted != name) {
+                continue;
+            }
             let body = for_alertmanager(alerts.iter(), external_url, now.saturating_add(BRIEFLY));
             let sent = self.post_alerts(&url, tenant, body).await;
-            results.push((name_of(&url), sent.map_err(|failure| failure.error)));
+            self.record_attempt(&name, Attempt::test(now), &sent);
+            results.push((name, sent.map_err(|failure| failure.error)));
         }
         results
     }

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::Ruler;
 use super::destination::Destination;
+use super::history::Attempt;
 use super::outbox::{Failure, Mail, Post, SendError};
 use super::receivers::{Receiver, Way};
 use crate::exec::lock;
@@ -59,7 +60,14 @@ impl Ruler {
         };
         let (name, metrics) = (destination.name.as_str(), &self.parts.metrics);
         let label = ReceiverLabel { alertmanager: destination.receiver_name.to_owned() };
-        match self.send_to(destination.receiver, destination.mailbox, &message, number).await {
+        let sent = self.send_to(destination.receiver, destination.mailbox, &message, number).await;
+        let alerts = message.firing.iter().chain(&message.resolved);
+        self.record_attempt(
+            destination.receiver_name,
+            Attempt::of(tenant, fingerprint(&(name, number)), alerts),
+            &sent,
+        );
+        match sent {
             Ok(()) => {
                 metrics.notifications.get_or_create(&label).inc();
                 tracing::info!(receiver = name, title = message.title(), "sent a notification");
@@ -181,13 +189,21 @@ impl Ruler {
         lock(&self.sending).on_dropped(destination, count, Instant::now());
     }
 
-    /// Sends a message to a receiver at once, without queueing it.
+    /// Sends a test message to a receiver at once, without queueing it.
     ///
     /// # Errors
     /// The receiver, or one of its mailboxes, did not accept it.
     pub async fn send(&self, receiver: &Receiver, message: &Message) -> Result<(), SendError> {
-        let number = self.parts.env.clock.now().unsigned_abs();
-        self.send_to(receiver, None, message, number).await.map_err(|failure| failure.error)
+        let now = self.parts.env.clock.now();
+        let sent = self.send_to(receiver, None, message, now.unsigned_abs()).await;
+        self.record_attempt(&message.receiver, Attempt::test(now), &sent);
+        sent.map_err(|failure| failure.error)
+    }
+
+    /// Adds an attempt that has just ended to the history.
+    pub(super) fn record_attempt(&self, receiver: &str, attempt: Attempt, sent: &Result<(), Failure>) {
+        let (at, error) = (self.parts.env.clock.now(), sent.as_ref().err().map(Into::into));
+        lock(&self.history).record(receiver, Attempt { at, error, ..attempt });
     }
 
     /// `number` distinguishes the notification from others with the same alerts.

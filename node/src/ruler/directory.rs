@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::Ruler;
 use crate::config::Config;
 use crate::config::server::Tenancy;
-use crate::exec::Lane;
+use crate::exec::{Lane, lock};
 use crate::rules::check::{over_limits, problems_beside};
 use crate::rules::kept::{Kept, Name};
 use crate::rules::{BYTES_MAX, RulesError, read};
@@ -273,6 +273,7 @@ impl Ruler {
         loop {
             let before = brought.clone();
             known = self.look_again(&root, known, &mut brought).await;
+            lock(&self.from_files).clone_from(&brought);
             if brought != before {
                 let (path, text) = (ours.clone(), serde_json::to_vec(&brought).unwrap_or_default());
                 if let Err(error) = exec.run(Lane::Disk, move || state_file::write(&path, &text)).await {

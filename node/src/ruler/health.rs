@@ -17,7 +17,7 @@ const DROPPED: &str = "dropped_notifications";
 /// A single failure is not reported.
 const FAILURES_MIN: u32 = 2;
 /// A notification that has been queued for this long (ns) shows a failure, also on the nodes that do not send it.
-const QUEUED_MAX: i64 = 30 * SECOND;
+pub(super) const QUEUED_MAX: i64 = 30 * SECOND;
 /// How long dropped notifications are reported.
 const DROPPED_SHOWN: Duration = Duration::from_secs(86_400);
 
@@ -60,9 +60,12 @@ impl Ruler {
         let failing = failing.map(|(name, outage)| {
             let description = match queued.get(name) {
                 Some(count) => {
-                    format!("{count} notifications cannot be sent to the receiver {name}: {}", outage.error)
+                    format!(
+                        "{count} notifications cannot be sent to the receiver {name}: {}",
+                        outage.error.message
+                    )
                 }
-                None => format!("requests to {name} fail: {}", outage.error),
+                None => format!("requests to {name} fail: {}", outage.error.message),
             };
             (name.clone(), problem(description))
         });

@@ -14,9 +14,11 @@
 //! alertmanager  sends alerts to Alertmanagers; `received` tracks what each has accepted
 //! deadman       calls the dead man's switch
 //! health        reports destinations that fail
+//! history       remembers recent notifications
+//! status        collects the health of receivers from all nodes
 //! lease         lets one node at a time notify a tenant's receivers
 //! receivers     parses the receivers file
-//! outbox        sends over HTTP and `smtp`
+//! outbox        sends over HTTP and `smtp`; `redact` removes secrets from error responses
 //! recording     stores recorded series as streams; `remote_write` sends them to a Prometheus
 //! directory     loads rule files
 //! backtest      finds when rules would have fired, and which cannot fire
@@ -34,6 +36,7 @@ pub(crate) mod directory;
 mod evaluation;
 mod external;
 mod health;
+pub(crate) mod history;
 pub mod identity;
 mod late;
 mod lease;
@@ -48,6 +51,7 @@ mod remote_write;
 mod retry;
 mod scheduler;
 mod smtp;
+pub(crate) mod status;
 #[cfg(test)]
 mod tests;
 
@@ -64,6 +68,7 @@ use grapevine_storage::stream::StreamId;
 use tokio::time::sleep;
 
 use self::clock_jumps::Jumps;
+use self::history::History;
 use self::outbox::{Outbox, SystemOutbox};
 use self::received::Received;
 use self::receivers::Receivers;
@@ -138,6 +143,9 @@ pub struct Ruler {
     /// Groups whose evaluation is under way.
     evaluating: Mutex<BTreeSet<Name>>,
     sending: Mutex<Sending>,
+    history: Mutex<History>,
+    /// The groups that this node has loaded from `rules.directory`.
+    from_files: Mutex<BTreeSet<Name>>,
     /// Held while a notification queue is read and rewritten.
     queue_lock: Mutex<()>,
     alertmanagers: Mutex<BTreeMap<(url::Url, Name), Received>>,
@@ -166,6 +174,8 @@ impl Ruler {
             outbox: OnceLock::new(),
             evaluating: Mutex::default(),
             sending: Mutex::default(),
+            history: Mutex::default(),
+            from_files: Mutex::default(),
             queue_lock: Mutex::default(),
             alertmanagers: Mutex::default(),
             deadman: Mutex::default(),

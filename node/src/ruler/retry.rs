@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::history::DeliveryError;
 use super::outbox::Failure;
 use crate::rules::kept::Name;
 
@@ -20,7 +21,7 @@ const REJECTIONS: (u32, u32) = (3, 15);
 #[derive(Debug)]
 pub(super) struct Outage {
     pub(super) failures: u32,
-    pub(super) error: String,
+    pub(super) error: DeliveryError,
     until: Instant,
     /// How often in a row it has rejected a notification permanently.
     rejections: u32,
@@ -96,7 +97,7 @@ impl Sending {
         let pause = (RETRY.0 * (1 << failures.min(10))).min(RETRY.1);
         let outage = Outage {
             failures: failures.saturating_add(1),
-            error: failure.error.reason.clone(),
+            error: failure.into(),
             until: now + failure.retry_after.map_or(pause, |wait| wait.clamp(RETRY.0, RETRY_AFTER_MAX)),
             rejections: if is_rejected { rejections.saturating_add(1) } else { 0 },
             blames_content: matches!(failure.status, Some(400 | 413 | 422 | 552 | 554)),

@@ -24,6 +24,7 @@ use crate::testbed::{SECOND, Testbed};
 
 const NOW: i64 = 1_700_000_000 * SECOND;
 const MINUTE: i64 = 60 * SECOND;
+const HOOK: &str = "[receivers.hook]\nwebhook = 'http://nowhere.invalid/'\n";
 const APP: [(&str, &str); 2] = [("app", "a"), ("job", "j")];
 
 /// Records the requests, or rejects them while it is closed.
@@ -58,6 +59,19 @@ impl Posts {
 }
 
 impl super::Ruler {
+    /// Sends the notifications that are due to a receiver that accepts them all.
+    pub(crate) async fn notify_test_receiver(self: &Arc<Self>) {
+        self.send_by(Arc::new(Posts::default()));
+        self.tell_these(super::Receivers::parse(HOOK, "".as_ref()).unwrap());
+        self.notify().await;
+    }
+
+    async fn notify(self: &Arc<Self>) {
+        let mut deliveries = JoinSet::new();
+        self.tell_receivers(&mut deliveries, false).await;
+        deliveries.join_all().await;
+    }
+
     /// Evaluates all groups at a time.
     pub(crate) async fn evaluate_all(&self, at: i64) {
         for name in self.parts.rules.known().keys() {
@@ -80,7 +94,7 @@ impl Site {
     /// A site whose receivers file is in `dir`.
     async fn over(dir: TempDir, flags: &[(&str, &str)], store: Option<ChunkStore>) -> Self {
         let path = dir.path().join("receivers.toml");
-        std::fs::write(&path, "[receivers.hook]\nwebhook = 'http://nowhere.invalid/'\n").unwrap();
+        std::fs::write(&path, HOOK).unwrap();
         let receivers = [("rules.receivers", path.to_str().unwrap())];
         let flags =
             receivers.iter().chain(flags).map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
@@ -122,9 +136,7 @@ impl Site {
     }
 
     async fn tell(&self) {
-        let mut messages = JoinSet::new();
-        self.bed.node.ruler.tell_receivers(&mut messages, false).await;
-        messages.join_all().await;
+        self.bed.node.ruler.notify().await;
     }
 
     async fn rule(&self, name: &str) -> Json {

@@ -170,26 +170,59 @@ impl Rules {
     }
 
     async fn keep(&self, name: Name, group: Group, counts_twice: bool) -> Result<Name, RulesError> {
-        let tenant = name.tenant.as_str();
-        let mut recorded = self.recorded(tenant);
-        recorded
-            .extend(group.rules.iter().map(|rule| rule.record.clone()).filter(|record| !record.is_empty()));
-        let problems = check::problems_beside(&group, &recorded);
-        if !problems.is_empty() {
-            return Err(RulesError::Refused(problems.join(", ")));
-        }
+        self.validate(&name.tenant, &group)?;
         self.change(|groups, now| {
-            let others = groups.iter().filter(|(other, kept)| {
-                other.tenant == tenant && kept.group.is_some() && (counts_twice || **other != name)
-            });
-            let count = others.count() + 1;
-            if let Some(over) = check::over_limits(self.limits.of(tenant), group.rules.len(), count) {
-                return Err(RulesError::Refused(over));
-            }
+            self.check_limits(groups, &name, &group, counts_twice)?;
             put(groups, name.clone(), now, Some(group));
             Ok(name.clone())
         })
         .await
+    }
+
+    /// Changes a group atomically. A missing group starts empty, and a group without rules is deleted.
+    pub(crate) async fn edit<E: From<RulesError>>(
+        &self,
+        name: &Name,
+        edit: impl FnOnce(&mut Group) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.change(|groups, now| {
+            let stored = groups.get(name).and_then(|kept| kept.group.clone());
+            let mut group = stored.unwrap_or_else(|| Group { name: name.group.clone(), ..Group::default() });
+            let count = group.rules.len();
+            if let Err(error) = edit(&mut group) {
+                return Ok(Err(error));
+            }
+            // A rule can be deleted even if the others have become invalid or the limits were lowered.
+            if group.rules.len() >= count {
+                self.validate(&name.tenant, &group)?;
+                self.check_limits(groups, name, &group, false)?;
+            }
+            put(groups, name.clone(), now, Some(group).filter(|group| !group.rules.is_empty()));
+            Ok(Ok(()))
+        })
+        .await?
+    }
+
+    fn validate(&self, tenant: &str, group: &Group) -> Result<(), RulesError> {
+        let mut recorded = self.recorded(tenant);
+        recorded
+            .extend(group.rules.iter().map(|rule| rule.record.clone()).filter(|record| !record.is_empty()));
+        let problems = check::problems_beside(group, &recorded);
+        if problems.is_empty() { Ok(()) } else { Err(RulesError::Refused(problems.join(", "))) }
+    }
+
+    fn check_limits(
+        &self,
+        groups: &Groups,
+        name: &Name,
+        group: &Group,
+        counts_twice: bool,
+    ) -> Result<(), RulesError> {
+        let others = groups.iter().filter(|(other, kept)| {
+            other.tenant == name.tenant && kept.group.is_some() && (counts_twice || *other != name)
+        });
+        let over = check::over_limits(self.limits.of(&name.tenant), group.rules.len(), others.count() + 1);
+        over.map_or(Ok(()), |over| Err(RulesError::Refused(over)))
     }
 
     /// Deletes a group.

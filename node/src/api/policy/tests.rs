@@ -194,7 +194,8 @@ async fn read_routes() -> Vec<String> {
 #[tokio::test]
 async fn every_read_route_has_a_test_of_access_by_label() {
     for route in read_routes().await {
-        let others = [&WITHOUT_STREAMS[..], &TAILS, &[RULE_TEST], &changes::LISTINGS].concat();
+        let others =
+            [&WITHOUT_STREAMS[..], &TAILS, &[RULE_TEST], &changes::LISTINGS, &changes::ALERT_STATUS].concat();
         assert!(requests(&route).is_some() || others.contains(&route.as_str()), "add {route} to these tests");
     }
 }

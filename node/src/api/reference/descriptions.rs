@@ -276,6 +276,21 @@ pub(super) const SECTIONS: &[Section] = &[
             ),
             ("GET", "/alertmanager/api/v2/silence/{id}", "Returns one silence."),
             ("DELETE", "/alertmanager/api/v2/silence/{id}", "Expires a silence."),
+            ("GET", "/alerts/summary", "Counts the `firing` alerts, and how many of them are `silenced`."),
+            (
+                "GET",
+                "/alerts/rules",
+                "Lists rule groups with the `id`, `definition` and `state` of each rule, and up to 1,000 active \
+                 alerts.",
+            ),
+            (
+                "POST",
+                "/alerts/rules",
+                "Adds the rule in the JSON body to `group` in `namespace`, or replaces the rule `id`. Responds \
+                 409 if that rule has changed or is from a file.",
+            ),
+            ("DELETE", "/alerts/rules", "Deletes the rule `id` from `group` in `namespace`."),
+            ("GET", "/alerts/receivers", "Lists receivers with their health and recent notifications."),
             (
                 "POST",
                 "/alerts/test",

@@ -13,7 +13,7 @@ use super::{MetadataSync, ReplicatedSet};
 use crate::cluster::methods::ALERTS;
 use crate::rules::alerts::KnownAlerts;
 
-/// The timeout for syncing alert state with a node.
+/// The timeout for syncing with a node.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 impl ReplicatedSet for KnownAlerts {
@@ -48,15 +48,15 @@ impl ReplicatedSet for KnownAlerts {
 }
 
 impl MetadataSync {
-    /// See [`crate::replication::Replication::swap_alerts`].
-    pub(crate) async fn swap_alerts(&self) -> bool {
+    /// Syncs alert state or rule groups with all live nodes. Returns whether at least half of the cluster took part.
+    pub(crate) async fn sync_with_live<C: ReplicatedSet>(&self, set: &C) -> bool {
         let (placement, cluster, began) = (self.owners.placement(), &self.owners.cluster, Instant::now());
         let swaps = placement.live_peers().map(|peer| async move {
-            let swap = timeout(ANSWER_MAX, self.swap(&*self.alerts, peer));
+            let swap = timeout(ANSWER_MAX, self.swap(set, peer));
             let has_answered =
                 matches!(cluster.pulse().while_alive(peer.address, swap).await, Ok(Ok(Ok(()))));
             if !has_answered {
-                tracing::debug!(peer = %peer.id, "failed to sync alert state with a node");
+                tracing::debug!(peer = %peer.id, "failed to sync {} with a node", C::WHAT);
             }
             usize::from(has_answered)
         });

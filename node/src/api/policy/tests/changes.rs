@@ -7,7 +7,8 @@ use super::{NOW, Site, stream};
 use crate::testbed::{SECOND, with_params};
 
 /// Read routes that list rules, alerts, silences or delete requests.
-pub(super) const LISTINGS: [&str; 12] = [
+pub(super) const LISTINGS: [&str; 13] = [
+    "/alerts/rules",
     "/loki/api/v1/rules",
     "/loki/api/v1/rules/{namespace}",
     "/loki/api/v1/rules/{namespace}/{group}",
@@ -21,6 +22,9 @@ pub(super) const LISTINGS: [&str; 12] = [
     "/alertmanager/api/v2/silence/{id}",
     "/loki/api/v1/delete",
 ];
+
+/// Read routes that count alerts or list notifications.
+pub(super) const ALERT_STATUS: [&str; 2] = ["/alerts/summary", "/alerts/receivers"];
 
 impl Site {
     async fn save(&self, user: &str, group: &str, rule: Json) -> u16 {
@@ -93,6 +97,35 @@ async fn deletes_rules_and_silences_must_be_limited_to_permitted_streams() {
     );
     for (name, value, status) in [("app", "shop", 200), ("alertname", "Own", 403), ("app", "bank", 403)] {
         assert_eq!(site.silence("shop", name, value).await.0, status, "{name}={value}");
+    }
+}
+
+#[tokio::test]
+async fn alert_counts_notifications_and_rule_edits_are_limited_to_permitted_streams() {
+    let site = Site::new(&[]).await;
+    let (shop, bank) = (r#"{app="shop"}"#, r#"{app="bank"}"#);
+    let streams = ["shop", "bank"].map(|app| stream(json!({"app": app}), NOW - SECOND, "line"));
+    assert_eq!(site.push("root", &streams).await.0, 204);
+    for (user, group, rule, status) in [
+        ("root", "bank", alert("Bank", bank), 204),
+        ("shop", "shop", alert("Shop", shop), 204),
+        ("shop", "bank", alert("Other", shop), 403),
+        ("shop", "shop", alert("Other", bank), 403),
+    ] {
+        let uri = format!("/alerts/rules?namespace=n&group={group}");
+        assert_eq!(site.call(user, "POST", &uri, &rule.to_string()).await.0, status, "{group}: {rule}");
+    }
+    site.bed.node.ruler.evaluate_all(NOW).await;
+    site.bed.node.ruler.notify_test_receiver().await;
+    for (user, firing, sees_bank) in [("root", 2, true), ("shop", 1, false)] {
+        let (_, summary) = site.call(user, "GET", ALERT_STATUS[0], "").await;
+        assert_eq!(summary, json!({"firing": firing, "silenced": 0}).to_string());
+        let (_, receivers) = site.call(user, "GET", ALERT_STATUS[1], "").await;
+        assert_eq!(
+            (receivers.contains("Shop"), receivers.contains("Bank")),
+            (true, sees_bank),
+            "{receivers}"
+        );
     }
 }
 
