@@ -12,6 +12,11 @@ fn a_person_finds_reads_narrows_and_follows_lines_in_a_browser() {
     run_script("page.cjs");
 }
 
+#[test]
+fn a_user_manages_rules_silences_and_receivers_in_a_browser() {
+    run_script("alerts.cjs");
+}
+
 fn run_script(name: &str) {
     let Some(modules) = tool("node/node_modules/axe-core") else { return };
     if !Path::new(CHROMIUM).exists() {

@@ -191,7 +191,7 @@ async function otherWays(page, site) {
   step("patterns, values, charts, the cluster, the manual and the keys can be read");
   for (const [address, says] of [
     ["#view=patterns&t=1h", "Failed password for root port <_>"], ["#view=values&by=host&t=1h", "500"], ["#view=chart&t=1h", "service shop"],
-    [`#t=1h&q=${encodeURIComponent("sum by (host) (rate({app=~\".+\"}[5m]))")}`, "host web"], ["#view=cluster", "Single node"], ["#view=cluster&by=host", "ManyLogins"], ["#view=manual&page=page", "Web UI"],
+    [`#t=1h&q=${encodeURIComponent("sum by (host) (rate({app=~\".+\"}[5m]))")}`, "host web"], ["#view=cluster", "Single node"], ["#view=alerts", "ManyLogins"], ["#view=manual&page=page", "Web UI"],
   ]) {
     await page.goto(site.url + address);
     await shows(page, says);

@@ -30,14 +30,14 @@ function startNode(binary, dir, settings = [], flags = []) {
 }
 
 /** Starts a cluster whose nodes are named `n0`, `n1` and so on. */
-async function startCluster(binary, dir, count) {
+async function startCluster(binary, dir, count, settingsOf = () => []) {
   const { stdout, stderr } = spawnSync(binary, ["cluster", "init", "--data-dir", join(dir, "n0")], { encoding: "utf8" });
   const [token] = /gv1-[0-9a-f]+/.exec(stdout + stderr);
   const members = [];
   let joining = [];
   for (let at = 0; at < count; at++) {
     const peer = `127.0.0.1:${await freeUdpPort()}`;
-    members.push(await startNode(binary, join(dir, `n${at}`), [], ["--name", `n${at}`, "--peer-listen", peer, ...joining]));
+    members.push(await startNode(binary, join(dir, `n${at}`), settingsOf(at), ["--name", `n${at}`, "--peer-listen", peer, ...joining]));
     if (at === 0) joining = ["--join", `${token}@${peer}`];
     const signal = AbortSignal.timeout(PATIENCE_MS);
     while (!(await fetch(`http://127.0.0.1:${members[at].port}/ready`, { signal })).ok) await new Promise((done) => setTimeout(done, 200));

@@ -5,7 +5,6 @@ import { ask, needsLogin, Refused, text } from "./api";
 import { Login } from "./login";
 import { grouped } from "./number";
 import { SERVICE } from "./query";
-import { Rules } from "./rules";
 import { Sources } from "./sources";
 import { may, mayRead, session } from "./session";
 import { DAY } from "./when";
@@ -150,7 +149,6 @@ export class Cluster extends Component<{ search(query: string): void }, State> {
           <p>This node stores the only copy of each line. A cluster of three nodes stores three copies and keeps working when one node fails. See <code>grapevine cluster --help</code>.{disk !== undefined && ` The disk is ${Math.round(100 * disk)}% full.`}</p></>}
         {ring && this.members(ring, linesADay)}
         {linesADay > 0 && <><h2>Ingestion</h2><p>{grouped(linesADay)} lines in the last 24 hours, {(linesADay / 86_400).toLocaleString("en", { maximumSignificantDigits: 2 })} per second.</p></>}
-        <Rules search={this.props.search} />
         <Sources search={this.props.search} />
         {workers && <><h2>Background workers</h2><p>{busy.length ? busy.map(({ name, about, state }) => `${name} is ${state} (${about})`).join("; ") : "All workers are idle."}</p></>}
       </div>

@@ -2,6 +2,7 @@
 
 import type { JSX } from "preact";
 import type { Around, Search, View } from "./address";
+import { CreateAlertButton } from "./alerts/create";
 import { grouped } from "./number";
 import { Download } from "./save";
 import { hostLabel } from "./line";
@@ -84,6 +85,7 @@ export function Head({ search, narrow }: { search: Search; narrow(): void }): JS
         ))}
         <Download />
       </nav>}
+      <CreateAlertButton />
     </div>
   );
 }

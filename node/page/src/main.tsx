@@ -2,6 +2,7 @@
 
 import { render, type JSX } from "preact";
 import { isSearchView, write, type Search, type View } from "./address";
+import { AlertsView } from "./alerts/view";
 import { needsLogin, tenant } from "./api";
 import { Bars } from "./bars";
 import { Box } from "./box";
@@ -157,7 +158,7 @@ function Main(): JSX.Element {
   if (search.view === "dashboards") return <div class="page" />;
   if (search.view === "cluster") return <Cluster search={ask} />;
   if (search.view === "manual") return <Manual search={search} open={(name) => page.go({ page: name, heading: "" })} />;
-  if (search.view === "alerts") return <div class="page" />;
+  if (search.view === "alerts") return <AlertsView />;
   if (isEmpty) return <Fresh />;
   const asked = { query: page.query, range: span ? { words: "", ...span } : search.range, turn };
   const zoom = (from: number, to: number): void => page.go({ range: { words: "", from, to } });

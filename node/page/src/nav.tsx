@@ -2,6 +2,7 @@
 
 import type { ComponentChildren, JSX } from "preact";
 import { isSearchView, write, type View } from "./address";
+import { AlertsBadge } from "./alerts/badge";
 import { NodesDown } from "./cluster";
 import { page } from "./page";
 import { Account, isLoggedOut, may, mayRead, session } from "./session";
@@ -38,7 +39,7 @@ export function NavBar(): JSX.Element {
       <nav aria-label="Main">
         <Tab view="lines">Search</Tab>
         <Tab view="dashboards">Dashboards</Tab>
-        <Tab view="alerts">Alerts</Tab>
+        <Tab view="alerts">Alerts<AlertsBadge /></Tab>
         <Tab view="cluster">Cluster{session.clustered && may("admin") && <NodesDown />}</Tab>
         <Tab view="manual">Docs</Tab>
       </nav>

@@ -7,5 +7,6 @@ import "./line";
 import "./details";
 import "./feed";
 import "./complete";
+import "./condition";
 import "./download";
 import "./anchors";

@@ -1,0 +1,50 @@
+// The list of firing and pending alerts.
+
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import type { Labels } from "../api";
+import { grouped } from "../number";
+import { may } from "../session";
+import { NewRuleButton } from "./create";
+import type { Alert, Overview } from "./model";
+import { FilteredList, Item, labelTexts, LogLines, plural, SearchLink, shortened, Tags, time, Warnings } from "./parts";
+import { SilenceDialog } from "./silences";
+
+const rounded = (value: string): string => (value.includes(".") ? String(Number(Number(value).toPrecision(6))) : value);
+const stateOf = (alert: Alert): string => (alert.silenced ? "silenced" : alert.state);
+const textsOf = (alert: Alert): string[] => [stateOf(alert), alert.labels.alertname ?? "", ...labelTexts(alert.labels), ...Object.values(alert.annotations)];
+
+function AlertItem({ alert, silence }: { alert: Alert; silence(labels: Labels): void }): JSX.Element {
+  const { labels, annotations: { summary, ...annotations }, search, receivers, value } = alert;
+  const facts = [`since ${time(alert.since)}`, `value ${rounded(value)}`, receivers.length > 0 && !alert.silenced && `notifies ${receivers.join(", ")}`];
+  const actions = <>
+    {search && <SearchLink query={search.query} range={{ words: "", from: Date.parse(search.from), to: Date.parse(search.to) + 1 }}>Show lines</SearchLink>}
+    {may("write") && !alert.silenced && <button type="button" class="do" onClick={() => silence(labels)}>Silence</button>}
+  </>;
+  return (
+    <Item state={stateOf(alert)} title={labels.alertname ?? ""} facts={facts} actions={actions}>
+      {summary && <p>{shortened(summary)}</p>}
+      {Object.entries(annotations).map(([name, text]) => <p><small>{name}:</small> {shortened(text)}</p>)}
+      <Tags texts={labelTexts(labels)} />
+      <LogLines lines={alert.lines} />
+    </Item>
+  );
+}
+
+export function ActiveAlerts({ overview: { alerts, alerts_total: total, groups, now } }: { overview: Overview }): JSX.Element {
+  const [silencing, setSilencing] = useState<Labels>();
+  const rules = groups.flatMap((group) => group.rules).filter((rule) => rule.definition.alert);
+  const failing = rules.filter((rule) => rule.error).length;
+  const empty = rules.length
+    ? <><h2>No alerts are firing</h2><p>{plural(rules.length, "alerting rule")} configured.</p></>
+    : <><h2>No alerting rules yet</h2><p>A rule notifies you when a search finds too many lines, or none.</p></>;
+  return (
+    <>
+      {failing > 0 && <Warnings texts={[`${plural(failing, "rule")} could not be fully evaluated, so alerts may be missing; see the Rules tab`]} />}
+      {total > alerts.length && <Warnings texts={[`only ${grouped(alerts.length)} of ${grouped(total)} alerts are listed`]} />}
+      <FilteredList items={alerts} noun="alerts" texts={textsOf} empty={empty} action={<NewRuleButton />}
+        render={(alert) => <AlertItem key={JSON.stringify(alert.labels)} alert={alert} silence={setSilencing} />} />
+      {silencing && <SilenceDialog labels={silencing} now={now} close={() => setSilencing(undefined)} />}
+    </>
+  );
+}

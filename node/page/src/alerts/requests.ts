@@ -1,0 +1,92 @@
+// Hooks that load data from the node and send changes to it.
+
+import { useEffect, useState } from "preact/hooks";
+import { ask, Refused, tenant } from "../api";
+
+const POLL_MS = 5000;
+/** A preview is requested after this pause in typing. */
+const TYPING_PAUSE_MS = 500;
+
+export interface Loaded<T> {
+  /** The last successful response. */
+  readonly data?: T;
+  readonly error?: string;
+}
+
+/** Reloads each resource that is being polled. */
+const reloaders = new Set<() => Promise<void>>();
+
+function messageOf(error: unknown): string {
+  const text = error instanceof Error ? error.message : String(error);
+  return text.charAt(0).toUpperCase() + text.slice(1, 1000);
+}
+
+/** Loads a route periodically while the browser tab is visible, and after each change. */
+export function usePolled<T>(path: string, intervalMs = POLL_MS): Loaded<T> {
+  const [loaded, setLoaded] = useState<Loaded<T>>({});
+  useEffect(() => {
+    let [timer, latest] = [0, 0];
+    const loadIfVisible = (): void => void (document.hidden || load());
+    async function load(): Promise<void> {
+      clearTimeout(timer);
+      const turn = ++latest;
+      try {
+        const data = await ask<T>(path);
+        if (turn !== latest) return;
+        setLoaded({ data });
+      } catch (error) {
+        if (turn !== latest) return;
+        setLoaded((previous) => ({ ...previous, error: messageOf(error) }));
+        // Each retry would count as a failed login.
+        if (error instanceof Refused && error.status === 401) return;
+      }
+      timer = window.setTimeout(loadIfVisible, intervalMs);
+    }
+    setLoaded({});
+    void load();
+    reloaders.add(load);
+    document.addEventListener("visibilitychange", loadIfVisible);
+    return () => {
+      latest++;
+      clearTimeout(timer);
+      reloaders.delete(load);
+      document.removeEventListener("visibilitychange", loadIfVisible);
+    };
+  }, [path, intervalMs, tenant.name]);
+  return loaded;
+}
+
+/** Calls `load` once `input` has stopped changing, and cancels the previous request. */
+export function usePreview<T>(input: string, load: (signal: AbortSignal) => Promise<T>): Loaded<T> & { isStale: boolean } {
+  const [loaded, setLoaded] = useState<Loaded<T> & { input?: string }>({});
+  useEffect(() => {
+    const request = new AbortController();
+    const finish = (result: Loaded<T>): void => void (request.signal.aborted || setLoaded({ ...result, input }));
+    const start = (): void => void load(request.signal).then((data) => finish({ data }), (error: unknown) => finish({ error: messageOf(error) }));
+    const timer = setTimeout(start, loaded.input === undefined ? 0 : TYPING_PAUSE_MS);
+    return () => {
+      clearTimeout(timer);
+      request.abort();
+    };
+  }, [input]);
+  return { ...loaded, isStale: loaded.input !== input };
+}
+
+export interface Action {
+  readonly isBusy: boolean;
+  readonly error: string;
+  /** Sends a change and reloads the polled data. Then it calls `done` if the change succeeded. */
+  run(send: () => Promise<unknown>, done?: () => void): void;
+}
+
+export function useAction(): Action {
+  const [state, setState] = useState({ isBusy: false, error: "" });
+  async function run(send: () => Promise<unknown>, done?: () => void): Promise<void> {
+    setState({ isBusy: true, error: "" });
+    const error = await Promise.resolve().then(send).then(() => "", messageOf);
+    await Promise.all([...reloaders].map((reload) => reload()));
+    if (!error) done?.();
+    setState({ isBusy: false, error });
+  }
+  return { ...state, run: (send, done) => void (state.isBusy || run(send, done)) };
+}

@@ -1,0 +1,31 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { durationMs, fromExpression, fromSearch, toExpression } from "../src/alerts/condition";
+import { texts } from "./seeded";
+
+test("a search becomes an expression with exactly one threshold", () => {
+  const check = (search: string, expected: string): void => assert.equal(toExpression(fromSearch(search)), expected);
+  check('{a="}", b=~"c", d!="e"} | f="g"', 'sum by (a) (count_over_time({a="}", b=~"c", d!="e"} | f="g" [5m])) > 0');
+  check('{a=~"b"} # note', 'sum(count_over_time({a=~"b"} # note\n [5m])) > 0');
+  check('rate({a!="b"} | json | status >= 500 [1m])', 'rate({a!="b"} | json | status >= 500 [1m]) > 0');
+  check('rate({a="b"}[1m]) or vector(0)', '(rate({a="b"}[1m]) or vector(0)) > 0');
+  for (const complete of ['rate({a="b"}[1m]) < 3', 'absent_over_time({a="b"}[1m])']) check(complete, complete);
+});
+
+test("a saved line count opens with the same fields", () => {
+  for (const text of texts(['"', "\\", "`", " [5m]", ")) > 1", "#", "{", "}", "\n", "a"], 500, 8)) {
+    for (const [kind, threshold, by] of [["more", "7", "app, host"], ["fewer", "3", ""], ["none", "0", ""]] as const) {
+      const count = { search: `{app="a"} |= ${JSON.stringify(text)}`, test: kind, threshold, window: "1h30m", by };
+      assert.deepEqual(fromExpression(toExpression(count)), count);
+    }
+  }
+});
+
+test("any other expression opens as LogQL", () => {
+  const count = 'sum(count_over_time({a="b"} [5m]))';
+  for (const expr of [`${count} / ${count} > 2`, `${count} > 0.5`, `${count} > 1\n`, count, ""]) assert.equal(fromExpression(expr), expr);
+});
+
+test("durations have the syntax of Prometheus", () => {
+  assert.deepEqual(["1h30m", "5ms", "2w", "30m1h", "5", "-1h", ""].map(durationMs), [5_400_000, 5, 1_209_600_000, 0, 0, 0, 0]);
+});
