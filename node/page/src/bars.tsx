@@ -108,7 +108,8 @@ export class Bars extends Component<Props, State> {
     const pointed = bars[over];
     const count = pointed ? pointed.error + pointed.warn + pointed.other : 0;
     const bad = pointed ? [pointed.error && `${pointed.error} errors`, pointed.warn && `${pointed.warn} warnings`].filter(Boolean).join(", ") : "";
-    const says = pointed ? `${brief(pointed.at)}: ${grouped(count)}${bad && `, ${bad}`}` : counts.total ? `up to ${grouped(most)} per ${lasted(step)}` : "";
+    const interval = lasted(step).replace(/^an? /, "");
+    const says = pointed ? `${brief(pointed.at)}: ${grouped(count)}${bad && `, ${bad}`}` : counts.total ? `up to ${grouped(most)} per ${interval}` : "";
     const height = (lines: number): number => (lines ? Math.max(1, (lines / most) * HEIGHT) : 0);
     const stack = bars.map((bar, at) => {
       const [error, warn, other] = [height(bar.error), height(bar.warn), height(bar.other)];
@@ -118,7 +119,7 @@ export class Bars extends Component<Props, State> {
     return (
       <div class="times">
         <svg ref={(svg) => void (this.svg = svg)} viewBox={`0 0 ${Math.max(1, bars.length)} ${HEIGHT + 3}`} preserveAspectRatio="none" role="img"
-          aria-label={`Log volume by level, up to ${most} lines per ${lasted(step)}`}
+          aria-label={`Log volume by level, up to ${most} lines per ${interval}`}
           onPointerDown={this.down} onPointerMove={this.move} onPointerUp={this.up} onPointerLeave={() => this.setState({ over: -1 })}>
           {pointed && <rect class="over" x={over} y={0} width={1} height={HEIGHT} />}
           {missing && <rect class="missing" x={0} y={0} width={bars.length} height={HEIGHT} />}

@@ -121,6 +121,7 @@ export class Box extends Component<Props, State> {
 
   private submit(): void {
     this.asking++;
+    this.typed = undefined;
     this.typedEnough();
     this.setState({ offers: QUIET, isTyping: false });
     // Without the focus in the input, the keyboard shortcuts work again.

@@ -74,7 +74,8 @@ export class Counts {
     this.stopping.abort();
   }
 
-  async count(): Promise<void> {
+  /** `newest` is the time of the newest matching line. */
+  async count(newest = this.to): Promise<void> {
     const began = performance.now();
     let width = this.to - this.from <= AT_ONCE ? this.bars.length : 4;
     try {
@@ -90,7 +91,7 @@ export class Counts {
       }
       this.isDone = true;
       this.changed();
-      await this.values();
+      await this.values(newest);
     } catch (error) {
       if (!isAborted(error)) this.problem = error instanceof Refused ? error.message : String(error);
     }
@@ -130,9 +131,9 @@ export class Counts {
     this.total++;
   }
 
-  private async values(): Promise<void> {
+  private async values(newest: number): Promise<void> {
     if (!this.total) return;
-    const names = await this.labels();
+    const names = await this.labels(newest);
     const by = [LEVEL, ...names];
     const length = Math.max(1, Math.round(this.to - this.from));
     const instant = (query: string) =>
@@ -151,11 +152,12 @@ export class Counts {
     }
   }
 
-  private async labels(): Promise<string[]> {
+  private async labels(newest: number): Promise<string[]> {
     const selector = /\{[^}]*\}/.exec(this.query)?.[0];
     type Detected = { detectedLabels?: { label: string; cardinality: number }[] };
-    const newest = Math.min(this.to, Date.now() + HOUR);
-    const params = { query: selector, ...bounds(Math.max(this.from, newest - AT_ONCE_MAX), newest) };
+    // The node rejects longer ranges, so the names come from the month before the newest line.
+    const end = Math.min(this.to, newest + 1);
+    const params = { query: selector, ...bounds(Math.max(this.from, end - AT_ONCE_MAX), end) };
     const found = await ask<Detected>("loki/api/v1/detected_labels", params, this.stopping.signal).catch(() => ask<Detected>("loki/api/v1/detected_labels", {}, this.stopping.signal));
     const useful = (found.detectedLabels ?? []).filter(({ label, cardinality }) => label !== SERVICE && label !== LEVEL && cardinality <= CARDINALITY_MAX);
     const rank = (label: string): number => (/^(host|hostname|instance|node|machine)$/.test(label) ? 0 : 1);

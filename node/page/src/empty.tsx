@@ -26,6 +26,9 @@ interface State {
   isDone: boolean;
 }
 
+/** One term of a search. Phrases and groups stay whole. */
+const TERM = /(?:NOT\s+)?(?:"[^"]*"|\([^()]*\)|\S)+/g;
+
 /** Alternatives to a search without results, with the smallest changes first. */
 function changes(search: Search): [string, Partial<Search>][] {
   const { text, kept, range } = search;
@@ -33,7 +36,7 @@ function changes(search: Search): [string, Partial<Search>][] {
   const ways: [string, Partial<Search>][] = kept.map((one) => [`Without “${describeFilter(one)}”`, { kept: kept.filter((other) => other !== one) }]);
   if (text && !isLogQL(text) && kept.length) ways.push([`Without “${text}”`, { text: "" }]);
   if (kept.length > 1) ways.push(["Without any filters", { kept: [] }]);
-  const words = isLogQL(text) ? [] : text.split(/\s+/).filter(Boolean);
+  const words = isLogQL(text) ? [] : (text.match(TERM) ?? []).filter((term) => !/^(OR|AND)$/.test(term));
   if (words.length > 1) words.forEach((word) => ways.push([`Only “${word}”`, { text: word }]));
   for (const length of ["24h", "7d", "30d"]) {
     const wider = last(length, now);

@@ -116,7 +116,7 @@ function End(): JSX.Element | null {
   const { feed } = page;
   if (!feed) return null;
   if (feed.problem) return <><span class="error">{feed.problem.message.slice(0, 300)}</span> <button type="button" class="do" onClick={() => void feed.older(true)}>Retry</button></>;
-  if (feed.isAtStart) return <>No older lines.</>;
+  if (feed.isAtStart || (feed.isComplete && page.span && page.search.range.words === "all" && !missing())) return <>No older lines.</>;
   if (feed.isReading) return <><span role="status">Searching back to {brief(feed.readTo)}…</span> <button type="button" class="do" onClick={() => feed.halt()}>Stop</button></>;
   return <button type="button" class="do" onClick={() => void feed.older(true)}>Load older lines</button>;
 }

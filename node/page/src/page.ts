@@ -215,7 +215,7 @@ class Page {
     else this.isEmpty = false;
     // The lines are drawn first.
     await new Promise((done) => setTimeout(done, COUNT_AFTER_MS));
-    if (turn === this.turn) await counts.count();
+    if (turn === this.turn) await counts.count(feed.lines[0]?.ms);
   }
 
   /** Checks whether the node has any lines, and polls until it does. */
