@@ -1,6 +1,6 @@
 // Finds the trace ID of a line, and builds the search for all lines of that trace.
 
-import { quoted as phrase } from "../query";
+import { phrase } from "../query";
 import type { Field } from "./fields";
 
 /** Matches `trace_id`, `traceId`, `dd.trace_id`, `otelTraceID` and `X-B3-TraceId`, for example. */
