@@ -17,6 +17,16 @@ fn a_user_manages_rules_silences_and_receivers_in_a_browser() {
     run_script("alerts.cjs");
 }
 
+#[test]
+fn line_details_filter_by_any_field_and_lead_to_traces() {
+    run_script("details.cjs");
+}
+
+#[test]
+fn navigation_history_themes_and_logout_work_in_a_browser() {
+    run_script("navigation.cjs");
+}
+
 fn run_script(name: &str) {
     let Some(modules) = tool("node/node_modules/axe-core") else { return };
     if !Path::new(CHROMIUM).exists() {
