@@ -38,6 +38,7 @@ pub mod querier;
 pub mod replication;
 pub mod ruler;
 pub mod rules;
+mod saved;
 pub mod searches;
 mod state_file;
 pub mod syslog;

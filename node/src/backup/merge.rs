@@ -21,8 +21,8 @@ use crate::env::Env;
 use crate::exec::Lane;
 use crate::rules::alerts::KnownAlerts;
 use crate::rules::kept::{self, Groups};
-use crate::searches::{self, Searches};
-use crate::{deletes, rules, state_file};
+use crate::saved::{Entries, Entry, Store};
+use crate::{deletes, rules, searches, state_file};
 
 /// The folder in which a snapshot's files are placed, so that the node's own code can read them.
 const UNPACKED: &str = "restore.tmp";
@@ -73,7 +73,7 @@ pub(super) async fn merge_state(
     let BackedUp { groups, groups_from_files, searches, requests, facts } = backed_up;
     merge_requests(env, requests, days, &mut report).await.context("restore the delete requests")?;
     merge_groups(env, groups, groups_from_files, &mut report).await.context("restore the rule groups")?;
-    merge_searches(env, searches, &mut report).await.context("restore the saved searches")?;
+    merge_saved(env, SEARCHES, searches, &mut report).await.context("restore the saved searches")?;
     merge_alerts(env, &facts, &mut report).await.context("restore the silences")?;
     Ok(report)
 }
@@ -105,10 +105,7 @@ impl BackedUp {
             RULES_FROM_FILES => {
                 self.groups_from_files.extend(env.exec.run(Lane::Disk, move || read_names(&path)).await?)
             }
-            SEARCHES => {
-                let known = Searches::open(env.clone()).await?.known();
-                lww::merge(&mut self.searches, (*known).clone());
-            }
+            SEARCHES => read_saved(env, &mut self.searches).await?,
             DELETES => {
                 let requests = env.exec.run(Lane::Disk, move || deletes::file::read(&path, "")).await?;
                 self.requests = deletes::request::merge(std::mem::take(&mut self.requests), requests);
@@ -120,6 +117,12 @@ impl BackedUp {
         }
         Ok(())
     }
+}
+
+async fn read_saved<E: Entry>(env: &Env, all: &mut Entries<E>) -> Result<()> {
+    let entries = Store::<E>::open(env.clone()).await?.known();
+    E::merge(all, (*entries).clone());
+    Ok(())
 }
 
 fn read_names(path: &Path) -> Result<BTreeSet<kept::Name>> {
@@ -213,27 +216,32 @@ async fn merge_groups(
     env.exec.run(Lane::Disk, write).await
 }
 
-async fn merge_searches(env: &Env, backed_up: searches::Known, report: &mut MergeReport) -> Result<()> {
-    let searches = match Searches::open(env.clone()).await {
-        Ok(searches) => searches,
+async fn merge_saved<E: Entry>(
+    env: &Env,
+    file: &str,
+    backed_up: Entries<E>,
+    report: &mut MergeReport,
+) -> Result<()> {
+    let store = match Store::<E>::open(env.clone()).await {
+        Ok(store) => store,
         Err(error) => {
-            set_aside(env, SEARCHES, error, report).await?;
-            Searches::open(env.clone()).await?
+            set_aside(env, file, error, report).await?;
+            Store::open(env.clone()).await?
         }
     };
-    let (own, mut restored) = (searches.known(), Vec::new());
-    for (name, entry) in backed_up.into_iter().filter(|(_, entry)| entry.search.is_some()) {
-        let current = own.get(&name).map(|current| (current.at, current.search.as_ref()));
-        match decide(current, (entry.at, entry.search.as_ref())) {
-            Decision::Restore { at } => restored.push((name, searches::Kept { at, ..entry })),
-            Decision::KeepNewer => report.kept_newer("saved search", &name.name),
+    let (own, mut restored) = (store.known(), Vec::new());
+    for (name, entry) in backed_up.into_iter().filter(|(_, entry)| entry.content().is_some()) {
+        let current = own.get(&name).map(|current| (current.time(), current.content()));
+        match decide(current, (entry.time(), entry.content())) {
+            Decision::Restore { at } => restored.push((name, entry.with_time(at))),
+            Decision::KeepNewer => report.kept_newer(E::SINGULAR, &name.name),
             Decision::Same => {}
         }
     }
     let count = restored.len();
-    match searches.learn(restored).await {
-        Ok(()) => report.count(count, "saved searches"),
-        Err(error) => report.missing.push(format!("{count} saved searches were not restored: {error}")),
+    match store.learn(restored).await {
+        Ok(()) => report.count(count, E::PLURAL),
+        Err(error) => report.missing.push(format!("{count} {} were not restored: {error}", E::PLURAL)),
     }
     Ok(())
 }

@@ -13,7 +13,8 @@ use super::{MetadataSync, ReplicatedSet};
 use crate::cluster::methods::{RULES, SEARCHES};
 use crate::rules::group::Group;
 use crate::rules::{Rules, kept};
-use crate::searches::{self, Searches};
+use crate::saved::{self, Entries, Store, quota};
+use crate::searches;
 
 /// A store that holds a last-writer-wins map.
 pub(crate) trait ReplicatedMap: Send + Sync + 'static {
@@ -92,22 +93,32 @@ impl ReplicatedMap for Rules {
     }
 }
 
-impl ReplicatedMap for Searches {
-    type Key = searches::Name;
-    type Value = searches::Kept;
+/// An entry of a [`Store`] that is replicated.
+pub(crate) trait ReplicatedEntry: saved::Entry + Encode + Decode<()> {
+    /// The RPC method that syncs the store.
+    const SYNC_METHOD: Method;
+}
 
+impl ReplicatedEntry for searches::Kept {
     const SYNC_METHOD: Method = SEARCHES;
-    const NAME: &'static str = "saved searches";
+}
 
-    fn entry_bytes(name: &searches::Name, value: &searches::Kept) -> usize {
-        100 + name.tenant.len() + name.name.len() + value.search.as_ref().map_or(0, String::len)
+impl<E: ReplicatedEntry> ReplicatedMap for Store<E> {
+    type Key = saved::Name;
+    type Value = E;
+
+    const SYNC_METHOD: Method = E::SYNC_METHOD;
+    const NAME: &'static str = E::PLURAL;
+
+    fn entry_bytes(name: &saved::Name, value: &E) -> usize {
+        quota::bytes(name, value)
     }
 
-    fn snapshot(&self) -> Arc<searches::Known> {
-        Searches::known(self)
+    fn snapshot(&self) -> Arc<Entries<E>> {
+        Store::known(self)
     }
 
-    async fn merge(&self, entries: Vec<(searches::Name, searches::Kept)>) -> Result<()> {
-        Ok(Searches::learn(self, entries).await?)
+    async fn merge(&self, entries: Vec<(saved::Name, E)>) -> Result<()> {
+        Ok(Store::learn(self, entries).await?)
     }
 }
