@@ -16,6 +16,7 @@ pub mod cluster;
 pub mod compactor;
 mod compat;
 pub mod config;
+mod dashboards;
 pub mod deletes;
 pub mod disk;
 pub mod distributor;

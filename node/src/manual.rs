@@ -27,6 +27,7 @@ pub const PAGES: &[(&str, &str)] = &[
     ("logql", include_str!("../manual/logql.md")),
     ("page", include_str!("../manual/page.md")),
     ("traces", include_str!("../manual/traces.md")),
+    ("dashboards", include_str!("../manual/dashboards.md")),
     ("benchmarks", include_str!("../manual/benchmarks.md")),
     ("settings", include_str!("../manual/settings.md")),
     ("metrics", include_str!("../manual/metrics.md")),

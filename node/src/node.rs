@@ -33,6 +33,7 @@ use crate::compactor::ownership::{Everything, Ownership};
 use crate::compactor::storage::Storage;
 use crate::config::server::{ChunkStore as StoreConfig, Head, Tenancy};
 use crate::config::{Config, ConfigError};
+use crate::dashboards::Dashboards;
 use crate::deletes::Deletes;
 use crate::disk::DiskGate;
 use crate::distributor::Distributor;
@@ -102,6 +103,8 @@ pub struct Node {
     pub rules: Arc<Rules>,
     /// The saved searches.
     pub searches: Arc<Searches>,
+    /// The dashboards.
+    pub(crate) dashboards: Arc<Dashboards>,
     /// Evaluates the rules and sends notifications. The caller runs it beside the other loops.
     pub ruler: Arc<Ruler>,
     /// Executes queries.
@@ -184,6 +187,7 @@ impl Node {
         }
         let rules = Arc::new(Rules::open(env.clone(), limits.clone()).await?);
         let searches = Arc::new(Searches::open(env.clone()).await?);
+        let dashboards = Arc::new(Dashboards::open(env.clone()).await?);
         let alerts = Arc::new(KnownAlerts::open(env.clone()).await);
         let replication = cluster.clone().zip(placements.clone()).map(|(cluster, placements)| {
             let parts = replication::Parts {
@@ -288,6 +292,7 @@ impl Node {
             deletes,
             rules,
             searches,
+            dashboards,
             ruler,
             querier,
             disk,
@@ -333,6 +338,7 @@ impl Node {
         if let Some(replication) = &self.replication {
             let oidc = self.access.as_deref().and_then(Access::oidc);
             replication.share_sessions(oidc.map(|oidc| oidc.sessions.clone()));
+            replication.share_dashboards(self.dashboards.clone());
             self.querier.join(cluster.clone(), Arc::new(ClusterReadRepair(replication.clone())));
             cluster.start();
             cluster.run_beside(self.checkup().watch_forgotten(Arc::downgrade(cluster)));

@@ -83,6 +83,8 @@ pub enum Bug {
     TrustsMissingColumns,
     /// The cached result of a chunk is also used for the chunks with the same number in other packs.
     CachesAcrossPacks,
+    /// Of two concurrent edits of a dashboard, the earlier one is discarded.
+    DropsConflictingEdits,
     /// A key rotation leaves out the members that seem dead, without being told to.
     RotatesWithoutDeadNodes,
     /// Nodes still accept the old key after a rotation.
@@ -91,7 +93,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Bug; 39] = [
+    pub const ALL: [Bug; 40] = [
         Bug::AnswersUnsynced,
         Bug::AnswersUnheld,
         Bug::ForgetsRepairs,
@@ -129,6 +131,7 @@ impl Bug {
         Bug::BreaksStopPromise,
         Bug::TrustsMissingColumns,
         Bug::CachesAcrossPacks,
+        Bug::DropsConflictingEdits,
         Bug::RotatesWithoutDeadNodes,
         Bug::TrustsRetiredKeys,
     ];

@@ -61,6 +61,7 @@ fn classify(method: &Method, path: &str) -> (&'static str, bool) {
         _ if is_below(&["/loki/api/v1/rules", "/api/prom/rules", "/prometheus/"]) => (change("rules"), true),
         _ if is_below(&["/alertmanager/"]) => (change("silence"), true),
         _ if is_below(&["/searches"]) => (change("search"), true),
+        _ if is_below(&["/dashboards"]) => (change("dashboard"), true),
         _ if is_below(&["/loki/api/", "/api/prom/"]) => ("query", true),
         _ => ("admin", false),
     }

@@ -73,11 +73,11 @@ pub(super) fn needed(method: &Method, path: &str) -> Option<Permission> {
     if is_rule && !reads {
         return Some(Permission::Write);
     }
-    let is_search = path == "/searches" || path.starts_with("/searches/");
-    if is_search && !reads {
+    let is_saved = matches!(path.split('/').nth(1), Some("searches" | "dashboards"));
+    if is_saved && !reads {
         return Some(Permission::Write);
     }
-    match is_search || READ.iter().any(|root| path.starts_with(root)) {
+    match is_saved || READ.iter().any(|root| path.starts_with(root)) {
         true => Some(Permission::Read),
         false => Some(Permission::Admin),
     }

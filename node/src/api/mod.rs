@@ -13,6 +13,7 @@ mod clock;
 pub mod cross_site;
 pub mod cursor;
 mod damage;
+mod dashboards;
 pub mod delete;
 pub mod detected;
 pub mod doctor;

@@ -54,10 +54,13 @@ impl FromRef<ApiState> for Keeper {
     }
 }
 
-fn owner(tenants: &Tenants) -> Result<String, ApiError> {
+/// The only tenant of a request.
+pub(super) fn owner(tenants: &Tenants) -> Result<String, ApiError> {
     match &tenants.0[..] {
         [one] => Ok(one.to_string()),
-        _ => Err(ApiError::bad("saved searches belong to one tenant; name one in `X-Scope-OrgID`\n")),
+        _ => Err(ApiError::bad(
+            "saved searches and dashboards belong to one tenant; name one in `X-Scope-OrgID`\n",
+        )),
     }
 }
 

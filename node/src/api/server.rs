@@ -17,9 +17,10 @@ use super::rebinding::Names;
 pub use super::request::{Tenants, UrlParams};
 use super::state::ApiState;
 use super::{
-    alerting, alertmanager, alerts, audit, auth, backup, capacity, clock, cross_site, damage, delete,
-    detected, doctor, gelf, grpc, ingest, legacy, login, memory, misdirected, ops, page, patterns, policy,
-    prefix, published, query, rebinding, ring, rules, searches, senders, tail, upload, volume, workers,
+    alerting, alertmanager, alerts, audit, auth, backup, capacity, clock, cross_site, damage, dashboards,
+    delete, detected, doctor, gelf, grpc, ingest, legacy, login, memory, misdirected, ops, page, patterns,
+    policy, prefix, published, query, rebinding, ring, rules, searches, senders, tail, upload, volume,
+    workers,
 };
 use crate::access::Access;
 use crate::metrics::{self, Metrics};
@@ -134,6 +135,8 @@ pub(super) fn routes() -> Router<ApiState> {
         .route("/damage/acknowledge", post(damage::acknowledge))
         .route("/searches", get(searches::list))
         .route("/searches/{name}", put(searches::save).delete(searches::forget))
+        .route("/dashboards", get(dashboards::list))
+        .route("/dashboards/{name}", get(dashboards::export).put(dashboards::save).delete(dashboards::delete))
         .route("/capacity", get(capacity::capacity))
         .route("/doctor", post(doctor::diagnose))
         .route("/clock", get(clock::status))

@@ -11,6 +11,7 @@ use crate::cluster::Cluster;
 use crate::cluster::status::Holds;
 use crate::config::Config;
 use crate::config::server::Tenancy;
+use crate::dashboards::Dashboards;
 use crate::doctor::Doctor;
 use crate::env::Env;
 use crate::ingester::Ingester;
@@ -165,6 +166,7 @@ macro_rules! parts {
 }
 
 parts! {
+    Arc<Dashboards> => dashboards,
     Arc<Index> => index,
     Arc<Ingester> => ingester,
     Arc<Metrics> => metrics,

@@ -1,7 +1,7 @@
 //! Merges the state files of snapshots into those of a stopped node.
 //!
-//! A restore only adds. A rule group, search or silence that the node has deleted comes back, and where both have one, the
-//! newer version stays.
+//! A restore only adds. A rule group, search, dashboard or silence that the node has deleted comes back, and where both have
+//! one, the newer version stays.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,7 +15,8 @@ use grapevine_storage::index::Day;
 
 use super::copy::SMALL_BYTES_MAX;
 use super::plan::RestorePlan;
-use super::state::{self, ALERTS, DELETES, FILE_NAMES, RULES, RULES_FROM_FILES, SEARCHES};
+use super::state::{self, ALERTS, DASHBOARDS, DELETES, FILE_NAMES, RULES, RULES_FROM_FILES, SEARCHES};
+use crate::dashboards::Revision;
 use crate::deletes::request::Requests;
 use crate::env::Env;
 use crate::exec::Lane;
@@ -42,6 +43,7 @@ struct BackedUp {
     groups: Groups,
     groups_from_files: BTreeSet<kept::Name>,
     searches: searches::Known,
+    dashboards: Entries<Revision>,
     requests: Requests,
     facts: Facts,
 }
@@ -70,10 +72,11 @@ pub(super) async fn merge_state(
             }
         }
     }
-    let BackedUp { groups, groups_from_files, searches, requests, facts } = backed_up;
+    let BackedUp { groups, groups_from_files, searches, dashboards, requests, facts } = backed_up;
     merge_requests(env, requests, days, &mut report).await.context("restore the delete requests")?;
     merge_groups(env, groups, groups_from_files, &mut report).await.context("restore the rule groups")?;
     merge_saved(env, SEARCHES, searches, &mut report).await.context("restore the saved searches")?;
+    merge_saved(env, DASHBOARDS, dashboards, &mut report).await.context("restore the dashboards")?;
     merge_alerts(env, &facts, &mut report).await.context("restore the silences")?;
     Ok(report)
 }
@@ -106,6 +109,7 @@ impl BackedUp {
                 self.groups_from_files.extend(env.exec.run(Lane::Disk, move || read_names(&path)).await?)
             }
             SEARCHES => read_saved(env, &mut self.searches).await?,
+            DASHBOARDS => read_saved(env, &mut self.dashboards).await?,
             DELETES => {
                 let requests = env.exec.run(Lane::Disk, move || deletes::file::read(&path, "")).await?;
                 self.requests = deletes::request::merge(std::mem::take(&mut self.requests), requests);

@@ -336,6 +336,27 @@ async fn deleted_rules_searches_and_silences_come_back_and_newer_ones_stay() {
 }
 
 #[tokio::test]
+async fn a_deleted_dashboard_comes_back_and_an_edited_one_stays() {
+    let (bed, place) = (node().await, Place::new());
+    let save = async |name: &str, range: &str| {
+        let path = format!("/dashboards/{name}?overwrite=true");
+        assert!(bed.call("PUT", &path, Some(json!({"range": range, "panels": []}))).await.0.is_success());
+    };
+    save("deleted", "2h").await;
+    save("edited", "3h").await;
+    place.take(&bed).await;
+    save("edited", "4h").await;
+    assert!(bed.call("DELETE", "/dashboards/deleted", None).await.0.is_success());
+    let (bed, report) = place.restore_into(bed, At::Latest).await;
+    assert_eq!(report.state, ["dashboards: 1"]);
+    assert!(report.warnings[0].contains(r#"dashboard "edited""#), "{report:?}");
+    let listing = bed.get("/dashboards", &[]).await;
+    let ranges = listing["dashboards"].as_array().unwrap().iter().map(|one| &one["definition"]["range"]);
+    assert_eq!(ranges.collect::<Vec<_>>(), ["2h", "4h"]);
+    assert_eq!(place.restore_new(At::Latest).await.1.state, ["dashboards: 2"]);
+}
+
+#[tokio::test]
 async fn lines_that_were_deleted_on_request_stay_deleted_after_restoring_an_earlier_snapshot() {
     let (bed, place) = (node().await, Place::new());
     fill(&bed, &["card", "fine"]).await;

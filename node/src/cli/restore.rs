@@ -35,7 +35,7 @@ pub struct RestoreArgs {
     /// Restore a snapshot even if it is much smaller than an earlier one.
     #[arg(long)]
     allow_smaller: bool,
-    /// Node or host whose rules, silences and saved searches are restored [default: all nodes].
+    /// Node or host whose rules, silences, saved searches and dashboards are restored [default: all nodes].
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
     #[command(flatten)]

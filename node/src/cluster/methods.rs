@@ -61,6 +61,8 @@ pub const ALIVE: Method = first(28);
 pub const ALERTS: Method = first(29);
 /// Syncs saved searches.
 pub const SEARCHES: Method = first(30);
+/// Syncs dashboards.
+pub(crate) const DASHBOARDS: Method = first(75);
 /// Syncs login sessions.
 pub(crate) const SESSIONS: Method = first(70);
 /// Returns the cluster key to an invited node.
@@ -91,7 +93,7 @@ pub(crate) const ROTATE_KEY: Method = first(60);
 pub(crate) const RULER_STATUS: Method = first(65);
 
 /// All methods.
-pub const ALL: [Method; 38] = [
+pub const ALL: [Method; 39] = [
     REPLICATE,
     COMPARE,
     CATCH_UP,
@@ -115,6 +117,7 @@ pub const ALL: [Method; 38] = [
     GIVEN_UP,
     ALIVE,
     SEARCHES,
+    DASHBOARDS,
     SESSIONS,
     ALERTS,
     KEY,

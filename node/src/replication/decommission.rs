@@ -19,6 +19,7 @@ use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
+use super::metadata::MetadataSync;
 use super::pack_sync::pending::Pending;
 use super::placement::Placement;
 use super::replicas::ReplicaState;
@@ -72,6 +73,7 @@ impl fmt::Display for Remainder {
 pub(crate) struct Decommission {
     pub(crate) owners: Arc<ReplicaState>,
     pub(crate) ingester: Arc<Ingester>,
+    pub(crate) metadata: Arc<MetadataSync>,
     /// The pending pack announcements.
     pub(crate) announcing: Arc<Pending>,
     pub(crate) worker: Arc<Worker>,
@@ -172,6 +174,10 @@ impl Decommission {
     /// The node's name, unless it has finished pack sync for the ring without this node, including this
     /// node's packs.
     async fn is_behind(&self, peer: &Peer, placement: &Arc<Placement>) -> Option<String> {
+        // A node without dashboards does not request them during its pack sync.
+        if self.metadata.sync_dashboards(peer).await.is_err() {
+            return Some(peer.id.to_string());
+        }
         let (peers, deadline) = (self.owners.cluster.peers(), Instant::now() + ASK_MAX);
         let answer = peers.call(peer.address, LEARNT, Bytes::new(), deadline).await;
         let learnt = answer.ok().and_then(|answer| decode::<(u64, bool)>(&answer).ok());

@@ -52,6 +52,7 @@ impl Replication {
             rules,
             searches,
             alerts,
+            dashboards: OnceLock::new(),
             sessions: OnceLock::new(),
         });
         let ranges = RangesHandler { exec: env.exec.clone(), spool: spool.clone(), store: store.clone() };
@@ -184,6 +185,7 @@ impl Replication {
                 comparer: comparer.clone(),
             },
             departure: Decommission {
+                metadata: exchange.clone(),
                 owners: owners.clone(),
                 ingester,
                 announcing,

@@ -9,7 +9,7 @@
 //! pack sync       indexes the packs that a node missed, or whose streams are newly assigned to it
 //! recovery        fetches missing and damaged packs, and pushes that the WAL lost
 //! decommission    hands off a node's data before it leaves the cluster
-//! metadata        replicates delete requests, rule groups, saved searches and alert state
+//! metadata        replicates delete requests, rule groups, saved searches, dashboards and alert state
 //! ```
 //!
 //! Placement, the write quorum and confirmations are state machines without I/O. Replicas compare push IDs,
@@ -60,6 +60,7 @@ use crate::access::sessions::Sessions;
 use crate::cluster::Cluster;
 #[doc(hidden)]
 pub use crate::compat::replication::*;
+use crate::dashboards::Dashboards;
 use crate::deletes::Deletes;
 use crate::disk::DiskGate;
 use crate::env::Env;
@@ -71,7 +72,8 @@ use crate::push::error::{ErrorCode, PushError};
 use crate::rules::Rules;
 use crate::rules::alerts::KnownAlerts;
 use crate::rules::kept::Name as RuleName;
-use crate::searches::{Name as SearchName, Searches};
+use crate::saved::Name as SavedName;
+use crate::searches::Searches;
 
 /// The dependencies of replication.
 #[derive(Debug)]
@@ -188,8 +190,18 @@ impl Replication {
     }
 
     /// Sends a saved or deleted search to all live nodes.
-    pub async fn tell_search(&self, name: &SearchName) {
+    pub async fn tell_search(&self, name: &SavedName) {
         self.exchange.send_entries(&*self.exchange.searches, std::slice::from_ref(name)).await;
+    }
+
+    /// Starts replicating dashboards.
+    pub(crate) fn share_dashboards(&self, dashboards: Arc<Dashboards>) {
+        self.exchange.share_dashboards(dashboards);
+    }
+
+    /// Sends a saved or deleted dashboard to all live nodes.
+    pub(crate) async fn send_dashboard(&self, dashboards: &Dashboards, name: SavedName) {
+        self.exchange.send_entries(dashboards, &[name]).await;
     }
 
     /// Starts replicating login sessions. `None` means that this node has none.

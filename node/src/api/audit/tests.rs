@@ -149,6 +149,7 @@ async fn each_kind_of_action_is_recorded_with_its_subject() {
         (test, groups, r#""query""#, json!({"group": "g", "status": 200})),
         ("POST /alertmanager/api/v2/silences", silence, r#""silence""#, json!({"status": 200})),
         ("PUT /searches/s", json!({"search": "q=x"}), r#""search""#, json!({"path": "/searches/s"})),
+        ("PUT /dashboards/d", json!({"panels": []}), r#""dashboard""#, json!({"path": "/dashboards/d"})),
         ("POST /flush", Value::Null, r#""admin", tenant="", outcome="success""#, json!({"route": "/flush"})),
         ("GET /hush?query=hush", Value::Null, r#""admin", outcome="error""#, json!({"route": "other"})),
     ] {

@@ -23,8 +23,10 @@ const DAY: i64 = 86_400 * SECOND;
 const SELECTORS: [&str; 2] = [r#"{app="shop"}"#, r#"{env=~"test|dev", team!="pay"}"#];
 
 /// Read routes whose responses do not depend on streams.
-const WITHOUT_STREAMS: [&str; 6] = [
+const WITHOUT_STREAMS: [&str; 8] = [
     "/config/tenant/v1/limits",
+    "/dashboards",
+    "/dashboards/{name}",
     "/loki/api/v1/cache/generation_numbers",
     "/loki/api/v1/drilldown-limits",
     "/loki/api/v1/format_query",

@@ -334,6 +334,22 @@ pub(super) const SECTIONS: &[Section] = &[
                  value is the fragment of the web UI's URL.",
             ),
             ("DELETE", "/searches/{name}", "Deletes a saved search."),
+            (
+                "GET",
+                "/dashboards",
+                "Lists the tenant's dashboards, each with its `name`, `version` and `definition`.",
+            ),
+            ("GET", "/dashboards/{name}", "Returns the definition of a [dashboard](dashboards.md)."),
+            (
+                "PUT",
+                "/dashboards/{name}",
+                "Saves a definition. Replacing a dashboard needs its current `version`, or `overwrite=true`.",
+            ),
+            (
+                "DELETE",
+                "/dashboards/{name}",
+                "Deletes a dashboard, unless the optional `version` is outdated.",
+            ),
         ],
     },
     Section {

@@ -1,4 +1,4 @@
-//! Replicates rule groups and saved searches, which are [last-writer-wins maps](lww), to every node.
+//! Replicates rule groups, saved searches and dashboards, which are [last-writer-wins maps](lww), to every node.
 
 use std::collections::BTreeMap;
 use std::hash::Hash;

@@ -1,10 +1,12 @@
-//! Replicates metadata to every node: delete requests, rule groups, saved searches, alert state and login sessions.
+//! Replicates metadata to every node: delete requests, rule groups, saved searches, dashboards, alert state and login
+//! sessions.
 //!
 //! The node that accepts a change sends it to all live nodes. Nodes also exchange their full state at
 //! startup, when a node returns, and every minute. Each set is a state-based CRDT, so the order and the
 //! number of exchanges do not matter.
 
 mod alerts;
+mod dashboards;
 mod deletes;
 mod maps;
 mod sessions;
@@ -26,6 +28,7 @@ use super::replicas::ReplicaState;
 use crate::access::sessions::Sessions;
 use crate::cluster::capabilities::is_unsupported;
 use crate::cluster::message::{decode, encode};
+use crate::dashboards::Dashboards;
 use crate::deletes::Deletes;
 use crate::rules::Rules;
 use crate::rules::alerts::KnownAlerts;
@@ -80,6 +83,8 @@ pub(crate) struct MetadataSync {
     pub(crate) rules: Arc<Rules>,
     pub(crate) searches: Arc<Searches>,
     pub(crate) alerts: Arc<KnownAlerts>,
+    /// Set before the node starts to gossip.
+    pub(crate) dashboards: OnceLock<Arc<Dashboards>>,
     /// Set only if OpenID Connect is configured.
     pub(crate) sessions: OnceLock<Arc<Sessions>>,
 }
@@ -115,7 +120,8 @@ impl MetadataSync {
         self.swap(&*self.deletes, peer).await?;
         self.swap(&*self.rules, peer).await?;
         self.swap(&*self.alerts, peer).await?;
-        self.swap(&*self.searches, peer).await
+        self.swap(&*self.searches, peer).await?;
+        self.sync_dashboards(peer).await
     }
 
     pub(crate) async fn swap<C: ReplicatedSet>(&self, common: &C, peer: &Peer) -> Result<()> {
