@@ -2,6 +2,7 @@
 
 mod alarm;
 mod ask;
+mod dashboards;
 mod expiring;
 mod measure;
 mod push;
@@ -12,7 +13,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use tokio::time::sleep;
 
 use crate::agent;
@@ -82,6 +83,8 @@ struct State {
     accepts_partial: bool,
     /// How far the true time is ahead of the simulated time, ns.
     switched_off: i64,
+    /// The titles of the dashboard panels whose addition was acknowledged.
+    panels: Vec<String>,
 }
 
 /// Statistics of a run.
@@ -129,6 +132,7 @@ impl Clients {
             counts: Counts::default(),
             accepts_partial: false,
             switched_off: 0,
+            panels: Vec::new(),
         };
         Clients { scenario, lines, alerts, collected: Default::default(), state: Arc::new(Mutex::new(state)) }
     }
@@ -247,7 +251,7 @@ impl Clients {
         tokio::join!(
             join_all(pushers),
             self.ask_all(&client),
-            self.alarm_all(&client),
+            join(self.alarm_all(&client), self.edit_dashboards(&client)),
             self.watch_expiring(&client),
             self.wait_for(Phase::Recovering),
         );
@@ -286,6 +290,7 @@ impl Clients {
             sleep(4 * AGAIN).await;
         }
         self.check_saved_state(client).await;
+        self.check_dashboards(client).await;
         for node in self.members() {
             self.check_expiring(client, node).await;
         }

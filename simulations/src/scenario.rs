@@ -56,7 +56,7 @@ macro_rules! shipped {
 }
 
 /// All built-in scenarios.
-pub const SCENARIOS: [Shipped; 35] = shipped![
+pub const SCENARIOS: [Shipped; 36] = shipped![
     "lone-node",
     "three-nodes",
     "five-nodes-two-zones",
@@ -91,6 +91,7 @@ pub const SCENARIOS: [Shipped; 35] = shipped![
     "switched-off",
     "cloned-node",
     "backups",
+    "dashboard-edits",
     "key-rotation",
 ];
 

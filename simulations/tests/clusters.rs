@@ -75,6 +75,7 @@ fn scenarios_that_come_along_hold_and_replay_event_by_event() {
         ("wrong-clocks", 2),
         ("switched-off", 1),
         ("cloned-node", 2),
+        ("dashboard-edits", 1),
         ("key-rotation", 2),
     ];
     for (scenario, seeds) in scenarios {
@@ -197,6 +198,7 @@ const PLANTED: &[(&str, &[&str])] = &[
     ("trusts-the-clock", &["wrong-clocks", "--faults", "wrong-clock"]),
     ("ignores-clones", &["cloned-node", "--faults", "clone"]),
     ("skips-pack-in-backup", &["backups", "--events", "0"]),
+    ("drops-conflicting-edits", &["dashboard-edits"]),
     ("rotates-without-dead-nodes", &["key-rotation", "--minutes", "0.5"]),
     ("trusts-retired-keys", &["key-rotation", "--minutes", "0.5"]),
 ];

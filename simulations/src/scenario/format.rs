@@ -406,6 +406,8 @@ pub struct Expect {
     pub(crate) agent_copies: bool,
     /// Whether clients save a rule group, a search and a delete request, which every node must return unchanged at the end.
     pub state: bool,
+    /// Whether clients edit a dashboard through all nodes. No acknowledged edit may be lost.
+    pub(crate) dashboards: bool,
     /// Damaged packs are repaired within this time after the faults end, and results are complete again. Without it, results
     /// may stay partial, with a warning, after bit rot in a pack or the WAL.
     pub repair_within: Option<Period>,
@@ -433,6 +435,7 @@ impl Default for Expect {
             agent: false,
             agent_copies: false,
             state: false,
+            dashboards: false,
             repair_within: None,
             expiry_within: None,
             tails: false,
