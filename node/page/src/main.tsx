@@ -6,6 +6,7 @@ import { AlertsView } from "./alerts/view";
 import { needsLogin, tenant } from "./api";
 import { Bars } from "./bars";
 import { Box } from "./box";
+import { MeasureView } from "./charts/view";
 import { copy, CopyButton } from "./clipboard";
 import { Cluster } from "./cluster";
 import { mistake } from "./complete";
@@ -20,14 +21,14 @@ import { Login } from "./login";
 import { Manual } from "./manual";
 import { NavBar } from "./nav";
 import { page } from "./page";
-import { marker, SERVICE, type Kept } from "./query";
+import { Patterns } from "./patterns";
+import { marker, type Kept } from "./query";
 import { currentRows } from "./rows";
 import { SavedSearches } from "./saved";
 import { hasSession, isLoggedOut, mayRead, syncSession } from "./session";
 import { alike, Facets, Fields, ThisLine } from "./side";
 import { initTheme } from "./theme";
 import { brief, clock, shown } from "./when";
-import { Chart, Patterns, TopValues } from "./ways";
 
 const root = document.querySelector("#app") as HTMLElement;
 let [list, bars, box] = [null as List | null, null as Bars | null, null as Box | null];
@@ -160,10 +161,7 @@ function Main(): JSX.Element {
   if (search.view === "manual") return <Manual search={search} open={(name) => page.go({ page: name, heading: "" })} />;
   if (search.view === "alerts") return <AlertsView />;
   if (isEmpty) return <Fresh />;
-  const asked = { query: page.query, range: span ? { words: "", ...span } : search.range, turn };
-  const zoom = (from: number, to: number): void => page.go({ range: { words: "", from, to } });
-  const by = { by: search.by || SERVICE, choose: (name: string) => page.go({ by: name }, true) };
-  const key = `${search.view} ${by.by}`;
+  const range = span ? { words: "", ...span } : search.range;
   const isNothing = feed && !feed.lines.length && !feed.isReading && !error && !search.around && !search.live;
   return (
     <>
@@ -177,12 +175,11 @@ function Main(): JSX.Element {
         {error.status !== 400 && <button type="button" class="do" onClick={() => page.start()}>Retry</button>}</div>}
       {error && !(feed?.lines.length && search.view === "lines") ? null
         : page.isMetric && search.range.words === "all" && !span ? null
-        : page.isMetric ? <Chart key={key} {...asked} {...by} isMetric zoom={zoom} search={ask} />
+        : page.isMetric ? <MeasureView range={range} />
         : isNothing && search.view === "lines" ? (feed.isComplete && isEmpty !== undefined ? <Nothing key={turn} search={search} /> : null)
         : search.view !== "lines" && !span ? null
-        : search.view === "patterns" ? <Patterns key={key} {...asked} text={search.text} search={ask} />
-        : search.view === "values" ? <TopValues key={key} {...asked} {...by} keep={(kept) => page.keep(kept)} />
-        : search.view === "chart" ? <Chart key={key} {...asked} {...by} isMetric={false} zoom={zoom} search={ask} />
+        : search.view === "patterns" ? <Patterns range={range} />
+        : search.view !== "lines" ? <MeasureView range={range} />
         : <Lines />}
     </>
   );

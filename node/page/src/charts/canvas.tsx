@@ -1,0 +1,79 @@
+// Draws curves with uPlot, and follows changes of the width and the theme.
+
+import type { JSX } from "preact";
+import { useLayoutEffect, useRef } from "preact/hooks";
+import type uPlot from "uplot";
+import { onThemeChange } from "../theme";
+import { brief, clock, DAY, dayShort, minutes, MINUTE, SECOND, zone, type Range } from "../when";
+import type { Curve } from "./data";
+import { formatValue, type Unit } from "./measure";
+
+export interface CanvasProps {
+  readonly library: typeof uPlot;
+  readonly times: readonly number[];
+  readonly curves: readonly (Curve & { readonly color: string })[];
+  readonly unit: Unit;
+  zoom(range: Range): void;
+  /** Reports the index of the time under the pointer. */
+  hover(index: number | undefined): void;
+}
+
+/** A canvas supports neither `var()` nor `light-dark()`, so an element computes the color. */
+function computedColor(element: HTMLElement, color: string): string {
+  element.style.color = color;
+  return getComputedStyle(element).color;
+}
+
+function tickLabel(at: number, interval: number): string {
+  if (interval >= DAY || (interval >= MINUTE && minutes(at) === "00:00")) return dayShort(at);
+  return interval < SECOND ? clock(at) : brief(at, at);
+}
+
+/** The indexes of the values without a neighbor, which a line does not show. */
+const isolated = (values: Curve["values"]): number[] =>
+  values.flatMap((value, index) => (value !== null && (values[index - 1] ?? values[index + 1] ?? null) === null ? [index] : []));
+
+function draw(box: HTMLElement, { library, times, curves, unit, zoom, hover }: CanvasProps): uPlot {
+  const grid = { stroke: computedColor(box, "var(--rule)"), width: 1 };
+  const axis = { stroke: computedColor(box, "var(--low)"), grid, ticks: { show: false }, font: "11px Inter, system-ui, sans-serif" };
+  const series = curves.map(({ color, values }): uPlot.Series => {
+    const stroke = computedColor(box, color);
+    return { stroke, width: 1.5, points: { show: false, fill: stroke, filter: isolated(values) } };
+  });
+  const select = (plot: uPlot): void => {
+    const { left, width } = plot.select;
+    if (width > 3) zoom({ words: "", from: Math.floor(plot.posToVal(left, "x")), to: Math.ceil(plot.posToVal(left + width, "x")) });
+  };
+  return new library({
+    width: box.clientWidth, height: box.clientHeight, ms: 1, legend: { show: false },
+    tzDate: (at) => (zone.name ? library.tzDate(new Date(at), zone.name) : new Date(at)),
+    cursor: { y: false, drag: { x: true, y: false, setScale: false }, points: { size: 6 } },
+    scales: { y: { range: (_, min, max) => library.rangeNum(Math.min(0, min), Math.max(0, max), 0.1, true) } },
+    axes: [
+      { ...axis, size: 24, space: 72, values: (_plot, ticks, _axis, _space, interval) => ticks.map((at) => tickLabel(at, interval)) },
+      { ...axis, size: (_, labels) => 12 + 7 * Math.max(3, ...(labels ?? []).map(({ length }) => length)), values: (_, ticks) => ticks.map((value) => formatValue(value, unit)) },
+    ],
+    series: [{}, ...series],
+    hooks: { setSelect: [select], setCursor: [(plot) => hover(plot.cursor.idx ?? undefined)] },
+  }, [[...times], ...curves.map(({ values }) => values)], box);
+}
+
+export function Canvas(props: CanvasProps): JSX.Element {
+  const ref = useRef<HTMLDivElement>(null);
+  useLayoutEffect(() => {
+    const box = ref.current as HTMLDivElement;
+    let plot = draw(box, props);
+    const observer = new ResizeObserver(() => plot.setSize({ width: box.clientWidth, height: box.clientHeight }));
+    observer.observe(box);
+    const unsubscribe = onThemeChange(() => {
+      plot.destroy();
+      plot = draw(box, props);
+    });
+    return () => {
+      unsubscribe();
+      observer.disconnect();
+      plot.destroy();
+    };
+  }, [props.curves]);
+  return <div class="chart" ref={ref} role="img" aria-label="Chart of the series in the following table" />;
+}

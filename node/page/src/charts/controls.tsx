@@ -1,0 +1,96 @@
+// The controls that choose a measure. They suggest the labels and fields of the query's lines.
+
+import type { JSX } from "preact";
+import { useEffect, useId, useState } from "preact/hooks";
+import { ask } from "../api";
+import { labelNames } from "../complete";
+import { LEVEL, SERVICE } from "../query";
+import { recentBounds } from "./long-ranges";
+import type { DataRequest } from "./data";
+import { fieldName, FUNCTIONS, UNITS, type Measure, type Unit } from "./measure";
+
+/** The numeric types of `detected_fields`. */
+const UNIT_OF_TYPE: Readonly<Record<string, Unit>> = { int: "number", float: "number", duration: "duration", bytes: "bytes" };
+
+interface InputProps<T> {
+  readonly label: string;
+  readonly value: T;
+  change(value: T): void;
+}
+
+export function Select<T extends string>({ label, value, options, change }: InputProps<T> & { readonly options: Readonly<Record<T, string>> }): JSX.Element {
+  return (
+    <label>{label}<select class="input" aria-label={label} value={value} onChange={(event) => change(event.currentTarget.value as T)}>
+      {Object.entries<string>(options).map(([key, text]) => <option key={key} value={key}>{text}</option>)}
+    </select></label>
+  );
+}
+
+/** A text input with suggestions. It reports its value when the user has finished typing. */
+export function TextInput({ label, value, change, suggestions = [], ...rest }: InputProps<string> & { suggestions?: readonly string[]; placeholder?: string; required?: boolean }): JSX.Element {
+  const id = useId();
+  const [draft, setDraft] = useState<string>();
+  const commit = (text: string): void => {
+    setDraft(undefined);
+    change(text);
+  };
+  return (
+    <label>{label}
+      <input class="input" aria-label={label} list={id} value={draft ?? value} autocomplete="off" autocapitalize="off" spellcheck={false} {...rest}
+        onInput={(event) => setDraft(event.currentTarget.value)} onChange={(event) => commit(event.currentTarget.value)} />
+      <datalist id={id}>{suggestions.map((text) => <option key={text} value={text} />)}</datalist>
+    </label>
+  );
+}
+
+const OTHER = "…";
+
+/** Chooses a label or field. `names` come from a sample of the lines, so the user can also enter another one. */
+function NameSelect({ label, value, change, names, empty }: InputProps<string> & { readonly names: readonly string[]; readonly empty: string }): JSX.Element {
+  const [isOther, setOther] = useState(false);
+  const listed = Object.fromEntries([...names, value].filter(Boolean).map((name) => [name, name]));
+  const choose = (name: string): void => {
+    setOther(name === OTHER);
+    if (name !== OTHER) change(name);
+  };
+  return (
+    <>
+      <Select<string> label={label} value={isOther ? OTHER : value} options={{ ...(empty && { "": empty }), ...listed, [OTHER]: "Other…" }} change={choose} />
+      {isOther && <TextInput label={`${label} name`} value={value} change={(text) => change(fieldName(text))} />}
+    </>
+  );
+}
+
+interface Props extends DataRequest {
+  /** What is shown. It decides which controls apply. */
+  readonly type: "number" | "top" | "chart" | "silent";
+  change(measure: Measure): void;
+}
+
+const WITHOUT_GROUPS = { top: "", chart: "Nothing", silent: "Host (automatic)" } as const;
+
+export function MeasureControls({ query, range, measure, type, change }: Props): JSX.Element {
+  const [labels, setLabels] = useState<string[]>([]);
+  const [fields, setFields] = useState<{ label: string; type: string }[]>([]);
+  useEffect(() => {
+    const controller = new AbortController();
+    const params = { query, ...recentBounds(range), line_limit: 500 };
+    void labelNames().then(setLabels);
+    // These are only suggestions. The result shows any error of the query.
+    ask<{ fields?: typeof fields }>("loki/api/v1/detected_fields", params, controller.signal).then((found) => setFields(found.fields ?? []), () => undefined);
+    return () => controller.abort();
+  }, [query, range.from]);
+  const numeric = fields.filter((field) => field.type in UNIT_OF_TYPE).map(({ label }) => label).sort();
+  const parsed = type === "silent" ? [] : [LEVEL, ...fields.map(({ label }) => label).filter((name) => !name.endsWith("_extracted")).sort()];
+  const withUnit = (field: string): Measure => ({ ...measure, field, unit: UNIT_OF_TYPE[fields.find(({ label }) => label === field)?.type ?? ""] ?? measure.unit });
+  return (
+    <div class="controls">
+      {type !== "silent" && <Select label="Show" value={measure.function} options={FUNCTIONS} change={(name) => change({ ...(measure.field ? measure : withUnit(numeric[0] ?? "")), function: name })} />}
+      {measure.function !== "count" && <>
+        <NameSelect label="Field" value={measure.field} names={numeric} empty="Choose…" change={(field) => change(withUnit(field))} />
+        <Select label="Format" value={measure.unit} options={UNITS} change={(unit) => change({ ...measure, unit })} />
+      </>}
+      {type !== "number" && <NameSelect label="Group by" value={measure.by} names={[SERVICE, ...labels, ...parsed]} empty={WITHOUT_GROUPS[type]} change={(by) => change({ ...measure, by })} />}
+    </div>
+  );
+}

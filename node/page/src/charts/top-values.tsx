@@ -1,0 +1,54 @@
+// A table of the values of a label or field with the highest results.
+
+import type { JSX } from "preact";
+import { labelNames, spoken } from "../complete";
+import type { Fetcher } from "../loader";
+import { LEVEL, SERVICE, type Kept, type Source } from "../query";
+import { fetchGroups, seriesName, type DataRequest, type Group } from "./data";
+import { formatValue, FUNCTIONS, isAdditive, isMetricQuery, unitOf } from "./measure";
+import { NoData } from "./no-data";
+
+/** The cheapest kind of filter that finds the lines of a group. */
+async function filterSource(name: string, isParsed: boolean): Promise<Source> {
+  if (name === LEVEL) return "line";
+  return name === SERVICE || (!isParsed && (await labelNames()).includes(name)) ? "label" : "any";
+}
+
+export async function loadTopValues(fetcher: Fetcher, request: DataRequest, limit: number, filter: (kept: Kept) => void): Promise<JSX.Element> {
+  const { measure } = request;
+  const { groups, isParsed } = await fetchGroups(fetcher, request, limit + 1);
+  if (!groups.length) return <NoData measure={measure} />;
+  const [isMetric, isCut] = [isMetricQuery(request.query), groups.length > limit];
+  const hasShares = !isMetric && isAdditive(measure) && groups.every(({ value }) => value >= 0);
+  // The total must include the groups that are not listed.
+  const all = hasShares && isCut ? (await fetchGroups(fetcher, { ...request, measure: { ...measure, by: "" } }, 1)).groups : groups;
+  const total = all.reduce((sum, { value }) => sum + value, 0) || 1;
+  const largest = Math.max(...groups.map(({ value }) => Math.abs(value) || 0));
+  const source = await filterSource(measure.by, isParsed);
+  const nameCell = ({ labels }: Group): JSX.Element | string => {
+    if (isMetric) return seriesName(labels) || "all";
+    const value = labels[measure.by];
+    return value ? <button type="button" class="do" title={value} onClick={() => filter({ name: measure.by, value, not: false, source })}>{value}</button> : <small>none</small>;
+  };
+  return (
+    <>
+      <table class="top-values">
+        <thead><tr>
+          <th scope="col">{isMetric ? "series" : spoken(measure.by)}</th>
+          <th scope="col" class="n">{isMetric ? "value" : measure.function === "count" ? "lines" : FUNCTIONS[measure.function].toLowerCase()}</th>
+          {hasShares && <th scope="col" class="n">share</th>}
+          <th scope="col"><span class="unseen">relative size</span></th>
+        </tr></thead>
+        <tbody>{groups.slice(0, limit).map((group) => (
+          <tr key={seriesName(group.labels)}>
+            <td>{nameCell(group)}</td>
+            <td class="n">{formatValue(group.value, unitOf(measure))}</td>
+            {hasShares && <td class="n">{((100 * group.value) / total).toFixed(1)}%</td>}
+            <td><svg viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden="true"><rect width={Math.abs(group.value) / largest || 0} height="1" /></svg></td>
+          </tr>
+        ))}</tbody>
+      </table>
+      {isCut && <small>Showing the top {limit}.</small>}
+    </>
+  );
+}
