@@ -3,6 +3,7 @@
 import type { JSX } from "preact";
 import type { Around, Search, View } from "./address";
 import { CreateAlertButton } from "./alerts/create";
+import { PinButton } from "./dashboards/pin";
 import { grouped } from "./number";
 import { Download } from "./save";
 import { hostLabel } from "./line";
@@ -85,6 +86,7 @@ export function Head({ search, narrow }: { search: Search; narrow(): void }): JS
         ))}
         <Download />
       </nav>}
+      <PinButton />
       <CreateAlertButton />
     </div>
   );

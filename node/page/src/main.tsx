@@ -10,6 +10,7 @@ import { MeasureView } from "./charts/view";
 import { copy, CopyButton } from "./clipboard";
 import { Cluster } from "./cluster";
 import { mistake } from "./complete";
+import { DashboardsView } from "./dashboards/view";
 import { Details } from "./details/panel";
 import { Fresh, Nothing } from "./empty";
 import { Head, missing } from "./head";
@@ -156,7 +157,7 @@ function Main(): JSX.Element {
   const { search, feed, error, turn, isEmpty, span } = page;
   if (search.view !== "manual" && showsLogin()) return <Login />;
   if (search.view === "cluster" && !hasSession()) return <div class="page" />;
-  if (search.view === "dashboards") return <div class="page" />;
+  if (search.view === "dashboards") return <DashboardsView />;
   if (search.view === "cluster") return <Cluster search={ask} />;
   if (search.view === "manual") return <Manual search={search} open={(name) => page.go({ page: name, heading: "" })} />;
   if (search.view === "alerts") return <AlertsView />;

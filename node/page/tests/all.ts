@@ -8,5 +8,6 @@ import "./details";
 import "./feed";
 import "./complete";
 import "./condition";
+import "./dashboards";
 import "./download";
 import "./anchors";

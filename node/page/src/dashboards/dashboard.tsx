@@ -1,0 +1,69 @@
+// One dashboard: its heading and actions, its toolbar and its panels.
+
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { saveFile } from "../download";
+import { FormDialog } from "../form-dialog";
+import { messageOf } from "../loader";
+import { page } from "../page";
+import { may } from "../session";
+import { last } from "../when";
+import { createDashboard, deleteDashboard, editDashboard, renameDashboard } from "./client";
+import { Grid } from "./grid";
+import { openDashboard } from "./links";
+import { addPanel, EMPTY, isEqual, NEW_PANEL, setDefaults, type Dashboard, type Edit } from "./model";
+import { NameDialog } from "./name-dialogs";
+import type { Scope } from "./panel";
+import { PanelEditor } from "./panel-editor";
+import { parseRange, readSettings, withFilter } from "./settings";
+import { setFilters, setRange, Toolbar } from "./toolbar";
+
+interface Props {
+  readonly dashboard: Dashboard;
+  /** The time of the last refresh. */
+  readonly now: number;
+  /** Loads the definitions again. */
+  reload(): Promise<void>;
+}
+
+export function DashboardPage({ dashboard, now, reload }: Props): JSX.Element {
+  const { name, definition } = dashboard;
+  const [isEditing, setEditing] = useState(false);
+  const [dialog, setDialog] = useState<JSX.Element>();
+  const [error, setError] = useState("");
+  const [title, isWritable] = [name || "Overview", name !== "" && may("write")];
+  const settings = readSettings(page.search.params, definition);
+  const range = parseRange(settings.range, now);
+  const scope: Scope = { range: range ?? last(EMPTY.range, now), filters: settings.filters, now, zoom: setRange, filter: (kept) => setFilters(withFilter(settings.filters, kept)) };
+
+  const close = (): void => setDialog(undefined);
+  const report = (cause: unknown): void => setError(messageOf(cause));
+  const apply = (edit: Edit): Promise<void> => editDashboard(name, edit).then(() => setError("")).finally(reload);
+  const remove = (): Promise<void> => deleteDashboard(dashboard).then(() => openDashboard("")).finally(reload);
+  const download = (): void => saveFile(new Blob([`${JSON.stringify(definition, null, 2)}\n`], { type: "application/json" }), `${title}.json`);
+  const opener = (text: string, opened: JSX.Element): JSX.Element => <button type="button" class="do" onClick={() => setDialog(opened)}>{text}</button>;
+  return (
+    <>
+      <div class="dashboard-heading">
+        <h1>{title}</h1>
+        {isEditing && opener("Rename", <NameDialog action="Rename" initial={name} save={(to) => renameDashboard(name, to)} close={close} />)}
+        {isEditing && opener("Delete", <FormDialog title="Delete dashboard" action="Delete" submit={remove} close={close}><p>This deletes “{name}” for all users.</p></FormDialog>)}
+        {isWritable && opener("Add panel", <PanelEditor title="Add panel" action="Add" initial={NEW_PANEL} scope={scope} save={(panel) => apply(addPanel(panel))} close={close} />)}
+        {may("write") && opener("Duplicate", <NameDialog action="Duplicate" initial={`${title} copy`} save={(to) => createDashboard(to, { ...definition, ...settings })} close={close} />)}
+        <button type="button" class="do" onClick={download}>Export</button>
+        {isWritable && <button type="button" class={isEditing ? "button primary" : "button"} onClick={() => setEditing(!isEditing)}>{isEditing ? "Done" : "Edit"}</button>}
+      </div>
+      <Toolbar settings={settings} range={scope.range} refresh={() => page.start()}>
+        {!isEqual(settings, readSettings({}, definition)) && <>
+          <button type="button" class="do" onClick={() => openDashboard(name)}>Reset</button>
+          {isWritable && <button type="button" class="do" onClick={() => void apply(setDefaults(definition, settings)).catch(report)}>Save as default</button>}
+        </>}
+      </Toolbar>
+      {error && <p class="error" role="alert">{error}</p>}
+      {!range && <p class="warn" role="alert">The time range “{settings.range}” is invalid. Showing the last hour.</p>}
+      {!definition.panels.length && <p>This dashboard has no panels.{isWritable && " Choose Add panel, or run a search and choose Pin to dashboard."}</p>}
+      <Grid definition={definition} scope={scope} isEditing={isEditing} apply={apply} report={report} />
+      {dialog}
+    </>
+  );
+}

@@ -1,0 +1,49 @@
+// Lists label filters, and adds one.
+
+import type { JSX } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { ask } from "../api";
+import { recentBounds } from "../charts/long-ranges";
+import { Select, TextInput } from "../charts/controls";
+import { spoken } from "../complete";
+import { FormDialog } from "../form-dialog";
+import { SERVICE, type Kept } from "../query";
+import type { Range } from "../when";
+
+/** A longer list of suggestions makes the browser slow. */
+const SUGGESTIONS_MAX = 1000;
+
+export function FilterChips({ filters, change }: { readonly filters: readonly Kept[]; change(filters: Kept[]): void }): JSX.Element {
+  return (
+    <>{filters.map((filter) => {
+      const text = `${spoken(filter.name)} ${filter.not ? "is not" : "is"} ${filter.value}`;
+      return <span class="chip"><span>{text}</span><button type="button" aria-label={`Remove filter ${text}`} onClick={() => change(filters.filter((one) => one !== filter))}>×</button></span>;
+    })}</>
+  );
+}
+
+function useSuggestions(path: string, range: Range): string[] {
+  const [names, setNames] = useState<string[]>([]);
+  useEffect(() => {
+    const controller = new AbortController();
+    ask<{ data?: string[] }>(`loki/api/v1/${path}`, recentBounds(range), controller.signal)
+      .then(({ data = [] }) => setNames(data.slice(0, SUGGESTIONS_MAX)), () => setNames([]));
+    return () => controller.abort();
+  }, [path]);
+  return names;
+}
+
+export function FilterDialog({ range, add, close }: { readonly range: Range; add(filter: Kept): void; close(): void }): JSX.Element {
+  const [filter, setFilter] = useState<Kept>({ name: SERVICE, value: "", not: false, source: "label" });
+  const names = Object.fromEntries([SERVICE, ...useSuggestions("labels", range)].map((name) => [name, name]));
+  const values = useSuggestions(`label/${encodeURIComponent(filter.name)}/values`, range);
+  return (
+    <FormDialog title="Filter all panels" action="Apply" submit={async () => add(filter)} close={close}>
+      <div class="controls">
+        <Select label="Label" value={filter.name} options={names} change={(name) => setFilter({ ...filter, name, value: "" })} />
+        <Select label="Operator" value={filter.not ? "not" : "is"} options={{ is: "is", not: "is not" }} change={(operator) => setFilter({ ...filter, not: operator === "not" })} />
+      </div>
+      <div class="controls"><TextInput label="Value" value={filter.value} suggestions={values} required change={(value) => setFilter({ ...filter, value })} /></div>
+    </FormDialog>
+  );
+}

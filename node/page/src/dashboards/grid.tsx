@@ -1,0 +1,63 @@
+// Lays out the panels of a dashboard, with the controls that edit, move and remove them.
+
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { FormDialog } from "../form-dialog";
+import { searchLink } from "./links";
+import { addPanel, Conflict, movePanel, removePanel, replacePanel, titleOf, type Definition, type Edit, type Panel } from "./model";
+import { PanelContent, searchOf, type Scope } from "./panel";
+import { PanelEditor } from "./panel-editor";
+
+interface Props {
+  readonly definition: Definition;
+  readonly scope: Scope;
+  readonly isEditing: boolean;
+  apply(edit: Edit): Promise<void>;
+  report(error: unknown): void;
+}
+
+/** After a conflict, the user can keep the draft as an additional panel. */
+function EditDialog({ definition, scope, apply, panel, index, close }: Props & { readonly panel: Panel; readonly index: number; close(): void }): JSX.Element {
+  const [hasConflict, setConflict] = useState(false);
+  const save = (edited: Panel): Promise<void> => apply(hasConflict ? addPanel(edited) : replacePanel(definition, index, edited)).catch((error: unknown) => {
+    if (error instanceof Conflict) setConflict(true);
+    throw error;
+  });
+  return <PanelEditor title="Edit panel" action={hasConflict ? "Save as a new panel" : "Save"} initial={panel} scope={scope} save={save} close={close} />;
+}
+
+export function Grid(props: Props): JSX.Element {
+  const { definition, scope, isEditing, apply, report } = props;
+  // The element keeps the version that the user saw, even if a refresh loads another one.
+  const [dialog, setDialog] = useState<JSX.Element>();
+  const close = (): void => setDialog(undefined);
+  const tools = (panel: Panel, index: number): JSX.Element => {
+    // An element loses the focus when it is moved in the document.
+    const move = (distance: number, button: HTMLElement): void => void apply(movePanel(definition, index, distance)).then(() => setTimeout(() => button.focus()), report);
+    const removal = <FormDialog title="Remove panel" action="Remove" submit={() => apply(removePanel(definition, index))} close={close}><p>This removes “{titleOf(panel)}” for all users.</p></FormDialog>;
+    return (
+      <div class="panel-tools">
+        <button type="button" class="do" aria-label="Move earlier" title="Move earlier" aria-disabled={index === 0} onClick={(event) => move(-1, event.currentTarget)}>←</button>
+        <button type="button" class="do" aria-label="Move later" title="Move later" aria-disabled={index === definition.panels.length - 1} onClick={(event) => move(1, event.currentTarget)}>→</button>
+        <button type="button" class="do" onClick={() => setDialog(<EditDialog {...props} panel={panel} index={index} close={close} />)}>Edit</button>
+        <button type="button" class="do" onClick={() => setDialog(removal)}>Remove</button>
+      </div>
+    );
+  };
+  // Keys follow the content, so that a panel that moves keeps its result.
+  const keys = definition.panels.map((panel) => JSON.stringify(panel)).map((json, index, all) => (all.indexOf(json) === index ? json : index));
+  return (
+    <>
+      <div class="dashboard-grid">{definition.panels.map((panel, index) => (
+        <section key={keys[index]} class="dashboard-panel" data-size={panel.wide ? "full" : panel.type === "number" ? "small" : "normal"} aria-label={titleOf(panel)}>
+          <div class="panel-heading">
+            <h2><a href={searchLink(searchOf(panel, scope))} title={`Open in Search: ${titleOf(panel)}`}>{titleOf(panel)}</a></h2>
+            {isEditing && tools(panel, index)}
+          </div>
+          <PanelContent panel={panel} scope={scope} />
+        </section>
+      ))}</div>
+      {dialog}
+    </>
+  );
+}

@@ -1,0 +1,97 @@
+// Loads and shows the content of one panel.
+
+import type { JSX } from "preact";
+import { blank, type Search } from "../address";
+import { bounds, type StreamsAnswer } from "../api";
+import { resolveRange } from "../charts/long-ranges";
+import { loadChart } from "../charts/chart";
+import { fetchGroups, type DataRequest } from "../charts/data";
+import { formatValue, isMetricQuery, unitOf } from "../charts/measure";
+import { NoData } from "../charts/no-data";
+import { loadTopValues } from "../charts/top-values";
+import { searchWith } from "../charts/view";
+import { clean, identity, levelOf, linesOf, serviceOf, tone } from "../line";
+import { Loader, type Fetcher } from "../loader";
+import { logql, type Kept } from "../query";
+import { brief, zone, type Range } from "../when";
+import { searchLink } from "./links";
+import { panelMeasure, type Panel } from "./model";
+import { loadSilentHosts } from "./silent-hosts";
+
+const LINES_MAX = 50;
+const LINE_CHARACTERS_MAX = 500;
+const TOP_VALUES_MAX = 10;
+
+/** What a dashboard passes to its panels. */
+export interface Scope {
+  readonly range: Range;
+  readonly filters: readonly Kept[];
+  /** The time of the last refresh. */
+  readonly now: number;
+  zoom?(range: Range): void;
+  filter?(kept: Kept): void;
+}
+
+/** The search that shows the same data as a panel. */
+export function searchOf(panel: Panel, { range, filters }: Scope): Search {
+  const measure = panelMeasure(panel);
+  const view = panel.type === "top" ? "values" : panel.type === "chart" || measure.function !== "count" ? "chart" : "lines";
+  return { ...blank(), ...(view !== "lines" && searchWith(measure)), by: measure.by, text: panel.query, kept: [...panel.filters, ...filters], range, view };
+}
+
+async function loadLines(fetcher: Fetcher, { query, range }: DataRequest, search: Search): Promise<JSX.Element> {
+  const lines = linesOf(await fetcher<StreamsAnswer>("query_range", { query, ...bounds(range.from, range.to), limit: LINES_MAX + 1 }));
+  if (!lines.length) return <p role="status">No lines in this time range.</p>;
+  return (
+    <>
+      <ol class="panel-lines">{lines.slice(0, LINES_MAX).map((line) => (
+        <li>
+          <a href={searchLink({ ...search, around: { t: line.t.replace(/^0+/, ""), id: identity(line), scope: "all", text: "" } })}>{brief(line.ms)}</a>
+          <span class={tone(levelOf(line))}>{serviceOf(line)}</span>
+          <code>{clean(line.text.slice(0, LINE_CHARACTERS_MAX))}</code>
+        </li>
+      ))}</ol>
+      {lines.length > LINES_MAX && <small>Showing the newest {LINES_MAX}. <a class="do" href={searchLink(search)}>Show all</a></small>}
+    </>
+  );
+}
+
+async function loadNumber(fetcher: Fetcher, request: DataRequest): Promise<JSX.Element> {
+  const { query, measure } = request;
+  const [first, second] = (await fetchGroups(fetcher, request, 2)).groups;
+  if (second) throw new Error("The query returns several series. Aggregate them with sum(), or choose the type Top values.");
+  if (!first && (measure.function !== "count" || isMetricQuery(query))) return <NoData measure={measure} />;
+  return <div class="big-number">{formatValue(first?.value ?? 0, unitOf(measure))}</div>;
+}
+
+async function loadPanel(fetcher: Fetcher, panel: Panel, scope: Scope): Promise<JSX.Element> {
+  const search = searchOf(panel, scope);
+  const request = { query: logql(search.text, search.kept), measure: panelMeasure(panel), range: search.range };
+  const problem = problemOf(panel);
+  if (problem) throw new Error(problem);
+  switch (panel.type) {
+    case "lines": return loadLines(fetcher, request, search);
+    case "number": return loadNumber(fetcher, request);
+    case "top": return loadTopValues(fetcher, request, TOP_VALUES_MAX, (kept) => scope.filter?.(kept));
+    case "chart": return loadChart(fetcher, request, (range) => scope.zoom?.(range));
+    case "silent": return loadSilentHosts(fetcher, search);
+    default: throw new Error("This type of panel needs a newer release of Grapevine.");
+  }
+}
+
+/** Why the settings of a panel do not fit together, or an empty string. */
+export function problemOf(panel: Panel): string {
+  const { function: name, field } = panelMeasure(panel);
+  if (name !== "count" && !field) return "Choose a numeric field.";
+  return isMetricQuery(panel.query) && (panel.type === "lines" || panel.type === "silent") ? "This type of panel cannot show a metric query." : "";
+}
+
+export function PanelContent({ panel, scope }: { readonly panel: Panel; readonly scope: Scope }): JSX.Element {
+  const ignored = isMetricQuery(panel.query) ? [...panel.filters, ...scope.filters].filter(({ source }) => source !== "label") : [];
+  return (
+    <>
+      {ignored.length > 0 && <p class="warn">Not filtered by {ignored.map(({ name }) => name).join(", ")}: only label filters apply to a metric query.</p>}
+      <Loader inputs={[panel.type, searchOf(panel, scope), scope.now, zone.name]} load={async (fetcher, warn) => loadPanel(fetcher, panel, { ...scope, range: await resolveRange(scope.range, warn) })} />
+    </>
+  );
+}

@@ -1,0 +1,50 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { fetchCurves } from "../src/charts/data";
+import { formatValue, LINE_COUNT, type Measure } from "../src/charts/measure";
+import { Conflict, EMPTY, movePanel, NEW_PANEL, removePanel, replacePanel, setDefaults, type Definition, type Edit } from "../src/dashboards/model";
+import { formatRange, parseRange, readSettings } from "../src/dashboards/settings";
+import type { Fetcher } from "../src/loader";
+import { HOUR, last } from "../src/when";
+
+const titled = (titles: string): Definition => ({ ...EMPTY, panels: [...titles].map((title) => ({ ...NEW_PANEL, title })) });
+
+function outcome(edit: Edit, latest: Definition): string {
+  try {
+    return edit(latest).panels.map(({ title }) => title).join("");
+  } catch (error) {
+    return error instanceof Conflict ? "conflict" : String(error);
+  }
+}
+
+test("an edit follows its panel, and fails if someone else has changed it", () => {
+  const seen = titled("abc");
+  const edits = [replacePanel(seen, 1, { ...NEW_PANEL, title: "B" }), removePanel(seen, 1), movePanel(seen, 1, -1), movePanel(seen, 1, 1)];
+  assert.deepEqual(edits.map((edit) => outcome(edit, seen)), ["aBc", "ac", "bac", "acb"]);
+  assert.deepEqual(edits.map((edit) => outcome(edit, titled("bcd"))), ["Bcd", "cd", "bcd", "cbd"]);
+  assert.deepEqual(edits.map((edit) => outcome(edit, titled("axc"))), Array(4).fill("conflict"));
+  assert.equal(outcome(removePanel(titled("aba"), 2), titled("aba")), "ab");
+  const defaults = setDefaults(seen, { range: "6h", refresh_seconds: 0, filters: [] });
+  assert.deepEqual([outcome(defaults, titled("x")), outcome(defaults, { ...seen, range: "7d" })], ["x", "conflict"]);
+});
+
+test("settings in the URL are read back, and invalid ones do not apply", () => {
+  const now = 1_700_000_000_123;
+  for (const range of [last("6h", now), { words: "", from: now - 5, to: now }]) assert.deepEqual(parseRange(formatRange(range), now), range);
+  for (const text of ["", "soon", "0m"]) assert.equal(parseRange(text, now), undefined, text);
+  for (const filters of ["{", "7", "[null]", "[{}]"]) assert.deepEqual(readSettings({ filters, refresh: "-1" }, EMPTY), readSettings({}, EMPTY));
+  assert.deepEqual(["0", "1", "99999999999"].map((refresh) => readSettings({ refresh }, EMPTY).refresh_seconds), [0, 5, 86_400]);
+});
+
+test("an interval without lines is zero in a count and a gap in an average", async () => {
+  const fetcher = (async () => ({ data: { result: [{ metric: {}, values: [[120, "610"]] }] } })) as Fetcher;
+  const values = async (measure: Measure): Promise<unknown> =>
+    (await fetchCurves(fetcher, { query: "{a=\"b\"}", measure, range: { words: "", from: 0, to: HOUR } })).curves[0]?.values;
+  assert.deepEqual(await values(LINE_COUNT), Array(60).fill(0).with(1, 610));
+  assert.deepEqual(await values({ ...LINE_COUNT, function: "avg", field: "x" }), Array(60).fill(null).with(1, 610));
+});
+
+test("values have their unit, and counts are not rounded", () => {
+  assert.deepEqual([1_234_567, 0.123456, NaN, null].map((value) => formatValue(value, "number")), ["1,234,567", "0.1235", "–", "–"]);
+  assert.deepEqual([formatValue(0.25, "duration"), formatValue(90, "duration"), formatValue(3e6, "bytes")], ["250 ms", "1.5 min", "3 MB"]);
+});
