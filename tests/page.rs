@@ -27,6 +27,11 @@ fn navigation_history_themes_and_logout_work_in_a_browser() {
     run_script("navigation.cjs");
 }
 
+#[test]
+fn a_user_pins_searches_and_edits_dashboards_in_a_browser() {
+    run_script("dashboards.cjs");
+}
+
 fn run_script(name: &str) {
     let Some(modules) = tool("node/node_modules/axe-core") else { return };
     if !Path::new(CHROMIUM).exists() {
