@@ -232,6 +232,30 @@ impl ChunkStore {
         .await
     }
 
+    /// Visits all objects of a bucket without keeping them in memory. After a failure, the listing continues behind the
+    /// last key, so the store must list keys in order, as S3 does.
+    pub async fn visit_all(&self, mut visit: impl FnMut(StoredObject)) -> Result<(), StoreError> {
+        let mut last: Option<Key> = None;
+        loop {
+            let start = || async {
+                let (store, root) = (&self.inner.store, self.key("")?);
+                let mut listing = match &last {
+                    Some(last) => store.list_with_offset(Some(&root), last),
+                    None => store.list(Some(&root)),
+                };
+                Ok((self.bounded(listing.try_next()).await?, listing))
+            };
+            let (first, mut listing) = self.attempts("list", "", start).await?;
+            let mut next = Ok(first);
+            while let Ok(object) = next {
+                let Some(object) = object else { return Ok(()) };
+                visit(StoredObject { key: self.without_prefix(&object.location), bytes: object.size });
+                last = Some(object.location);
+                next = self.bounded(listing.try_next()).await;
+            }
+        }
+    }
+
     /// The folders directly below a prefix, sorted. This finds tenants and days without listing every object.
     pub async fn folders(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
         self.attempts("list", prefix, || async {
