@@ -19,7 +19,7 @@ const BROKEN: &[(&str, &str)] = &[];
 const CIRCLE_MAX: usize = 3;
 
 /// Other crates of the node to which the cycle limit applies.
-const OTHER_SOURCES: [&str; 2] = ["node/agent/src", "node/ruler/src"];
+const OTHER_SOURCES: [&str; 3] = ["node/agent/src", "node/loki/src", "node/ruler/src"];
 
 /// The import graph: each source file, by relative path, with the files that it imports.
 type Arrows = BTreeMap<String, BTreeSet<String>>;
