@@ -64,6 +64,8 @@ mod fleet;
 mod growth;
 /// Compaction, retention, deletion and index rebuilds, against a real S3 server.
 mod housekeeping;
+/// Importing the stores of Loki.
+mod import;
 /// Rebuilding a missing or damaged index from packs.
 mod index_damage;
 /// Logins against OpenLDAP.

@@ -109,7 +109,12 @@ impl Client {
         self.send(request, None).await.map(drop)
     }
 
-    fn request(&self, method: Method, path: &str) -> RequestBuilder {
+    /// The same client for another tenant.
+    pub(super) fn for_tenant(&self, tenant: &str) -> Client {
+        Client { org_id: Some(tenant.to_owned()), ..self.clone() }
+    }
+
+    pub(super) fn request(&self, method: Method, path: &str) -> RequestBuilder {
         let mut request = self.http.request(method, format!("{}{path}", self.base));
         if let Some(login) = &self.login {
             request = request.header(reqwest::header::AUTHORIZATION, login);
@@ -131,7 +136,7 @@ impl Client {
         Err(ExitError { exit, message: refusal(&self.base, status, &text, query) }.into())
     }
 
-    fn unreachable(&self, error: &reqwest::Error) -> anyhow::Error {
+    pub(super) fn unreachable(&self, error: &reqwest::Error) -> anyhow::Error {
         let mut cause: &dyn std::error::Error = error;
         while let Some(deeper) = cause.source() {
             cause = deeper;

@@ -20,6 +20,7 @@ pub mod generate;
 pub mod hash;
 pub mod help;
 mod hints;
+pub mod import;
 pub mod index;
 pub mod labels;
 pub mod leave;
@@ -110,6 +111,8 @@ pub enum Command {
     Tail(tail::TailArgs),
     /// Push log lines from files or standard input.
     Push(push::PushArgs),
+    /// Import the logs and rules of a Loki installation from its storage.
+    Import(import::ImportArgs),
     /// List label names, or the values of one label.
     Labels(labels::LabelsArgs),
     /// List the streams that match a selector.

@@ -9,8 +9,8 @@ use super::exit::{self, Exit};
 use super::terminal::Destination;
 use super::{
     Cli, Command, agent, alert, backup, capacity, clock, cluster, config, damage, demo, doctor, fsck,
-    generate, hash, help, index, labels, leave, output, pack, pipeline, push, query, replace, restore, ring,
-    rules, serve, tail, upgrade, user, workers,
+    generate, hash, help, import, index, labels, leave, output, pack, pipeline, push, query, replace,
+    restore, ring, rules, serve, tail, upgrade, user, workers,
 };
 use crate::budget::detect;
 use crate::config::Config;
@@ -80,6 +80,7 @@ async fn run(command: Command, config: Option<anyhow::Result<Config>>) -> anyhow
         Command::Query(args) => query::run(args).await,
         Command::Tail(args) => tail::run(args).await,
         Command::Push(args) => push::run(args).await,
+        Command::Import(args) => Box::pin(import::run(args)).await,
         Command::Labels(args) => labels::labels(args).await,
         Command::Series(args) => labels::series(args).await,
         Command::Pack(args) => pack::run(args).await,
