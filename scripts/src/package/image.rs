@@ -1,6 +1,7 @@
-//! Builds an OCI image archive for `podman load`. It contains the binary and the files that it needs from the
-//! build host.
+//! Builds an OCI image archive that Podman, containerd and Docker can load. It contains the binary and the files
+//! that it needs from the build host.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
@@ -17,6 +18,8 @@ const OF_THE_MACHINE: [&str; 3] = [
     "/usr/share/doc/libc6/copyright",
     "/usr/share/doc/libgcc-s1/copyright",
 ];
+/// The libraries that glibc before 2.34 loads at run time to resolve host names. `ldd` does not list them.
+const RESOLVER: [&str; 3] = ["libnss_dns.so.2", "libnss_files.so.2", "libresolv.so.2"];
 /// The user ID of `nobody`.
 const USER: u64 = 65534;
 
@@ -41,20 +44,34 @@ pub fn image(about: &About, program: &Path) -> Result<Vec<u8>> {
         },
         "rootfs": {"type": "layers", "diff_ids": [format!("sha256:{}", sha256(&unpacked))]},
     });
+    archive(about, config.to_string().as_bytes(), &layer)
+}
+
+fn archive(about: &About, config: &[u8], layer: &[u8]) -> Result<Vec<u8>> {
+    // Without `localhost`, each runtime completes the name differently, and may pull it from a public registry.
+    let name = format!("localhost/{NAME}:{}", about.version);
+    let path = |bytes: &[u8]| format!("blobs/sha256/{}", sha256(bytes));
     let mut archive = Tarball::new(about);
     let mut blob = |kind: &str, bytes: &[u8]| -> Result<Value> {
-        let hash = sha256(bytes);
-        archive.file(&format!("blobs/sha256/{hash}"), 0o644, bytes)?;
+        archive.file(&path(bytes), 0o644, bytes)?;
+        let digest = format!("sha256:{}", sha256(bytes));
         Ok(
-            json!({"mediaType": format!("application/vnd.oci.image.{kind}"), "digest": format!("sha256:{hash}"), "size": bytes.len()}),
+            json!({"mediaType": format!("application/vnd.oci.image.{kind}"), "digest": digest, "size": bytes.len()}),
         )
     };
-    let (config, layer) =
-        (blob("config.v1+json", config.to_string().as_bytes())?, blob("layer.v1.tar+gzip", &layer)?);
-    let manifest = json!({"schemaVersion": 2, "config": config, "layers": [layer]});
+    let manifest = json!({
+        "schemaVersion": 2,
+        "config": blob("config.v1+json", config)?,
+        "layers": [blob("layer.v1.tar+gzip", layer)?],
+    });
     let mut manifest = blob("manifest.v1+json", manifest.to_string().as_bytes())?;
-    manifest["annotations"] =
-        json!({"org.opencontainers.image.ref.name": format!("{NAME}:{}", about.version)});
+    manifest["annotations"] = json!({
+        "org.opencontainers.image.ref.name": format!("{NAME}:{}", about.version),
+        "io.containerd.image.name": name,
+    });
+    // Docker's classic image store reads this file instead of the OCI index.
+    let for_docker = json!([{"Config": path(config), "Layers": [path(layer)], "RepoTags": [name]}]);
+    archive.file("manifest.json", 0o644, for_docker.to_string().as_bytes())?;
     archive.file(
         "index.json",
         0o644,
@@ -66,10 +83,8 @@ pub fn image(about: &About, program: &Path) -> Result<Vec<u8>> {
 
 fn layer(about: &About, program: &Path) -> Result<Vec<u8>> {
     let read = |path: &Path| std::fs::read(path).with_context(|| format!("read `{}`", path.display()));
-    let linked = Command::new("ldd").arg(program).output().context("start `ldd`")?;
-    ensure!(linked.status.success(), "`{}` does not run on this machine", program.display());
-    let linked = String::from_utf8(linked.stdout)?;
-    let libraries = linked.split_whitespace().filter(|word| word.starts_with('/')).map(|path| (path, 0o755));
+    let libraries = libraries(program)?;
+    let libraries = libraries.iter().map(|path| (path.as_str(), 0o755));
     let others = OF_THE_MACHINE.into_iter().filter(|path| Path::new(path).exists()).map(|path| (path, 0o644));
     let mut tar = Tarball::new(about);
     tar.file("usr/bin/grapevine", 0o755, &read(program)?)?;
@@ -80,6 +95,20 @@ fn layer(about: &About, program: &Path) -> Result<Vec<u8>> {
     tar.folder("data/")?;
     tar.folder("tmp/")?;
     tar.finish()
+}
+
+/// The absolute paths of the shared libraries that the program needs.
+fn libraries(program: &Path) -> Result<BTreeSet<String>> {
+    let linked = Command::new("ldd").arg(program).output().context("start `ldd`")?;
+    ensure!(linked.status.success(), "`{}` does not run on this machine", program.display());
+    let linked = String::from_utf8(linked.stdout)?;
+    let linked = linked.split_whitespace().filter(|word| word.starts_with('/'));
+    let resolver = linked
+        .clone()
+        .filter_map(|path| path.strip_suffix("libc.so.6"))
+        .flat_map(|directory| RESOLVER.map(|name| format!("{directory}{name}")))
+        .filter(|path| Path::new(path).exists());
+    Ok(linked.map(str::to_owned).chain(resolver).collect())
 }
 
 fn sha256(bytes: &[u8]) -> String {
