@@ -2,42 +2,20 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::PathBuf;
+use std::process::Command;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::harness::client::{Client, forward};
+use crate::harness::client::{Client, Query, forward};
 use crate::harness::cluster::printed;
-use crate::harness::daemon::{Daemon, free_port};
+use crate::harness::containers::{Podman, Running, isolated};
+use crate::harness::kubernetes::ApiServer;
 use crate::harness::node::{GRAPEVINE, Node, Serve};
-use crate::harness::tools::{skipped, tool};
 use crate::harness::until;
 
 const HOUR: i64 = 3_600_000_000_000;
-
-/// A process that is killed when it is dropped.
-struct Running(Child);
-
-impl Running {
-    /// Stops it with SIGTERM, so that an agent writes its positions.
-    fn stop(mut self) {
-        rustix::process::kill_process(
-            rustix::process::Pid::from_child(&self.0),
-            rustix::process::Signal::TERM,
-        )
-        .unwrap();
-        assert!(self.0.wait().unwrap().success());
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// A node, and a directory for an agent and its source.
 struct Bench {
@@ -70,32 +48,17 @@ impl Bench {
         command.args(["agent", "-config.file"]).arg(self.path("agent.yml")).env("HOSTNAME", "node-1");
         Running(command.stderr(fs::File::create(self.path("agent.log")).unwrap()).spawn().unwrap())
     }
-
-    /// Runs a shell script in its own mount, network and PID namespaces. Returns `None` if that is not permitted.
-    fn isolated(&self, script: &str) -> Option<Running> {
-        let unshare = || {
-            let mut command = Command::new("unshare");
-            command.args(["--mount", "--net", "--pid", "--fork", "--mount-proc", "--kill-child"]);
-            command
-        };
-        if !unshare().arg("true").status().is_ok_and(|status| status.success()) {
-            skipped("namespaces need root");
-            return None;
-        }
-        let mut command = unshare();
-        command.args(["sh", "-ec", script]).current_dir(self.dir.path()).stdout(Stdio::null());
-        Some(Running(command.spawn().unwrap()))
-    }
 }
 
 fn lines(node: &Client, selector: &str) -> Vec<String> {
-    let found = node.lines(&forward(selector, node.now_ns() - HOUR, node.now_ns() + HOUR));
+    let query = forward(selector, node.now_ns() - HOUR, node.now_ns() + HOUR);
+    let found = node.lines(&Query { limit: 1000, ..query });
     found.all().into_iter().map(|(_, line)| line).collect()
 }
 
 /// Waits for as many lines as expected, and compares them.
 #[track_caller]
-fn assert_arrive(node: &Client, selector: &str, expected: &[&str]) {
+pub fn assert_arrive(node: &Client, selector: &str, expected: &[&str]) {
     let found = until(selector, || Some(lines(node, selector)).filter(|found| found.len() >= expected.len()));
     assert_eq!(found, expected, "{selector}");
 }
@@ -112,7 +75,7 @@ fn the_journal_is_read_by_its_matches_across_new_files_rotations_and_restarts() 
         /lib/systemd/systemd-journald &
         while read -r command < orders; do eval \"$command\"; done";
     printed(&Command::new("mkfifo").arg(bench.path("orders")).output().unwrap());
-    let Some(_journald) = bench.isolated(script) else { return };
+    let Some(_journald) = isolated(bench.dir.path(), &["--net"], script) else { return };
     until("journald", || bench.path("run/systemd/journal/stdout").exists().then_some(()));
     let run = |command: &str| {
         fs::write(bench.path("orders"), format!("{command}; touch done\n")).unwrap();
@@ -139,20 +102,13 @@ fn the_journal_is_read_by_its_matches_across_new_files_rotations_and_restarts() 
 #[test]
 fn containers_are_read_to_their_end_whenever_they_ran() {
     let bench = Bench::new();
-    let Some(_podman) = bench.isolated(include_str!("harness/podman_service.sh")) else { return };
-    let host = format!("unix://{}", bench.path("podman.sock").display());
-    until("Podman", || bench.path("podman.sock").exists().then_some(()));
-    let podman = |arguments: &[&str]| {
-        let mut command = Command::new("podman");
-        command.env("CONTAINERS_CONF", bench.path("containers.conf")).args(["--remote", "--url", &host]);
-        printed(&command.args(arguments).output().unwrap())
-    };
+    let Some(podman) = Podman::start(bench.dir.path()) else { return };
     let run = |name: &str, options: &[&str], script: &str| {
         let common = ["run", "--name", name, "--network", "none", "--volume", "/usr:/usr:ro"];
-        podman(&[&common, options, &["shell", "sh", "-c", script]].concat())
+        podman.run(&[&common, options, &["shell", "sh", "-c", script]].concat())
     };
     let job = json!({
-        "docker_sd_configs": [{"host": host, "refresh_interval": "500ms"}],
+        "docker_sd_configs": [{"host": podman.url(), "refresh_interval": "500ms"}],
         "relabel_configs": [{"source_labels": ["__meta_docker_container_name"], "regex": "/(.*)", "target_label": "app"}],
     });
     run("ancient", &[], "echo ancient");
@@ -173,7 +129,7 @@ fn containers_are_read_to_their_end_whenever_they_ran() {
     assert_arrive(&bench.node, r#"{app="twice"}"#, &["once"; 2]);
 
     agent.stop();
-    podman(&["start", "--attach", "twice"]);
+    podman.run(&["start", "--attach", "twice"]);
     run("unseen", &[], "echo panic >&2");
     let _agent = bench.agent(job);
     assert_arrive(&bench.node, r#"{app="unseen"}"#, &["panic"]);
@@ -181,59 +137,11 @@ fn containers_are_read_to_their_end_whenever_they_ran() {
     assert_eq!(lines(&bench.node, r#"{app=~"ancient|silent"}"#), [""; 0]);
 }
 
-/// Starts an API server that accepts the token `secret`, and its etcd. Returns both and the server's URL.
-fn api_server(programs: &Path, dir: &Path) -> ([Daemon; 2], String) {
-    let [client, peer, port] = [(); 3].map(|()| free_port());
-    let (store, mut etcd) = (format!("http://127.0.0.1:{client}"), Command::new(programs.join("etcd")));
-    etcd.current_dir(dir).args(["--listen-client-urls", &store, "--advertise-client-urls", &store]);
-    let etcd = Daemon::start(etcd.arg(format!("--listen-peer-urls=http://127.0.0.1:{peer}")), client);
-    fs::write(dir.join("tokens.csv"), "secret,agent,1\n").unwrap();
-    let key = rcgen::KeyPair::generate().unwrap();
-    fs::write(dir.join("account.key"), key.serialize_pem()).unwrap();
-    fs::write(dir.join("account.pub"), key.public_key_pem()).unwrap();
-    let mut server = Command::new(programs.join("kube-apiserver"));
-    server.current_dir(dir).args([format!("--etcd-servers={store}"), format!("--secure-port={port}")]).args(
-        [
-            "--bind-address=127.0.0.1",
-            "--advertise-address=127.0.0.1",
-            "--endpoint-reconciler-type=none",
-            "--cert-dir=certificates",
-            "--token-auth-file=tokens.csv",
-            "--disable-admission-plugins=ServiceAccount",
-            "--service-account-issuer=test",
-            "--service-account-key-file=account.pub",
-            "--service-account-signing-key-file=account.key",
-        ],
-    );
-    ([Daemon::start(&mut server, port), etcd], format!("https://127.0.0.1:{port}"))
-}
-
 #[test]
 fn pods_of_this_node_and_namespace_are_watched_with_a_kubeconfig() {
-    let Some(programs) = tool("kubernetes").map(|prefix| prefix.join("bin")) else { return };
-    if !programs.is_dir() {
-        return skipped("`cargo xtask tools` needs micromamba to fetch a Kubernetes API server");
-    }
     let bench = Bench::new();
-    let (_servers, url) = api_server(&programs, bench.dir.path());
-    let curl = |path: &str, body: Option<Value>| {
-        let mut curl = Command::new("curl");
-        curl.args([
-            "-fs",
-            "--noproxy",
-            "*",
-            "-H",
-            "Authorization: Bearer secret",
-            "-H",
-            "Content-Type: application/json",
-        ]);
-        curl.arg("--cacert").arg(bench.path("certificates/apiserver.crt")).arg(format!("{url}{path}"));
-        let output =
-            curl.args(body.iter().flat_map(|body| ["-d".to_owned(), body.to_string()])).output().unwrap();
-        output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
-    };
-    let create =
-        |path: &str, body: Value| until(path, || curl(&format!("/api/v1/{path}"), Some(body.clone())));
+    let Some(server) = ApiServer::start(bench.dir.path()) else { return };
+    let create = |path: &str, body: Value| server.create(&format!("/api/v1/{path}"), &body);
     let pod = |namespace: &str, name: &str, node: &str| {
         fs::write(bench.path(&format!("{name}.log")), format!("{name}\n")).unwrap();
         let spec = json!({"nodeName": node, "containers": [{"name": "app", "image": "app"}]});
@@ -250,7 +158,7 @@ fn pods_of_this_node_and_namespace_are_watched_with_a_kubeconfig() {
     let kubeconfig = json!({
         "current-context": "test",
         "contexts": [{"name": "test", "context": {"cluster": "test", "user": "agent", "namespace": "shop"}}],
-        "clusters": [{"name": "test", "cluster": {"server": url, "certificate-authority": "certificates/apiserver.crt"}}],
+        "clusters": [{"name": "test", "cluster": {"server": server.url(), "certificate-authority": "certificates/apiserver.crt"}}],
         "users": [{"name": "agent", "user": {"token": "secret"}}],
     });
     fs::write(bench.path("kubeconfig"), kubeconfig.to_string()).unwrap();
@@ -269,7 +177,7 @@ fn pods_of_this_node_and_namespace_are_watched_with_a_kubeconfig() {
     assert_arrive(&bench.node, r#"{zone="north"}"#, &["listed", "watched"]);
 
     // The second pod came through the watch: the agent listed once.
-    let metrics = curl("/metrics", None).unwrap();
+    let metrics = server.shell("kubectl get --raw /metrics");
     let is_list = |line: &&str| {
         let parts = [r#"resource="pods""#, r#"scope="namespace""#, r#"verb="LIST""#];
         line.starts_with("apiserver_request_total") && parts.iter().all(|part| line.contains(part))

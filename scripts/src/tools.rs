@@ -61,8 +61,15 @@ const NODE_PACKAGES: &[&str] = &[
     "uplot@1.6.32",
     "marked@18.4.2",
 ];
-/// A real Kubernetes API server and its database, from conda-forge: Debian has no such package.
-const KUBERNETES: [&str; 2] = ["kubernetes-server=1.34", "etcd"];
+/// A real Kubernetes API server, its database, and the clients for deployments, each with its package on conda-forge.
+/// Debian has none of them in a current version.
+const KUBERNETES: [(&str, &str); 5] = [
+    ("kube-apiserver", "kubernetes-server=1.34"),
+    ("etcd", "etcd"),
+    ("kubectl", "kubernetes-client=1.34"),
+    ("helm", "kubernetes-helm=4"),
+    ("docker-compose", "docker-compose=5"),
+];
 /// A real S3 server, small enough to build in CI.
 const S3_SERVER: (&str, &str) = ("s3s-fs", "0.14.1");
 /// Checks the licences, bans and sources of `deny.toml`.
@@ -152,16 +159,16 @@ pub(crate) fn bare_debian() -> Result<PathBuf> {
     Ok(root)
 }
 
-/// Without micromamba the directory stays empty, and the test that needs it is skipped.
+/// Without micromamba the directory stays empty, and the tests that need it are skipped.
 fn kubernetes(prefix: &Path) -> Result<()> {
-    if prefix.join("bin/kube-apiserver").is_file() {
+    if KUBERNETES.iter().all(|(program, _)| prefix.join("bin").join(program).is_file()) {
         return Ok(());
     }
     if !present("micromamba") {
-        eprintln!("micromamba is not installed, so the agent is not tested against a Kubernetes API server");
+        eprintln!("micromamba is not installed, so the tests with Kubernetes and Compose will be skipped");
         return Ok(std::fs::create_dir_all(prefix)?);
     }
-    conda_forge(prefix, &KUBERNETES)
+    conda_forge(prefix, &KUBERNETES.map(|(_, package)| package))
 }
 
 fn python_clients(tools: &Path) -> Result<()> {
