@@ -4,6 +4,8 @@
 pub const PAGES: &[(&str, &str)] = &[
     ("concepts", include_str!("../manual/concepts.md")),
     ("install", include_str!("../manual/install.md")),
+    ("kubernetes", include_str!("../manual/kubernetes.md")),
+    ("compose", include_str!("../manual/compose.md")),
     ("cluster", include_str!("../manual/cluster.md")),
     ("sizing", include_str!("../manual/sizing.md")),
     ("durability", include_str!("../manual/durability.md")),
