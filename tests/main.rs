@@ -38,6 +38,8 @@ mod cluster;
 mod collecting;
 /// The client commands.
 mod commands;
+/// The Compose file, with Docker Compose and Podman.
+mod compose;
 /// `kill -9` under load, and a torn WAL.
 mod crash;
 /// Damaged packs, sidecars and WAL segments: repair, partial results and warnings.
@@ -68,6 +70,8 @@ mod housekeeping;
 mod import;
 /// Rebuilding a missing or damaged index from packs.
 mod index_damage;
+/// The Kubernetes manifest and the Helm chart.
+mod kubernetes;
 /// Logins against OpenLDAP.
 mod ldap;
 /// Compatibility of the library with its first release.
