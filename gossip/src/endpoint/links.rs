@@ -10,13 +10,19 @@ use super::{
     backoff::Backoff,
     tie::{Facts, newer_stays},
 };
-use crate::{limits::CONNECTIONS_MAX, ring::Draw};
+use crate::{
+    identity::node_name,
+    limits::CONNECTIONS_MAX,
+    ring::{Draw, NodeId},
+};
 
 /// The lock that is held while connecting to a peer.
 pub(super) type Gate = Arc<Mutex<()>>;
 
 pub(super) struct Links {
     table: BTreeMap<SocketAddr, Entry>,
+    /// The node that callers expect at each address.
+    pub(super) expected: BTreeMap<SocketAddr, NodeId>,
     draw: Draw,
 }
 
@@ -32,6 +38,7 @@ struct Link {
     begun_here: bool,
     ours: Arc<[u8]>,
     theirs: Vec<u8>,
+    name: Option<NodeId>,
 }
 
 impl Link {
@@ -55,7 +62,7 @@ impl Links {
         let seed = certificate.rchunks(8).fold(0, |seed, chunk| {
             Draw::new(chunk.iter().fold(seed, |sum, byte| (sum << 8) ^ u64::from(*byte))).next()
         });
-        Self { table: BTreeMap::new(), draw: Draw::new(seed) }
+        Self { table: BTreeMap::new(), expected: BTreeMap::new(), draw: Draw::new(seed) }
     }
 
     pub(super) fn connected(&self) -> usize {
@@ -72,6 +79,17 @@ impl Links {
             Some(link) if link.connection.close_reason().is_none() => Ok(link.connection.clone()),
             _ => Err(Arc::clone(&entry.gate)),
         }
+    }
+
+    /// The name of the node at the other end of the open connection to an address.
+    pub(super) fn name_at(&self, peer: SocketAddr) -> Option<&NodeId> {
+        self.table.get(&peer).filter(|entry| entry.is_open())?.link.as_ref()?.name.as_ref()
+    }
+
+    /// The name of the node at an address, if another node is expected there.
+    pub(super) fn unexpected_at(&self, peer: SocketAddr) -> Option<&NodeId> {
+        let expected = self.expected.get(&peer)?;
+        self.name_at(peer).filter(|name| *name != expected)
     }
 
     /// How long to wait before connecting, or `None` if an attempt may start now.
@@ -100,7 +118,7 @@ impl Links {
             }
         }
         let theirs = certificate_of(&connection);
-        let newer = Link { connection, begun_here, ours, theirs };
+        let newer = Link { connection, begun_here, ours, name: node_name(&theirs), theirs };
         let entry = self.table.entry(peer).or_default();
         entry.backoff.on_success();
         let Some(older) = entry.link.take() else {

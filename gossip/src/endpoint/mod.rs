@@ -16,6 +16,7 @@ mod socket;
 mod tie;
 
 use std::{
+    collections::BTreeMap,
     io,
     net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -44,6 +45,7 @@ use self::{
 use crate::{
     identity::Identity,
     limits::{DUPLICATE_LINGER, GOSSIP_BYTES_MAX, GOSSIP_QUEUE_MAX, HANDSHAKE_TIMEOUT, HANDSHAKES_MAX},
+    ring::NodeId,
     rpc::{self, Call, CallError, Handler, Method, Serving},
 };
 
@@ -53,6 +55,8 @@ const GOING_AWAY: VarInt = VarInt::from_u32(0);
 const DUPLICATE: VarInt = VarInt::from_u32(2);
 /// The close code for a connection above the limit.
 const TOO_MANY: VarInt = VarInt::from_u32(3);
+/// The reset code for a call from another node than the one that is expected at its address.
+const UNEXPECTED: VarInt = VarInt::from_u32(4);
 
 /// QUIC's error code for the TLS alert `certificate_revoked` (RFC 9001, section 4.8).
 const CERTIFICATE_REVOKED: u64 = 0x100 + 44;
@@ -167,6 +171,17 @@ impl Peers {
         (name == lock(&self.shared.outward).name).then_some(peer)
     }
 
+    /// The name in the certificate of the node at an address. `None` if there is no connection.
+    pub fn name_at(&self, peer: SocketAddr) -> Option<NodeId> {
+        lock(&self.shared.links).name_at(peer).cloned()
+    }
+
+    /// Sets which node is expected at each address. Calls to and from an address fail while another node has it. Gossip
+    /// continues, and reveals the change.
+    pub fn expect_names(&self, names: BTreeMap<SocketAddr, NodeId>) {
+        lock(&self.shared.links).expected = names;
+    }
+
     /// The current identity.
     pub(crate) fn identity(&self) -> Arc<Identity> {
         Arc::clone(&lock(&self.shared.outward).identity)
@@ -199,6 +214,12 @@ impl Peers {
     ) -> Result<Call, CallError> {
         let connecting = timeout_at(deadline, self.shared.connection(peer)).await;
         let connection = connecting.unwrap_or(Err(CallError::DeadlinePassed { peer }))?;
+        if let Some(name) = lock(&self.shared.links).unexpected_at(peer) {
+            return Err(CallError::Unreachable {
+                peer,
+                reason: format!("node `{name}` has this address now"),
+            });
+        }
         rpc::open(&connection, peer, method, body, deadline).await
     }
 
@@ -394,7 +415,11 @@ impl Shared {
             tokio::select! {
                 Some(_) = work.join_next() => {}
                 streams = connection.accept_bi() => {
-                    let Ok((answers, requests)) = streams else { break };
+                    let Ok((mut answers, requests)) = streams else { break };
+                    if lock(&self.links).unexpected_at(peer).is_some() {
+                        let _ = answers.reset(UNEXPECTED);
+                        continue;
+                    }
                     let shared = Arc::clone(&self);
                     let caller = rpc::Caller { peer, round_trip: connection.rtt() };
                     work.spawn(async move { rpc::answer(&shared.serving, caller, answers, requests).await });

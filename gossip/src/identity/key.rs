@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-use rustls::crypto::{ring, tls13::HkdfExpander};
+use rustls::crypto::ring;
 
 use super::IdentityError;
 
@@ -80,6 +80,11 @@ impl ClusterKey {
         Self(bytes)
     }
 
+    /// Derives a key from a secret of any length. The derivation is fast, so the secret must be random, not a password.
+    pub fn from_secret(secret: &[u8]) -> Self {
+        Self(derive(secret, b"grapevine shared secret 1"))
+    }
+
     /// Encodes the key. The text is as secret as the key.
     pub fn expose(&self) -> String {
         let check = self.derived::<CHECK_BYTES>(b"grapevine check 1");
@@ -145,16 +150,17 @@ impl ClusterKey {
     }
 
     fn derived<const N: usize>(&self, label: &[u8]) -> [u8; N] {
-        let mut out = [0; N];
-        self.expander().expand_slice(&[label], &mut out).expect("a few bytes are below what HKDF can give");
-        out
+        derive(&self.0, label)
     }
+}
 
-    fn expander(&self) -> Box<dyn HkdfExpander> {
-        let suite = ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
-        let suite = suite.tls13().expect("the suite is one of TLS 1.3 by name");
-        suite.hkdf_provider.extract_from_secret(Some(b"grapevine"), &self.0)
-    }
+fn derive<const N: usize>(secret: &[u8], label: &[u8]) -> [u8; N] {
+    let suite = ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
+    let suite = suite.tls13().expect("the suite is one of TLS 1.3 by name");
+    let expander = suite.hkdf_provider.extract_from_secret(Some(b"grapevine"), secret);
+    let mut out = [0; N];
+    expander.expand_slice(&[label], &mut out).expect("a few bytes are below what HKDF can give");
+    out
 }
 
 impl FromStr for ClusterKey {

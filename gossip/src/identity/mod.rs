@@ -300,6 +300,17 @@ fn node_params(
     Ok(params)
 }
 
+/// The name of the node in a verified certificate from [`Identity::mint`].
+pub(crate) fn node_name(certificate: &[u8]) -> Option<NodeId> {
+    /// The DER encoding of the attribute type `commonName`, and the tag of a UTF-8 string.
+    const COMMON_NAME: [u8; 6] = [0x06, 0x03, 0x55, 0x04, 0x03, 0x0c];
+    // The first common name is the issuer's. Node names are short enough for a length of one byte.
+    let subject =
+        (0..certificate.len()).filter_map(|at| certificate[at..].strip_prefix(&COMMON_NAME)).nth(1)?;
+    let (length, rest) = subject.split_first()?;
+    str::from_utf8(rest.get(..usize::from(*length))?).ok()?.parse().ok()
+}
+
 fn authority_name(cluster: &str) -> String {
     format!("grapevine cluster {cluster}")
 }

@@ -8,7 +8,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 
 use super::{
     Settings,
@@ -27,6 +27,8 @@ pub(super) struct Admission {
     replicas: usize,
     settle: Duration,
     scene: Option<Scene>,
+    /// Whether tokens may be claimed while no other node has any. `None` means always.
+    may_found: Option<watch::Receiver<bool>>,
 }
 
 /// The cluster's state when a node last appeared or disappeared.
@@ -41,11 +43,19 @@ struct Scene {
 
 impl Admission {
     pub(super) fn new(me: NodeId, replicas: usize, settle: Duration) -> Self {
-        Self { me, replicas, settle, scene: None }
+        Self { me, replicas, settle, scene: None, may_found: None }
+    }
+
+    pub(super) fn founding_if(self, may_found: Option<watch::Receiver<bool>>) -> Self {
+        Self { may_found, ..self }
     }
 
     /// Processes a view. Returns the tokens to claim once membership has been stable for long enough.
     pub(super) fn handle_view(&mut self, now: Instant, view: &View) -> Option<Vec<Token>> {
+        if view.ring().members().is_empty() && self.may_found.as_ref().is_some_and(|may| !*may.borrow()) {
+            self.scene = None;
+            return None;
+        }
         let joiners = joiners(view);
         let roll = roll(view, &joiners);
         let Some(scene) = self.scene.as_ref().filter(|scene| scene.roll == roll) else {
@@ -155,6 +165,21 @@ mod tests {
         let otherwise = View::new([joiner("a"), joiner("b"), with(vec![Token(1)])]);
         let adapted = b.handle_view(now + SETTLE, &otherwise).unwrap();
         assert_ne!(Some(adapted), b.handle_view(now + SETTLE, &later));
+    }
+
+    #[test]
+    fn founding_a_ring_needs_permission_and_joining_one_does_not() {
+        let now = Instant::now();
+        let claims = |may_found: bool, tokens: Vec<Token>| {
+            let other = Peer { profile: Profile { tokens, ..Profile::default() }, ..joiner("b") };
+            let view = View::new([joiner("a"), other]);
+            let mut admission = admission("a").founding_if(Some(tokio::sync::watch::channel(may_found).1));
+            admission.handle_view(now, &view);
+            admission.handle_view(now + SETTLE, &view).is_some()
+        };
+        assert!(!claims(false, Vec::new()));
+        assert!(claims(true, Vec::new()));
+        assert!(claims(false, vec![Token(1)]));
     }
 
     #[test]

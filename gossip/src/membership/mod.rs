@@ -136,11 +136,31 @@ impl Membership {
             // The first node of a cluster has nobody to wait for.
             settings.profile.tokens = admission::tokens_alone(&settings);
         }
-        let admission = settings
-            .profile
-            .tokens
-            .is_empty()
-            .then(|| Admission::new(settings.id.clone(), settings.replicas, settings.tuning.settle));
+        Self::spawn(peers, settings, None).await
+    }
+
+    /// Starts gossip on a node that finds its peers later, and passes them to [`Membership::contact`]. A node without
+    /// tokens joins any ring that it sees, but takes part in founding one only while `may_found` is true.
+    ///
+    /// # Errors
+    /// The same as for [`Membership::start`].
+    pub async fn start_discovering(
+        peers: &Peers,
+        settings: Settings,
+        may_found: watch::Receiver<bool>,
+    ) -> Result<Self, StartError> {
+        Self::spawn(peers, settings, Some(may_found)).await
+    }
+
+    async fn spawn(
+        peers: &Peers,
+        settings: Settings,
+        may_found: Option<watch::Receiver<bool>>,
+    ) -> Result<Self, StartError> {
+        let admission = settings.profile.tokens.is_empty().then(|| {
+            Admission::new(settings.id.clone(), settings.replicas, settings.tuning.settle)
+                .founding_if(may_found)
+        });
         let config = ChitchatConfig {
             chitchat_id: ChitchatId::new(settings.id.as_str(), settings.incarnation, settings.advertise),
             cluster_id: settings.cluster,
@@ -160,6 +180,12 @@ impl Membership {
         let watching =
             tokio::spawn(watch_gossip(Arc::clone(&gossip), sender, admission, settings.tuning.interval));
         Ok(Self { me: settings.id, gossip, views, watching })
+    }
+
+    /// Gossips once with the node at an address, if there is one.
+    pub fn contact(&self, address: SocketAddr) {
+        // This fails only after gossip has stopped.
+        let _ = self.gossip.gossip(address);
     }
 
     /// The current view of the cluster.

@@ -35,6 +35,22 @@ async fn a_call_brings_back_what_the_peer_sends() {
 }
 
 #[tokio::test]
+async fn calls_to_and_from_an_address_fail_while_an_unexpected_node_has_it() {
+    let (caller, called, address, _) = pair();
+    let expect =
+        |peers: &Peers, address, name: &str| peers.expect_names([(address, name.parse().unwrap())].into());
+    let call = async || caller.call(address, ECHO, Bytes::new(), ample()).await;
+    expect(&caller, address, "former");
+    let error = call().await.unwrap_err().to_string();
+    assert!(error.contains("node `called` has this address now"), "{error}");
+    expect(&caller, address, "called");
+    expect(&called, caller.local_addr().unwrap(), "former");
+    call().await.unwrap_err();
+    expect(&called, caller.local_addr().unwrap(), "caller");
+    call().await.unwrap();
+}
+
+#[tokio::test]
 async fn a_message_beyond_the_limit_is_not_sent() {
     let (caller, called, address, _) = pair();
     let body = Bytes::from(vec![0; MESSAGE_BYTES_MAX + 1]);
