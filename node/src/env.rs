@@ -10,7 +10,7 @@
 
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -110,7 +110,15 @@ impl Net for SystemNet {
     }
 
     async fn resolve(&self, host: &str) -> io::Result<Vec<SocketAddr>> {
-        let found: Vec<SocketAddr> = tokio::net::lookup_host(host).await?.collect();
+        if let Ok(address) = host.parse() {
+            return Ok(vec![address]);
+        }
+        // A lookup cannot be cancelled. In the runtime's blocking pool, one that hangs would delay the process's exit.
+        let (host, (sender, receiver)) = (host.to_owned(), tokio::sync::oneshot::channel());
+        std::thread::Builder::new()
+            .name("dns".to_owned())
+            .spawn(move || drop(sender.send(host.to_socket_addrs())))?;
+        let found: Vec<SocketAddr> = receiver.await.map_err(io::Error::other)??.collect();
         if found.is_empty() { Err(io::Error::from(io::ErrorKind::NotFound)) } else { Ok(found) }
     }
 }
