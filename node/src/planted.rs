@@ -89,11 +89,15 @@ pub enum Bug {
     RotatesWithoutDeadNodes,
     /// Nodes still accept the old key after a rotation.
     TrustsRetiredKeys,
+    /// A new node founds a ring although it has not found its peers.
+    FoundsRingAlone,
+    /// A node that has taken over the address of another is treated as that other node.
+    TrustsAddresses,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Bug; 40] = [
+    pub const ALL: [Bug; 42] = [
         Bug::AnswersUnsynced,
         Bug::AnswersUnheld,
         Bug::ForgetsRepairs,
@@ -134,10 +138,12 @@ impl Bug {
         Bug::DropsConflictingEdits,
         Bug::RotatesWithoutDeadNodes,
         Bug::TrustsRetiredKeys,
+        Bug::FoundsRingAlone,
+        Bug::TrustsAddresses,
     ];
 }
 
-const _: () = assert!(Bug::TrustsRetiredKeys as usize == Bug::ALL.len(), "the last bug is the last of all");
+const _: () = assert!(Bug::TrustsAddresses as usize == Bug::ALL.len(), "the last bug is the last of all");
 
 /// A limit, and the lower value that replaces it in simulations, which would never reach the real one.
 pub(crate) const fn limit(real: usize, simulated: usize) -> usize {

@@ -29,9 +29,13 @@ pub use crate::version::LOKI_VERSION;
 /// Levels that a client may set.
 const LOG_LEVELS: [&str; 5] = ["debug", "info", "warn", "error", "trace"];
 
+/// The response to a decommission after which the node does not exit. `grapevine leave` compares it.
+pub(crate) const LEFT_AND_RUNNING: &str =
+    "the node has left the cluster, and keeps running until it is stopped\n";
+
 /// `GET /ready`: a node serves requests only after WAL replay. In a cluster it must also have joined the ring.
 pub async fn ready(State(cluster): State<Option<Arc<Cluster>>>) -> Result<&'static str, ApiError> {
-    match cluster.as_ref().and_then(|cluster| cluster.key_rejection().or_else(|| cluster.waiting())) {
+    match cluster.as_ref().and_then(|cluster| cluster.not_ready()) {
         Some(why) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {why}\n"))),
         None => Ok("ready\n"),
     }
@@ -186,6 +190,7 @@ pub async fn leave(
 
 /// [`leave`], which with `wait=true` responds only when the decommission has ended, and fails if it did.
 pub(super) async fn decommission(
+    State(config): State<Arc<Config>>,
     State(replication): State<Option<Arc<Replication>>>,
     UrlParams(params): UrlParams,
 ) -> Result<(StatusCode, &'static str), ApiError> {
@@ -194,6 +199,7 @@ pub(super) async fn decommission(
         return Ok(accepted);
     };
     match replication.decommissioned().await {
+        Ok(()) if !config.cluster.exit_after_leave => Ok((StatusCode::OK, LEFT_AND_RUNNING)),
         Ok(()) => Ok((StatusCode::OK, "the node has handed off its data and left the cluster\n")),
         Err(error) => Err(ApiError::internal(format!(
             "failed to decommission the node: {error}. It stops and keeps its data; start it again\n"

@@ -89,6 +89,12 @@ impl Client {
         self.send(self.request(Method::GET, path), None).await?.text().await.context("read the response")
     }
 
+    /// Sends a POST request without a body and returns the text of the response.
+    pub(super) async fn post_for_text(&self, path: &str) -> Result<String> {
+        let request = self.request(Method::POST, path).body(Vec::new());
+        self.send(request, None).await?.text().await.context("read the response")
+    }
+
     /// Sends a POST request without a body and parses the JSON response.
     pub async fn order<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
         self.ask(path, String::new()).await

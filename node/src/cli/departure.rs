@@ -48,7 +48,15 @@ pub(super) async fn wait(stop: impl Future<Output = ()>, node: oneshot::Receiver
             OnStop::Leave => leave(&replication, most, serve::wait_for_stop()).await,
             OnStop::Stay => Ending::InOrder,
         },
-        () = replication.asked_to_leave() => leave(&replication, most, stop).await,
+        () = replication.asked_to_leave() => {
+            let ending = leave(&replication, most, &mut stop).await;
+            let has_left = ending == Ending::InOrder && replication.decommission_error().is_none();
+            if has_left && !node.config.cluster.exit_after_leave {
+                tracing::info!("this node has left the cluster; waiting for a stop signal");
+                stop.await;
+            }
+            ending
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use clap::Args;
 use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::{Exit, ExitError};
+use crate::api::ops::LEFT_AND_RUNNING;
 
 /// How often the command checks whether the node is still running.
 const LOOK: Duration = Duration::from_secs(1);
@@ -32,9 +33,12 @@ pub async fn run(args: LeaveArgs) -> Result<Exit> {
         client.post("/leave", "text/plain", Vec::new()).await?;
         return Ok(Exit::Done);
     }
-    eprintln!("decommissioning; the node exits after it has handed off its data");
+    eprintln!("decommissioning; waiting until the node has handed off its data");
     // Only the response distinguishes a handoff from a failure or a crash. Releases up to 0.1.1 respond immediately.
-    client.post("/leave?wait=true", "text/plain", Vec::new()).await?;
+    if client.post_for_text("/leave?wait=true").await? == LEFT_AND_RUNNING {
+        eprint!("{LEFT_AND_RUNNING}");
+        return Ok(Exit::Done);
+    }
     loop {
         tokio::time::sleep(LOOK).await;
         let answer = client.get::<serde_json::Value>("/loki/api/v1/status/buildinfo", &[]).await;

@@ -119,6 +119,7 @@ async fn serve_with(
     if let Some(address) = grpc_address {
         config.http.check_exposure_of("grpc.listen_address", address).map_err(usage)?;
     }
+    config.cluster.shared_key().map_err(|error| usage(format!("{error:#}")))?;
     Oidc::check(&config.oidc).map_err(unusable)?;
     let certificate = certificate(&config).map_err(unusable)?;
     // Report an invalid users file or login method before a long WAL replay, not after it.

@@ -101,8 +101,9 @@ pub(super) struct Sources {
 
 /// Settings whose value can be a systemd credential of the same name, as in
 /// `LoadCredential=s3.secret_access_key:…`.
-pub(super) const CREDENTIALS: [&str; 6] = [
+pub(super) const CREDENTIALS: [&str; 7] = [
     "cluster.join",
+    "cluster.key",
     "ldap.bind_password",
     "oidc.client_secret",
     "s3.access_key_id",

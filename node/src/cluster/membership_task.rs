@@ -2,7 +2,7 @@
 //! state that the node needs after a restart.
 //!
 //! A new node must reach an existing node before it picks ring tokens, or it would found a second ring. A
-//! node that already has tokens starts without waiting.
+//! node that already has tokens starts without waiting. With `cluster.peers`, the module `discovery` decides instead.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -15,11 +15,14 @@ use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::membership::{Membership, Settings, State, View};
 use grapevine_gossip::ring::{NodeId, Token};
 use grapevine_gossip::rpc::CallError;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use super::discovery::{Discovery, is_displaced};
 use super::uptime::LOOK_EVERY;
 use super::{Cluster, lock, methods};
 use crate::exec::Lane;
+use crate::planted::{self, Bug};
 
 /// The timeout of a call to one node.
 const CALL: Duration = Duration::from_secs(3);
@@ -58,11 +61,23 @@ pub(super) async fn look(cluster: Weak<Cluster>) {
 }
 
 /// Runs until the cluster is dropped.
-pub(super) async fn run(cluster: Weak<Cluster>, peers: Peers, settings: Settings) {
-    if settings.profile.tokens.is_empty() && !settings.seeds.is_empty() {
-        reach_somebody(&cluster, &peers, &settings.seeds).await;
-    }
-    let membership = match Membership::start(&peers, settings).await {
+pub(super) async fn run(
+    cluster: Weak<Cluster>,
+    peers: Peers,
+    settings: Settings,
+    discovery: Option<Arc<Discovery>>,
+) {
+    let (may_found, permission) = watch::channel(false);
+    let started = if discovery.is_some() {
+        // Gossip would contact the stored addresses forever, although other hosts may have them by now.
+        Membership::start_discovering(&peers, Settings { seeds: Vec::new(), ..settings }, permission).await
+    } else {
+        if settings.profile.tokens.is_empty() && !settings.seeds.is_empty() {
+            reach_somebody(&cluster, &peers, &settings.seeds).await;
+        }
+        Membership::start(&peers, settings).await
+    };
+    let membership = match started {
         Ok(membership) => Arc::new(membership),
         Err(error) => return tracing::error!(%error, "failed to start cluster membership on this node"),
     };
@@ -70,6 +85,9 @@ pub(super) async fn run(cluster: Weak<Cluster>, peers: Peers, settings: Settings
     match cluster.upgrade() {
         Some(cluster) => lock(&cluster.running).membership = Some(membership),
         None => return,
+    }
+    if let Some(discovery) = discovery {
+        return discovery.run(&cluster, views, may_found).await;
     }
     loop {
         let view = Arc::clone(&views.borrow_and_update());
@@ -113,19 +131,28 @@ fn note(cluster: &Weak<Cluster>, waiting: String) {
 }
 
 impl Cluster {
-    async fn on_view(&self, view: Arc<View>) {
+    pub(super) async fn on_view(&self, view: Arc<View>) {
         let me = self.myself(&view).map(|me| me.profile.clone()).unwrap_or_default();
         let others = view.peers().values().filter(|peer| peer.id != *self.me());
         let (left, there): (Vec<_>, Vec<_>) = others.partition(|peer| peer.profile.state == State::Left);
         self.views.send_replace(Arc::clone(&view));
+        if self.discovery.is_some() && !planted::is(Bug::TrustsAddresses) {
+            self.peers
+                .expect_names(view.peers().values().map(|peer| (peer.address, peer.id.clone())).collect());
+        }
         // Set this after publishing the view, so that a reader of the flag also sees the nodes.
         if !there.is_empty() {
             self.heard.store(true, Ordering::Release);
         }
         self.unheard.on_view(&view);
         let others = there.iter().map(|peer| peer.id.clone()).chain(self.unheard.names()).collect();
-        let [left, there] = [left, there]
-            .map(|peers| peers.iter().map(|peer| peer.address.to_string()).collect::<Vec<String>>());
+        let [left, there] = [left, there].map(|peers| {
+            peers
+                .iter()
+                .filter(|peer| !is_displaced(peer))
+                .map(|peer| peer.address.to_string())
+                .collect::<Vec<String>>()
+        });
         // Save tokens immediately, or a restarted node would pick new ones. A node that has left discards its tokens,
         // or on its return it would accept pushes before the other nodes know of it.
         let tokens = match me.state {
@@ -144,6 +171,7 @@ impl Cluster {
         left: Vec<String>,
     ) {
         let home = Arc::clone(&self.home);
+        let keeps_former = self.discovery.is_none() || !self.has_heard_of_all();
         let kept = self.exec.run(Lane::Disk, move || {
             let mut home = lock(&home);
             if let Some(tokens) = tokens {
@@ -151,9 +179,9 @@ impl Cluster {
             }
             home.keep_others(others)?;
             // Keep the seeds that are not in the view, after the others. They may be the only ones left after a long
-            // partition.
+            // partition, unless `cluster.peers` lists the nodes.
             let former: Vec<String> =
-                home.seeds().iter().filter(|seed| !left.contains(seed)).cloned().collect();
+                home.seeds().iter().filter(|seed| keeps_former && !left.contains(seed)).cloned().collect();
             home.keep_seeds(there.into_iter().chain(former))
         });
         if let Err(error) = kept.await {

@@ -4,11 +4,12 @@
 //! [`Cluster::methods`], and is started after them. From then on gossip runs, and a background task saves the
 //! state that the node needs after a restart.
 //!
-//! **Invariant.** A node without a cluster key, in its data directory or in a join token, opens no cluster
+//! **Invariant.** A node without a cluster key, in its data directory or in its settings, opens no cluster
 //! port.
 
 pub(crate) mod capabilities;
 mod clone;
+mod discovery;
 mod forgotten;
 mod gauges;
 pub mod invitation;
@@ -17,6 +18,7 @@ mod membership_task;
 pub mod message;
 pub mod methods;
 pub mod node_state;
+mod readiness;
 pub mod report;
 pub mod rotation;
 pub mod status;
@@ -31,9 +33,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use grapevine_gossip::endpoint::Peers;
-use grapevine_gossip::identity::{Identity, KeySet, VALIDITY};
+use grapevine_gossip::identity::{Identity, JoinToken, KeySet, VALIDITY};
 use grapevine_gossip::membership::{Membership, Peer, Profile, Settings, State, Tuning, View};
 use grapevine_gossip::ring::NodeId;
 use rand::rngs::StdRng;
@@ -44,6 +46,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use self::clone::{CloneWatch, IdentifyHandler};
+use self::discovery::Discovery;
 use self::forgotten::Forgotten;
 use self::liveness::Liveness;
 use self::methods::Dispatch;
@@ -75,6 +78,8 @@ pub struct Cluster {
     views: watch::Sender<Arc<View>>,
     running: Mutex<Running>,
     asked: Asked,
+    /// Set if the node finds its peers through `cluster.peers`.
+    discovery: Option<Arc<Discovery>>,
     /// Whether other nodes were known before this node started.
     knew_others: bool,
     /// Whether any other node has been seen since.
@@ -91,6 +96,7 @@ pub struct Cluster {
 #[derive(Debug, Default)]
 struct Running {
     membership: Option<Arc<Membership>>,
+    since: Option<Instant>,
     keeper: Option<AbortHandle>,
     beside: Vec<AbortHandle>,
     /// A message that explains why the node is not in the ring yet.
@@ -106,7 +112,7 @@ impl Cluster {
     /// advertise cannot be determined.
     pub async fn open(env: &Env, config: &Config) -> Result<Option<Arc<Self>>> {
         let meant = config.cluster.meant()?;
-        let Some(home) = open_home(env, &meant).await? else { return Ok(None) };
+        let Some(home) = open_home(env, config, &meant).await? else { return Ok(None) };
         let time = CertificateTime(env.clock.clone());
         let identity = identity(home.keys(), home.name(), &time)?;
         let methods = Arc::new(Dispatch::default());
@@ -118,12 +124,23 @@ impl Cluster {
         let peers = Peers::open(socket, &identity, Arc::new(time.clone()), methods.clone())?;
         let local = peers.local_addr()?;
         let seeds = resolve(&*env.net, home.seeds(), local).await;
-        let ip = advertised(&*env.net, &meant, &seeds)?;
+        let discovery = Discovery::new(env.net.clone(), config.cluster.peers.with_port(local.port())?, local);
+        let mut routes = seeds.clone();
+        if let Some(discovery) =
+            discovery.as_ref().filter(|_| meant.advertise.is_none() && local.ip().is_unspecified())
+        {
+            routes.splice(..0, discovery.first_addresses().await);
+        }
+        let ip = advertised(&*env.net, &meant, &routes)?;
         let advertise = SocketAddr::new(ip, local.port());
         let home = claim_identity(env, &peers, home, &meant, advertise).await?;
         methods.register(&[methods::IDENTIFY], Arc::new(IdentifyHandler(home.name().clone())));
         let own = advertise.to_string();
-        let knew_others = home.seeds().iter().any(|seed| *seed != own);
+        let knew_others = match discovery {
+            // Stored addresses may be outdated, so only names count.
+            Some(_) => !home.others().is_empty() || !home.forgotten().is_empty(),
+            None => home.seeds().iter().any(|seed| *seed != own),
+        };
         let unheard = Arc::new(Unheard::new(home.others().iter().cloned(), meant.forget_after));
         let settings = Settings {
             id: home.name().clone(),
@@ -162,6 +179,7 @@ impl Cluster {
             views: watch::Sender::new(Arc::default()),
             running: Mutex::default(),
             asked: Asked::default(),
+            discovery,
             knew_others,
             heard: AtomicBool::new(false),
             unheard,
@@ -176,7 +194,9 @@ impl Cluster {
             Arc::downgrade(self),
             self.peers.clone(),
             self.settings.clone(),
+            self.discovery.clone(),
         ));
+        lock(&self.running).since = Some(Instant::now());
         lock(&self.running).keeper = Some(keeper.abort_handle());
         self.run_beside(membership_task::renew(Arc::downgrade(self)));
         self.run_beside(membership_task::look(Arc::downgrade(self)));
@@ -318,9 +338,13 @@ impl Cluster {
         }
     }
 
-    /// Whether this node knows that other nodes exist but has seen none since it started, so that it cannot
-    /// tell which data it is missing.
+    /// Whether this node cannot tell which data it is missing: it knows that other nodes exist but has seen none since it
+    /// started, or it has not found a ring through `cluster.peers` yet.
     pub fn is_cut_off(&self) -> bool {
+        self.misses_all_known_nodes() || self.discovery.is_some() && self.view().ring().members().is_empty()
+    }
+
+    fn misses_all_known_nodes(&self) -> bool {
         self.knew_others && !self.heard.load(Ordering::Acquire)
     }
 
@@ -357,15 +381,18 @@ impl Cluster {
         self.unheard()
     }
 
-    /// Whether this node knew of other nodes when it started.
+    /// Whether this node knew of other nodes when it started, or has found some through `cluster.peers`.
     pub fn knew_others(&self) -> bool {
-        self.knew_others
+        self.knew_others || self.discovery.is_some() && self.size() > 1
     }
 
     /// Whether gossip has reported, as dead or alive, every node that this node knew before it started.
     /// Gossip reports a few nodes first, and in a smaller ring this node would appear to have more token
     /// ranges.
     pub fn has_heard_of_all(&self) -> bool {
+        if self.discovery.is_some() {
+            return self.unheard().is_empty() && !self.is_cut_off();
+        }
         let view = self.view();
         let is_known = |seed: &SocketAddr| view.peers().values().any(|peer| peer.address == *seed);
         self.settings.seeds.iter().all(is_known)
@@ -411,15 +438,34 @@ fn identity(keys: &KeySet, name: &NodeId, time: &CertificateTime) -> Result<Iden
     Ok(Identity::mint_with(keys, name, Duration::from_secs(now.as_secs()) + VALIDITY)?)
 }
 
-async fn open_home(env: &Env, meant: &Meant) -> Result<Option<NodeState>, NodeStateError> {
-    let wish = NodeSettings {
+async fn open_home(env: &Env, config: &Config, meant: &Meant) -> Result<Option<NodeState>> {
+    let mut wish = NodeSettings {
         join: meant.join.clone(),
         name: meant.name.clone(),
         fresh_name: node_state::fresh_name(&machine(), StdRng::seed_from_u64(env.seed).random()),
         now: u64::try_from(env.clock.now() / 1_000_000_000).unwrap_or_default(),
     };
-    let dir = env.data_dir.clone();
-    env.exec.run(Lane::Disk, move || NodeState::open(&dir, wish)).await
+    let (dir, settings) = (env.data_dir.clone(), config.cluster.clone());
+    let open = move || {
+        if let Some(key) = settings.shared_key()? {
+            wish.join = Some(JoinToken { key, seeds: Vec::new() });
+        }
+        match NodeState::open(&dir, wish) {
+            Err(NodeStateError::OtherCluster { kept, joined, .. }) if settings.has_shared_key() => bail!(
+                "`{}` belongs to the cluster `{kept}`, but the configured key is for `{joined}`; restore the \
+                 previous key, or use the output of `grapevine cluster token`. To change the key, run \
+                 `grapevine cluster rotate-key`",
+                dir.display()
+            ),
+            Ok(None) if !settings.peers.is_empty() => {
+                bail!(
+                    "`cluster.peers` is set, but there is no cluster key; set `cluster.key_file` or `cluster.key`"
+                )
+            }
+            opened => Ok(opened?),
+        }
+    };
+    env.exec.run(Lane::Disk, open).await
 }
 
 /// Checks that this node does not already run elsewhere, and records its address for the next start.

@@ -1,6 +1,10 @@
 //! The `[cluster]` settings.
 
+mod peers;
+mod shared_key;
+
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use grapevine_gossip::identity::JoinToken;
@@ -8,14 +12,15 @@ use grapevine_gossip::limits::REPLICAS_MAX;
 use grapevine_gossip::ring::{NodeId, Weight, Zone};
 use serde::{Deserialize, Serialize};
 
+pub use self::peers::PeerList;
 use super::ConfigError;
 use super::keys::table;
 use super::server::Secret;
 use super::units::{ByteSize, Period};
 
 table! {
-    /// Clustering. A node is part of a cluster if it has a join token, or a cluster key from `grapevine cluster init` in
-    /// its data directory. Otherwise it runs standalone and does not open the peer port.
+    /// Clustering. A node is part of a cluster if it has a join token, a shared key, or a cluster key from
+    /// `grapevine cluster init` in its data directory. Otherwise it runs standalone and does not open the peer port.
     "cluster": ClusterWritten => Cluster {
         /// UDP address and port for all traffic between nodes: gossip, writes and reads. The traffic is encrypted, and only
         /// nodes with the cluster key can connect.
@@ -24,6 +29,15 @@ table! {
         /// only at the first start. Anyone who has the token can join the cluster, so prefer the environment variable or a
         /// systemd credential to a flag.
         join: Secret = Secret::default(),
+        /// Shared key of a cluster that forms through `peers`, without `grapevine cluster init`: random text of at least
+        /// 32 characters, or the output of `grapevine cluster token`. Use the same value on all nodes. Anyone who has it
+        /// can join the cluster, so prefer `key_file`, the environment variable or a systemd credential to a flag.
+        key: Secret = Secret::default(),
+        /// File that contains the value of `key`, such as a mounted Kubernetes Secret. It is read at startup.
+        key_file: PathBuf = PathBuf::new(),
+        /// DNS names or IP addresses of all nodes, as `host` or `host:port`, separated by commas or as a list. The port
+        /// defaults to that of `peer_listen`. A name may have several addresses, and is resolved repeatedly.
+        peers: PeerList = PeerList::default(),
         /// IP address at which other nodes reach this node. If empty, it is the address in `peer_listen` if that is a
         /// specific one, or else that of the interface that routes to the node being joined (the default route on the first
         /// node).
@@ -64,6 +78,9 @@ table! {
         /// Maximum duration of a decommission. A node that has not handed off its data by then stops and remains in the
         /// ring, and its WAL keeps the remaining entries.
         leave_timeout: Period = Period::seconds(10 * 60),
+        /// Whether the node exits after `grapevine leave`. With `false` it keeps running outside the ring, and is not ready,
+        /// until it is stopped. Use that where an exited process is always restarted and would rejoin, as on Kubernetes.
+        exit_after_leave: bool = true,
     }
 }
 
@@ -130,8 +147,11 @@ impl Cluster {
             let text = format!("`{}` is too short; the minimum is `{FORGET_AFTER_MIN}`", self.forget_after);
             return Err(value("forget_after", &text));
         }
+        let listen: SocketAddr =
+            self.peer_listen.parse().map_err(|_| value("peer_listen", &not_a_socket()))?;
+        self.peers.with_port(listen.port())?;
         Ok(Meant {
-            listen: self.peer_listen.parse().map_err(|_| value("peer_listen", &not_a_socket()))?,
+            listen,
             join: given(self.join.reveal())
                 .map(|text| text.parse())
                 .transpose()

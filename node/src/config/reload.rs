@@ -55,6 +55,7 @@ fn differing(one: &Config, other: &Config) -> Vec<String> {
     // Secrets are redacted in the rendered values, so they are compared directly.
     for (name, differs) in [
         ("cluster.join", one.cluster.join != other.cluster.join),
+        ("cluster.key", one.cluster.key != other.cluster.key),
         ("ldap.bind_password", one.ldap.bind_password != other.ldap.bind_password),
         ("s3.secret_access_key", one.s3.secret_access_key != other.s3.secret_access_key),
         ("oidc.client_secret", one.oidc.client_secret != other.oidc.client_secret),

@@ -24,8 +24,9 @@ const OTHER_VARIABLES: [&str; 10] = [
 ];
 
 /// Keys whose text is never read as TOML.
-const SECRETS: [&str; 7] = [
+const SECRETS: [&str; 8] = [
     "cluster.join",
+    "cluster.key",
     "ldap.bind_password",
     "oidc.client_id",
     "oidc.client_secret",

@@ -361,7 +361,7 @@ pub(super) const SECTIONS: &[Section] = &[
                 "GET",
                 "/ready",
                 "Returns 200 if the node is ready. Otherwise it returns 503 with the reason: the node is \
-                 replaying its WAL, has not joined the ring, or has lost its data directory.",
+                 replaying its WAL, has not joined the ring or has left it, or has lost its data directory.",
             ),
             ("GET", "/metrics", "Returns the [metrics](metrics.md)."),
             (

@@ -87,6 +87,8 @@ fn unusable(config: &Config, file: &str) -> Vec<Fault> {
     }
     let has_secret = !config.oidc.client_secret.reveal().is_empty();
     check(if has_secret { "oidc.ca_cert" } else { "oidc.issuer" }, Oidc::check(&config.oidc));
+    let key = if config.cluster.key.reveal().is_empty() { "cluster.key_file" } else { "cluster.key" };
+    check(key, config.cluster.shared_key().map(drop));
     check("ingest.pipeline_file", PipelineFile::configured(config).map(drop));
     check("rules.receivers", Receivers::read(&config.rules.receivers).map(drop));
     let rule_files = directory::check(config);

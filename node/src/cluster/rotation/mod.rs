@@ -115,10 +115,14 @@ impl Cluster {
 
     /// Why this node is locked out, once another node has proved that the key was rotated without it.
     pub(crate) fn key_rejection(&self) -> Option<String> {
+        let remedy = match self.discovery {
+            Some(_) => "restarts with the output of `grapevine cluster token` from another node as its key",
+            None => "joins again with a new token",
+        };
         self.peers.key_retired_by().map(|peer| {
             format!(
                 "the node at {peer} rejects this node's cluster key, because the key was rotated without this \
-                 node; it accepts no pushes until it joins again with a new token"
+                 node; it accepts no pushes until it {remedy}"
             )
         })
     }
@@ -156,7 +160,8 @@ fn recipients(
     let staying = || view.peers().values().filter(|peer| peer.profile.state != State::Left);
     let included = || staying().filter(|peer| !excluded.contains(peer.id.as_str()));
     if let Some(revoked) = staying().find(|peer| Some(&peer.id) == excluded.revoke.as_ref())
-        && let Some(other) = included().find(|peer| peer.live && peer.address == revoked.address)
+        && let Some(other) =
+            included().find(|peer| peer.live && super::discovery::has_address_of(peer, revoked))
     {
         let (revoked, other, address) = (&revoked.id, &other.id, other.address);
         return reject(format!(
