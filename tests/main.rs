@@ -50,6 +50,8 @@ mod demo;
 mod demo_files;
 /// Shutdown and decommission, after one stop signal and after two.
 mod departure;
+/// Clusters that form from a shared key and DNS.
+mod discovery;
 /// Full disks and read-only ones.
 mod disk;
 /// Missing, forgotten and cloned nodes.

@@ -8,6 +8,7 @@ pub mod cluster;
 pub mod containers;
 pub mod daemon;
 pub mod disk;
+pub mod dns;
 pub mod files;
 pub mod fleet;
 pub mod http;

@@ -23,6 +23,7 @@ pub struct Serve {
     listed: Vec<String>,
     place: Option<Namespace>,
     data_limit: Option<u64>,
+    resolv_conf: Option<PathBuf>,
 }
 
 /// A running node. Dropping it kills the process, and fails the test if it logged an unexpected warning or error.
@@ -46,9 +47,17 @@ impl Serve {
     /// detection.
     pub fn on(dir: &Path) -> Self {
         let (arguments, variables, listed, place) = Default::default();
-        Serve { dir: dir.to_owned(), arguments, variables, listed, place, data_limit: None }
-            .set("limits.max_entries_limit_per_query", &LIMIT.to_string())
-            .set("limits.discover_log_levels", "false")
+        Serve {
+            dir: dir.to_owned(),
+            arguments,
+            variables,
+            listed,
+            place,
+            data_limit: None,
+            resolv_conf: None,
+        }
+        .set("limits.max_entries_limit_per_query", &LIMIT.to_string())
+        .set("limits.discover_log_levels", "false")
     }
 
     /// Adds a command-line argument.
@@ -92,9 +101,22 @@ impl Serve {
         Serve { data_limit: Some(bytes), ..self }
     }
 
+    /// Gives the node this file as its `/etc/resolv.conf`, in a mount namespace of its own.
+    pub fn with_resolv_conf(self, file: &Path) -> Self {
+        Serve { resolv_conf: Some(file.to_owned()), ..self }
+    }
+
+    fn command(&self) -> Command {
+        let Some(file) = &self.resolv_conf else { return Command::new(GRAPEVINE) };
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", r#"mount --bind "$0" /etc/resolv.conf && exec "$@""#]);
+        command.arg(file).arg(GRAPEVINE);
+        command
+    }
+
     fn spawn(&self) -> Child {
         let _there = self.place.as_ref().map(Namespace::enter);
-        let mut command = Command::new(GRAPEVINE);
+        let mut command = self.command();
         let port = if self.place.is_some() { 3100 } else { 0 };
         command.arg("serve").arg("--data-dir").arg(&self.dir).arg(format!("--http-listen=127.0.0.1:{port}"));
         command.args(&self.arguments).envs(self.variables.iter().cloned());
