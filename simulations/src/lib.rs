@@ -20,6 +20,7 @@ pub mod logs;
 pub mod member;
 pub mod net;
 pub mod page;
+mod pods;
 pub mod random;
 pub mod report;
 pub mod rot;

@@ -29,7 +29,7 @@ use crate::scenario::Scenario;
 use crate::scenario::format::StoreKind;
 use crate::store::FaultyStore;
 use crate::tails::Tails;
-use crate::wire;
+use crate::{det, pods, wire};
 
 /// The port for traffic between nodes.
 const PEER_PORT: u16 = 3101;
@@ -86,10 +86,16 @@ impl Net for SimulatedNet {
     }
 
     fn route(&self, _: SocketAddr) -> io::Result<IpAddr> {
-        Ok(address(self.host))
+        Ok(self.network.pods(|pods| pods.address_of(self.host)).unwrap_or(address(self.host)))
     }
 
     async fn resolve(&self, host: &str) -> io::Result<Vec<SocketAddr>> {
+        if host.starts_with(pods::NAME) {
+            let (delay, listed) = self.network.pods(|pods| pods.look_up(det::elapsed()));
+            tokio::time::sleep(delay).await;
+            let listed: Vec<SocketAddr> = listed.into_iter().map(|ip| (ip, PEER_PORT).into()).collect();
+            return if listed.is_empty() { Err(io::ErrorKind::NotFound.into()) } else { Ok(listed) };
+        }
         let parsed = host.parse().map_err(|_| io::Error::from(io::ErrorKind::NotFound))?;
         Ok(vec![parsed])
     }
@@ -111,7 +117,8 @@ pub fn configuration(scenario: &Scenario, node: usize, seed: u64) -> Result<Conf
     Config::load("", [], keys).with_context(|| format!("failed to configure node `{}`", plan.name))
 }
 
-/// The cluster settings of a node. The first node creates the cluster, and the others use all initial nodes as seeds.
+/// The cluster settings of a node. Without discovery, the first node creates the cluster, and the others use all
+/// initial nodes as seeds.
 fn membership(scenario: &Scenario, node: usize, seed: u64) -> Vec<(&'static str, String)> {
     let mut key = [0; 32];
     Random::of_part(seed, "cluster key").fill(&mut key);
@@ -121,9 +128,16 @@ fn membership(scenario: &Scenario, node: usize, seed: u64) -> Vec<(&'static str,
     let seeds: Vec<String> = if node == first { vec![peer(node)] } else { present.map(peer).collect() };
     // A clone differs from its original only in its address.
     let plan = &scenario.nodes[scenario.nodes[node].clone_of.unwrap_or(node)];
+    let key = ClusterKey::from_bytes(key).expose();
+    let [key, addresses] = match scenario.discovery {
+        true => [("cluster.key", key), ("cluster.peers", pods::NAME.to_owned())],
+        false => {
+            [("cluster.join", format!("{key}@{}", seeds.join(","))), ("cluster.peer_listen", peer(node))]
+        }
+    };
     vec![
-        ("cluster.join", format!("{}@{}", ClusterKey::from_bytes(key).expose(), seeds.join(","))),
-        ("cluster.peer_listen", peer(node)),
+        key,
+        addresses,
         ("cluster.name", plan.name.clone()),
         ("cluster.zone", plan.zone.clone()),
         ("cluster.weight", plan.weight.to_string()),

@@ -17,6 +17,7 @@ use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 
 use crate::det;
+use crate::pods::Pods;
 use crate::random::Random;
 use crate::trace;
 use crate::traffic::Traffic;
@@ -81,6 +82,7 @@ struct State {
     /// The blocked (from, to) pairs.
     blocked: BTreeSet<(usize, usize)>,
     hosts: Vec<Host>,
+    pods: Pods,
     sent: u64,
     traffic: Traffic,
 }
@@ -148,6 +150,7 @@ impl Network {
             worse,
             blocked,
             hosts,
+            pods: Pods::new(seed),
             sent: 0,
             traffic: Traffic::default(),
         })))
@@ -166,6 +169,11 @@ impl Network {
     /// Degrades all links of a host, for datagrams sent from now on.
     pub fn set_worse(&self, host: usize, worse: Weather) {
         lock(&self.0).worse[host] = worse;
+    }
+
+    /// Reads or changes the addresses of pods. A host keeps its fixed [`address`] for its clients.
+    pub(crate) fn pods<T>(&self, access: impl FnOnce(&mut Pods) -> T) -> T {
+        access(&mut lock(&self.0).pods)
     }
 
     /// The traffic between each pair of hosts.
@@ -231,6 +239,7 @@ impl Network {
     /// Drops the datagrams in flight to a node that went down, and frees its ports.
     pub(crate) fn forget(&self, host: usize) {
         lock(&self.0).hosts[host] = Host::default();
+        self.pods(|pods| pods.stop(host));
     }
 
     fn send(&self, from: (usize, u16), to: SocketAddr, bytes: &[u8]) {
@@ -238,7 +247,8 @@ impl Network {
         let now = det::elapsed();
         let mut state = lock(&self.0);
         let state = &mut *state;
-        let Some(target) = host_of(to.ip()).filter(|host| *host < state.hosts.len()) else { return };
+        let pod = state.pods.host_at(to.ip());
+        let Some(target) = pod.or(host_of(to.ip())).filter(|host| *host < state.hosts.len()) else { return };
         let weather = state.links[from.0][target].and(state.worse[from.0]).and(state.worse[target]);
         let lost = state.random.permille(weather.loss_permille) || state.blocked.contains(&(from.0, target));
         state.traffic.add(now, from.0, target, bytes.len(), lost);
@@ -247,7 +257,8 @@ impl Network {
         }
         let copies = 1 + u64::from(state.random.permille(weather.duplicate_permille));
         let bytes = Bytes::copy_from_slice(bytes);
-        let from = SocketAddr::new(address(from.0), from.1);
+        let source = pod.and_then(|_| state.pods.address_of(from.0));
+        let from = SocketAddr::new(source.unwrap_or(address(from.0)), from.1);
         for _ in 0..copies {
             let jitter = Duration::from_nanos(state.random.below(weather.jitter.as_nanos() as u64 + 1));
             let at = now + weather.latency + jitter;

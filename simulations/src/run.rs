@@ -464,6 +464,9 @@ impl Run {
         timeline::close(Stretch::Down, node);
         self.clients.set_member(node, true);
         self.clients.note_trouble(node);
+        if self.scenario.discovery {
+            self.cluster.network().pods(|pods| pods.start(node, self.cluster.now()));
+        }
         self.cluster.start(node)
     }
 

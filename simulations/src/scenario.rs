@@ -56,7 +56,7 @@ macro_rules! shipped {
 }
 
 /// All built-in scenarios.
-pub const SCENARIOS: [Shipped; 36] = shipped![
+pub const SCENARIOS: [Shipped; 37] = shipped![
     "lone-node",
     "three-nodes",
     "five-nodes-two-zones",
@@ -93,6 +93,7 @@ pub const SCENARIOS: [Shipped; 36] = shipped![
     "backups",
     "dashboard-edits",
     "key-rotation",
+    "pods",
 ];
 
 /// A node of a scenario.
@@ -129,6 +130,8 @@ pub struct Scenario {
     pub replication_factor: usize,
     /// The number of replicas that must acknowledge a push.
     pub write_acks: usize,
+    /// Whether the nodes find each other through DNS, and change their addresses.
+    pub(crate) discovery: bool,
     /// The chunk store.
     pub store: Store,
     /// The client workload.

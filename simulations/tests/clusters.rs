@@ -77,6 +77,7 @@ fn scenarios_that_come_along_hold_and_replay_event_by_event() {
         ("cloned-node", 2),
         ("dashboard-edits", 1),
         ("key-rotation", 2),
+        ("pods", 1),
     ];
     for (scenario, seeds) in scenarios {
         let found = hunt(&[scenario], true).run(10..10 + seeds, true, &|_, _| ()).unwrap();
@@ -201,6 +202,8 @@ const PLANTED: &[(&str, &[&str])] = &[
     ("drops-conflicting-edits", &["dashboard-edits"]),
     ("rotates-without-dead-nodes", &["key-rotation", "--minutes", "0.5"]),
     ("trusts-retired-keys", &["key-rotation", "--minutes", "0.5"]),
+    ("founds-ring-alone", &["pods", "--minutes", "0.5"]),
+    ("trusts-addresses", &["pods"]),
 ];
 
 #[test]

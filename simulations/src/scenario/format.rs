@@ -101,11 +101,13 @@ pub struct Cluster {
     pub replication_factor: usize,
     /// The number of replicas that must have a push on disk before it is acknowledged.
     pub write_acks: usize,
+    /// Whether the nodes run like pods: each start draws a new address, and they find each other through DNS.
+    pub(crate) discovery: bool,
 }
 
 impl Default for Cluster {
     fn default() -> Self {
-        Cluster { replication_factor: 3, write_acks: 2 }
+        Cluster { replication_factor: 3, write_acks: 2, discovery: false }
     }
 }
 

@@ -42,7 +42,7 @@ pub(super) fn scenario(name: &str, mut file: File, options: &Options) -> Result<
             file.faults.per_minute = 12.0;
         }
     }
-    let format::Cluster { replication_factor, write_acks } = file.cluster;
+    let format::Cluster { replication_factor, write_acks, discovery } = file.cluster;
     ensure!(write_acks >= 1, "`cluster.write_acks` = `0` is invalid; it must be at least 1");
     ensure!(
         write_acks <= replication_factor,
@@ -61,6 +61,7 @@ pub(super) fn scenario(name: &str, mut file: File, options: &Options) -> Result<
         links: links(&nodes, &file.link)?,
         replication_factor,
         write_acks,
+        discovery,
         store: file.store,
         workload: file.workload,
         expect: file.expect,
