@@ -126,6 +126,7 @@ async function editRule(page, site) {
   await shows(item(page, "FromFile"), "read-only");
   await usable(page, "rules");
   await button(item(page, "Busy"), "Edit").click();
+  assert.equal(await field(page, "Summary").inputValue(), "x\ny");
   await button(page, "Use current search").click();
   await store({ record: "added:meanwhile", expr: "vector(1)" }, { ...rule, expr: expr("db", 70) });
   const theirs = await stored();
@@ -171,12 +172,13 @@ async function usersAndTenants(newPage, settings) {
   step("users see only their tenant's and streams' alerts, and only administrators see addresses and responses");
   const hash = execFileSync(binary, ["hash", "password"], { input: `${PASSWORD}\n`, encoding: "utf8" }).trim();
   const user = (name, tenant, permissions, more = "") => `[users.${name}]\npassword = '${hash}'\ntenants = ['${tenant}']\npermissions = ${JSON.stringify(permissions)}\n${more}\n`;
-  const users = [user("root", "a", ["read", "write", "admin"]), user("reader", "a", ["read"]), user("other", "b", ["read"]), user("shop", "a", ["read"], `selectors = ['{app="shop"}']`)];
+  const users = [user("root", "a", ["read", "write", "admin"]), user("reader", "*", ["read"]), user("other", "b", ["read"]), user("shop", "a", ["read"], `selectors = ['{app="shop"}']`)];
   writeFileSync(join(dir, "users.toml"), users.join(""));
   const alertmanager = `http://127.0.0.1:${server.address().port}`;
   const site = await openSite(await startNode(binary, join(dir, "tenants"), [...settings, `http.users=${dir}/users.toml`, "tenancy=header", `rules.alertmanager_url=${alertmanager}`]));
-  const as = (name, path, options) => api(site, path, { headers: { Authorization: `Basic ${btoa(`${name}:${PASSWORD}`)}` }, ...options });
+  const as = (name, path, options) => api(site, path, { headers: { "X-Scope-OrgID": name === "other" ? "b" : "a", Authorization: `Basic ${btoa(`${name}:${PASSWORD}`)}` }, ...options });
   try {
+    hook.isDown = false;
     await as("root", `alerts/test?receiver=Alertmanager ${alertmanager}`, { body: {} });
     await received("Alertmanager: Trial");
     hook.isDown = true;
@@ -191,6 +193,9 @@ async function usersAndTenants(newPage, settings) {
     const page = await newPage(DESKTOP, site);
     await page.goto(`${site.url}#view=alerts`);
     await submitLogin(page, "reader");
+    await field(page, "Tenant").fill("a");
+    await page.keyboard.press("Enter");
+    await page.locator(".navbar .badge").waitFor();
     for (const [tab, text] of [["Active", "tenant=a"], ["Rules", "absent_over_time"], ["Silences", "No silences"], ["Receivers", "responded with 503"]]) {
       await openTab(page, tab);
       await shows(page, text);

@@ -3,7 +3,7 @@
 import { render, type JSX } from "preact";
 import { isSearchView, write, type Search, type View } from "./address";
 import { AlertsView } from "./alerts/view";
-import { needsLogin, tenant } from "./api";
+import { needsLogin } from "./api";
 import { Bars } from "./bars";
 import { Box } from "./box";
 import { MeasureView } from "./charts/view";
@@ -28,6 +28,7 @@ import { currentRows } from "./rows";
 import { SavedSearches } from "./saved";
 import { hasSession, isLoggedOut, mayRead, syncSession } from "./session";
 import { alike, Facets, Fields, ThisLine } from "./side";
+import { TenantForm } from "./tenant-form";
 import { initTheme } from "./theme";
 import { brief, clock, shown } from "./when";
 
@@ -168,11 +169,7 @@ function Main(): JSX.Element {
     <>
       <Head search={search} narrow={() => { isNarrowing = true; draw(); }} />
       {error && !(error.status === 400 && mistake(search.text, error.message)) && <div class="page"><p class="error" role="alert">{error.message.slice(0, 1000)}</p>
-        {/org id/.test(error.message) && <form onSubmit={(event) => {
-          event.preventDefault();
-          tenant.name = String(new FormData(event.currentTarget).get("tenant") ?? "");
-          page.go({});
-        }}><label>Tenant <input name="tenant" class="tenant" placeholder="Tenant ID" autofocus /></label></form>}
+        {/org id/.test(error.message) && <TenantForm />}
         {error.status !== 400 && <button type="button" class="do" onClick={() => page.start()}>Retry</button>}</div>}
       {error && !(feed?.lines.length && search.view === "lines") ? null
         : page.isMetric && search.range.words === "all" && !span ? null

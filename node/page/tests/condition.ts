@@ -21,6 +21,10 @@ test("a saved line count opens with the same fields", () => {
   }
 });
 
+test("a rule that was made of search terms opens with those terms", () => {
+  for (const terms of ["", "timeout", 'level:error -"health check" C:\\temp']) assert.deepEqual(fromExpression(toExpression(fromSearch(terms))), fromSearch(terms));
+});
+
 test("any other expression opens as LogQL", () => {
   const count = 'sum(count_over_time({a="b"} [5m]))';
   for (const expr of [`${count} / ${count} > 2`, `${count} > 0.5`, `${count} > 1\n`, count, ""]) assert.equal(fromExpression(expr), expr);

@@ -50,11 +50,17 @@ const SHAPES = [
   ["none", String.raw`absent_over_time\(${RANGE}\)`],
 ] as const;
 
+/** The search terms from which a query was generated, or else the query itself. */
+function searchTerms(query: string): string {
+  const terms = query.match(STRINGS)?.at(-1)?.slice(1, -1).replace(/\\(.)/g, "$1") ?? "";
+  return ["", terms].find((text) => logql(text, []) === query) ?? query;
+}
+
 /** The fields that produce exactly this expression, or else the expression itself. */
 export function fromExpression(expr: string): Condition {
   for (const [test, shape] of SHAPES) {
     const { search = "", window = "", by = "", threshold = "0" } = new RegExp(`^${shape}$`).exec(expr)?.groups ?? {};
-    const count = { search, test, threshold, window, by };
+    const count = { search: searchTerms(search), test, threshold, window, by };
     if (durationMs(window) && !outline(search).includes("[") && toExpression(count) === expr) return count;
   }
   return expr;

@@ -6,7 +6,7 @@ import { change, type Labels } from "../api";
 import { page } from "../page";
 import { fromExpression, fromSearch, toExpression, type Condition, type LineCount } from "./condition";
 import { NEW_RULE } from "./create";
-import { DURATION, Field, Pairs, Submit, toPairs, type Pair } from "./fields";
+import { DURATION, Field, Pairs, toPairs, type Pair } from "./fields";
 import { ruleName, type Definition, type Group, type Overview, type Rule } from "./model";
 import { ErrorText, labelTexts } from "./parts";
 import { Preview } from "./preview";
@@ -158,7 +158,11 @@ function RuleForm({ overview, opened, siblings }: { overview: Overview; opened: 
       {isAlert && <Preview definition={definition} group={group} now={overview.now} />}
       <div class="alert-form">
         {hasConflict && <Conflict current={current} accept={() => setReplaced(current)} />}
-        <Submit label="Save rule" action={action} cancel={close} />
+        <ErrorText text={action.error} />
+        <div class="alert-submit">
+          <button type="submit" class="button primary" aria-disabled={action.isBusy}>Save rule</button>
+          <button type="button" class="button" onClick={close}>Cancel</button>
+        </div>
       </div>
     </form>
   );

@@ -1,10 +1,7 @@
 // The form controls of the rule editor and the dialogs.
 
-import type { ComponentChildren, JSX } from "preact";
-import { useLayoutEffect, useRef } from "preact/hooks";
+import type { JSX } from "preact";
 import { DURATION_PATTERN } from "./condition";
-import { ErrorText } from "./parts";
-import { useAction, type Action } from "./requests";
 
 export const DURATION = { pattern: DURATION_PATTERN, title: "A duration such as 90s, 15m, 2h or 7d" };
 
@@ -25,8 +22,8 @@ export function Field({ label, set, isQuery, ...rest }: FieldProps): JSX.Element
   return (
     <label class="alert-field">
       <span>{label}</span>
-      {isQuery
-        ? <textarea class="input alert-query" spellcheck={false} autocapitalize="off" {...rest} onInput={(event) => set(event.currentTarget.value)} />
+      {isQuery || rest.value.includes("\n")
+        ? <textarea class={isQuery ? "input alert-query" : "input"} spellcheck={false} autocapitalize="off" {...rest} onInput={(event) => set(event.currentTarget.value)} />
         : <input class="input" autocapitalize="off" {...rest} onInput={(event) => set(event.currentTarget.value)} />}
     </label>
   );
@@ -73,47 +70,5 @@ export function Pairs({ noun, pairs, set }: PairsProps): JSX.Element {
       {pairs.map(row)}
       <button type="button" class="do" onClick={() => set([...pairs, { name: "", value: "" }])}>Add {noun.toLowerCase()}</button>
     </fieldset>
-  );
-}
-
-/** The end of a form: its error, and the buttons that submit and cancel it. */
-export function Submit({ label, action, cancel }: { label: string; action: Action; cancel(): void }): JSX.Element {
-  return (
-    <div class="alert-submit">
-      <ErrorText text={action.error} />
-      <button type="submit" class="button primary" aria-disabled={action.isBusy}>{label}</button>
-      <button type="button" class="button" onClick={cancel}>Cancel</button>
-    </div>
-  );
-}
-
-interface DialogProps {
-  title: string;
-  /** The text of the submit button. */
-  label: string;
-  send(): Promise<unknown>;
-  close(): void;
-  children: ComponentChildren;
-}
-
-/** A modal form that stays open until its change has succeeded. */
-export function FormDialog({ title, label, send, close, children }: DialogProps): JSX.Element {
-  const dialog = useRef<HTMLDialogElement>(null);
-  const action = useAction();
-  useLayoutEffect(() => dialog.current?.showModal(), []);
-  // Closing the element returns the focus to the button that opened it.
-  const dismiss = (): void => dialog.current?.close();
-  const submit = (event: Event): void => {
-    event.preventDefault();
-    action.run(send, dismiss);
-  };
-  return (
-    <dialog ref={dialog} aria-label={title} onClose={close}>
-      <form class="alert-form" onSubmit={submit}>
-        <h2>{title}</h2>
-        {children}
-        <Submit label={label} action={action} cancel={dismiss} />
-      </form>
-    </dialog>
   );
 }

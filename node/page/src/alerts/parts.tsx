@@ -58,7 +58,7 @@ interface ItemProps {
 export function Item({ state, title, facts, actions, children }: ItemProps): JSX.Element {
   return (
     <li class="alert-item">
-      <span class={`alert-state ${TONES[state] ?? ""}`}>{state}</span>
+      <span class={`alert-state ${TONES[state] ?? ""}`}>{state === "ok" ? "OK" : state}</span>
       <div class="alert-body">
         <div class="alert-title"><h2>{shortened(title)}</h2><small>{shortened(facts.filter(Boolean).join(" · "))}</small></div>
         {children}

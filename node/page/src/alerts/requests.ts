@@ -2,12 +2,13 @@
 
 import { useEffect, useState } from "preact/hooks";
 import { ask, Refused, tenant } from "../api";
+import { messageOf } from "../loader";
 
 const POLL_MS = 5000;
 /** A preview is requested after this pause in typing. */
 const TYPING_PAUSE_MS = 500;
 
-export interface Loaded<T> {
+interface Loaded<T> {
   /** The last successful response. */
   readonly data?: T;
   readonly error?: string;
@@ -16,9 +17,9 @@ export interface Loaded<T> {
 /** Reloads each resource that is being polled. */
 const reloaders = new Set<() => Promise<void>>();
 
-function messageOf(error: unknown): string {
-  const text = error instanceof Error ? error.message : String(error);
-  return text.charAt(0).toUpperCase() + text.slice(1, 1000);
+/** Waits for a change, and then reloads the polled data. A rejected change often means that the data was outdated. */
+export async function withReload(request: Promise<unknown>): Promise<void> {
+  await request.finally(() => Promise.all([...reloaders].map((reload) => reload())));
 }
 
 /** Loads a route periodically while the browser tab is visible, and after each change. */
@@ -72,7 +73,7 @@ export function usePreview<T>(input: string, load: (signal: AbortSignal) => Prom
   return { ...loaded, isStale: loaded.input !== input };
 }
 
-export interface Action {
+interface Action {
   readonly isBusy: boolean;
   readonly error: string;
   /** Sends a change and reloads the polled data. Then it calls `done` if the change succeeded. */
@@ -83,8 +84,7 @@ export function useAction(): Action {
   const [state, setState] = useState({ isBusy: false, error: "" });
   async function run(send: () => Promise<unknown>, done?: () => void): Promise<void> {
     setState({ isBusy: true, error: "" });
-    const error = await Promise.resolve().then(send).then(() => "", messageOf);
-    await Promise.all([...reloaders].map((reload) => reload()));
+    const error = await withReload(send()).then(() => "", messageOf);
     if (!error) done?.();
     setState({ isBusy: false, error });
   }

@@ -3,20 +3,21 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { change } from "../api";
+import { FormDialog } from "../form-dialog";
 import { page } from "../page";
 import { may } from "../session";
 import { fromExpression } from "./condition";
 import { NewRuleButton } from "./create";
-import { FormDialog } from "./fields";
 import { ruleName, type Group, type Rule } from "./model";
 import { DocsLink, FilteredList, Item, labelTexts, SearchLink, shortened, Tags, Warnings } from "./parts";
+import { withReload } from "./requests";
 
 interface Entry {
   group: Group;
   rule: Rule;
 }
 
-const STATES = { error: "error", firing: "firing", pending: "pending", unknown: "waiting", inactive: "ok" };
+const STATES = { error: "error", firing: "firing", pending: "pending", unknown: "new", inactive: "ok" };
 const stateOf = (rule: Rule): string => STATES[rule.error ? "error" : rule.state];
 const rank = ({ rule }: Entry): number => Object.values(STATES).indexOf(stateOf(rule));
 const placeOf = ({ namespace, name }: Group): Record<string, string> => ({ namespace, group: name });
@@ -37,6 +38,7 @@ function RuleItem({ group, rule, shared, remove }: Entry & { shared: readonly st
     `${group.namespace} / ${group.name}`,
     `every ${group.interval}`,
     definition.for !== null && `for ${definition.for}`,
+    rule.state === "unknown" && "not evaluated yet",
     group.from_file && "from a file, read-only",
   ];
   const actions = <>
@@ -57,9 +59,9 @@ function RuleItem({ group, rule, shared, remove }: Entry & { shared: readonly st
 }
 
 function DeleteDialog({ group, rule, close }: Entry & { close(): void }): JSX.Element {
-  const send = (): Promise<string> => change("DELETE", "alerts/rules", undefined, { ...placeOf(group), id: rule.id });
+  const send = (): Promise<void> => withReload(change("DELETE", "alerts/rules", undefined, { ...placeOf(group), id: rule.id }));
   return (
-    <FormDialog title={`Delete ${shortened(ruleName(rule.definition))}?`} label="Delete rule" send={send} close={close}>
+    <FormDialog title={`Delete ${shortened(ruleName(rule.definition))}?`} action="Delete rule" submit={send} close={close}>
       <p>{rule.definition.alert ? "Its firing alerts will be resolved." : "Rules that use its series will fail."} This cannot be undone.</p>
     </FormDialog>
   );

@@ -3,13 +3,14 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { ask, change, type Labels } from "../api";
+import { FormDialog } from "../form-dialog";
 import { may, session } from "../session";
 import { DAY } from "../when";
 import { durationMs } from "./condition";
-import { DURATION, Field, FormDialog, Pairs, toPairs, type Pair } from "./fields";
+import { DURATION, Field, Pairs, toPairs, type Pair } from "./fields";
 import { matcherText, type Matcher, type Silence } from "./model";
 import { ErrorText, FilteredList, Item, plural, Tags, time } from "./parts";
-import { useAction, usePolled, usePreview } from "./requests";
+import { useAction, usePolled, usePreview, withReload } from "./requests";
 
 const API = "alertmanager/api/v2";
 const DURATION_MAX = 100 * 365 * DAY;
@@ -28,13 +29,13 @@ export function SilenceDialog({ labels, now, close }: { labels: Labels; now: str
   const [duration, setDuration] = useState("2h");
   const [comment, setComment] = useState("");
   const matchers = pairs.filter(({ name }) => name).map(toMatcher);
-  function send(): Promise<string> {
+  async function send(): Promise<void> {
     const length = durationMs(duration);
     if (!length || length > DURATION_MAX) throw new Error("The duration must be more than zero, and at most 100 years.");
-    return change("POST", `${API}/silences`, { matchers, comment, startsAt: now, endsAt: new Date(Date.parse(now) + length), createdBy: session.user ?? "" });
+    await withReload(change("POST", `${API}/silences`, { matchers, comment, startsAt: now, endsAt: new Date(Date.parse(now) + length), createdBy: session.user ?? "" }));
   }
   return (
-    <FormDialog title="New silence" label="Create silence" send={send} close={close}>
+    <FormDialog title="New silence" action="Create silence" submit={send} close={close}>
       <Pairs noun="Matcher" pairs={pairs} set={setPairs} />
       {matchers.length > 0 && <Matches matchers={matchers} />}
       <Field label="Duration" required autofocus={Boolean(labels.alertname)} {...DURATION} value={duration} set={setDuration} />

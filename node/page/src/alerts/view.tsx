@@ -3,6 +3,7 @@
 import type { JSX } from "preact";
 import { page } from "../page";
 import { may } from "../session";
+import { TenantForm } from "../tenant-form";
 import { ActiveAlerts } from "./active";
 import { RuleEditor } from "./editor";
 import type { Overview, Receiver } from "./model";
@@ -43,7 +44,7 @@ export function AlertsView(): JSX.Element {
           ))}
         </nav>
       </div>
-      <ErrorText text={error && (data ? `This page may be out of date. ${error}` : error)} />
+      {error?.includes("org id") ? <TenantForm /> : <ErrorText text={error && (data ? `Failed to refresh this page: ${error}` : error)} />}
       {content() ?? (!error && <p role="status">Loading…</p>)}
     </div>
   );
