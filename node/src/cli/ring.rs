@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
+use grapevine_gossip::membership::State;
 
 use super::arguments::ClientArgs;
 use super::client::Client;
@@ -43,8 +44,13 @@ pub async fn run(args: RingArgs) -> Result<Exit> {
         RingFormat::Table => table(&report),
     };
     print(text)?;
-    let agreed = report.disagreements.is_empty() && report.members.iter().all(|member| member.live);
+    let agreed = report.disagreements.is_empty() && !report.members.iter().any(is_missing);
     Ok(if agreed { Exit::Done } else { Exit::Incomplete })
+}
+
+/// Whether a node is down although it has not left the cluster.
+fn is_missing(member: &MemberReport) -> bool {
+    !member.live && member.state != State::Left.to_string()
 }
 
 const HEADINGS: [&str; 10] =
@@ -70,7 +76,7 @@ fn row(member: &MemberReport) -> [String; HEADINGS.len()] {
     let load = member.load.as_ref();
     [
         member.name.clone(),
-        if member.live { member.state.clone() } else { format!("{} (unreachable)", member.state) },
+        if is_missing(member) { format!("{} (unreachable)", member.state) } else { member.state.clone() },
         or_dash(&member.zone),
         member.weight.to_string(),
         format!("{:.1}%", 100.0 * member.owned),
@@ -114,13 +120,18 @@ mod tests {
             replication_factor: 3,
             write_acks: 2,
             ring_hash: "12".into(),
-            members: vec![member("a", true, Some(load)), member("longer", false, None)],
+            members: vec![
+                member("a", true, Some(load)),
+                member("longer", false, None),
+                MemberReport { state: "left".into(), ..member("gone", false, None) },
+            ],
             disagreements: vec![Disagreement { name: "longer".into(), ring_hash: "34".into() }],
         };
         let expected = "\
 NAME    STATE                 ZONE  WEIGHT  OWNS    PRIMARY  MEMORY  PACKS        MOVING                        ADDRESS
 a       active                -     100     100.0%  33.3%    5.0 MB  3.0 GB in 2  4 days to sync, 2.0 MB moved  10.0.0.1:3101
 longer  active (unreachable)  -     100     100.0%  33.3%    -       -            -                             10.0.0.1:3101
+gone    left                  -     100     100.0%  33.3%    -       -            -                             10.0.0.1:3101
 ring 12 of cluster c, as seen by a
 longer sees a different ring: 34
 ";

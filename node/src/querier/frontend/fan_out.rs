@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use grapevine_gossip::membership::View;
+use grapevine_gossip::membership::{State, View};
 use grapevine_gossip::ring::NodeId;
 use grapevine_logql::eval_limits::EvalLimits;
 use grapevine_storage::index::TimeRange;
@@ -69,7 +69,7 @@ impl ClusterState {
         let mut spread = ShardAssigner::new(me.clone(), &view, neighbours.replication_factor());
         for peer in view.peers().values().filter(|peer| peer.live && peer.id != me) {
             let Some(pulse) = &pulse else { break };
-            if pulse.is_silent(peer.address) {
+            if pulse.is_silent(peer.address) && peer.profile.state != State::Left {
                 spread.handle_failure(&peer.id, &TokenRangeSet::of([]), "the node is unresponsive");
             } else if pulse.is_spared(peer) {
                 spread.pass_over(&peer.id, &TokenRangeSet::all());
