@@ -10,8 +10,10 @@ use crate::harness::dns::Dns;
 use crate::harness::load::Load;
 use crate::harness::net::{HUB, Net};
 use crate::harness::node::{Node, Serve};
+use crate::harness::push::{Form, request};
 use crate::harness::s3::S3;
 use crate::harness::until;
+use crate::harness::workload::Workload;
 
 const REJECTED: &str = "rejects this node's cluster key";
 
@@ -94,6 +96,9 @@ fn pods_that_start_together_form_one_ring_and_keep_it_when_their_addresses_chang
     let nodes = start_together([pod("a", 1), pod("b", 2), pod("c", 3)]);
     pods.dns.list(&[]);
     nodes.iter().for_each(|node| not_ready(node, "failed to resolve `pods.test:3101` (failed to lookup"));
+    let push = request(Form::Json, &[Workload { seed: 1 }.push(99, 0..1)]);
+    let rejection = nodes[0].send(push).unwrap().expect(503).text();
+    assert!(rejection.contains("pods.test"), "{rejection}");
     pods.dns.list(&[2]);
     load.during(&clients(&nodes), || load.go_on(5));
     let ring = agreed(&nodes);
@@ -134,6 +139,8 @@ fn scaling_up_and_down_and_rotating_the_key_lose_nothing_on_local_disks() {
             not_ready(&nodes[host - 1], "has left the cluster");
         }
         nodes.drain(3..).for_each(|node| assert!(node.stop().success()));
+        let labels = nodes[0].get("/loki/api/v1/labels").expect(200).text();
+        assert!(!labels.contains("`e` is unreachable"), "{labels}");
     });
     std::fs::remove_dir_all(pods.path("d")).unwrap();
     load.check_all(&clients(&nodes));

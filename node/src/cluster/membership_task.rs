@@ -135,6 +135,7 @@ impl Cluster {
         let me = self.myself(&view).map(|me| me.profile.clone()).unwrap_or_default();
         let others = view.peers().values().filter(|peer| peer.id != *self.me());
         let (left, there): (Vec<_>, Vec<_>) = others.partition(|peer| peer.profile.state == State::Left);
+        lock(&self.running).changed = Some(Instant::now());
         self.views.send_replace(Arc::clone(&view));
         if self.discovery.is_some() && !planted::is(Bug::TrustsAddresses) {
             self.peers

@@ -97,6 +97,9 @@ pub struct Cluster {
 struct Running {
     membership: Option<Arc<Membership>>,
     since: Option<Instant>,
+    /// When the view last changed.
+    changed: Option<Instant>,
+    was_ready: bool,
     keeper: Option<AbortHandle>,
     beside: Vec<AbortHandle>,
     /// A message that explains why the node is not in the ring yet.

@@ -14,26 +14,39 @@ use super::{Cluster, lock};
 const PEERS_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long after its start a node waits for pack sync. An outage of the chunk store must not stop ingestion.
 const SYNC_WAIT_MAX: Duration = Duration::from_secs(120);
+/// How long the view must be unchanged before a node first becomes ready. Queries can warn until the other nodes have
+/// seen the change and synced.
+const STABLE_FOR: Duration = Duration::from_secs(3);
 
 impl Cluster {
+    /// Why a push fails without waiting for a quorum.
+    pub(crate) fn push_rejection(&self) -> Option<String> {
+        self.key_rejection()
+            .or_else(|| (self.discovery.is_some() && self.is_stranger()).then(|| self.waiting())?)
+    }
+
     /// Why the node is not ready, or `None` if it is.
     pub(crate) fn not_ready(&self) -> Option<String> {
         self.key_rejection().or_else(|| self.waiting()).or_else(|| {
             let view = self.view();
             let state = self.myself(&view)?.profile.state;
-            let uptime = lock(&self.running).since?.elapsed();
-            let reason = reason(state, view.living() == 1 && self.size() > 1, uptime)?;
-            (self.discovery.is_some() || state == State::Left).then(|| reason.to_owned())
+            let is_alone = view.living() == 1 && self.size() > 1;
+            let mut running = lock(&self.running);
+            let is_stable = running.was_ready || running.changed?.elapsed() >= STABLE_FOR;
+            let reason = reason(state, is_alone, is_stable, running.since?.elapsed());
+            running.was_ready |= reason.is_none();
+            reason.filter(|_| self.discovery.is_some() || state == State::Left).map(str::to_owned)
         })
     }
 }
 
-fn reason(state: State, is_alone: bool, uptime: Duration) -> Option<&'static str> {
+fn reason(state: State, is_alone: bool, is_stable: bool, uptime: Duration) -> Option<&'static str> {
     match state {
         State::Left => Some("this node has left the cluster"),
         State::Leaving => Some("this node is leaving the cluster"),
         _ if is_alone && uptime < PEERS_WAIT_MAX => Some("waiting to reach another node"),
         State::Joining if uptime < SYNC_WAIT_MAX => Some("waiting for the first pack sync"),
+        State::Active if !is_stable && uptime < SYNC_WAIT_MAX => Some("waiting for the ring to be stable"),
         State::Joining | State::Active => None,
     }
 }
@@ -44,7 +57,9 @@ mod tests {
 
     #[test]
     fn a_member_waits_for_other_nodes_only_for_a_limited_time() {
-        let is_ready = |state, is_alone, uptime| reason(state, is_alone, uptime).is_none();
+        let is_ready = |state, is_alone, uptime| reason(state, is_alone, true, uptime).is_none();
+        assert!(reason(State::Active, false, false, PEERS_WAIT_MAX).is_some());
+        assert!(reason(State::Active, false, false, SYNC_WAIT_MAX).is_none());
         assert!(is_ready(State::Active, false, Duration::ZERO));
         assert!(!is_ready(State::Active, true, Duration::ZERO));
         assert!(is_ready(State::Active, true, PEERS_WAIT_MAX));

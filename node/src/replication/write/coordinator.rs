@@ -118,7 +118,7 @@ pub(crate) struct WriteCoordinator {
 impl WriteCoordinator {
     /// See [`crate::replication::Replication::push`].
     pub(crate) async fn push(self: &Arc<Self>, tenant: Arc<str>, batch: PushBatch) -> Result<(), PushError> {
-        self.ensure_key_is_accepted()?;
+        self.ensure_in_cluster()?;
         let push = self.next_push();
         let placement = self.owners.placement();
         let streams: BTreeSet<StreamId> = batch.streams().iter().map(|stream| stream.id()).collect();
@@ -154,14 +154,14 @@ impl WriteCoordinator {
             .await
             .unwrap_or_else(|_| Err(PushError::new(ErrorCode::Unavailable, "the node is shutting down")))?;
         // The attempt to reach the other replicas may have revealed it just now.
-        self.ensure_key_is_accepted()
+        self.ensure_in_cluster()
     }
 
-    /// Fails if the cluster has locked this node out. No other node could read what it stores.
-    fn ensure_key_is_accepted(&self) -> Result<(), PushError> {
+    /// Fails if the cluster has locked this node out or was not found. No other node could read what it stores.
+    fn ensure_in_cluster(&self) -> Result<(), PushError> {
         self.owners
             .cluster
-            .key_rejection()
+            .push_rejection()
             .map_or(Ok(()), |why| Err(PushError::new(ErrorCode::Unavailable, why)))
     }
 
