@@ -23,7 +23,7 @@ const DAY: i64 = 86_400 * SECOND;
 const SELECTORS: [&str; 2] = [r#"{app="shop"}"#, r#"{env=~"test|dev", team!="pay"}"#];
 
 /// Read routes whose responses do not depend on streams.
-const WITHOUT_STREAMS: [&str; 8] = [
+const WITHOUT_STREAMS: [&str; 9] = [
     "/config/tenant/v1/limits",
     "/dashboards",
     "/dashboards/{name}",
@@ -31,6 +31,7 @@ const WITHOUT_STREAMS: [&str; 8] = [
     "/loki/api/v1/drilldown-limits",
     "/loki/api/v1/format_query",
     "/loki/api/v1/status/buildinfo",
+    "/page/links",
     "/searches",
 ];
 const TAILS: [&str; 2] = ["/loki/api/v1/tail", "/api/prom/tail"];
