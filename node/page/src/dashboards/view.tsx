@@ -2,9 +2,11 @@
 
 import type { JSX } from "preact";
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { needsLogin, Refused } from "../api";
 import { messageOf } from "../loader";
 import { page } from "../page";
 import { may } from "../session";
+import { TenantForm } from "../tenant-form";
 import { createDashboard, listDashboards } from "./client";
 import { DashboardPage } from "./dashboard";
 import { dashboardLink } from "./links";
@@ -14,18 +16,18 @@ import { ImportDialog, NameDialog } from "./name-dialogs";
 interface Listing {
   /** After an error, these are the last ones that were loaded. */
   readonly dashboards: readonly Dashboard[];
-  readonly error: string;
+  readonly error?: unknown;
   /** The value of `page.turn` when the request began. */
   readonly turn: number;
 }
 
 /** Loads the dashboards at each navigation and refresh. */
 function useListing(): [Listing, () => Promise<void>] {
-  const [listing, setListing] = useState<Listing>({ dashboards: [], error: "", turn: -1 });
+  const [listing, setListing] = useState<Listing>({ dashboards: [], turn: -1 });
   const requests = useRef(0);
   const reload = async (): Promise<void> => {
     const [request, turn] = [++requests.current, page.turn];
-    const outcome = await listDashboards().then((dashboards) => ({ dashboards, error: "" }), (error) => ({ error: messageOf(error) }));
+    const outcome = await listDashboards().then((dashboards) => ({ dashboards, error: undefined }), (error: unknown) => ({ error }));
     if (request === requests.current) setListing((before) => ({ ...before, ...outcome, turn }));
   };
   useLayoutEffect(() => void reload(), [page.turn]);
@@ -40,6 +42,10 @@ export function DashboardsView(): JSX.Element {
   const wanted = page.search.params.dashboard ?? "";
   const all = [OVERVIEW, ...dashboards.toSorted((one, other) => one.name.localeCompare(other.name))];
   const current = all.find(({ name }) => name === wanted);
+  // Without the panels and their auto-refresh, no further request counts as a failed login.
+  if (error instanceof Refused && error.status === 401) {
+    return <div class="page"><p class="error" role="alert">{error.message}</p>{needsLogin(error) ? <p>Reload the page to log in again.</p> : <TenantForm />}</div>;
+  }
   return (
     <div class="dashboards">
       <nav aria-label="Dashboards">
@@ -50,7 +56,7 @@ export function DashboardsView(): JSX.Element {
         </>}
       </nav>
       <div class="dashboard">
-        {error && <p class="error" role="alert">Failed to load the dashboards: {error} <button type="button" class="do" onClick={() => page.start()}>Retry</button></p>}
+        {error !== undefined && <p class="error" role="alert">Failed to load the dashboards: {messageOf(error)} <button type="button" class="do" onClick={() => page.start()}>Retry</button></p>}
         {current && <DashboardPage key={wanted} dashboard={current} now={now} reload={reload} />}
         {!current && !error && <p role="status">{turn === page.turn ? `There is no dashboard named “${wanted}”. It may have been renamed or deleted.` : "Loading…"}</p>}
       </div>
