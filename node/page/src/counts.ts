@@ -166,12 +166,12 @@ export class Counts {
   }
 }
 
-/** How many lines a query has in a range. */
-export async function countOf(query: string, from: number, to: number): Promise<number> {
+/** Counts the lines after `from` and up to `to`. Warnings about a partial result are appended to `warnings`. */
+export async function countOf(query: string, from: number, to: number, warnings: string[] = [], signal?: AbortSignal): Promise<number> {
   const length = Math.max(1, Math.round(to - from));
-  type Answer = { data: { result: { value: [number, string] }[] } };
-  const answer = await ask<Answer>("loki/api/v1/query", { query: `sum(count_over_time(${query} [${length}ms]))`, time: to / 1000 });
-  return Number(answer.data.result[0]?.value[1] ?? 0);
+  const response = await ask<NumbersAnswer>("loki/api/v1/query", { query: `sum(count_over_time(${query} [${length}ms]))`, time: to / 1000 }, signal);
+  warnings.push(...(response.warnings ?? []));
+  return Number(response.data.result[0]?.value?.[1] ?? 0);
 }
 
 /** The most frequent values of a label in `counted`, which is a range aggregation. */

@@ -1,6 +1,7 @@
 // Infinite scrolling in both directions: fetches pages of lines from the API and keeps a limited number of them in order.
 
 import { ask, isAborted, Refused, timestamp, toNs, type StreamsAnswer } from "./api";
+import { countOf } from "./counts";
 import { linesOf, sorted, type Line } from "./line";
 import { findOldest, type Oldest } from "./oldest";
 import { DAY, HOUR, MINUTE } from "./when";
@@ -139,6 +140,18 @@ export class Feed {
     this.readTo = this.next && last ? last.ms : Number(start / NS);
     if (!this.next && start <= floor) this.isComplete = true;
     this.changed();
+    if (!this.next && !found.length && this.window === WINDOW_MAX) await this.skipGap(Number(floor / NS));
+  }
+
+  /** Skips months without matches by an exponential search. Unlike a range query, a count can cover more than `WINDOW_MAX`. */
+  private async skipGap(floor: number): Promise<void> {
+    for (let [length, factor] = [2 * WINDOW_MAX, 2]; length >= WINDOW_MAX && !this.isHalted; length *= factor) {
+      const to = Number(this.olderTo / NS) + 1;
+      const warnings: string[] = [];
+      const count = to - length > floor ? await countOf(this.query, to - length, to, warnings, this.stopping.signal).catch(() => undefined) : undefined;
+      if (count === 0 && !warnings.length) this.olderTo = toNs(to - length) + 1n;
+      else factor = 0.5;
+    }
   }
 
   /** Shrinks the window if the node has a lower `limits.max_query_length` than the default. */

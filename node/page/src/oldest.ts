@@ -14,7 +14,7 @@ export interface Oldest {
   /** A time just before the oldest line, or undefined if there are no lines. */
   readonly from: number | undefined;
   /** Explains why there may be older lines nevertheless. */
-  readonly warning?: string;
+  readonly warning: string | undefined;
 }
 
 /** Whether there are lines in the 30 days before `end`. It reads only the index. */
@@ -24,27 +24,28 @@ export async function hasLinesInMonth(end = Date.now() + HOUR): Promise<boolean>
 
 export async function findOldest(): Promise<Oldest> {
   const now = Date.now() + HOUR;
+  const warnings: string[] = [];
   let from = now;
   while (from > 0 && (await hasLinesInMonth(from).catch(() => false))) from -= MONTH;
   try {
     // There can be older lines beyond a gap of any length. Usually there are none, and then this count reads nothing.
-    if (from > 0 && (await countOf(ALL, 0, from))) from = await firstMonth(from);
-    else if (from === now) return { from: undefined };
+    if (from > 0 && (await countOf(ALL, 0, from, warnings))) from = await firstMonth(from, warnings);
+    else if (from === now) return { from: undefined, warning: warnings[0] };
   } catch (error) {
     from -= MONTH;
     return { from, warning: `lines before ${brief(from)} were not searched: ${error instanceof Refused ? error.message : String(error)}` };
   }
   const params = { query: ALL, ...bounds(from, from + MONTH), limit: 1, direction: "forward" };
   const [first] = await ask<StreamsAnswer>("loki/api/v1/query_range", params).then(linesOf, () => []);
-  return { from: Math.max(0, (first?.ms ?? from) - 1) };
+  return { from: Math.max(0, (first?.ms ?? from) - 1), warning: warnings[0] };
 }
 
 /** Bisects the time before `end`, which must have lines, and returns the start of a month that has the oldest one. */
-async function firstMonth(end: number): Promise<number> {
+async function firstMonth(end: number, warnings: string[]): Promise<number> {
   let [low, high] = [0, end];
   while (high - low > MONTH) {
     const middle = Math.floor((low + high) / 2);
-    if (await countOf(ALL, low, middle)) high = middle;
+    if (await countOf(ALL, low, middle, warnings)) high = middle;
     else low = middle;
   }
   return low;

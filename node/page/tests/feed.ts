@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { toNs } from "../src/api";
 import { Feed, fitting } from "../src/feed";
 import { line } from "../src/line";
 import { seeded } from "./seeded";
@@ -16,6 +17,29 @@ test("however many lines come, no more are kept than may be, and the newest of t
     assert.ok(feed.lines.every((one, place) => one.ms === at - place), "there is no gap");
   }
   assert.ok(!feed.isAtStart, "what went can be read again");
+});
+
+test("skipping gaps of years loses no line, and takes few requests", async () => {
+  const [random, now, month] = [seeded(7), 1_800_000_000_000, 30 * 86_400_000];
+  const original = globalThis.fetch;
+  for (let round = 0; round < 30; round++) {
+    // The times lie near multiples of a month before now, where the windows end.
+    const times = [...new Set([1, 2, 3].map(() => now - Math.ceil(random() * 500) * month + Math.floor(random() * 8)))].sort((a, b) => b - a);
+    let requests = 0;
+    globalThis.fetch = async (url) => {
+      requests++;
+      const { query = "", time, start = "", end = "" } = Object.fromEntries((url as URL).searchParams);
+      const [to, length] = [Math.round(Number(time) * 1000), Number(/\[(\d+)ms/.exec(query)?.[1])];
+      const value = [0, times.filter((ms) => to - length < ms && ms <= to).length];
+      const values = times.map(toNs).filter((ns) => BigInt(start) <= ns && ns < BigInt(end)).map((ns) => [String(ns), "x"]);
+      return Response.json({ data: { result: [time ? { value } : { stream: {}, values }] } });
+    };
+    const feed = new Feed("{}", now - 600 * month, now, () => undefined);
+    await feed.older();
+    assert.deepEqual(feed.lines.map(({ ms }) => ms), times);
+    assert.ok(feed.isComplete && requests < 100, `${requests} requests`);
+  }
+  globalThis.fetch = original;
 });
 
 test("a line that is too long for all is kept alone", () => {
