@@ -1,11 +1,11 @@
 // Uses the page as a person would, in a real browser, on a node of its own: `node page.cjs GRAPEVINE DIRECTORY`.
 const assert = require("node:assert/strict");
-const { execFile, execFileSync } = require("node:child_process");
-const { readFileSync, writeFileSync } = require("node:fs");
+const { execFile } = require("node:child_process");
+const { readFileSync } = require("node:fs");
 const { join } = require("node:path");
 const { promisify } = require("node:util");
 const { startNode, startCluster, openSite, push, PATIENCE_MS } = require("./site.cjs");
-const { binary, dir, run, step, text, shows, search, accessible } = require("./steps.cjs");
+const { binary, dir, run, step, text, shows, search, accessible, usersSetting, submitLogin, PASSWORD } = require("./steps.cjs");
 
 const SETTINGS = ["limits.max_line_size=8MB"];
 const HOSTILE = "<img src=x onerror=\"document.title='run'\"> \u001b[31mred\u001b[0m javascript:alert(1) needle";
@@ -289,18 +289,13 @@ async function memberDies(browser) {
 
 async function logIn(browser) {
   step("a node that has users asks in the page, and only the browser remembers the password");
-  const hash = execFileSync(binary, ["hash", "password"], { input: "a long password\n", encoding: "utf8" }).trim();
-  const users = join(dir, "users.toml");
-  writeFileSync(users, `[users.ada]\npassword = '${hash}'\ntenants = ['*']\nmay = ['read', 'write']\n`);
-  const site = await openSite(await startNode(binary, join(dir, "with-users"), [`http.users=${users}`]));
+  const site = await openSite(await startNode(binary, join(dir, "with-users"), [usersSetting({ ada: ["read", "write"] })]));
   try {
     const page = await browser.newPage();
     page.setDefaultTimeout(PATIENCE_MS);
     await page.goto(`${site.url}#live=1`);
-    for (const [password, says] of [["a wrong one", "Invalid username or password"], ["a long password", "Tailing logs"]]) {
-      await page.getByLabel("Username").fill("ada");
-      await page.getByLabel("Password").fill(password);
-      await page.keyboard.press("Enter");
+    for (const [password, says] of [["a wrong one", "Invalid username or password"], [PASSWORD, "Tailing logs"]]) {
+      await submitLogin(page, "ada", password);
       await shows(page, says);
     }
     await page.reload();

@@ -84,10 +84,12 @@ export function Head({ search, narrow }: { search: Search; narrow(): void }): JS
         {WAYS.map(([view, says]) => (
           <button type="button" key={view} aria-current={view === search.view ? "true" : undefined} onClick={() => page.go({ view }, true)}>{says}</button>
         ))}
-        <Download />
       </nav>}
-      <PinButton />
-      <CreateAlertButton />
+      <div class="head-actions">
+        {!page.isMetric && <Download />}
+        <PinButton />
+        <CreateAlertButton />
+      </div>
     </div>
   );
 }

@@ -203,7 +203,7 @@ function App(): JSX.Element {
       {hasSearch() && <Side />}
       <main class={hasSearch() ? "" : "wide"}><Main /></main>
       <footer>
-        {shownKeys(search, Boolean(feed?.lines.length)).map(([key, says]) => <span key={key}><kbd>{key}</kbd>{says}</span>)}
+        {shownKeys(search, search.view === "lines" && Boolean(feed?.lines.length)).map(([key, says]) => <span key={key}><kbd>{key}</kbd>{says}</span>)}
         <button type="button" onClick={showHelp}><kbd aria-hidden="true">?</kbd>help</button>
         {hasSearch() && <GeneratedQuery />}
       </footer>
