@@ -7,7 +7,7 @@ const { dir, run, step, text, shows, accessible, PHONE } = require("./steps.cjs"
 
 const TRACE = "4bf92f3577b34da6a3ce929d0e0e4736";
 const STACK = `java.lang.IllegalStateException: <b>pool</b> is closed\n${"\tat shop.Checkout.pay(Checkout.java:42)\n".repeat(6)}Caused by: timeout`;
-const ORDER = `{"level":"error","msg":"payment failed","order":9007199254740993,"http":{"status":502},"tags":["a \\"b\\"", "c"],"host":"db-1","traceId":"${TRACE}"}`;
+const ORDER = `{"level":"error","msg":"payment failed","order":9007199254740993,"http":{"status":502},"tags":["a \\"b\\"", "c"],"host":"db-1","note":"","traceId":"${TRACE}"}`;
 
 const panel = (page) => page.getByRole("region", { name: "Line details" });
 const press = (page, name) => panel(page).getByRole("button", { name, exact: true }).click();
@@ -59,9 +59,9 @@ async function content(page, site) {
 }
 
 async function fieldActions(page, site) {
-  step("nested, large, array, shadowed and multi-line values can be filtered by and excluded");
+  step("nested, large, array, empty, shadowed and multi-line values can be filtered by and excluded");
   await inspect(page, site);
-  for (const name of ["http.status", "order", "tags", "host", "exception_stacktrace"]) {
+  for (const name of ["http.status", "order", "tags", "note", "host", "exception_stacktrace"]) {
     for (const [action, left] of [["Filter by", "payment failed"], ["Exclude", "payment done"]]) {
       await panel(page).getByRole("button", { name: `${action} this ${name}` }).first().click();
       await lists(page, left);

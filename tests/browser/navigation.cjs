@@ -151,7 +151,7 @@ async function users(newPage) {
     await button(page, "Shared").waitFor();
     assert.equal(await page.getByRole("button", { name: /save this|delete|create alert|^pin/i }).count(), 0);
     await button(page, "History").click();
-    assert.doesNotMatch(await text(page, ".history .fits"), /hello/);
+    assert.doesNotMatch(await text(page, ".history .fits"), /hello|world/);
     await visitAll(page);
   } finally {
     site.close();

@@ -60,6 +60,8 @@ async function logOut(): Promise<void> {
     if (session.oidc) await change("POST", "auth/logout");
     if (session.method === "password" || session.method === "ldap") await forgetPassword();
     if ((await ask<Session>("auth/session")).user !== null) throw new Error("The browser still sends your credentials. Close it to log out.");
+    // The URL holds the search, which the next user should not see.
+    history.replaceState(null, "", location.pathname);
     location.reload();
   } catch (error) {
     logoutError = error instanceof Error ? error.message : String(error);

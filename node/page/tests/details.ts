@@ -40,6 +40,8 @@ test("fields have their LogQL names, or the text to search for if no parser extr
   const check = (text: string, ...expected: string[]): void => assert.deepEqual(fields(text).map(({ name, value, raw }) => raw ?? `${name} is ${value}`), expected);
   check(`{"a.b":{"c":1.50},"2x":true,"n": null}`, "a_b_c is 1.50", "_2x is true", `"n": null`);
   check(`GET msg="a \\"b\\" c=d" key=YQ== url=/?x=1`, `msg is a "b" c=d`, "key is YQ==", "url=/?x=1");
+  check(`a="" {"b":""}`, `a=""`, `"b":""`);
+  check(`{"empty":""}`, `"empty":""`);
   check(`[main] pid=7 {"a":1}`, "pid is 7", `"a":1`);
   assert.deepEqual(fieldsOf(line("1", "a=1 b=2", { b: "3" }, { a: "1" }, { a: "1" })).map(({ name }) => name), ["a", "b_extracted", "b"]);
 });
