@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::field::FieldTerm;
 use super::parse::{Condition, parse};
 use super::text::fold;
-use super::text_of;
+use super::{escapes, text_of};
 use crate::ast::Stage;
 use crate::level::LevelSources;
 use crate::stage::extract::Flow;
@@ -37,6 +37,7 @@ impl SearchFilter {
             levels,
             folded_line: Vec::new(),
             folded_value: Vec::new(),
+            decoded: Vec::new(),
             value: String::new(),
             parser: FieldScratch::default(),
         }
@@ -49,8 +50,10 @@ pub(crate) struct StreamSearch<'p> {
     condition: &'p Condition,
     labels: Vec<(String, String)>,
     levels: Option<Arc<LevelSources>>,
+    /// The line, followed by its decoded form if it has escapes.
     folded_line: Vec<u8>,
     folded_value: Vec<u8>,
+    decoded: Vec<u8>,
     value: String,
     parser: FieldScratch,
 }
@@ -59,6 +62,11 @@ impl StreamSearch<'_> {
     /// Whether an entry matches.
     pub(crate) fn passes(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> bool {
         fold(line, &mut self.folded_line);
+        if escapes::decode(line, &mut self.decoded) {
+            // No term can span this separator, which is not UTF-8.
+            self.folded_line.extend_from_slice(b"\n\xff\n");
+            self.folded_line.extend_from_slice(fold(&self.decoded, &mut self.folded_value));
+        }
         self.holds(self.condition, line, metadata)
     }
 

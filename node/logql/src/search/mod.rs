@@ -3,6 +3,7 @@
 //! Standard stages cannot express it, because they can neither search all metadata values nor join a line filter and a
 //! label filter with `or`. Like `__any__`, the filter tests the entry as it is stored and adds no labels.
 
+mod escapes;
 mod field;
 mod filter;
 mod lex;

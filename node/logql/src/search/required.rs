@@ -1,5 +1,9 @@
 //! Derives the text that every match of a search contains, so that skip indexes can prune chunks.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use super::escapes::{escape_start, is_verbatim};
 use super::parse::{Condition, parse};
 
 /// The maximum number of characters of a literal. A longer one prunes no more, and takes longer to compile.
@@ -16,14 +20,24 @@ pub struct Required {
     pub may_be_in_label: bool,
 }
 
-/// The requirements that every match of a search meets.
+/// The requirements that every match of a search meets, the most selective first.
 pub fn required(search: &str) -> Vec<Required> {
-    parse(search).map(|condition| of(&condition)).unwrap_or_default()
+    let mut all = parse(search).map(|condition| of(&condition)).unwrap_or_default();
+    all.sort_by_key(|one| Reverse(selectivity(one)));
+    all
+}
+
+fn selectivity(required: &Required) -> Option<usize> {
+    required.any_of.iter().map(String::len).min()
 }
 
 fn of(condition: &Condition) -> Vec<Required> {
     match condition {
-        Condition::Text(pattern) => pattern.literals().filter_map(|text| literal(text, false)).collect(),
+        Condition::Text(pattern) => {
+            let runs =
+                pattern.literals().flat_map(|text| text.split(|c: char| c.is_ascii() && !is_verbatim(c)));
+            runs.filter_map(|text| literal(text, false)).collect()
+        }
         // A multi-tenant query adds this label, so the index does not have it.
         Condition::Field(term) if term.applies_to("__tenant_id__") => Vec::new(),
         Condition::Field(term) => {
@@ -35,8 +49,12 @@ fn of(condition: &Condition) -> Vec<Required> {
     }
 }
 
+/// Requires a text, or else an escape of one of its non-ASCII characters.
 fn literal(text: &str, may_be_in_label: bool) -> Option<Required> {
-    let any_of = vec![text.chars().take(LITERAL_CHARACTERS_MAX).collect()];
+    let start: String = text.chars().take(LITERAL_CHARACTERS_MAX).collect();
+    let escapable = start.chars().filter(|c| !c.is_ascii()).flat_map(|c| c.to_uppercase().chain([c]));
+    let escapes: BTreeSet<String> = escapable.map(escape_start).collect();
+    let any_of = [start].into_iter().chain(escapes).collect();
     (!text.is_empty()).then_some(Required { any_of, may_be_in_label })
 }
 
@@ -44,7 +62,7 @@ fn literal(text: &str, may_be_in_label: bool) -> Option<Required> {
 fn of_alternatives(parts: &[Condition]) -> Option<Required> {
     let mut all = Required::default();
     for part in parts {
-        let best = of(part).into_iter().max_by_key(|one| one.any_of.iter().map(String::len).min())?;
+        let best = of(part).into_iter().max_by_key(selectivity)?;
         all.any_of.extend(best.any_of);
         all.may_be_in_label |= best.may_be_in_label;
     }

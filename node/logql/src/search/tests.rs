@@ -42,6 +42,19 @@ fn words_match_anywhere_in_any_order_and_case() {
 }
 
 #[test]
+fn words_match_escaped_text_in_both_forms() {
+    let line =
+        r#"{"a":"C:\\new\\a.exe","b":"JOS\u00c9 said \"hi\" \ud83d\ude00\nat \/x?a\u0026b"} \ud83d \u12 \"#;
+    for search in [r"C:\new\a.exe", r"C:\\new", "josé", r"\u00c9", r#""said \"hi\" 😀""#, "at*", "/x?a&b"]
+    {
+        check(search, &[line], &[r"other\n"]);
+        for one in required(search) {
+            assert!(one.any_of.iter().any(|literal| line.to_lowercase().contains(literal)), "{one:?}");
+        }
+    }
+}
+
+#[test]
 fn a_wildcard_stays_within_a_word() {
     check("conn*", &["Connected", "db.conn", "disconnect,connect"], &["disconnected", "con"]);
     check("time*out", &["timeout", "TIMED_OUT"], &["time is out"]);
@@ -164,7 +177,7 @@ fn a_metric_query_reads_the_lines_and_its_subqueries_use_the_reserved_operator()
     ColumnPlan::of_leaf(&plan.leaves[0]).unwrap_err();
 }
 
-const PIECES: &str = r#"ab|AB|web|host|level|err|É|é|5| | | OR | AND |NOT |[-:=*()"\\<>!]"#;
+const PIECES: &str = r#"ab|AB|web|host|level|err|É|é|\\u00e9|\\u0035|5| | | OR | AND |NOT |[-:=*()"\\<>!]"#;
 
 proptest! {
     #[test]
