@@ -68,6 +68,6 @@ spec:
         - {name: config, configMap: {name: {{ $name }}}}
         {{- if .Values.authentication }}
         - name: secret
-          secret: {secretName: {{ .Values.secretName | default .Release.Name }}, items: [{key: agent-token, path: agent-token}]}
+          secret: {secretName: {{ .Values.secretName | default .Release.Name | toYaml }}, items: [{key: agent-token, path: agent-token}]}
         {{- end }}
 {{- end }}

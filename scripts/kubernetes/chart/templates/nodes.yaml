@@ -1,11 +1,6 @@
 {{- $name := .Release.Name }}
 {{- $namespace := .Release.Namespace | quote }}
-{{- $labels := printf "{app.kubernetes.io/name: grapevine, app.kubernetes.io/instance: %s}" $name }}
-{{- /* A node that has left the cluster is not ready, so more ready pods than replicas means that data would go missing. */}}
-{{- $ready := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "status" "readyReplicas" 0 | int }}
-{{- if and .Values.replicas (gt $ready (int .Values.replicas)) }}
-{{- fail (printf "cannot scale down from %d nodes to %v; first run `grapevine leave` in each pod to be removed, highest number first, and wait until it is not ready" $ready .Values.replicas) }}
-{{- end -}}
+{{- $labels := printf "{app.kubernetes.io/name: grapevine, app.kubernetes.io/instance: %s}" $name -}}
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: {{ $name }}, namespace: {{ $namespace }}}
@@ -126,7 +121,7 @@ spec:
             - {name: secret, mountPath: /etc/grapevine/secret, readOnly: true}
       volumes:
         - {name: config, configMap: {name: {{ $name }}}}
-        - {name: secret, secret: {secretName: {{ .Values.secretName | default $name }}}}
+        - {name: secret, secret: {secretName: {{ .Values.secretName | default $name | toYaml }}}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
