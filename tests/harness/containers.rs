@@ -49,14 +49,14 @@ pub fn isolated(dir: &Path, options: &[&str], script: &str) -> Option<Running> {
 
 /// A Podman service in the network namespace of the thread that started it. Its containers end when it is dropped.
 pub struct Podman {
-    _service: Running,
+    service: Running,
     dir: PathBuf,
 }
 
 impl Podman {
     pub fn start(dir: &Path) -> Option<Self> {
         let podman =
-            Podman { _service: isolated(dir, &[], include_str!("podman_service.sh"))?, dir: dir.to_owned() };
+            Podman { service: isolated(dir, &[], include_str!("podman_service.sh"))?, dir: dir.to_owned() };
         until("Podman", || podman.socket().exists().then_some(()));
         Some(podman)
     }
@@ -79,6 +79,15 @@ impl Podman {
             &self.url(),
         ]);
         printed(&command.args(arguments).output().unwrap())
+    }
+
+    /// The resident memory of a container's main process.
+    pub fn resident_kib(&self, container: &str) -> u64 {
+        let pid = self.run(&["inspect", "--format={{.State.Pid}}", container]);
+        // The process ID is valid only in the service's own `/proc`.
+        let path = format!("/proc/{}/root/proc/{pid}/status", self.service.0.id());
+        let status = std::fs::read_to_string(path).unwrap();
+        status.split_whitespace().skip_while(|word| *word != "VmRSS:").nth(1).unwrap().parse().unwrap()
     }
 
     /// Builds the image of the program under test, and loads it.

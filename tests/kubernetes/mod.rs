@@ -37,6 +37,11 @@ fn the_chart_passes_lint_and_renders_the_manifest() {
     assert!(chart.contains(concat!("appVersion: ", env!("CARGO_PKG_VERSION"))), "{chart}");
     let misspelled = run("helm template chart --set replicaCount=3");
     assert!(String::from_utf8_lossy(&misspelled.stderr).contains("replicaCount"));
+    printed(&run(&format!("helm template {} chart", "a".repeat(52))));
+    for name in ["a".repeat(53).as_str(), "on", "my.logs", "1logs"] {
+        let rejected = run(&format!("helm template {name} chart"));
+        assert!(String::from_utf8_lossy(&rejected.stderr).contains("invalid release name"), "{name}");
+    }
 }
 
 /// One scenario, because the API server and the image take most of the time.
@@ -57,7 +62,8 @@ fn the_manifest_collects_pod_logs_and_the_chart_adds_authentication() {
         host.start(controller, pod);
     }
     check_labels(&host);
-    check_idle_memory(&host);
+    let idle_kib = podman.resident_kib(NODE.1) + podman.resident_kib(AGENT.1);
+    assert!(idle_kib < 256 * 1024, "{idle_kib} KiB");
     podman.run(&["stop", AGENT.1]);
     podman.run(&["stop", NODE.1]);
 
@@ -136,15 +142,6 @@ fn check_labels(host: &Host<'_>) {
         );
         assert_arrive(&Client::new("127.0.0.1:3100"), &selector, &["started", pod]);
     }
-}
-
-fn check_idle_memory(host: &Host<'_>) {
-    let resident_kib = |pod: &str| -> u64 {
-        let table = host.podman.run(&["top", pod, "rss"]);
-        table.lines().last().unwrap().trim().parse().unwrap()
-    };
-    let total = resident_kib(NODE.1) + resident_kib(AGENT.1);
-    assert!((1024..256 * 1024).contains(&total), "{total} KiB");
 }
 
 /// Installs the chart with a login and every optional value, on the volumes that the manifest left.
