@@ -53,6 +53,8 @@ async function overview(page, site) {
   const chart = panel(page, "Volume by service");
   const colors = await chart.locator(".legend i").evaluateAll((all) => all.map((one) => getComputedStyle(one).backgroundColor));
   assert.equal(new Set(colors).size, 12);
+  const dbColor = (within) => button(within, "service db").locator("i").getAttribute("style");
+  assert.equal(await dbColor(panel(page, "Errors by service")), await dbColor(chart));
   await row(chart, /^service job9 0 0 [1-9]/);
   await accessible(page, "dashboard overview");
 

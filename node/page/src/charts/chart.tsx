@@ -1,27 +1,27 @@
 // A chart over time with its legend.
 
 import type { JSX } from "preact";
-import { useMemo, useState } from "preact/hooks";
+import { useContext, useMemo, useState } from "preact/hooks";
 import type { Fetcher } from "../loader";
 import { brief, lasted, type Range } from "../when";
 import { Canvas, type CanvasProps } from "./canvas";
-import { fetchCurves, type DataRequest } from "./data";
+import { Palette, SharedPalette } from "./colors";
+import { fetchCurves, type Curve, type DataRequest } from "./data";
 import { formatValue, isMetricQuery, unitOf } from "./measure";
 import { NoData } from "./no-data";
 
 /** More series would make drawing and hovering slow. */
 const SERIES_MAX = 100;
-const THEME_COLORS = 8;
 
-/** After the theme's colors, hues follow each other at the golden angle, which keeps neighbors far apart. */
-function seriesColor(index: number): string {
-  if (index < THEME_COLORS) return `var(--c${index + 1})`;
-  const [hue, shade] = [(index * 137.5) % 360, (index % 3) * 6];
-  return `light-dark(oklch(${56 + shade}% 0.17 ${hue}), oklch(${60 + shade}% 0.17 ${hue}))`;
+interface Props extends Omit<CanvasProps, "hover" | "curves"> {
+  readonly curves: readonly Curve[];
+  readonly heading: string;
 }
 
-function Chart({ heading, ...props }: Omit<CanvasProps, "hover"> & { readonly heading: string }): JSX.Element {
-  const { times, curves, unit } = props;
+function Chart({ heading, ...props }: Props): JSX.Element {
+  const { times, unit } = props;
+  const [palette] = useState(useContext(SharedPalette) ?? new Palette());
+  const curves = useMemo(() => props.curves.map((curve) => ({ ...curve, color: palette.colorOf(curve.name) })), [props.curves]);
   const [hovered, hover] = useState<number | undefined>(undefined);
   const [selected, select] = useState("");
   const only = curves.find(({ name }) => name === selected);
@@ -56,16 +56,13 @@ export async function loadChart(fetcher: Fetcher, request: DataRequest, zoom: (r
   const [{ times, step, curves, logql }, { default: library }] = await Promise.all([fetchCurves(fetcher, request), import("../plot")]);
   if (!curves.length) return <NoData measure={request.measure} />;
   const shown = curves.slice(0, SERIES_MAX);
-  // Colors follow the names, so that they stay the same when a refresh changes the ranking.
-  const names = shown.map(({ name }) => name).sort();
-  const colored = shown.map((curve) => ({ ...curve, color: seriesColor(names.indexOf(curve.name)) }));
   const isMetric = isMetricQuery(request.query);
   const heading = isMetric ? "series" : `series, per ${lasted(step).replace(/^an? /, "")}`;
   return (
     <>
       {edit && !isMetric && <p><button type="button" class="do" onClick={() => edit(logql)}>Edit as LogQL</button></p>}
       {shown.length < curves.length && <p>Showing the {shown.length} largest of {curves.length} series.</p>}
-      <Chart library={library} times={times} curves={colored} unit={unitOf(request.measure)} heading={heading} zoom={zoom} />
+      <Chart library={library} times={times} curves={shown} unit={unitOf(request.measure)} heading={heading} zoom={zoom} />
     </>
   );
 }

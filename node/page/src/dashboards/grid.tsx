@@ -2,6 +2,7 @@
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
+import { Palette, SharedPalette } from "../charts/colors";
 import { FormDialog } from "../form-dialog";
 import { searchLink } from "./links";
 import { addPanel, Conflict, movePanel, removePanel, replacePanel, titleOf, type Definition, type Edit, type Panel } from "./model";
@@ -28,6 +29,7 @@ function EditDialog({ definition, scope, apply, panel, index, close }: Props & {
 
 export function Grid(props: Props): JSX.Element {
   const { definition, scope, isEditing, apply, report } = props;
+  const [palette] = useState(() => new Palette());
   // The element keeps the version that the user saw, even if a refresh loads another one.
   const [dialog, setDialog] = useState<JSX.Element>();
   const close = (): void => setDialog(undefined);
@@ -47,7 +49,7 @@ export function Grid(props: Props): JSX.Element {
   // Keys follow the content, so that a panel that moves keeps its result.
   const keys = definition.panels.map((panel) => JSON.stringify(panel)).map((json, index, all) => (all.indexOf(json) === index ? json : index));
   return (
-    <>
+    <SharedPalette.Provider value={palette}>
       <div class="dashboard-grid">{definition.panels.map((panel, index) => (
         <section key={keys[index]} class="dashboard-panel" data-size={panel.wide ? "full" : panel.type === "number" ? "small" : "normal"} aria-label={titleOf(panel)}>
           <div class="panel-heading">
@@ -58,6 +60,6 @@ export function Grid(props: Props): JSX.Element {
         </section>
       ))}</div>
       {dialog}
-    </>
+    </SharedPalette.Provider>
   );
 }
