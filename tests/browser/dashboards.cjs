@@ -5,6 +5,7 @@ const { push } = require("./site.cjs");
 const { run, step, shows, accessible, PHONE } = require("./steps.cjs");
 
 const MINUTE = 60_000;
+const DAY = 1440 * MINUTE;
 const MARKUP = "<img src=x> & a/b?#";
 
 const button = (within, name) => within.getByRole("button", { name, exact: true });
@@ -72,13 +73,6 @@ async function overview(page, site) {
   const plot = chart.locator(".u-over");
   await plot.dragTo(plot, { sourcePosition: { x: 10, y: 50 }, targetPosition: { x: 60, y: 50 } });
   await number(page, "Lines", "0");
-  for (const [range, name] of [["30d", "Last 30 days"], ["all", "All time"]]) {
-    await page.goto(`${site.url}#view=dashboards&range=${range}`);
-    await button(page, name).waitFor();
-    await loaded(page);
-    assert.deepEqual(await page.getByRole("alert").allInnerTexts(), []);
-    await number(page, "Lines", "200");
-  }
 }
 
 async function searchViews(page, site) {
@@ -229,7 +223,19 @@ async function problems(page, site) {
   await row(page, /^job0 4 /);
 }
 
-void run({}, async ({ page, site, newPage }) => {
-  for (const part of [overview, searchViews, pinning, editing, files]) await part(page, site);
+async function longRanges(page, site) {
+  step("panels and patterns work over more days than one query may cover");
+  await push(site, [[{ app: "old", host: "retired" }, [100, 50, 50.001].map((days) => [Date.now() - days * DAY, "level=error ancient"])]]);
+  await page.goto(`${site.url}#view=dashboards&range=all`);
+  await row(panel(page, "Errors by service"), /^service old 0 0 [12]$/);
+  await panel(page, "Latest errors").getByText("ancient").nth(2).waitFor();
+  await row(panel(page, "Silent hosts"), /^retired .* 50 days$/);
+  await page.goto(`${site.url}#view=patterns&t=all&q=ancient`);
+  await row(page, /^2 .* ancient$/);
+  await shows(page, /Partial result: lines before .* are not included/);
+}
+
+void run({ settings: ["limits.reject_old_samples=false"] }, async ({ page, site, newPage }) => {
+  for (const part of [overview, searchViews, pinning, editing, files, longRanges]) await part(page, site);
   await problems(await newPage(PHONE), site);
 });

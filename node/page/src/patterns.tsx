@@ -1,7 +1,7 @@
 // The Patterns view: groups the lines of the search by their pattern, and lists new patterns first.
 
 import type { JSX } from "preact";
-import { QUERY_LENGTH_MAX, recentBounds } from "./charts/long-ranges";
+import { newestLines, QUERY_LENGTH_MAX, recentBounds } from "./charts/long-ranges";
 import { tone } from "./line";
 import { Loader, type Fetcher } from "./loader";
 import { grouped } from "./number";
@@ -23,10 +23,12 @@ function narrow(pattern: string): void {
 }
 
 async function loadPatterns(fetcher: Fetcher, query: string, range: Range, warn: (text: string) => void): Promise<JSX.Element> {
-  const { from, to } = range;
+  // The patterns of several requests cannot be merged, so a long range is cut to the part that ends with its newest line.
+  const [newest] = range.to - range.from > QUERY_LENGTH_MAX ? await newestLines(fetcher, query, range, 1) : [];
+  const [from, to] = [range.from, newest ? newest.ms + 1 : range.to];
   if (to - from > QUERY_LENGTH_MAX) warn(`lines before ${brief(to - QUERY_LENGTH_MAX)} are not included`);
   const step = Math.max(10, Math.ceil(Math.min(to - from, QUERY_LENGTH_MAX) / SECOND / 60));
-  const { data, stats } = await fetcher<PatternsResponse>("patterns", { query, ...recentBounds(range), step, min_lines: 1 });
+  const { data, stats } = await fetcher<PatternsResponse>("patterns", { query, ...recentBounds({ ...range, to }), step, min_lines: 1 });
   if (!data.length) return <p role="status">No patterns in this time range.</p>;
   const rows = data.map(({ pattern, level, samples }) => ({
     pattern, level, count: samples.reduce((sum, [, count]) => sum + count, 0), first: Math.min(...samples.map(([at]) => at)) * SECOND,

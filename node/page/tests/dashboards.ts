@@ -1,11 +1,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { fetchCurves } from "../src/charts/data";
+import { rangeSeries } from "../src/charts/long-ranges";
 import { formatValue, LINE_COUNT, type Measure } from "../src/charts/measure";
 import { Conflict, EMPTY, movePanel, NEW_PANEL, removePanel, replacePanel, setDefaults, type Definition, type Edit } from "../src/dashboards/model";
 import { formatRange, parseRange, readSettings } from "../src/dashboards/settings";
 import type { Fetcher } from "../src/loader";
-import { HOUR, last } from "../src/when";
+import { DAY, HOUR, last } from "../src/when";
 
 const titled = (titles: string): Definition => ({ ...EMPTY, panels: [...titles].map((title) => ({ ...NEW_PANEL, title })) });
 
@@ -42,6 +43,19 @@ test("an interval without lines is zero in a count and a gap in an average", asy
     (await fetchCurves(fetcher, { query: "{a=\"b\"}", measure, range: { words: "", from: 0, to: HOUR } })).curves[0]?.values;
   assert.deepEqual(await values(LINE_COUNT), Array(60).fill(0).with(1, 610));
   assert.deepEqual(await values({ ...LINE_COUNT, function: "avg", field: "x" }), Array(60).fill(null).with(1, 610));
+});
+
+test("a long chart is requested in parts that cover each step once", async () => {
+  for (const days of [1, 7, 30, 120]) {
+    const times = Array.from({ length: 61 }, (_, index) => (16_800 + index * days) * DAY);
+    const fetcher = (async (_, params) => {
+      const [start = 0, end = 0] = [params.start, params.end].map((ns) => Number(String(ns).slice(0, -6)));
+      assert.ok(end - start <= 30 * DAY);
+      return { data: { result: [{ metric: {}, values: times.filter((at) => at >= start && at <= end).map((at) => [at, "1"]) }] } };
+    }) as Fetcher;
+    const series = await rangeSeries(fetcher, "", Math.min(...times), Math.max(...times), days * DAY);
+    assert.deepEqual(series, [{ metric: {}, values: times.map((at) => [at, "1"]) }]);
+  }
 });
 
 test("values have their unit, and counts are not rounded", () => {

@@ -1,11 +1,12 @@
 // Runs the metric queries for numbers, tables and charts.
 
-import { bounds, type Labels, type NumbersAnswer, type Series } from "../api";
+import type { Labels, NumbersAnswer, Series } from "../api";
 import { spoken } from "../complete";
 import { inBars } from "../counts";
 import type { Fetcher } from "../loader";
 import { withField } from "../query";
 import { SECOND, type Range } from "../when";
+import { rangeSeries } from "./long-ranges";
 import { isAdditive, isMetricQuery, metricQuery, type Measure } from "./measure";
 
 export interface DataRequest {
@@ -30,15 +31,15 @@ export const seriesName = (labels: Labels): string => Object.entries(labels).map
 
 /** Evaluates a request. A count parses the lines only if some have no label or metadata to group by, because parsing is slow. */
 async function evaluate(
-  { query, measure }: DataRequest, ms: number, run: (logql: string) => Promise<NumbersAnswer>,
+  { query, measure }: DataRequest, ms: number, run: (logql: string) => Promise<Series[]>,
 ): Promise<{ series: Series[]; logql: string; isParsed: boolean }> {
-  if (isMetricQuery(query)) return { series: (await run(query)).data.result, logql: query, isParsed: false };
+  if (isMetricQuery(query)) return { series: await run(query), logql: query, isParsed: false };
   const isParsed = measure.function !== "count";
   const plain = metricQuery(query, measure, ms);
-  const series = (await run(plain)).data.result;
+  const series = await run(plain);
   if (isParsed || !measure.by || series.every(({ metric }) => metric[measure.by])) return { series, logql: plain, isParsed };
   const logql = metricQuery(withField(query, measure.by), measure, ms);
-  return { series: (await run(logql)).data.result, logql, isParsed: true };
+  return { series: await run(logql), logql, isParsed: true };
 }
 
 /** The groups with the highest values over the whole range, in descending order. */
@@ -46,7 +47,8 @@ export async function fetchGroups(fetcher: Fetcher, request: DataRequest, limit:
   const { from, to } = request.range;
   // The user's own query is not wrapped, so that the positions in its errors are correct.
   const top = (logql: string): string => (logql === request.query ? logql : `topk(${limit}, ${logql})`);
-  const { series, isParsed } = await evaluate(request, to - from, (logql) => fetcher("query", { query: top(logql), time: to / SECOND }));
+  const run = async (logql: string): Promise<Series[]> => (await fetcher<NumbersAnswer>("query", { query: top(logql), time: to / SECOND })).data.result;
+  const { series, isParsed } = await evaluate(request, to - from, run);
   const groups = series.map(({ metric, value }) => ({ labels: metric, value: Number(value?.[1]) }));
   return { groups: groups.sort((one, other) => other.value - one.value).slice(0, limit), isParsed };
 }
@@ -58,8 +60,7 @@ export async function fetchCurves(fetcher: Fetcher, request: DataRequest): Promi
   const { from, to: end, step } = inBars(range.from, range.to);
   const start = from + step;
   const times = Array.from({ length: (end - from) / step }, (_, index) => start + index * step);
-  const params = { ...bounds(start, end), step: step / SECOND };
-  const { series, logql } = await evaluate(request, step, (logql) => fetcher("query_range", { query: logql, ...params }));
+  const { series, logql } = await evaluate(request, step, (logql) => rangeSeries(fetcher, logql, start, end, step));
   const missing = !isMetricQuery(query) && isAdditive(measure) ? 0 : null;
   // A query with a short window has no result in the future. That does not mean that its series have ended.
   if (missing === null && end > Date.now() && !series.some(({ values }) => values?.at(-1)?.[0] === end / SECOND)) times.pop();

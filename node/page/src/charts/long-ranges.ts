@@ -1,8 +1,10 @@
 // Adapts "All time" and other long ranges to what a query can cover.
 
-import { bounds, type Params } from "../api";
+import { bounds, type NumbersAnswer, type Params, type Series, type StreamsAnswer } from "../api";
+import { linesOf, type Line } from "../line";
+import type { Fetcher } from "../loader";
 import { findOldest, type Oldest } from "../oldest";
-import { DAY, HOUR, type Range } from "../when";
+import { DAY, HOUR, SECOND, type Range } from "../when";
 
 /** The default `limits.max_query_length`. */
 export const QUERY_LENGTH_MAX = 30 * DAY;
@@ -21,4 +23,27 @@ export async function resolveRange(range: Range, warn: (text: string) => void): 
   const { from = to, warning } = await cached.oldest;
   if (warning) warn(warning);
   return { words, from: Math.min(from, to - HOUR), to };
+}
+
+/** The newest lines of a range of any length. */
+export async function newestLines(fetcher: Fetcher, query: string, range: Range, limit: number): Promise<Line[]> {
+  const lines: Line[] = [];
+  for (let { to } = range; to > range.from && lines.length < limit; to -= QUERY_LENGTH_MAX) {
+    lines.push(...linesOf(await fetcher<StreamsAnswer>("query_range", { query, ...recentBounds({ ...range, to }), limit: limit - lines.length })));
+  }
+  return lines;
+}
+
+/** Evaluates a metric query at each step from `start` to `end`, in as many requests as the length needs. */
+export async function rangeSeries(fetcher: Fetcher, query: string, start: number, end: number, step: number): Promise<Series[]> {
+  const length = Math.floor(QUERY_LENGTH_MAX / step) * step;
+  const merged = new Map<string, Series>();
+  for (let from = start; from <= end; from += length + step) {
+    const { data } = await fetcher<NumbersAnswer>("query_range", { query, ...bounds(from, Math.min(end, from + length)), step: step / SECOND });
+    for (const { metric, values = [] } of data.result) {
+      const key = JSON.stringify(metric);
+      merged.set(key, { metric, values: [...(merged.get(key)?.values ?? []), ...values] });
+    }
+  }
+  return [...merged.values()];
 }

@@ -2,15 +2,14 @@
 
 import type { JSX } from "preact";
 import { blank, type Search } from "../address";
-import { bounds, type StreamsAnswer } from "../api";
-import { resolveRange } from "../charts/long-ranges";
+import { newestLines, resolveRange } from "../charts/long-ranges";
 import { loadChart } from "../charts/chart";
 import { fetchGroups, type DataRequest } from "../charts/data";
 import { formatValue, isMetricQuery, unitOf } from "../charts/measure";
 import { NoData } from "../charts/no-data";
 import { loadTopValues } from "../charts/top-values";
 import { searchWith } from "../charts/view";
-import { clean, identity, levelOf, linesOf, serviceOf, tone } from "../line";
+import { clean, identity, levelOf, serviceOf, tone } from "../line";
 import { Loader, type Fetcher } from "../loader";
 import { logql, type Kept } from "../query";
 import { brief, zone, type Range } from "../when";
@@ -40,8 +39,8 @@ export function searchOf(panel: Panel, { range, filters }: Scope): Search {
 }
 
 async function loadLines(fetcher: Fetcher, { query, range }: DataRequest, search: Search): Promise<JSX.Element> {
-  const lines = linesOf(await fetcher<StreamsAnswer>("query_range", { query, ...bounds(range.from, range.to), limit: LINES_MAX + 1 }));
-  if (!lines.length) return <p role="status">No lines in this time range.</p>;
+  const lines = await newestLines(fetcher, query, range, LINES_MAX + 1);
+  if (!lines.length) return <p role="status">No lines match the search and filters in this time range.</p>;
   return (
     <>
       <ol class="panel-lines">{lines.slice(0, LINES_MAX).map((line) => (

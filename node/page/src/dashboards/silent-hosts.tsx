@@ -2,10 +2,11 @@
 
 import type { JSX } from "preact";
 import type { Search } from "../address";
-import { bounds, type NumbersAnswer, type StreamsAnswer } from "../api";
+import type { NumbersAnswer } from "../api";
+import { newestLines, recentBounds } from "../charts/long-ranges";
 import { LINE_COUNT, metricQuery } from "../charts/measure";
 import { spoken } from "../complete";
-import { HOSTS, linesOf } from "../line";
+import { HOSTS } from "../line";
 import type { Fetcher } from "../loader";
 import { logql, type Kept } from "../query";
 import { brief, DAY, lasted, MINUTE } from "../when";
@@ -19,7 +20,7 @@ export async function loadSilentHosts(fetcher: Fetcher, { text, kept, by, range:
   const end = Math.min(to, Date.now());
   // With a short range, a host would otherwise leave the list soon after it has failed.
   const range = { words: "", from: Math.min(from, end - DAY), to: end };
-  const period = bounds(range.from, end);
+  const period = recentBounds(range);
   const { data: labels = [] } = await fetcher<{ data?: string[] }>("labels", period);
   const name = (by ? [by] : HOSTS).find((one) => labels.includes(one));
   if (!name) return <p>No stream has the label {by || "host, hostname or a similar one"}.</p>;
@@ -31,7 +32,7 @@ export async function loadSilentHosts(fetcher: Fetcher, { text, kept, by, range:
   if (!silent.length) return <p role="status">No {spoken(name)} has been silent for {lasted(SILENCE)}.</p>;
 
   const rows = await Promise.all(silent.slice(0, ROWS_MAX).map(async (host) => {
-    const [newest] = linesOf(await fetcher<StreamsAnswer>("query_range", { query: logql(text, filters(host)), ...period, limit: 1 }));
+    const [newest] = await newestLines(fetcher, logql(text, filters(host)), range, 1);
     return (
       <tr key={host}>
         <td class="fill"><a class="do" href={searchLink({ text, kept: filters(host), range })}>{host}</a></td>
