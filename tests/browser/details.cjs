@@ -62,7 +62,7 @@ async function fieldActions(page, site) {
   step("nested, large, array, empty, shadowed and multi-line values can be filtered by and excluded");
   await inspect(page, site);
   for (const name of ["http.status", "order", "tags", "note", "host", "exception_stacktrace"]) {
-    for (const [action, left] of [["Filter by", "payment failed"], ["Exclude", "payment done"]]) {
+    for (const [action, left] of [["Filter by", `{"level":"error"`], ["Exclude", "payment done"]]) {
       await panel(page).getByRole("button", { name: `${action} this ${name}` }).first().click();
       await lists(page, left);
       await page.goBack();

@@ -23,15 +23,18 @@ test("skipping gaps of years loses no line, and takes few requests", async () =>
   const [random, now, month] = [seeded(7), 1_800_000_000_000, 30 * 86_400_000];
   const original = globalThis.fetch;
   for (let round = 0; round < 30; round++) {
-    // The times lie near multiples of a month before now, where the windows end.
-    const times = [...new Set([1, 2, 3].map(() => now - Math.ceil(random() * 500) * month + Math.floor(random() * 8)))].sort((a, b) => b - a);
-    let requests = 0;
+    const times = [...new Set([1, 2, 3].map(() => now - Math.ceil(random() * 500 * month)))].sort((a, b) => b - a);
+    let [requests, coveredFrom] = [0, toNs(now) + 1n];
     globalThis.fetch = async (url) => {
       requests++;
       const { query = "", time, start = "", end = "" } = Object.fromEntries((url as URL).searchParams);
       const [to, length] = [Math.round(Number(time) * 1000), Number(/\[(\d+)ms/.exec(query)?.[1])];
       const value = [0, times.filter((ms) => to - length < ms && ms <= to).length];
       const values = times.map(toNs).filter((ns) => BigInt(start) <= ns && ns < BigInt(end)).map((ns) => [String(ns), "x"]);
+      // Each request must continue where the covered time ends. The feed reports a failed range query as incomplete.
+      if (!time) assert.equal(BigInt(end), coveredFrom);
+      if (!time) coveredFrom = BigInt(start);
+      else if (!value[1] && toNs(to) + 1n >= coveredFrom) coveredFrom = toNs(to - length) + 1n;
       return Response.json({ data: { result: [time ? { value } : { stream: {}, values }] } });
     };
     const feed = new Feed("{}", now - 600 * month, now, () => undefined);
