@@ -132,6 +132,8 @@ class Page {
 
   select(line: Line | undefined, hasDetails = this.details !== undefined): void {
     this.selected = line;
+    // The typed search is finished, so the Back button must be able to return to it.
+    this.wasTyped = false;
     this.details = hasDetails ? line : undefined;
     if (this.details) void this.completeDetails(this.details);
     if (line) this.pause();

@@ -67,7 +67,7 @@ export class Sources extends Component<Props, { label?: string; sources?: Source
       <>
         <h2>Log sources</h2>
         <table>
-          <thead><tr><th scope="col">{label}</th><th scope="col" class="n">in the last 24 hours</th><th scope="col" class="n">in the last {RECENT / MINUTE} minutes</th><th scope="col" class="n">newest line</th><th scope="col" class="fill"><span class="unseen">state</span></th></tr></thead>
+          <thead><tr><th scope="col">{label}</th><th scope="col" class="n">last 24 h</th><th scope="col" class="n">last {RECENT / MINUTE} min</th><th scope="col" class="n">newest line</th><th scope="col" class="fill"><span class="unseen">state</span></th></tr></thead>
           <tbody>{sources.slice(0, SHOWN_MAX).map((source) => (
             <tr key={source.name}>
               <td><button type="button" class="do" onClick={() => this.props.search(`{${label}=${quoted(source.name)}}`)}>{source.name}</button></td>
