@@ -24,7 +24,7 @@ const [binary = join(root, "target/debug/grapevine"), file = join(__dirname, "pa
   try {
     await push(site, sample(6000, Date.now(), HOUR));
     const page = await browser.newPage({ viewport: { width: 1440, height: 900 }, colorScheme: "light", timezoneId: "Europe/Berlin" });
-    // What is shown is an ordinary visit, not the first one after the node started.
+    // Repeated visits warm the caches, so that the displayed query time is typical.
     for (let visit = 0; visit < 3; visit++) {
       await page.goto("about:blank");
       await page.goto(`${site.url}#q=connection&t=1h`);
@@ -32,6 +32,8 @@ const [binary = join(root, "target/debug/grapevine"), file = join(__dirname, "pa
     }
     await page.locator("aside h2", { hasText: "host" }).waitFor();
     await page.locator("aside h2", { hasText: "Fields" }).waitFor();
+    await page.locator(".lines p", { hasText: "payment failed" }).first().click();
+    await page.locator(".details").waitFor();
     await page.screenshot({ path: file });
     execFileSync("pngquant", ["--force", "--output", file, "64", file]);
     console.log(file);
