@@ -134,7 +134,7 @@ async function editRule(page, site) {
   await shows(page, "changed or deleted after you loaded it");
   await shows(page.locator(".alert-conflict"), "> 70");
   assert.equal(await stored(), theirs);
-  await page.getByText("More options").click();
+  assert.equal(await field(page, "Wait before firing (for)").inputValue(), "1m30s");
   await usable(page, "conflict");
   await button(page, "Replace it when I save").click();
   await button(page, "Edit as LogQL").click();
@@ -165,6 +165,16 @@ async function deleteRuleDuringOutage(page, site) {
   await shows(chat, "The test was delivered.");
   await received("[FIRING:1] Trial");
   await polled(chat.getByText(/Declined: 1 resolved\s*delivered after \d+ failed/));
+  await polled(page.locator(".badge"), "hidden");
+}
+
+async function pendingWithoutReceivers(page, site) {
+  step("a pending alert links to its lines, and the list warns if nobody would be notified");
+  site.node = await startNode(binary, join(dir, "no-receivers"));
+  await api(site, "alerts/rules?namespace=n&group=g", { body: { alert: "Quiet", expr: 'absent_over_time({app="db"} [5m])', for: "1h" } });
+  await openTab(page, "Active");
+  await polled(item(page, "Quiet").filter({ hasText: "pending" }).getByRole("link", { name: "Show lines" }));
+  await shows(page, "no receiver is configured");
   await polled(page.locator(".badge"), "hidden");
 }
 
@@ -243,6 +253,7 @@ server.listen(0, "127.0.0.1", async () => {
   await run({ settings: [...settings, directory] }, async ({ page, site, newPage }) => {
     for (const part of [createRule, silence, editRule, deleteRuleDuringOutage]) await part(page, site);
     await cluster(page, site, settings, directory);
+    await pendingWithoutReceivers(page, site);
     await usersAndTenants(newPage, settings);
   });
   server.close();

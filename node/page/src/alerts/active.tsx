@@ -6,18 +6,22 @@ import type { Labels } from "../api";
 import { grouped } from "../number";
 import { may } from "../session";
 import { NewRuleButton } from "./create";
-import type { Alert, Overview } from "./model";
+import type { Alert, Overview, Rule } from "./model";
 import { FilteredList, Item, labelTexts, LogLines, plural, SearchLink, shortened, Tags, time, Warnings } from "./parts";
+import { RuleLink } from "./rules";
 import { SilenceDialog } from "./silences";
 
 const rounded = (value: string): string => (value.includes(".") ? String(Number(Number(value).toPrecision(6))) : value);
 const stateOf = (alert: Alert): string => (alert.silenced ? "silenced" : alert.state);
 const textsOf = (alert: Alert): string[] => [stateOf(alert), alert.labels.alertname ?? "", ...labelTexts(alert.labels), ...Object.values(alert.annotations)];
 
-function AlertItem({ alert, silence }: { alert: Alert; silence(labels: Labels): void }): JSX.Element {
+function AlertItem({ alert, rules, silence }: { alert: Alert; rules: readonly Rule[]; silence(labels: Labels): void }): JSX.Element {
   const { labels, annotations: { summary, ...annotations }, search, receivers, value } = alert;
   const facts = [`since ${time(alert.since)}`, `value ${rounded(value)}`, receivers.length > 0 && !alert.silenced && `notifies ${receivers.join(", ")}`];
+  // A pending alert has no search of its own yet, so it links to its rule if that is unambiguous.
+  const [rule, other] = rules.filter(({ definition }) => definition.alert === labels.alertname);
   const actions = <>
+    {!search && rule && !other && <RuleLink rule={rule} />}
     {search && <SearchLink query={search.query} range={{ words: "", from: Date.parse(search.from), to: Date.parse(search.to) + 1 }}>Show lines</SearchLink>}
     {may("write") && !alert.silenced && <button type="button" class="do" onClick={() => silence(labels)}>Silence</button>}
   </>;
@@ -31,7 +35,8 @@ function AlertItem({ alert, silence }: { alert: Alert; silence(labels: Labels): 
   );
 }
 
-export function ActiveAlerts({ overview: { alerts, alerts_total: total, groups, now } }: { overview: Overview }): JSX.Element {
+export function ActiveAlerts({ overview, lacksReceivers }: { overview: Overview; lacksReceivers: boolean }): JSX.Element {
+  const { alerts, alerts_total: total, groups, now } = overview;
   const [silencing, setSilencing] = useState<Labels>();
   const rules = groups.flatMap((group) => group.rules).filter((rule) => rule.definition.alert);
   const failing = rules.filter((rule) => rule.error).length;
@@ -40,10 +45,11 @@ export function ActiveAlerts({ overview: { alerts, alerts_total: total, groups, 
     : <><h2>No alerting rules yet</h2><p>A rule notifies you when a search finds too many lines, or none.</p></>;
   return (
     <>
+      {lacksReceivers && rules.length > 0 && <Warnings texts={["no receiver is configured, so no notification is sent; see the Receivers tab"]} />}
       {failing > 0 && <Warnings texts={[`${plural(failing, "rule")} could not be fully evaluated, so alerts may be missing; see the Rules tab`]} />}
       {total > alerts.length && <Warnings texts={[`only ${grouped(alerts.length)} of ${grouped(total)} alerts are listed`]} />}
       <FilteredList items={alerts} noun="alerts" texts={textsOf} empty={empty} action={<NewRuleButton />}
-        render={(alert) => <AlertItem key={JSON.stringify(alert.labels)} alert={alert} silence={setSilencing} />} />
+        render={(alert) => <AlertItem key={JSON.stringify(alert.labels)} alert={alert} rules={rules} silence={setSilencing} />} />
       {silencing && <SilenceDialog labels={silencing} now={now} close={() => setSilencing(undefined)} />}
     </>
   );

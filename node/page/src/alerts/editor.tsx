@@ -114,6 +114,7 @@ function Conflict({ current, accept }: { current: Rule | undefined; accept(): vo
 function RuleForm({ overview, opened, siblings }: { overview: Overview; opened: Rule | undefined; siblings: readonly Rule[] }): JSX.Element {
   const [replaced, setReplaced] = useState(opened);
   const [draft, setDraft] = useState(() => toDraft(opened?.definition));
+  const [hasOptions] = useState(Boolean(draft.hold || draft.keepFiring || draft.annotations.length));
   const [isSaved, setSaved] = useState(false);
   const action = useAction();
   const form = useRef<HTMLFormElement>(null);
@@ -140,11 +141,11 @@ function RuleForm({ overview, opened, siblings }: { overview: Overview; opened: 
         <ConditionFields condition={draft.condition} set={setter("condition")} offersSearch={Boolean(isAlert && opened && currentSearch())} />
         {isAlert && <Field label="Summary" placeholder="Optional; may use {{ $value }} and {{ $labels.host }}" value={draft.summary} set={setter("summary")} />}
         <Pairs noun="Label" pairs={draft.labels} set={setter("labels")} />
-        {isAlert && <details onInvalidCapture={(event) => void (event.currentTarget.open = true)}>
+        {isAlert && <details open={hasOptions} onInvalidCapture={(event) => void (event.currentTarget.open = true)}>
           <summary>More options</summary>
           <div class="alert-form">
             <div class="alert-row">
-              <Field label="Wait before firing" placeholder="0s" {...DURATION} value={draft.hold} set={setter("hold")} />
+              <Field label="Wait before firing (for)" placeholder="0s" {...DURATION} value={draft.hold} set={setter("hold")} />
               <Field label="Keep firing for" placeholder="0s" {...DURATION} value={draft.keepFiring} set={setter("keepFiring")} />
             </div>
             {!opened && <div class="alert-row">

@@ -30,9 +30,14 @@ function sharedWarnings(entries: readonly Entry[]): string[] {
   return others.length ? first.filter((warning) => others.every((warnings) => warnings.includes(warning))) : [];
 }
 
+/** Opens the lines that a rule counts, or else the chart of its expression. */
+export function RuleLink({ rule }: { rule: Rule }): JSX.Element {
+  const condition = fromExpression(rule.definition.expr);
+  return typeof condition === "string" ? <SearchLink query={condition}>Show chart</SearchLink> : <SearchLink query={condition.search}>Show lines</SearchLink>;
+}
+
 function RuleItem({ group, rule, shared, remove }: Entry & { shared: readonly string[]; remove(): void }): JSX.Element {
   const { definition } = rule;
-  const condition = fromExpression(definition.expr);
   const facts = [
     definition.record && "recording rule",
     `${group.namespace} / ${group.name}`,
@@ -42,7 +47,7 @@ function RuleItem({ group, rule, shared, remove }: Entry & { shared: readonly st
     group.from_file && "from a file, read-only",
   ];
   const actions = <>
-    {typeof condition === "string" ? <SearchLink query={condition}>Show chart</SearchLink> : <SearchLink query={condition.search}>Show lines</SearchLink>}
+    <RuleLink rule={rule} />
     {may("write") && !group.from_file && <>
       <button type="button" class="do" onClick={() => page.go({ params: { tab: "rules", ...placeOf(group), rule: rule.id } })}>Edit</button>
       <button type="button" class="do" onClick={remove}>Delete</button>

@@ -27,7 +27,7 @@ export function AlertsView(): JSX.Element {
     if (tab === "Receivers") return delivery.data && <Receivers receivers={delivery.data.receivers} missingNodes={delivery.data.missing_nodes} />;
     const overview = rules.data;
     if (!overview) return undefined;
-    if (tab === "Active") return <ActiveAlerts overview={overview} />;
+    if (tab === "Active") return <ActiveAlerts overview={overview} lacksReceivers={delivery.data?.receivers.length === 0} />;
     if (tab === "Silences") return <Silences now={overview.now} />;
     return params.rule && may("write") ? <RuleEditor key={JSON.stringify(params)} overview={overview} /> : <Rules groups={overview.groups} />;
   }
