@@ -59,6 +59,8 @@ pub(super) struct DayRecord {
     pub(super) labels: Vec<String>,
     /// The node's count for these times and labels, which includes entries from other sources.
     pub(super) on_node: u64,
+    /// The selectors of a few streams, each with its number of entries.
+    pub(super) samples: Vec<(String, u64)>,
 }
 
 /// Records by the hash of their input.

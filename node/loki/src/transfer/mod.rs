@@ -5,9 +5,11 @@ pub(crate) mod journal;
 mod limits;
 mod merge;
 mod progress;
+mod push;
 mod sender;
 mod stream;
 pub(crate) mod target;
+mod verify;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -18,7 +20,7 @@ use anyhow::{Result, bail};
 use grapevine_storage::index::Day;
 
 use self::day::{Groups, TenantDay};
-use self::journal::{Counts, DayRecord, Journal};
+use self::journal::{Counts, Journal};
 use self::limits::Limits;
 use self::merge::Merger;
 use self::progress::Meter;
@@ -169,7 +171,7 @@ impl<'a> Import<'a> {
         }
         let digest = inputs.digest(&tenant.target.tenant) ^ u64::from(self.options.unindexed);
         if let Some(record) = state.journal.get(digest)
-            && tenant.count(record).await.is_ok_and(|count| count >= record.on_node)
+            && verify::still_holds(&tenant.target, record).await.unwrap_or(false)
         {
             state.meter.skipped += work;
             return Ok(Counts { resumed: record.counts.entries, ..record.counts });
@@ -177,8 +179,9 @@ impl<'a> Import<'a> {
         let errors_before = self.reporter.errors();
         let mut merger = Merger::new(Sender::new(&tenant.target, &tenant.limits), self.options.normalize);
         inputs.send(&mut merger, &mut state.groups, &mut state.meter).await?;
-        let Sender { mut record, rejection, .. } = merger.sender;
-        if let Some(problem) = tenant.verify(&mut record, rejection).await {
+        let Sender { mut record, rejection, sent, .. } = merger.sender;
+        let verified = verify::verify(&tenant.target, &mut record, &sent).await;
+        if let Some(problem) = describe_problem(verified.map(|()| record.counts), rejection) {
             self.reporter.error(format!("tenant `{}`, {}: {problem}", inputs.tenant, inputs.day));
         }
         if self.reporter.errors() == errors_before
@@ -206,27 +209,19 @@ impl Tenant {
             reporter.warn(format!("tenant `{tenant}`: {warning}"));
         }
     }
+}
 
-    async fn count(&self, record: &DayRecord) -> Result<u64> {
-        let Some((first, last)) = record.times else { return Ok(0) };
-        self.target.count(&record.labels, first, last).await
-    }
-
-    /// Counts a day's entries on the node, and describes the problem if there is one.
-    async fn verify(&self, record: &mut DayRecord, rejection: Option<String>) -> Option<String> {
-        record.on_node = match self.count(record).await {
-            Ok(count) => count,
-            Err(reason) => return rejection.or(Some(format!("cannot verify the entries: {reason}"))),
-        };
-        let sent = record.counts.entries;
-        record.counts.verified = record.on_node.min(sent);
-        if record.on_node >= sent {
-            return rejection;
-        }
-        let cause = rejection.as_deref().unwrap_or(
-            "check its ingest pipeline, delete requests, disk space and `limits.max_query_lookback`",
-        );
-        Some(format!("the node has {} of {sent} entries; {cause}", record.on_node))
+/// Says why a day is incomplete, given its verified counts and the node's first rejection.
+fn describe_problem(counts: Result<Counts>, rejection: Option<String>) -> Option<String> {
+    const ADVICE: &str =
+        "check its ingest pipeline, delete requests, disk space and `limits.max_query_lookback`";
+    match counts {
+        Ok(Counts { entries, verified, .. }) if verified < entries => Some(format!(
+            "the node has {verified} of {entries} entries; {}",
+            rejection.as_deref().unwrap_or(ADVICE)
+        )),
+        Ok(_) => rejection,
+        Err(reason) => rejection.or(Some(format!("cannot verify the entries: {reason}"))),
     }
 }
 

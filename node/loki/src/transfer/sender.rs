@@ -1,15 +1,19 @@
 //! Collects the entries of one tenant and day in batches, and pushes each while the next one is filled.
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
-use bytes::Bytes;
 use grapevine_storage::entry::EntryRef;
+use grapevine_storage::stream::Labels;
 use prost::length_delimiter_len;
 use tokio::task::JoinSet;
 
 use super::journal::DayRecord;
 use super::limits::Limits;
+use super::push::push;
 use super::stream::Stream;
 use super::target::Target;
+use super::verify::{SERVICE_NAME, STREAMS_MAX};
 use crate::format::reader::{put_string, put_uvar};
 
 const SECOND: i64 = 1_000_000_000;
@@ -27,6 +31,10 @@ pub(super) struct Sender<'a> {
     streams: usize,
     /// The fields of the open stream.
     stream: Vec<u8>,
+    /// Its labels and number of entries.
+    open: (Labels, u64),
+    /// The number of entries of each stream in the finished batches.
+    pub(super) sent: BTreeMap<Labels, u64>,
     /// The ID and last timestamp of the open stream.
     previous: Option<(u128, i64)>,
     /// At most one push is in flight, so that the entries of a stream arrive in order.
@@ -50,8 +58,9 @@ impl<'a> Sender<'a> {
             stream: Vec::new(),
             previous: None,
             in_flight: JoinSet::new(),
-            // The node may add this label to any stream, so the count starts with it.
-            record: DayRecord { labels: vec!["service_name".to_owned()], ..DayRecord::default() },
+            open: Default::default(),
+            sent: BTreeMap::new(),
+            record: DayRecord { labels: vec![SERVICE_NAME.to_owned()], ..DayRecord::default() },
             rejection: None,
         }
     }
@@ -67,6 +76,7 @@ impl<'a> Sender<'a> {
         }
         self.previous = Some((stream.id, time));
         put_entry(&mut self.stream, entry);
+        self.open.1 += 1;
         let DayRecord { counts, times, .. } = &mut self.record;
         (counts.entries, counts.bytes) = (counts.entries + 1, counts.bytes + entry.line.len() as u64);
         *times = Some(times.map_or((time, time), |(first, last)| (first.min(time), last.max(time))));
@@ -79,6 +89,7 @@ impl<'a> Sender<'a> {
 
     fn start_stream(&mut self, stream: &Stream) {
         self.finish_stream();
+        self.open = (stream.labels.clone(), 0);
         put_field(&mut self.stream, 1, stream.text.as_bytes());
         if !self.record.labels.iter().any(|name| stream.labels.get(name).is_some()) {
             self.record.labels.extend(stream.labels.iter().next().map(|(name, _)| name.to_owned()));
@@ -90,6 +101,9 @@ impl<'a> Sender<'a> {
             put_field(&mut self.request, 1, &self.stream);
             self.stream.clear();
             self.streams += 1;
+            if self.sent.len() < STREAMS_MAX {
+                *self.sent.entry(self.open.0.clone()).or_default() += self.open.1;
+            }
         }
     }
 
@@ -103,19 +117,10 @@ impl<'a> Sender<'a> {
         if std::mem::take(&mut self.streams) == 0 {
             return Ok(());
         }
-        let body = Bytes::from(snap::raw::Encoder::new().compress_vec(&self.request)?);
-        let (target, refill_time) = (self.target.clone(), self.limits.stream_refill_time(self.request.len()));
-        self.request.clear();
+        let request = std::mem::take(&mut self.request);
+        let refill_time = self.limits.stream_refill_time(request.len());
         self.wait().await?;
-        self.in_flight.spawn(async move {
-            let rejection = target.push(body.clone()).await?;
-            // An error about invalid entries does not say whether a stream's rate limit has dropped valid ones too.
-            if let (Some(_), Some(refill_time)) = (&rejection, refill_time) {
-                tokio::time::sleep(refill_time).await;
-                target.push(body).await?;
-            }
-            Ok(rejection)
-        });
+        self.in_flight.spawn(push(self.target.clone(), request, refill_time));
         Ok(())
     }
 

@@ -51,8 +51,8 @@ pub struct Response {
 }
 
 impl Response {
-    fn describe(&self) -> String {
-        let line = self.text.lines().next().unwrap_or_default();
+    pub(super) fn describe(&self) -> String {
+        let line = self.text.lines().next().unwrap_or_default().trim_end_matches(',');
         format!("the node returned {}: {}", self.status, &line[..line.floor_char_boundary(QUOTED_BYTES_MAX)])
     }
 }
@@ -95,12 +95,12 @@ impl Target {
         }?)
     }
 
-    /// Pushes a batch. Returns the reason if the node rejected some of its entries.
-    pub(super) async fn push(&self, body: Bytes) -> Result<Option<String>> {
+    /// Pushes a batch. Returns the response if the node rejected some of its entries.
+    pub(super) async fn push(&self, body: Bytes) -> Result<Option<Response>> {
         let response = self.send("/loki/api/v1/push", Some(("application/x-protobuf", body))).await?;
         match response.status {
             204 => Ok(None),
-            400 | 413 => Ok(Some(response.describe())),
+            400 | 413 => Ok(Some(response)),
             _ => bail!(Failure::Rejected(format!(
                 "cannot push to tenant `{}`: {}",
                 self.tenant,
@@ -109,24 +109,29 @@ impl Target {
         }
     }
 
-    /// Counts the entries from `first` to `last` in the streams that have any of these labels.
-    pub(super) async fn count(&self, labels: &[String], first: i64, last: i64) -> Result<u64> {
+    /// Counts the entries of a selector in an inclusive time range.
+    pub(super) async fn count(&self, selector: &str, (first, last): (i64, i64)) -> Result<u64> {
         // A range excludes its start, and has a resolution of milliseconds.
         let (start, end) =
             (first.saturating_sub(1).div_euclid(MILLISECOND), last.div_euclid(MILLISECOND) + 1);
-        let (mut total, mut without) = (0, String::new());
-        for label in labels {
-            let query = format!("sum(count_over_time({{{without}{label}=~\".+\"}}[{}ms]))", end - start);
-            let path = format!(
-                "/loki/api/v1/query?query={}&time={}",
-                encode(&query),
-                end.saturating_mul(MILLISECOND)
-            );
-            let response = self.send(&path, None).await?;
-            total += parse_count(&response.text).with_context(|| response.describe())?;
-            without += &format!("{label}=\"\", ");
-        }
-        Ok(total)
+        let query = encode(&format!("sum(count_over_time({selector}[{}ms]))", end - start));
+        let path = format!("/loki/api/v1/query?query={query}&time={}", end.saturating_mul(MILLISECOND));
+        let response = self.send(&path, None).await?;
+        parse_count(&response.text).with_context(|| response.describe())
+    }
+
+    /// The names of the tenant's labels in an inclusive time range.
+    pub(super) async fn label_names(&self, (first, last): (i64, i64)) -> Result<Vec<String>> {
+        let path = format!("/loki/api/v1/labels?start={first}&end={}", last.saturating_add(MILLISECOND));
+        let response = self.send(&path, None).await?;
+        let body: Value = serde_json::from_str(&response.text).with_context(|| response.describe())?;
+        Ok(body["data"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str)
+            .map(str::to_owned)
+            .collect())
     }
 
     /// Creates a rule group from its YAML, unless the node has a group of that name. Returns whether the node now has

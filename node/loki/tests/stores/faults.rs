@@ -92,3 +92,24 @@ fn days_that_the_node_would_drop_are_named_first_and_skipped() {
         assert_eq!(site.lines(), ["new"]);
     }
 }
+
+#[test]
+fn entries_of_other_streams_do_not_hide_a_loss() {
+    let site = two_days();
+    site.import().expect(0, &[]);
+    site.node().received.iter_mut().for_each(|(_, labels, _)| *labels = "{app=other}".to_owned());
+    assert_eq!(site.import().expect(0, &[]).resumed, 0);
+    site.node().received[2..].iter_mut().for_each(|(_, labels, _)| *labels = "{app=third}".to_owned());
+    site.node().push_status = Some(204);
+    site.import().expect(2, &["the node has 0 of 1 entries"]);
+}
+
+#[test]
+fn a_batch_that_is_too_large_for_a_proxy_is_split() {
+    let site = Site::new("");
+    let long = format!("{:?}", Vec::from_iter(0..200));
+    site.flush(&[chunk("a", 0, &["line"; 50]), chunk("b", 0, &["before", &long, "after"])], 3);
+    site.node().body_limit = Some(100);
+    assert_eq!(site.import().expect(1, &["413 for one entry"]).verified, 52);
+    assert!(site.node().received.is_sorted());
+}

@@ -24,6 +24,8 @@ pub(crate) struct State {
     pub(crate) push_status: Option<u16>,
     /// The number of following pushes that get 400 and are not stored.
     pub(crate) rejections: usize,
+    /// The size above which a push gets 413.
+    pub(crate) body_limit: Option<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -74,22 +76,26 @@ impl State {
     fn count(&self, tenant: &str, parameters: &str) -> usize {
         let values =
             Vec::from_iter(url::form_urlencoded::parse(parameters.as_bytes()).map(|(_, value)| value));
-        let Some(range) = values[0].strip_prefix(r#"sum(count_over_time({service_name=~".+"}["#) else {
-            return 0;
-        };
+        let (selector, range) =
+            values[0].trim_start_matches("sum(count_over_time(").rsplit_once('[').unwrap();
+        let selector = selector.replace('"', "");
+        let selects = |labels: &str| selector == "{service_name=~.+}" || selector == labels;
         let (range, end): (i64, i64) =
             (range.strip_suffix("ms]))").unwrap().parse().unwrap(), values[1].parse().unwrap());
         let times = end - range * 1_000_000 + 1..=end;
         self.stored()
             .iter()
-            .filter(|(owner, _, entry)| owner == tenant && times.contains(&entry.timestamp))
+            .filter(|(owner, labels, entry)| {
+                owner == tenant && selects(labels) && times.contains(&entry.timestamp)
+            })
             .count()
     }
 
     fn respond(&mut self, request: &Request, is_limited: bool) -> Response {
         let (status, text) = match (&request.body, request.path.split_once('?'), self.push_status) {
             (Some(_), _, Some(status)) => (status, String::new()),
-            (Some(_), ..) if self.rejections > 0 => {
+            (Some((_, body)), ..) if self.body_limit.is_some_and(|limit| body.len() > limit) => (413, String::new()),
+(Some(_), ..) if self.rejections > 0 => {
                 self.rejections -= 1;
                 (400, "invalid entry".to_owned())
             }
@@ -97,7 +103,8 @@ impl State {
                 self.received.extend(decode(&request.tenant, body).into_iter().step_by(1 + usize::from(is_limited)));
                 (if is_limited { 429 } else { 204 }, String::new())
             }
-            (None, Some((_, parameters)), _) => {
+            (None, Some(("/loki/api/v1/labels", _)), _) => (200, "{}".to_owned()),
+(None, Some((_, parameters)), _) => {
                 (200, json!({"data": {"result": [{"value": [0, self.count(&request.tenant, parameters).to_string()]}]}}).to_string())
             }
             _ if request.tenant == ".." => (400, String::new()),
