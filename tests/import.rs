@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use crate::harness::client::{Client, forward};
 use crate::harness::cluster::{Site, agreed};
 use crate::harness::node::{GRAPEVINE, Serve};
+use crate::harness::push::{Form, Push};
 use crate::harness::s3::{KEY, S3, SECRET};
 use crate::harness::until;
 use crate::users::grapevine;
@@ -160,7 +161,11 @@ fn a_bucket_is_imported_into_a_cluster_with_the_settings_of_either_client() {
                 "schema_config: {{configs: [{{object_store: s3, index: {{prefix: index_}}}}]}}\n{settings}"
             ),
         );
-        assert!(!loki.import(&nodes[0], &[], 0, &["s3://logs/p/", "39 39"]).contains(KEY));
+        assert!(
+            !loki
+                .import(&nodes[0], &[], 0, &["s3://logs/p/", "39 39", "Note: found no write-ahead log"])
+                .contains(KEY)
+        );
         assert_has(&nodes[1], &chunks);
     }
     assert!(nodes[0].get("/loki/api/v1/rules/n/g").text().contains("for: 2m"));
@@ -244,6 +249,10 @@ fn the_limits_of_the_node_slow_the_import_down_or_are_reported() {
     loki.import(&node, &[], 0, &["10 10"]);
     assert_has(&node, &chunks);
     loki.store.chunk(&Chunk::new("fake", &[("app", "long")], [Entry::new(1, [b'x'; 101])]));
+    // A stream with one more label does not count for the rejected one.
+    let others = vec![(START + 2, "one".to_owned()), (START + 3, "two".to_owned())];
+    node.flush();
+    node.push(Form::Json, &[Push::new([("app", "long"), ("site", "other")], others)]);
     loki.import(&node, &[], 5, &["11 10", "max entry size"]);
     node.stop();
     loki.import(&serve().set("limits.max_line_size_truncate", "true").start(), &[], 5, &["truncated lines"]);

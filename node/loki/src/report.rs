@@ -1,6 +1,7 @@
 //! The messages, progress and errors that an import reports to its caller.
 
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -78,6 +79,15 @@ impl Reporter {
     /// The number of errors so far. The import is complete only if there is none.
     pub fn errors(&self) -> u64 {
         self.errors.load(Ordering::Relaxed)
+    }
+
+    /// Reports that a directory has no data. That is an error if its parent is missing too, because then Loki's disk is
+    /// not where the configuration says.
+    pub(crate) fn report_absent(&self, directory: &Path, message: String) {
+        match directory.parent().is_some_and(|parent| !Path::new(".").join(parent).exists()) {
+            true => self.error(message),
+            false => self.warn(message),
+        }
     }
 
     pub(crate) fn send(&self, event: Event) {

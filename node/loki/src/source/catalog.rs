@@ -88,6 +88,8 @@ pub(crate) struct Catalog {
     pub(crate) stores: Vec<Store>,
     /// The selected chunks of each tenant, sorted by key. Tenants that are not selected have an empty list.
     pub(crate) chunks: BTreeMap<String, Vec<Chunk>>,
+    /// The first and last day of all chunks, whether or not they are selected.
+    pub(crate) days: Option<(Day, Day)>,
     pub(crate) index: BTreeMap<Day, Vec<IndexFile>>,
     pub(crate) delete_requests: Vec<Object>,
 }
@@ -140,6 +142,9 @@ impl Catalog {
         let mut found = 0;
         let mut visit = |name: &str, bytes: u64| {
             if let Some((tenant, key, naming)) = ChunkKey::parse(name) {
+                let (first, last) = (Day::of(key.first()), Day::of(key.last()));
+                self.days =
+                    Some(self.days.map_or((first, last), |days| (days.0.min(first), days.1.max(last))));
                 let is_selected = selection.has_tenant(&tenant) && key.overlaps(&selection.times);
                 let (listing, is_marked, is_damaged, is_counted) = Default::default();
                 let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);

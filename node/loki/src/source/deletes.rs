@@ -16,6 +16,7 @@ use crate::config::Config;
 use crate::format::codec::plain_file;
 use crate::format::key::{ChunkKey, MILLISECOND};
 use crate::format::requests::{self, DeleteRequest};
+use crate::report::Reporter;
 
 /// The requests of each tenant, by query.
 #[derive(Debug, Default)]
@@ -35,10 +36,15 @@ pub(crate) struct DeleteFilter<'a>(Vec<(Vec<RangeInclusive<i64>>, StreamPipeline
 
 impl Deletes {
     /// Any failure ends the import, which would otherwise bring deleted lines back.
-    pub(super) async fn load(config: &Config, catalog: &Catalog, selection: &Selection) -> Result<Deletes> {
+    pub(super) async fn load(
+        config: &Config,
+        catalog: &Catalog,
+        selection: &Selection,
+        reporter: &Reporter,
+    ) -> Result<Deletes> {
         let mut deletes = Deletes::default();
         for DeleteRequest { tenant, query, start, end, is_processed } in
-            read_requests(config, catalog).await?
+            read_requests(config, catalog, reporter).await?
         {
             let is_ignored =
                 !is_processed && config.limit(&tenant, "deletion_mode").text() == Some("disabled");
@@ -107,7 +113,11 @@ fn compile(query: &str) -> Result<Deletion> {
 }
 
 /// Reads the database that Loki would use. The compactor's working copy is newer than the uploaded one.
-async fn read_requests(config: &Config, catalog: &Catalog) -> Result<Vec<DeleteRequest>> {
+async fn read_requests(
+    config: &Config,
+    catalog: &Catalog,
+    reporter: &Reporter,
+) -> Result<Vec<DeleteRequest>> {
     let local = Store::Directory(config.compactor_dir().join("deletion")).objects().await?;
     let named = |name: &str| -> Vec<&Object> {
         local
@@ -122,7 +132,12 @@ async fn read_requests(config: &Config, catalog: &Catalog) -> Result<Vec<DeleteR
         names.rotate_left(2);
     }
     let mut all = Vec::new();
-    let Some(name) = names.into_iter().find(|name| !named(name).is_empty()) else { return Ok(all) };
+    let Some(name) = names.into_iter().find(|name| !named(name).is_empty()) else {
+        if config.at("compactor.delete_request_store").text().is_some() {
+            reporter.warn("found no database of delete requests; if Loki had any, the lines that they hide are imported".to_owned());
+        }
+        return Ok(all);
+    };
     for file in named(name) {
         let read = async {
             let wal = match named(&format!("{name}-wal")).first() {

@@ -66,7 +66,7 @@ impl Source {
         let mut catalog = Catalog::list(&config, &selection, reporter).await?;
         let is_index_complete = index::add_local_files(&mut catalog, &config).await?;
         index::read_marks(&catalog, &config, reporter).await?;
-        let deletes = Deletes::load(&config, &catalog, &selection).await?;
+        let deletes = Deletes::load(&config, &catalog, &selection, reporter).await?;
         let (mut spool, others) = (Spool::new(), &config.options.wal_dirs);
         for directory in
             config.wal_dir().iter().filter(|path| others.is_empty() || path.exists()).chain(others)
@@ -80,6 +80,11 @@ impl Source {
         let source =
             Source { config, selection, catalog, spool: spool.finish()?, deletes, is_index_complete, rules };
         source.check_tenants()?;
+        if let Some((first, last)) = source.catalog.days
+            && source.inventory().iter().all(|tenant| tenant.days.is_none())
+        {
+            reporter.warn(format!("no entries are selected; the store has chunks from {first} to {last}"));
+        }
         Ok(source)
     }
 

@@ -97,7 +97,13 @@ fn open(store: RuleStore, reporter: &Reporter) -> Result<Store> {
     match store {
         RuleStore::Files(path) => {
             if !path.exists() {
-                reporter.warn(format!("the rules directory `{}` does not exist", path.display()));
+                reporter.report_absent(
+                    &path,
+                    format!(
+                        "the rules directory `{}` does not exist; if Loki had rules, use --path-map",
+                        path.display()
+                    ),
+                );
             }
             Ok(Store::Directory(path))
         }

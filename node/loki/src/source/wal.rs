@@ -38,8 +38,9 @@ pub(super) async fn replay(
     let in_checkpoint = checkpoint.map_or(Vec::new(), |(_, folder)| segments(&files, &format!("{folder}/")));
     let segments = segments(&files, "");
     if in_checkpoint.is_empty() && segments.is_empty() {
-        reporter.warn(format!(
-            "found no write-ahead log in `{shown}`; unless Loki has flushed, its last hours are missing (see --wal and --path-map)"
+        reporter.report_absent(directory, format!(
+            "found no write-ahead log in `{shown}`, so the last hours may be missing; use --wal or --path-map, \
+             or `--set ingester.wal.enabled=false` if Loki has flushed"
         ));
     }
     let covered = checkpoint.map(|(number, _)| number);
@@ -55,7 +56,7 @@ pub(super) async fn replay(
         match replay.read(&directory.join(&file.name), last_written == Some(&file.name)) {
             Ok(Condition::Intact) => {}
             Ok(_) => reporter.warn(format!(
-                "`{path}` ends in an unfinished record, as it does after a crash; skipping that record"
+                "`{path}` ends in an unfinished record; unless Loki crashed or is running, the file is incomplete"
             )),
             Err(error) => reporter
                 .error(format!("damaged write-ahead log `{path}`: {error:#}; importing its intact records")),

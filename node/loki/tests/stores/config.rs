@@ -83,3 +83,19 @@ fn a_retention_period_is_adopted_only_if_it_was_in_force() {
         );
     }
 }
+
+#[test]
+fn parts_of_the_installation_that_are_not_found_are_reported() {
+    let mut site = Site::new(
+        "ingester: {wal: {dir: gone/wal}}\nruler_storage: {local: {directory: gone/rules}}\n\
+         compactor: {delete_request_store: filesystem}",
+    );
+    site.store.chunk(&chunk("a", 0, &["line"]));
+    site.import().expect(2, &["no write-ahead log", "rules directory", "no database of delete requests"]);
+    site.options.settings = vec![
+        ("ingester.wal.enabled".into(), "false".into()),
+        ("ruler_storage.local.directory".into(), "".into()),
+    ];
+    site.selection.times = 0..=1;
+    site.import().expect(0, &["the store has chunks from 2025-11-08 to 2025-11-08"]);
+}

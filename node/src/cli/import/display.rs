@@ -1,8 +1,8 @@
 //! The output of an import: tables on standard output, and messages and progress on standard error.
 
 use std::io::{self, IsTerminal, Write};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use anyhow::Result;
 use grapevine_logql::quantity::format_binary_bytes;
@@ -15,6 +15,8 @@ use crate::rules::group::Group;
 
 /// The time between two progress lines in a file or a pipe. A terminal has one line, which is updated.
 const LOGGED_PROGRESS_SECONDS: u64 = 10;
+/// The number of warnings about the source that are repeated at the end.
+const REPEATED_MAX: usize = 20;
 
 /// Write errors are ignored, so that a closed pipe does not end the import.
 #[derive(Debug)]
@@ -23,6 +25,8 @@ pub(super) struct Display {
     started: Instant,
     /// When the next progress line is due, in seconds since `started`.
     next_progress: AtomicU64,
+    /// The first warnings.
+    warnings: Mutex<Vec<String>>,
 }
 
 impl Display {
@@ -30,13 +34,21 @@ impl Display {
         Display {
             is_terminal: io::stderr().is_terminal(),
             started: Instant::now(),
+            warnings: Mutex::default(),
             next_progress: AtomicU64::new(1),
         }
     }
 
     pub(super) fn reporter(self: Arc<Self>) -> Reporter {
         Reporter::new(move |event| match event {
-            Event::Warning(text) => self.message(&format!("warning: {text}")),
+            Event::Warning(text) => {
+                self.message(&format!("warning: {text}"));
+                if let Ok(mut warnings) = self.warnings.lock()
+                    && warnings.len() < REPEATED_MAX
+                {
+                    warnings.push(text);
+                }
+            }
             Event::Error(text) => self.message(&format!("error: {text}")),
             Event::Listed(objects) => self.progress(&format!("listing the store: {objects} objects")),
             Event::Progress(Progress { day, percent, remaining }) => {
@@ -46,6 +58,12 @@ impl Display {
                 ));
             }
         })
+    }
+
+    /// The warnings so far, as a text for the end of the output.
+    pub(super) fn reminders(&self) -> String {
+        let warnings = self.warnings.lock().map(|warnings| warnings.clone()).unwrap_or_default();
+        warnings.iter().map(|text| format!("\nNote: {}", text.replace('\n', " "))).collect()
     }
 
     pub(super) fn print(&self, text: &str) {

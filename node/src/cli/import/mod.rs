@@ -69,6 +69,7 @@ async fn import(args: &LokiArgs, display: &Display, reporter: &Reporter) -> Resu
         return output::print(settings);
     }
     let source = Source::open(config, selection, reporter).await?;
+    let reminders = display.reminders();
     let rules = parse_rules(source.rules(), reporter);
     display.print(&format!("{settings}\n"));
     display.print(&display::plan(&source, &rules, args.dry_run, reporter).await?);
@@ -83,6 +84,7 @@ async fn import(args: &LokiArgs, display: &Display, reporter: &Reporter) -> Resu
             }
             import => drop(import?),
         }
+        display.print(&reminders);
         display.print("\nThis was a dry run. Nothing was imported.");
         return Ok(());
     }
@@ -97,6 +99,7 @@ async fn import(args: &LokiArgs, display: &Display, reporter: &Reporter) -> Resu
         rows.push((tenant, counts[tenant], create_rules(&rules, tenant, target).await?));
     }
     display.print(&display::summary(&rows));
+    display.print(&reminders);
     Ok(())
 }
 
