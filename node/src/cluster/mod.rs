@@ -127,7 +127,8 @@ impl Cluster {
         let peers = Peers::open(socket, &identity, Arc::new(time.clone()), methods.clone())?;
         let local = peers.local_addr()?;
         let seeds = resolve(&*env.net, home.seeds(), local).await;
-        let discovery = Discovery::new(env.net.clone(), config.cluster.peers.with_port(local.port())?, local);
+        let names = config.cluster.peers.with_port(local.port()).map_err(anyhow::Error::msg)?;
+        let discovery = Discovery::new(env.net.clone(), names, local);
         let mut routes = seeds.clone();
         if let Some(discovery) =
             discovery.as_ref().filter(|_| meant.advertise.is_none() && local.ip().is_unspecified())

@@ -149,7 +149,7 @@ impl Cluster {
         }
         let listen: SocketAddr =
             self.peer_listen.parse().map_err(|_| value("peer_listen", &not_a_socket()))?;
-        self.peers.with_port(listen.port())?;
+        self.peers.with_port(listen.port()).map_err(|e| value("peers", &e))?;
         Ok(Meant {
             listen,
             join: given(self.join.reveal())

@@ -13,12 +13,12 @@ use grapevine_gossip::membership::{Peer, State, View};
 use grapevine_gossip::ring::NodeId;
 
 /// Whether another node has taken over this node's address.
-pub(in crate::cluster) fn is_displaced(peer: &Peer) -> bool {
+pub(crate) fn is_displaced(peer: &Peer) -> bool {
     peer.address.port() == 0
 }
 
 /// Whether `peer` may run at the last known address of `other`.
-pub(in crate::cluster) fn has_address_of(peer: &Peer, other: &Peer) -> bool {
+pub(crate) fn has_address_of(peer: &Peer, other: &Peer) -> bool {
     peer.address == other.address || is_displaced(other) && peer.address.ip() == other.address.ip()
 }
 

@@ -5,8 +5,6 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::ConfigError;
-
 /// The maximum number of entries. Each name can occupy a thread while it is resolved.
 const ENTRIES_MAX: usize = 256;
 /// The longest DNS name, with its final dot.
@@ -39,14 +37,11 @@ impl PeerList {
     }
 
     /// The entries as `host:port`, with `port` for those that have none.
-    pub(crate) fn with_port(&self, port: u16) -> Result<BTreeSet<String>, ConfigError> {
-        let error = |text: String| ConfigError::Value(format!("`cluster.peers`: {text}"));
+    pub(crate) fn with_port(&self, port: u16) -> Result<BTreeSet<String>, String> {
         if self.entries().count() > ENTRIES_MAX {
-            return Err(error(format!(
-                "more than {ENTRIES_MAX} entries; use one name with several addresses"
-            )));
+            return Err(format!("more than {ENTRIES_MAX} entries; use one name with several addresses"));
         }
-        let invalid = |entry| error(format!("invalid address `{entry}`; use `host` or `host:port`"));
+        let invalid = |entry: &str| format!("invalid address `{entry}`; use `host` or `host:port`");
         self.entries().map(|entry| complete(entry, port).ok_or_else(|| invalid(entry))).collect()
     }
 
