@@ -111,11 +111,10 @@ impl Target {
 
     /// Counts the entries of a selector in an inclusive time range.
     pub(super) async fn count(&self, selector: &str, (first, last): (i64, i64)) -> Result<u64> {
-        // A range excludes its start, and has a resolution of milliseconds.
-        let (start, end) =
-            (first.saturating_sub(1).div_euclid(MILLISECOND), last.div_euclid(MILLISECOND) + 1);
+        // A range has whole milliseconds and excludes its start. Ending one nanosecond early keeps it within the day.
+        let (start, end) = (first.div_euclid(MILLISECOND), last.div_euclid(MILLISECOND) + 1);
         let query = encode(&format!("sum(count_over_time({selector}[{}ms]))", end - start));
-        let path = format!("/loki/api/v1/query?query={query}&time={}", end.saturating_mul(MILLISECOND));
+        let path = format!("/loki/api/v1/query?query={query}&time={}", end.saturating_mul(MILLISECOND) - 1);
         let response = self.send(&path, None).await?;
         parse_count(&response.text).with_context(|| response.describe())
     }

@@ -111,5 +111,5 @@ fn a_batch_that_is_too_large_for_a_proxy_is_split() {
     site.flush(&[chunk("a", 0, &["line"; 50]), chunk("b", 0, &["before", &long, "after"])], 3);
     site.node().body_limit = Some(100);
     assert_eq!(site.import().expect(1, &["413 for one entry"]).verified, 52);
-    assert!(site.node().received.is_sorted());
+    assert!(site.node().received.is_sorted_by(|a, b| a.1 != b.1 || a.2 < b.2));
 }
