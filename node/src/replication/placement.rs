@@ -12,6 +12,7 @@ use grapevine_gossip::ring::{Member, NodeId, Ring, RingHash, Token};
 use grapevine_storage::stream::StreamId;
 
 use crate::cluster::token_ranges::TokenRangeSet;
+use crate::planted::{self, Bug};
 use crate::querier::frontend::shard_assignment::serves_reads;
 
 /// The maximum number of fallback candidates for a stream, so that a write does not try every node of a large
@@ -139,9 +140,13 @@ impl Placement {
         self.view.peer(member).is_some_and(|peer| peer.profile.state == State::Active)
     }
 
-    /// The node at an address.
+    /// The node at an address. Gossip may also remember a node that had the address before.
     pub fn peer_at(&self, address: SocketAddr) -> Option<&Peer> {
-        self.view.peers().values().find(|peer| peer.address == address)
+        let mut peers = self.view.peers().values().filter(|peer| peer.address == address);
+        if planted::is(Bug::TrustsAddresses) {
+            return peers.next();
+        }
+        peers.max_by_key(|peer| (peer.live, peer.profile.state != State::Left))
     }
 
     /// All other live nodes.
@@ -213,6 +218,12 @@ mod tests {
         assert_eq!(names(placement.owners(stream(150)).collect()), owners);
         assert_eq!(names(placement.holders(stream(150))), holders);
         assert_eq!(placement.primary(stream(150)).map(|id| id.as_str()), holders.get(..1));
+    }
+
+    #[test]
+    fn a_reused_address_belongs_to_the_node_that_runs() {
+        let nodes = [("a", State::Left, true), ("b", State::Joining, true), ("c", State::Active, false)];
+        assert_eq!(placement(&nodes, 3).peer_at(([127, 0, 0, 1], 1).into()).unwrap().id.as_str(), "b");
     }
 
     #[test]
