@@ -56,7 +56,7 @@ macro_rules! shipped {
 }
 
 /// All built-in scenarios.
-pub const SCENARIOS: [Shipped; 37] = shipped![
+pub const SCENARIOS: [Shipped; 38] = shipped![
     "lone-node",
     "three-nodes",
     "five-nodes-two-zones",
@@ -94,6 +94,7 @@ pub const SCENARIOS: [Shipped; 37] = shipped![
     "dashboard-edits",
     "key-rotation",
     "pods",
+    "reused-addresses",
 ];
 
 /// A node of a scenario.

@@ -78,6 +78,7 @@ fn scenarios_that_come_along_hold_and_replay_event_by_event() {
         ("dashboard-edits", 1),
         ("key-rotation", 2),
         ("pods", 1),
+        ("reused-addresses", 1),
     ];
     for (scenario, seeds) in scenarios {
         let found = hunt(&[scenario], true).run(10..10 + seeds, true, &|_, _| ()).unwrap();
@@ -203,7 +204,7 @@ const PLANTED: &[(&str, &[&str])] = &[
     ("rotates-without-dead-nodes", &["key-rotation", "--minutes", "0.5"]),
     ("trusts-retired-keys", &["key-rotation", "--minutes", "0.5"]),
     ("founds-ring-alone", &["pods", "--minutes", "0.5"]),
-    ("trusts-addresses", &["pods"]),
+    ("trusts-addresses", &["reused-addresses"]),
 ];
 
 #[test]
