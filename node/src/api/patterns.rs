@@ -45,8 +45,8 @@ pub async fn patterns(
     guard::check_length(&limits, bounds)?;
     let lines_min = lines_min(&params)?;
     let log = match expr {
-        Expr::Log(log) if !service.strict => log,
-        // Loki accepts only a selector.
+        Expr::Log(log) if !service.strict && params.get("min_lines").is_some() => log,
+        // A request without that extension is treated as in Loki, which accepts only a selector.
         _ => {
             let selector =
                 parse_selector(&params.query()).map_err(|error| ApiError::bad(error.to_string()))?;

@@ -151,8 +151,9 @@ pub(super) const SECTIONS: &[Section] = &[
             (
                 "GET POST",
                 "/loki/api/v1/patterns",
-                "Returns frequent line patterns and their counts. Parameters: `query`, which may have a \
-                 pipeline, the time range, `step`, and `min_lines` (30), below which a pattern is omitted.",
+                "Returns frequent line patterns and their counts. Parameters: `query`, the time range, \
+                 `step`, and `min_lines` (30), below which a pattern is omitted. With `min_lines`, the query may \
+                 have a pipeline.",
             ),
             (
                 "GET POST",
