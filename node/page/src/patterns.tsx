@@ -1,13 +1,13 @@
 // The Patterns view: groups the lines of the search by their pattern, and lists new patterns first.
 
 import type { JSX } from "preact";
-import { newestLines, QUERY_LENGTH_MAX, recentBounds } from "./charts/long-ranges";
+import { newestLines, recentBounds } from "./charts/long-ranges";
 import { tone } from "./line";
 import { Loader, type Fetcher } from "./loader";
 import { grouped } from "./number";
 import { page } from "./page";
 import { logql, quoted } from "./query";
-import { brief, SECOND, zone, type Range } from "./when";
+import { brief, QUERY_LENGTH_MAX, SECOND, zone, type Range } from "./when";
 
 /** The node returns at most this many. */
 const PATTERNS_MAX = 300;

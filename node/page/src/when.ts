@@ -4,6 +4,8 @@ export const SECOND = 1000;
 export const MINUTE = 60 * SECOND;
 export const HOUR = 60 * MINUTE;
 export const DAY = 24 * HOUR;
+/** The default `limits.max_query_length`. It applies to range and label queries, but not to instant queries. */
+export const QUERY_LENGTH_MAX = 30 * DAY;
 
 /** A time range. `words` is its relative form, such as "1h", or empty for an absolute range. */
 export interface Range {

@@ -4,10 +4,7 @@ import { bounds, type NumbersAnswer, type Params, type Series, type StreamsAnswe
 import { linesOf, type Line } from "../line";
 import type { Fetcher } from "../loader";
 import { findOldest, type Oldest } from "../oldest";
-import { DAY, HOUR, SECOND, type Range } from "../when";
-
-/** The default `limits.max_query_length`. */
-export const QUERY_LENGTH_MAX = 30 * DAY;
+import { HOUR, QUERY_LENGTH_MAX, SECOND, type Range } from "../when";
 
 /** The bounds of the newest part of a range that one query may cover. */
 export const recentBounds = ({ from, to }: Range): Params => bounds(Math.max(from, to - QUERY_LENGTH_MAX), to);
