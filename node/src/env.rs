@@ -18,6 +18,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use grapevine_gossip::endpoint::{AsyncUdpSocket, bind_udp};
 use rustls::pki_types::UnixTime;
 use rustls::time_provider::TimeProvider;
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::exec::Exec;
 
@@ -56,6 +57,11 @@ impl TimeProvider for CertificateTime {
     }
 }
 
+/// A reliable, ordered byte stream, such as a TCP connection.
+pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
+
 /// How a node reaches the network.
 #[async_trait::async_trait]
 pub trait Net: Send + Sync + fmt::Debug {
@@ -82,6 +88,20 @@ pub trait Net: Send + Sync + fmt::Debug {
     /// # Errors
     /// The name cannot be resolved.
     async fn resolve(&self, host: &str) -> io::Result<Vec<SocketAddr>>;
+
+    /// Opens a TCP connection. A site uses it to reach its hub.
+    ///
+    /// # Errors
+    /// The connection failed, or this network has no TCP.
+    async fn connect(&self, _address: SocketAddr) -> io::Result<Box<dyn ByteStream>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// The value of an environment variable that configures proxies, such as `HTTPS_PROXY`. Only the operating system's
+    /// network has them.
+    fn proxy_variable(&self, _name: &str) -> Option<String> {
+        None
+    }
 }
 
 /// The operating system's sockets.
@@ -120,6 +140,16 @@ impl Net for SystemNet {
             .spawn(move || drop(sender.send(host.to_socket_addrs())))?;
         let found: Vec<SocketAddr> = receiver.await.map_err(io::Error::other)??.collect();
         if found.is_empty() { Err(io::Error::from(io::ErrorKind::NotFound)) } else { Ok(found) }
+    }
+
+    async fn connect(&self, address: SocketAddr) -> io::Result<Box<dyn ByteStream>> {
+        let stream = tokio::net::TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        Ok(Box::new(stream))
+    }
+
+    fn proxy_variable(&self, name: &str) -> Option<String> {
+        std::env::var(name).ok()
     }
 }
 
