@@ -111,7 +111,10 @@ pub struct SystemNet;
 #[async_trait::async_trait]
 impl Net for SystemNet {
     async fn http(&self, address: SocketAddr) -> io::Result<tokio::net::TcpListener> {
-        tokio::net::TcpListener::bind(address).await
+        let listener = tokio::net::TcpListener::bind(address).await?;
+        // Accepted connections inherit the option. Nagle's algorithm would delay a small write by a round trip.
+        socket2::SockRef::from(&listener).set_tcp_nodelay(true)?;
+        Ok(listener)
     }
 
     fn udp(&self, address: SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> {
@@ -203,6 +206,13 @@ mod tests {
         let seconds = |now| CertificateTime(Arc::new(Stopped(now))).current_time().map(|time| time.as_secs());
         assert_eq!(seconds(1_700_000_000_999_999_999), Some(1_700_000_000));
         assert_eq!(seconds(-1), None);
+    }
+
+    #[tokio::test]
+    async fn accepted_connections_do_not_delay_small_writes() {
+        let listener = SystemNet.http(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let _client = SystemNet.connect(listener.local_addr().unwrap()).await.unwrap();
+        assert!(listener.accept().await.unwrap().0.nodelay().unwrap());
     }
 
     #[tokio::test]
