@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::pem::PemObject;
@@ -22,23 +22,47 @@ const SUBJECT_ALT_NAME: [u8; 5] = [0x06, 0x03, 0x55, 0x1D, 0x11];
 /// # Errors
 /// The file cannot be read or contains no certificate.
 pub(crate) fn config(path: &Path) -> Result<ClientConfig> {
-    let wrong = || format!("read the CA file `{}`", path.display());
-    let certificates: Vec<CertificateDer<'static>> = CertificateDer::pem_file_iter(path)
-        .with_context(wrong)?
-        .collect::<Result<_, _>>()
-        .with_context(wrong)?;
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates.iter().cloned());
-    let authorities = WebPkiServerVerifier::builder(Arc::new(roots)).build().with_context(wrong)?;
-    let verifier = Arc::new(Named { authorities, certificates });
-    Ok(ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
+    with_roots(RootCertStore::empty(), read(path)?)
+        .with_context(|| format!("read the CA file `{}`", path.display()))
+}
+
+/// Reads the certificates in a PEM file.
+///
+/// # Errors
+/// The file cannot be read or contains no certificate.
+pub(crate) fn read(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
+    let action = || format!("read the CA file `{}`", path.display());
+    let certificates: Vec<CertificateDer<'static>> =
+        CertificateDer::pem_file_iter(path).and_then(Iterator::collect).with_context(action)?;
+    ensure!(!certificates.is_empty(), "{}: it contains no PEM certificate", action());
+    Ok(certificates)
 }
 
 /// A TLS configuration that trusts the CAs of the operating system.
 pub(crate) fn system() -> ClientConfig {
+    ClientConfig::builder().with_root_certificates(system_roots()).with_no_client_auth()
+}
+
+/// A TLS configuration that trusts the CAs of the operating system, and `certificates` both as CAs and as server
+/// certificates.
+///
+/// # Errors
+/// There is no certificate to trust.
+pub(crate) fn system_and(certificates: Vec<CertificateDer<'static>>) -> Result<ClientConfig> {
+    with_roots(system_roots(), certificates).context("this host has no CA certificates")
+}
+
+fn system_roots() -> RootCertStore {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()
+    roots
+}
+
+fn with_roots(mut roots: RootCertStore, certificates: Vec<CertificateDer<'static>>) -> Result<ClientConfig> {
+    roots.add_parsable_certificates(certificates.iter().cloned());
+    let authorities = WebPkiServerVerifier::builder(Arc::new(roots)).build()?;
+    let verifier = Arc::new(Named { authorities, certificates });
+    Ok(ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
 /// Trusts the given certificates as CAs and as server certificates.
