@@ -112,7 +112,8 @@ impl RefusalCode {
         }
     }
 
-    fn from_wire(code: u16) -> Self {
+    /// The code with this number, or [`RefusalCode::Other`] if it is unknown.
+    pub fn from_wire(code: u16) -> Self {
         let known = [
             Self::UnknownMethod,
             Self::UnknownVersion,
