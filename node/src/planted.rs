@@ -93,11 +93,19 @@ pub enum Bug {
     FoundsRingAlone,
     /// A node that has taken over the address of another is treated as that other node.
     TrustsAddresses,
+    /// A site advances its forwarding cursor before the hub has acknowledged the lines.
+    AdvancesCursorEarly,
+    /// A site does not forward lines that arrive behind its cursor.
+    SkipsLateLines,
+    /// A hub counts its copies of forwarded lines although their site has counted them.
+    CountsCopiesTwice,
+    /// A query does not warn about sites that did not respond.
+    HidesAbsentSites,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Bug; 42] = [
+    pub const ALL: [Bug; 46] = [
         Bug::AnswersUnsynced,
         Bug::AnswersUnheld,
         Bug::ForgetsRepairs,
@@ -140,10 +148,14 @@ impl Bug {
         Bug::TrustsRetiredKeys,
         Bug::FoundsRingAlone,
         Bug::TrustsAddresses,
+        Bug::AdvancesCursorEarly,
+        Bug::SkipsLateLines,
+        Bug::CountsCopiesTwice,
+        Bug::HidesAbsentSites,
     ];
 }
 
-const _: () = assert!(Bug::TrustsAddresses as usize == Bug::ALL.len(), "the last bug is the last of all");
+const _: () = assert!(Bug::HidesAbsentSites as usize == Bug::ALL.len(), "the last bug is the last of all");
 
 /// A limit, and the lower value that replaces it in simulations, which would never reach the real one.
 pub(crate) const fn limit(real: usize, simulated: usize) -> usize {

@@ -2,6 +2,7 @@
 //! frozen.
 
 pub(crate) mod oidc;
+pub(crate) mod sites;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -31,6 +31,8 @@ pub(crate) struct Policy {
     filters: BTreeMap<Arc<str>, StreamFilter>,
     /// The tenants whose audit records it may read.
     audited: BTreeSet<Arc<str>>,
+    /// The name of the user, for the audit trails of sites.
+    pub(crate) user: Option<String>,
 }
 
 impl Policy {

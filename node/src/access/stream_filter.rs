@@ -77,6 +77,20 @@ impl StreamFilter {
         self.conditions.iter().all(|any_of| any_of.iter().any(|allowed| allowed.contains(selector)))
     }
 
+    /// The selectors of each condition that can match a stream with this label value.
+    pub(crate) fn conditions_given(
+        &self,
+        name: &str,
+        value: &str,
+    ) -> impl Iterator<Item = impl Iterator<Item = &[AstMatcher]>> {
+        let can_match = move |selector: &&Selector| {
+            selector.compiled.iter().all(|matcher| matcher.name != name || matcher.matches(value))
+        };
+        self.conditions
+            .iter()
+            .map(move |any_of| any_of.iter().filter(can_match).map(|selector| &selector.written[..]))
+    }
+
     /// The selectors of each condition.
     pub(crate) fn conditions(&self) -> impl Iterator<Item = impl Iterator<Item = &[AstMatcher]>> {
         self.conditions.iter().map(|any_of| any_of.iter().map(|selector| &selector.written[..]))

@@ -77,6 +77,7 @@ fn policy_of(tenancy: Tenancy, request: &mut Request) -> Result<Option<Policy>, 
         )));
     }
     let mut policy = Policy::default();
+    policy.user = user.as_ref().map(|user| user.name.clone());
     // This is no valid tenant name, so only a grant for all tenants covers it.
     if user.as_ref().is_some_and(|user| user.has_for(Privilege::Audit, OTHER_TENANT)) {
         policy.allow_audit(OTHER_TENANT.into());

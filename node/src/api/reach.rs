@@ -105,7 +105,7 @@ pub async fn check(
     let asker = asker(service, tenants);
     let (mut bytes, mut chunks) = (0u64, 0u64);
     for Reach { selector, range } in reaches(expr, bounds) {
-        let found = service.querier.count(&asker, selector, range, Totals::new(range)).await?.found;
+        let found = service.querier.local().count(&asker, selector, range, Totals::new(range)).await?.found;
         most.check_one(selector, &found)?;
         bytes = bytes.saturating_add(found.bytes);
         chunks = chunks.saturating_add(found.chunks);

@@ -205,6 +205,20 @@ pub(crate) fn hold(bytes: usize) -> Result<(), MemoryExhausted> {
     ACCOUNT.try_with(charge).unwrap_or(Ok(()))
 }
 
+/// The bytes that [`hold`] has charged to the current account.
+pub(crate) fn held() -> usize {
+    ACCOUNT.try_with(|account| account.held.load(Ordering::Relaxed)).unwrap_or(0)
+}
+
+/// Releases up to `bytes` of what [`hold`] charged, after part of a result was discarded.
+pub(crate) fn release(bytes: usize) {
+    let _ = ACCOUNT.try_with(|account| {
+        let held = account.held.swap(0, Ordering::Relaxed);
+        account.held.fetch_add(held.saturating_sub(bytes), Ordering::Relaxed);
+        account.release(held.min(bytes));
+    });
+}
+
 /// Releases everything that [`hold`] charged. A request that runs several queries calls this between them.
 pub(crate) fn release_held() {
     let _ = ACCOUNT.try_with(|account| account.release(account.held.swap(0, Ordering::Relaxed)));

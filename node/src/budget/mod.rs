@@ -19,7 +19,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use self::account::Shortage;
-pub(crate) use self::account::{Account, current, hold, inherit, release_held, reservation, reserve};
+pub(crate) use self::account::{
+    Account, current, held, hold, inherit, release, release_held, reservation, reserve,
+};
 use self::ledger::{Claim, Ledger, Ticket};
 use crate::planted::{self, Bug};
 

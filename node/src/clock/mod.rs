@@ -123,3 +123,9 @@ pub(crate) async fn restore_time(env: &Env, confirmed: i64) -> io::Result<()> {
 pub(crate) fn nanos(duration: Duration) -> i64 {
     i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
 }
+
+/// Formats Unix nanoseconds as a UTC time in whole seconds.
+pub(crate) fn rfc3339(nanos: i64) -> String {
+    let second = jiff::Timestamp::from_second(nanos / 1_000_000_000);
+    second.map_or_else(|_| nanos.to_string(), |time| time.to_string())
+}

@@ -91,6 +91,14 @@ pub fn compressed(plain: Bytes) -> Bytes {
     }
 }
 
+/// The size of a message after decompression, as its header declares it. Decoding enforces that size.
+pub(crate) fn plain_length(message: &[u8]) -> usize {
+    match message {
+        [COMPRESSED, a, b, c, d, ..] => (u32::from_le_bytes([*a, *b, *c, *d]) as usize).max(message.len()),
+        _ => message.len(),
+    }
+}
+
 fn inflated(bytes: &[u8]) -> Result<Vec<u8>, MessageError> {
     let malformed = |text: &str| MessageError::Malformed(text.to_owned());
     let (length, body) = bytes.split_first_chunk().ok_or_else(|| malformed("it is truncated"))?;

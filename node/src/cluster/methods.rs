@@ -39,6 +39,12 @@ pub const CATALOGUE: Method = first(12);
 pub const TAIL: Method = first(13);
 /// Runs a subquery or a live tail that may read only some streams.
 pub(crate) const RESTRICTED: Method = first(14);
+/// Runs a subquery or a live tail that presents streams differently, as part of a query across sites.
+pub(crate) const VIEWED: Method = first(79);
+/// Counts forwarded lines by time bucket.
+pub(crate) const BUCKET_COUNTS: Method = first(80);
+/// Lists the time ranges in which streams have lines.
+pub(crate) const STREAM_RANGES: Method = first(81);
 /// Returns the node's load and ring hash.
 pub const STATUS: Method = first(20);
 /// Flushes and uploads all streams of which the node is the primary.
@@ -93,7 +99,7 @@ pub(crate) const ROTATE_KEY: Method = first(60);
 pub(crate) const RULER_STATUS: Method = first(65);
 
 /// All methods.
-pub const ALL: [Method; 39] = [
+pub const ALL: [Method; 42] = [
     REPLICATE,
     COMPARE,
     CATCH_UP,
@@ -107,6 +113,9 @@ pub const ALL: [Method; 39] = [
     CATALOGUE,
     TAIL,
     RESTRICTED,
+    VIEWED,
+    BUCKET_COUNTS,
+    STREAM_RANGES,
     STATUS,
     FLUSH,
     DELETES,

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::catalog::rebuild::Rebuilder;
 use crate::clock::GuardedClock;
 use crate::clock::confirmation::{Confirmation, PeerTime, Witnesses};
+use crate::clock::rfc3339;
 use crate::cluster::{Cluster, message, methods};
 use crate::config::latest::Latest;
 use crate::config::units::Period;
@@ -178,11 +179,6 @@ fn describe(gap: i64, wait_left: i64, confirmed: i64) -> String {
 
 fn end_of(day: Day) -> i64 {
     *day.timestamps().end()
-}
-
-fn rfc3339(nanos: i64) -> String {
-    let second = jiff::Timestamp::from_second(nanos / 1_000_000_000);
-    second.map_or_else(|_| nanos.to_string(), |time| time.to_string())
 }
 
 /// Handles the method `CLOCK`.

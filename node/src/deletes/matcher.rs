@@ -17,15 +17,17 @@ use super::DeleteRequest;
 use crate::pushdown::{self, compile, matches};
 
 /// Selects the lines to delete.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Deletion {
     selector: Vec<Matcher>,
-    stages: Pipeline,
+    stages: Arc<Pipeline>,
     options: Options,
     /// A filter that every line to delete passes.
-    filter: LineFilter,
+    filter: Arc<LineFilter>,
     first: i64,
     last: i64,
+    /// The labels that the stages see, if a query shows the stream under others.
+    stored_labels: Option<Labels>,
 }
 
 /// A deletion applied to one stream.
@@ -47,7 +49,37 @@ impl Deletion {
         let selector = compile(&log.selector).map_err(|error| error.to_string())?;
         let filter = pushdown::of_stages(&log.stages).map_err(|error| error.to_string())?.filter;
         let options = Options { levels: Some(levels), now: 0 };
-        Ok(Deletion { selector, stages, options, filter, first: request.start, last: request.end })
+        let (stages, filter) = (Arc::new(stages), Arc::new(filter));
+        Ok(Deletion {
+            selector,
+            stages,
+            options,
+            filter,
+            first: request.start,
+            last: request.end,
+            stored_labels: None,
+        })
+    }
+
+    /// Selects all lines in an inclusive time range.
+    pub(crate) fn of_range((first, last): (i64, i64)) -> Self {
+        let stages =
+            Arc::new(Pipeline::compile(&[], &Wanted::Only([].into())).expect("an empty pipeline compiles"));
+        let filter = Arc::new(LineFilter::new(&[]).expect("an empty filter compiles"));
+        Deletion {
+            selector: Vec::new(),
+            stages,
+            options: Options::default(),
+            filter,
+            first,
+            last,
+            stored_labels: None,
+        }
+    }
+
+    /// The same deletion for one stream that a query shows under other labels than these.
+    pub(crate) fn with_stored_labels(&self, labels: &Labels) -> Self {
+        Deletion { stored_labels: Some(labels.clone()), ..self.clone() }
     }
 
     /// Whether the deletion overlaps an inclusive time range.
@@ -62,7 +94,12 @@ impl Deletion {
 
     /// Prepares the deletion for one stream.
     pub fn stream<'d>(&'d self, labels: &[(&str, &str)]) -> StreamDeletion<'d> {
-        StreamDeletion { deletion: self, stages: self.stages.stream(labels, &self.options) }
+        let stored: Option<Vec<(&str, &str)>> =
+            self.stored_labels.as_ref().map(|stored| stored.iter().collect());
+        StreamDeletion {
+            deletion: self,
+            stages: self.stages.stream(stored.as_deref().unwrap_or(labels), &self.options),
+        }
     }
 
     fn may_cover(&self, chunk: &ChunkEntry, filter: Option<&BloomFilter>) -> bool {

@@ -10,6 +10,14 @@ use grapevine_storage::index::IndexError;
 use super::select::STREAMS_MAX;
 use crate::pushdown::BadExpression;
 
+/// How the errors about intermediate results begin. Other nodes send only the text; the last two are those of 0.1.1.
+const TOO_LARGE_PREFIXES: [&str; 4] = [
+    "the query needs more than ",
+    "the query produces more than `",
+    "the query groups its lines into more than `",
+    "the query makes more than `",
+];
+
 /// Why a query failed. A problem that only makes the result partial is a warning instead.
 #[derive(Debug, thiserror::Error)]
 pub enum QueryError {
@@ -57,6 +65,22 @@ impl QueryError {
             QueryError::Elsewhere { status, .. } => *status,
             QueryError::Unlearnt(_) => 503,
             QueryError::Evaluation(_) | QueryError::Index(_) => 500,
+        }
+    }
+
+    /// Whether the error is about intermediate results, so that fewer steps may succeed.
+    pub(crate) fn is_too_large(&self) -> bool {
+        match self {
+            QueryError::Evaluation(error) => matches!(
+                error,
+                EvalError::TooManyGroups { .. }
+                    | EvalError::TooMuchState { .. }
+                    | EvalError::TooManyPoints { .. }
+            ),
+            QueryError::Bad(text) | QueryError::Elsewhere { status: 400, text } => {
+                TOO_LARGE_PREFIXES.iter().any(|prefix| text.starts_with(prefix))
+            }
+            _ => false,
         }
     }
 

@@ -44,7 +44,7 @@ impl Querier {
             return Ok(());
         }
         let mut census = Census::default();
-        let (asked, matchers) = compile_for(&piece.asker.tenants, selector)?;
+        let (asked, matchers) = compile_for(&piece.asker.tenants, &self.view.stored_selector(selector))?;
         for tenant in &asked {
             let (ingester, index) = (self.ingester.clone(), self.index.clone());
             let (tenant, matchers) = (tenant.clone(), matchers.clone());

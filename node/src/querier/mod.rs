@@ -17,16 +17,18 @@ pub mod result;
 mod result_cache;
 pub mod scan;
 pub mod select;
+pub(crate) mod sites;
 pub mod subquery;
 pub mod tail;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use grapevine_logql::ast::{Expr, LogExpr};
 use grapevine_logql::parse::parse;
 use grapevine_storage::index::Index;
+use tokio::sync::watch;
 
 use self::columns::ColumnWorker;
 use self::columns::cache::ColumnCache;
@@ -36,11 +38,15 @@ use self::frontend::cluster_view::ClusterView;
 use self::read_repair::{NoReadRepair, ReadRepair};
 use self::result_cache::ResultCache;
 use self::scan::packs::Packs;
+use self::sites::links::SiteLinks;
+use self::sites::progress::Progress;
+use self::sites::view::View;
 use crate::access::policy::Policy;
 #[doc(hidden)]
 pub use crate::compat::querier::*;
 use crate::deletes::Deletes;
 use crate::env::Env;
+use crate::exec::lock;
 use crate::ingester::Ingester;
 use crate::metrics::Metrics;
 pub use crate::pushdown;
@@ -61,6 +67,10 @@ pub struct Querier {
     freshness: OnceLock<Arc<dyn ReadRepair>>,
     /// The streams that it sees. `None` means all, except the audit trail.
     policy: Option<Arc<Policy>>,
+    /// The sites that it asks besides its own ring.
+    sites: Arc<Mutex<Option<Arc<dyn SiteLinks>>>>,
+    view: Arc<View>,
+    progress: Option<watch::Sender<Progress>>,
 }
 
 /// A log query.
@@ -105,6 +115,9 @@ impl Querier {
             neighbours,
             freshness,
             policy: None,
+            sites: Arc::default(),
+            view: Arc::default(),
+            progress: None,
         }
     }
 
@@ -138,6 +151,25 @@ impl Querier {
             self.freshness.set(freshness).map_err(|_| unreachable!("it is set right after the neighbours"))
         });
         assert!(joined.is_ok(), "a node joins one cluster, once");
+    }
+
+    /// From now on, also sends queries to these sites.
+    pub(crate) fn federate(&self, sites: Arc<dyn SiteLinks>) {
+        *lock(&self.sites) = Some(sites);
+    }
+
+    /// A querier that asks no sites.
+    pub(crate) fn local(&self) -> Querier {
+        Querier { sites: Arc::default(), ..self.clone() }
+    }
+
+    /// A querier that reports the lines of a log query whenever a site has responded.
+    pub(crate) fn with_progress(&self, progress: watch::Sender<Progress>) -> Querier {
+        Querier { progress: Some(progress), ..self.clone() }
+    }
+
+    fn with_view(&self, view: View) -> Querier {
+        Querier { view: Arc::new(view), ..self.clone() }
     }
 
     fn freshness(&self) -> &dyn ReadRepair {

@@ -9,12 +9,12 @@ use bincode::{Decode, Encode};
 use bytes::Bytes;
 use grapevine_gossip::rpc::{Method, Refusal, Request};
 use grapevine_logql::ast::Matcher;
-use grapevine_logql::parse::parse_matchers;
 
 use super::Querier;
 use super::context::QueryContext;
 use super::error::QueryError;
-use super::subquery::selectors::{invalid, selector_text};
+use super::sites::view::View;
+use super::subquery::selectors::{invalid, selector_of, selector_text};
 use crate::access::policy::{Policy, selects_audit};
 use crate::access::stream_filter::StreamFilter;
 use crate::cluster::message::{MessageError, decode, encode};
@@ -29,6 +29,18 @@ struct RestrictedRequest {
     /// The ID and the version of the other request's method.
     method: (u16, u16),
     body: Vec<u8>,
+}
+
+/// The request of [`methods::VIEWED`]: a view, and the method and the body of another request.
+type ViewedRequest = (Arc<View>, (u16, u16), Vec<u8>);
+
+/// Narrows a filter by conditions in their wire format.
+pub(super) fn narrow(mut filter: StreamFilter, conditions: &[Vec<String>]) -> Result<StreamFilter, Refusal> {
+    for any_of in conditions {
+        let any_of = any_of.iter().map(|text| selector_of(text)).collect::<Result<_, _>>()?;
+        filter.narrow(any_of).map_err(|error| invalid(&error))?;
+    }
+    Ok(filter)
 }
 
 impl Querier {
@@ -69,13 +81,20 @@ impl Querier {
         Some(self.restricted(Arc::new(self.policy.as_ref()?.for_audit(tenants)?)))
     }
 
-    /// Wraps a request for another node in the restriction, if one of these tenants has any.
+    /// Wraps a request for another node in the view, and in the restriction if one of these tenants has any.
     pub(super) fn restrict_request(
         &self,
         tenants: &[Arc<str>],
         method: Method,
         body: Bytes,
     ) -> Result<(Method, Bytes), MessageError> {
+        let (method, body) = match self.view.is_stored() {
+            true => (method, body),
+            false => {
+                let request: ViewedRequest = (self.view.clone(), (method.id, method.version), body.into());
+                (methods::VIEWED, encode(&request)?)
+            }
+        };
         if tenants.iter().all(|tenant| self.visible(tenant).is_open()) {
             return Ok((method, body));
         }
@@ -91,26 +110,22 @@ impl Querier {
         Ok((methods::RESTRICTED, encode(&request)?))
     }
 
-    /// Unwraps a restricted request from another node. Returns it with the querier that must run it.
-    pub(super) fn unwrap_request(&self, request: Request) -> Result<(Querier, Request), Refusal> {
-        let RestrictedRequest { filters, method: (id, version), body } = decode(&request.body)?;
-        let parse = |text: &String| -> Result<Vec<Matcher>, Refusal> {
-            if text.is_empty() {
-                Ok(Vec::new())
-            } else {
-                parse_matchers(text).map_err(|error| invalid(&error))
+    /// Unwraps a request from another node. Returns it with the querier that must run it.
+    pub(super) fn unwrap_request(&self, mut request: Request) -> Result<(Querier, Request), Refusal> {
+        let mut querier = self.local();
+        if request.method == methods::RESTRICTED {
+            let RestrictedRequest { filters, method: (id, version), body } = decode(&request.body)?;
+            let mut policy = Policy::default();
+            for (tenant, conditions) in filters {
+                policy.allow(tenant.into(), narrow(StreamFilter::default(), &conditions)?);
             }
-        };
-        let mut policy = Policy::default();
-        for (tenant, conditions) in filters {
-            let mut filter = StreamFilter::default();
-            for any_of in conditions {
-                let any_of = any_of.iter().map(parse).collect::<Result<_, _>>()?;
-                filter.narrow(any_of).map_err(|error| invalid(&error))?;
-            }
-            policy.allow(tenant.into(), filter);
+            (querier.policy, request.method, request.body) =
+                (Some(Arc::new(policy)), Method { id, version }, body.into());
         }
-        let inner = Request { method: Method { id, version }, body: body.into(), ..request };
-        Ok((self.restricted(Arc::new(policy)), inner))
+        if request.method == methods::VIEWED {
+            let (view, (id, version), body): ViewedRequest = decode(&request.body)?;
+            (querier.view, request.method, request.body) = (view, Method { id, version }, body.into());
+        }
+        Ok((querier, request))
     }
 }

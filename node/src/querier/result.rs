@@ -107,6 +107,23 @@ pub struct Stats {
 }
 
 impl Stats {
+    /// Whether statistics from an untrusted source are so small that those of all sites can be added up.
+    pub(crate) fn is_plausible(&self) -> bool {
+        let counts = [
+            self.streams,
+            self.chunks,
+            self.chunks_skipped,
+            self.blocks,
+            self.lines,
+            self.head_lines,
+            self.lines_passed,
+            self.duplicates,
+            self.returned,
+        ];
+        let sizes = [self.compressed_bytes, self.text_bytes, self.head_bytes, self.metadata_bytes];
+        counts.iter().chain(&sizes).all(|number| *number < 1 << 48)
+    }
+
     /// Adds the statistics of another part of the same query. Elapsed times are not summed.
     pub fn merge(&mut self, other: &Stats) {
         self.streams += other.streams;

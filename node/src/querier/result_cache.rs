@@ -5,6 +5,7 @@
 //! Blocks that overlap others or that a delete request covers bypass the cache. Late lines, compaction and applied
 //! deletions produce new packs, and the index decides for every query which chunks it may read.
 
+use std::hash::Hash;
 use std::sync::{Arc, Mutex};
 
 use grapevine_logql::ast::{LabelFormatSource, Stage};
@@ -82,6 +83,8 @@ impl LeafResults {
         let (chunk, blocks) =
             work.chunk_blocks().filter(|(chunk, _)| is_worth_caching(chunk) && work.is_run())?;
         let mut hash = Xxh3::new();
+        // The labels depend on the view.
+        work.stream.labels.hash(&mut hash);
         let place = [chunk.chunk.number as usize, blocks.start, blocks.end].map(|number| number as u128);
         let is_planted = planted::is(Bug::CachesAcrossPacks);
         let pack = if is_planted { 0 } else { chunk.pack.0 };

@@ -84,6 +84,21 @@ impl ParsedLabel {
         self.text.lookup.as_deref()
     }
 
+    /// Whether the labels of a stream may satisfy the lookup, whatever its lines are.
+    pub fn may_be_label_of(&self, stream: &Labels) -> bool {
+        match (self.lookup(), self.text.scope) {
+            (Some(lookup), _) => {
+                let is_wanted = |name: &str| lookup.origin == ValueOrigin::Anywhere || name == self.name;
+                stream.iter().any(|(name, value)| is_wanted(name) && value == lookup.value)
+            }
+            (None, Some(TextScope::Metadata)) => false,
+            (None, Some(TextScope::MetadataAndLabels)) => {
+                stream.iter().any(|(_, value)| self.text.is_match(value.as_bytes()))
+            }
+            (None, None) => stream.get(&self.name).is_some(),
+        }
+    }
+
     /// Whether a chunk of a stream may have a line with this label, given the chunk's own Bloom filter. `has_metadata`
     /// says whether its [metadata may supply the label](Self::may_be_in_metadata), and is called only if sidecars have not decided that.
     pub fn may_be_in(
@@ -93,20 +108,10 @@ impl ParsedLabel {
         filter: &BloomFilter,
         has_metadata: impl FnOnce() -> bool,
     ) -> bool {
-        let Some(lookup) = self.lookup() else {
-            let is_label = match self.text.scope {
-                Some(TextScope::Metadata) => false,
-                Some(TextScope::MetadataAndLabels) => {
-                    stream.iter().any(|(_, value)| self.text.is_match(value.as_bytes()))
-                }
-                None => stream.get(&self.name).is_some(),
-            };
-            return is_label || self.text.may_match(filter) || has_metadata();
-        };
-        let is_wanted = |name: &str| lookup.origin == ValueOrigin::Anywhere || name == self.name;
-        if stream.iter().any(|(name, value)| is_wanted(name) && value == lookup.value) {
+        if self.may_be_label_of(stream) {
             return true;
         }
+        let Some(lookup) = self.lookup() else { return self.text.may_match(filter) || has_metadata() };
         let exceptions = lookup.exceptions.lock().unwrap_or_else(PoisonError::into_inner);
         let needs_verbatim_text = exceptions.get(&pack).is_some_and(|chunks| !chunks.contains(chunk));
         drop(exceptions);

@@ -109,6 +109,11 @@ impl Accumulator {
         self.series.len()
     }
 
+    /// The labels of each series.
+    pub fn labels(&self) -> impl Iterator<Item = &SeriesLabels> {
+        self.series.iter().map(|entry| &entry.labels)
+    }
+
     /// Bytes of state, roughly.
     pub fn bytes(&self) -> usize {
         self.bytes

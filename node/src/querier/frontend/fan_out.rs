@@ -128,16 +128,30 @@ impl<'q> FanOut<'q> {
         FanOut { querier, asker, range, now, deadline, fan, unconfirmed, notes }
     }
 
-    /// Runs a subquery on all shards and merges the results.
-    pub(crate) async fn ask<Q: Subquery>(&mut self, question: &Q) -> Result<Q::Found, QueryError> {
-        let mut piece = SubqueryContext {
+    /// The context of the next subquery, for the whole ring.
+    pub(crate) fn context(&self) -> SubqueryContext {
+        SubqueryContext {
             asker: self.asker.clone(),
             share: TokenRangeSet::all(),
             now: self.now,
             unconfirmed: self.unconfirmed.clone(),
-        };
+        }
+    }
+
+    /// Runs a subquery on all shards and merges the results.
+    pub(crate) async fn ask<Q: Subquery>(&mut self, question: &Q) -> Result<Q::Found, QueryError> {
+        self.ask_through(self.querier, question).await
+    }
+
+    /// Like [`Self::ask`], with a querier that has another view of the same data.
+    pub(crate) async fn ask_through<Q: Subquery>(
+        &mut self,
+        querier: &Querier,
+        question: &Q,
+    ) -> Result<Q::Found, QueryError> {
+        let mut piece = self.context();
         let Some(fan) = &mut self.fan else {
-            return self.querier.read_own(question, &piece, &mut self.notes).await;
+            return querier.read_own(question, &piece, &mut self.notes).await;
         };
         let mut found = question.nothing(&self.asker);
         let receiving = Semaphore::new(RECEIVING_MAX);
@@ -164,7 +178,7 @@ impl<'q> FanOut<'q> {
                 let address = address(&node).filter(|_| node != me);
                 let (peers, pulse) = (neighbours.peers(), pulse.clone());
                 let reader = ShardReader { node, address, peers, pulse, deadline, is_pressed };
-                reading.push(Box::pin(reader.read(self.querier, question, piece, &receiving)));
+                reading.push(Box::pin(reader.read(querier, question, piece, &receiving)));
             }
             if read.is_empty() {
                 read.extend(reading.next().await);

@@ -10,7 +10,6 @@ use grapevine_logql::range::Steps;
 use grapevine_storage::index::TimeRange;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::fan_out::FanOut;
 use super::slices::MetricQuery;
 use crate::access::policy::selectors;
 use crate::budget;
@@ -22,6 +21,7 @@ use crate::querier::merge::log_query::{LogSubquery, lines_bytes};
 use crate::querier::merge::metric_query;
 use crate::querier::result::{LogLine, QueryResult, Value};
 use crate::querier::scan::Span;
+use crate::querier::sites::fan_out::SiteFanOut;
 use crate::querier::{LogQuery, Querier, explain};
 
 /// The minimum number of lines that a query with an `interval` reads in each round.
@@ -41,11 +41,11 @@ impl Querier {
         let began = Instant::now();
         let range = TimeRange { first: query.start, last: query.end.saturating_sub(1) };
         let run = async {
-            let mut scatter = FanOut::begin(self, asker, range).await;
+            let mut scatter = SiteFanOut::begin(self, asker, range).await;
             if asker.explain {
                 let order = if query.forward { "oldest" } else { "newest" };
                 let head = format!("log query, limit {}, {order} first: {}", query.limit, query.log);
-                scatter.notes.explain.push(head);
+                scatter.ring.notes.explain.push(head);
             }
             let lines = thinned(&mut scatter, query).await?;
             Ok::<_, QueryError>((lines, scatter.finish()))
@@ -89,10 +89,10 @@ impl Querier {
             last: all.last.max(span.last),
         });
         let deadline = began + asker.timeout;
-        let scatter = timeout_at(deadline, FanOut::begin(self, asker, range)).await;
+        let scatter = timeout_at(deadline, SiteFanOut::begin(self, asker, range)).await;
         let mut scatter = scatter.map_err(|_| QueryError::TimedOut)?;
         if asker.explain {
-            scatter.notes.explain.extend(plan.to_string().lines().map(str::to_owned));
+            scatter.ring.notes.explain.extend(plan.to_string().lines().map(str::to_owned));
         }
         let query =
             MetricQuery { querier: self, asker, text: query, plan: Arc::new(plan), options, deadline };
@@ -127,7 +127,7 @@ impl Querier {
 
 /// Collects the lines of a log query. With an `interval`, the number of lines to read is not known in advance, so
 /// they are fetched in rounds, each starting where the previous one ended.
-async fn thinned(scatter: &mut FanOut<'_>, query: &LogQuery) -> Result<Vec<LogLine>, QueryError> {
+async fn thinned(scatter: &mut SiteFanOut<'_>, query: &LogQuery) -> Result<Vec<LogLine>, QueryError> {
     let forward = query.forward;
     let mut span = Span { first: query.start, last: query.end.saturating_sub(1), forward };
     let log = Arc::new(query.log.clone());
@@ -142,7 +142,7 @@ async fn thinned(scatter: &mut FanOut<'_>, query: &LogQuery) -> Result<Vec<LogLi
     let mut chosen: Vec<LogLine> = Vec::new();
     loop {
         let found = scatter.ask(&question(span, most)).await?;
-        scatter.explain_no_more();
+        scatter.ring.explain_no_more();
         let is_last = found.len() < most;
         let found = found.into_iter().map(|(_, line)| line);
         chosen.extend(found.filter(|line| selection.offer(line.timestamp)));

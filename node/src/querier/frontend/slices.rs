@@ -16,7 +16,6 @@ use grapevine_logql::reservation::Reservation;
 use grapevine_logql::series::{QueryValue, Series, SeriesLabels};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::fan_out::FanOut;
 use super::slice_length::SliceLength;
 use crate::budget::{self, Account};
 use crate::exec::Lane;
@@ -25,6 +24,7 @@ use crate::querier::context::QueryContext;
 use crate::querier::error::QueryError;
 use crate::querier::memory::naming_the_budget;
 use crate::querier::merge::metric_query::MetricSubquery;
+use crate::querier::sites::fan_out::SiteFanOut;
 
 /// Results of this size are evaluated off the runtime; for smaller ones a thread switch takes longer.
 const BLOCKING_BYTES_MIN: usize = 256 << 10;
@@ -35,14 +35,6 @@ const STEP_STATE_FACTOR: usize = 4;
 /// How long to wait for the scans of a failed slice to release their memory, and how often to check.
 const RELEASE_WAIT_MAX: Duration = Duration::from_secs(5);
 const RELEASE_POLL: Duration = Duration::from_millis(5);
-
-/// How the errors about intermediate results begin. Other nodes send only the text; the last two are those of 0.1.1.
-const TOO_LARGE_PREFIXES: [&str; 4] = [
-    "the query needs more than ",
-    "the query produces more than `",
-    "the query groups its lines into more than `",
-    "the query makes more than `",
-];
 
 /// A planned metric query.
 pub(super) struct MetricQuery<'a> {
@@ -74,7 +66,7 @@ impl MetricQuery<'_> {
     /// Evaluates all steps. The result stays charged to the query's account.
     pub(super) async fn evaluate(
         &self,
-        scatter: &mut FanOut<'_>,
+        scatter: &mut SiteFanOut<'_>,
         steps: &Steps,
     ) -> Result<QueryValue, QueryError> {
         let window = self.plan.leaves.iter().map(|leaf| leaf.interval).max().unwrap_or(0);
@@ -89,16 +81,16 @@ impl MetricQuery<'_> {
             }
             account.iter().for_each(|account| account.begin_part());
             let held = account.as_deref().map_or(0, Account::used);
-            let (stats, explained) = (scatter.notes.stats, scatter.notes.explain.len());
+            let (stats, explained) = (scatter.ring.notes.stats, scatter.ring.notes.explain.len());
             let Slice { value, memory, usage } = match self.slice(scatter, slice, limits).await {
                 Ok(evaluated) => evaluated,
                 Err(error) => {
                     let will_restart = account.as_deref().is_some_and(Account::will_restart);
-                    if slice.count() == 1 || will_restart || !is_too_large(&error) {
+                    if slice.count() == 1 || will_restart || !error.is_too_large() {
                         return Err(error);
                     }
-                    scatter.notes.stats = stats;
-                    scatter.notes.explain.truncate(explained);
+                    scatter.ring.notes.stats = stats;
+                    scatter.ring.notes.explain.truncate(explained);
                     split.on_failure(&naming_the_budget(&self.querier.env, error));
                     length.on_failure(slice.count());
                     self.released(account.as_deref(), held).await?;
@@ -121,13 +113,14 @@ impl MetricQuery<'_> {
             let free = free.saturating_sub(account.as_deref().map_or(0, Account::used));
             length.on_success(usage.load(&limits).max(fraction(peak, free)));
             // Most streams are selected by every slice.
-            scatter.notes.stats.streams = stats.streams.max(scatter.notes.stats.streams - stats.streams);
-            scatter.explain_no_more();
+            scatter.ring.notes.stats.streams =
+                stats.streams.max(scatter.ring.notes.stats.streams - stats.streams);
+            scatter.ring.explain_no_more();
             split.on_success(slice.count());
             done += slice.count();
         }
         if self.asker.explain {
-            scatter.notes.explain.extend(split.lines());
+            scatter.ring.notes.explain.extend(split.lines());
         }
         result.finish()
     }
@@ -135,16 +128,16 @@ impl MetricQuery<'_> {
     /// Reads all leaves for some steps, and evaluates the plan.
     async fn slice(
         &self,
-        scatter: &mut FanOut<'_>,
+        scatter: &mut SiteFanOut<'_>,
         steps: Steps,
         limits: EvalLimits,
     ) -> Result<Slice, QueryError> {
         let (mut memory, mut usage) = (budget::reservation(), Usage::default());
-        scatter.set_limits(limits);
+        scatter.ring.set_limits(limits);
         let read = async {
             let mut matrices = Vec::with_capacity(self.plan.leaves.len());
             for number in 0..self.plan.leaves.len() {
-                scatter.explain(|| format!("leaf {number} reads:"));
+                scatter.ring.explain(|| format!("leaf {number} reads:"));
                 let question =
                     MetricSubquery::new(self.text.clone(), &self.plan, number, steps, self.options);
                 let sums = scatter.ask(&question).await?;
@@ -180,22 +173,6 @@ impl MetricQuery<'_> {
     /// Runs a computation over `bytes` of data, on the blocking pool unless the input is small.
     async fn compute<R: Send + 'static>(&self, bytes: usize, work: impl FnOnce() -> R + Send + 'static) -> R {
         if bytes < BLOCKING_BYTES_MIN { work() } else { self.querier.env.exec.run(Lane::Scan, work).await }
-    }
-}
-
-/// Whether the error is about intermediate results, so that fewer steps may succeed.
-fn is_too_large(error: &QueryError) -> bool {
-    match error {
-        QueryError::Evaluation(error) => matches!(
-            error,
-            EvalError::TooManyGroups { .. }
-                | EvalError::TooMuchState { .. }
-                | EvalError::TooManyPoints { .. }
-        ),
-        QueryError::Bad(text) | QueryError::Elsewhere { status: 400, text } => {
-            TOO_LARGE_PREFIXES.iter().any(|prefix| text.starts_with(prefix))
-        }
-        _ => false,
     }
 }
 
@@ -300,7 +277,7 @@ mod tests {
     use grapevine_logql::eval_error::EvalError;
     use grapevine_logql::reservation::MemoryExhausted;
 
-    use super::{QueryError, is_too_large};
+    use super::QueryError;
 
     fn remote(text: &dyn ToString) -> QueryError {
         QueryError::Elsewhere { status: 400, text: text.to_string() }
@@ -319,13 +296,13 @@ mod tests {
                 .into(),
             "the query makes more than `8388608` points; shorten its time range".into(),
         ] {
-            assert!(is_too_large(&remote(&text)), "{text}");
+            assert!(remote(&text).is_too_large(), "{text}");
         }
-        assert!(is_too_large(&MemoryExhausted { limit }.into()));
+        assert!(QueryError::from(MemoryExhausted { limit }).is_too_large());
         for error in
             [EvalError::TooManySeries { limit }.into(), QueryError::TooManyStreams, QueryError::TimedOut]
         {
-            assert!(!is_too_large(&error) && !is_too_large(&remote(&error)), "{error}");
+            assert!(!error.is_too_large() && !remote(&error).is_too_large(), "{error}");
         }
     }
 }

@@ -7,7 +7,7 @@ use grapevine_storage::index::{ChunkRecord, Day, Index, Matcher, TimeRange};
 use grapevine_storage::stream::{Labels, StreamId};
 
 use super::series::LabelResult;
-use super::volume::{Grouping, Tally, Totals, Volumes};
+use super::volume::{Grouping, Tally, Totals, Volumes, clipped};
 use crate::access::stream_filter::StreamFilter;
 use crate::cluster::methods;
 use crate::exec::Lane;
@@ -18,6 +18,7 @@ use crate::querier::diagnostics::QueryDiagnostics;
 use crate::querier::error::QueryError;
 use crate::querier::memory::reserve_compiled;
 use crate::querier::select::{STREAMS_MAX, compile_for, matches};
+use crate::querier::sites::subquery::SiteSubquery;
 use crate::querier::subquery::selectors::{Bounds, LabelRequest, invalid, selector_text};
 use crate::querier::subquery::{Subquery, SubqueryContext, Taken};
 
@@ -89,16 +90,30 @@ impl<T: Tally> Subquery for CountSubquery<T> {
         let tenants = &piece.asker.tenants;
         let several = tenants.len() > 1;
         let _compiled = reserve_compiled(&selector_text(&self.selector))?;
-        let (asked, of_stream) = compile_for(tenants, &self.selector)?;
-        let (ingester, index) = (querier.ingester.clone(), querier.index.clone());
+        let (asked, of_stream) = compile_for(tenants, &querier.view.stored_selector(&self.selector))?;
+        let (ingester, index, view) = (querier.ingester.clone(), querier.index.clone(), querier.view.clone());
         let (mut tally, range, share) = (self.tally.clone(), self.range, piece.share.clone());
         let filters: Vec<StreamFilter> = asked.iter().map(|tenant| querier.visible(tenant)).collect();
         let work = move || {
             for (tenant, visible) in asked.iter().zip(&filters) {
-                let mut each = |id: StreamId, labels: &Labels, blocks: &[BlockExtent]| match several {
-                    _ if !share.holds(id) || !visible.allows(labels) => Ok(()),
-                    true => tally.chunk(id, &with_tenant(labels, tenant), blocks),
-                    false => tally.chunk(id, labels, blocks),
+                let mut each = |id: StreamId, labels: &Labels, blocks: &[BlockExtent]| {
+                    if !share.holds(id) || !visible.allows(labels) {
+                        return Ok(());
+                    }
+                    let uncounted: Option<Vec<BlockExtent>> =
+                        view.visible_ranges(tenant, labels).map(|ranges| {
+                            blocks
+                                .iter()
+                                .flat_map(|block| ranges.iter().filter_map(|range| clipped(block, *range)))
+                                .collect()
+                        });
+                    match uncounted.as_deref().unwrap_or(blocks) {
+                        [] => Ok(()),
+                        blocks if several => {
+                            tally.chunk(id, &with_tenant(&view.labels(labels), tenant), blocks)
+                        }
+                        blocks => tally.chunk(id, &view.labels(labels), blocks),
+                    }
                 };
                 count_heads(ingester.heads(), tenant, &of_stream, range, &mut each)?;
                 count_index(&index, tenant, &of_stream, range, &mut each)?;
@@ -118,6 +133,18 @@ impl<T: Tally> Subquery for CountSubquery<T> {
 
     fn merge(&self, part: T, into: &mut T) -> Result<(), QueryError> {
         into.merge(part)
+    }
+}
+
+impl<T: Tally> SiteSubquery for CountSubquery<T> {
+    const IS_ADDITIVE: bool = true;
+
+    fn selectors(&self) -> &[Vec<AstMatcher>] {
+        std::slice::from_ref(&self.selector)
+    }
+
+    fn is_from(&self, site: &str, found: &T) -> bool {
+        found.is_from(site)
     }
 }
 

@@ -19,10 +19,12 @@ use crate::querier::Querier;
 use crate::querier::context::{QueryContext, TENANT_LABEL, with_tenant};
 use crate::querier::diagnostics::QueryDiagnostics;
 use crate::querier::error::QueryError;
-use crate::querier::frontend::fan_out::FanOut;
 use crate::querier::memory::{labels_bytes, reserve_compiled, string_bytes, within_budget};
 use crate::querier::result::Pairs;
 use crate::querier::select::{STREAMS_MAX, compile_for, matches};
+use crate::querier::sites::fan_out::SiteFanOut;
+use crate::querier::sites::labels::{FORWARDED_LABEL, SITE_LABEL, name_at_hub, name_at_site};
+use crate::querier::sites::subquery::SiteSubquery;
 use crate::querier::subquery::selectors::{Bounds, LabelRequest, selector_text};
 use crate::querier::subquery::{Subquery, SubqueryContext, Taken, pairs_weight, runs};
 
@@ -30,7 +32,7 @@ use crate::querier::subquery::{Subquery, SubqueryContext, Taken, pairs_weight, r
 const NAMES_MAX: usize = 200_000;
 
 /// Internal labels, which are hidden from results.
-const HIDDEN: [&str; 3] = ["__stream_shard__", "__aggregated_metric__", "__pattern__"];
+const HIDDEN: [&str; 4] = ["__stream_shard__", "__aggregated_metric__", "__pattern__", FORWARDED_LABEL];
 
 /// The result of a label query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -94,8 +96,8 @@ impl Querier {
         querier.look_up(asker, range, &question).await
     }
 
-    /// Runs one subquery on all shards, within the query timeout.
-    pub(crate) async fn look_up<Q: Subquery>(
+    /// Runs one subquery on all shards and sites, within the query timeout.
+    pub(crate) async fn look_up<Q: SiteSubquery>(
         &self,
         asker: &QueryContext,
         range: TimeRange,
@@ -106,14 +108,14 @@ impl Querier {
     }
 
     /// Like [`Self::look_up`], but returns the statistics too.
-    pub(crate) async fn gather<Q: Subquery>(
+    pub(crate) async fn gather<Q: SiteSubquery>(
         &self,
         asker: &QueryContext,
         range: TimeRange,
         question: &Q,
     ) -> Result<(Q::Found, QueryDiagnostics), QueryError> {
         let run = || async {
-            let mut scatter = FanOut::begin(self, asker, range).await;
+            let mut scatter = SiteFanOut::begin(self, asker, range).await;
             let found = scatter.ask(question).await?;
             Ok::<_, QueryError>((found, scatter.finish()))
         };
@@ -135,7 +137,7 @@ impl Querier {
             + 'static,
     {
         let _compiled = reserve_compiled(&selector_text(selector))?;
-        let (asked, of_stream) = compile_for(tenants, selector)?;
+        let (asked, of_stream) = compile_for(tenants, &self.view.stored_selector(selector))?;
         let (ingester, index) = (self.ingester.clone(), self.index.clone());
         let filters: Vec<StreamFilter> = asked.iter().map(|tenant| self.visible(tenant)).collect();
         let work = move || {
@@ -164,6 +166,44 @@ impl NamesSubquery {
     /// Creates a subquery for the values of the label `value_of`, or for label names if it is `None`.
     pub fn new(value_of: Option<String>, selector: Vec<AstMatcher>, (first, last): Bounds) -> Self {
         NamesSubquery { value_of, selector, range: TimeRange { first, last } }
+    }
+
+    /// The stored values of the label `value_of`, or else the stored label names.
+    async fn stored(
+        &self,
+        querier: &Querier,
+        tenants: &[Arc<str>],
+        value_of: Option<&str>,
+    ) -> Result<BTreeSet<String>, QueryError> {
+        let (range, name) = (self.range, value_of.map(str::to_owned));
+        let ask = move |heads: &Heads,
+                        index: &Index,
+                        tenant: &str,
+                        matchers: &[Matcher],
+                        visible: &StreamFilter| {
+            let mut texts = BTreeSet::new();
+            for labels in streams_in_heads(heads, tenant, matchers, visible, range, &TokenRangeSet::all()) {
+                match &name {
+                    Some(name) => insert_all(&mut texts, labels.get(name).map(str::to_owned))?,
+                    None => insert_all(&mut texts, labels.iter().map(|(name, _)| name.to_owned()))?,
+                }
+            }
+            let read = |day: &Snapshot<'_>| match name.as_deref() {
+                name if !visible.is_open() => visible_texts(day, tenant, matchers, visible, range, name),
+                Some(name) => day.label_values(tenant, name, matchers, range, NAMES_MAX),
+                None => day.label_names(tenant, matchers, range, NAMES_MAX),
+            };
+            for day in days(index, range)? {
+                insert_all(&mut texts, day.read(read)?)?;
+            }
+            Ok(texts)
+        };
+        let mut texts = querier.each(tenants, &self.selector, ask).await?;
+        if value_of.is_none() {
+            texts.retain(|name| !HIDDEN.contains(&name.as_str()));
+            texts.extend((tenants.len() > 1).then(|| TENANT_LABEL.to_owned()));
+        }
+        Ok(texts)
     }
 }
 
@@ -195,53 +235,19 @@ impl Subquery for NamesSubquery {
         piece: &SubqueryContext,
         _: &mut QueryDiagnostics,
     ) -> Result<BTreeSet<String>, QueryError> {
-        let (tenants, range) = (&piece.asker.tenants, self.range);
-        if let Some(name) = self.value_of.clone() {
-            let ask = move |heads: &Heads,
-                            index: &Index,
-                            tenant: &str,
-                            matchers: &[Matcher],
-                            visible: &StreamFilter| {
-                let mut values = BTreeSet::new();
-                for labels in streams_in_heads(heads, tenant, matchers, visible, range, &TokenRangeSet::all())
-                {
-                    insert_all(&mut values, labels.get(&name).map(str::to_owned))?;
-                }
-                for day in days(index, range)? {
-                    let read = |day: &Snapshot<'_>| match visible.is_open() {
-                        true => day.label_values(tenant, &name, matchers, range, NAMES_MAX),
-                        false => visible_texts(day, tenant, matchers, visible, range, Some(&name)),
-                    };
-                    insert_all(&mut values, day.read(read)?)?;
-                }
-                Ok(values)
-            };
-            return querier.each(tenants, &self.selector, ask).await;
-        }
-        let ask = move |heads: &Heads,
-                        index: &Index,
-                        tenant: &str,
-                        matchers: &[Matcher],
-                        visible: &StreamFilter| {
-            let mut names = BTreeSet::new();
-            for labels in streams_in_heads(heads, tenant, matchers, visible, range, &TokenRangeSet::all()) {
-                insert_all(&mut names, labels.iter().map(|(name, _)| name.to_owned()))?;
-            }
-            for day in days(index, range)? {
-                let read = |day: &Snapshot<'_>| match visible.is_open() {
-                    true => day.label_names(tenant, matchers, range, NAMES_MAX),
-                    false => visible_texts(day, tenant, matchers, visible, range, None),
-                };
-                insert_all(&mut names, day.read(read)?)?;
-            }
-            names.retain(|name| !HIDDEN.contains(&name.as_str()));
-            Ok(names)
-        };
-        let mut names = querier.each(tenants, &self.selector, ask).await?;
-        if tenants.len() > 1 {
-            names.insert(TENANT_LABEL.to_owned());
-        }
-        Ok(names)
+        let (tenants, value_of) = (&piece.asker.tenants, self.value_of.as_deref());
+        let Some(view) = querier.view.for_hub() else { return self.stored(querier, tenants, value_of).await };
+        let stored = self.stored(querier, tenants, value_of.and_then(name_at_site)).await?;
+        Ok(match value_of {
+            _ if stored.is_empty() => stored,
+            None => stored
+                .iter()
+                .map(|name| name_at_hub(name).into_owned())
+                .chain([SITE_LABEL.to_owned()])
+                .collect(),
+            Some(SITE_LABEL) => [view.site.clone()].into(),
+            Some(_) => stored,
+        })
     }
 
     fn items(found: BTreeSet<String>) -> impl Iterator<Item = Vec<String>> + Send {
@@ -256,6 +262,18 @@ impl Subquery for NamesSubquery {
     fn merge(&self, part: BTreeSet<String>, into: &mut BTreeSet<String>) -> Result<(), QueryError> {
         into.extend(part);
         within(into.len(), NAMES_MAX).map(drop)
+    }
+}
+
+impl SiteSubquery for NamesSubquery {
+    const IS_ADDITIVE: bool = false;
+
+    fn selectors(&self) -> &[Vec<AstMatcher>] {
+        std::slice::from_ref(&self.selector)
+    }
+
+    fn is_from(&self, site: &str, found: &BTreeSet<String>) -> bool {
+        self.value_of.as_deref() != Some(SITE_LABEL) || found.iter().all(|value| value == site)
     }
 }
 
@@ -302,10 +320,11 @@ impl Subquery for SeriesSubquery {
         let several = tenants.len() > 1;
         let mut all = BTreeSet::new();
         for group in &self.groups {
-            let share = piece.share.clone();
+            let (share, view) = (piece.share.clone(), querier.view.clone());
             let found = querier.each(tenants, group, move |heads, index, tenant, matchers, visible| {
                 let mut found = BTreeSet::new();
                 let mut add = |labels: Labels| {
+                    let labels = view.labels(&labels);
                     insert_stream(&mut found, if several { with_tenant(&labels, tenant) } else { labels })
                 };
                 streams_in_heads(heads, tenant, matchers, visible, range, &share)
@@ -352,6 +371,18 @@ impl Subquery for SeriesSubquery {
     fn merge(&self, part: BTreeSet<Labels>, into: &mut BTreeSet<Labels>) -> Result<(), QueryError> {
         into.extend(part);
         within(into.len(), STREAMS_MAX).map(drop)
+    }
+}
+
+impl SiteSubquery for SeriesSubquery {
+    const IS_ADDITIVE: bool = false;
+
+    fn selectors(&self) -> &[Vec<AstMatcher>] {
+        &self.groups
+    }
+
+    fn is_from(&self, site: &str, found: &BTreeSet<Labels>) -> bool {
+        found.iter().all(|labels| labels.get(SITE_LABEL) == Some(site))
     }
 }
 

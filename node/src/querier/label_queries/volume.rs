@@ -18,6 +18,8 @@ use crate::budget;
 use crate::querier::error::QueryError;
 use crate::querier::memory::pairs_bytes;
 use crate::querier::result::Pairs;
+use crate::querier::sites::labels::SITE_LABEL;
+use crate::querier::sites::site_label::SiteLabel;
 use crate::querier::subquery::selectors::{Bounds, LabelRequest};
 use crate::querier::subquery::{Taken, pairs_weight, runs};
 
@@ -58,6 +60,23 @@ pub trait Tally: Clone + Send + Sync + 'static {
     /// # Errors
     /// The tally would exceed its size limit.
     fn chunk(&mut self, stream: StreamId, labels: &Labels, blocks: &[BlockExtent]) -> Result<(), QueryError>;
+
+    /// Whether no count that a site has sent is attributed to another place.
+    fn is_from(&self, _site: &str) -> bool {
+        true
+    }
+}
+
+/// The part of a block within an inclusive range that contains its first or last line. Any other range may be a pause
+/// between two lines, so it counts as empty.
+pub(super) fn clipped(block: &BlockExtent, (first, last): Bounds) -> Option<BlockExtent> {
+    let (entries, line_bytes) = inside(block, TimeRange { first, last });
+    [block.first, block.last].iter().any(|end| (first..=last).contains(end)).then(|| BlockExtent {
+        first: first.max(block.first),
+        last: last.min(block.last),
+        entries,
+        text_bytes: line_bytes + entries,
+    })
 }
 
 /// The lines and line bytes of a block that fall within an inclusive range.
@@ -209,7 +228,7 @@ impl Volumes {
 
     /// The largest groups in descending order. Ties are ordered by labels.
     pub fn largest(self, most: usize) -> Vec<Volume> {
-        let total = |volume: &Volume| volume.1.values().sum::<u64>();
+        let total = |volume: &Volume| volume.1.values().copied().fold(0, u64::saturating_add);
         let mut all: Vec<Volume> = self.groups.into_iter().filter(|(_, parts)| !parts.is_empty()).collect();
         all.sort_by_key(|volume| std::cmp::Reverse(total(volume)));
         all.truncate(most);
@@ -255,6 +274,13 @@ impl Tally for Volumes {
             return Ok(());
         }
         other.groups.into_iter().try_for_each(|(labels, parts)| self.add(labels, parts))
+    }
+
+    fn is_from(&self, site: &str) -> bool {
+        let label = SiteLabel::Kept.kept_if(self.counts(SITE_LABEL) && !self.grouping.by_name);
+        self.groups.keys().all(|group| {
+            label.allows(site, group.iter().map(|(name, value)| (name.as_str(), value.as_str())))
+        })
     }
 
     fn chunk(&mut self, _: StreamId, labels: &Labels, blocks: &[BlockExtent]) -> Result<(), QueryError> {

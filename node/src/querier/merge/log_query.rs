@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use bincode::{Decode, Encode};
 use grapevine_gossip::rpc::{Method, Refusal};
-use grapevine_logql::ast::{Expr, LogExpr};
+use grapevine_logql::ast::{Expr, LogExpr, Matcher};
 use grapevine_logql::labels::{Category, LabelSet};
 use grapevine_logql::level::LevelSources;
 use grapevine_logql::pipeline::{Options, Pipeline, Wanted, split_leading};
@@ -17,6 +17,7 @@ use grapevine_storage::scan::LineFilter;
 use grapevine_storage::stream::StreamId;
 
 use super::log_job::{LogJob, LogWorker};
+use super::union::without_copies;
 use crate::budget;
 use crate::cluster::methods;
 use crate::pushdown::{self, ParsedLabel};
@@ -32,6 +33,8 @@ use crate::querier::scan::executor::{Job, Reading, drive, reserve_blocks};
 use crate::querier::scan::packs::Packs;
 use crate::querier::scan::{Scanner, Span};
 use crate::querier::select::scan_task::{Fetched, ScanTask, Unreadable};
+use crate::querier::sites::site_label::SiteLabel;
+use crate::querier::sites::subquery::SiteSubquery;
 use crate::querier::subquery::selectors::log_of;
 use crate::querier::subquery::{ITEM_BYTES, Subquery, SubqueryContext, Taken, pairs_weight};
 
@@ -459,24 +462,25 @@ impl Subquery for LogSubquery {
     }
 
     fn take(&self, item: FoundLines, into: &mut Self::Found) -> Result<Taken, QueryError> {
-        let lines = match item.into_lines() {
+        let mut lines = match item.into_lines() {
             Ok(lines) => lines,
             Err(why) => return Ok(Taken::Unfit(why)),
         };
-        budget::hold(lines_bytes(lines.iter().map(|(_, line)| line)))?;
         let bound = *self.bound();
-        for (stream, line) in lines {
-            let timestamp = line.timestamp;
-            // Lines arrive in result order.
-            if bound.is_some_and(|b| if self.span.forward { timestamp > b } else { timestamp < b }) {
-                return Ok(Taken::Enough);
-            }
-            if into.len() >= self.limit || !self.span.contains(timestamp) {
-                return Ok(Taken::Unfit("a node sent entries that were not requested".into()));
-            }
-            into.push((stream, line));
+        let is_beyond = |timestamp: i64| {
+            bound.is_some_and(|b| if self.span.forward { timestamp > b } else { timestamp < b })
+        };
+        // Lines arrive in result order.
+        let beyond = lines.iter().position(|(_, line)| is_beyond(line.timestamp));
+        lines.truncate(beyond.unwrap_or(lines.len()));
+        if into.len() + lines.len() > self.limit
+            || !lines.iter().all(|(_, line)| self.span.contains(line.timestamp))
+        {
+            return Ok(Taken::Unfit("a node sent entries that were not requested".into()));
         }
-        Ok(Taken::More)
+        budget::hold(lines_bytes(lines.iter().map(|(_, line)| line)))?;
+        into.extend(lines);
+        Ok(if beyond.is_some() { Taken::Enough } else { Taken::More })
     }
 
     /// Shards are disjoint, so nothing is deduplicated. Two entries that the pipeline made identical remain two
@@ -489,5 +493,35 @@ impl Subquery for LogSubquery {
             *self.bound() = into.last().map(|(_, line)| line.timestamp);
         }
         Ok(())
+    }
+}
+
+impl SiteSubquery for LogSubquery {
+    const IS_ADDITIVE: bool = false;
+
+    fn selectors(&self) -> &[Vec<Matcher>] {
+        std::slice::from_ref(&self.log.selector)
+    }
+
+    fn text(&self) -> String {
+        self.log.to_string()
+    }
+
+    fn is_from(&self, site: &str, found: &Self::Found) -> bool {
+        let label = SiteLabel::after(&self.log.stages);
+        found.iter().all(|(_, line)| label.allows_line(site, line))
+    }
+
+    /// Releases the memory of the discarded lines, so that it does not grow with the number of sites.
+    fn unite(&self, part: Self::Found, into: &mut Self::Found) -> Result<(), QueryError> {
+        let bytes = |found: &Self::Found| lines_bytes(found.iter().map(|(_, line)| line));
+        let before = bytes(&part) + bytes(into);
+        self.merge(without_copies(std::mem::take(into), part), into)?;
+        budget::release(before.saturating_sub(bytes(into)));
+        Ok(())
+    }
+
+    fn lines(found: &Self::Found) -> Option<Vec<LogLine>> {
+        Some(found.iter().map(|(_, line)| line.clone()).collect())
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use grapevine_gossip::rpc::{Method, Refusal, RefusalCode};
-use grapevine_logql::ast::Expr;
+use grapevine_logql::ast::{Expr, Matcher};
 use grapevine_logql::eval_error::EvalError;
 use grapevine_logql::leaf_scan::{Fate, LeafScan};
 use grapevine_logql::parse::parse;
@@ -33,6 +33,9 @@ use crate::querier::scan::{Edges, Scanner, Span};
 use crate::querier::select::PackedChunk;
 use crate::querier::select::batches::{BATCHES_AT_ONCE, InPlace};
 use crate::querier::select::scan_task::{Fetched, ScanTask, Unreadable, count_packed, local_or};
+use crate::querier::sites::labels::SITE_LABEL;
+use crate::querier::sites::site_label::SiteLabel;
+use crate::querier::sites::subquery::SiteSubquery;
 use crate::querier::subquery::selectors::invalid;
 use crate::querier::subquery::{ITEM_BYTES, Subquery, SubqueryContext, Taken};
 
@@ -440,5 +443,26 @@ impl Subquery for MetricSubquery {
 
     fn merge(&self, part: Accumulator, into: &mut Accumulator) -> Result<(), QueryError> {
         Ok(into.merge(part)?)
+    }
+}
+
+impl SiteSubquery for MetricSubquery {
+    const IS_ADDITIVE: bool = true;
+
+    fn selectors(&self) -> &[Vec<Matcher>] {
+        std::slice::from_ref(&self.leaf.selector)
+    }
+
+    fn text(&self) -> String {
+        self.query.to_string()
+    }
+
+    fn is_from(&self, site: &str, found: &Accumulator) -> bool {
+        let label = SiteLabel::after(&self.leaf.stages).kept_if(self.leaf.by.keeps(SITE_LABEL));
+        found.labels().all(|labels| label.allows(site, labels.iter()))
+    }
+
+    fn can_be_split(&self) -> bool {
+        self.steps.count() > 1
     }
 }

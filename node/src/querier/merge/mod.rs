@@ -9,6 +9,7 @@ pub mod log_query;
 mod metric_job;
 pub mod metric_query;
 pub(super) mod overlap;
+mod union;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, BinaryHeap};

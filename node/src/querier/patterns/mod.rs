@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use grapevine_gossip::rpc::{Method, Refusal};
-use grapevine_logql::ast::{Expr, LogExpr};
+use grapevine_logql::ast::{Expr, LogExpr, Matcher};
 use grapevine_logql::level::LevelSources;
 use grapevine_logql::pipeline::{Pipeline, Wanted};
 use grapevine_logql::print::to_query;
@@ -38,6 +38,7 @@ use super::scan::executor::{Job, Reading, drive, reserve_blocks};
 use super::scan::packs::Packs;
 use super::scan::{Scanner, Span};
 use super::select::scan_task::{Fetched, ScanTask, Unreadable};
+use super::sites::subquery::SiteSubquery;
 use super::subquery::selectors::{Bounds, LabelRequest, log_of};
 use super::subquery::{Subquery, SubqueryContext, Taken, runs};
 use crate::budget;
@@ -124,7 +125,8 @@ impl Mined {
     fn into_patterns(self) -> Vec<Pattern> {
         let pattern = |((level, text), counts)| Pattern { text, level, counts };
         let mut patterns: Vec<Pattern> = self.patterns.into_iter().map(pattern).collect();
-        patterns.sort_by_key(|pattern| Reverse(pattern.counts.values().sum::<u64>()));
+        patterns
+            .sort_by_key(|pattern| Reverse(pattern.counts.values().copied().fold(0, u64::saturating_add)));
         patterns
     }
 }
@@ -203,7 +205,10 @@ impl Subquery for PatternSubquery {
 
     fn items(found: Mined) -> impl Iterator<Item = SentPatterns> + Send {
         let one_in = found.one_in;
-        let sent = |((level, text), counts): ((String, String), BTreeMap<i64, u64>)| SentPattern {
+        // The ring of a site can have more templates than one response may contain.
+        let mut patterns = found.into_patterns();
+        patterns.truncate(CLUSTERS_MAX);
+        let sent = |Pattern { level, text, counts }| SentPattern {
             level,
             text,
             counts: counts.into_iter().collect(),
@@ -211,7 +216,7 @@ impl Subquery for PatternSubquery {
         let weight = |pattern: &SentPattern| {
             pattern.level.len() + pattern.text.len() + size_of_val(&pattern.counts[..])
         };
-        let patterns = runs(found.patterns.into_iter().map(sent), weight);
+        let patterns = runs(patterns.into_iter().map(sent), weight);
         patterns.map(move |patterns| SentPatterns { one_in, patterns })
     }
 
@@ -231,6 +236,23 @@ impl Subquery for PatternSubquery {
         into.one_in = into.one_in.max(part.one_in);
         part.patterns.into_iter().for_each(|((level, text), counts)| into.add(level, text, counts));
         Ok(())
+    }
+}
+
+impl SiteSubquery for PatternSubquery {
+    const IS_ADDITIVE: bool = true;
+
+    fn selectors(&self) -> &[Vec<Matcher>] {
+        std::slice::from_ref(&self.log.selector)
+    }
+
+    fn text(&self) -> String {
+        self.log.to_string()
+    }
+
+    /// Templates have no labels.
+    fn is_from(&self, _: &str, _: &Mined) -> bool {
+        true
     }
 }
 

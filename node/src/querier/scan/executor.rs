@@ -101,6 +101,11 @@ impl Warnings {
         }
     }
 
+    /// Adds warnings regardless of the limit. The caller bounds their number.
+    pub(crate) fn add_all(&mut self, texts: impl IntoIterator<Item = String>) {
+        self.texts.extend(texts);
+    }
+
     pub(crate) fn remove(&mut self, text: &str) {
         self.texts.retain(|other| other != text);
     }

@@ -15,11 +15,12 @@ use grapevine_storage::index::{Day, Index, Matcher, StreamRef};
 use grapevine_storage::scan::{LineFilter, ParsedLabel};
 use grapevine_storage::stream::StreamId;
 
-use super::scan_task::{ScanTask, works};
-use super::{PackedChunk, STREAMS_MAX, Scope, Search, SelectionMemory, compile_for};
+use super::scan_task::{ScanTask, add_works};
+use super::{PackedChunk, STREAMS_MAX, Scope, Search, SelectionMemory, StreamParts, compile_for};
 use crate::access::stream_filter::StreamFilter;
 use crate::budget;
 use crate::deletes::Deletes;
+use crate::deletes::matcher::Deletion;
 use crate::exec::{Exec, Lane};
 use crate::ingester::Ingester;
 use crate::querier::Querier;
@@ -28,6 +29,9 @@ use crate::querier::diagnostics::QueryDiagnostics;
 use crate::querier::error::QueryError;
 use crate::querier::scan::Span;
 use crate::querier::scan::executor::FETCH_BYTES;
+use crate::querier::sites::copies::ranges::subtract;
+use crate::querier::sites::labels::FORWARDED_LABEL;
+use crate::querier::sites::view::View;
 use crate::querier::subquery::SubqueryContext;
 
 /// The maximum number of concurrent requests of one query to a remote chunk store, where waiting dominates. More
@@ -118,6 +122,7 @@ struct BatchSelector {
     piece: SubqueryContext,
     matchers: Vec<Matcher>,
     visible: BTreeMap<Arc<str>, StreamFilter>,
+    view: Arc<View>,
     sought: LineFilter,
     parsed: Vec<ParsedLabel>,
 }
@@ -141,10 +146,13 @@ impl BatchSelector {
             }
         };
         let deletions = self.deletes.overlapping(&tenant, range);
-        let is_plain = matches!(scope, Scope::Ids(_)) && deletions.is_empty();
+        let is_plain =
+            matches!(scope, Scope::Ids(_)) && deletions.is_empty() && self.view.for_hub().is_none();
         let (mut in_place, mut read) = (in_place.filter(|_| is_plain), Vec::new());
         let mut shortcut = |stream: &StreamRef<'_>, chunks: &[PackedChunk]| {
-            let is_read = in_place.as_mut().is_some_and(|in_place| in_place.read(stream, chunks));
+            let is_copy = || stream.labels().iter().any(|(name, _)| *name == FORWARDED_LABEL);
+            let is_read =
+                in_place.as_mut().is_some_and(|in_place| !is_copy() && in_place.read(stream, chunks));
             read.extend(is_read.then_some(stream.id));
             is_read
         };
@@ -152,27 +160,51 @@ impl BatchSelector {
         let search =
             Search { tenant: &tenant, matchers, visible, range, share: &piece.share, sought, parsed, scope };
         let mut memory = SelectionMemory { reservation: budget::reservation(), exhausted: None };
-        let mut selection =
-            match search.select(self.ingester.heads(), &self.index, &mut shortcut, &mut memory) {
-                Err(QueryError::TooManyStreams) if matches!(search.scope, Scope::Few { .. }) => {
-                    let ranges = id_ranges(self.streams_a_day(span).div_ceil(BATCH_STREAMS));
-                    return Ok(SelectedStreams::Split(
-                        ranges.map(|ids| Batch { tenant: tenant.clone(), ids: Some(ids) }).collect(),
-                    ));
-                }
-                selected => selected.map_err(|error| memory.exhausted.map_or(error, QueryError::from))?,
-            };
-        for parts in selection.values_mut() {
-            parts.hide(&deletions);
-            if piece.asker.tenants.len() > 1 {
-                parts.labels = with_tenant(&parts.labels, &tenant);
+        let selection = match search.select(self.ingester.heads(), &self.index, &mut shortcut, &mut memory) {
+            Err(QueryError::TooManyStreams) if matches!(search.scope, Scope::Few { .. }) => {
+                let ranges = id_ranges(self.streams_a_day(span).div_ceil(BATCH_STREAMS));
+                return Ok(SelectedStreams::Split(
+                    ranges.map(|ids| Batch { tenant: tenant.clone(), ids: Some(ids) }).collect(),
+                ));
             }
-        }
+            selected => selected.map_err(|error| memory.exhausted.map_or(error, QueryError::from))?,
+        };
         read.sort();
         read.dedup();
         read.retain(|id| !selection.contains_key(id));
-        let (streams, memory) = (selection.len() + read.len(), memory.reservation);
-        Ok(SelectedStreams::Works { streams, works: works(&tenant, selection, span), memory })
+        let (mut streams, mut works) = (read.len(), Vec::with_capacity(selection.len()));
+        for (id, mut parts) in selection {
+            parts.hide(&deletions);
+            if let Some(id) = self.apply_view(&tenant, id, &mut parts) {
+                streams += 1;
+                add_works(&tenant, (id, parts), span, &mut works);
+            }
+        }
+        Ok(SelectedStreams::Works { streams, works, memory: memory.reservation })
+    }
+
+    /// Gives a stream the labels that the query shows, and hides the lines that a site has counted. Returns the ID of the
+    /// stream in results, or `None` if all its lines are hidden.
+    fn apply_view(&self, tenant: &str, mut id: StreamId, parts: &mut StreamParts) -> Option<StreamId> {
+        let visible = self.view.visible_ranges(tenant, &parts.labels);
+        if let Some(renamed) = self.view.rename(tenant, &parts.labels) {
+            for deletion in &mut parts.deletions {
+                *deletion = Arc::new(deletion.with_stored_labels(&parts.labels));
+            }
+            (id, parts.labels) = renamed;
+        }
+        if let Some(visible) = visible {
+            visible.first()?;
+            parts.packed.retain(|PackedChunk { chunk, .. }| {
+                visible.iter().any(|(first, last)| *first <= chunk.last_ts && chunk.first_ts <= *last)
+            });
+            let hidden = subtract(&[(i64::MIN, i64::MAX)], visible);
+            parts.deletions.extend(hidden.into_iter().map(|range| Arc::new(Deletion::of_range(range))));
+        }
+        if self.piece.asker.tenants.len() > 1 {
+            parts.labels = with_tenant(&parts.labels, tenant);
+        }
+        Some(id)
     }
 
     /// Estimates the number of streams, across all tenants, on the busiest day of a span, scaled up for long spans.
@@ -275,7 +307,8 @@ impl Querier {
         sought: &LineFilter,
         parsed: &[ParsedLabel],
     ) -> Result<BatchCursor<'_>, QueryError> {
-        let (asked, matchers) = compile_for(&piece.asker.tenants, &without_recorded(selector))?;
+        let selector = without_recorded(&self.view.stored_selector(selector));
+        let (asked, matchers) = compile_for(&piece.asker.tenants, &selector)?;
         let chooser = BatchSelector {
             ingester: self.ingester.clone(),
             index: self.index.clone(),
@@ -284,7 +317,8 @@ impl Querier {
             matchers,
             visible: asked.iter().map(|tenant| (tenant.clone(), self.visible(tenant))).collect(),
             sought: sought.clone(),
-            parsed: parsed.to_vec(),
+            parsed: parsed.iter().filter(|label| self.view.is_indexed(label)).cloned().collect(),
+            view: self.view.clone(),
         };
         let batches = asked.into_iter().map(|tenant| Batch { tenant, ids: None }).collect();
         Ok(BatchCursor {

@@ -66,15 +66,19 @@ pub type Fetched = Vec<Option<ChunkSource>>;
 /// Divides a selection into scan tasks, in ascending time order within each stream.
 pub fn works(tenant: &Arc<str>, selection: Selection, span: Span) -> Vec<ScanTask> {
     let mut works = Vec::with_capacity(selection.len());
-    for (id, parts) in selection {
-        let (labels, deletions) = (parts.labels.clone(), parts.deletions.clone());
-        let stream = Arc::new(TaskStream { tenant: tenant.clone(), id, labels, deletions });
-        works_of_stream(&stream, parts, span, &mut works);
-    }
+    selection.into_iter().for_each(|stream| add_works(tenant, stream, span, &mut works));
     works
 }
 
-fn works_of_stream(stream: &Arc<TaskStream>, parts: StreamParts, span: Span, works: &mut Vec<ScanTask>) {
+/// Adds the scan tasks of one stream.
+pub(super) fn add_works(
+    tenant: &Arc<str>,
+    (id, parts): (StreamId, StreamParts),
+    span: Span,
+    works: &mut Vec<ScanTask>,
+) {
+    let stream =
+        Arc::new(TaskStream { tenant: tenant.clone(), id, labels: parts.labels, deletions: parts.deletions });
     let mut packed = parts.packed;
     // Fast path: when there are many streams, most have a single block.
     let is_alone = packed.len() == 1 && parts.sealed.is_empty() && parts.open.is_empty();

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use grapevine_gossip::rpc::{Handler, Method, Refusal, RefusalCode, Reply, Request, Served};
 use tokio::time::Instant;
 
-use super::selectors::{LabelRequest, selector_of};
-use super::wire::{Frame, Message};
+use super::dispatch::{Runner, dispatch};
+use super::wire::Frame;
 use super::{Subquery, SubqueryContext};
 use crate::budget::{Account, Admission};
 use crate::cluster::message::{compressed, decode, encode};
@@ -17,12 +17,8 @@ use crate::exec::{Exec, Lane};
 use crate::querier::Querier;
 use crate::querier::diagnostics::QueryDiagnostics;
 use crate::querier::error::QueryError;
-use crate::querier::label_queries::count::CountSubquery;
-use crate::querier::label_queries::series::{NamesSubquery, SeriesSubquery};
 use crate::querier::memory::naming_the_budget;
-use crate::querier::merge::log_query::LogRequest;
-use crate::querier::merge::metric_query::MetricRequest;
-use crate::querier::patterns::PatternSubquery;
+use crate::querier::sites::subquery::SiteSubquery;
 
 /// The round-trip time from which results are compressed. Between sites, bandwidth costs more than CPU. Within a
 /// site, sending a thousand lines uncompressed is faster.
@@ -30,6 +26,7 @@ const FAR: Duration = Duration::from_millis(20);
 
 /// The reply channel of a request, with its deadline and round-trip time.
 struct Responder<'a> {
+    querier: Querier,
     reply: &'a mut Reply,
     deadline: Instant,
     round_trip: Duration,
@@ -52,6 +49,10 @@ impl SubqueryHandler {
     pub const METHODS: [Method; 4] =
         [methods::READ_LINES, methods::READ_LEAF, methods::CATALOGUE, methods::TAIL];
 
+    /// The further methods that it handles, which are not part of the public interface.
+    pub(crate) const INTERNAL_METHODS: [Method; 4] =
+        [methods::RESTRICTED, methods::VIEWED, methods::BUCKET_COUNTS, methods::STREAM_RANGES];
+
     /// Creates a handler that uses this querier.
     pub fn new(querier: &Arc<Querier>) -> Self {
         SubqueryHandler { querier: Arc::downgrade(querier) }
@@ -63,77 +64,29 @@ impl SubqueryHandler {
     }
 
     async fn answer(&self, request: Request, reply: &mut Reply) -> Result<(), Refusal> {
-        let deadline = request.deadline;
-        let answering = &mut Responder { reply, deadline, round_trip: request.round_trip };
-        let timeout = deadline.saturating_duration_since(Instant::now());
-        if request.method == methods::READ_LINES {
-            let message: Message<LogRequest> = decode(&request.body)?;
-            let piece = message.piece(timeout)?;
-            return self.put(message.question.question()?, piece, answering).await;
-        }
-        if request.method == methods::READ_LEAF {
-            let message: Message<MetricRequest> = decode(&request.body)?;
-            let piece = message.piece(timeout)?;
-            return self.put(message.question.question()?, piece, answering).await;
-        }
-        if request.method == methods::CATALOGUE {
-            let message: Message<LabelRequest> = decode(&request.body)?;
-            let piece = message.piece(timeout)?;
-            return self.put_sought(message.question, piece, answering).await;
-        }
+        let (querier, request) = self.querier()?.unwrap_request(request)?;
         if request.method == methods::TAIL {
-            return self.querier()?.tell(decode(&request.body)?, answering.reply).await;
+            return querier.tell(decode(&request.body)?, reply).await;
         }
-        let text = format!("method `{}` is not a query method", request.method);
-        Err(Refusal::new(RefusalCode::UnknownMethod, text))
+        let mut responder =
+            Responder { querier, reply, deadline: request.deadline, round_trip: request.round_trip };
+        let timeout = request.deadline.saturating_duration_since(Instant::now());
+        dispatch(request.method, &request.body, timeout, &mut responder).await
     }
+}
 
-    async fn put_sought(
-        &self,
-        sought: LabelRequest,
-        piece: SubqueryContext,
-        answering: &mut Responder<'_>,
-    ) -> Result<(), Refusal> {
-        match sought {
-            LabelRequest::Names { selector, range } => {
-                let question = NamesSubquery::new(None, selector_of(&selector)?, range);
-                self.put(question, piece, answering).await
-            }
-            LabelRequest::Values { name, selector, range } => {
-                let question = NamesSubquery::new(Some(name), selector_of(&selector)?, range);
-                self.put(question, piece, answering).await
-            }
-            LabelRequest::Series { groups, range } => {
-                let groups = groups.iter().map(|group| selector_of(group)).collect::<Result<_, _>>()?;
-                self.put(SeriesSubquery::new(groups, range), piece, answering).await
-            }
-            LabelRequest::Totals { selector, range } => {
-                let question = CountSubquery::totals(selector_of(&selector)?, range);
-                self.put(question, piece, answering).await
-            }
-            LabelRequest::Volumes { selector, range, labels, by_name, parts } => {
-                let selector = selector_of(&selector)?;
-                let question = CountSubquery::volumes(selector, range, labels, by_name, parts)?;
-                self.put(question, piece, answering).await
-            }
-            LabelRequest::Patterns { query, range, step } => {
-                self.put(PatternSubquery::of_text(&query, range, step)?, piece, answering).await
-            }
-        }
+impl Runner for Responder<'_> {
+    async fn run<Q: SiteSubquery>(&mut self, subquery: Q, context: SubqueryContext) -> Result<(), Refusal> {
+        self.put(subquery, context).await
     }
+}
 
+impl Responder<'_> {
     /// Executes a subquery, and sends the diagnostics followed by the result items.
-    async fn put<Q: Subquery>(
-        &self,
-        question: Q,
-        piece: SubqueryContext,
-        answering: &mut Responder<'_>,
-    ) -> Result<(), Refusal> {
-        let querier = self.querier()?;
-        let Responder { reply, deadline, round_trip } = answering;
+    async fn put<Q: Subquery>(&mut self, question: Q, piece: SubqueryContext) -> Result<(), Refusal> {
+        let Responder { querier, reply, deadline, round_trip } = self;
         // The account covers the result until it is sent.
-        let (found, notes, _account) = match read_within_budget(&querier, &question, &piece, *deadline).await
-        {
+        let (found, notes, _account) = match read_within_budget(querier, &question, &piece, *deadline).await {
             Ok(read) => read,
             // The node is healthy, but another replica should serve the shard.
             Err(QueryError::Unlearnt(why)) => return Err(Refusal::new(RefusalCode::Busy, why)),
@@ -178,14 +131,7 @@ async fn read_within_budget<Q: Subquery>(
 
 impl Handler for SubqueryHandler {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move {
-            if request.method != methods::RESTRICTED {
-                return self.answer(request, reply).await;
-            }
-            let (querier, request) = self.querier()?.unwrap_request(request)?;
-            let querier = Arc::new(querier);
-            SubqueryHandler::new(&querier).answer(request, reply).await
-        })
+        Box::pin(self.answer(request, reply))
     }
 }
 

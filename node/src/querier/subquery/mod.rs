@@ -4,6 +4,7 @@
 //! results of several shards are merged. A single node executes the same subqueries locally.
 
 pub mod completeness;
+pub(super) mod dispatch;
 pub mod handler;
 mod retry_damaged;
 pub mod selectors;

@@ -3,7 +3,7 @@
 use bincode::{Decode, Encode};
 use grapevine_gossip::rpc::{Refusal, RefusalCode};
 use grapevine_logql::ast::{Expr, LogExpr, Matcher};
-use grapevine_logql::parse::{parse_log, parse_selector};
+use grapevine_logql::parse::{parse_log, parse_matchers};
 use grapevine_logql::print::to_query;
 
 /// A time range: its first and last timestamp, in nanoseconds.
@@ -82,7 +82,7 @@ pub fn selector_of(text: &str) -> Result<Vec<Matcher>, Refusal> {
     if text.is_empty() {
         return Ok(Vec::new());
     }
-    parse_selector(text).map_err(|error| invalid(&error))
+    parse_matchers(text).map_err(|error| invalid(&error))
 }
 
 /// Parses a log query.

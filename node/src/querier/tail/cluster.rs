@@ -10,16 +10,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bincode::{Decode, Encode};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use grapevine_gossip::membership::{State, View};
-use grapevine_gossip::ring::{NodeId, Token, TokenRange};
+use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Method, Refusal, RefusalCode, Reply};
-use grapevine_logql::ast::{Expr, LogExpr};
+use grapevine_logql::ast::LogExpr;
 use grapevine_logql::pipeline::Options;
-use grapevine_logql::print::to_query;
-use grapevine_storage::stream::{Labels, StreamId};
+use grapevine_storage::stream::StreamId;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -27,6 +25,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use super::dedup::SentLines;
 use super::gaps::Gaps;
 use super::local::TailFilter;
+use super::sites::SiteTail;
+use super::wire::{Batch, CALL_MAX, MISSED_MAX};
+pub use super::wire::{TailRequest, TailResponse};
 use crate::access::policy::selects_audit;
 use crate::access::stream_filter::StreamFilter;
 use crate::cluster::capabilities::sends_tail_entry_ids;
@@ -39,15 +40,10 @@ use crate::push::batch::PushBatch;
 use crate::querier::Querier;
 use crate::querier::error::QueryError;
 use crate::querier::frontend::cluster_view::ClusterView;
-use crate::querier::merge::log_query::{FoundLines, in_items};
-use crate::querier::result::{LogLine, Pairs};
-use crate::querier::select::compile;
-use crate::querier::subquery::selectors::log_of;
-use crate::querier::subquery::wire::WireLevels;
+use crate::querier::result::LogLine;
+use crate::querier::sites::site_label::SiteLabel;
 use crate::tenant::AUDIT_TENANT;
 
-/// The timeout of one subscription call. A tail ends before that.
-const CALL_MAX: Duration = Duration::from_secs(3600);
 /// How long a new tail waits for the other nodes to confirm their subscriptions.
 const READY_MAX: Duration = Duration::from_secs(1);
 /// How often to retry subscribing to live nodes that have no subscription.
@@ -55,8 +51,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of queued batches of one tail. Further entries wait at their source, which eventually drops
 /// them.
 const HEARD_MAX: usize = 16;
-/// The maximum number of dropped entries that one message reports.
-const MISSED_MAX: usize = 1000;
 
 /// An event of a live tail.
 #[derive(Debug)]
@@ -72,7 +66,7 @@ pub enum TailEvent {
 pub enum TailSubscription {
     /// On a single node, which receives all pushes.
     Alone(Subscription),
-    /// In a cluster, where each entry arrives from all its replicas, or for a request that sees only some streams.
+    /// In a cluster, where each entry arrives from all its replicas, on a hub, or for a request that sees only some streams.
     Shared(ClusterTail),
 }
 
@@ -82,23 +76,16 @@ pub struct ClusterTail {
     heard: mpsc::Receiver<Batch>,
     known: SentLines,
     gaps: Arc<Mutex<Gaps>>,
-    keeper: AbortHandle,
-}
-
-/// One message from a node.
-#[derive(Debug, Default)]
-struct Batch {
-    /// The lines, each with its entry ID. The ID is zero if the sender's release has no entry IDs.
-    lines: Vec<(u128, LogLine)>,
-    missed: Vec<Missed>,
+    /// The subscriptions, which end when this is dropped.
+    tasks: JoinSet<()>,
 }
 
 impl ClusterTail {
     /// Returns the next lines that have not been sent yet.
     async fn next(&mut self) -> Option<TailEvent> {
         loop {
-            let Batch { mut lines, mut missed } = self.heard.recv().await?;
-            lines.retain(|(name, line)| self.known.is_new(*name, line));
+            let Batch { mut lines, mut missed, is_deduplicated } = self.heard.recv().await?;
+            lines.retain(|(name, line)| is_deduplicated || self.known.is_new(*name, line));
             missed.retain(|missed| self.known.is_newly_missed(missed));
             if self.known.take_left_out() {
                 lock(&self.gaps).on_left_out();
@@ -107,12 +94,6 @@ impl ClusterTail {
                 return Some(TailEvent::Lines(lines.into_iter().map(|(_, line)| line).collect(), missed));
             }
         }
-    }
-}
-
-impl Drop for ClusterTail {
-    fn drop(&mut self) {
-        self.keeper.abort();
     }
 }
 
@@ -142,43 +123,6 @@ impl TailSubscription {
     }
 }
 
-/// A request to subscribe to a tail on another node.
-#[derive(Clone, Debug, Encode, Decode)]
-pub struct TailRequest {
-    tenant: String,
-    query: String,
-    levels: Option<WireLevels>,
-    now: i64,
-    ranges: Vec<(u64, u64)>,
-}
-
-/// A message of a tail subscription. The first one has no lines, and confirms the subscription.
-#[derive(Debug, Default, Encode, Decode)]
-pub struct TailResponse {
-    /// The lines, with entry IDs in place of stream IDs.
-    lines: FoundLines,
-    missed: Vec<(Pairs, i64)>,
-}
-
-impl TailResponse {
-    /// The first message of a node that sends entry IDs. It signals this with a dropped entry without labels, which
-    /// earlier releases never send, and ignore in a first message.
-    fn first() -> Self {
-        TailResponse { lines: FoundLines::default(), missed: vec![(Pairs::new(), 0)] }
-    }
-
-    fn names_entries(&self) -> bool {
-        !self.missed.is_empty()
-    }
-
-    fn into_batch(self) -> Result<Batch, String> {
-        let lines = self.lines.into_lines()?.into_iter().map(|(StreamId(name), line)| (name, line)).collect();
-        let missed = self.missed.into_iter().take(MISSED_MAX);
-        let missed = missed.map(|(labels, timestamp)| Missed { labels: Labels::new(labels), timestamp });
-        Ok(Batch { lines, missed: missed.collect() })
-    }
-}
-
 impl Querier {
     /// Subscribes to the new lines that match a query.
     ///
@@ -204,51 +148,78 @@ impl Querier {
         options: Options,
         most: usize,
     ) -> Result<Result<TailSubscription, TooMany>, QueryError> {
-        let matchers = compile(&log.selector)?;
-        let subscription = match self.ingester.followers().subscribe(tenant, matchers, most) {
-            Ok(subscription) => subscription,
+        let wanted = TailRequest::new(tenant, log, &options);
+        let here = match self.local_tail(tenant, log, options, most)? {
+            Ok(here) => here,
             Err(many) => return Ok(Err(many)),
         };
-        let (neighbours, visible) = (self.neighbours.get().cloned(), self.visible(tenant));
+        let sites = self.targets(std::slice::from_ref(tenant), std::slice::from_ref(&log.selector))?;
+        let neighbours = self.neighbours.get().cloned();
         // Whole pushes, which may contain any stream, are passed on only without a restriction.
-        if neighbours.is_none() && visible.is_open() {
-            return Ok(Ok(TailSubscription::Alone(subscription)));
+        if neighbours.is_none() && sites.is_empty() && here.visible.is_open() && self.view.is_stored() {
+            return Ok(Ok(TailSubscription::Alone(here.subscription)));
         }
-        let wanted = TailRequest {
-            tenant: tenant.to_string(),
-            query: to_query(&Expr::Log(log.clone())),
-            levels: options.levels.as_deref().map(WireLevels::from),
-            now: options.now,
-            ranges: TokenRangeSet::all().arcs(),
-        };
         let (sender, heard) = mpsc::channel(HEARD_MAX);
-        let sieve = TailFilter::new(log, options)?;
-        let here =
-            LocalTail { tenant: tenant.clone(), sieve, visible, subscription, share: TokenRangeSet::all() };
-        let (known, gaps) = (SentLines::default(), Arc::default());
-        let Some(neighbours) = neighbours else {
-            let keeper = tokio::spawn(here.forward(sender)).abort_handle();
-            return Ok(Ok(TailSubscription::Shared(ClusterTail { heard, known, gaps, keeper })));
+        let mut tail =
+            ClusterTail { heard, known: SentLines::default(), gaps: Arc::default(), tasks: JoinSet::new() };
+        let mut confirmations = Vec::new();
+        let mut confirmation = || {
+            let (ready, confirmed) = oneshot::channel();
+            confirmations.push(confirmed);
+            ready
         };
-        let request = encode(&wanted)
-            .and_then(|body| self.restrict_request(std::slice::from_ref(tenant), methods::TAIL, body))
-            .map_err(|error| QueryError::Bad(error.to_string()))?;
-        let views = neighbours.changes();
-        let keeper = PeerTails {
-            neighbours,
-            request,
-            sender,
-            views,
-            by_looks: known.by_looks(),
-            gaps: Arc::clone(&gaps),
-            ears: BTreeMap::new(),
-            calls: JoinSet::new(),
-        };
-        let (ready, listening) = oneshot::channel();
-        let keeper = tokio::spawn(keeper.run(here, ready)).abort_handle();
-        let ears = ClusterTail { heard, known, gaps, keeper };
-        let _ = timeout(READY_MAX, listening).await;
-        Ok(Ok(TailSubscription::Shared(ears)))
+        for target in sites {
+            let (exec, label) = (self.env.exec.clone(), SiteLabel::after(&log.stages));
+            let site = SiteTail {
+                target,
+                request: wanted.clone(),
+                label,
+                exec,
+                sender: sender.downgrade(),
+                gaps: tail.gaps.clone(),
+            };
+            tail.tasks.spawn(site.run(confirmation()));
+        }
+        if let Some(neighbours) = neighbours {
+            let request = encode(&wanted)
+                .and_then(|body| self.restrict_request(std::slice::from_ref(tenant), methods::TAIL, body))
+                .map_err(|error| QueryError::Bad(error.to_string()))?;
+            let peers = PeerTails {
+                views: neighbours.changes(),
+                neighbours,
+                request,
+                sender,
+                by_looks: tail.known.by_looks(),
+                gaps: tail.gaps.clone(),
+                ears: BTreeMap::new(),
+                calls: JoinSet::new(),
+            };
+            tail.tasks.spawn(peers.run(here, confirmation()));
+        } else {
+            tail.tasks.spawn(here.forward(sender));
+        }
+        let _ = timeout(READY_MAX, join_all(confirmations)).await;
+        Ok(Ok(TailSubscription::Shared(tail)))
+    }
+
+    /// Subscribes to the entries that this node receives.
+    fn local_tail(
+        &self,
+        tenant: &Arc<str>,
+        log: &LogExpr,
+        options: Options,
+        most: usize,
+    ) -> Result<Result<LocalTail, TooMany>, QueryError> {
+        let sieve = TailFilter::with_view(log, options, self.view.clone())?;
+        let subscribed = self.ingester.followers().subscribe(tenant, sieve.matchers.clone(), most);
+        let (visible, share) = (self.visible(tenant), TokenRangeSet::all());
+        Ok(subscribed.map(|subscription| LocalTail {
+            tenant: tenant.clone(),
+            sieve,
+            visible,
+            subscription,
+            share,
+        }))
     }
 
     /// Streams matching entries to another node until it disconnects.
@@ -256,36 +227,21 @@ impl Querier {
     /// # Errors
     /// This node cannot parse the query, or the caller has disconnected.
     pub(crate) async fn tell(&self, wanted: TailRequest, reply: &mut Reply) -> Result<(), Refusal> {
-        let log = log_of(&wanted.query)?;
-        let options = Options { levels: wanted.levels.as_ref().map(WireLevels::received), now: wanted.now };
-        let failed = |error: QueryError| Refusal::new(RefusalCode::Invalid, error.to_string());
-        let sieve = TailFilter::new(&log, options).map_err(failed)?;
-        let tenant: Arc<str> = wanted.tenant.into();
-        let matchers = compile(&log.selector).map_err(|error| failed(error.into()))?;
+        let (log, options) = wanted.query()?;
         // The client's node has already enforced the limit on live tails.
-        let followed = self.ingester.followers().subscribe(&tenant, matchers, usize::MAX);
-        let many = |_| Refusal::new(RefusalCode::Busy, "too many live tails");
-        let subscription = followed.map_err(many)?;
-        let range = |(first, last): &(u64, u64)| TokenRange { first: Token(*first), last: Token(*last) };
-        let share = TokenRangeSet::of(wanted.ranges.iter().map(range));
-        let mut here = LocalTail { visible: self.visible(&tenant), tenant, sieve, subscription, share };
+        let mut here = self
+            .local_tail(&wanted.tenant.into(), &log, options, usize::MAX)
+            .map_err(|error| Refusal::new(RefusalCode::Invalid, error.to_string()))?
+            .map_err(|_| Refusal::new(RefusalCode::Busy, "too many live tails"))?;
+        here.share = TokenRangeSet::of_arcs(&wanted.ranges);
         reply.send(encode(&TailResponse::first())?).await?;
-        while let Some(Batch { lines, missed }) = here.next().await {
-            let mut missed: Vec<(Pairs, i64)> = missed.iter().map(sent).collect();
-            for lines in in_items(lines.into_iter().map(|(name, line)| (StreamId(name), line)).collect()) {
-                reply.send(encode(&TailResponse { lines, missed: std::mem::take(&mut missed) })?).await?;
-            }
-            if !missed.is_empty() {
-                reply.send(encode(&TailResponse { lines: FoundLines::default(), missed })?).await?;
+        while let Some(batch) = here.next().await {
+            for response in batch.into_responses() {
+                reply.send(encode(&response)?).await?;
             }
         }
         Err(Refusal::new(RefusalCode::Unavailable, "the node is shutting down"))
     }
-}
-
-fn sent(missed: &Missed) -> (Pairs, i64) {
-    let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-    (missed.labels.iter().map(owned).collect(), missed.timestamp)
 }
 
 /// Tails the entries of a shard that this node receives.
@@ -317,7 +273,8 @@ impl LocalTail {
             missed.truncate(MISSED_MAX);
             tracing::warn!("a live tail is too slow; it dropped more entries than can be reported");
         }
-        Some(Batch { lines, missed })
+        missed.iter_mut().for_each(|missed| missed.labels = self.sieve.view.labels(&missed.labels));
+        Some(Batch { lines, missed, is_deduplicated: false })
     }
 
     /// Sends the matches until the client disconnects or the node shuts down.
@@ -461,7 +418,7 @@ impl PeerTail {
 
 #[cfg(test)]
 mod tests {
-    use std::future::pending;
+
     use std::sync::Arc;
 
     use tokio::sync::mpsc;
@@ -475,14 +432,17 @@ mod tests {
         let labels = Arc::new(LineLabels { stream: Vec::new(), metadata: Vec::new(), parsed: Vec::new() });
         for (name, timestamp) in [(1, 5), (0, 5), (0, 6)] {
             let line = LogLine { timestamp, line: b"text".into(), labels: labels.clone() };
-            sender.send(Batch { lines: vec![(name, line)], missed: Vec::new() }).await.unwrap();
+            sender
+                .send(Batch { is_deduplicated: false, lines: vec![(name, line)], missed: Vec::new() })
+                .await
+                .unwrap();
         }
-        let keeper = tokio::spawn(pending::<()>()).abort_handle();
+
         let mut tail = TailSubscription::Shared(ClusterTail {
             heard,
             known: SentLines::default(),
             gaps: Arc::default(),
-            keeper,
+            tasks: Default::default(),
         });
         for (timestamp, warnings) in [(5, 0), (6, 1)] {
             let Some(TailEvent::Lines(lines, _)) = tail.next().await else { panic!("a member hears lines") };

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_logql::ast::LogExpr;
+use grapevine_logql::ast::{LogExpr, MatchOp, Matcher};
 use grapevine_logql::pipeline::{Options, Pipeline, Wanted};
 use grapevine_storage::entry::EntryRef;
 use grapevine_storage::stream::Labels;
@@ -22,6 +22,8 @@ use crate::querier::error::{QueryError, stage_error};
 use crate::querier::merge::log_query::share;
 use crate::querier::result::{LineLabels, LogLine};
 use crate::querier::select::compile;
+use crate::querier::sites::labels::FORWARDED_LABEL;
+use crate::querier::sites::view::View;
 
 /// The maximum number of lines that wait for their delay. Further lines are reported as dropped.
 const WAITING_MAX: usize = 20_000;
@@ -43,7 +45,9 @@ fn seen(line: &LogLine) -> Seen {
 pub struct TailFilter {
     pipeline: Pipeline,
     options: Options,
-    matchers: Vec<grapevine_storage::index::Matcher>,
+    /// The matchers for stored labels.
+    pub(super) matchers: Vec<grapevine_storage::index::Matcher>,
+    pub(super) view: Arc<View>,
 }
 
 impl TailFilter {
@@ -52,9 +56,22 @@ impl TailFilter {
     /// # Errors
     /// A stage or a matcher does not compile.
     pub fn new(log: &LogExpr, options: Options) -> Result<Self, QueryError> {
+        Self::with_view(log, options, Arc::default())
+    }
+
+    pub(super) fn with_view(log: &LogExpr, options: Options, view: Arc<View>) -> Result<Self, QueryError> {
         let pipeline = Pipeline::compile(&log.stages, &Wanted::All)
             .map_err(|error| QueryError::Bad(stage_error(&log.stages, &error)))?;
-        Ok(TailFilter { pipeline, options, matchers: compile(&log.selector)? })
+        let mut selector = view.stored_selector(&log.selector);
+        // Sites send their new lines to a tail themselves, before the forwarded copies arrive.
+        if view.is_stored() && !selector.iter().any(|matcher| matcher.name == FORWARDED_LABEL) {
+            selector.push(Matcher {
+                name: FORWARDED_LABEL.to_owned(),
+                op: MatchOp::Equal,
+                value: String::new(),
+            });
+        }
+        Ok(TailFilter { pipeline, options, matchers: compile(&selector)?, view })
     }
 
     /// Visits the lines of a push that are in the shard and pass the pipeline. Each comes with its entry ID, which is
@@ -80,7 +97,8 @@ impl TailFilter {
         stream: &PushStream,
         visit: &mut impl FnMut(&PushStream, u128, LogLine),
     ) {
-        let labels: Vec<(&str, &str)> = stream.labels().iter().collect();
+        let labels = self.view.labels(stream.labels());
+        let labels: Vec<(&str, &str)> = labels.iter().collect();
         let mut stages = self.pipeline.stream(&labels, &self.options);
         let mut known: BTreeMap<u128, Arc<LineLabels>> = BTreeMap::new();
         let mut of_batch: BTreeSet<u128> = BTreeSet::new();

@@ -4,3 +4,5 @@ pub mod cluster;
 mod dedup;
 mod gaps;
 pub mod local;
+mod sites;
+pub(super) mod wire;

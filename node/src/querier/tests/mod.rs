@@ -8,5 +8,6 @@ mod reference;
 mod remote;
 mod search;
 mod selective;
+mod sites;
 mod slices;
 mod streams;

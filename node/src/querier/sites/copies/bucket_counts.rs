@@ -1,0 +1,193 @@
+//! The subquery that counts forwarded lines by site and time bucket: the copies at a hub, or the originals at a site.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use bincode::{Decode, Encode};
+use grapevine_gossip::rpc::{Method, Refusal};
+use grapevine_logql::ast::Matcher;
+use grapevine_storage::index::TimeRange;
+
+use super::survey::Survey;
+use crate::budget;
+use crate::cluster::methods;
+use crate::querier::Querier;
+use crate::querier::context::QueryContext;
+use crate::querier::diagnostics::QueryDiagnostics;
+use crate::querier::error::QueryError;
+use crate::querier::scan::packs::Packs;
+use crate::querier::scan::{Edges, Scanner, Span};
+use crate::querier::select::scan_task::{Fetched, ScanTask, Unreadable};
+use crate::querier::sites::labels::{SITE_LABEL, at_site};
+use crate::querier::sites::rules::ForwardRules;
+use crate::querier::sites::subquery::SiteSubquery;
+use crate::querier::subquery::selectors::{Bounds, selector_of, selector_text};
+use crate::querier::subquery::{Subquery, SubqueryContext, Taken, runs};
+
+/// The number of buckets. Each costs a few bytes on the link, and narrows the search for gaps.
+const BUCKETS: usize = 32;
+/// The memory of a stream's token in a set.
+const TOKEN_BYTES: usize = 24;
+
+/// The subquery.
+#[derive(Clone, Debug)]
+pub(crate) struct BucketCounts {
+    pub(super) selector: Vec<Matcher>,
+    pub(super) range: TimeRange,
+    /// The last timestamp that counts. It does not move the buckets.
+    pub(super) until: i64,
+}
+
+/// The forwarded lines of one tenant of a site.
+#[derive(Clone, Debug, Default, Encode, Decode)]
+pub(crate) struct Counts {
+    pub(super) lines: [u64; BUCKETS],
+    /// No line is later than this. A site leaves it out.
+    pub(super) last: Option<i64>,
+    /// The tokens of their streams. A site leaves them out.
+    pub(super) streams: BTreeSet<u64>,
+}
+
+/// Counts by the hub's tenant and by site.
+pub(crate) type CountsBySite = BTreeMap<(String, String), Counts>;
+
+impl BucketCounts {
+    /// Converts from the wire format.
+    pub(crate) fn of_wire(
+        (selector, (first, last), until): <Self as Subquery>::Wire,
+    ) -> Result<Self, Refusal> {
+        Ok(BucketCounts { selector: selector_of(&selector)?, range: TimeRange { first, last }, until })
+    }
+
+    /// The time range of each bucket.
+    pub(super) fn buckets(&self) -> impl Iterator<Item = Bounds> + use<> {
+        let edges = self.edges();
+        (1..edges.len()).map(move |next| (edges[next - 1], edges[next].saturating_sub(1)))
+    }
+
+    /// The start of each bucket, and the end of the last one. Empty buckets are left out.
+    fn edges(&self) -> Vec<i64> {
+        let (start, end) = (i128::from(self.range.first), i128::from(self.range.last.saturating_add(1)));
+        let mut edges: Vec<i64> =
+            (0..=BUCKETS as i128).map(|n| (start + (end - start) * n / BUCKETS as i128) as i64).collect();
+        edges.iter_mut().for_each(|edge| *edge = self.until.saturating_add(1).min(*edge));
+        edges.dedup();
+        edges
+    }
+}
+
+/// Counts the lines of scan tasks.
+struct Counter {
+    rules: ForwardRules,
+    /// At a site, the name of the tenant at the hub.
+    hub_tenant: Option<String>,
+    edges: Vec<i64>,
+    span: Span,
+}
+
+impl Counter {
+    fn count(
+        &self,
+        (packs, task, fetched): (&Packs, &ScanTask, &Fetched),
+        scanner: &mut Scanner,
+        into: &mut CountsBySite,
+    ) -> Result<(), Unreadable> {
+        let (stream, edges) = (&task.stream, Edges(&self.edges));
+        let Some(mut rules) = self.rules.stream(&at_site(&stream.labels)) else { return Ok(()) };
+        let tenant = self.hub_tenant.as_deref().unwrap_or(&stream.tenant);
+        let counts = into
+            .entry((tenant.to_owned(), stream.labels.get(SITE_LABEL).unwrap_or_default().to_owned()))
+            .or_default();
+        if self.hub_tenant.is_none() {
+            counts.streams.insert(stream.id.token());
+            counts.last = counts.last.max(Some(task.last));
+        }
+        if rules.match_all() && !task.has_deletions() {
+            return task.count_entries(packs, fetched, scanner, &edges, &mut |bucket, lines| {
+                counts.lines[bucket] += lines
+            });
+        }
+        let read = task.lines::<()>(packs, fetched, scanner, rules.filter, self.span, &mut |line| {
+            if let Some(bucket) = edges.only(line.timestamp, line.timestamp) {
+                counts.lines[bucket] += u64::from(rules.matches(&line));
+            }
+            ControlFlow::Continue(())
+        });
+        read.map(drop)
+    }
+}
+
+impl Subquery for BucketCounts {
+    const METHOD: Method = methods::BUCKET_COUNTS;
+    type Wire = (String, Bounds, i64);
+    type Found = CountsBySite;
+    type Item = Vec<((String, String), Counts)>;
+
+    fn wire(&self) -> Self::Wire {
+        (selector_text(&self.selector), (self.range.first, self.range.last), self.until)
+    }
+
+    fn range(&self) -> TimeRange {
+        self.range
+    }
+
+    fn nothing(&self, _: &QueryContext) -> CountsBySite {
+        CountsBySite::new()
+    }
+
+    async fn read(
+        &self,
+        querier: &Querier,
+        piece: &SubqueryContext,
+        notes: &mut QueryDiagnostics,
+    ) -> Result<CountsBySite, QueryError> {
+        let (site, all_lines) = (querier.view.for_hub(), ["{}".to_owned()]);
+        let span = Span { first: self.range.first, last: self.range.last.min(self.until), forward: true };
+        let counter = Counter {
+            rules: ForwardRules::compile(site.map_or(&all_lines[..], |site| &site.forward_rules))?,
+            hub_tenant: site.map(|site| site.tenant.clone()),
+            edges: self.edges(),
+            span,
+        };
+        let survey = Survey::new(
+            counter.rules.reads_text(),
+            Box::new(move |task, scanner, into| counter.count(task, scanner, into)),
+        )?;
+        let mut found = CountsBySite::new();
+        for part in survey.run((querier, piece), (&self.selector, span), |_| true, notes).await? {
+            self.merge(part, &mut found)?;
+        }
+        Ok(found)
+    }
+
+    fn items(found: CountsBySite) -> impl Iterator<Item = Self::Item> + Send {
+        runs(found, |(_, counts)| counts.streams.len() * TOKEN_BYTES)
+    }
+
+    fn take(&self, item: Self::Item, into: &mut CountsBySite) -> Result<Taken, QueryError> {
+        self.merge(item.into_iter().collect(), into).map(|()| Taken::More)
+    }
+
+    fn merge(&self, part: CountsBySite, into: &mut CountsBySite) -> Result<(), QueryError> {
+        for (key, Counts { lines, last, streams }) in part {
+            budget::hold(size_of::<Counts>() + streams.len() * TOKEN_BYTES)?;
+            let sum = into.entry(key).or_default();
+            sum.lines.iter_mut().zip(lines).for_each(|(sum, lines)| *sum = sum.saturating_add(lines));
+            sum.streams.extend(streams);
+            sum.last = sum.last.max(last);
+        }
+        Ok(())
+    }
+}
+
+impl SiteSubquery for BucketCounts {
+    const IS_ADDITIVE: bool = true;
+
+    fn selectors(&self) -> &[Vec<Matcher>] {
+        std::slice::from_ref(&self.selector)
+    }
+
+    fn is_from(&self, site: &str, found: &CountsBySite) -> bool {
+        found.keys().all(|(_, named)| named == site)
+    }
+}
