@@ -4,8 +4,8 @@
 //! resolved when its sample disappears, or `keep_firing_for` later. A resolved alert is kept for a while, so that its
 //! resolution can be sent to the receivers.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
 use grapevine_logql::template::{Data, Template};
@@ -121,12 +121,22 @@ pub struct Context<'a> {
     pub external_labels: &'a Labels,
     /// Whether samples may be missing. Alerts without a sample then stay as they are.
     pub is_partial: bool,
+    /// A label and some of its values. The result is partial for the series that have one of them.
+    pub partial_for: Option<(&'a str, &'a BTreeSet<String>)>,
 }
 
 impl<'a> Context<'a> {
     /// For a complete result.
     pub fn new(external_url: &'a str, external_labels: &'a Labels) -> Self {
-        Context { external_url, external_labels, is_partial: false }
+        Context { external_url, external_labels, is_partial: false, partial_for: None }
+    }
+
+    /// Whether the sample of an alert may be missing.
+    fn may_miss(&self, alert: &Alert) -> bool {
+        self.is_partial
+            || self.partial_for.is_some_and(|(label, values)| {
+                alert.series.get(label).is_some_and(|value| values.contains(value))
+            })
     }
 }
 
@@ -169,7 +179,7 @@ pub fn evaluate_in(
     alerts.retain(|labels, alert| {
         let seen = active.contains_key(labels);
         match alert.phase {
-            Phase::Pending => seen || context.is_partial,
+            Phase::Pending => seen || context.may_miss(alert),
             Phase::Resolved => !seen && at.abs_diff(alert.resolved_at) <= RESOLVED_FOR.unsigned_abs(),
             // A late alert has no current samples. It is resolved after a fixed time.
             Phase::Firing if alert.late_at != 0 => {
@@ -179,7 +189,7 @@ pub fn evaluate_in(
                 true
             }
             Phase::Firing => {
-                if !seen && !context.is_partial {
+                if !seen && !context.may_miss(alert) {
                     miss(alert, rule.keep_firing, at);
                 }
                 true

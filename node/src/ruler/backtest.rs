@@ -17,6 +17,7 @@ use grapevine_ruler::rehearse::{Rehearsal, TOLD_MAX, rehearse};
 use grapevine_storage::index::TimeRange;
 
 use super::Ruler;
+use super::sites::Missing;
 use crate::budget;
 use crate::exec::Lane;
 use crate::querier::result::Value;
@@ -103,8 +104,8 @@ impl Ruler {
         let to = to.saturating_add(MILLISECOND - 1) / MILLISECOND * MILLISECOND;
         let from = to.saturating_sub(to.saturating_sub(from) / step * step);
         let series = match self.past(&asker, &expr, (from, to, step)).await {
-            Ok((series, is_incomplete)) => {
-                trial.is_incomplete = is_incomplete;
+            Ok((series, missing)) => {
+                trial.is_incomplete = !missing.is_empty();
                 series
             }
             Err(problem) => return Trial { problem, ..trial },
@@ -143,7 +144,7 @@ impl Ruler {
         self.parts.env.exec.run(Lane::Scan, replay).await.map_err(|error| error.to_string())
     }
 
-    /// The series of an expression at each step of a time range, and whether the result is partial.
+    /// The series of an expression at each step of a time range, and what is missing from them.
     ///
     /// # Errors
     /// The query failed.
@@ -152,20 +153,20 @@ impl Ruler {
         asker: &QueryContext,
         expr: &Expr,
         (from, to, step): (i64, i64, i64),
-    ) -> Result<(Vec<Series>, bool), String> {
-        let (mut series, mut is_incomplete, mut start) = (Vec::new(), false, from);
+    ) -> Result<(Vec<Series>, Missing), String> {
+        let (mut series, mut missing, mut start) = (Vec::new(), Missing::default(), from);
         while start <= to {
             let end = to.min(start.saturating_add(step.saturating_mul(i64::from(STEPS_MAX) - 1)));
             let steps = Steps::range(start, end, step).map_err(|error| error.to_string())?;
             let answer = self.querier(asker).numbers(asker, expr, &steps).await;
             let answer = answer.map_err(|error| error.to_string())?;
-            is_incomplete |= !answer.warnings.is_empty();
+            missing.add(&answer.warnings);
             if let Value::Numbers(QueryValue::Matrix(matrix)) = answer.value {
                 series.extend(matrix);
             }
             start = end.saturating_add(step);
         }
-        Ok((series, is_incomplete))
+        Ok((series, missing))
     }
 
     /// Returns a warning if a selector matches no stream.

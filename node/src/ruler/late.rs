@@ -16,10 +16,12 @@ use tokio::time::{Instant, sleep};
 use super::Ruler;
 use super::identity::identified;
 use super::query::fires_on_partial;
+use super::sites::is_per_site;
 use crate::clock::nanos;
 use crate::ingester::Ingester;
 use crate::planted::{self, Bug};
 use crate::querier::QueryContext;
+use crate::querier::sites::labels::SITE_LABEL;
 use crate::rules::kept::{Kept, Name};
 
 /// The interval at which late lines are announced to other nodes. It batches lines that arrive close together.
@@ -64,6 +66,14 @@ impl Ruler {
         let news: Vec<_> = news.collect();
         if !news.is_empty() {
             self.note(news).await;
+        }
+    }
+
+    /// Treats the lines that a site ingested during its absence as late.
+    pub(super) fn note_returned_site(&self, tenant: &str, since: i64, until: i64) {
+        let since = since.max(until.saturating_sub(self.parts.config.late_lines.nanos()));
+        if since < until {
+            self.late.note(tenant, [(None, (since, until))].into());
         }
     }
 
@@ -129,7 +139,7 @@ impl Ruler {
             let (Some(state), Ok(expr)) = (state, self.parts.rules.parse(&name.tenant, &rule.expr)) else {
                 continue;
             };
-            if state.health == Health::Unsure && !fires_on_partial(&expr) {
+            if state.health == Health::Unsure && !fires_on_partial(&expr) && !is_per_site(&expr) {
                 is_complete = false;
                 continue;
             }
@@ -166,7 +176,8 @@ impl Ruler {
         true
     }
 
-    /// Repeats the evaluations of a rule from `from` to `to`. Returns whether the result was partial.
+    /// Repeats the evaluations of a rule from `from` to `to`. Returns whether that must be retried, because the result
+    /// was partial.
     async fn repeat(
         &self,
         name: &Name,
@@ -177,9 +188,12 @@ impl Ruler {
     ) -> Result<bool, String> {
         let interval = self.interval(group);
         let asker = QueryContext::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
-        let (series, is_partial) = self.past(&asker, expr, (from, to, interval)).await?;
-        if is_partial && !fires_on_partial(expr) {
-            return Ok(true);
+        let (mut series, missing) = self.past(&asker, expr, (from, to, interval)).await?;
+        if !fires_on_partial(expr) {
+            if missing.affects_all(expr) {
+                return Ok(true);
+            }
+            series.retain(|series| !missing.sites.contains(series.labels.get(SITE_LABEL)));
         }
         let past =
             rehearse_in((group, rule), series, (from, to, interval), self.context(false), 3 * ALERTS_MAX);
@@ -195,6 +209,7 @@ impl Ruler {
             }
         }
         state.remove_repeats(expr, at);
-        Ok(is_partial)
+        // The evaluations that missed a site are repeated when it returns.
+        Ok(missing.has_other)
     }
 }

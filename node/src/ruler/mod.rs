@@ -50,6 +50,7 @@ mod redact;
 mod remote_write;
 mod retry;
 mod scheduler;
+mod sites;
 mod smtp;
 pub(crate) mod status;
 #[cfg(test)]
@@ -154,6 +155,7 @@ pub struct Ruler {
     remote: Option<Queue>,
     /// Whether the warning about missing receivers has been logged.
     complained: AtomicBool,
+    absences: sites::Absences,
     late: Arc<LateLines>,
 }
 
@@ -182,6 +184,7 @@ impl Ruler {
             jumps: Mutex::default(),
             remote,
             complained: AtomicBool::new(false),
+            absences: sites::Absences::default(),
             late,
         }))
     }

@@ -6,27 +6,31 @@ use std::sync::atomic::Ordering;
 use grapevine_logql::ast::Expr;
 use grapevine_logql::range::Steps;
 use grapevine_logql::series::QueryValue;
-use grapevine_ruler::SECOND;
 use grapevine_ruler::evaluate::{Alert, Context, Phase, Proof, Sample, evaluate_in};
 use grapevine_ruler::evidence::{Evidence, line};
 use grapevine_ruler::group::{Group, Rule};
 use grapevine_ruler::monotone::is_monotone;
 use grapevine_ruler::state::RuleState;
+use grapevine_ruler::{SECOND, cut};
 use grapevine_storage::index::TimeRange;
 
 use super::Ruler;
 use super::backtest::{NOBODY, bytes_of_one_alert, selectors};
 use super::recording::Recorded;
+use super::sites::Missing;
 use crate::access::policy::{self, Policy};
 use crate::access::stream_filter::StreamFilter;
 use crate::planted::{self, Bug};
 use crate::querier::result::Value;
+use crate::querier::sites::labels::SITE_LABEL;
 use crate::querier::{LogQuery, Querier, QueryContext};
 use crate::rules::kept::Name;
 
 /// The maximum number of alerts whose lines are looked up in one evaluation. The others get theirs in later
 /// evaluations.
 const PROOFS_AT_ONCE: usize = 20;
+/// The maximum size of the text that says what is missing from a result.
+const PROBLEM_BYTES_MAX: usize = 4096;
 /// The age at which the lines of a firing alert are refreshed, ns.
 const PROOF_FOR: i64 = 5 * 60 * SECOND;
 
@@ -42,6 +46,13 @@ pub(super) enum Trouble {
     Bad(String),
     /// The result is partial.
     Unsure(String),
+}
+
+impl Trouble {
+    /// The text is stored with the rule's state, so it is shortened if many sites are absent.
+    fn unsure(warnings: &[String]) -> Self {
+        Trouble::Unsure(cut(&warnings.join("; "), PROBLEM_BYTES_MAX))
+    }
 }
 
 /// Whether an alert with this expression may fire on a partial result.
@@ -75,9 +86,18 @@ impl Ruler {
     ) -> Result<Vec<Recorded>, Trouble> {
         let asked_at = at.saturating_sub(group.query_offset.unwrap_or(0));
         let asker = QueryContext::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
-        let (samples, missing) = self.samples(&asker, expr, asked_at).await?;
-        if let Some(missing) = missing.as_ref().filter(|_| rule.alert.is_empty() || !fires_on_partial(expr)) {
-            return Err(Trouble::Unsure(missing.clone()));
+        let (mut samples, warnings) = self.samples(&asker, expr, asked_at).await?;
+        let mut missing = Missing::default();
+        missing.add(&warnings);
+        if let Some(since) = self.absences.update((&name.tenant, &rule.expr), &missing, asked_at) {
+            self.note_returned_site(&name.tenant, since.saturating_sub(self.interval(group)), asked_at);
+        }
+        let is_partial = missing.affects_all(expr);
+        if !missing.is_empty() && (rule.alert.is_empty() || !fires_on_partial(expr)) {
+            if is_partial {
+                return Err(Trouble::unsure(&warnings));
+            }
+            samples.retain(|sample| !missing.has_site_of(&sample.labels));
         }
         if rule.alert.is_empty() {
             return Ok(samples.into_iter().map(|sample| Recorded::new(group, rule, sample)).collect());
@@ -96,7 +116,10 @@ impl Ruler {
                 )));
             }
         }
-        evaluate_in((group, rule), &mut state.alerts, samples, at, self.context(missing.is_some()))
+
+        let mut context = self.context(is_partial);
+        context.partial_for = Some((SITE_LABEL, &missing.sites));
+        evaluate_in((group, rule), &mut state.alerts, samples, at, context)
             .map_err(|error| Trouble::Bad(error.to_string()))?;
         let lacks_proof = |alert: &&mut Alert| {
             alert.phase == Phase::Firing
@@ -111,7 +134,7 @@ impl Ruler {
         }
         state.remove_repeats(expr, at);
         self.doubt(name, (group, rule), state, expr, at).await;
-        missing.map_or(Ok(Vec::new()), |missing| Err(Trouble::Unsure(missing)))
+        if missing.is_empty() { Ok(Vec::new()) } else { Err(Trouble::unsure(&warnings)) }
     }
 
     pub(super) fn context(&self, is_partial: bool) -> Context<'_> {
@@ -155,16 +178,16 @@ impl Ruler {
         }
     }
 
-    /// The result of an expression at a time, and what is missing from it if it is partial.
+    /// The result of an expression at a time, and its warnings.
     async fn samples(
         &self,
         asker: &QueryContext,
         expr: &Expr,
         at: i64,
-    ) -> Result<(Vec<Sample>, Option<String>), Trouble> {
+    ) -> Result<(Vec<Sample>, Vec<String>), Trouble> {
         let answer = self.querier(asker).numbers(asker, expr, &Steps::instant(at)).await;
         let answer = answer.map_err(|error| Trouble::Bad(error.to_string()))?;
-        let missing = (!answer.warnings.is_empty()).then(|| answer.warnings.join("; "));
+
         let samples = match answer.value {
             Value::Numbers(QueryValue::Vector(vector)) => {
                 let labels = |sample: &grapevine_logql::series::Sample| {
@@ -180,7 +203,7 @@ impl Ruler {
             }
             Value::Numbers(QueryValue::Matrix(_)) | Value::Lines(_) => Vec::new(),
         };
-        Ok((samples, missing))
+        Ok((samples, answer.warnings))
     }
 
     /// The most recent lines of an alert. Returns `None` if they are unavailable; the alert is then sent without them.

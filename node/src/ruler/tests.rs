@@ -20,6 +20,8 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::outbox::{Mail, Outbox, Post, SendError};
+use crate::querier::sites::links::SiteError;
+use crate::testbed::sites::{Behavior, TestLinks};
 use crate::testbed::{SECOND, Testbed};
 
 const NOW: i64 = 1_700_000_000 * SECOND;
@@ -687,4 +689,32 @@ async fn a_rule_that_takes_long_keeps_no_other_from_being_told_of() {
     evaluation.await.unwrap();
     site.tell().await;
     assert_eq!(names(), ["Failed", "Slow"]);
+}
+
+#[tokio::test]
+async fn the_alerts_of_each_site_change_on_their_own_and_fire_late_when_it_returns() {
+    let (hub, logs) = (Site::new().await, Site::new().await);
+    let links = TestLinks::of(&hub.bed);
+    links.connect("shop", &logs.bed);
+    links.connect("ferry", &logs.bed);
+    links.set("ship", Behavior::Fails(SiteError::Offline));
+    hub.rules("- alert: Once\n  expr: 'sum by (site) (count_over_time({app=\"a\"}[2m])) == 1'\n").await;
+    let firing = async |minute: i64| -> Vec<Json> {
+        hub.go_to(NOW + minute * MINUTE).await;
+        hub.rule("Once").await["alerts"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|alert| alert["labels"]["site"].clone())
+            .collect()
+    };
+    assert!(firing(0).await.is_empty());
+    logs.line(NOW + 30 * SECOND, "failed").await;
+    assert_eq!(firing(1).await, ["ferry", "shop"]);
+    links.set("ferry", Behavior::Fails(SiteError::Offline));
+    firing(2).await;
+    assert_eq!(firing(3).await, ["ferry"]);
+    links.connect("ship", &logs.bed);
+    firing(4).await;
+    assert_eq!(firing(5).await, ["ship", "ferry"], "late alerts are listed first");
 }
