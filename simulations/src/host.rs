@@ -202,6 +202,7 @@ impl Cluster {
     /// Fails if the runtime cannot be created.
     pub fn start(&mut self, host: usize) -> Result<()> {
         trace::event("start", host, &[]);
+        self.network.power_on(host);
         let (network, now) = (self.network.clone(), self.now);
         let seed = self.random.next();
         let node = &mut self.hosts[host];
@@ -258,6 +259,7 @@ impl Cluster {
     /// Fails if the simulator cannot modify the files.
     pub fn lose_power(&mut self, host: usize, keep_permille: u64) -> Result<()> {
         self.crash(host);
+        self.network.power_off(host);
         trace::event("power", host, &keep_permille.to_le_bytes());
         self.hosts[host].disk.lose_power(keep_permille).context("failed to roll back unsynced changes")
     }
@@ -285,6 +287,7 @@ impl Cluster {
     /// Fails if a task of a node panicked.
     pub fn step(&mut self) -> Result<Vec<(usize, Incident)>> {
         let end = self.now + self.window;
+        self.network.advance_tcp(self.now);
         let mut incidents = Vec::new();
         for (number, node) in self.hosts.iter_mut().enumerate() {
             let due = self.network.take_due(number, end);

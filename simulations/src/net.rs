@@ -1,7 +1,10 @@
 //! The simulated network, which delays, drops, duplicates and reorders datagrams, and can be partitioned.
 //!
 //! Loss, duplication and delay are drawn when a datagram is sent; jitter causes reordering. QUIC runs on top
-//! unmodified, with quinn's own loss recovery. There is no simulated TCP.
+//! unmodified, with quinn's own loss recovery. Sites reach their hub over simulated TCP (`tcp`).
+
+mod stream;
+mod tcp;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -16,6 +19,9 @@ use bytes::Bytes;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 
+pub(crate) use self::stream::listen_address;
+pub use self::tcp::Outage;
+use self::tcp::Tcp;
 use crate::det;
 use crate::pods::Pods;
 use crate::random::Random;
@@ -85,6 +91,14 @@ struct State {
     pods: Pods,
     sent: u64,
     traffic: Traffic,
+    tcp: Tcp,
+}
+
+impl State {
+    /// The current quality of a link.
+    fn weather(&self, from: usize, to: usize) -> Weather {
+        self.links[from][to].and(self.worse[from]).and(self.worse[to])
+    }
 }
 
 #[derive(Default)]
@@ -153,6 +167,7 @@ impl Network {
             pods: Pods::new(seed),
             sent: 0,
             traffic: Traffic::default(),
+            tcp: Tcp::default(),
         })))
     }
 
@@ -196,10 +211,11 @@ impl Network {
         }
     }
 
-    /// Ends all partitions, losses and delays.
+    /// Ends all partitions, outages, losses and delays.
     pub fn heal(&self) {
         let mut state = lock(&self.0);
         state.blocked.clear();
+        state.tcp.outages.clear();
         state.worse.fill(Weather::default());
     }
 
@@ -249,7 +265,7 @@ impl Network {
         let state = &mut *state;
         let pod = state.pods.host_at(to.ip());
         let Some(target) = pod.or(host_of(to.ip())).filter(|host| *host < state.hosts.len()) else { return };
-        let weather = state.links[from.0][target].and(state.worse[from.0]).and(state.worse[target]);
+        let weather = state.weather(from.0, target);
         let lost = state.random.permille(weather.loss_permille) || state.blocked.contains(&(from.0, target));
         state.traffic.add(now, from.0, target, bytes.len(), lost);
         if lost {
