@@ -163,6 +163,12 @@ impl Clients {
         self.alerts.note_trouble(node);
     }
 
+    /// When any of these nodes last had a fault.
+    pub(crate) fn last_trouble(&self, nodes: &[usize]) -> Option<Duration> {
+        let state = self.state();
+        nodes.iter().filter_map(|node| state.trouble[*node]).max()
+    }
+
     /// Data may have been destroyed: from now on, a result with a warning need not become complete.
     pub(crate) fn accept_partial_results(&self) {
         self.state().accepts_partial = true;
@@ -346,7 +352,8 @@ pub(crate) fn server(node: usize) -> SocketAddr {
     (address(node), HTTP_PORT).into()
 }
 
-fn told(answer: Option<&(u16, bytes::Bytes)>) -> String {
+/// Describes a response for a message.
+pub(crate) fn told(answer: Option<&(u16, bytes::Bytes)>) -> String {
     match answer {
         None => "no response".into(),
         Some((status, body)) => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::client::Clients;
 use crate::host::Cluster;
-use crate::net::Weather;
+use crate::net::{Outage, Weather};
 use crate::scenario::format::StoreKind;
 use crate::store::{FaultyStore, StoreFaults};
 use crate::timeline::{self, Stretch};
@@ -29,6 +29,8 @@ pub enum Effect {
     Weather(Vec<usize>, Weather),
     /// The links between these (from, to) pairs are blocked.
     Partition(Vec<(usize, usize)>),
+    /// These nodes of sites cannot reach the hub.
+    Outage(Vec<usize>, Outage),
     /// These disks are full.
     DiskFull(Vec<usize>),
     /// This fraction of reads fails on these disks, in thousandths.
@@ -98,6 +100,11 @@ impl Effects {
         }
     }
 
+    /// Returns true if an active fault affects a host.
+    pub(crate) fn affects(&self, host: usize) -> bool {
+        self.on.iter().any(|(_, effect)| self.told(effect).1.contains(&host))
+    }
+
     /// Reports the currently affected nodes to the clients.
     pub fn note_trouble(&self, clients: &Clients) {
         for (_, effect) in &self.on {
@@ -136,6 +143,9 @@ impl Effects {
                 nodes.dedup();
                 (Stretch::Partition, nodes, format!("links are blocked (from, to): {pairs:?}"))
             }
+            Effect::Outage(nodes, outage) => {
+                (Stretch::Partition, nodes.clone(), format!("the link to the hub has failed: {outage:?}"))
+            }
             Effect::DiskFull(nodes) => (Stretch::DiskFull, nodes.clone(), "the disk is full".into()),
             Effect::ReadErrors(nodes, permille) => {
                 (Stretch::BadDisk, nodes.clone(), format!("{permille} ‰ of reads fail"))
@@ -170,6 +180,9 @@ impl Effects {
                 }
                 Effect::Partition(pairs) => {
                     pairs.iter().for_each(|(from, to)| network.set_blocked(*from, *to, true));
+                }
+                Effect::Outage(nodes, outage) => {
+                    nodes.iter().for_each(|node| network.set_outage(*node, *outage))
                 }
                 Effect::DiskFull(nodes) => nodes.iter().for_each(|node| full[*node] = true),
                 Effect::ReadErrors(nodes, permille) => {

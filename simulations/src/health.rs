@@ -61,9 +61,10 @@ pub(crate) fn reserved_memory(nodes: &Nodes) -> Option<String> {
     })
 }
 
-/// The view of the node that sees the most live nodes.
+/// The view of the node that sees the most live nodes. The nodes of sites are left out.
 pub fn widest_view(nodes: &Nodes, scenario: &Scenario) -> Option<Arc<View>> {
-    let views = (0..scenario.nodes.len()).filter_map(|node| Some(nodes.get(node)?.cluster.as_ref()?.view()));
+    let views =
+        scenario.cluster_of(0).into_iter().filter_map(|node| Some(nodes.get(node)?.cluster.as_ref()?.view()));
     views.max_by_key(|view| view.peers().values().filter(|peer| peer.live).count())
 }
 
@@ -136,6 +137,20 @@ pub fn weigh(store: &FaultyStore, quiet: Duration, nodes: &Nodes, clients: &Clie
     }
     let factor = if wanted == 0 { 1.0 } else { all as f64 / wanted as f64 };
     Ok(Weight { factor, surplus })
+}
+
+/// The size of the packs in each store, without those that compaction has replaced.
+pub(crate) fn pack_bytes(stores: &[FaultyStore], nodes: &Nodes) -> Result<Vec<u64>> {
+    let (known, _) = packs_of(nodes)?;
+    let size = |store: &FaultyStore| -> u64 {
+        store
+            .objects()
+            .iter()
+            .filter(|(key, _)| known.contains_key(*key))
+            .map(|(_, pack)| pack.len() as u64)
+            .sum()
+    };
+    Ok(stores.iter().map(size).collect())
 }
 
 /// Pack keys, each with the nodes that have indexed it.

@@ -13,6 +13,8 @@ pub mod client;
 pub mod det;
 pub mod disk;
 pub mod effects;
+mod fleet;
+mod forward_rules;
 pub mod health;
 pub mod host;
 pub mod hunt;

@@ -203,7 +203,7 @@ fn main() -> ExitCode {
     let done = match Cli::parse().command {
         Task::Run(one) => run_one(&one).map(|(outcome, ended)| {
             print!("{}", outcome.timeline.told(&outcome.names, false));
-            println!("{}", outcome.summary());
+            println!("{}{}", outcome.report, outcome.summary());
             ended
         }),
         Task::Explain { one, html } => explain(&one, html),
@@ -236,7 +236,7 @@ fn run_one(one: &One) -> Result<(Outcome, ExitCode)> {
 fn explain(one: &One, html: Option<PathBuf>) -> Result<ExitCode> {
     let (outcome, ended) = run_one(one)?;
     print!("{}", outcome.timeline.told(&outcome.names, true));
-    println!("{}", outcome.summary());
+    println!("{}{}", outcome.report, outcome.summary());
     if let Some(path) = html {
         let about = Scenario::load(one.what.scenario(), &Options::default())?.about;
         let page = page::draw(&outcome, &about, &headline(&one.what, one.seed, &one.skip));

@@ -1,22 +1,25 @@
-//! Runs a node on a simulated host, as `grapevine serve` does but without its HTTP listener.
+//! Runs a node on a simulated host, as `grapevine serve` does. Clients send their requests in datagrams; only a hub
+//! also accepts connections.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use anyhow::{Context as _, Result};
+use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
+use grapevine::api::listen;
 use grapevine::api::server::router;
 use grapevine::config::Config;
-use grapevine::env::{Env, Net};
+use grapevine::env::{ByteStream, Env, Net};
 use grapevine::exec::Exec;
 use grapevine::node::{Node, run};
 use grapevine::ruler::receivers::Receivers;
 use grapevine_gossip::endpoint::AsyncUdpSocket;
 use grapevine_gossip::identity::ClusterKey;
 use grapevine_storage::chunk_store::{ChunkStore, StoreOptions};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::alerts::{Alerts, RECEIVERS};
 use crate::backups::Backups;
@@ -99,6 +102,10 @@ impl Net for SimulatedNet {
         let parsed = host.parse().map_err(|_| io::Error::from(io::ErrorKind::NotFound))?;
         Ok(vec![parsed])
     }
+
+    async fn connect(&self, address: SocketAddr) -> io::Result<Box<dyn ByteStream>> {
+        Ok(Box::new(self.network.connect(self.host, address).await?))
+    }
 }
 
 /// Builds a node's configuration from the scenario.
@@ -106,11 +113,22 @@ impl Net for SimulatedNet {
 /// # Errors
 /// Fails on an unknown setting or an invalid value.
 pub fn configuration(scenario: &Scenario, node: usize, seed: u64) -> Result<Config> {
+    configuration_with(scenario, node, seed, None)
+}
+
+/// Like [`configuration`], with the token of the node's site.
+fn configuration_with(scenario: &Scenario, node: usize, seed: u64, token: Option<&String>) -> Result<Config> {
     let plan = &scenario.nodes[node];
-    let mut membership = if scenario.is_cluster() { membership(scenario, node, seed) } else { Vec::new() };
+    let mut membership =
+        if scenario.cluster_of(node).len() > 1 { membership(scenario, node, seed) } else { Vec::new() };
     if scenario.store.kind == StoreKind::Shared {
         // The URL is never contacted, but a node treats an explicitly configured store as shared.
         membership.push(("chunk_store", "s3://simulated".into()));
+    }
+    membership.extend(token.map(|token| ("site.join", token.clone())));
+    if !scenario.sites.is_empty() {
+        // The checks read all lines at once, however long the outages were.
+        membership.push(("limits.max_query_length", "0s".into()));
     }
     let keys = membership.into_iter().map(|(key, value)| (key.to_owned(), value));
     let keys = keys.chain(plan.config.iter().map(|(key, value)| (key.clone(), value.clone())));
@@ -121,9 +139,10 @@ pub fn configuration(scenario: &Scenario, node: usize, seed: u64) -> Result<Conf
 /// initial nodes as seeds.
 fn membership(scenario: &Scenario, node: usize, seed: u64) -> Vec<(&'static str, String)> {
     let mut key = [0; 32];
-    Random::of_part(seed, "cluster key").fill(&mut key);
+    let cluster = scenario.cluster_of(node);
+    Random::of_part(seed ^ cluster[0] as u64, "cluster key").fill(&mut key);
     let peer = |node: usize| format!("{}:{PEER_PORT}", address(node));
-    let present = (0..scenario.nodes.len()).filter(|node| !scenario.nodes[*node].spare);
+    let present = cluster.into_iter().filter(|node| !scenario.nodes[*node].spare);
     let first = present.clone().next().unwrap_or(0);
     let seeds: Vec<String> = if node == first { vec![peer(node)] } else { present.map(peer).collect() };
     // A clone differs from its original only in its address.
@@ -157,11 +176,13 @@ pub struct Onlookers {
     pub alerts: Option<Alerts>,
     /// Restores the node before it starts, if a fault requests that.
     pub(crate) backups: Option<Backups>,
+    /// Whether the node accepts connections from sites.
+    pub(crate) is_hub: bool,
 }
 
 /// The program of a node without tail or alert checks.
 pub fn program(store: FaultyStore, config: Config, nodes: Nodes) -> Program {
-    followed(store, config, Onlookers { nodes, tails: None, alerts: None, backups: None })
+    followed(store, config, Onlookers { nodes, tails: None, alerts: None, backups: None, is_hub: false })
 }
 
 /// The program of a node with the given observers.
@@ -169,6 +190,21 @@ pub fn followed(store: FaultyStore, config: Config, onlookers: Onlookers) -> Pro
     Box::new(move |birth: Birth| {
         let (store, config, onlookers) = (store.clone(), config.clone(), onlookers.clone());
         Box::pin(serve(birth, store, config, onlookers))
+    })
+}
+
+/// The program of a site's node. The hub issues the token before the first start.
+pub(crate) fn at_site(
+    store: FaultyStore,
+    scenario: Arc<Scenario>,
+    seed: u64,
+    token: Arc<OnceLock<String>>,
+    onlookers: Onlookers,
+) -> Program {
+    Box::new(move |birth: Birth| {
+        let config = configuration_with(&scenario, birth.host, seed, token.get());
+        let (store, onlookers) = (store.clone(), onlookers.clone());
+        Box::pin(async move { Box::pin(serve(birth, store, config?, onlookers)).await })
     })
 }
 
@@ -187,7 +223,7 @@ async fn serve(
     birth: Birth,
     store: FaultyStore,
     config: Config,
-    Onlookers { nodes, tails, alerts, backups }: Onlookers,
+    Onlookers { nodes, tails, alerts, backups, is_hub }: Onlookers,
 ) -> Result<()> {
     let env = environment(&birth);
     let Birth { host, network, seed, mut orders, .. } = birth;
@@ -206,10 +242,15 @@ async fn serve(
     let serve = async {
         let socket = network.bind(host, HTTP_PORT)?;
         let following = tails.map(|tails| tokio::spawn(tails.follow(Arc::clone(&node), host)));
+        let (stop, stopped) = oneshot::channel::<()>();
+        if is_hub {
+            tokio::spawn(listen::serve(router(Arc::clone(&node)), network.listen(host), stopped.map(drop)));
+        }
         let left = tokio::select! {
             () = wire::serve(router(Arc::clone(&node)), socket) => Ok(()),
             left = depart(&node, &mut orders) => left,
         };
+        drop(stop);
         following.inspect(|following| following.abort());
         left
     };

@@ -70,6 +70,9 @@ pub fn draw(outcome: &Outcome, about: &str, headline: &str) -> String {
         outcome.violations.iter().for_each(|text| _ = write!(page, "<p>{}</p>", escaped(text)));
         page += "</div>\n";
     }
+    if !outcome.report.is_empty() {
+        _ = writeln!(page, "<h2>Sites</h2>\n<pre>{}</pre>", escaped(&outcome.report));
+    }
     let scale = Scale::of(outcome);
     page += "<h2>Nodes</h2>\n";
     page += &nodes(outcome, &scale);
@@ -320,6 +323,7 @@ mod tests {
         let mut traffic = Traffic::default();
         traffic.add(second(1), 0, 1, 100, true);
         let outcome = Outcome {
+            report: String::new(),
             names: ["a", "b", "clients"].map(String::from).to_vec(),
             timeline,
             traffic,

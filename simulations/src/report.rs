@@ -23,6 +23,8 @@ pub struct Outcome {
     pub simulated: Duration,
     /// The statistics as text.
     pub facts: String,
+    /// The measurements of a fleet, as lines of text. Empty without sites, or if the run ended early.
+    pub report: String,
 }
 
 impl Outcome {

@@ -3,17 +3,19 @@
 //! First the cluster forms, unless clients start with the nodes. During the faults, queries may fail but must
 //! not return wrong results. After the faults, pushes, complete results, uploads and agreement on the ring
 //! must recover within a time limit. After a quiet period, storage amplification is measured. Finally all
-//! nodes lose power once more, and all data must survive.
+//! nodes lose power once more, and all data must survive. A scenario with sites has its own phases (`fleet`).
 
 mod backups;
 mod clocks;
 mod clones;
 mod damage;
+mod fleet;
 mod inflict;
 mod rotations;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +27,7 @@ use crate::backups::Backups;
 use crate::canary::Canary;
 use crate::client::{Clients, Phase};
 use crate::effects::Effects;
+use crate::fleet::Fleet;
 use crate::health::{self, Weight};
 use crate::host::{Cluster, Incident, Order};
 use crate::logs;
@@ -79,19 +82,24 @@ pub fn run(scenario: Scenario, options: &Options, trace: Option<&Path>) -> Resul
 fn run_here(scenario: Scenario, options: &Options, root: &Path) -> Result<Outcome> {
     timeline::begin();
     let mut run = Run::new(scenario, options, root)?;
-    let ended = run.all_phases();
+    let has_sites = !run.scenario.sites.is_empty();
+    let ended = if has_sites { run.fleet_phases().map(Some) } else { run.all_phases().map(|()| None) };
     let mut violations = run.clients.violations();
-    violations.extend(ended.err().map(|error| format!("{error:#}")));
+    violations.extend(ended.as_ref().err().map(|error| format!("{error:#}")));
     violations.extend(run.judge_logs());
     let loops = run.cluster.network().traffic().links.into_keys().filter(|(from, to)| from == to);
     violations.extend(loops.map(|(node, _)| format!("node {node} sent to itself over the network")));
     for violation in &violations {
         timeline::mark(Mark::Objection, None, || violation.clone());
     }
-    let Run { cluster, clients, scenario, weight, drill_host, .. } = run;
+    let Run { cluster, clients, scenario, weight, drill_host, fleet, .. } = run;
     let operations: u64 = (0..scenario.nodes.len()).map(|node| cluster.disk(node).operations()).sum();
     let (datagrams, traffic) = (cluster.network().sent(), cluster.network().traffic());
-    let mut facts = format!("{} disk_operations={operations} datagrams={datagrams}", clients.facts());
+    let counts = if has_sites { fleet.facts() } else { clients.facts() };
+    let mut facts = format!("{counts} disk_operations={operations} datagrams={datagrams}");
+    let report = ended.ok().flatten();
+    facts.extend(report.iter().map(|report| format!(" {}", report.facts())));
+    let report = report.map(|report| report.to_string()).unwrap_or_default();
     if let Some(weight) = weight {
         facts += &format!(" amplification={weight:.4}");
     }
@@ -101,7 +109,7 @@ fn run_here(scenario: Scenario, options: &Options, root: &Path) -> Result<Outcom
     let names = names.chain(scenario.expect.agent.then(|| "agent".into()));
     let names = names.chain(drill_host.map(|_| "restored".into())).collect();
     let (timeline, digest) = (timeline::end(), trace::end()?);
-    Ok(Outcome { names, timeline, traffic, violations, digest, simulated, facts })
+    Ok(Outcome { names, timeline, traffic, violations, digest, simulated, facts, report })
 }
 
 /// The parent directory of the disks. It is in memory if possible, because LMDB performs real syncs.
@@ -117,6 +125,8 @@ struct Run {
     tails: Tails,
     alerts: Alerts,
     clients: Clients,
+    /// The clients and the model of the sites, if there are any.
+    fleet: Rc<Fleet>,
     agent: Option<Machine>,
     backups: Backups,
     /// The host on which backups are restored at the end, if the run makes any.
@@ -179,26 +189,41 @@ impl Run {
         let scenario = Arc::new(scenario);
         let seed = options.seed;
         let count = scenario.nodes.len();
-        let first = FaultyStore::new(seed);
+        let buckets: Vec<FaultyStore> = (0..count).map(|node| FaultyStore::new(seed ^ node as u64)).collect();
         let stores: Vec<FaultyStore> = (0..count)
             .map(|node| match scenario.store.kind {
-                StoreKind::Shared => first.another_way(seed, &format!("store {node}")),
-                StoreKind::Private => FaultyStore::new(seed ^ node as u64),
+                StoreKind::Shared => {
+                    buckets[scenario.cluster_of(node)[0]].another_way(seed, &format!("store {node}"))
+                }
+                StoreKind::Private => buckets[node].clone(),
             })
             .collect();
         let alerts = Alerts::default();
         let clients = Clients::new(Arc::clone(&scenario), alerts.clone(), seed);
         let (nodes, tails) = (Nodes::new(count), Tails::default());
+        let fleet = Rc::new(Fleet::new(Arc::clone(&scenario), clients.clone(), seed)?);
         let mut programs = Vec::new();
         let backups = Backups::new(seed, clients.clone());
         for (node, store) in stores.iter().enumerate() {
             let config = member::configuration(&scenario, node, seed)?;
             let tails = scenario.expect.tails.then(|| tails.clone());
             let alerts = scenario.expect.alerts.then(|| alerts.clone());
-            let onlookers = Onlookers { nodes: nodes.clone(), tails, alerts, backups: Some(backups.clone()) };
-            programs.push(member::followed(store.clone(), config, onlookers));
+            let site = scenario.site_of(node);
+            let is_hub = site.is_none() && !scenario.sites.is_empty();
+            let onlookers =
+                Onlookers { nodes: nodes.clone(), tails, alerts, backups: Some(backups.clone()), is_hub };
+            programs.push(match site {
+                Some(site) => {
+                    member::at_site(store.clone(), Arc::clone(&scenario), seed, fleet.token(site), onlookers)
+                }
+                None => member::followed(store.clone(), config, onlookers),
+            });
         }
-        programs.push(member::clients(clients.clone()));
+        programs.push(if scenario.sites.is_empty() {
+            member::clients(clients.clone())
+        } else {
+            fleet.program()
+        });
         let mut links = scenario.links.clone();
         let agent =
             scenario.expect.agent.then(|| Machine::new(programs.len(), clients.collected.clone(), seed));
@@ -216,6 +241,7 @@ impl Run {
             links.iter_mut().for_each(|from| from.push(from[count]));
         }
         let network = Network::of_links(seed, links);
+        scenario.sites.iter().for_each(|site| network.add_uplink(site.nodes.clone(), site.bits_per_second));
         let cluster = Cluster::new(seed, root, network, programs)?;
         for node in 0..count {
             cluster.disk(node).set(|faults| {
@@ -239,6 +265,7 @@ impl Run {
             tails,
             alerts,
             clients,
+            fleet,
             agent,
             backups,
             drill_host,
@@ -268,13 +295,7 @@ impl Run {
         }
         self.cluster.start(self.scenario.clients())?;
         self.until(Phase::Faults, bound, "the data that is stored before the faults")?;
-        self.began = self.cluster.now();
-        self.agent.iter_mut().for_each(|agent| agent.begin(self.began));
-        while self.cluster.now() < self.began + self.scenario.length {
-            self.begin_faults()?;
-            self.step()?;
-        }
-        self.heal()?;
+        self.fault_phase()?;
         self.await_rotations(bound)?;
         self.await_repair()?;
         self.clients.enter(Phase::Recovering);
@@ -295,6 +316,17 @@ impl Run {
         self.start_all()?;
         self.clients.enter(Phase::LastLook);
         self.until(Phase::Done, bound, "complete query results after the last power loss")
+    }
+
+    /// Injects the faults for the length of the scenario, and then ends them.
+    fn fault_phase(&mut self) -> Result<()> {
+        self.began = self.cluster.now();
+        self.agent.iter_mut().for_each(|agent| agent.begin(self.began));
+        while self.cluster.now() < self.began + self.scenario.length {
+            self.begin_faults()?;
+            self.step()?;
+        }
+        self.heal()
     }
 
     fn belonging(&self) -> Vec<usize> {
@@ -318,8 +350,13 @@ impl Run {
 
     /// Steps until the nodes agree on the ring and no replica is missing.
     fn settle(&mut self, bound: Duration) -> Result<()> {
+        self.settle_nodes(bound, Self::belonging)
+    }
+
+    /// Like `settle`, for the nodes of one cluster.
+    fn settle_nodes(&mut self, bound: Duration, nodes: impl Fn(&Self) -> Vec<usize>) -> Result<()> {
         let deadline = self.cluster.now() + bound;
-        while let Some(unwell) = health::look(&self.nodes, &self.belonging()) {
+        while let Some(unwell) = health::look(&self.nodes, &nodes(self)) {
             ensure!(self.cluster.now() < deadline, "not within {bound:?}: {unwell}");
             self.pass(LOOK_EVERY)?;
         }
@@ -380,6 +417,7 @@ impl Run {
             }
         }
         self.note_trouble();
+        self.observe_links();
         self.agent.iter_mut().try_for_each(|agent| agent.step(&mut self.cluster))?;
         for (host, incident) in self.cluster.step()? {
             if let Some(agent) = self.agent.as_mut().filter(|agent| agent.host() == host) {

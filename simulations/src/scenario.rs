@@ -4,6 +4,7 @@
 
 pub mod format;
 mod read;
+mod sites;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ use anyhow::{Context as _, Result, bail};
 use grapevine::config::units::Period;
 
 use self::format::{Expect, File, Generator, Kind, Store, Workload};
+pub(crate) use self::sites::SitePlan;
 use crate::canary::Canary;
 use crate::net::Weather;
 use crate::schedule::{self, Actors, Event, Fault};
@@ -56,7 +58,7 @@ macro_rules! shipped {
 }
 
 /// All built-in scenarios.
-pub const SCENARIOS: [Shipped; 38] = shipped![
+pub const SCENARIOS: [Shipped; 42] = shipped![
     "lone-node",
     "three-nodes",
     "five-nodes-two-zones",
@@ -95,6 +97,10 @@ pub const SCENARIOS: [Shipped; 38] = shipped![
     "key-rotation",
     "pods",
     "reused-addresses",
+    "fleet",
+    "month-offline",
+    "fifty-slow-sites",
+    "forwarding-cost",
 ];
 
 /// A node of a scenario.
@@ -123,8 +129,10 @@ pub struct Scenario {
     pub about: String,
     /// The duration of the fault phase.
     pub length: Duration,
-    /// The nodes.
+    /// The nodes. Those of sites come last.
     pub nodes: Vec<NodePlan>,
+    /// The sites, whose hub is formed by the other nodes.
+    pub(crate) sites: Vec<SitePlan>,
     /// The links, indexed by sender and receiver. The clients' host is last.
     pub links: Vec<Vec<Weather>>,
     /// The number of replicas of each stream.
@@ -149,10 +157,14 @@ impl Scenario {
     /// # Errors
     /// Fails if the scenario does not exist or is invalid.
     pub fn load(name: &str, options: &Options) -> Result<Self> {
-        let text = text_of(name)?;
-        let file: File =
-            toml::from_str(&text).with_context(|| format!("failed to read scenario `{name}`"))?;
-        read::scenario(name, file, options).with_context(|| format!("scenario `{name}`"))
+        Self::parse(name, &text_of(name)?, options)
+    }
+
+    fn parse(name: &str, text: &str, options: &Options) -> Result<Self> {
+        let file: File = toml::from_str(text).with_context(|| format!("failed to read scenario `{name}`"))?;
+        sites::check_supported(&file, &text.parse()?, options)
+            .and_then(|()| read::scenario(name, file, options))
+            .with_context(|| format!("scenario `{name}`"))
     }
 
     /// The host number of the clients.
@@ -160,9 +172,17 @@ impl Scenario {
         self.nodes.len()
     }
 
-    /// Returns true if the scenario has more than one node.
-    pub fn is_cluster(&self) -> bool {
-        self.nodes.len() > 1
+    /// The site that a node belongs to, if any.
+    pub(crate) fn site_of(&self, node: usize) -> Option<usize> {
+        self.sites.iter().position(|site| site.nodes.contains(&node))
+    }
+
+    /// All nodes of a node's cluster. Each site is a cluster, and so are the remaining nodes, which include node 0.
+    pub(crate) fn cluster_of(&self, node: usize) -> Vec<usize> {
+        match self.site_of(node) {
+            Some(site) => self.sites[site].nodes.clone(),
+            None => (0..self.sites.first().map_or(self.nodes.len(), |site| site.nodes[0])).collect(),
+        }
     }
 
     /// The retention period of the first node; none if lines are kept indefinitely.
@@ -178,7 +198,7 @@ impl Scenario {
         let present = (0..self.nodes.len()).filter(|node| !self.nodes[*node].spare).collect();
         let clones = self.nodes.iter().filter(|node| node.clone_of.is_some()).count();
         let keep = self.replication_factor.min(self.nodes.len() - clones);
-        let actors = Actors { nodes: self.nodes.len(), clones, present, keep };
+        let actors = Actors { nodes: self.nodes.len(), clones, present, keep, sites: self.sites.len() };
         let kinds = match generator.swarm {
             true => schedule::swarm(options.seed, &generator.kinds),
             false => generator.kinds.clone(),

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use crate::net::Outage;
 use crate::random::Random;
 use crate::scenario::format::{Kind, Target};
 
@@ -70,6 +71,12 @@ pub enum Fault {
     RotateKey { nodes: Vec<usize> },
     /// The node `through` revokes another node, which keeps running.
     Revoke { node: usize, through: usize },
+    /// The links of these sites fail. Sites are numbered in the order of the scenario.
+    Link { sites: Vec<usize>, outage: Outage, length: Duration },
+    /// Sites lose all their disks and chunk stores, and are reinstalled with their tokens.
+    Wipe { sites: Vec<usize>, down: Duration },
+    /// Each site ingests lines whose timestamps are spread over the past.
+    Backfill { sites: Vec<usize>, lines: u64, over: Duration },
 }
 
 /// A scheduled fault.
@@ -100,6 +107,8 @@ pub struct Actors {
     pub present: BTreeSet<usize>,
     /// The minimum number of nodes that remain after decommissions.
     pub keep: usize,
+    /// The number of sites.
+    pub sites: usize,
 }
 
 /// Draws up to `events` faults of the given kinds, at random times within `length`.
@@ -202,6 +211,11 @@ impl Artist {
             }
             Kind::WrongClock => self.wrong_clock(nodes, length, down),
             Kind::Clone => Fault::Clone { nodes, length: length * 2 },
+            Kind::LinkDown => Fault::Link { sites: self.site(), outage: Outage::Down, length: length * 3 },
+            Kind::LinkSilent => {
+                Fault::Link { sites: self.site(), outage: Outage::Silent, length: length * 3 }
+            }
+            Kind::Wipe => Fault::Wipe { sites: self.site(), down },
             Kind::Backup => {
                 self.backed_up = Some(node);
                 Fault::Backup { nodes }
@@ -234,6 +248,10 @@ impl Artist {
         // Long enough, at times, to include a round of retention.
         let length = if self.random.permille(300) { length * 10 } else { length };
         Fault::WrongClock { nodes, nanos, length, down: self.random.permille(500).then_some(down) }
+    }
+
+    fn site(&mut self) -> Vec<usize> {
+        vec![self.random.below(self.actors.sites as u64) as usize]
     }
 
     fn member(&mut self) -> Option<usize> {
@@ -322,7 +340,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     fn actors() -> Actors {
-        Actors { nodes: 5, clones: 0, present: (0..4).collect(), keep: 3 }
+        Actors { nodes: 5, clones: 0, present: (0..4).collect(), keep: 3, sites: 2 }
     }
 
     #[test]
@@ -340,7 +358,7 @@ mod tests {
             .flat_map(|seed| draw(seed, &actors(), Kind::value_variants(), 20, MINUTE))
             .map(|(_, fault)| format!("{fault:?}").split(' ').next().unwrap_or_default().to_owned())
             .collect();
-        assert_eq!(kinds.len(), 21, "{kinds:?}");
+        assert_eq!(kinds.len(), 23, "{kinds:?}");
     }
 
     #[test]

@@ -69,6 +69,11 @@ impl Run {
                 nodes.into_iter().try_for_each(|node| self.rotate_key(node, None))?
             }
             Fault::Revoke { node, through } => self.rotate_key(through, Some(node))?,
+            Fault::Link { sites, outage, length } => self.break_links(&sites, outage, now + length),
+            Fault::Wipe { sites, down } => sites.into_iter().try_for_each(|site| self.wipe(site, down))?,
+            Fault::Backfill { sites, lines, over } => {
+                sites.into_iter().for_each(|site| self.fleet.backfill(site, lines, over))
+            }
             Fault::Backup { nodes } => self.back_up(nodes),
             Fault::Restore { nodes, down } => {
                 self.of_those_that_belong(nodes).into_iter().for_each(|node| self.restore(node, down));

@@ -1,10 +1,12 @@
-//! The TOML format of a scenario. Every setting is documented here and in `three-nodes.toml`.
+//! The TOML format of a scenario. Every setting is documented here and in `three-nodes.toml` or `fleet.toml`.
 //!
 //! Unknown settings, nodes and zones are errors. `super::read` fills in the defaults and converts the file
 //! into a [`Scenario`](super::Scenario).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use anyhow::{Result, ensure};
 use grapevine::config::units::{ByteSize, Period};
 use serde::Deserialize;
 
@@ -19,7 +21,10 @@ pub struct File {
     pub length: Period,
     /// The nodes, in order. The clients have their own host.
     pub node: Vec<Node>,
-    /// The links between zones. Unlisted links have a latency of 2 ms.
+    /// The sites. If there are any, the nodes are their hub.
+    #[serde(default)]
+    pub(crate) site: Vec<Site>,
+    /// The links between zones. Unlisted links have a latency of 2 ms, or 10 ms in a scenario with sites.
     #[serde(default)]
     pub link: Vec<Link>,
     /// The replication settings.
@@ -73,6 +78,75 @@ pub struct Node {
 
 fn hundred() -> u16 {
     100
+}
+
+/// A site, or a group of sites that differ only in their names.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Site {
+    /// The site's name, or with `count` the prefix of the numbered names. It is also the zone of the nodes.
+    pub(crate) name: String,
+    /// The number of such sites.
+    pub(crate) count: Option<usize>,
+    /// The number of nodes at each site.
+    #[serde(default = "one")]
+    pub(crate) nodes: usize,
+    #[serde(default)]
+    pub(crate) link: SiteLink,
+    /// The forwarding rules, as in `site.forward`.
+    #[serde(default)]
+    pub(crate) forward: Vec<String>,
+    #[serde(default)]
+    pub(crate) workload: SiteWorkload,
+    /// Settings for the site's nodes, which override the shared ones.
+    #[serde(default)]
+    pub(crate) config: toml::Table,
+}
+
+/// The link between a site and the hub.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct SiteLink {
+    /// The bandwidth in each direction, such as `64kbit/s`.
+    pub(crate) bandwidth: String,
+    pub(crate) round_trip: Period,
+    /// The fraction of packets that are lost in each direction.
+    pub(crate) loss: f64,
+}
+
+impl Default for SiteLink {
+    fn default() -> Self {
+        SiteLink {
+            bandwidth: "10Mbit/s".to_owned(),
+            round_trip: Period(Duration::from_millis(40)),
+            loss: 0.0,
+        }
+    }
+}
+
+/// The lines that a site ingests during the fault phase.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct SiteWorkload {
+    /// The values of the label `app`. Each is one stream.
+    pub(crate) apps: Vec<String>,
+    /// Lines per second, across all streams.
+    pub(crate) lines_per_second: f64,
+    /// The fraction of lines that are late.
+    pub(crate) late: f64,
+    /// The maximum age of a late line.
+    pub(crate) late_by: Period,
+}
+
+impl Default for SiteWorkload {
+    fn default() -> Self {
+        SiteWorkload {
+            apps: vec!["pos".to_owned(), "web".to_owned()],
+            lines_per_second: 2.0,
+            late: 0.0,
+            late_by: Period::seconds(3600),
+        }
+    }
 }
 
 /// The link between two zones, or within one zone (`between = ["a", "a"]`). The clients' zone is `clients`.
@@ -242,6 +316,12 @@ pub enum Kind {
     Backup,
     /// A node is killed, and its last backup is restored over its data.
     Restore,
+    /// A site's link is down, and its connections are reset.
+    LinkDown,
+    /// A site's link drops all packets.
+    LinkSilent,
+    /// A site loses all its data.
+    Wipe,
 }
 
 /// The files that bit rot damages.
@@ -274,7 +354,7 @@ pub struct Generator {
     pub swarm: bool,
 }
 
-/// Selects nodes by name, by zone as in `zone:kitchen`, or with `all` or `clients`.
+/// Selects nodes by name, by site, by zone as in `zone:kitchen`, or with `all` or `clients`.
 pub type Nodes = Vec<String>;
 
 /// A scripted fault. `at` is relative to when the cluster has formed, and `down` and `length` are durations.
@@ -362,10 +442,18 @@ pub enum Fault {
     RotateKey { at: Period, nodes: Nodes },
     /// Runs `grapevine cluster revoke NODE` on the node `through`, and repeats it until it succeeds.
     Revoke { at: Period, node: String, through: String },
+    /// Resets the connections of sites, and makes new ones fail. `sites` has names of sites or groups, or `all`.
+    LinkDown { at: Period, sites: Vec<String>, length: Period },
+    /// Drops all packets between sites and the hub.
+    LinkSilent { at: Period, sites: Vec<String>, length: Period },
+    /// Destroys all data of sites. After `down`, they start empty with the same tokens.
+    Wipe { at: Period, sites: Vec<String>, down: Period },
+    /// Pushes `lines` lines to each site, with timestamps that are spread over the last `over`.
+    Backfill { at: Period, sites: Vec<String>, lines: u64, over: Period },
 }
 
-fn one() -> u32 {
-    1
+fn one<T: From<u8>>() -> T {
+    T::from(1)
 }
 
 /// Which lines with equal timestamps must keep their arrival order.
@@ -452,6 +540,15 @@ impl Default for Expect {
             messages: Vec::new(),
         }
     }
+}
+
+/// Converts a fraction to thousandths.
+pub(super) fn permille(key: &str, part: f64) -> Result<u64> {
+    ensure!(
+        (0.0..=1.0).contains(&part),
+        "`{key}` = `{part}` is invalid; it must be a fraction from 0.0 to 1.0"
+    );
+    Ok((part * 1000.0).round() as u64)
 }
 
 /// Settings of the configuration as `--set` would give them.

@@ -6,9 +6,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use grapevine::config::units::Period;
 
-use super::format::{self, File, Kind, Link, Nodes, flattened};
+use super::format::{self, File, Kind, Link, Nodes, flattened, permille};
+use super::sites::{self, SitePlan};
 use super::{NodePlan, Options, Scenario};
-use crate::net::{LATENCY_MIN, Weather};
+use crate::net::{LATENCY_MIN, Outage, Weather};
 use crate::schedule::Fault;
 
 /// Maximum number of nodes in a scenario. Nodes need no real address or thread, but each adds work to every window.
@@ -23,6 +24,8 @@ const WORKLOAD_AGE: Duration = Duration::from_secs(2 * 86_400);
 const SWITCHED_OFF_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// Maximum number of bits that one fault flips.
 const BITS_MAX: u32 = 10_000;
+/// Maximum number of lines that one fault pushes to a site. The model keeps them in memory.
+const BACKFILL_LINES_MAX: u64 = 1_000_000;
 
 pub(super) fn scenario(name: &str, mut file: File, options: &Options) -> Result<Scenario> {
     let mut nodes = nodes(&file, options.nodes)?;
@@ -33,7 +36,11 @@ pub(super) fn scenario(name: &str, mut file: File, options: &Options) -> Result<
     if draws_clones || file.fault.iter().any(|fault| matches!(fault, format::Fault::Clone { .. })) {
         add_clone_hosts(&mut nodes)?;
     }
-    let names = Names(&nodes);
+    let sites = sites::add(&file, &mut nodes)?;
+    let latency = if sites.is_empty() { LATENCY_MIN } else { sites::LOCAL_LATENCY };
+    let mut links = links(&nodes, &file.link, Weather { latency, ..Weather::good() })?;
+    sites::link_to_hub(&sites, &mut links);
+    let names = Names(&nodes, &sites);
     let fixed = file.fault.iter().map(|fault| names.fault(fault)).collect::<Result<Vec<_>>>()?;
     file.faults.swarm = options.swarm || (file.faults.swarm && options.kinds.is_none());
     if let Some(kinds) = &options.kinds {
@@ -58,7 +65,8 @@ pub(super) fn scenario(name: &str, mut file: File, options: &Options) -> Result<
         name: name.to_owned(),
         about: file.about.trim().to_owned(),
         length: options.length.unwrap_or(file.length.0),
-        links: links(&nodes, &file.link)?,
+        links,
+        sites,
         replication_factor,
         write_acks,
         discovery,
@@ -177,9 +185,9 @@ fn make_room(nodes: &mut Vec<NodePlan>, kinds: &[Kind], replication_factor: usiz
     Ok(())
 }
 
-fn links(nodes: &[NodePlan], links: &[Link]) -> Result<Vec<Vec<Weather>>> {
+fn links(nodes: &[NodePlan], links: &[Link], unlisted: Weather) -> Result<Vec<Vec<Weather>>> {
     let zones: Vec<&str> = nodes.iter().map(|node| node.zone.as_str()).chain([CLIENTS]).collect();
-    let mut table = vec![vec![Weather::good(); zones.len()]; zones.len()];
+    let mut table = vec![vec![unlisted; zones.len()]; zones.len()];
     for link in links {
         let [one, other] = &link.between;
         for zone in &link.between {
@@ -209,21 +217,13 @@ fn links(nodes: &[NodePlan], links: &[Link]) -> Result<Vec<Vec<Weather>>> {
     Ok(table)
 }
 
-fn permille(key: &str, part: f64) -> Result<u64> {
-    ensure!(
-        (0.0..=1.0).contains(&part),
-        "`{key}` = `{part}` is invalid; it must be a fraction from 0.0 to 1.0"
-    );
-    Ok((part * 1000.0).round() as u64)
-}
-
 fn signed(text: &str) -> Result<i64> {
     let (negative, length) = text.strip_prefix('-').map_or((false, text), |length| (true, length));
     let nanos = length.parse::<Period>()?.nanos();
     Ok(if negative { -nanos } else { nanos })
 }
 
-struct Names<'a>(&'a [NodePlan]);
+struct Names<'a>(&'a [NodePlan], &'a [SitePlan]);
 
 impl Names<'_> {
     fn numbers(&self, nodes: &Nodes) -> Result<Vec<usize>> {
@@ -238,6 +238,7 @@ impl Names<'_> {
                 }
                 (name, None) => numbers.extend((0..self.0.len()).filter(|node| self.0[*node].name == name)),
             }
+            numbers.extend(self.1.iter().filter(|site| site.name == *name).flat_map(|site| &site.nodes));
             if numbers.len() == before {
                 let known: Vec<&str> = self.0.iter().map(|node| node.name.as_str()).collect();
                 bail!("unknown node `{name}`; valid names: {}", known.join(", "));
@@ -265,6 +266,20 @@ impl Names<'_> {
         numbers.retain(|node| self.0[*node].clone_of.is_none());
         ensure!(!numbers.is_empty(), "this fault cannot be applied to a clone");
         Ok(numbers)
+    }
+
+    /// Selects sites by name, by the name of their group, or with `all`.
+    fn sites(&self, names: &[String]) -> Result<Vec<usize>> {
+        ensure!(!self.1.is_empty(), "a fault names sites, but there is no `[[site]]`");
+        ensure!(!names.is_empty(), "a fault names no site");
+        let selects = |name: &str, site: &SitePlan| {
+            name == "all" || name == site.name || name == self.0[site.nodes[0]].zone
+        };
+        if let Some(name) = names.iter().find(|name| !self.1.iter().any(|site| selects(name, site))) {
+            let known: Vec<&str> = self.1.iter().map(|site| site.name.as_str()).collect();
+            bail!("unknown site `{name}`; valid names: {}", known.join(", "));
+        }
+        Ok((0..self.1.len()).filter(|site| names.iter().any(|name| selects(name, &self.1[*site]))).collect())
     }
 
     fn fault(&self, fault: &format::Fault) -> Result<(Duration, Fault)> {
@@ -333,6 +348,23 @@ impl Names<'_> {
             Written::Partition { at, from, to, one_way, length } => {
                 let (from, to) = (self.numbers(from)?, self.numbers(to)?);
                 (at.0, Fault::Partition { from, to, one_way: *one_way, length: length.0 })
+            }
+            Written::LinkDown { at, sites, length } => {
+                (at.0, Fault::Link { sites: self.sites(sites)?, outage: Outage::Down, length: length.0 })
+            }
+            Written::LinkSilent { at, sites, length } => {
+                (at.0, Fault::Link { sites: self.sites(sites)?, outage: Outage::Silent, length: length.0 })
+            }
+            Written::Wipe { at, sites, down } => {
+                (at.0, Fault::Wipe { sites: self.sites(sites)?, down: down.0 })
+            }
+            Written::Backfill { at, sites, lines, over } => {
+                ensure!(
+                    (1..=BACKFILL_LINES_MAX).contains(lines),
+                    "`fault.lines` = `{lines}` must be 1 to {BACKFILL_LINES_MAX}"
+                );
+                let over = sites::check_age("fault.over", *over)?;
+                (at.0, Fault::Backfill { sites: self.sites(sites)?, lines: *lines, over })
             }
             Written::RotateKey { at, nodes } => (at.0, Fault::RotateKey { nodes: self.originals(nodes)? }),
             Written::Revoke { at, node, through } => {
