@@ -26,3 +26,15 @@ fn the_readmes_commands_for_the_simulator_do_what_it_says() {
     }
     assert!(std::fs::read_to_string(dir.path().join("run.html")).unwrap().contains("Grapevine, simulated"));
 }
+
+#[test]
+fn the_readmes_fleet_runs_and_reports_on_each_site() {
+    let (_, rest) = include_str!("../README.md").split_once("```toml\n").unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, rest.split_once("```").unwrap().0).unwrap();
+    let output =
+        Command::new(env!("CARGO_BIN_EXE_grapevine-sim")).arg("run").arg(file.path()).output().unwrap();
+    let printed = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{printed}\n{}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(printed.lines().filter(|line| line.starts_with("shop")).count(), 3, "{printed}");
+}
