@@ -19,8 +19,8 @@ use super::state::ApiState;
 use super::{
     alerting, alertmanager, alerts, audit, auth, backup, capacity, clock, cross_site, damage, dashboards,
     delete, detected, doctor, gelf, grpc, ingest, legacy, login, memory, misdirected, ops, page, patterns,
-    policy, prefix, published, query, rebinding, ring, rules, searches, senders, tail, upload, volume,
-    workers,
+    policy, prefix, progressive, published, query, rebinding, ring, rules, searches, senders, sites, tail,
+    upload, volume, workers,
 };
 use crate::access::Access;
 use crate::metrics::{self, Metrics};
@@ -57,6 +57,7 @@ pub fn router(node: Arc<Node>) -> Router {
     };
     let routes = routes.layer(from_fn(senders::translate::responses));
     let routes = routes.layer(from_fn_with_state(node.metrics.clone(), measure));
+    let routes = routes.layer(from_fn_with_state(node.clone(), progressive::offer));
     let prefix = node.config.http.path_prefix.clone();
     prefix::below(&prefix, routes.with_state(ApiState(node)))
 }
@@ -148,6 +149,7 @@ pub(super) fn routes() -> Router<ApiState> {
         .route("/log_level", get(ops::log_level).post(ops::set_log_level))
         .merge(alerting::routes())
         .merge(login::routes())
+        .merge(sites::routes())
         .merge(ring_routes())
         .merge(rule_routes("/loki/api/v1/rules"))
         .merge(rule_routes("/api/prom/rules"))

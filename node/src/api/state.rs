@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::FromRef;
 use grapevine_storage::index::Index;
+use tokio::sync::watch;
 
 use crate::access::policy;
 use crate::capacity::Grows;
@@ -19,11 +20,17 @@ use crate::limits::TenantLimits;
 use crate::metrics::Metrics;
 use crate::node::Node;
 use crate::querier::Querier;
+use crate::querier::sites::progress::Progress;
 use crate::replication::Replication;
 use crate::ruler::Ruler;
 use crate::rules::Rules;
 use crate::searches::Searches;
 use crate::workers::Workers;
+
+tokio::task_local! {
+    /// Receives the intermediate results of a request whose response is streamed.
+    pub(super) static PROGRESS: watch::Sender<Progress>;
+}
 
 /// The node behind the routes. A custom router that mounts these handlers must use this as its state.
 #[derive(Clone, Debug)]
@@ -68,13 +75,15 @@ pub struct QueryService {
 
 impl From<&Node> for QueryService {
     fn from(node: &Node) -> Self {
+        let querier = match policy::current() {
+            Some(policy) => Arc::new(node.querier.restricted(policy)),
+            None => node.querier.clone(),
+        };
+        let reporting = PROGRESS.try_with(|progress| Arc::new(querier.with_progress(progress.clone())));
         QueryService {
             env: node.env.clone(),
             limits: node.limits.clone(),
-            querier: match policy::current() {
-                Some(policy) => Arc::new(node.querier.restricted(policy)),
-                None => node.querier.clone(),
-            },
+            querier: reporting.unwrap_or(querier),
             strict: node.config.server.strict,
         }
     }

@@ -32,9 +32,13 @@ pub(super) async fn describe(
     headers: HeaderMap,
 ) -> Response {
     let clustered = node.replication.is_some();
+    let sites = node.hub.has_sites();
     let Some(access) = &node.access else {
         let permissions = PRIVILEGES.map(|(name, _)| name);
-        let body = json!({"oidc": false, "user": null, "method": "none", "permissions": permissions, "clustered": clustered});
+        let body = json!({
+            "oidc": false, "user": null, "method": "none", "permissions": permissions,
+            "clustered": clustered, "sites": sites,
+        });
         return respond::json(&node.env.exec, &headers, &body).await;
     };
     let attempt = Attempt { headers: &headers, peer: peer.map(|Extension(peer)| peer.0) };
@@ -50,6 +54,7 @@ pub(super) async fn describe(
         "method": method,
         "permissions": user.map(|user| permissions(&node, user, &headers)).unwrap_or_default(),
         "clustered": clustered && user.is_some(),
+        "sites": sites && user.is_some(),
     });
     let mut response = match &outcome {
         Err(denial @ (Denial::Busy | Denial::Throttled { .. } | Denial::Unavailable(_))) => {

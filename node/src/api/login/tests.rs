@@ -71,7 +71,7 @@ async fn a_session_survives_a_restart_until_it_expires_or_the_user_logs_out() {
     let (_, body) = bed.call_with("GET", "/auth/session", &[("Cookie", &kept)], None).await;
     assert_eq!(
         body,
-        r#"{"clustered":false,"method":"oidc","oidc":true,"permissions":["read"],"user":"ada"}"#
+        r#"{"clustered":false,"method":"oidc","oidc":true,"permissions":["read"],"sites":false,"user":"ada"}"#
     );
     let file = std::fs::read_to_string(bed.dir.path().join("sessions.json")).unwrap();
     assert!(file.contains("ada") && !file.contains(kept.split_once('=').unwrap().1), "{file}");

@@ -96,7 +96,8 @@ pub(super) const SECTIONS: &[Section] = &[
                 "/loki/api/v1/query_range",
                 "Runs a log or metric query over a time range. Parameters: `query`, the time range, `limit` \
                  (default 100), `direction`, `step` and `interval`. The extensions `cursor=start` and \
-                 `explain=true` turn on pagination and return the query plan.",
+                 `explain=true` turn on pagination and return the query plan. With \
+                 `Accept: application/x-ndjson`, a [hub](sites.md) sends lines as its sites respond.",
             ),
             (
                 "GET POST",
@@ -325,7 +326,7 @@ pub(super) const SECTIONS: &[Section] = &[
                 "GET",
                 "/auth/session",
                 "Returns whether OpenID Connect is configured (`oidc`), the `user`, the login `method`, the \
-                 `permissions` for the request's tenant, and whether the node is `clustered`.",
+                 `permissions` for the request's tenant, and whether the node is `clustered` and has `sites`.",
             ),
             ("GET", "/searches", "Lists the tenant's saved searches."),
             (
@@ -350,6 +351,34 @@ pub(super) const SECTIONS: &[Section] = &[
                 "DELETE",
                 "/dashboards/{name}",
                 "Deletes a dashboard, unless the optional `version` is outdated.",
+            ),
+        ],
+    },
+    Section {
+        title: "Hub",
+        introduction: "These routes manage the [sites](sites.md) of a hub. Any node of the hub serves them.",
+        routes: &[
+            (
+                "GET",
+                "/sites",
+                "Lists sites with their state, version, forwarding lag and traffic. A reader sees the sites that \
+                 the tenant and the selectors allow. A user with `admin` sees all, and does not need `read`.",
+            ),
+            (
+                "POST",
+                "/sites/{name}/invite",
+                "Returns a site's `token`, and any `warnings`. The body is JSON with the hub's `urls`, the \
+                 allowed `tenants` (default: all), and `replace`, which must be true if the site has joined.",
+            ),
+            (
+                "DELETE",
+                "/sites/{name}",
+                "Revokes a site's token and closes its links. Returns any `warnings`.",
+            ),
+            (
+                "GET",
+                "/sites/connect",
+                "Opens a site's link, which is a WebSocket. It needs the site's token.",
             ),
         ],
     },
