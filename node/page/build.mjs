@@ -22,7 +22,7 @@ const esbuild = createRequire(join(modules, "_"))("esbuild");
 const WIRE_MAX = 300_000;
 /** What the first visit fetches, and what is fetched once somebody needs it. */
 const FILES = ["index.html", "icon.svg", "app.css", "app.js"];
-const LATER = ["plot.js", "markdown.js"];
+const LATER = ["plot.js", "markdown.js", "fleet.js"];
 /** Smaller files cost more to unpack than to send. */
 const PACKED_MIN = 1024;
 
@@ -49,6 +49,8 @@ export const options = {
 export async function make() {
   const { outputFiles } = await esbuild.build(options);
   const made = new Map(outputFiles.map((file) => [file.path.split("/").at(-1), file.text]));
+  const unserved = [...made.keys()].find((name) => name.endsWith(".js") && ![...FILES, ...LATER].includes(name));
+  if (unserved) throw new Error(`the node does not serve ${unserved}; a file that is loaded on demand must share no imports with app.js`);
   made.set("app.css", made.get("style.css"));
   for (const name of ["index.html", "icon.svg"]) made.set(name, readFileSync(join(here, "src", name), "utf8"));
   // Under an address with its version a file never changes, so a browser that has it need not ask.

@@ -1,16 +1,17 @@
 // Stores the search state in the URL, so that a shared link shows the same results.
 
 import { tenant } from "./api";
+import { identity, siteOf, type Line } from "./line";
 import type { Kept, Source } from "./query";
 import { DAY, last, readRange, zone, type Range } from "./when";
 
 const SEARCH_VIEWS = ["lines", "patterns", "values", "chart"] as const;
-export const VIEWS = [...SEARCH_VIEWS, "dashboards", "alerts", "cluster", "manual"] as const;
+export const VIEWS = [...SEARCH_VIEWS, "dashboards", "alerts", "sites", "cluster", "manual"] as const;
 export type View = (typeof VIEWS)[number];
 
 /** Whether a view shows the results of the search. */
 export const isSearchView = (view: View): boolean => SEARCH_VIEWS.some((one) => one === view);
-const hasParams = (view: string): boolean => ["dashboards", "alerts", "chart", "values"].includes(view);
+const hasParams = (view: string): boolean => ["dashboards", "alerts", "sites", "chart", "values"].includes(view);
 
 /** A field that is shown as a column. The width is in characters. */
 export interface Column {
@@ -23,7 +24,9 @@ export interface Around {
   /** The line's timestamp in nanoseconds. `id` distinguishes lines with the same timestamp. */
   readonly t: string;
   readonly id: string;
-  readonly scope: "all" | "host" | "stream";
+  /** On a hub, the only site that is asked for the line. */
+  readonly site: string | undefined;
+  readonly scope: "all" | "site" | "host" | "stream";
   /** The search text that filters only the context. */
   readonly text: string;
 }
@@ -58,6 +61,15 @@ export function blank(): Search {
   const range = last(DEFAULT_RANGE);
   return { text: "", kept: [], range, view: "lines", columns: [], whole: false, live: false, around: undefined, by: "", page: "", heading: "", params: {} };
 }
+
+/** The context of a line. On a hub, it starts with the line's own site. */
+export function contextOf(line: Line, id = identity(line)): Around {
+  const site = siteOf(line);
+  return { t: line.t.replace(/^0+/, ""), id, site, scope: site === undefined ? "all" : "site", text: "" };
+}
+
+/** The value of the `around` parameter. */
+export const aroundText = ({ t, id, site }: Around): string => `${t}.${id}${site === undefined ? "" : `.${site}`}`;
 
 const keptText = ({ name, value, source }: Kept): string => `${source === "label" ? "" : `${source}.`}${name}:${value}`;
 
@@ -96,7 +108,7 @@ export function write(search: Search, isSaved = false): string {
   add("whole", search.whole && "1");
   add("live", search.live && "1");
   if (search.around) {
-    add("around", `${search.around.t}.${search.around.id}`);
+    add("around", aroundText(search.around));
     add("scope", search.around.scope);
     add("with", search.around.text);
   }
@@ -125,8 +137,8 @@ export function read(hash: string, isFresh: boolean): Search {
   const [from, to] = [Date.parse(get("from")), Date.parse(get("to"))];
   const isRange = from < to && to - from < 100 * 365 * DAY;
   const asked = readRange(words || DEFAULT_RANGE)[0]?.range ?? last(DEFAULT_RANGE);
-  const [t = "", id = ""] = get("around").split(".");
-  const scope = get("scope");
+  const [t = "", id = "", ...site] = get("around").split(".");
+  const scope = (["site", "host", "stream"] as const).find((one) => one === get("scope")) ?? "all";
   return {
     ...readFilters(given),
     range: isRange && !(isFresh && words) ? { words, from, to } : asked,
@@ -134,7 +146,7 @@ export function read(hash: string, isFresh: boolean): Search {
     columns: readColumns(get("columns")),
     whole: get("whole") === "1",
     live: get("live") === "1",
-    around: /^\d{1,19}$/.test(t) ? { t, id, scope: scope === "host" || scope === "stream" ? scope : "all", text: get("with") } : undefined,
+    around: /^\d{1,19}$/.test(t) ? { t, id, site: site.length ? site.join(".") : undefined, scope, text: get("with") } : undefined,
     by: isName(get("by")) ? get("by") : "",
     page: get("page"),
     heading: get("heading"),

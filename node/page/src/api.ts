@@ -9,6 +9,9 @@ export const base = new URL(".", location.href);
 /** The selected tenant on a multi-tenant node. */
 export const tenant = { name: "" };
 
+/** Whether the node is a hub. Its queries cross slow or metered links, so the UI sends fewer and smaller ones. */
+export const hub = { hasSites: false };
+
 /** The `Authorization` header for this tab, if the browser does not cache the credentials. */
 const login = { header: "" };
 
@@ -71,13 +74,18 @@ async function send(url: URL, request: RequestInit): Promise<Response> {
   throw new Refused(response.status, text || `The node responded with status ${response.status}.`);
 }
 
-/** Sends a query and parses the JSON response. */
-export async function ask<T>(path: string, params: Params = {}, signal?: AbortSignal): Promise<T> {
+/** Sends a query, and returns the response as soon as it begins. */
+export function query(path: string, params: Params, signal?: AbortSignal, headers: Record<string, string> = {}): Promise<Response> {
   const url = address(path, params);
   const isLong = url.search.length > URL_CHARACTERS_MAX;
   const request: RequestInit = isLong ? { method: "POST", body: form(params) } : {};
   if (isLong) url.search = "";
-  return (await (await send(url, { ...request, signal: signal ?? null })).json()) as T;
+  return send(url, { ...request, headers, signal: signal ?? null });
+}
+
+/** Sends a query and parses the JSON response. */
+export async function ask<T>(path: string, params: Params = {}, signal?: AbortSignal): Promise<T> {
+  return (await (await query(path, params, signal)).json()) as T;
 }
 
 /** Sends a request with an optional JSON body, and returns the text of the response. */

@@ -9,7 +9,7 @@ interface Props {
   own(bars: Bars | null): void;
   readonly counts: Counts;
   readonly isLive: boolean;
-  readonly missing: string;
+  readonly isPartial: boolean;
   zoom(from: number, to: number): void;
 }
 
@@ -42,8 +42,8 @@ export class Bars extends Component<Props, State> {
     return state !== this.state || this.stateOf(next) !== this.drawn || next.counts !== this.props.counts;
   }
 
-  private stateOf({ counts, missing, isLive }: Readonly<Props>): string {
-    return `${counts.changes} ${isLive} ${zone.name} ${missing}`;
+  private stateOf({ counts, isPartial, isLive }: Readonly<Props>): string {
+    return `${counts.changes} ${isLive} ${zone.name} ${isPartial}`;
   }
 
   override componentDidUpdate(): void {
@@ -97,7 +97,7 @@ export class Bars extends Component<Props, State> {
   };
 
   override render(): JSX.Element {
-    const { counts, isLive, missing } = this.props;
+    const { counts, isLive, isPartial } = this.props;
     const { bars, step } = counts;
     const { drag, over } = this.state;
     this.drawn = this.stateOf(this.props);
@@ -122,14 +122,14 @@ export class Bars extends Component<Props, State> {
           aria-label={`Log volume by level, up to ${most} lines per ${interval}`}
           onPointerDown={this.down} onPointerMove={this.move} onPointerUp={this.up} onPointerLeave={() => this.setState({ over: -1 })}>
           {pointed && <rect class="over" x={over} y={0} width={1} height={HEIGHT} />}
-          {missing && <rect class="missing" x={0} y={0} width={bars.length} height={HEIGHT} />}
+          {isPartial && <rect class="missing" x={0} y={0} width={bars.length} height={HEIGHT} />}
           {stack}
           {unread > 0 && <rect class="unread" x={0} y={0} width={unread} height={HEIGHT} />}
           {drag && <rect class="drag" x={Math.min(...drag)} y={0} width={Math.abs(drag[0] - drag[1]) + 1} height={HEIGHT} />}
           <rect class="base" x={0} y={HEIGHT} width={bars.length} height={1} />
           <rect class="seen" ref={(mark) => void (this.mark = mark)} y={HEIGHT} width={0} height={3} />
         </svg>
-        {missing && <small class="warn">incomplete</small>}
+        {isPartial && <small class="warn">incomplete</small>}
         <div class="ticks" aria-hidden="true">
           <small>{says}</small>
           {ticks(from, to).map(({ at, text }) => <span key={at} style={{ left: `${((at - from) / (to - from)) * 100}%` }}>{text}</span>)}

@@ -3,9 +3,9 @@
 import { Component, type JSX } from "preact";
 import { ask, needsLogin, Refused, text } from "./api";
 import { Login } from "./login";
-import { grouped } from "./number";
+import { grouped, size } from "./number";
 import { SERVICE } from "./query";
-import { Sources } from "./sources";
+import { ownStreams, Sources } from "./sources";
 import { may, mayRead, session } from "./session";
 import { DAY } from "./when";
 
@@ -72,13 +72,6 @@ export class NodesDown extends Component<object, { count: number }> {
   }
 }
 
-function size(bytes: number): string {
-  const units = ["B", "KB", "MB", "GB", "TB", "PB"];
-  const unit = Math.min(units.length - 1, bytes > 0 ? Math.floor(Math.log(bytes) / Math.log(1024)) : 0);
-  const value = bytes / 1024 ** unit;
-  return `${value >= 10 || unit === 0 ? Math.round(value) : value.toFixed(1)} ${units[unit] ?? ""}`;
-}
-
 /** Days until the disk is full if lines keep coming as in the last day. */
 function daysLeft(member: Member, linesADay: number): number | undefined {
   const { load } = member;
@@ -126,7 +119,7 @@ export class Cluster extends Component<{ search(query: string): void }, State> {
 
   private async once(): Promise<void> {
     const now = Date.now();
-    const params = { query: `{${SERVICE}=~".+"}`, start: `${now - DAY}000000`, end: `${now}000000` };
+    const params = { query: ownStreams(`${SERVICE}=~".+"`), start: `${now - DAY}000000`, end: `${now}000000` };
     if (mayRead()) void ask<{ entries: number }>("loki/api/v1/index/stats", params).then(({ entries }) => this.setState({ linesADay: entries })).catch(() => undefined);
     if (!may("admin")) return;
     void ask<Worker[]>("workers").then((workers) => this.setState({ workers })).catch(() => undefined);

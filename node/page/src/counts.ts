@@ -1,8 +1,8 @@
 // Counts the results by time, level and label with metric queries, starting from the newest interval.
 
-import { ask, bounds, isAborted, Refused, type Labels, type NumbersAnswer } from "./api";
+import { ask, bounds, hub, isAborted, Refused, type Labels, type NumbersAnswer } from "./api";
 import { tone, type Tone } from "./line";
-import { LEVEL, SERVICE } from "./query";
+import { LEVEL, SERVICE, SITE } from "./query";
 import { DAY, HOUR, MINUTE, SECOND } from "./when";
 
 export interface Bar {
@@ -134,7 +134,7 @@ export class Counts {
   private async values(newest: number): Promise<void> {
     if (!this.total) return;
     const names = await this.labels(newest);
-    const by = [LEVEL, ...names];
+    const by = [...new Set([LEVEL, ...(hub.hasSites ? [SITE] : []), ...names])];
     const length = Math.max(1, Math.round(this.to - this.from));
     const instant = (query: string) =>
       ask<NumbersAnswer>("loki/api/v1/query", { query, time: this.to / 1000 }, this.stopping.signal);
@@ -202,6 +202,6 @@ function tidy(facets: readonly Facet[]): Facet[] {
     // A label with a single value is useless as a filter.
     const isNews = values.length > 1 && said.some((one) => !seen.has(one));
     said.forEach((one) => seen.add(one));
-    return isNews || name === LEVEL;
+    return isNews || name === LEVEL || (name === SITE && hub.hasSites);
   }).filter(({ values }) => values.length);
 }

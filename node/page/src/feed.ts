@@ -1,15 +1,18 @@
 // Infinite scrolling in both directions: fetches pages of lines from the API and keeps a limited number of them in order.
 
-import { ask, isAborted, Refused, timestamp, toNs, type StreamsAnswer } from "./api";
+import { hub, isAborted, Refused, timestamp, toNs, type StreamsAnswer } from "./api";
 import { countOf } from "./counts";
-import { linesOf, sorted, type Line } from "./line";
+import { identity, linesOf, sorted, type Line } from "./line";
 import { findOldest, type Oldest } from "./oldest";
+import { askLines, type Snapshot } from "./sites/progress";
+import { condensed, parseWarning } from "./sites/warnings";
 import { DAY, HOUR, MINUTE } from "./when";
 
-const PATH = "loki/api/v1/query_range";
 /** Lines per request. The first page fills the screen, and later ones are small enough to process within a frame. */
 const FIRST = 200;
 const PAGE = 500;
+/** Every site sends up to a whole page, so a hub keeps its pages small. */
+const pageSize = (): number => (hub.hasSites ? FIRST : PAGE);
 /** Limits on the lines in memory. Those farthest from the viewport are evicted, and fetched again when needed. */
 const LINES_MAX = 200_000;
 const CHARACTERS_MAX = 40_000_000;
@@ -56,11 +59,18 @@ export class Feed {
   isComplete = false;
   isAtStart = false;
   tookMs = 0;
+  /** The sites that have not yet responded to the request for older lines. */
+  pending: readonly string[] = [];
+  /** Whether lines that appear at the top come from slower sites, rather than from scrolling up. */
+  isMerging = false;
+  /** The lines of the last snapshot, which the next one or the complete page replaces. */
+  private provisional: readonly Line[] = [];
   private newerFrom: bigint;
   private olderTo: bigint;
   private floor: bigint;
   private next: { cursor: string; start: bigint; end: bigint } | undefined;
   private window: number;
+  private windowMax = WINDOW_MAX;
   private oldest: Oldest | undefined;
   private isReadingNewer = false;
   private isHalted = false;
@@ -69,12 +79,18 @@ export class Feed {
   private readonly stopping = new AbortController();
 
   /** The range excludes `from` and includes `to`. Scrolling can continue beyond both ends. */
-  constructor(readonly query: string, readonly from: number, readonly to: number, private readonly changed: () => void) {
+  constructor(readonly query: string, public from: number, readonly to: number, private readonly changed: () => void) {
     this.floor = toNs(from) + 1n;
     this.olderTo = toNs(to) + 1n;
     this.newerFrom = this.olderTo;
     this.readTo = to;
     this.window = Math.max(HOUR, Math.min(WINDOW_MAX, (to - from) / 20));
+  }
+
+  /** Moves the start of the range. */
+  startAt(from: number): void {
+    [this.from, this.floor] = [from, toNs(from) + 1n];
+    this.isComplete = this.olderTo <= this.floor;
   }
 
   stop(): void {
@@ -96,15 +112,22 @@ export class Feed {
     this.isReading = true;
     this.isHalted = false;
     this.problem = undefined;
-    const wanted = this.lines.length + (this.lines.length ? PAGE : FIRST);
+    const before = this.lines.length;
+    // A full page is a little shorter than its limit, which is no reason to query all sites again.
+    const wanted = (): number => before + (hub.hasSites ? FIRST / 2 : before ? PAGE : FIRST);
     const began = performance.now();
     this.changed();
     try {
-      while (this.lines.length < wanted && !this.isHalted && !this.isAtStart && !(this.isComplete && !beyond)) {
-        await this.olderPage(this.lines.length ? PAGE : FIRST);
+      while (this.lines.length < wanted() && !this.isHalted && !this.isAtStart && !(this.isComplete && !beyond)) {
+        await this.olderPage(this.lines.length ? pageSize() : FIRST);
       }
     } catch (error) {
-      if (!isAborted(error)) this.problem = error instanceof Refused ? error : new Refused(0, String(error));
+      this.pending = [];
+      // The lines of a cancelled search stay visible until the next search has some.
+      if (!isAborted(error)) {
+        this.supersede([]);
+        this.problem = error instanceof Refused ? error : new Refused(0, String(error));
+      }
     }
     this.tookMs ||= performance.now() - began;
     this.isReading = false;
@@ -119,13 +142,15 @@ export class Feed {
       this.isAtStart = true;
       return;
     }
+    // On a hub, the slowest link decides how long a request takes, so shorter windows would only add round trips.
+    if (hub.hasSites) this.window = this.windowMax;
     const span = toNs(this.window);
     const end = this.next?.end ?? this.olderTo;
     const start = this.next?.start ?? (end - span > floor ? end - span : floor);
     const began = performance.now();
     const answer = await this.page(start, end, limit, "backward", this.next?.cursor).catch((error: unknown) => this.narrower(error));
     if (!answer) return;
-    const found = linesOf(answer);
+    const found = this.supersede(linesOf(answer));
     const last = found.at(-1);
     this.warn(answer, found[0]?.t ?? padded(end));
     this.add(found);
@@ -143,13 +168,35 @@ export class Feed {
     if (!this.next && !found.length && this.window === WINDOW_MAX) await this.skipGap(Number(floor / NS));
   }
 
+  private readonly preview = (snapshot: Snapshot): void => {
+    this.provisional = this.supersede(linesOf(snapshot));
+    this.lines.push(...this.provisional);
+    [this.pending, this.isMerging] = [snapshot.pending, true];
+    this.changed();
+  };
+
+  /** Removes the provisional lines and returns their successors. A line that remains keeps its object, and so its selection. */
+  private supersede(found: Line[]): Line[] {
+    const previous = new Set(this.provisional);
+    [this.provisional, this.pending] = [[], []];
+    if (!previous.size) return found;
+    this.lines = this.lines.filter((one) => !previous.has(one));
+    const key = (one: Line): string => `${one.t} ${identity(one)} ${JSON.stringify(one.more)}`;
+    const known = new Map([...previous].map((one) => [key(one), one]));
+    return found.map((one) => {
+      const same = known.get(key(one));
+      return same?.text === one.text && previous.delete(same) ? same : one;
+    });
+  }
+
   /** Skips months without matches by an exponential search. Unlike a range query, a count can cover more than `WINDOW_MAX`. */
   private async skipGap(floor: number): Promise<void> {
     for (let [length, factor] = [2 * WINDOW_MAX, 2]; length >= WINDOW_MAX && !this.isHalted; length *= factor) {
       const to = Number(this.olderTo / NS) + 1;
       const warnings: string[] = [];
       const count = to - length > floor ? await countOf(this.query, to - length, to, warnings, this.stopping.signal).catch(() => undefined) : undefined;
-      if (count === 0 && !warnings.length) this.olderTo = toNs(to - length) + 1n;
+      // A site that the list already reports as absent would be missing from the range queries too.
+      if (count === 0 && warnings.every((text) => this.warnings.has(text) && parseWarning(text))) this.olderTo = toNs(to - length) + 1n;
       else factor = 0.5;
     }
   }
@@ -158,7 +205,7 @@ export class Feed {
   private narrower(error: unknown): undefined {
     const isTooLong = error instanceof Refused && /time range exceeds the limit/.test(error.message);
     if (!isTooLong || this.window <= MINUTE) throw error;
-    this.window /= 4;
+    this.windowMax = this.window /= 4;
     return undefined;
   }
 
@@ -170,11 +217,12 @@ export class Feed {
     try {
       const widest = this.newerFrom + toNs(WINDOW_MAX);
       const stop = end < widest ? end : widest;
-      const answer = await this.page(this.newerFrom, stop, PAGE, "forward");
+      const answer = await this.page(this.newerFrom, stop, pageSize(), "forward");
       const found = linesOf(answer);
       const first = found[0];
       this.warn(answer, first?.t ?? padded(this.newerFrom));
       this.newerFrom = answer.data.next && first ? BigInt(first.t) + 1n : stop;
+      this.isMerging = false;
       this.put(found);
       return found.length;
     } catch (error) {
@@ -195,7 +243,7 @@ export class Feed {
     const params = { query: this.query, start: timestamp(start), end: timestamp(end), limit, direction };
     if (!this.hasCursors) return this.pageWithout(params, limit);
     try {
-      return await ask<StreamsAnswer>(PATH, { ...params, cursor }, this.stopping.signal);
+      return await askLines({ ...params, cursor }, this.stopping.signal, direction === "backward" ? this.preview : undefined);
     } catch (error) {
       if (!(error instanceof Refused) || !error.message.includes("`cursor` is an extension")) throw error;
       this.hasCursors = false;
@@ -205,7 +253,7 @@ export class Feed {
 
   /** Pages without cursors, for a node in strict mode. The lines with the last timestamp of a full page are left to the next page. */
   private async pageWithout(params: { start: string; end: string; direction: string }, limit: number): Promise<StreamsAnswer> {
-    const answer = await ask<StreamsAnswer>(PATH, { ...params, limit }, this.stopping.signal);
+    const answer = await askLines({ ...params, limit }, this.stopping.signal);
     const times = answer.data.result.flatMap(({ values }) => values.map(([t]) => t)).sort();
     const isBackward = params.direction === "backward";
     const last = (isBackward ? times[0] : times.at(-1)) ?? "";
@@ -215,11 +263,13 @@ export class Feed {
   }
 
   private warn(answer: StreamsAnswer, t: string): void {
-    for (const text of answer.warnings ?? []) {
-      // The notice goes above the newest line of the partial response.
-      if (!this.warnings.has(text)) this.notes.push({ t: `${t}+`, text: `Lines below this point may be incomplete: ${text}`, tone: "warn" });
-      this.warnings.add(text);
-    }
+    // The text of a warning about a site changes with the time at which it was last seen.
+    const subject = (text: string): string => parseWarning(text)?.site ?? text;
+    const known = new Set([...this.warnings].map(subject));
+    const news = (answer.warnings ?? []).filter((text) => !known.has(subject(text)));
+    news.forEach((text) => this.warnings.add(text));
+    // The notice goes above the newest line of the partial response.
+    for (const text of condensed(news)) this.note(`${t}+`, `Lines below this point may be incomplete: ${text}`, "warn");
   }
 
   note(t: string, text: string, tone: Note["tone"] = ""): void {

@@ -6,22 +6,19 @@ import { CreateAlertButton } from "./alerts/create";
 import { PinButton } from "./dashboards/pin";
 import { grouped } from "./number";
 import { Download } from "./save";
-import { hostLabel } from "./line";
-import { AROUND_MS, page } from "./page";
+import { AROUND_MS, page, scopesOf } from "./page";
+import { withoutSites } from "./sites/warnings";
 import { clock, brief, lasted, SECOND } from "./when";
 
 const WAYS: readonly (readonly [View, string])[] = [["lines", "Lines"], ["patterns", "Patterns"], ["values", "Top values"], ["chart", "Chart"]];
 
 const many = (count: number, one: string): string => `${grouped(count)} ${one}${count === 1 ? "" : "s"}`;
 
-/** The warnings about partial results, without duplicates. */
-export function missing(): string {
-  return [...new Set([...(page.feed?.warnings ?? []), ...(page.counts?.warnings ?? [])])].join("; ");
-}
-
 function Count({ search }: { search: Search }): JSX.Element {
-  const { feed, counts } = page;
-  const lacks = missing();
+  const { feed, counts, warnings } = page;
+  const isPartial = warnings.length > 0;
+  // The warnings about sites have their own notice.
+  const lacks = withoutSites(warnings).join("; ");
   if (!feed || !counts) return <h1>{search.view === "chart" ? "Chart" : ""}</h1>;
   const isCounted = counts.isDone || counts.problem !== "";
   const share = Math.round((100 * (counts.to - counts.back)) / Math.max(1, counts.to - counts.from));
@@ -29,11 +26,12 @@ function Count({ search }: { search: Search }): JSX.Element {
   const isCounting = !isCounted && counts.total > 0 && share < 100;
   return (
     <>
-      <h1><span role="status">{lacks ? "At least " : ""}{isCounted || isCounting ? many(counts.total, "line") : feed.isReading || !feed.lines.length ? "Searching…" : "Lines"}{isCounting && " so far"}</span></h1>
+      <h1><span role="status">{isCounted || isCounting ? `${isPartial ? "At least " : ""}${many(counts.total, "line")}` : feed.isReading || !feed.lines.length ? "Searching…" : "Lines"}{isCounting && " so far"}</span></h1>
       {isCounting && <><small>{progress}</small><button type="button" class="do" onClick={() => { counts.stop(); counts.problem = "stopped"; page.draw(); }}>Stop</button></>}
-      {counts.isDone && !lacks && counts.total > 0 && <small>newest first, complete, {Math.max(1, Math.round(feed.tookMs))} ms</small>}
+      {counts.isDone && !isPartial && counts.total > 0 && <small>newest first, complete, {Math.max(1, Math.round(feed.tookMs))} ms</small>}
       {counts.problem && !lacks && <small>counted back to {brief(counts.back)}{counts.problem !== "stopped" && `: ${counts.problem.slice(0, 200)}`}</small>}
-      {lacks && <><b class="warn lacks">{lacks}</b><button type="button" class="do" onClick={() => page.start()}>Retry</button></>}
+      {lacks && <b class="warn lacks">{lacks}</b>}
+      {isPartial && <button type="button" class="do" onClick={() => page.start()}>Retry</button>}
     </>
   );
 }
@@ -52,7 +50,7 @@ function LiveHead(): JSX.Element {
   );
 }
 
-const SCOPES: readonly (readonly [Around["scope"], string])[] = [["all", "All streams"], ["host", "Same host"], ["stream", "Same stream"]];
+const SCOPES: readonly (readonly [Around["scope"], string])[] = [["all", "All streams"], ["site", "Same site"], ["host", "Same host"], ["stream", "Same stream"]];
 
 function AroundHead({ around }: { around: Around }): JSX.Element {
   const found = page.around;
@@ -62,7 +60,7 @@ function AroundHead({ around }: { around: Around }): JSX.Element {
       <small>newest first; counts cover {AROUND_MS / SECOND} seconds before and after</small>
       <button type="button" class="do" onClick={() => page.go({ around: undefined })}>Back to results</button>
       <nav aria-label="Context scope">
-        {SCOPES.filter(([scope]) => scope !== "host" || !found || hostLabel(found.line.stream)).map(([scope, says]) => (
+        {SCOPES.filter(([scope]) => scopesOf(found?.line).includes(scope)).map(([scope, says]) => (
           <button type="button" key={scope} aria-current={scope === around.scope ? "true" : undefined} onClick={() => page.go({ around: { ...around, scope } })}>
             {says} {found?.counts[scope]?.toLocaleString("en")}
           </button>

@@ -1,8 +1,8 @@
 // A log line's source, level and display form. Log content is untrusted and is only ever rendered as text.
 
-import type { Labels, StreamsAnswer } from "./api";
+import { hub, type Labels, type StreamsAnswer } from "./api";
 import { textFields } from "./details/fields";
-import { LEVEL, SERVICE } from "./query";
+import { LEVEL, SERVICE, SITE } from "./query";
 
 export interface Line {
   /** Unique within this tab. */
@@ -74,6 +74,8 @@ export const HOSTS = ["host", "hostname", "instance", "node", "node_name", "node
 /** The host label of a stream. */
 export const hostLabel = (stream: Labels): string | undefined => HOSTS.find((name) => stream[name]);
 export const hostOf = (one: Line): string => one.stream[hostLabel(one.stream) ?? ""] ?? "";
+/** The site of a line. It is empty for a hub's own lines, and undefined on a node without sites. */
+export const siteOf = (one: Line): string | undefined => (hub.hasSites ? (one.stream[SITE] ?? "") : undefined);
 export const serviceOf = (one: Line): string => {
   const name = one.stream[SERVICE] ?? "";
   return name === "unknown_service" ? "" : name;

@@ -3,8 +3,9 @@
 
 import { Component, type JSX } from "preact";
 import type { Column } from "./address";
+import { hub } from "./api";
 import { Columns } from "./columns";
-import { BREAK, breaks, clean, coloured, cut, fieldOf, folded, hostOf, inked, levelShown, oneLine, pieces, rowsOf, serviceOf, SHOWN_MAX, tone, type Line, type Piece } from "./line";
+import { BREAK, breaks, clean, coloured, cut, fieldOf, folded, hostOf, inked, levelShown, oneLine, pieces, rowsOf, serviceOf, SHOWN_MAX, siteOf, tone, type Line, type Piece } from "./line";
 import { grouped } from "./number";
 import { isTold, type Row } from "./rows";
 import { clock } from "./when";
@@ -19,8 +20,8 @@ const NARROW_EXTRA = 18 + 10 + 1;
 const ACTIONS = 24 + 10 + 6;
 /** Rows that are rendered outside the viewport. */
 const AHEAD = 8;
-/** More lines are fetched within this many pixels of an end. */
-const NEAR = 10_000;
+/** More lines are fetched within this many pixels of an end. A hub does not fetch lines from its sites that may never be read. */
+const near = (): number => (hub.hasSites ? 1000 : 10_000);
 /** Jumps of `LEAP` pixels within `FLIGHT` ms of each other count as fast scrolling, during which rows are plain text. */
 const LEAP = 10 * ROW;
 const FLIGHT = 100;
@@ -67,6 +68,7 @@ interface Place {
 
 /** Widths of the columns before the text, in characters. */
 interface Widths {
+  site: number;
   host: number;
   service: number;
   level: number;
@@ -83,8 +85,8 @@ export class List extends Component<Shown, Place> {
   private count = 0;
   private hasMoved = false;
   private heights = new WeakMap<Line, number>();
-  private widths: Widths = { host: 0, service: 0, level: 0 };
-  private widest = 0;
+  private widths: Widths = { site: 0, host: 0, service: 0, level: 0 };
+  private widest = "";
   private anchor: { row: Row; below: number } | undefined;
   private hasScrolled = false;
   private centeredLayout = "";
@@ -122,19 +124,23 @@ export class List extends Component<Shown, Place> {
     this.setState({ height: this.box.clientHeight, width: this.box.clientWidth - 16, character: character || 7.5, isNarrow });
   }
 
+  /** The widths of the columns before the fields and the text. */
+  private get leading(): number[] {
+    const { site, host, service, level } = this.widths;
+    return [12, this.props.centre ? 8 : 0, level, site, host, service].filter(Boolean);
+  }
+
   /** Characters of text in a row. */
   private get characters(): number {
     const { width, character, isNarrow } = this.state;
     if (isNarrow) return Math.max(10, Math.floor(width / character));
     const columns = this.props.columns.reduce((sum, column) => sum + column.width + GAP, 0);
-    const { host, service, level } = this.widths;
-    const before = [12, this.props.centre ? 8 : 0, level, host, service].reduce((sum, one) => sum + (one ? one + GAP : 0), 0);
+    const before = this.leading.reduce((sum, one) => sum + one + GAP, 0);
     return Math.max(20, Math.floor(width / character - before - columns - 0.5));
   }
 
   private get grid(): string {
-    const { host, service, level } = this.widths;
-    const before = [12, this.props.centre ? 8 : 0, level, host, service].filter(Boolean).map((width) => `${width}ch`);
+    const before = this.leading.map((width) => `${width}ch`);
     return [...before, ...this.props.columns.map(({ width }) => `${width}ch`), "minmax(0, 1fr)"].join(" ");
   }
 
@@ -186,13 +192,14 @@ export class List extends Component<Shown, Place> {
     const widths = this.widths;
     const look = (row: Row | undefined): void => {
       if (!row || isTold(row)) return;
+      widths.site = Math.min(20, Math.max(widths.site, siteOf(row)?.length ?? 0));
       widths.host = Math.min(14, Math.max(widths.host, hostOf(row).length));
       widths.service = Math.min(16, Math.max(widths.service, serviceOf(row).length));
       widths.level = Math.min(8, Math.max(widths.level, levelShown(row).length));
     };
     rows.slice(0, 300).forEach(look);
     rows.slice(-300).forEach(look);
-    this.widest = widths.host * 10_000 + widths.service * 100 + widths.level;
+    this.widest = Object.values(widths).join();
   }
 
   private indexAt(top: number): number {
@@ -269,8 +276,8 @@ export class List extends Component<Shown, Place> {
     this.top = scrollTop;
     this.remember();
     if (isMoved) this.props.scrolled(scrollTop < 2);
-    if (scrollHeight - scrollTop - clientHeight < NEAR && scrollTop > 0) this.props.older();
-    if (scrollTop < NEAR && this.props.centre) this.props.newer();
+    if (scrollHeight - scrollTop - clientHeight < near() && scrollTop > 0) this.props.older();
+    if (scrollTop < near() && this.props.centre) this.props.newer();
     // Renders in this frame, unless the whole UI already has.
     requestAnimationFrame(() => this.drawn.top !== this.top && this.forceUpdate());
   };
@@ -361,7 +368,7 @@ export class List extends Component<Shown, Place> {
     const grid = { "--grid": this.grid };
     return (
       <div class="list">
-        {columns.length > 0 && !this.state.isNarrow && <Columns columns={columns} before={[12, centre ? 8 : 0, this.widths.level, this.widths.host, this.widths.service].filter(Boolean).length} grid={grid} change={this.props.arrange} />}
+        {columns.length > 0 && !this.state.isNarrow && <Columns columns={columns} before={this.leading.length} grid={grid} change={this.props.arrange} />}
         <div class="scroll" tabIndex={0} ref={(box) => void (this.box = box)} onScroll={this.onScroll} onWheel={this.onWheel}
           onPointerDown={() => void (this.hasScrolled = true)} onCopy={this.onCopy} onClick={this.onClick} onDblClick={this.onClick}>
           <ol class={kinds} aria-label={label} style={{ ...grid, paddingTop: `${this.offsets[first] ?? 0}px`, paddingBottom: `${all - (this.offsets[last] ?? all)}px` }}>
@@ -389,13 +396,13 @@ export class List extends Component<Shown, Place> {
     }
     const level = oneLine(levelShown(row));
     const isHere = row === selected || row === centre;
-    const { host, service, level: levels } = this.widths;
+    const { site, host, service, level: levels } = this.widths;
     const isPlain = !isOpen && !this.state.isNarrow;
     // Most rows are one run of padded text, because a grid takes several times as long to lay out.
     const fit = isPlain ? padded : (text: string): string => text;
     const key = (at + this.pool - (this.drawn.origin % this.pool)) % this.pool;
     if (isPlain && !centre && !columns.length && this.isFlying) {
-      const before = clock(row.ms) + SPACE + fit(level, levels) + fit(oneLine(hostOf(row)), host) + fit(oneLine(serviceOf(row)), service);
+      const before = clock(row.ms) + SPACE + fit(level, levels) + fit(oneLine(siteOf(row) ?? ""), site) + fit(oneLine(hostOf(row)), host) + fit(oneLine(serviceOf(row)), service);
       return <li key={key} data-at={at} class={`plain ${tone(level)}`} style={{ height: `${ROW}px` }}>{before + shown.map((one) => one.text).join("")}</li>;
     }
     return (
@@ -405,6 +412,7 @@ export class List extends Component<Shown, Place> {
         {isPlain && SPACE}
         {centre && <i>{isPlain ? difference(row, centre).padStart(8) + SPACE : difference(row, centre)}</i>}
         {levels > 0 && <em class={tone(level)}>{fit(level, levels)}</em>}
+        {site > 0 && <b class="site">{fit(oneLine(siteOf(row) ?? ""), site)}</b>}
         {host > 0 && <b>{fit(oneLine(hostOf(row)), host)}</b>}
         {service > 0 && <b>{fit(oneLine(serviceOf(row)), service)}</b>}
         {columns.map(({ name, width }) => <b class="field">{fit(oneLine(fieldOf(row, name)).slice(0, 300), width)}</b>)}

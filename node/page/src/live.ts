@@ -1,8 +1,9 @@
 // Live tail: receives lines over a WebSocket, and fills gaps with range queries.
 
-import { address, ask, fitsSocket, isAborted, type Labels, toNs, type StreamsAnswer } from "./api";
-import { hostLabel, line, linesOf, sorted, type Line } from "./line";
-import { LEVEL, SERVICE } from "./query";
+import { address, ask, fitsSocket, hub, isAborted, type Labels, toNs, type StreamsAnswer } from "./api";
+import { hostLabel, line, linesOf, siteOf, sorted, type Line } from "./line";
+import { LEVEL, logql, ofSite, SERVICE, SITE } from "./query";
+import { bySite, withoutSites, type SiteWarning } from "./sites/warnings";
 
 /** The state of the connection. */
 export type State = "following" | "lost" | "refused";
@@ -13,6 +14,8 @@ export interface Heard {
   /** Reports the number of lines that were fetched after the connection was lost at this time. */
   filled(count: number, since: number): void;
   state(state: State, why: string): void;
+  /** Reports the sites whose lines are missing. */
+  gaps(sites: readonly SiteWarning[]): void;
 }
 
 interface Frame {
@@ -34,6 +37,9 @@ const BATCH_MS = 200;
 const UNNOTICED = 15_000;
 /** How long after its timestamp a line may arrive. */
 const LATE = 5_000;
+/** The polling intervals without a WebSocket. On a hub, each poll is a query to all sites. */
+const POLL_MS = 1000;
+const HUB_POLL_MS = 10_000;
 
 /** The lines that arrived over the WebSocket, which does not separate labels from metadata. */
 const tailed = new WeakSet<Line>();
@@ -41,7 +47,8 @@ const tailed = new WeakSet<Line>();
 /** Returns a line of `query` with its labels and metadata separated. A tailed line is fetched again for that. */
 export async function categorized(one: Line, query: string): Promise<Line> {
   if (!tailed.has(one)) return one;
-  const params = { query, start: one.t, end: (BigInt(one.t) + 1n).toString(), limit: PAGE };
+  const site = siteOf(one);
+  const params = { query: site === undefined ? query : logql(query, [ofSite(site)]), start: one.t, end: (BigInt(one.t) + 1n).toString(), limit: PAGE };
   const found = await ask<StreamsAnswer>("loki/api/v1/query_range", params).then(linesOf, () => []);
   return found.find(({ text, stream }) => text === one.text && Object.entries(stream).every(([name, value]) => one.stream[name] === value)) ?? one;
 }
@@ -53,6 +60,8 @@ export class Live {
   private lostAt = 0;
   /** The time since which the tail may have missed lines of an unreachable node. */
   private gapAt = 0;
+  /** The sites that the tail is missing, and since when. */
+  private readonly siteGaps = new Map<string, SiteWarning & { from: number }>();
   /** The number of frames with warnings. */
   private warned = 0;
   /** The keys and times of the lines that were shown. The map is complete after `knownFrom`. */
@@ -111,7 +120,7 @@ export class Live {
 
   private async poll(): Promise<void> {
     await this.fill();
-    if (!this.ended) this.timer = window.setTimeout(() => void this.poll(), 1000);
+    if (!this.ended) this.timer = window.setTimeout(() => void this.poll(), hub.hasSites ? HUB_POLL_MS : POLL_MS);
   }
 
   /** Fetches the lines that were missed, and buffers new ones in the meantime. */
@@ -119,18 +128,9 @@ export class Live {
     this.isFilling = true;
     const { warned } = this;
     const [from, lostAt] = [Math.min(this.since - LATE, Math.max(this.gapAt || Infinity, this.knownFrom)), this.lostAt];
-    const found: Line[] = [];
-    let isWhole = true;
+    let found: Line[], warnings: string[];
     try {
-      let cursor = "start";
-      const end = toNs(Date.now() + LATE).toString();
-      for (let page = 0; page < PAGES_MAX && cursor; page++) {
-        const params = { query: this.query, start: toNs(from).toString(), end, limit: PAGE, direction: "backward", cursor };
-        const answer = await ask<StreamsAnswer>("loki/api/v1/query_range", params, this.stopping.signal);
-        found.push(...linesOf(answer));
-        isWhole &&= !answer.warnings?.length;
-        cursor = answer.data.next ?? "";
-      }
+      ({ found, warnings } = await this.fetchSince(this.query, from));
     } catch (error) {
       this.isFilling = false;
       if (isAborted(error)) return;
@@ -142,12 +142,49 @@ export class Live {
     }
     this.isFilling = false;
     this.lostAt = 0;
-    if (isWhole && warned === this.warned) this.gapAt = 0;
+    if (!withoutSites(warnings).length && warned === this.warned) this.gapAt = 0;
     this.retry = RETRY_MIN;
     this.heard.state("following", "");
     const count = this.take(found);
     if (lostAt) this.heard.filled(count, lostAt);
     this.take(this.held.splice(0));
+    const missing = bySite(warnings);
+    for (const site of this.siteGaps.keys()) if (!missing.some((one) => one.site === site)) void this.fillSite(site);
+    this.noteSites(missing, from);
+  }
+
+  private async fetchSince(query: string, from: number): Promise<{ found: Line[]; warnings: string[] }> {
+    const [found, warnings]: [Line[], string[]] = [[], []];
+    const end = toNs(Date.now() + LATE).toString();
+    for (let [page, cursor] = [0, "start"]; page < PAGES_MAX && cursor; page++) {
+      const params = { query, start: toNs(from).toString(), end, limit: PAGE, direction: "backward", cursor };
+      const answer = await ask<StreamsAnswer>("loki/api/v1/query_range", params, this.stopping.signal);
+      found.push(...linesOf(answer));
+      warnings.push(...(answer.warnings ?? []));
+      cursor = answer.data.next ?? "";
+    }
+    return { found, warnings };
+  }
+
+  /** Records that lines of these sites may be missing since `from`, or fetches them if a site has returned. */
+  private noteSites(warnings: readonly SiteWarning[], from: number): void {
+    for (const warning of warnings) {
+      const { site, kind, lastSeen } = warning;
+      const known = this.siteGaps.get(site);
+      this.siteGaps.set(site, { ...((kind === "returned" && known) || warning), from: known?.from ?? Math.min(from, lastSeen - LATE || from) });
+      if (kind === "returned") void this.fillSite(site);
+    }
+    this.heard.gaps([...this.siteGaps.values()]);
+  }
+
+  /** Fetches the missed lines of one site, without querying the others. The site stays listed if that fails. */
+  private async fillSite(site: string): Promise<void> {
+    const gap = this.siteGaps.get(site);
+    const result = await this.fetchSince(logql(this.query, [ofSite(site)]), Math.max(gap?.from ?? 0, this.knownFrom)).catch(() => undefined);
+    if (!result || this.ended) return;
+    this.take(result.found);
+    if (!bySite(result.warnings).length && this.siteGaps.get(site) === gap) this.siteGaps.delete(site);
+    this.heard.gaps([...this.siteGaps.values()]);
   }
 
   private frame(frame: Frame): void {
@@ -161,8 +198,10 @@ export class Live {
       this.batch = 0;
       if (!this.isFilling && !this.ended) this.take(this.held.splice(0));
     }, BATCH_MS);
-    if (frame.warnings) [this.gapAt, this.warned] = [this.gapAt || Date.now() - UNNOTICED, this.warned + 1];
-    if ((frame.dropped_entries?.length || frame.warnings) && !this.isFilling) void this.fill();
+    if (frame.warnings) this.noteSites(bySite(frame.warnings), Date.now() - UNNOTICED);
+    const hasGap = withoutSites(frame.warnings ?? []).length > 0;
+    if (hasGap) [this.gapAt, this.warned] = [this.gapAt || Date.now() - UNNOTICED, this.warned + 1];
+    if ((frame.dropped_entries?.length || hasGap) && !this.isFilling) void this.fill();
   }
 
   private take(lines: Line[]): number {
@@ -187,7 +226,7 @@ export class Live {
 
 /** Identifies a line. It uses only some labels, because a tail returns more of them than a query. */
 function key({ t, stream, text }: Line): string {
-  return [t, stream[SERVICE], stream[hostLabel(stream) ?? ""], text.length, text.slice(0, 200)].join(" ");
+  return [t, stream[SITE], stream[SERVICE], stream[hostLabel(stream) ?? ""], text.length, text.slice(0, 200)].join(" ");
 }
 
 /** Separates the level from the labels. A tail returns metadata as labels. */

@@ -3,6 +3,7 @@
 import type { ComponentChildren, JSX } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
 import { ask, type Params } from "./api";
+import { condensed } from "./sites/warnings";
 
 /** Requests a path below `loki/api/v1/`, and records the warnings of the response. */
 export type Fetcher = <R>(path: string, params: Params) => Promise<R>;
@@ -36,7 +37,7 @@ export function Loader({ inputs, load }: Props): JSX.Element {
       return response;
     };
     void load(fetcher, (text) => warnings.add(text))
-      .then((content) => ({ id, content, warning: [...warnings].join("; ") }), (error) => ({ id, error: messageOf(error) }))
+      .then((content) => ({ id, content, warning: condensed([...warnings]).join("; ") }), (error) => ({ id, error: messageOf(error) }))
       .then((next) => controller.signal.aborted || setOutcome(next));
     return () => controller.abort();
   }, [id]);

@@ -1,7 +1,7 @@
 // The entry point: lays out the search box, sidebar and results, and handles keyboard shortcuts.
 
 import { render, type JSX } from "preact";
-import { isSearchView, write, type Search, type View } from "./address";
+import { aroundText, contextOf, isSearchView, write, type Search, type View } from "./address";
 import { AlertsView } from "./alerts/view";
 import { needsLogin } from "./api";
 import { Bars } from "./bars";
@@ -13,10 +13,10 @@ import { mistake } from "./complete";
 import { DashboardsView } from "./dashboards/view";
 import { Details } from "./details/panel";
 import { Fresh, Nothing } from "./empty";
-import { Head, missing } from "./head";
+import { Head } from "./head";
 import { History, recordSearch } from "./history";
 import { Help, shownKeys } from "./keys";
-import { clean, hostLabel, hostOf, identity, type Line } from "./line";
+import { clean, hostLabel, hostOf, identity, siteOf, type Line } from "./line";
 import { List } from "./list";
 import { Login } from "./login";
 import { Manual } from "./manual";
@@ -26,8 +26,10 @@ import { Patterns } from "./patterns";
 import { marker, type Kept } from "./query";
 import { currentRows } from "./rows";
 import { SavedSearches } from "./saved";
-import { hasSession, isLoggedOut, mayRead, syncSession } from "./session";
+import { hasSession, isLoggedOut, loadSession, mayRead, syncSession } from "./session";
 import { alike, Facets, Fields, ThisLine } from "./side";
+import { SitesNotice } from "./sites/notice";
+import { SitesView } from "./sites/view";
 import { TenantForm } from "./tenant-form";
 import { initTheme } from "./theme";
 import { brief, clock, shown } from "./when";
@@ -119,7 +121,7 @@ function End(): JSX.Element | null {
   const { feed } = page;
   if (!feed) return null;
   if (feed.problem) return <><span class="error">{feed.problem.message.slice(0, 300)}</span> <button type="button" class="do" onClick={() => void feed.older(true)}>Retry</button></>;
-  if (feed.isAtStart || (feed.isComplete && page.span && page.search.range.words === "all" && !missing())) return <>No older lines.</>;
+  if (feed.isAtStart || (feed.isComplete && page.span && page.search.range.words === "all" && !page.warnings.length)) return <>No older lines.</>;
   if (feed.isReading) return <><span role="status">Searching back to {brief(feed.readTo)}…</span> <button type="button" class="do" onClick={() => feed.halt()}>Stop</button></>;
   return <button type="button" class="do" onClick={() => void feed.older(true)}>Load older lines</button>;
 }
@@ -127,22 +129,25 @@ function End(): JSX.Element | null {
 function Lines(): JSX.Element {
   const { feed, counts, search, around } = page;
   const all = feed ? currentRows(feed, !search.around && !search.live) : [];
-  const prefix = `#${write({ ...search, around: undefined, live: false })}&scope=all&around=`;
-  const link = (line: Line): string => `${prefix}${line.t.replace(/^0+/, "")}.${identityOf(line)}`;
+  const prefix = `#${write({ ...search, around: undefined, live: false })}`;
+  const link = (line: Line): string => {
+    const context = contextOf(line, identityOf(line));
+    return `${prefix}&scope=${context.scope}&around=${encodeURIComponent(aroundText(context))}`;
+  };
   const nearOf = (line: Line): string => {
     const centre = around?.line;
-    if (!centre) return "";
+    if (!centre || siteOf(line) !== siteOf(centre)) return "";
     const host = hostLabel(centre.stream);
     const isStream = Object.entries(centre.stream).every(([name, value]) => line.stream[name] === value);
     return isStream ? "stream" : host && line.stream[host] === centre.stream[host] ? "host" : "";
   };
   return (
     <>
-      {counts && !search.around && <Bars key={`bars ${feed?.id}`} own={(one) => void (bars = one)} counts={counts} isLive={search.live} missing={missing()} zoom={(from, to) => page.go({ range: { words: "", from, to } })} />}
+      {counts && !search.around && <Bars key={`bars ${feed?.id}`} own={(one) => void (bars = one)} counts={counts} isLive={search.live} isPartial={page.warnings.length > 0} zoom={(from, to) => page.go({ range: { words: "", from, to } })} />}
       <div class="results">
         {feed && <List key={`list ${feed.id}`} own={(one) => void (list = one)} rows={all} selected={page.selected} centre={around?.line} whole={search.whole}
           sought={marker(page.sought)} columns={search.columns} label={`Lines${search.text && !search.around ? " found" : ""}, newest first`}
-          {...(around ? { actions: actions(around.line) } : {})} end={<End />} isTop={search.live && !page.isPaused} near={nearOf}
+          {...(around ? { actions: actions(around.line) } : {})} end={<End />} isTop={search.live ? !page.isPaused : !around && feed.isMerging} near={nearOf}
           link={link} select={(line) => page.select(line)} inspect={(line) => page.select(line, true)} expanded={page.details ? undefined : page.selected}
           open={(line) => page.open(line)} older={() => void feed.older(true)}
           newer={() => void (!search.live && feed.hasNewer() && feed.newer())}
@@ -162,12 +167,14 @@ function Main(): JSX.Element {
   if (search.view === "cluster") return <Cluster search={ask} />;
   if (search.view === "manual") return <Manual search={search} open={(name) => page.go({ page: name, heading: "" })} />;
   if (search.view === "alerts") return <AlertsView />;
+  if (search.view === "sites") return <SitesView />;
   if (isEmpty) return <Fresh />;
   const range = span ? { words: "", ...span } : search.range;
   const isNothing = feed && !feed.lines.length && !feed.isReading && !error && !search.around && !search.live;
   return (
     <>
       <Head search={search} narrow={() => { isNarrowing = true; draw(); }} />
+      <SitesNotice />
       {error && !(error.status === 400 && mistake(search.text, error.message)) && <div class="page"><p class="error" role="alert">{error.message.slice(0, 1000)}</p>
         {/org id/.test(error.message) && <TenantForm />}
         {error.status !== 400 && <button type="button" class="do" onClick={() => page.start()}>Retry</button>}</div>}
@@ -213,7 +220,7 @@ function App(): JSX.Element {
   );
 }
 
-const TITLES: Partial<Record<View, string>> = { dashboards: "Dashboards", alerts: "Alerts", cluster: "Cluster", manual: "Docs" };
+const TITLES: Partial<Record<View, string>> = { dashboards: "Dashboards", alerts: "Alerts", sites: "Sites", cluster: "Cluster", manual: "Docs" };
 const title = ({ view, text, kept, live, range }: Search): string => TITLES[view] ?? `${text || (kept[0]?.value ?? "All lines")}, ${live ? "live" : shown(range).toLowerCase()}`;
 
 let recordedTurn = 0;
@@ -304,5 +311,6 @@ addEventListener("click", (event) => {
 
 initTheme();
 page.draw = draw;
-page.start();
+if (page.dependsOnSites) void loadSession().then(() => page.turn || page.start());
+else page.start();
 draw();

@@ -3,6 +3,7 @@
 import type { ComponentChildren, JSX } from "preact";
 import { isSearchView, write, type View } from "./address";
 import { AlertsBadge } from "./alerts/badge";
+import { hub } from "./api";
 import { NodesDown } from "./cluster";
 import { page } from "./page";
 import { Account, isLoggedOut, may, mayRead, session } from "./session";
@@ -11,6 +12,7 @@ import { currentTheme, setTheme, THEMES, type Theme } from "./theme";
 const THEME_NAMES: Readonly<Record<Theme, string>> = { system: "System", light: "Light", dark: "Dark" };
 
 function isOffered(view: View): boolean {
+  if (view === "sites") return hub.hasSites && (may("read") || may("admin"));
   if (view === "manual" || mayRead()) return true;
   // Before a login, the search tab leads to the login form.
   return view === "cluster" ? may("admin") : view === "lines" && isLoggedOut();
@@ -40,6 +42,7 @@ export function NavBar(): JSX.Element {
         <Tab view="lines">Search</Tab>
         <Tab view="dashboards">Dashboards</Tab>
         <Tab view="alerts">Alerts<AlertsBadge /></Tab>
+        <Tab view="sites">Sites</Tab>
         <Tab view="cluster">Cluster{session.clustered && may("admin") && <NodesDown />}</Tab>
         <Tab view="manual">Docs</Tab>
       </nav>

@@ -1,14 +1,15 @@
 // The UI's state and the actions that change it. Components only render it.
 
-import { COLUMN_WIDTH, isSearchView, read, write, type Around, type Search } from "./address";
-import { ask, Refused, timestamp, type StreamsAnswer } from "./api";
+import { COLUMN_WIDTH, contextOf, isSearchView, read, write, type Around, type Search } from "./address";
+import { ask, hub, Refused, timestamp, type StreamsAnswer } from "./api";
 import { countOf, Counts, inBars } from "./counts";
 import { Feed, fitting } from "./feed";
 import { hostLabel, identity, levelOf, linesOf, tone, type Line } from "./line";
 import { categorized, Live, type State } from "./live";
 import { findOldest, hasLinesInMonth } from "./oldest";
-import { isLogQL, isMetric, logql, SERVICE, type Kept } from "./query";
-import { brief, clock, HOUR, last, MINUTE, SECOND } from "./when";
+import { isLogQL, isMetric, logql, ofSite, SITE, type Kept } from "./query";
+import { condensed, type SiteWarning } from "./sites/warnings";
+import { brief, clock, DAY, HOUR, last, MINUTE, QUERY_LENGTH_MAX, SECOND } from "./when";
 
 /** Limits on the lines of a live tail. They apply separately to the list and to the lines that are buffered during a pause. */
 const LIVE_MAX = 10_000;
@@ -28,7 +29,12 @@ const COUNT_AFTER_MS = 50;
 /** The line whose context is shown, and the number of lines in each scope. */
 export interface Surroundings {
   readonly line: Line;
-  readonly counts: Readonly<Record<Around["scope"], number | undefined>>;
+  readonly counts: Readonly<Partial<Record<Around["scope"], number | undefined>>>;
+}
+
+/** The scopes that the context of a line offers. */
+export function scopesOf(line: Line | undefined): Around["scope"][] {
+  return (["all", "site", "host", "stream"] as const).filter((scope) => (scope === "site" ? hub.hasSites : scope !== "host" || !line || hostLabel(line.stream)));
 }
 
 class Page {
@@ -47,6 +53,8 @@ class Page {
   isPaused = false;
   liveState: State | "" = "";
   liveWhy = "";
+  /** The sites whose lines a running live tail is missing. */
+  liveGaps: readonly SiteWarning[] | undefined;
   /** Whether the node has no lines at all, or undefined until that is known. */
   isEmpty: boolean | undefined;
   /** The range of the search in whole bars. For "All time", it is undefined until the oldest line is found. */
@@ -57,6 +65,8 @@ class Page {
   draw: () => void = () => undefined;
   /** The most recent feed that does not belong to a context. */
   private found: Feed | undefined;
+  /** The feed of the last search, which may not be visible yet. */
+  private upcoming: Feed | undefined;
   private live: Live | undefined;
   private timer = 0;
   private typing = 0;
@@ -81,6 +91,17 @@ class Page {
     return isMetric(this.search.text) && isLogQL(this.search.text);
   }
 
+  /** The warnings about partial results, without duplicates. */
+  get warnings(): string[] {
+    return [...new Set([...(this.feed?.warnings ?? []), ...(this.counts?.warnings ?? [])])];
+  }
+
+  /** Whether the first request of the search is different on a hub. That of the default search is not. */
+  get dependsOnSites(): boolean {
+    const { view, live, around, range } = this.search;
+    return isSearchView(view) && !this.isMetric && (live || around !== undefined || range.to - range.from > HOUR);
+  }
+
   /** Changes the search and runs it. With `isOnlyLooks`, only the presentation changes and no query is sent. */
   go(changes: Partial<Search>, isOnlyLooks = false): void {
     const { view = this.search.view } = changes;
@@ -98,9 +119,9 @@ class Page {
     else this.start();
   }
 
-  /** Searches while the user types. LogQL runs only once it parses, and a metric query only after Enter. */
+  /** Searches while the user types. LogQL runs only once it parses, and a metric query or a search on a hub only after Enter. */
   async type(text: string): Promise<void> {
-    if (this.search.around || text === this.search.text || isMetric(text)) return;
+    if (hub.hasSites || this.search.around || text === this.search.text || isMetric(text)) return;
     const typing = ++this.typing;
     if (isLogQL(text)) {
       const isWhole = await ask("loki/api/v1/format_query", { query: text }).then(() => true, () => false);
@@ -152,10 +173,11 @@ class Page {
     this.details = undefined;
     clearTimeout(this.timer);
     this.feed?.stop();
+    this.upcoming?.stop();
     this.counts?.stop();
     this.live?.stop();
     if (!this.isSearch || this.feed !== this.found) this.feed = this.counts = undefined;
-    this.live = this.around = this.selected = this.error = this.span = undefined;
+    this.live = this.liveGaps = this.around = this.selected = this.error = this.span = undefined;
     [this.waiting, this.came, this.isPaused, this.liveState] = [[], 0, false, ""];
     const { view, around, live, text } = this.search;
     if (!this.feed) this.sought = around ? around.text : text;
@@ -185,6 +207,7 @@ class Page {
       if (this.feed !== feed && turn === this.turn && (feed.lines.length || !(feed.isReading || feed.problem))) show();
       this.draw();
     });
+    this.upcoming = feed;
     if (!this.feed) show();
     else {
       this.timer = window.setTimeout(() => {
@@ -198,14 +221,19 @@ class Page {
   private async startLines(): Promise<void> {
     const turn = this.turn;
     const { range } = this.search;
-    const oldest = range.words === "all" ? await findOldest() : undefined;
+    // A hub needs several round trips to its sites to find the oldest line, so it shows the newest lines first.
+    const early = range.words === "all" && hub.hasSites && !this.isMetric ? this.find(range.to - QUERY_LENGTH_MAX, range.to, DAY).feed : undefined;
+    await early?.older();
+    if (turn !== this.turn) return;
+    const oldest = range.words === "all" && !early?.problem ? await findOldest() : undefined;
     if (turn !== this.turn) return;
     const { from, to, step } = inBars(oldest ? Math.min(oldest.from ?? range.to, range.to - MINUTE) : range.from, range.to);
     this.span = { from, to };
     if (this.isMetric) return this.draw();
-    const { feed, counts } = this.find(from, to, step);
+    early?.startAt(from);
+    const { feed, counts } = early ? { feed: early, counts: (this.counts = new Counts(this.query, from, to, step, this.draw)) } : this.find(from, to, step);
     if (oldest?.warning) feed.warnings.add(oldest.warning);
-    await feed.older();
+    if (!feed.lines.length && !feed.problem) await feed.older();
     if (turn !== this.turn) return;
     if (feed.problem) {
       clearTimeout(this.timer);
@@ -213,7 +241,7 @@ class Page {
       this.draw();
       return;
     }
-    if (!feed.lines.length && this.isEmpty !== false) void this.lookForFirst(turn);
+    if (!feed.lines.length && this.isEmpty !== false && !hub.hasSites) void this.lookForFirst(turn);
     else this.isEmpty = false;
     // The lines are drawn first.
     await new Promise((done) => setTimeout(done, COUNT_AFTER_MS));
@@ -236,7 +264,7 @@ class Page {
     const { from, to, step } = inBars(now - LIVE_RANGE, now);
     const { feed, counts } = this.find(from, to, step);
     const turn = this.turn;
-    void feed.older(true).then(() => {
+    void feed.older(!hub.hasSites).then(() => {
       if (turn !== this.turn) return;
       clearTimeout(this.timer);
       this.error = feed.problem;
@@ -248,6 +276,10 @@ class Page {
           const seconds = Math.max(1, Math.round((Date.now() - since) / SECOND));
           const t = `${since}000000`.padStart(19, "0");
           feed.note(t, `Reconnected at ${brief(Date.now())} after ${seconds} s. Missed lines loaded: ${count}.`);
+          this.draw();
+        },
+        gaps: (sites: readonly SiteWarning[]) => {
+          this.liveGaps = sites;
           this.draw();
         },
         state: (state: State, why: string) => {
@@ -292,13 +324,15 @@ class Page {
     this.draw();
     try {
       const t = BigInt(around.t);
-      const params = { query: `{${SERVICE}=~".+"}`, start: timestamp(t), end: timestamp(t + 1n), limit: 1000, direction: "backward" };
-      const found = linesOf(await ask<StreamsAnswer>("loki/api/v1/query_range", params));
+      const params = { query: logql("", around.site === undefined ? [] : [ofSite(around.site)]), start: timestamp(t), end: timestamp(t + 1n), limit: 1000, direction: "backward" };
+      const response = await ask<StreamsAnswer>("loki/api/v1/query_range", params);
+      const found = linesOf(response);
       const line = found.find((one) => identity(one) === around.id) ?? found[0];
       if (turn !== this.turn) return;
-      if (!line) throw new Refused(404, `The line at ${clock(Number(t / 1_000_000n))} no longer exists.`);
+      const reason = response.warnings?.length ? `is unavailable: ${condensed(response.warnings).join("; ")}` : "no longer exists";
+      if (!line) throw new Refused(404, `The line at ${clock(Number(t / 1_000_000n))} ${reason}.`);
       this.selected = line;
-      this.around = { line, counts: { all: undefined, host: undefined, stream: undefined } };
+      this.around = { line, counts: {} };
       const feed = (this.feed = new Feed(logql(around.text, this.scoped(line, around.scope)), line.ms - AROUND_MS, line.ms, this.draw));
       await Promise.all([feed.older(true), feed.newer(Math.min(Date.now(), line.ms + 30 * MINUTE))]);
       if (turn !== this.turn) return;
@@ -314,16 +348,17 @@ class Page {
     }
   }
 
-  /** The filters that select a line's stream or host. */
+  /** The filters that select a line's stream, host or site. */
   scoped(line: Line, scope: Around["scope"]): Kept[] {
     const host = hostLabel(line.stream);
     const names = scope === "stream" ? Object.keys(line.stream) : scope === "host" && host ? [host] : [];
+    // Hosts at different sites often have the same name.
+    if (scope !== "all" && hub.hasSites && !names.includes(SITE)) names.push(SITE);
     return names.map((name) => ({ name, value: line.stream[name] ?? "", not: false, source: "label" }));
   }
 
   private async countAround(line: Line, turn: number): Promise<void> {
-    const scopes = hostLabel(line.stream) ? (["all", "host", "stream"] as const) : (["all", "stream"] as const);
-    await Promise.all(scopes.map(async (scope) => {
+    await Promise.all(scopesOf(line).map(async (scope) => {
       const query = logql(this.search.around?.text ?? "", this.scoped(line, scope));
       const count = await countOf(query, line.ms - AROUND_MS, line.ms + AROUND_MS).catch(() => undefined);
       if (turn !== this.turn || !this.around) return;
@@ -334,7 +369,7 @@ class Page {
 
   /** Opens the context of a line. */
   open(line: Line): void {
-    this.go({ around: { t: line.t.replace(/^0+/, ""), id: identity(line), scope: "all", text: "" }, live: false, view: "lines" });
+    this.go({ around: contextOf(line), live: false, view: "lines" });
   }
 }
 

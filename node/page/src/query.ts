@@ -14,10 +14,15 @@ export interface Kept {
 /** A label that the node gives to every stream. */
 export const SERVICE = "service_name";
 export const LEVEL = "detected_level";
+/** The label that a hub gives to the streams of its sites. */
+export const SITE = "site";
 const FUNCTIONS = "sum|avg|min|max|count|topk|bottomk|stddev|stdvar|sort|sort_desc|approx_topk|rate|rate_counter|bytes_rate|bytes_over_time|"
   + "count_over_time|sum_over_time|avg_over_time|min_over_time|max_over_time|first_over_time|last_over_time|quantile_over_time|"
   + "stddev_over_time|stdvar_over_time|absent_over_time|label_replace|vector";
 const IS_METRIC = new RegExp(`^\\s*\\(*\\s*(${FUNCTIONS})\\b\\s*(by|without|\\().*\\{?`, "s");
+
+/** The filter with which a hub queries only one site, or only itself if the name is empty. */
+export const ofSite = (value: string): Kept => ({ name: SITE, value, not: false, source: "label" });
 
 /** Text as LogQL quotes it. */
 export function quoted(text: string): string {

@@ -1,10 +1,12 @@
 // The download menu, which saves all results of a search to a file.
 
 import { Component, type JSX } from "preact";
-import { isAborted } from "./api";
+import { hub, isAborted } from "./api";
 import { download, FORMATS, type Format } from "./download";
 import { grouped } from "./number";
 import { page } from "./page";
+import { SITE } from "./query";
+import { condensed } from "./sites/warnings";
 
 interface State {
   isOpen: boolean;
@@ -22,9 +24,9 @@ export class Download extends Component<object, State> {
     this.stopping = new AbortController();
     this.setState({ lines: 0, says: "" });
     try {
-      const columns = search.columns.map(({ name }) => name);
+      const columns = [...new Set([...(hub.hasSites ? [SITE] : []), ...search.columns.map(({ name }) => name)])];
       const warnings = await download(query, counts.from, counts.to, format, columns, this.stopping.signal, (lines) => this.setState({ lines }));
-      this.setState({ isOpen: warnings.length > 0, says: warnings.length ? `The file is incomplete: ${warnings.join("; ")}` : "" });
+      this.setState({ isOpen: warnings.length > 0, says: warnings.length ? `The file is incomplete: ${condensed(warnings).join("; ")}` : "" });
     } catch (error) {
       this.setState({ says: isAborted(error) ? "" : String(error) });
     }

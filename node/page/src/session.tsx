@@ -1,7 +1,7 @@
 // The signed-in user, the permissions, and logout.
 
 import type { JSX } from "preact";
-import { address, ask, change, forgetPassword, tenant } from "./api";
+import { address, ask, change, forgetPassword, hub, tenant } from "./api";
 import { page } from "./page";
 
 interface Session {
@@ -12,6 +12,8 @@ interface Session {
   method?: "none" | "password" | "ldap" | "token" | "proxy" | "oidc" | null;
   permissions?: readonly string[];
   clustered?: boolean;
+  /** Whether the node is a hub. */
+  sites?: boolean;
 }
 
 export const session: Session = { oidc: false, user: null };
@@ -41,6 +43,7 @@ export async function loadSession(): Promise<void> {
   try {
     const loaded = await ask<Session>("auth/session");
     if (name === tenant.name) Object.assign(session, loaded);
+    hub.hasSites ||= loaded.sites === true;
   } catch (error) {
     // A node of an older release has no such route, and responds with a 4xx status.
     const { status = 0 } = error as { status?: number };

@@ -1,7 +1,7 @@
 // The sidebar: label and field values of the results or of one line. Clicking a value filters by it; `not` excludes it.
 
 import { Component, type JSX } from "preact";
-import { ask, bounds } from "./api";
+import { ask, bounds, hub } from "./api";
 import type { Column } from "./address";
 import { spoken } from "./complete";
 import { countOf, topValues, type Facet } from "./counts";
@@ -78,15 +78,17 @@ interface FieldsState {
   fields: Field[];
   values: Readonly<Record<string, Facet>>;
   isAll: boolean;
+  status: "deferred" | "loading" | "loaded";
 }
 
 /** Lists the fields that can become columns, and the values of those that are columns. */
 export class Fields extends Component<FieldsProps, FieldsState> {
-  override state: FieldsState = { fields: [], values: {}, isAll: false };
+  override state: FieldsState = { fields: [], values: {}, isAll: false, status: "deferred" };
   private isGone = false;
 
   override componentDidMount(): void {
-    void this.load();
+    // A hub fetches a sample of lines from every site to detect fields.
+    if (!hub.hasSites || this.props.columns.length) void this.load();
   }
 
   override componentWillUnmount(): void {
@@ -94,17 +96,18 @@ export class Fields extends Component<FieldsProps, FieldsState> {
   }
 
   override componentDidUpdate(before: Readonly<FieldsProps>): void {
-    if (before.columns.length !== this.props.columns.length) void this.loadValues();
+    if (before.columns.length !== this.props.columns.length) void (this.state.status === "deferred" ? this.load() : this.loadValues());
   }
 
   private async load(): Promise<void> {
     const { query, from, to } = this.props;
+    this.setState({ status: "loading" });
     // The node samples the newest lines, and rejects a range of more than 30 days.
     const newest = Math.min(to, (page.feed?.lines[0]?.ms ?? to) + 1);
-    const params = { query, ...bounds(Math.max(Math.min(from, newest - 1), newest - 30 * DAY), newest), line_limit: 500 };
+    const params = { query, ...bounds(Math.max(Math.min(from, newest - 1), newest - 30 * DAY), newest), line_limit: hub.hasSites ? 100 : 500 };
     const found = await ask<{ fields?: Field[] }>("loki/api/v1/detected_fields", params).catch(() => ({ fields: [] }));
     if (this.isGone) return;
-    this.setState({ fields: (found.fields ?? []).filter((field) => field.label !== LEVEL && !field.label.endsWith("_extracted")).sort((one, other) => Number(one.cardinality === 1) - Number(other.cardinality === 1) || one.cardinality - other.cardinality || (one.label < other.label ? -1 : 1)) });
+    this.setState({ status: "loaded", fields: (found.fields ?? []).filter((field) => field.label !== LEVEL && !field.label.endsWith("_extracted")).sort((one, other) => Number(one.cardinality === 1) - Number(other.cardinality === 1) || one.cardinality - other.cardinality || (one.label < other.label ? -1 : 1)) });
     await this.loadValues();
   }
 
@@ -130,14 +133,16 @@ export class Fields extends Component<FieldsProps, FieldsState> {
 
   override render(): JSX.Element | null {
     const { columns, column, keep } = this.props;
-    const { fields, values, isAll } = this.state;
+    const { fields, values, isAll, status } = this.state;
     const others = fields.filter(({ label }) => !columns.some(({ name }) => name === label));
-    if (!fields.length) return null;
+    if (!fields.length && !hub.hasSites) return null;
     return (
       <>
         {columns.map(({ name }) => values[name]?.values?.length ? <Values key={name} {...values[name]} source={this.parserOf(name)} keep={keep} /> : null)}
         <section>
           <h2>Fields as columns</h2>
+          {status === "deferred" ? <button type="button" class="do" onClick={() => void this.load()}>Detect fields</button>
+            : !fields.length && <small role="status">{status === "loading" ? "Loading…" : "No fields were detected."}</small>}
           <ul>
             {others.slice(0, isAll ? undefined : FIELDS).map(({ label, cardinality }) => (
               <li key={label}><button type="button" class="value" onClick={() => column(label)}>{label}</button>

@@ -11,3 +11,4 @@ import "./condition";
 import "./dashboards";
 import "./download";
 import "./anchors";
+import "./sites";

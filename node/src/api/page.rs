@@ -57,11 +57,12 @@ macro_rules! file {
 }
 
 static INDEX: File = file!("index.html", "text/html; charset=utf-8");
-static FILES: [File; 5] = [
+static FILES: [File; 6] = [
     file!("app.js", "text/javascript; charset=utf-8", packed),
     file!("app.css", "text/css; charset=utf-8", packed),
     file!("icon.svg", "image/svg+xml"),
     file!("plot.js", "text/javascript; charset=utf-8", packed),
+    file!("fleet.js", "text/javascript; charset=utf-8", packed),
     file!("markdown.js", "text/javascript; charset=utf-8", packed),
 ];
 

@@ -1,7 +1,7 @@
 // Loads and shows the content of one panel.
 
 import type { JSX } from "preact";
-import { blank, type Search } from "../address";
+import { blank, contextOf, type Search } from "../address";
 import { newestLines, resolveRange } from "../charts/long-ranges";
 import { loadChart } from "../charts/chart";
 import { fetchGroups, type DataRequest } from "../charts/data";
@@ -9,7 +9,7 @@ import { formatValue, isMetricQuery, unitOf } from "../charts/measure";
 import { NoData } from "../charts/no-data";
 import { loadTopValues } from "../charts/top-values";
 import { searchWith } from "../charts/view";
-import { clean, identity, levelOf, serviceOf, tone } from "../line";
+import { clean, levelOf, serviceOf, siteOf, tone } from "../line";
 import { Loader, type Fetcher } from "../loader";
 import { logql, type Kept } from "../query";
 import { brief, zone, type Range } from "../when";
@@ -45,8 +45,8 @@ async function loadLines(fetcher: Fetcher, { query, range }: DataRequest, search
     <>
       <ol class="panel-lines">{lines.slice(0, LINES_MAX).map((line) => (
         <li>
-          <a href={searchLink({ ...search, around: { t: line.t.replace(/^0+/, ""), id: identity(line), scope: "all", text: "" } })}>{brief(line.ms)}</a>
-          <span class={tone(levelOf(line))}>{serviceOf(line)}</span>
+          <a href={searchLink({ ...search, around: contextOf(line) })}>{brief(line.ms)}</a>
+          <span class={tone(levelOf(line))}>{[siteOf(line), serviceOf(line)].filter(Boolean).join(" ")}</span>
           <code>{clean(line.text.slice(0, LINE_CHARACTERS_MAX))}</code>
         </li>
       ))}</ol>

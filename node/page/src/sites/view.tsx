@@ -1,0 +1,37 @@
+// The Sites view. It polls the hub's own record of its sites, which sends nothing over their links.
+
+import { h, type JSX } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { blank, write } from "../address";
+import { usePolled } from "../alerts/requests";
+import { oneLine } from "../line";
+import { size } from "../number";
+import { page } from "../page";
+import { ofSite } from "../query";
+import { mayRead } from "../session";
+import { TenantForm } from "../tenant-form";
+import { brief, lasted } from "../when";
+import type { Site } from "./model";
+
+/** What `fleet.tsx` uses of the main bundle. If it imported these, the first visit would need another request. */
+const shared = {
+  h, brief, lasted, oneLine, size,
+  logsOf: (site: string): string | undefined => (mayRead() ? `#${write({ ...blank(), kept: [ofSite(site)] }, true)}` : undefined),
+  setParams: (params: Record<string, string>): void => page.go({ params: { ...page.search.params, ...params } }, true),
+};
+
+export type Shared = typeof shared;
+
+export function SitesView(): JSX.Element {
+  const [code, setCode] = useState<typeof import("./fleet") | null>();
+  useEffect(() => void import("./fleet").then(setCode, () => setCode(null)), []);
+  const { data, error } = usePolled<{ sites: Site[] }>("sites");
+  const problem = code === null ? "Failed to load this view. Reload the page." : error;
+  return (
+    <div class="page sites">
+      {problem && <p class="error" role="alert">{problem}</p>}
+      {error?.includes("org id") && <TenantForm />}
+      {code && data ? <code.Fleet shared={shared} sites={data.sites} params={page.search.params} /> : !problem && <p role="status">Loading sites…</p>}
+    </div>
+  );
+}
