@@ -32,6 +32,11 @@ fn a_user_pins_searches_and_edits_dashboards_in_a_browser() {
     run_script("dashboards.cjs");
 }
 
+#[test]
+fn a_hub_shows_lines_as_sites_respond_and_lists_its_sites_in_a_browser() {
+    run_script("hub.cjs");
+}
+
 fn run_script(name: &str) {
     let Some(modules) = tool("node/node_modules/axe-core") else { return };
     if !Path::new(CHROMIUM).exists() {

@@ -5,6 +5,7 @@ const { createSocket } = require("node:dgram");
 const { existsSync, readFileSync } = require("node:fs");
 const http = require("node:http");
 const { join } = require("node:path");
+const { pipeline } = require("node:stream");
 const { chromium } = require("playwright-core");
 
 // The timeout is long enough for an overloaded machine.
@@ -82,9 +83,9 @@ async function openSite(node) {
     if (PAGE && name) return own(answer, name[1] ?? "index.html", name[2]);
     const passed = http.request(options(question), (found) => {
       answer.writeHead(found.statusCode, found.headers);
-      found.pipe(answer);
+      pipeline(found, answer, () => undefined);
     });
-    passed.on("error", () => answer.writeHead(502).end("nobody is there\n"));
+    passed.on("error", () => answer.headersSent || answer.writeHead(502).end("nobody is there\n"));
     question.pipe(passed);
   });
   server.on("upgrade", (question, socket) => {
