@@ -101,7 +101,7 @@ pub(super) struct Sources {
 
 /// Settings whose value can be a systemd credential of the same name, as in
 /// `LoadCredential=s3.secret_access_key:…`.
-pub(super) const CREDENTIALS: [&str; 7] = [
+pub(super) const CREDENTIALS: [&str; 9] = [
     "cluster.join",
     "cluster.key",
     "ldap.bind_password",
@@ -109,6 +109,8 @@ pub(super) const CREDENTIALS: [&str; 7] = [
     "s3.access_key_id",
     "s3.secret_access_key",
     "s3.session_token",
+    "site.join",
+    "site.proxy",
 ];
 
 /// Settings that name a file, which can also be a credential.

@@ -8,6 +8,7 @@ pub mod check;
 pub mod cluster;
 pub mod collecting;
 pub mod http;
+pub mod hub;
 pub mod ingest;
 pub mod intake;
 pub(crate) mod keys;
@@ -20,6 +21,7 @@ pub mod reference;
 pub mod reload;
 pub mod rules;
 pub mod server;
+pub mod site;
 mod sources;
 pub mod suggest;
 pub mod ui;
@@ -34,6 +36,7 @@ use self::audit::{AUDIT_TENANT, Audit, AuditWritten};
 use self::cluster::{Cluster, ClusterWritten};
 use self::collecting::{Agent, AgentWritten, Syslog, SyslogWritten};
 use self::http::{Http, HttpWritten};
+use self::hub::{Hub, HubWritten};
 use self::ingest::{Ingest, IngestWritten};
 use self::intake::{Gelf, GelfWritten, Grpc, GrpcWritten};
 use self::keys::Table as KeyTable;
@@ -45,6 +48,7 @@ use self::server::{
     ChunkStore, Disk, DiskWritten, Head, HeadWritten, Housekeeping, HousekeepingWritten, Log, LogWritten,
     Memory, MemoryWritten, S3, S3Written, Server, ServerWritten, Wal, WalWritten,
 };
+use self::site::{Site, SiteWritten};
 use self::ui::{Ui, UiWritten};
 use crate::limits::{Limits, LimitsWritten, TenantLimits};
 
@@ -97,6 +101,10 @@ pub struct Config {
     pub agent: Agent,
     /// The audit trail.
     pub audit: Audit,
+    /// The link to a hub.
+    pub site: Site,
+    /// The sites that connect to this node.
+    pub hub: Hub,
     /// The web UI.
     pub ui: Ui,
     /// The node's own log.
@@ -137,6 +145,8 @@ struct Written {
     grpc: GrpcWritten,
     agent: AgentWritten,
     audit: AuditWritten,
+    site: SiteWritten,
+    hub: HubWritten,
     ui: UiWritten,
     log: LogWritten,
     limits: LimitsWritten,
@@ -208,6 +218,8 @@ pub fn tables() -> Vec<KeyTable> {
         Gelf::table(),
         Grpc::table(),
         Agent::table(),
+        Site::table(),
+        Hub::table(),
         Ui::table(),
         Log::table(),
         Limits::table(),
@@ -286,6 +298,8 @@ impl Config {
             grpc: written.grpc.over(&Grpc::default()),
             agent: written.agent.over(&Agent::default()),
             audit: written.audit.over(&Audit::default()),
+            site: written.site.over(&Site::default()),
+            hub: written.hub.over(&Hub::default()),
             ui: written.ui.over(&Ui::default()),
             log: written.log.over(&Log::default()),
             tenants: tenants
@@ -318,6 +332,7 @@ impl Config {
         self.grpc.validate().map_err(ConfigError::Value)?;
         self.check_whose_lines().map_err(ConfigError::Value)?;
         self.ui.validate().map_err(ConfigError::Value)?;
+        self.hub.validate().map_err(ConfigError::Value)?;
         self.audit.validate().map_err(ConfigError::Value)?;
         if self.tenants.contains_key(AUDIT_TENANT) {
             return value(format!(

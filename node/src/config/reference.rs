@@ -55,6 +55,7 @@ fn type_name(kind: &str) -> &'static str {
         "Period" => "duration",
         "PathBuf" => "path",
         "Secret" => "secret string",
+        "PerTenant" => "list of strings, or table of such lists",
         "Vec<String>" => "list of strings",
         "BTreeMap<String,String>" | "GenericFields" | "OtlpConfig" => "table",
         list if list.starts_with("Vec<") => "list of tables",

@@ -29,6 +29,7 @@ impl Config {
         }
         config.log.level.clone_from(&new.log.level);
         config.audit = new.audit.clone();
+        config.site = new.site.clone();
         config.disk = new.disk.clone();
         config.housekeeping = new.housekeeping.clone();
         let rules = new.rules.clone();
@@ -60,6 +61,8 @@ fn differing(one: &Config, other: &Config) -> Vec<String> {
         ("s3.secret_access_key", one.s3.secret_access_key != other.s3.secret_access_key),
         ("oidc.client_secret", one.oidc.client_secret != other.oidc.client_secret),
         ("s3.session_token", one.s3.session_token != other.s3.session_token),
+        ("site.join", one.site.join != other.site.join),
+        ("site.proxy", one.site.proxy != other.site.proxy),
     ] {
         names.extend(differs.then(|| name.to_owned()));
     }

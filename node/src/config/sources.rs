@@ -24,7 +24,7 @@ const OTHER_VARIABLES: [&str; 10] = [
 ];
 
 /// Keys whose text is never read as TOML.
-const SECRETS: [&str; 8] = [
+const SECRETS: [&str; 10] = [
     "cluster.join",
     "cluster.key",
     "ldap.bind_password",
@@ -33,6 +33,8 @@ const SECRETS: [&str; 8] = [
     "s3.access_key_id",
     "s3.secret_access_key",
     "s3.session_token",
+    "site.join",
+    "site.proxy",
 ];
 
 /// Pairs of a setting's preferred name and the name under which it is declared. Both are in the same table.

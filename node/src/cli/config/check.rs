@@ -21,6 +21,7 @@ use crate::metrics::Metrics;
 use crate::pipeline::PipelineFile;
 use crate::ruler::directory;
 use crate::ruler::receivers::Receivers;
+use crate::sites::settings::Settings;
 
 /// Arguments of `grapevine config check`.
 #[derive(Debug, Args)]
@@ -95,6 +96,9 @@ fn unusable(config: &Config, file: &str) -> Vec<Fault> {
     rule_files.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     for error in rule_files.errors {
         check("rules.directory", Err(anyhow!(error)));
+    }
+    for (key, error) in Settings::errors(config) {
+        check(key, Err(error));
     }
     if !logging::is_level(&config.log.level) {
         check("log.level", Err(anyhow!(logging::invalid_level(&config.log.level))));
