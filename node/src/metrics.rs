@@ -70,6 +70,13 @@ pub struct Tenant {
     pub tenant: String,
 }
 
+/// Labels of a hub's per-site metrics.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct SiteLabel {
+    /// The site's name.
+    pub(crate) site: String,
+}
+
 /// Labels of worker metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct HousekeepingLabel {
@@ -233,6 +240,8 @@ metrics! {
     build_info: Family<BuildLabel, Gauge> = Family::default(), "loki_build_info";
     /// Unix time of this node's last complete backup, or 0 if there was none.
     backup_last_success: Gauge = Gauge::default(), "grapevine_backup_last_success_timestamp_seconds";
+    /// 1 if this node of a site is connected to its hub, and otherwise 0. It is absent on a node without a hub.
+    hub_link_up: Family<SiteLabel, Gauge> = Family::default(), "grapevine_hub_link_up";
     /// Duration of HTTP requests in seconds.
     request_seconds: Family<Request, Histogram> = Family::new_with_constructor(seconds), "loki_request_duration_seconds";
     /// Bytes of log lines received, excluding structured metadata.
@@ -400,6 +409,20 @@ metrics! {
     notifications_queued: Family<ReceiverLabel, Gauge> = Family::default(), "loki_prometheus_notifications_queue_length";
     /// Number of notifications dropped because the queue was full or the receiver rejected their content.
     notifications_dropped: Family<ReceiverLabel, Counter> = Family::default(), "loki_prometheus_notifications_dropped";
+    /// 1 if a site has a responsive link to any node of this hub, and otherwise 0.
+    site_up: Family<SiteLabel, Gauge> = Family::default(), "grapevine_hub_site_up";
+    /// Unix time at which any node of this hub last heard from a site.
+    site_last_seen: Family<SiteLabel, Gauge> = Family::default(), "grapevine_hub_site_last_seen_timestamp_seconds";
+    /// Forwarding lag in seconds that a connected site reports.
+    site_lag: Family<SiteLabel, Gauge> = Family::default(), "grapevine_hub_site_lag_seconds";
+    /// Number of bytes that this node sent to a site.
+    site_sent: Family<SiteLabel, Counter> = Family::default(), "grapevine_hub_site_sent_bytes";
+    /// Number of bytes that this node received from a site.
+    site_received: Family<SiteLabel, Counter> = Family::default(), "grapevine_hub_site_received_bytes";
+    /// Number of connections from sites that this node rejected.
+    site_rejections: Counter = Counter::default(), "grapevine_hub_rejected_connections";
+    /// The value of `hub.alert_after` in seconds, or 0 on a node without sites.
+    site_alert_after: Gauge = Gauge::default(), "grapevine_hub_alert_after_seconds";
     /// Always 0, because a panic ends the process. It exists for Loki's dashboards and alerts.
     panics: Counter = Counter::default(), "loki_panic";
 }
@@ -484,7 +507,7 @@ mod tests {
         let alerts = include_str!("../../scripts/packages/alerts.yml");
         let dashboard = include_str!("../../scripts/packages/dashboard.json");
         serde_json::from_str::<serde_json::Value>(dashboard).unwrap();
-        assert!((1..=14).contains(&alerts.matches("- alert: ").count()), "nobody heeds more");
+        assert!((1..=16).contains(&alerts.matches("- alert: ").count()), "nobody heeds more");
         // Families that have no member yet are not in the text.
         let there_are = include_str!("metrics.rs");
         let metric = regex::Regex::new("(grapevine|loki)_[a-z_]+").unwrap();

@@ -67,6 +67,9 @@ use crate::ruler::{self, Ruler};
 use crate::rules::Rules;
 use crate::rules::alerts::KnownAlerts;
 use crate::searches::Searches;
+use crate::sites::queries::HubQueries;
+use crate::sites::settings::Settings as SiteSettings;
+use crate::sites::uplink::Uplink;
 use crate::syslog::intake::{Intake, NodeParts};
 use crate::workers::Workers;
 
@@ -113,6 +116,8 @@ pub struct Node {
     pub access: Option<Arc<Access>>,
     /// The audit trail, if there is access control.
     pub(crate) audit: Option<Arc<Trail>>,
+    /// The link to the hub, if this node is part of a site.
+    pub(crate) uplink: Arc<Uplink>,
     /// How full its disk is.
     pub disk: Arc<DiskGate>,
     /// The compactor. The caller runs it beside the loops.
@@ -150,6 +155,7 @@ impl Node {
         let (workers, disk) = (Workers::new(metrics.clone()), Arc::new(DiskGate::default()));
         let limits = Arc::new(config.tenant_limits());
         metrics.show_limits(&limits);
+        let site = SiteSettings::new(&config)?;
         let pipeline = open_pipeline(&env, &config).await?;
         // Open the cluster first, so that its errors are reported before a long WAL replay.
         let cluster = Cluster::open(&env, &config).await?;
@@ -272,7 +278,12 @@ impl Node {
             let name = cluster.as_ref().map(|cluster| cluster.me().as_str().to_owned());
             Arc::new(Trail::new(env.clock.clone(), distributor.clone(), metrics.clone(), name))
         });
+        let queries = HubQueries { querier: querier.clone(), limits: limits.clone(), audit: audit.clone() };
+        let uplink =
+            Box::pin(Uplink::open(&env, site, queries, &metrics, cluster.clone(), replication.clone()))
+                .await?;
         let node = Arc::new(Node {
+            uplink,
             access,
             audit,
             backups: BackupMonitor::new(env.clone(), metrics.clone()),
@@ -323,7 +334,7 @@ impl Node {
         cluster.methods().register(&[methods::STATUS], Arc::new(StatusHandler(Arc::downgrade(self))));
         let subqueries = Arc::new(SubqueryHandler::new(&self.querier));
         cluster.methods().register(&SubqueryHandler::METHODS, subqueries.clone());
-        cluster.methods().register(&[methods::RESTRICTED], subqueries);
+        cluster.methods().register(&SubqueryHandler::INTERNAL_METHODS, subqueries);
         cluster.methods().register(&[methods::KEY], Arc::new(InvitationHandler(Arc::downgrade(cluster))));
         cluster.methods().register(&[methods::ROTATE_KEY], Arc::new(StepHandler(Arc::downgrade(cluster))));
         let grows: Arc<dyn Grows> = self.clone();
@@ -338,7 +349,7 @@ impl Node {
         if let Some(replication) = &self.replication {
             let oidc = self.access.as_deref().and_then(Access::oidc);
             replication.share_sessions(oidc.map(|oidc| oidc.sessions.clone()));
-            replication.share_dashboards(self.dashboards.clone());
+            replication.share(self.dashboards.clone());
             self.querier.join(cluster.clone(), Arc::new(ClusterReadRepair(replication.clone())));
             cluster.start();
             cluster.run_beside(self.checkup().watch_forgotten(Arc::downgrade(cluster)));

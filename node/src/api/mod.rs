@@ -53,6 +53,7 @@ pub mod rules;
 pub mod searches;
 mod senders;
 pub mod server;
+mod site;
 mod sites;
 pub mod starting;
 pub mod state;

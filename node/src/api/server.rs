@@ -19,8 +19,8 @@ use super::state::ApiState;
 use super::{
     alerting, alertmanager, alerts, audit, auth, backup, capacity, clock, cross_site, damage, dashboards,
     delete, detected, doctor, gelf, grpc, ingest, legacy, login, memory, misdirected, ops, page, patterns,
-    policy, prefix, progressive, published, query, rebinding, ring, rules, searches, senders, sites, tail,
-    upload, volume, workers,
+    policy, prefix, progressive, published, query, rebinding, ring, rules, searches, senders, site, sites,
+    tail, upload, volume, workers,
 };
 use crate::access::Access;
 use crate::metrics::{self, Metrics};
@@ -138,6 +138,9 @@ pub(super) fn routes() -> Router<ApiState> {
         .route("/searches/{name}", put(searches::save).delete(searches::forget))
         .route("/dashboards", get(dashboards::list))
         .route("/dashboards/{name}", get(dashboards::export).put(dashboards::save).delete(dashboards::delete))
+        .route("/site", get(site::status))
+        .route("/site/join", post(site::join))
+        .route("/site/leave", post(site::leave))
         .route("/capacity", get(capacity::capacity))
         .route("/doctor", post(doctor::diagnose))
         .route("/clock", get(clock::status))

@@ -69,6 +69,8 @@ pub const ALERTS: Method = first(29);
 pub const SEARCHES: Method = first(30);
 /// Syncs dashboards.
 pub(crate) const DASHBOARDS: Method = first(75);
+/// Syncs the token of a site.
+pub(crate) const SITE_TOKEN: Method = first(86);
 /// Syncs login sessions.
 pub(crate) const SESSIONS: Method = first(70);
 /// Returns the cluster key to an invited node.
@@ -97,9 +99,17 @@ pub(crate) const STOP_PROMISE: Method = first(51);
 pub(crate) const ROTATE_KEY: Method = first(60);
 /// Returns the state of a tenant's receivers on a node, or the rule groups that the node loads from files.
 pub(crate) const RULER_STATUS: Method = first(65);
+/// Syncs a hub's registry of sites.
+pub(crate) const SITES: Method = first(82);
+/// Subscribes to a node's reports about its links to sites.
+pub(crate) const SITE_REPORTS: Method = first(83);
+/// Opens a session that relays requests to the node's sites, and streams their responses.
+pub(crate) const SITE_RELAY: Method = first(84);
+/// Starts, continues and cancels the requests of such a session.
+pub(crate) const SITE_RELAY_COMMANDS: Method = first(85);
 
 /// All methods.
-pub const ALL: [Method; 42] = [
+pub const ALL: [Method; 47] = [
     REPLICATE,
     COMPARE,
     CATCH_UP,
@@ -127,6 +137,7 @@ pub const ALL: [Method; 42] = [
     ALIVE,
     SEARCHES,
     DASHBOARDS,
+    SITE_TOKEN,
     SESSIONS,
     ALERTS,
     KEY,
@@ -142,6 +153,10 @@ pub const ALL: [Method; 42] = [
     STOP_PROMISE,
     ROTATE_KEY,
     RULER_STATUS,
+    SITES,
+    SITE_REPORTS,
+    SITE_RELAY,
+    SITE_RELAY_COMMANDS,
 ];
 
 /// Routes calls to their handlers.

@@ -6,6 +6,7 @@ use super::Node;
 use crate::config::Config;
 use crate::config::reload::Change;
 use crate::limits::retention::Retention;
+use crate::sites::settings::Settings;
 
 impl Node {
     /// The current configuration.
@@ -25,9 +26,11 @@ impl Node {
         }
         let limits = change.config.tenant_limits();
         let retention = Retention::new(&limits)?;
+        let site = Settings::new(&change.config)?;
         self.limits.replace(&limits)?;
         self.housekeeper.reload(&in_effect, &change.config, &retention)?;
         self.ruler.take_over(change.config.rules.clone())?;
+        self.uplink.reload(site);
         self.metrics.show_limits(&limits);
         *in_effect = Arc::new(change.config.clone());
         Ok(change)

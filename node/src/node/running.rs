@@ -27,6 +27,8 @@ pub async fn begin(node: &Arc<Node>, loops: Loops, rounds: Rounds) -> JoinSet<()
     let mut working = JoinSet::new();
     working.spawn(loops.run());
     working.spawn(node.housekeeper.clone().heal(node.ingester.clone()));
+    working.spawn(node.hub.clone().run());
+    working.spawn(node.uplink.clone().run());
     if let Some(trail) = &node.audit {
         working.spawn(trail.clone().run());
     }
@@ -56,6 +58,7 @@ pub async fn begin(node: &Arc<Node>, loops: Loops, rounds: Rounds) -> JoinSet<()
 pub async fn run<T>(node: &Arc<Node>, loops: Loops, serve: impl Future<Output = T>) -> T {
     let _working = begin(node, loops, Rounds::InTime).await;
     let served = serve.await;
+    node.hub.finish().await;
     if let Some(trail) = &node.audit {
         Box::pin(trail.finish()).await;
     }

@@ -1,20 +1,22 @@
-//! The store for what users save in the web UI: searches and dashboards.
+//! The store for small replicated entries: saved searches, dashboards and sites.
 //!
 //! Each kind is a [last-writer-wins map](lww) in a state file of its own. All users of a tenant share the entries, and
 //! every node stores those of all tenants.
 
 pub(crate) mod quota;
+pub(crate) mod sites;
 
 use std::collections::BTreeMap;
 use std::hash::Hash;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use bincode::{Decode, Encode};
 use grapevine_ruler::lww::{self, Deletable};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, watch};
 
 use crate::env::Env;
 use crate::exec::Lane;
@@ -25,7 +27,6 @@ pub const NAME_BYTES_MAX: usize = 400;
 /// Maximum size of a file. It is more than the quotas allow for all entries.
 const FILE_BYTES_MAX: u64 = 1 << 27;
 const VERSION: u32 = 1;
-const POISON: &str = "no one panics with the entries locked";
 
 /// The key of a saved search or a dashboard.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
@@ -78,7 +79,8 @@ pub(crate) type Entries<E> = BTreeMap<Name, E>;
 pub struct Store<E> {
     env: Env,
     path: PathBuf,
-    entries: RwLock<Arc<Entries<E>>>,
+    entries: watch::Sender<Arc<Entries<E>>>,
+    written: Notify,
     /// Serializes writes to the file.
     writing: tokio::sync::Mutex<()>,
 }
@@ -104,14 +106,29 @@ impl<E: Entry> Store<E> {
         Ok(Store {
             env,
             path,
-            entries: RwLock::new(Arc::new(entries)),
+            entries: watch::Sender::new(Arc::new(entries)),
+            written: Notify::new(),
             writing: tokio::sync::Mutex::default(),
         })
     }
 
     /// All entries, including tombstones. This is the state that nodes exchange.
     pub fn known(&self) -> Arc<Entries<E>> {
-        self.entries.read().expect(POISON).clone()
+        self.entries.borrow().clone()
+    }
+
+    /// Watches the entries. A change is reported once it is durable.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<Entries<E>>> {
+        self.entries.subscribe()
+    }
+
+    /// Waits for the first entry. Waiting on [`Self::subscribe`] instead would draw from the runtime's random numbers, and
+    /// so change the simulated runs of nodes that never use the store.
+    pub(crate) async fn filled(&self) {
+        let written = self.written.notified();
+        if self.known().is_empty() {
+            written.await;
+        }
     }
 
     /// A hash of all entries, which is equal on nodes that have the same state.
@@ -161,7 +178,8 @@ impl<E: Entry> Store<E> {
         }
         let (path, written) = (self.path.clone(), entries.clone());
         self.env.exec.run(Lane::Disk, move || write(&path, written)).await?;
-        *self.entries.write().expect(POISON) = Arc::new(entries);
+        self.entries.send_replace(Arc::new(entries));
+        self.written.notify_waiters();
         Ok(())
     }
 }

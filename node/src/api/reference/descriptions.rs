@@ -426,6 +426,14 @@ pub(super) const SECTIONS: &[Section] = &[
                  `disk-eviction`, `search-index` and `pack-sync` are aliases of `mend`, `relief`, `slice` \
                  and `learn`.",
             ),
+            ("GET", "/site", "Returns the state of this node's link to its hub."),
+            (
+                "POST",
+                "/site/join",
+                "Joins a hub with the JSON body `{\"token\": \"TOKEN\"}`, if the hub accepts the token. With \
+                 `\"no_check\": true`, it stores the token without contacting the hub.",
+            ),
+            ("POST", "/site/leave", "Disconnects from the hub, and deletes the token on all nodes."),
             ("GET", "/damage", "Lists the damaged data that the node could not repair."),
             ("POST", "/damage/acknowledge", "Accepts all currently listed damage as permanent."),
             ("GET", "/clock", "Returns the system time and the confirmed time on which retention is based."),

@@ -55,6 +55,11 @@ impl fmt::Display for Endpoint {
 }
 
 impl HubUrl {
+    /// Whether the URL leads to the host that uses it.
+    pub(crate) fn is_loopback(&self) -> bool {
+        self.endpoint.is_loopback()
+    }
+
     /// The value of the `Host` header.
     pub(super) fn authority(&self) -> &str {
         &self.url[Position::BeforeHost..Position::AfterPort]
