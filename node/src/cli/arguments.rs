@@ -4,11 +4,14 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
+/// The URL of a node with the default settings on this host.
+pub(super) const DEFAULT_ADDR: &str = "http://127.0.0.1:3100";
+
 /// The connection options of client commands.
 #[derive(Clone, Default, Args)]
 pub struct ClientArgs {
     /// URL of the node.
-    #[arg(long, env = "GRAPEVINE_ADDR", value_name = "URL", default_value = "http://127.0.0.1:3100")]
+    #[arg(long, env = "GRAPEVINE_ADDR", value_name = "URL", default_value = DEFAULT_ADDR)]
     pub addr: String,
     /// Tenant ID, sent in the X-Scope-OrgID header.
     #[arg(long, env = "GRAPEVINE_ORG_ID", value_name = "TENANT")]

@@ -102,7 +102,16 @@ impl Client {
 
     /// Posts a text and parses the JSON response.
     pub async fn ask<T: DeserializeOwned>(&self, path: &str, text: String) -> Result<T> {
-        let answer = self.send(self.request(Method::POST, path).body(text), None).await?;
+        self.json(path, self.request(Method::POST, path).body(text)).await
+    }
+
+    /// Sends a DELETE request and parses the JSON response.
+    pub(super) async fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        self.json(path, self.request(Method::DELETE, path)).await
+    }
+
+    async fn json<T: DeserializeOwned>(&self, path: &str, request: RequestBuilder) -> Result<T> {
+        let answer = self.send(request, None).await?;
         let body = answer.bytes().await.context("read the response")?;
         serde_json::from_slice(&body).with_context(|| {
             format!("unexpected response from `{}{path}`; check that it is a Grapevine node", self.base)

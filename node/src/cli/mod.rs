@@ -47,6 +47,7 @@ pub mod rules;
 mod search;
 pub mod serve;
 mod service;
+pub mod site;
 mod sources;
 mod table;
 pub mod tail;
@@ -85,6 +86,8 @@ pub enum Command {
     Serve(serve::ServeArgs),
     /// Create a cluster, join one, invite other nodes, or lock one out.
     Cluster(cluster::ClusterArgs),
+    /// Connect independent nodes or clusters to a hub that queries all of them.
+    Site(site::SiteArgs),
     /// Collect logs on this host and send them, using a Promtail configuration.
     Agent(agent::AgentArgs),
     /// Show the nodes of the cluster with their state, ring share and stored data.

@@ -10,7 +10,7 @@ use super::terminal::Destination;
 use super::{
     Cli, Command, agent, alert, backup, capacity, clock, cluster, config, damage, demo, doctor, fsck,
     generate, hash, help, import, index, labels, leave, output, pack, pipeline, push, query, replace,
-    restore, ring, rules, serve, tail, upgrade, user, workers,
+    restore, ring, rules, serve, site, tail, upgrade, user, workers,
 };
 use crate::budget::detect;
 use crate::config::Config;
@@ -67,6 +67,7 @@ async fn run(command: Command, config: Option<anyhow::Result<Config>>) -> anyhow
             Box::pin(serve::run_with(args, config)).await
         }
         Command::Cluster(args) => cluster::run(args).await,
+        Command::Site(args) => Box::pin(site::run(args)).await,
         Command::Agent(args) => agent::run(args).await,
         Command::Ring(args) => ring::run(args).await,
         Command::Doctor(args) => doctor::run(args).await,

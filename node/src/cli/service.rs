@@ -172,7 +172,8 @@ pub(super) fn is_named(args: &ConfigArgs) -> bool {
         || args.set.iter().any(|(key, _)| key == "data_dir")
 }
 
-fn is_installed() -> bool {
+/// Whether the systemd unit exists on this host.
+pub(super) fn is_installed() -> bool {
     UNITS.iter().any(|unit| Path::new(unit).exists())
 }
 
