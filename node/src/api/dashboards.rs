@@ -98,7 +98,7 @@ pub(super) async fn save(
         .map_err(|error| ApiError::bad(format!("invalid dashboard: {error:#}\n")))?;
     let revision = store.write(name.clone(), Some(text), precondition).await?;
     if let Some(replication) = replication {
-        replication.send_dashboard(&store, name).await;
+        replication.send_entries(&store, &[name]).await;
     }
     Ok(respond::json(&env.exec, &HeaderMap::new(), &json!({"version": revision.version()})).await)
 }
@@ -115,7 +115,7 @@ pub(super) async fn delete(
     let precondition = params.get("version").map_or(Precondition::Any, Precondition::Version);
     store.write(name.clone(), None, precondition).await?;
     if let Some(replication) = replication {
-        replication.send_dashboard(&store, name).await;
+        replication.send_entries(&store, &[name]).await;
     }
     Ok(StatusCode::NO_CONTENT)
 }

@@ -174,8 +174,8 @@ impl Decommission {
     /// The node's name, unless it has finished pack sync for the ring without this node, including this
     /// node's packs.
     async fn is_behind(&self, peer: &Peer, placement: &Arc<Placement>) -> Option<String> {
-        // A node without dashboards does not request them during its pack sync.
-        if self.metadata.sync_dashboards(peer).await.is_err() {
+        // A node does not sync its empty stores during its pack sync.
+        if self.metadata.sync_stores(peer).await.is_err() {
             return Some(peer.id.to_string());
         }
         let (peers, deadline) = (self.owners.cluster.peers(), Instant::now() + ASK_MAX);

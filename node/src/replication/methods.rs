@@ -52,7 +52,7 @@ impl Replication {
             rules,
             searches,
             alerts,
-            dashboards: OnceLock::new(),
+            stores: Mutex::default(),
             sessions: OnceLock::new(),
         });
         let ranges = RangesHandler { exec: env.exec.clone(), spool: spool.clone(), store: store.clone() };

@@ -49,6 +49,7 @@ pub use self::current_placement::Placements;
 use self::decommission::Decommission;
 use self::flush::Flusher;
 use self::metadata::MetadataSync;
+pub(crate) use self::metadata::ReplicatedEntry;
 use self::pack_sync::PackSync;
 use self::pack_sync::announce::Announcer;
 use self::placement::Placement;
@@ -60,7 +61,6 @@ use crate::access::sessions::Sessions;
 use crate::cluster::Cluster;
 #[doc(hidden)]
 pub use crate::compat::replication::*;
-use crate::dashboards::Dashboards;
 use crate::deletes::Deletes;
 use crate::disk::DiskGate;
 use crate::env::Env;
@@ -72,7 +72,7 @@ use crate::push::error::{ErrorCode, PushError};
 use crate::rules::Rules;
 use crate::rules::alerts::KnownAlerts;
 use crate::rules::kept::Name as RuleName;
-use crate::saved::Name as SavedName;
+use crate::saved::{Name as SavedName, Store};
 use crate::searches::Searches;
 
 /// The dependencies of replication.
@@ -194,14 +194,23 @@ impl Replication {
         self.exchange.send_entries(&*self.exchange.searches, std::slice::from_ref(name)).await;
     }
 
-    /// Starts replicating dashboards.
-    pub(crate) fn share_dashboards(&self, dashboards: Arc<Dashboards>) {
-        self.exchange.share_dashboards(dashboards);
+    /// Starts replicating a store. It must be called before the node starts to gossip.
+    pub(crate) fn share<E: ReplicatedEntry>(&self, store: Arc<Store<E>>) {
+        self.exchange.share(store);
     }
 
-    /// Sends a saved or deleted dashboard to all live nodes.
-    pub(crate) async fn send_dashboard(&self, dashboards: &Dashboards, name: SavedName) {
-        self.exchange.send_entries(dashboards, &[name]).await;
+    /// Sends changed entries of a [shared](Self::share) store to all live nodes. Returns how many have stored them.
+    pub(crate) async fn send_entries<E: ReplicatedEntry>(
+        &self,
+        store: &Store<E>,
+        names: &[SavedName],
+    ) -> usize {
+        self.exchange.send_entries(store, names).await
+    }
+
+    /// Like [`Self::swap_alerts`], for a [shared](Self::share) store.
+    pub(crate) async fn sync_store<E: ReplicatedEntry>(&self, store: &Store<E>) -> bool {
+        self.exchange.sync_with_live(store).await
     }
 
     /// Starts replicating login sessions. `None` means that this node has none.

@@ -10,7 +10,8 @@ use grapevine_gossip::rpc::Method;
 use grapevine_ruler::lww;
 
 use super::{MetadataSync, ReplicatedSet};
-use crate::cluster::methods::{RULES, SEARCHES};
+use crate::cluster::methods::{DASHBOARDS, RULES, SEARCHES};
+use crate::dashboards::Revision;
 use crate::rules::group::Group;
 use crate::rules::{Rules, kept};
 use crate::saved::{self, Entries, Store, quota};
@@ -64,11 +65,11 @@ impl<M: ReplicatedMap> ReplicatedSet for M {
 }
 
 impl MetadataSync {
-    /// Sends the current values of some keys to all live nodes.
-    pub(crate) async fn send_entries<M: ReplicatedMap>(&self, store: &M, keys: &[M::Key]) {
+    /// Sends the current values of some keys to all live nodes. Returns how many have stored them.
+    pub(crate) async fn send_entries<M: ReplicatedMap>(&self, store: &M, keys: &[M::Key]) -> usize {
         let map = store.snapshot();
         let entries = keys.iter().filter_map(|key| Some((key.clone(), map.get(key)?.clone()))).collect();
-        self.tell_all::<M>(entries).await;
+        self.tell_all::<M>(entries).await
     }
 }
 
@@ -94,13 +95,17 @@ impl ReplicatedMap for Rules {
 }
 
 /// An entry of a [`Store`] that is replicated.
-pub(crate) trait ReplicatedEntry: saved::Entry + Encode + Decode<()> {
+pub(crate) trait ReplicatedEntry: saved::Entry + Encode + Decode<()> + std::fmt::Debug {
     /// The RPC method that syncs the store.
     const SYNC_METHOD: Method;
 }
 
 impl ReplicatedEntry for searches::Kept {
     const SYNC_METHOD: Method = SEARCHES;
+}
+
+impl ReplicatedEntry for Revision {
+    const SYNC_METHOD: Method = DASHBOARDS;
 }
 
 impl<E: ReplicatedEntry> ReplicatedMap for Store<E> {

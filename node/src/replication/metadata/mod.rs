@@ -1,17 +1,17 @@
-//! Replicates metadata to every node: delete requests, rule groups, saved searches, dashboards, alert state and login
-//! sessions.
+//! Replicates metadata to every node: delete requests, rule groups, saved searches, dashboards, sites, alert state and
+//! login sessions.
 //!
 //! The node that accepts a change sends it to all live nodes. Nodes also exchange their full state at
 //! startup, when a node returns, and every minute. Each set is a state-based CRDT, so the order and the
 //! number of exchanges do not matter.
 
 mod alerts;
-mod dashboards;
 mod deletes;
 mod maps;
 mod sessions;
+mod stores;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -23,12 +23,13 @@ use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Method, Refusal, RefusalCode, Reply, Request, Served};
 use tokio::time::Instant;
 
+pub(crate) use self::maps::ReplicatedEntry;
+use self::stores::SharedStore;
 use super::message::MetadataDelta;
 use super::replicas::ReplicaState;
 use crate::access::sessions::Sessions;
 use crate::cluster::capabilities::is_unsupported;
 use crate::cluster::message::{decode, encode};
-use crate::dashboards::Dashboards;
 use crate::deletes::Deletes;
 use crate::rules::Rules;
 use crate::rules::alerts::KnownAlerts;
@@ -83,32 +84,36 @@ pub(crate) struct MetadataSync {
     pub(crate) rules: Arc<Rules>,
     pub(crate) searches: Arc<Searches>,
     pub(crate) alerts: Arc<KnownAlerts>,
-    /// Set before the node starts to gossip.
-    pub(crate) dashboards: OnceLock<Arc<Dashboards>>,
+    /// Filled before the node starts to gossip.
+    pub(crate) stores: Mutex<Vec<Arc<dyn SharedStore>>>,
     /// Set only if OpenID Connect is configured.
     pub(crate) sessions: OnceLock<Arc<Sessions>>,
 }
 
 impl MetadataSync {
-    /// Sends local changes to all live nodes.
-    pub(crate) async fn tell_all<C: ReplicatedSet>(&self, items: Vec<C::Item>) {
+    /// Sends local changes to all live nodes. Returns how many have stored them.
+    pub(crate) async fn tell_all<C: ReplicatedSet>(&self, items: Vec<C::Item>) -> usize {
         let placement = self.owners.placement();
+        let mut stored = placement.live_peers().count();
         for items in batches::<C>(items) {
             let told = MetadataDelta { items, digest: None };
             let telling = placement.live_peers().map(|peer| {
                 let told = &told;
                 async move {
+                    let result = self.ask_common::<C>(peer, told, TELL_MAX).await;
                     // A node that does not support this set is logged by the full sync instead.
-                    if let Err(error) = self.ask_common::<C>(peer, told, TELL_MAX).await
-                        && !is_unsupported(&error)
+                    if let Err(error) = &result
+                        && !is_unsupported(error)
                     {
                         let error = format!("{error:#}");
                         tracing::warn!(peer = %peer.id, error, "failed to sync {} with a node; retrying", C::WHAT);
                     }
+                    usize::from(result.is_ok())
                 }
             });
-            join_all(telling).await;
+            stored = stored.min(join_all(telling).await.into_iter().sum());
         }
+        stored
     }
 
     /// Syncs all sets with a node, in both directions.
@@ -121,7 +126,7 @@ impl MetadataSync {
         self.swap(&*self.rules, peer).await?;
         self.swap(&*self.alerts, peer).await?;
         self.swap(&*self.searches, peer).await?;
-        self.sync_dashboards(peer).await
+        self.sync_stores(peer).await
     }
 
     pub(crate) async fn swap<C: ReplicatedSet>(&self, common: &C, peer: &Peer) -> Result<()> {
