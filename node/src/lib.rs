@@ -41,6 +41,7 @@ pub mod ruler;
 pub mod rules;
 mod saved;
 pub mod searches;
+mod sites;
 mod state_file;
 pub mod syslog;
 pub mod tenant;

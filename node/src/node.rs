@@ -67,6 +67,8 @@ use crate::ruler::{self, Ruler};
 use crate::rules::Rules;
 use crate::rules::alerts::KnownAlerts;
 use crate::searches::Searches;
+use crate::sites::forward::Receiver;
+use crate::sites::hub::{self, Hub};
 use crate::sites::queries::HubQueries;
 use crate::sites::settings::Settings as SiteSettings;
 use crate::sites::uplink::Uplink;
@@ -112,6 +114,8 @@ pub struct Node {
     pub ruler: Arc<Ruler>,
     /// Executes queries.
     pub querier: Arc<Querier>,
+    /// The sites that connect to this node.
+    pub(crate) hub: Arc<Hub>,
     /// HTTP access control. With `None`, everyone has access.
     pub access: Option<Arc<Access>>,
     /// The audit trail, if there is access control.
@@ -245,6 +249,15 @@ impl Node {
             metrics.clone(),
         );
         let querier = Arc::new(querier.with_result_cache(config.memory.result_cache_size.0 as usize));
+        let hub = hub::Parts {
+            env: env.clone(),
+            cluster: cluster.clone(),
+            replication: replication.clone(),
+            metrics: metrics.clone(),
+            receiver: Receiver::new(env.clone(), distributor.clone(), querier.clone(), limits.clone()),
+        };
+        let hub = Box::pin(Hub::open(hub, &config)).await?;
+        querier.federate(hub.links());
         let ruler = Ruler::open(ruler::Parts {
             env: env.clone(),
             config: config.rules.clone().into(),
@@ -306,6 +319,7 @@ impl Node {
             dashboards,
             ruler,
             querier,
+            hub,
             disk,
             workers,
             damage,

@@ -202,7 +202,7 @@ fn user_token(authorization: &str) -> Option<String> {
 }
 
 /// The user name and the password in an `Authorization` header with the `Basic` scheme.
-fn basic_credentials(authorization: &str) -> Option<(String, String)> {
+pub(crate) fn basic_credentials(authorization: &str) -> Option<(String, String)> {
     let (scheme, encoded) = authorization.split_once(' ')?;
     let encoded = encoded.trim();
     if !scheme.eq_ignore_ascii_case("basic") || encoded.len() > CREDENTIALS_BYTES_MAX {

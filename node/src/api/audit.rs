@@ -31,11 +31,12 @@ use crate::tenant::tenants;
 const PARAMETERS: [&str; 9] =
     ["start", "end", "since", "time", "limit", "cursor", "regexp", "request_id", "log_level"];
 /// Routes that clients poll, and that reveal no logs. Like pushes, they are recorded only if access is denied.
-const POLLED_ROUTES: [&str; 8] = [
+const POLLED_ROUTES: [&str; 9] = [
     "/alerts/receivers",
     "/alerts/summary",
     "/metrics",
     "/page/links",
+    "/sites",
     "/loki/api/v1/status/buildinfo",
     "/loki/api/v1/drilldown-limits",
     "/loki/api/v1/cache/generation_numbers",
@@ -53,7 +54,7 @@ fn classify(method: &Method, path: &str) -> (&'static str, bool) {
         "/prometheus/api/v1/rules/test" => ("query", true),
         "/alerts/receivers" | "/alerts/rules" | "/alerts/summary" => (change("rules"), true),
         "/loki/api/v1/delete" => (change("delete"), true),
-        "/config/tenant/v1/limits" => ("read", true),
+        "/config/tenant/v1/limits" | "/sites" => ("read", true),
         "/auth/logout" => ("logout", false),
         "/auth/callback" => ("login", false),
         "/backup/packs" => ("export", false),

@@ -21,6 +21,7 @@ use crate::access::principal::{Principal, Privilege};
 use crate::access::users::Permission;
 use crate::config::server::Tenancy;
 use crate::exec::Exec;
+use crate::sites::link::CONNECT_PATH;
 use crate::tenant::{SINGLE_TENANT, tenants};
 
 const ORG_ID: &str = "x-scope-orgid";
@@ -39,6 +40,8 @@ const READ: [&str; 8] = [
 ];
 /// Path prefixes of rules and silences. Changing either needs the `write` permission.
 const RULES: [&str; 4] = ["/alerts/rules", "/loki/api/v1/rules", "/api/prom/rules", "/alertmanager/api/v2/"];
+/// The list of sites, which is open to readers, and to administrators who may not read logs.
+const SITES: &str = "/sites";
 const LOGIN: [&str; 4] = ["/auth/login", "/auth/callback", "/auth/logout", "/auth/session"];
 const PUSH: [&str; 8] = [
     "/loki/api/v1/push",
@@ -54,6 +57,13 @@ const PUSH: [&str; 8] = [
 /// The permission that a request needs, or `None` if the route is public.
 pub(super) fn needed(method: &Method, path: &str) -> Option<Permission> {
     let reads = method == Method::GET || method == Method::HEAD;
+    // The handler checks the site's secret, which is not a user's credential.
+    if path == CONNECT_PATH {
+        return None;
+    }
+    if path == SITES && reads {
+        return Some(Permission::Read);
+    }
     // The links name internal hosts.
     if path == "/page/links" {
         return Some(Permission::Read);
@@ -184,6 +194,9 @@ fn admit(
     tenancy: Tenancy,
     request: &mut Request,
 ) -> Result<(), ApiError> {
+    if request.uri().path() == SITES && user.has(Privilege::Admin) {
+        return Ok(());
+    }
     let forbidden = |text: String| ApiError::new(StatusCode::FORBIDDEN, text);
     // An auditor uses the read routes, and sees no streams but those of the audit trail.
     let privileges: &[Privilege] =

@@ -26,7 +26,7 @@ use crate::config::server::Tenancy;
 use crate::tenant::tenants;
 
 /// The header with which a gateway restricts a request to some of a tenant's streams.
-const LABEL_POLICY: &str = "X-Prom-Label-Policy";
+pub(super) const LABEL_POLICY: &str = "X-Prom-Label-Policy";
 /// Maximum number of policies in the header. Each stream that a query finds is checked against all of them.
 const HEADER_POLICIES_MAX: usize = 100;
 

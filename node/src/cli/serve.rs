@@ -161,6 +161,7 @@ async fn serve_with(
     let serving_grpc = grpc_listener.map(|listener| spawn(server::only_pushes(routes.clone()), listener));
     let serving = spawn(routes, listener);
     let (node, loops) = Node::open(env, config, store).await?;
+    node.hub.listens_on(address);
     let _ = opened.send(node.clone()); // The receiver is gone if shutdown has begun.
     let files = kept_files(&node, certificate);
     let mut watching: Vec<_> = files.iter().map(|kept| kept.watch(&node.env.exec)).collect();

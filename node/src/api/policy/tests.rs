@@ -35,6 +35,8 @@ const WITHOUT_STREAMS: [&str; 9] = [
     "/searches",
 ];
 const TAILS: [&str; 2] = ["/loki/api/v1/tail", "/api/prom/tail"];
+/// It is tested in `sites/hub/tests/access.rs`.
+const SITES: &str = "/sites";
 const RULE_TEST: &str = "/prometheus/api/v1/rules/test";
 
 /// A node with users whose tokens equal their names.
@@ -198,7 +200,8 @@ async fn read_routes() -> Vec<String> {
 async fn every_read_route_has_a_test_of_access_by_label() {
     for route in read_routes().await {
         let others =
-            [&WITHOUT_STREAMS[..], &TAILS, &[RULE_TEST], &changes::LISTINGS, &changes::ALERT_STATUS].concat();
+            [&WITHOUT_STREAMS[..], &TAILS, &[RULE_TEST, SITES], &changes::LISTINGS, &changes::ALERT_STATUS]
+                .concat();
         assert!(requests(&route).is_some() || others.contains(&route.as_str()), "add {route} to these tests");
     }
 }

@@ -21,6 +21,7 @@ use crate::metrics::Metrics;
 use crate::pipeline::PipelineFile;
 use crate::ruler::directory;
 use crate::ruler::receivers::Receivers;
+use crate::sites::hub::urls::parse_urls;
 use crate::sites::settings::Settings;
 
 /// Arguments of `grapevine config check`.
@@ -90,6 +91,7 @@ fn unusable(config: &Config, file: &str) -> Vec<Fault> {
     check(if has_secret { "oidc.ca_cert" } else { "oidc.issuer" }, Oidc::check(&config.oidc));
     let key = if config.cluster.key.reveal().is_empty() { "cluster.key_file" } else { "cluster.key" };
     check(key, config.cluster.shared_key().map(drop));
+    check("hub.urls", parse_urls(&config.hub.urls).map(drop));
     check("ingest.pipeline_file", PipelineFile::configured(config).map(drop));
     check("rules.receivers", Receivers::read(&config.rules.receivers).map(drop));
     let rule_files = directory::check(config);

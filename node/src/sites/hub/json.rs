@@ -1,0 +1,71 @@
+//! The requests and responses of the routes below `/sites`.
+
+use serde::{Deserialize, Serialize};
+
+/// The body of `POST /sites/{name}/invite`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct InviteRequest {
+    /// The base URLs at which the site reaches the hub. The hub adds those of its nodes.
+    pub(crate) urls: Vec<String>,
+    /// The hub's tenants in which the site appears. An empty list means all.
+    pub(crate) tenants: Vec<String>,
+    /// Whether to replace the token of a site that has already joined.
+    pub(crate) replace: bool,
+}
+
+/// The response to an [`InviteRequest`]. It contains a secret, so it does not implement `Debug`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct InviteResponse {
+    pub(crate) token: String,
+    #[serde(default)]
+    pub(crate) warnings: Vec<String>,
+}
+
+/// The response of `DELETE /sites/{name}`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct RevokeResponse {
+    #[serde(default)]
+    pub(crate) warnings: Vec<String>,
+}
+
+/// The response of `GET /sites`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct SiteList {
+    pub(crate) sites: Vec<SiteStatus>,
+}
+
+/// What all nodes of a hub together know about a site.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SiteStatus {
+    pub(crate) name: String,
+    pub(crate) state: SiteState,
+    /// In RFC 3339.
+    pub(crate) last_seen: Option<String>,
+    /// The site's release. It is empty until the site reports one.
+    pub(crate) version: String,
+    pub(crate) links: usize,
+    /// `*` stands for all tenants.
+    pub(crate) tenants: Vec<String>,
+    /// The greatest forwarding lag that a connected node of the site reports.
+    pub(crate) lag_seconds: Option<u64>,
+    pub(crate) forward_error: Option<String>,
+    /// The bytes that the hub's nodes have sent to the site since they started.
+    pub(crate) sent_bytes: u64,
+    pub(crate) received_bytes: u64,
+    /// Whether an unrelated store recently tried to connect with the site's token.
+    pub(crate) duplicate: bool,
+}
+
+/// Whether a site can be queried.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum SiteState {
+    /// It has never connected.
+    Invited,
+    Online,
+    /// It has links, on which nothing arrives.
+    Silent,
+    Offline,
+    Revoked,
+}
