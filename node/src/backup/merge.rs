@@ -1,7 +1,7 @@
 //! Merges the state files of snapshots into those of a stopped node.
 //!
 //! A restore only adds. A rule group, search, dashboard or silence that the node has deleted comes back, and where both have
-//! one, the newer version stays.
+//! one, the newer version stays. A revoked site stays revoked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,13 +15,14 @@ use grapevine_storage::index::Day;
 
 use super::copy::SMALL_BYTES_MAX;
 use super::plan::RestorePlan;
-use super::state::{self, ALERTS, DASHBOARDS, DELETES, FILE_NAMES, RULES, RULES_FROM_FILES, SEARCHES};
+use super::state::{self, ALERTS, DASHBOARDS, DELETES, FILE_NAMES, RULES, RULES_FROM_FILES, SEARCHES, SITES};
 use crate::dashboards::Revision;
 use crate::deletes::request::Requests;
 use crate::env::Env;
 use crate::exec::Lane;
 use crate::rules::alerts::KnownAlerts;
 use crate::rules::kept::{self, Groups};
+use crate::saved::sites::Registration;
 use crate::saved::{Entries, Entry, Store};
 use crate::{deletes, rules, searches, state_file};
 
@@ -44,6 +45,7 @@ struct BackedUp {
     groups_from_files: BTreeSet<kept::Name>,
     searches: searches::Known,
     dashboards: Entries<Revision>,
+    sites: Entries<Registration>,
     requests: Requests,
     facts: Facts,
 }
@@ -72,11 +74,12 @@ pub(super) async fn merge_state(
             }
         }
     }
-    let BackedUp { groups, groups_from_files, searches, dashboards, requests, facts } = backed_up;
+    let BackedUp { groups, groups_from_files, searches, dashboards, sites, requests, facts } = backed_up;
     merge_requests(env, requests, days, &mut report).await.context("restore the delete requests")?;
     merge_groups(env, groups, groups_from_files, &mut report).await.context("restore the rule groups")?;
     merge_saved(env, SEARCHES, searches, &mut report).await.context("restore the saved searches")?;
     merge_saved(env, DASHBOARDS, dashboards, &mut report).await.context("restore the dashboards")?;
+    merge_sites(env, &sites, &mut report).await.context("restore the sites")?;
     merge_alerts(env, &facts, &mut report).await.context("restore the silences")?;
     Ok(report)
 }
@@ -110,6 +113,7 @@ impl BackedUp {
             }
             SEARCHES => read_saved(env, &mut self.searches).await?,
             DASHBOARDS => read_saved(env, &mut self.dashboards).await?,
+            SITES => read_saved(env, &mut self.sites).await?,
             DELETES => {
                 let requests = env.exec.run(Lane::Disk, move || deletes::file::read(&path, "")).await?;
                 self.requests = deletes::request::merge(std::mem::take(&mut self.requests), requests);
@@ -220,19 +224,31 @@ async fn merge_groups(
     env.exec.run(Lane::Disk, write).await
 }
 
+async fn open_saved<E: Entry>(env: &Env, file: &str, report: &mut MergeReport) -> Result<Store<E>> {
+    match Store::open(env.clone()).await {
+        Ok(store) => Ok(store),
+        Err(error) => {
+            set_aside(env, file, error, report).await?;
+            Store::open(env.clone()).await
+        }
+    }
+}
+
+/// Merges sites as replication does, so that a restore does not undo a revocation that the node knows of.
+async fn merge_sites(env: &Env, backed_up: &Entries<Registration>, report: &mut MergeReport) -> Result<()> {
+    let store = open_saved::<Registration>(env, SITES, report).await?;
+    let restored = lww::delta(backed_up, store.known().iter());
+    report.count(restored.len(), Registration::PLURAL);
+    Ok(store.learn(restored).await?)
+}
+
 async fn merge_saved<E: Entry>(
     env: &Env,
     file: &str,
     backed_up: Entries<E>,
     report: &mut MergeReport,
 ) -> Result<()> {
-    let store = match Store::<E>::open(env.clone()).await {
-        Ok(store) => store,
-        Err(error) => {
-            set_aside(env, file, error, report).await?;
-            Store::open(env.clone()).await?
-        }
-    };
+    let store = open_saved::<E>(env, file, report).await?;
     let (own, mut restored) = (store.known(), Vec::new());
     for (name, entry) in backed_up.into_iter().filter(|(_, entry)| entry.content().is_some()) {
         let current = own.get(&name).map(|current| (current.time(), current.content()));

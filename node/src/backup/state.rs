@@ -1,4 +1,4 @@
-//! The state files in a backup: rule groups, saved searches, dashboards, delete requests, silences and alert state.
+//! The state files in a backup: rule groups, saved searches, dashboards, sites, delete requests, silences and alert state.
 //!
 //! Other files of a data directory describe the node itself, such as its place in a cluster, and must not be restored.
 
@@ -19,9 +19,11 @@ pub(super) const RULES: &str = "rules.json";
 pub(super) const RULES_FROM_FILES: &str = "rules-directory.json";
 pub(super) const SEARCHES: &str = "searches.json";
 pub(super) const DASHBOARDS: &str = "dashboards.json";
+pub(super) const SITES: &str = "sites.json";
 pub(super) const DELETES: &str = "deletes.json";
 pub(super) const ALERTS: &str = "alerts.bin";
-pub(super) const FILE_NAMES: [&str; 6] = [DELETES, RULES, RULES_FROM_FILES, SEARCHES, DASHBOARDS, ALERTS];
+pub(super) const FILE_NAMES: [&str; 7] =
+    [DELETES, RULES, RULES_FROM_FILES, SEARCHES, DASHBOARDS, SITES, ALERTS];
 
 /// Reads a state file of the node without writing anything. Returns `None` if there is none.
 pub(super) async fn read_from_node(env: &Env, name: &'static str) -> Result<Option<Bytes>> {

@@ -336,6 +336,24 @@ async fn deleted_rules_searches_and_silences_come_back_and_newer_ones_stay() {
 }
 
 #[tokio::test]
+async fn sites_are_restored_and_a_revoked_one_stays_revoked() {
+    let (bed, place) = (node().await, Place::new());
+    for path in ["/sites/early/invite", "/sites/late/invite"] {
+        assert_eq!(bed.call("POST", path, Some(json!({"urls": ["https://hub.example.com"]}))).await.0, 200);
+    }
+    assert_eq!(bed.call("DELETE", "/sites/early", None).await.0, 200);
+    place.take(&bed).await;
+    assert_eq!(bed.call("DELETE", "/sites/late", None).await.0, 200);
+    let (same, _) = place.restore_into(bed, At::Latest).await;
+    let (new, report) = place.restore_new(At::Latest).await;
+    assert_eq!(report.state, ["sites: 2"]);
+    for (bed, expected) in [(same, ["revoked", "revoked"]), (new, ["revoked", "invited"])] {
+        let sites = &bed.get("/sites", &[]).await["sites"];
+        assert_eq!([&sites[0]["state"], &sites[1]["state"]], expected);
+    }
+}
+
+#[tokio::test]
 async fn a_deleted_dashboard_comes_back_and_an_edited_one_stays() {
     let (bed, place) = (node().await, Place::new());
     let save = async |name: &str, range: &str| {
