@@ -13,7 +13,7 @@ use crate::harness::daemon::{Daemon, free_port};
 use crate::harness::disk::SmallDisk;
 use crate::harness::files::packs;
 use crate::harness::http::Request;
-use crate::harness::node::Serve;
+use crate::harness::node::{Node, Serve};
 use crate::harness::push::{Form, Push, request};
 use crate::harness::s3::S3;
 use crate::harness::tools::tool;
@@ -73,6 +73,14 @@ fn post(node: &Client, path: &str, body: &str) {
     drop(node.send(Request::post(path, body).patience(Duration::from_secs(1))));
 }
 
+/// Starts a site that cannot keep up with forwarding once it has lines.
+fn join_site(hub: &Node, dir: &Path) -> Node {
+    let invitation = Request::post("/sites/shop/invite", format!(r#"{{"urls": ["{}"]}}"#, hub.url()));
+    let response = hub.send(invitation).unwrap().expect(200).json();
+    let serve = Serve::on(dir).set("site.join", response["token"].as_str().unwrap());
+    serve.set("site.forward", r#"['{app="a"}']"#).set("site.forward_rate", "1").listing("").start()
+}
+
 #[test]
 fn every_alert_that_is_shipped_is_silent_until_its_fault_and_fires_then() {
     let (Some(program), Some(mut s3), Some(disk)) =
@@ -88,9 +96,10 @@ fn every_alert_that_is_shipped_is_silent_until_its_fault_and_fires_then() {
         s3.store_of(Serve::on(&dir.path().join("lone"))).set("rules.receivers", receivers.to_str().unwrap());
     let lone = lone.listing("").start();
     std::os::unix::fs::symlink(disk.path(), site.data_dir(3)).unwrap();
-    let members =
-        [site.serve(1), site.joining(2), site.joining(3)].map(|serve| serve.listing("").start_listening());
+    let members = [site.serve(1), site.joining(2), site.joining(3)]
+        .map(|serve| serve.set("hub.alert_after", "1s").listing("").start_listening());
     agreed(&members);
+    let shop = join_site(&members[0], &dir.path().join("shop"));
     let stray = other_site.address(1);
     let nodes: Vec<String> =
         members.iter().chain([&lone]).map(|node| node.url()).chain([stray.clone()]).collect();
@@ -103,6 +112,7 @@ fn every_alert_that_is_shipped_is_silent_until_its_fault_and_fires_then() {
     // The test does not control how full the test machine's disk is.
     assert_eq!(prometheus.series(r#"ALERTS{alertname!="GrapevineDiskFillsUp"}"#), 0);
 
+    push(&shop, 0);
     prometheus.fires(&["LinesRefused"], || push(&lone, HOUR));
     lone.send(Request::post("/loki/api/v1/rules/n", RULE)).unwrap().expect(202);
     prometheus.fires(&["AlertsUndelivered"], || ());
@@ -112,6 +122,7 @@ fn every_alert_that_is_shipped_is_silent_until_its_fault_and_fires_then() {
     }
     let alerts = ["PacksMissing", "RulesFail", "DataDamaged", "Problem"];
     prometheus.fires(&alerts, || post(&lone, "/workers/reconcile/run", ""));
+    push(&shop, 0);
     s3.take_away();
     push(&lone, 0);
     post(&lone, "/flush", "");
@@ -124,6 +135,14 @@ fn every_alert_that_is_shipped_is_silent_until_its_fault_and_fires_then() {
     let lines = forward(r#"{app="a"}"#, first.now_ns() - HOUR, first.now_ns());
     prometheus.fires(&["MemberGone", "AnswersIncomplete"], || drop(first.lines(&lines)));
     prometheus.fires(&["ChunkStoreSilent", "WorkerFails"], || post(&lone, "/workers/reconcile/run", ""));
+    prometheus.fires(&["SiteForwardingStalled"], || push(&shop, 0));
+    shop.kill();
+    prometheus.fires(&["SiteOffline"], || ());
+    assert_eq!(
+        prometheus.series(r#"ALERTS{alertname="GrapevineSiteOffline"}"#),
+        1,
+        "one alert for all nodes"
+    );
 
     let shipped = ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).map(str::to_owned);
     assert_eq!(prometheus.proven, shipped.collect());

@@ -37,7 +37,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has damaged data that it cannot repair ({{ $labels.kind }}); run `grapevine damage` to list it"
       - alert: GrapevineProblem
-        expr: grapevine_problems{kind!~"damaged_pack|damaged_wal"} > 0
+        expr: grapevine_problems{kind!~"damaged_pack|damaged_wal|site_offline|site_lagging"} > 0
         for: 15m
         annotations:
           summary: "{{ $labels.instance }} has an unresolved problem ({{ $labels.kind }}); run `grapevine doctor` for the fix"
@@ -70,3 +70,15 @@ groups:
         for: 15m
         annotations:
           summary: "{{ $labels.instance }} is failing to deliver alert notifications; run `grapevine alert test`"
+      # Every node of a hub reports every site, so these two fire once for each site. The threshold is `hub.alert_after`.
+      - alert: GrapevineSiteOffline
+        expr: abs(time() - max by (job, site) (grapevine_hub_site_last_seen_timestamp_seconds)) > on (job) group_left max by (job) (grapevine_hub_alert_after_seconds) and max by (job, site) (grapevine_hub_site_up) == 0
+        for: 10m
+        annotations:
+          summary: "Site {{ $labels.site }} has been offline for {{ $value | humanizeDuration }}"
+      # A site whose lag is shrinking is catching up.
+      - alert: GrapevineSiteForwardingStalled
+        expr: max by (job, site) (grapevine_hub_site_lag_seconds) > on (job) group_left max by (job) (grapevine_hub_alert_after_seconds) unless max by (job, site) (grapevine_hub_site_lag_seconds) < max by (job, site) (grapevine_hub_site_lag_seconds offset 15m)
+        for: 30m
+        annotations:
+          summary: "Forwarding from site {{ $labels.site }} is {{ $value | humanizeDuration }} behind and is not catching up; run `grapevine site list`"
