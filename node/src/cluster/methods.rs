@@ -107,9 +107,13 @@ pub(crate) const SITE_REPORTS: Method = first(83);
 pub(crate) const SITE_RELAY: Method = first(84);
 /// Starts, continues and cancels the requests of such a session.
 pub(crate) const SITE_RELAY_COMMANDS: Method = first(85);
+/// Runs a subquery that reads or summarizes lines for forwarding.
+pub(crate) const EXPORT: Method = first(88);
+/// Returns whether a site's node forwards lines to the hub, or could do so.
+pub(crate) const FORWARD_CLAIM: Method = first(89);
 
 /// All methods.
-pub const ALL: [Method; 47] = [
+pub const ALL: [Method; 49] = [
     REPLICATE,
     COMPARE,
     CATCH_UP,
@@ -153,6 +157,8 @@ pub const ALL: [Method; 47] = [
     STOP_PROMISE,
     ROTATE_KEY,
     RULER_STATUS,
+    EXPORT,
+    FORWARD_CLAIM,
     SITES,
     SITE_REPORTS,
     SITE_RELAY,

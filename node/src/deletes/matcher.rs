@@ -19,6 +19,7 @@ use crate::pushdown::{self, compile, matches};
 /// Selects the lines to delete.
 #[derive(Clone, Debug)]
 pub struct Deletion {
+    query: Arc<str>,
     selector: Vec<Matcher>,
     stages: Arc<Pipeline>,
     options: Options,
@@ -51,6 +52,7 @@ impl Deletion {
         let options = Options { levels: Some(levels), now: 0 };
         let (stages, filter) = (Arc::new(stages), Arc::new(filter));
         Ok(Deletion {
+            query: request.query.as_str().into(),
             selector,
             stages,
             options,
@@ -67,6 +69,7 @@ impl Deletion {
             Arc::new(Pipeline::compile(&[], &Wanted::Only([].into())).expect("an empty pipeline compiles"));
         let filter = Arc::new(LineFilter::new(&[]).expect("an empty filter compiles"));
         Deletion {
+            query: "{}".into(),
             selector: Vec::new(),
             stages,
             options: Options::default(),
@@ -80,6 +83,11 @@ impl Deletion {
     /// The same deletion for one stream that a query shows under other labels than these.
     pub(crate) fn with_stored_labels(&self, labels: &Labels) -> Self {
         Deletion { stored_labels: Some(labels.clone()), ..self.clone() }
+    }
+
+    /// The query and the time range, which determine the deleted lines.
+    pub(crate) fn identity(&self) -> (&str, i64, i64) {
+        (&self.query, self.first, self.last)
     }
 
     /// Whether the deletion overlaps an inclusive time range.

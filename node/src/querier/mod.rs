@@ -5,6 +5,7 @@ pub mod context;
 pub mod diagnostics;
 pub mod error;
 pub mod explain;
+pub(crate) mod export;
 pub mod frontend;
 pub mod label_queries;
 pub(crate) mod memory;
@@ -34,9 +35,11 @@ use self::columns::ColumnWorker;
 use self::columns::cache::ColumnCache;
 pub use self::context::{QueryContext, TENANT_LABEL};
 use self::error::QueryError;
+use self::export::summary::{SUMMARIES_CACHED_MAX, Summary};
 use self::frontend::cluster_view::ClusterView;
 use self::read_repair::{NoReadRepair, ReadRepair};
 use self::result_cache::ResultCache;
+use self::scan::lru::Cache;
 use self::scan::packs::Packs;
 use self::sites::links::SiteLinks;
 use self::sites::progress::Progress;
@@ -60,6 +63,8 @@ pub struct Querier {
     packs: Arc<Packs>,
     columns: Arc<ColumnCache>,
     results: Arc<ResultCache>,
+    /// The summaries of scan tasks that forwarding has read.
+    summaries: Arc<Mutex<Cache<u64, Summary>>>,
     deletes: Arc<Deletes>,
     metrics: Arc<Metrics>,
     /// The cluster view. Unset on a single node.
@@ -110,6 +115,7 @@ impl Querier {
             packs,
             columns,
             results,
+            summaries: Arc::new(Mutex::new(Cache::new(SUMMARIES_CACHED_MAX))),
             deletes,
             metrics,
             neighbours,

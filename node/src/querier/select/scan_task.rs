@@ -124,7 +124,8 @@ fn gather(sources: &[Source], mut blocks: Vec<(usize, usize)>) -> Vec<(Source, R
 }
 
 impl Source {
-    fn times(&self) -> Vec<(i64, i64)> {
+    /// The first and last timestamp of each block.
+    pub(crate) fn times(&self) -> Vec<(i64, i64)> {
         match self {
             Source::Packed(chunk) => chunk.chunk.blocks.iter().map(|b| (b.first_ts, b.last_ts)).collect(),
             Source::Sealed(block) => vec![(block.header().first, block.header().last)],

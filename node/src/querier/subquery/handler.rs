@@ -8,7 +8,7 @@ use grapevine_gossip::rpc::{Handler, Method, Refusal, RefusalCode, Reply, Reques
 use tokio::time::Instant;
 
 use super::dispatch::{Runner, dispatch};
-use super::wire::Frame;
+use super::wire::{Frame, Message};
 use super::{Subquery, SubqueryContext};
 use crate::budget::{Account, Admission};
 use crate::cluster::message::{compressed, decode, encode};
@@ -17,6 +17,10 @@ use crate::exec::{Exec, Lane};
 use crate::querier::Querier;
 use crate::querier::diagnostics::QueryDiagnostics;
 use crate::querier::error::QueryError;
+use crate::querier::export::page::PageSubquery;
+use crate::querier::export::request::ExportRequest;
+use crate::querier::export::revisions::RevisionSubquery;
+use crate::querier::export::summaries::SummarySubquery;
 use crate::querier::memory::naming_the_budget;
 use crate::querier::sites::subquery::SiteSubquery;
 
@@ -50,8 +54,13 @@ impl SubqueryHandler {
         [methods::READ_LINES, methods::READ_LEAF, methods::CATALOGUE, methods::TAIL];
 
     /// The further methods that it handles, which are not part of the public interface.
-    pub(crate) const INTERNAL_METHODS: [Method; 4] =
-        [methods::RESTRICTED, methods::VIEWED, methods::BUCKET_COUNTS, methods::STREAM_RANGES];
+    pub(crate) const INTERNAL_METHODS: [Method; 5] = [
+        methods::RESTRICTED,
+        methods::VIEWED,
+        methods::BUCKET_COUNTS,
+        methods::STREAM_RANGES,
+        methods::EXPORT,
+    ];
 
     /// Creates a handler that uses this querier.
     pub fn new(querier: &Arc<Querier>) -> Self {
@@ -71,6 +80,17 @@ impl SubqueryHandler {
         let mut responder =
             Responder { querier, reply, deadline: request.deadline, round_trip: request.round_trip };
         let timeout = request.deadline.saturating_duration_since(Instant::now());
+        if request.method == methods::EXPORT {
+            let message: Message<ExportRequest> = decode(&request.body)?;
+            let context = message.piece(timeout)?;
+            return match message.question {
+                ExportRequest::Revisions => responder.put(RevisionSubquery, context).await,
+                ExportRequest::Summaries(selection) => {
+                    responder.put(SummarySubquery(selection), context).await
+                }
+                ExportRequest::Page(selection) => responder.put(PageSubquery(selection), context).await,
+            };
+        }
         dispatch(request.method, &request.body, timeout, &mut responder).await
     }
 }
