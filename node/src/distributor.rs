@@ -2,6 +2,7 @@
 //!
 //! A standalone node passes it to its own ingester, and a cluster node passes it to `replication`.
 
+pub(crate) mod forwarded;
 mod with_pipeline;
 
 use std::sync::atomic::{AtomicBool, Ordering};
