@@ -258,6 +258,14 @@ metrics! {
     pipeline_dropped_lines: Family<PipelineDrop, Counter> = Family::default(), "grapevine_pipeline_dropped_lines";
     /// Number of syslog and GELF messages, journal entries and lines in the ingest pipeline that were dropped or altered.
     input_losses: Family<LossLabel, Counter> = Family::default(), "grapevine_input_losses";
+    /// Number of lines that this node has forwarded to its hub. A line that is sent again counts again.
+    forward_lines: Counter = Counter::default(), "grapevine_forward_lines";
+    /// Compressed bytes of the lines and digests that this node has sent to its hub for forwarding.
+    forward_bytes: Counter = Counter::default(), "grapevine_forward_bytes";
+    /// Number of lines that match a forwarding rule but were `rejected` by the hub, `too_large`, or `removed` before they were confirmed.
+    forward_dropped_lines: Family<Discard, Counter> = Family::default(), "grapevine_forward_dropped_lines";
+    /// Age in seconds of the oldest line that waits to be forwarded, or 0 while forwarding keeps up.
+    forward_lag: Gauge = Gauge::default(), "grapevine_forward_lag_seconds";
     /// Number of audit records that this node has stored. A record counts once, even if it concerns several tenants.
     audit_stored: Counter = Counter::default(), "grapevine_audit_records_stored";
     /// Number of audit records that are waiting in memory to be stored.

@@ -276,4 +276,4 @@ impl Replication {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -33,12 +33,12 @@ use crate::push::stream_cache::StreamCache;
 use crate::testbed::{SECOND, Testbed};
 
 /// 2026-11-26, noon.
-const NOW: i64 = 1_795_694_400 * SECOND;
+pub(crate) const NOW: i64 = 1_795_694_400 * SECOND;
 /// The timeout of every wait.
 const SOON: Duration = Duration::from_secs(60);
 const STREAMS: usize = 12;
 
-struct Trio {
+pub(crate) struct Trio {
     nodes: Vec<Option<Testbed>>,
     store: TempDir,
     /// The settings with which another node joins this cluster.
@@ -47,7 +47,7 @@ struct Trio {
 
 impl Trio {
     /// Starts a cluster of three nodes, with a shared chunk store or one for each node.
-    async fn new(shared: bool) -> Self {
+    pub(crate) async fn new(shared: bool) -> Self {
         Self::with(shared, &[]).await
     }
 
@@ -100,7 +100,7 @@ impl Trio {
         n
     }
 
-    fn bed(&self, n: usize) -> &Testbed {
+    pub(crate) fn bed(&self, n: usize) -> &Testbed {
         self.nodes[n].as_ref().unwrap()
     }
 
@@ -121,7 +121,7 @@ impl Trio {
     }
 
     /// Pushes one line to each stream through a node.
-    async fn push(&self, n: usize, round: i64) {
+    pub(crate) async fn push(&self, n: usize, round: i64) {
         for stream in 0..STREAMS {
             let name = format!("s{stream}");
             let line = format!("line {round} of {stream}");
@@ -142,7 +142,7 @@ impl Trio {
         node.ingester.push("fake".into(), Some(push), batch).await.unwrap();
     }
 
-    async fn stop(&mut self, n: usize) -> (TempDir, Vec<(String, String)>) {
+    pub(crate) async fn stop(&mut self, n: usize) -> (TempDir, Vec<(String, String)>) {
         self.nodes[n].take().unwrap().stop().await
     }
 
