@@ -9,7 +9,8 @@ use tempfile::TempDir;
 
 use crate::harness::http::{Answer, Request};
 use crate::harness::node::{NO_AUTHORITIES, Node, Serve};
-use crate::harness::slapd::{SERVICE, Slapd, certificates};
+use crate::harness::slapd::{SERVICE, Slapd};
+use crate::harness::tls::certificates;
 use crate::harness::until;
 use crate::readme::commands;
 use crate::users::{LABELS, grapevine};

@@ -94,6 +94,8 @@ const UNPACKED: &[(&str, &str)] = &[
     ("slapd", "usr/sbin/slapd"),
     ("libltdl7", "usr/share/doc/libltdl7/copyright"),
     ("busybox", "bin/busybox"),
+    ("nginx", "usr/sbin/nginx"),
+    ("tinyproxy-bin", "usr/bin/tinyproxy"),
     ("systemd-journal-remote", "lib/systemd/systemd-journal-upload"),
 ];
 

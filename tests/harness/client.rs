@@ -1,8 +1,12 @@
 //! A test client for Loki's API, with typed methods for results and raw methods for error responses.
 
+use std::path::PathBuf;
+use std::process::{Command, Output};
+
 use super::answers::Lines;
 use super::http::{Answer, Request};
 use super::net::Namespace;
+use super::node::GRAPEVINE;
 use super::push::{Form, Push, request};
 
 /// The parameters of a log query.
@@ -25,6 +29,9 @@ pub struct Client {
     tenant: String,
     /// The client's network namespace, if it differs from that of the tests.
     place: Option<Namespace>,
+    bearer_token: Option<String>,
+    /// The CA of a node that serves HTTPS.
+    ca_file: Option<PathBuf>,
 }
 
 /// A path with parameters.
@@ -40,7 +47,13 @@ pub fn forward(query: &str, start: i64, end: i64) -> Query {
 
 impl Client {
     pub fn new(address: &str) -> Self {
-        Client { address: address.to_owned(), tenant: String::new(), place: None }
+        Client {
+            address: address.to_owned(),
+            tenant: String::new(),
+            place: None,
+            bearer_token: None,
+            ca_file: None,
+        }
     }
 
     /// This client in another network namespace.
@@ -53,9 +66,34 @@ impl Client {
         Client { tenant: name.to_owned(), ..self.clone() }
     }
 
-    /// `http://HOST:PORT`
+    /// This client as the user who has this token.
+    pub fn user(&self, token: &str) -> Client {
+        Client { bearer_token: Some(token.to_owned()), ..self.clone() }
+    }
+
+    /// This client over HTTPS, if there is a CA.
+    pub fn trusting(self, ca_file: Option<PathBuf>) -> Self {
+        Client { ca_file, ..self }
+    }
+
+    /// `HOST:PORT`
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// The node's base URL.
     pub fn url(&self) -> String {
-        format!("http://{}", self.address)
+        format!("{}://{}", if self.ca_file.is_some() { "https" } else { "http" }, self.address)
+    }
+
+    /// Runs a `grapevine` command with this client's address and credentials.
+    pub fn run(&self, arguments: &[&str]) -> Output {
+        let _there = self.place.as_ref().map(Namespace::enter);
+        let mut command = Command::new(GRAPEVINE);
+        command.args(arguments).arg("--addr").arg(self.url());
+        command.envs(self.bearer_token.iter().map(|token| ("GRAPEVINE_BEARER_TOKEN", token)));
+        command.envs(self.ca_file.iter().map(|file| ("GRAPEVINE_CA_CERT", file)));
+        command.output().unwrap()
     }
 
     /// The current time, ns since 1970.
@@ -69,7 +107,12 @@ impl Client {
     /// Fails if the node is unreachable or closes the connection.
     pub fn send(&self, request: Request) -> std::io::Result<Answer> {
         let _there = self.place.as_ref().map(Namespace::enter);
-        request.header("X-Scope-OrgID", &self.tenant).send(&self.address)
+        let bearer = self.bearer_token.as_ref().map(|token| format!("Bearer {token}")).unwrap_or_default();
+        let request = request.header("X-Scope-OrgID", &self.tenant).header("Authorization", &bearer);
+        match &self.ca_file {
+            Some(ca_file) => request.send_securely(&self.address, ca_file),
+            None => request.send(&self.address),
+        }
     }
 
     /// Sends a `GET` request and returns the response, whatever its status.

@@ -35,7 +35,7 @@ pub struct Fleet {
 }
 
 /// Warnings and errors that nodes may log while other nodes are down, slow or partitioned.
-const EXPECTED: [&str; 5] = [
+pub const EXPECTED: [&str; 5] = [
     "a subquery failed; retrying on the next replicas",
     "no other node of the cluster is reachable",
     "incomplete record",

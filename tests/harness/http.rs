@@ -2,9 +2,10 @@
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
+use std::path::Path;
 use std::time::Duration;
 
-use super::DEADLINE;
+use super::{DEADLINE, tls};
 
 /// A request.
 #[derive(Clone, Debug)]
@@ -61,9 +62,22 @@ impl Request {
     /// # Errors
     /// Fails if the connection fails, or closes before the response is complete.
     pub fn send(&self, address: &str) -> io::Result<Answer> {
-        let mut socket = TcpStream::connect(address)?;
+        self.exchange(self.connect(address)?, address)
+    }
+
+    /// Like [`Self::send`], over HTTPS.
+    pub fn send_securely(&self, address: &str, ca_file: &Path) -> io::Result<Answer> {
+        self.exchange(tls::secure(self.connect(address)?, ca_file), address)
+    }
+
+    fn connect(&self, address: &str) -> io::Result<TcpStream> {
+        let socket = TcpStream::connect(address)?;
         socket.set_read_timeout(Some(self.patience))?;
         socket.set_write_timeout(Some(self.patience))?;
+        Ok(socket)
+    }
+
+    fn exchange(&self, mut socket: impl Read + Write, address: &str) -> io::Result<Answer> {
         // A node that rejects a request early stops reading, so a write error matters only if there is no response.
         let written = socket.write_all(&self.head(address)).and_then(|()| socket.write_all(&self.body));
         let mut bytes = Vec::new();

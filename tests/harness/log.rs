@@ -1,7 +1,6 @@
-//! Captures the standard error of a process, so that tests can wait for lines and detect unexpected warnings.
+//! Captures the output of a process, so that tests can wait for lines and detect unexpected warnings.
 
-use std::io::{BufRead, BufReader};
-use std::process::ChildStderr;
+use std::io::{BufRead, BufReader, Read};
 use std::sync::{Arc, Condvar, Mutex};
 
 use super::DEADLINE;
@@ -24,11 +23,11 @@ struct State {
 
 impl Log {
     /// Reads until the process closes the pipe.
-    pub fn read(stderr: ChildStderr) -> Self {
+    pub fn read(pipe: impl Read + Send + 'static) -> Self {
         let log = Log(Arc::default());
         let shared = log.0.clone();
         std::thread::spawn(move || {
-            let mut lines = BufReader::new(stderr).split(b'\n');
+            let mut lines = BufReader::new(pipe).split(b'\n');
             while let Some(Ok(line)) = lines.next() {
                 shared.state.lock().unwrap().lines.push(String::from_utf8_lossy(&line).into_owned());
                 shared.changed.notify_all();

@@ -19,9 +19,11 @@ pub mod machine;
 pub mod net;
 pub mod node;
 pub mod package;
+pub mod proxies;
 pub mod push;
 pub mod s3;
 pub mod slapd;
+pub mod tls;
 pub mod tools;
 pub mod workload;
 

@@ -73,6 +73,21 @@ impl Namespace {
         must(Command::new("ip").args(["-n", &self.0]).args(arguments));
     }
 
+    /// Atomically replaces the `nft` rules for incoming packets. Each rule ends with a line break.
+    pub fn filter_input(&self, rules: &str) {
+        let table = format!(
+            "add table ip lines\ndelete table ip lines\ntable ip lines {{\nchain input {{\n\
+             type filter hook input priority 0\n{rules}}}\n}}\n"
+        );
+        let _inside = self.enter();
+        let mut nft = Command::new("nft");
+        nft.args(["-f", "-"]).stdin(Stdio::piped()).stderr(Stdio::piped());
+        let nft = nft.spawn();
+        let mut nft = nft.unwrap_or_else(|error| panic!("`nft`: {error}; run `cargo xtask tools`"));
+        nft.stdin.take().unwrap().write_all(table.as_bytes()).unwrap();
+        succeeded("nft", &nft.wait_with_output().unwrap());
+    }
+
     /// Kills the processes in the namespace and deletes it.
     fn remove(&self) {
         let inside = Command::new("ip").args(["netns", "pids", &self.0]).output();
@@ -167,17 +182,7 @@ impl Net {
         };
         let rules: String =
             self.lines.lock().unwrap().iter().filter(|((_, end), _)| *end == to).map(rule).collect();
-        let table = format!(
-            "add table ip lines\ndelete table ip lines\ntable ip lines {{\nchain input {{\n\
-             type filter hook input priority 0\n{rules}}}\n}}\n"
-        );
-        let _inside = self.node(to).enter();
-        let mut nft = Command::new("nft");
-        nft.args(["-f", "-"]).stdin(Stdio::piped()).stderr(Stdio::piped());
-        let nft = nft.spawn();
-        let mut nft = nft.unwrap_or_else(|error| panic!("`nft`: {error}; run `cargo xtask tools`"));
-        nft.stdin.take().unwrap().write_all(table.as_bytes()).unwrap();
-        succeeded("nft", &nft.wait_with_output().unwrap());
+        self.node(to).filter_input(&rules);
     }
 }
 

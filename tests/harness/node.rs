@@ -9,6 +9,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use super::client::{Client, LIMIT};
 use super::log::{Log, is_trouble};
 use super::net::Namespace;
+use super::tls::write_certificates;
 use super::until;
 
 /// The binary under test.
@@ -24,6 +25,8 @@ pub struct Serve {
     place: Option<Namespace>,
     data_limit: Option<u64>,
     resolv_conf: Option<PathBuf>,
+    http_listen: Option<String>,
+    ca_file: Option<PathBuf>,
 }
 
 /// A running node. Dropping it kills the process, and fails the test if it logged an unexpected warning or error.
@@ -55,6 +58,8 @@ impl Serve {
             place,
             data_limit: None,
             resolv_conf: None,
+            http_listen: None,
+            ca_file: None,
         }
         .set("limits.max_entries_limit_per_query", &LIMIT.to_string())
         .set("limits.discover_log_levels", "false")
@@ -96,6 +101,19 @@ impl Serve {
         self
     }
 
+    /// Sets the address of the HTTP API.
+    pub fn at(self, address: &str) -> Self {
+        Serve { http_listen: Some(address.to_owned()), ..self }
+    }
+
+    /// Serves HTTPS with new certificates, which are written to this directory.
+    pub fn with_tls(self, dir: &Path) -> Self {
+        write_certificates(dir);
+        Serve { ca_file: Some(dir.join("ca.pem")), ..self }
+            .set("http.tls_cert", dir.join("cert.pem").to_str().unwrap())
+            .set("http.tls_key", dir.join("key.pem").to_str().unwrap())
+    }
+
     /// Sets `RLIMIT_DATA` in bytes.
     pub fn with_data_limit(self, bytes: u64) -> Self {
         Serve { data_limit: Some(bytes), ..self }
@@ -118,7 +136,8 @@ impl Serve {
         let _there = self.place.as_ref().map(Namespace::enter);
         let mut command = self.command();
         let port = if self.place.is_some() { 3100 } else { 0 };
-        command.arg("serve").arg("--data-dir").arg(&self.dir).arg(format!("--http-listen=127.0.0.1:{port}"));
+        let address = self.http_listen.clone().unwrap_or_else(|| format!("127.0.0.1:{port}"));
+        command.arg("serve").arg("--data-dir").arg(&self.dir).arg(format!("--http-listen={address}"));
         command.args(&self.arguments).envs(self.variables.iter().cloned());
         // Keep the configuration and credentials of the user who runs the tests from the node.
         for name in [
@@ -158,7 +177,7 @@ impl Serve {
             panic!("the node did not start:\n{}", log.whole().join("\n"));
         };
         let address = line.split("address=").nth(1).and_then(|rest| rest.split_whitespace().next());
-        let client = Client::new(address.unwrap());
+        let client = Client::new(address.unwrap()).trusting(self.ca_file.clone());
         let client = match &self.place {
             Some(place) => client.within(place.clone()),
             None => client,

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tempfile::TempDir;
 
 use super::daemon::{Daemon, free_port};
+use super::tls::certificates;
 use super::tools::tool;
 use super::until;
 
@@ -65,17 +65,6 @@ fn entries() -> String {
         ),
     ]
     .concat()
-}
-
-/// A CA's certificate, and the certificate and key that it issued for the loopback address, as PEM.
-pub fn certificates() -> [String; 3] {
-    let (ca_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
-    let mut ca = CertificateParams::default();
-    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    ca.distinguished_name.push(DnType::CommonName, "Test CA");
-    let ca_pem = ca.self_signed(&ca_key).unwrap().pem();
-    let server = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
-    [ca_pem, server.signed_by(&key, &Issuer::new(ca, ca_key)).unwrap().pem(), key.serialize_pem()]
 }
 
 impl Slapd {
