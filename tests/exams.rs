@@ -40,7 +40,7 @@ const LANGUAGE: [&str; 3] = [r#"{on="x"}"#, r#"{drop="x"}"#, "ip("];
 const LOKIS_LIMITS: [&str; 2] = ["limits.reject_old_samples=true", "limits.max_out_of_order_age=1h"];
 
 /// The settings that the LogQL suite needs: old samples, long ranges, no enrichment and no rate limits.
-const LANGUAGE_LIMITS: [&str; 7] = [
+pub const LANGUAGE_LIMITS: [&str; 7] = [
     "limits.discover_log_levels=false",
     "limits.discover_service_name=[]",
     "limits.max_query_length=0",
@@ -51,7 +51,7 @@ const LANGUAGE_LIMITS: [&str; 7] = [
 ];
 
 /// Runs a suite's runner, and returns its output and whether it succeeded.
-fn sit(runner: &str, arguments: &[&str]) -> (String, bool) {
+pub fn sit(runner: &str, arguments: &[&str]) -> (String, bool) {
     let exam = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/exam");
     let mut python = Command::new("python3");
     let output =

@@ -109,6 +109,8 @@ mod revocation;
 mod senders;
 /// A multi-tenant node for the conformance and live tail tests.
 mod served;
+/// Hubs and their sites.
+mod sites;
 /// The agent against journald, Podman and a Kubernetes API server.
 mod sources;
 /// Garbage and foreign certificates on a node's peer port.

@@ -1,0 +1,12 @@
+//! Hubs and sites as real processes, set up with the commands and settings of the manual.
+
+mod access;
+mod clusters;
+mod conformance;
+mod forwarding;
+mod joining;
+mod lines;
+mod network;
+mod queries;
+mod scale;
+mod setup;
