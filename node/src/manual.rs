@@ -7,6 +7,7 @@ pub const PAGES: &[(&str, &str)] = &[
     ("kubernetes", include_str!("../manual/kubernetes.md")),
     ("compose", include_str!("../manual/compose.md")),
     ("cluster", include_str!("../manual/cluster.md")),
+    ("sites", include_str!("../manual/sites.md")),
     ("sizing", include_str!("../manual/sizing.md")),
     ("durability", include_str!("../manual/durability.md")),
     ("configuration", include_str!("../manual/configuration.md")),
