@@ -11,11 +11,13 @@ use anyhow::{Context, Result};
 use grapevine_ruler::facts::{Facts, Key, What};
 use grapevine_ruler::lww;
 use grapevine_storage::chunk_store::ChunkStore;
+use grapevine_storage::durable;
 use grapevine_storage::index::Day;
 
 use super::copy::SMALL_BYTES_MAX;
 use super::plan::RestorePlan;
 use super::state::{self, ALERTS, DASHBOARDS, DELETES, FILE_NAMES, RULES, RULES_FROM_FILES, SEARCHES, SITES};
+use super::status::RESTORE_ID_FILE;
 use crate::dashboards::Revision;
 use crate::deletes::request::Requests;
 use crate::env::Env;
@@ -239,6 +241,10 @@ async fn merge_sites(env: &Env, backed_up: &Entries<Registration>, report: &mut 
     let store = open_saved::<Registration>(env, SITES, report).await?;
     let restored = lww::delta(backed_up, store.known().iter());
     report.count(restored.len(), Registration::PLURAL);
+    if !backed_up.is_empty() || !store.known().is_empty() {
+        let (path, id) = (env.data_dir.join(RESTORE_ID_FILE), env.seed.to_le_bytes());
+        env.exec.run(Lane::Disk, move || durable::replace(&path, &id)).await?;
+    }
     Ok(store.learn(restored).await?)
 }
 

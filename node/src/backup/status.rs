@@ -29,6 +29,8 @@ const CHECKSUM_DIGITS: usize = 16;
 const TEXT_BYTES_MAX: usize = 640;
 /// Exists from the beginning of a restore until its end.
 pub(super) const RESTORE_MARKER: &str = "restore.incomplete";
+/// Holds eight random bytes that identify the last restore of a hub. Its sites then check which of their lines it has lost.
+pub(crate) const RESTORE_ID_FILE: &str = "restore.id";
 const STALE_BACKUP: &str = "stale_backup";
 const FAILED_BACKUP: &str = "failed_backup";
 /// How often a node rereads the status file.

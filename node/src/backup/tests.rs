@@ -350,6 +350,7 @@ async fn sites_are_restored_and_a_revoked_one_stays_revoked() {
     for (bed, expected) in [(same, ["revoked", "revoked"]), (new, ["revoked", "invited"])] {
         let sites = &bed.get("/sites", &[]).await["sites"];
         assert_eq!([&sites[0]["state"], &sites[1]["state"]], expected);
+        assert!(bed.dir.path().join("restore.id").exists());
     }
 }
 

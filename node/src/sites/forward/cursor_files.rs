@@ -1,6 +1,7 @@
 //! Stores each cursor in a file `forward/TENANT.DAY`: a checksum, followed by the encoded cursor.
 //!
-//! A missing, outdated or damaged file loses nothing. It only causes a comparison with the hub.
+//! A missing, outdated or damaged file loses nothing. It only causes a comparison with the hub. An empty file
+//! `forward/restore-ID` records that the cursors are newer than that restore of the hub.
 
 use std::path::PathBuf;
 use std::{fs, io};
@@ -80,6 +81,25 @@ impl CursorFiles {
             tracing::warn!(path = %self.path(day).display(), %error, "failed to save a forwarding cursor; retrying later");
         }
         saved.is_ok()
+    }
+
+    /// Removes all cursors, unless that was already done for this restore of the hub. Returns whether the restore is new.
+    pub(super) async fn discard_once(&self, restore_id: u64) -> bool {
+        let cursors: Vec<PathBuf> = self.list().await.iter().map(|day| self.path(day)).collect();
+        let (dir, marker) = (self.dir.clone(), self.dir.join(format!("restore-{restore_id:016x}")));
+        let discard = move || -> io::Result<bool> {
+            if marker.exists() {
+                return Ok(false);
+            }
+            cursors.iter().try_for_each(fs::remove_file)?;
+            durable::create_dir_all(&dir)?;
+            durable::sync_dir(&dir)?;
+            durable::replace(&marker, &[]).map(|()| true)
+        };
+        self.exec.run(Lane::Disk, discard).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to discard the forwarding cursors; retrying on the next link");
+            true
+        })
     }
 
     pub(super) async fn remove(&self, day: &TenantDay) {

@@ -18,6 +18,8 @@ use crate::querier::export::window::{Key, Window};
 const SEARCH_INTERVAL: Duration = Duration::from_secs(20);
 /// The number of searches that may follow each other without that interval.
 const SEARCH_BURST: u32 = 10;
+/// The longest wait after a failure or a partial read. While a node is dead, every day is checked this often.
+const BACKOFF_MAX: Duration = Duration::from_secs(600);
 
 /// The state of a day, besides its cursor.
 #[derive(Debug, Default)]
@@ -67,7 +69,7 @@ impl DayState {
         };
         // A lasting warning, such as that about a dead node, must not delay the lines that can be read.
         match result {
-            Ok(true) | Err(Failure::Day(_)) if self.error.is_some() => self.backoff.on_failure(),
+            Ok(true) | Err(Failure::Day(_)) if self.error.is_some() => self.backoff.on_failure(BACKOFF_MAX),
             _ => self.backoff = Backoff::default(),
         }
     }

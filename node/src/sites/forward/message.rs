@@ -1,7 +1,7 @@
 //! The messages of forwarding.
 //!
 //! A request is a version byte followed by bincode in DEFLATE. Unlike a message within a cluster, it is always compressed,
-//! at a higher level, and it has a lower size limit.
+//! at a higher level, and it has a lower size limit. An empty request asks for the hub's [`RestoreId`].
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -26,6 +26,9 @@ const COMPRESSION_LEVEL: i32 = 7;
 
 /// The maximum number of digests in a request. That many take up to two seconds at 64 kbit/s.
 pub(super) const DIGESTS_MAX: usize = 512;
+
+/// Identifies the last restore of a hub's node from a backup, if there was one.
+pub(super) type RestoreId = Option<u64>;
 
 /// A request of a site, which concerns one tenant and day.
 #[derive(Debug, Encode, Decode)]

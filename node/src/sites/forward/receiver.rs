@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use grapevine_gossip::rpc::{Refusal, RefusalCode};
+use grapevine_storage::durable;
 use grapevine_storage::index::Day;
 use grapevine_storage::stream::Labels;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::batch::Batch;
-use super::message::{Comparison, DIGESTS_MAX, Operation, Request, Response, Verdict, parts};
+use super::message::{Comparison, DIGESTS_MAX, Operation, Request, Response, RestoreId, Verdict, parts};
+use crate::backup::status::RESTORE_ID_FILE;
 use crate::cluster::message::{compressed, encode};
 use crate::distributor::Distributor;
 use crate::env::Env;
@@ -74,6 +76,9 @@ impl Receiver {
         body: Bytes,
     ) -> Result<Bytes, Refusal> {
         let _running = self.admit(site)?;
+        if body.is_empty() {
+            return Ok(encode(&self.restore_id().await)?);
+        }
         let mut waits = RETRY_WAITS_MS.into_iter();
         loop {
             match (Box::pin(self.attempt(site, may_write, body.clone())).await?, waits.next()) {
@@ -84,6 +89,12 @@ impl Receiver {
                 (Err(error), _) => return Err(refusal(site, &error)),
             }
         }
+    }
+
+    async fn restore_id(&self) -> RestoreId {
+        let path = self.env.data_dir.join(RESTORE_ID_FILE);
+        let bytes = self.env.exec.run(Lane::Disk, move || durable::read(&path, 8)).await.ok()??;
+        Some(u64::from_le_bytes(bytes.try_into().ok()?))
     }
 
     fn admit(&self, site: &str) -> Result<OwnedSemaphorePermit, Refusal> {

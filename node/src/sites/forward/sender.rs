@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::message::{Operation, Request, Response};
+use super::message::{Operation, Request, Response, RestoreId};
 use super::status::Reporter;
 use crate::cluster::message::decode;
 use crate::exec::{Exec, Lane};
@@ -27,6 +28,7 @@ const RECONNECT_WAIT: Duration = Duration::from_secs(60);
 /// It is long enough for the largest line at 64 kbit/s. The link detects a dead hub much earlier.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(900);
 const BACKOFF_FIRST: Duration = Duration::from_secs(2);
+/// The longest wait after the hub has refused the lines of a tenant.
 const BACKOFF_MAX: Duration = Duration::from_secs(120);
 
 /// Why a day was not forwarded.
@@ -55,8 +57,8 @@ impl Failure {
 pub(super) struct Backoff(Option<(Instant, Duration)>);
 
 impl Backoff {
-    pub(super) fn on_failure(&mut self) {
-        self.0 = Some((Instant::now(), self.0.map_or(BACKOFF_FIRST, |(_, wait)| BACKOFF_MAX.min(2 * wait))));
+    pub(super) fn on_failure(&mut self, longest: Duration) {
+        self.0 = Some((Instant::now(), self.0.map_or(BACKOFF_FIRST, |(_, wait)| longest.min(2 * wait))));
     }
 
     pub(super) fn is_over(&self) -> bool {
@@ -69,6 +71,8 @@ impl Backoff {
 pub(super) struct Sender {
     exec: Exec,
     link: watch::Receiver<Option<Link>>,
+    /// The link on which the hub was last asked whether it has been restored.
+    checked_link: Option<Link>,
     reporter: Arc<Reporter>,
     /// In bytes per second, or 0 for no limit.
     rate: u64,
@@ -88,6 +92,7 @@ impl Sender {
         Sender {
             exec,
             link,
+            checked_link: None,
             reporter,
             rate,
             sent_at: Instant::now(),
@@ -99,6 +104,15 @@ impl Sender {
     /// Whether requests for a tenant of the hub can be sent now.
     pub(super) fn is_ready(&self, tenant: &str) -> bool {
         is_open(&self.link.borrow()) && self.refused.get(tenant).is_none_or(Backoff::is_over)
+    }
+
+    /// Asks the hub for its last restore, once on each link.
+    pub(super) async fn poll_restore(&mut self) -> RestoreId {
+        let link = self.link.borrow().clone().filter(|link| Some(link) != self.checked_link.as_ref())?;
+        let response =
+            timeout(REQUEST_TIMEOUT, link.request(Service::Forward, Bytes::new(), None)).await.ok()?.ok()?;
+        self.checked_link = Some(link);
+        decode(&response).ok()?
     }
 
     /// The weight that the next batch should have.
@@ -141,7 +155,7 @@ impl Sender {
         };
         self.batch_bytes = BATCH_BYTES_MIN.max(BATCH_BYTES_USUAL.min(self.batch_bytes / 2));
         let Some(refusal) = refusal else { return Ok(None) };
-        self.refused.entry(tenant.to_owned()).or_default().on_failure();
+        self.refused.entry(tenant.to_owned()).or_default().on_failure(BACKOFF_MAX);
         self.reporter
             .on_refusal(Some(format!("the hub does not accept lines of tenant `{tenant}`: {refusal:.300}")));
         Err(Failure::Unavailable)

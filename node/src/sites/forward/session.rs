@@ -75,6 +75,13 @@ impl Session {
 
     /// Checks every day once.
     pub(super) async fn round(&mut self) {
+        if let Some(restore_id) = self.sender.poll_restore().await
+            && self.files.discard_once(restore_id).await
+        {
+            tracing::info!("the hub was restored from a backup; comparing all forwarded lines with it");
+            self.days.clear();
+            self.unsaved.clear();
+        }
         let stored = self.parts.querier.export(&self.parts.context(SINGLE_TENANT), &RevisionSubquery).await;
         let error = match stored {
             Ok((revisions, _)) => {

@@ -8,6 +8,7 @@ use super::{
     ALL, DAY, Forwarding, Hub, NOW, Sent, assert_copied, in_query_order, line, numbered, push, stored,
 };
 use crate::push::lines::Line;
+use crate::sites::link::Link;
 use crate::testbed::{SECOND, Testbed, with_params};
 
 #[tokio::test]
@@ -95,7 +96,7 @@ async fn lines_with_one_timestamp_keep_their_order_and_may_exceed_a_page() {
 async fn a_transfer_that_is_interrupted_by_a_refusal_and_a_crash_resumes_where_it_stopped() {
     let (site, hub) = (Testbed::new(NOW, &[]).await, Hub::new(&[]).await);
     push(&site, "a", numbered(NOW - 6000 * SECOND, 6000)).await;
-    hub.requests_left.store(2, Ordering::SeqCst);
+    hub.requests_left.store(3, Ordering::SeqCst);
     let mut forwarding = Forwarding::new(&site, &hub, &[ALL]).await;
     let first = forwarding.rounds(1).await.lines;
     assert!((1..6000).contains(&first), "{first}");
@@ -119,6 +120,20 @@ async fn a_wider_rule_and_a_new_hub_get_the_history() {
     let other = Hub::new(&[]).await;
     Forwarding::with_invitation(&site, &other, &[ALL], 2).await.settle().await;
     assert_copied(&site, &other, ALL).await;
+}
+
+#[tokio::test]
+async fn a_restored_hub_gets_the_lines_that_it_lost_and_is_compared_only_once() {
+    let (site, restored) = (Testbed::new(NOW, &[]).await, Hub::new(&[]).await);
+    push(&site, "a", numbered(NOW - DAY, 10)).await;
+    let mut forwarding = Forwarding::new(&site, &Hub::new(&[]).await, &[ALL]).await;
+    forwarding.settle().await;
+    std::fs::write(restored.bed.dir.path().join("restore.id"), [7; 8]).unwrap();
+    forwarding.ends = Link::pair(restored.clone(), restored.clone());
+    forwarding.set_online(true);
+    forwarding.settle().await;
+    assert_copied(&site, &restored, ALL).await;
+    assert_eq!(Forwarding::new(&site, &restored, &[ALL]).await.settle().await, Sent::default());
 }
 
 #[tokio::test]
