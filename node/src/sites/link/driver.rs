@@ -15,7 +15,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_util::sync::CancellationToken;
 
-use super::call::LinkHandler;
+use super::call::{LinkHandler, RequestMemory};
 use super::frame::Frame;
 use super::limits::PACKET_BYTES_MAX;
 use super::session::{Request, Session};
@@ -40,10 +40,10 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    pub(super) fn new(role: Role) -> Self {
+    pub(super) fn new(role: Role, memory: RequestMemory) -> Self {
         Driver {
             role,
-            session: Mutex::new(Session::new(Instant::now(), role)),
+            session: Mutex::new(Session::new(Instant::now(), role, memory)),
             wake_writer: Notify::new(),
             wake_timer: Notify::new(),
             closed: CancellationToken::new(),

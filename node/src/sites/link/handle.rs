@@ -41,7 +41,7 @@ impl Link {
         upgrade: impl Future<Output = anyhow::Result<Box<dyn ByteStream>>> + Send + 'static,
         handler: Arc<dyn LinkHandler>,
     ) -> Self {
-        let driver = Arc::new(Driver::new(role));
+        let driver = Arc::new(Driver::new(role, handler.request_memory()));
         let link = Link(Arc::new(CloseOnDrop { driver: driver.clone() }));
         tokio::spawn(async move {
             match upgrade.await {

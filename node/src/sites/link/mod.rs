@@ -18,7 +18,7 @@ mod session;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use call::{LinkError, LinkHandler, Service};
+pub(crate) use call::{LinkError, LinkHandler, RequestMemory, Service};
 pub(crate) use dial::{DialError, DialOptions, HubUrl, Proxy, dial};
 pub(crate) use handle::Link;
 pub(crate) use handshake::{CONNECT_PATH, Upgrade, accept, reject};

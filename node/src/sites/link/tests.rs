@@ -14,9 +14,11 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
-use super::call::{LinkError, LinkHandler, Service};
+use super::call::{LinkError, LinkHandler, RequestMemory, Service};
 use super::handle::Link;
-use super::limits::{CALL_WINDOW_BYTES, PACKET_BYTES_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
+use super::limits::{
+    BUFFERED_REQUEST_BYTES_MAX, CALL_WINDOW_BYTES, PACKET_BYTES_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -26,10 +28,15 @@ pub(super) struct Echo {
     tailed_bytes: AtomicUsize,
     /// Each running handler holds a clone.
     running: Arc<()>,
+    memory: RequestMemory,
 }
 
 #[async_trait::async_trait]
 impl LinkHandler for Echo {
+    fn request_memory(&self) -> RequestMemory {
+        self.memory.clone()
+    }
+
     async fn serve(&self, service: Service, body: Bytes, reply: mpsc::Sender<Bytes>) -> Result<(), Refusal> {
         let _running = self.running.clone();
         let body = if service == Service::Forward { vec![0; RESPONSE_BYTES_MAX + 1].into() } else { body };
@@ -105,6 +112,21 @@ async fn a_message_that_is_too_large_fails_only_its_call() {
         assert!(error.to_string().contains("exceeds the link's limit"), "{error}");
     }
     assert!(!site.is_closed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn links_share_the_request_memory_of_their_handler() {
+    let (first, _first_hub, echo) = pair();
+    let (second, _second_hub) = Link::pair(echo.clone(), echo.clone());
+    let _rest = echo.memory.try_reserve(BUFFERED_REQUEST_BYTES_MAX - 15_000).unwrap();
+    let body = Bytes::from(vec![7; 10_000]);
+    let _tail = first.call(Service::Tail, body.clone(), None);
+    sleep(SECOND).await;
+    let error = second.request(Service::Query, body.clone(), None).await.unwrap_err();
+    assert_eq!(error.to_string(), "too many large requests at once");
+    first.close("done");
+    sleep(SECOND).await;
+    assert_eq!(second.request(Service::Query, body.clone(), None).await, Ok(body));
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,13 +6,14 @@ use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use grapevine_gossip::rpc::{Refusal, RefusalCode};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::sites::link::call::Service;
+use crate::sites::link::call::{RequestMemory, Service};
 use crate::sites::link::frame::{CallId, Fragment, Frame, ProtocolError};
 use crate::sites::link::limits::{
-    BUFFERED_REQUEST_BYTES_MAX, CALL_WINDOW_BYTES, CALLS_MAX, FRAGMENT_BYTES, REQUEST_BYTES_MAX,
-    RESPONSE_BYTES_MAX, RESPONSE_OVERHEAD_BYTES,
+    CALL_WINDOW_BYTES, CALLS_MAX, FRAGMENT_BYTES, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX,
+    RESPONSE_OVERHEAD_BYTES,
 };
 
 /// A complete request, for which the driver starts a handler.
@@ -24,11 +25,10 @@ pub(in crate::sites::link) struct Request {
     pub(in crate::sites::link) cancelled: CancellationToken,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(in crate::sites::link) struct InboundCalls {
     calls: BTreeMap<CallId, Call>,
-    /// The total size of the requests that are being received or served.
-    buffered_bytes: usize,
+    memory: RequestMemory,
     /// The call that sent the last fragment.
     last_turn: CallId,
 }
@@ -36,7 +36,8 @@ pub(in crate::sites::link) struct InboundCalls {
 #[derive(Debug)]
 struct Call {
     stage: Stage,
-    request_bytes: usize,
+    /// The memory of the request, until the call finishes.
+    reserved: Option<OwnedSemaphorePermit>,
     unsent: VecDeque<Bytes>,
     unsent_bytes: usize,
     window_used: usize,
@@ -55,6 +56,14 @@ enum Stage {
 }
 
 impl InboundCalls {
+    pub(super) fn new(memory: RequestMemory) -> Self {
+        InboundCalls { calls: BTreeMap::new(), memory, last_turn: CallId(0) }
+    }
+
+    pub(super) fn cancel_all(&mut self) {
+        self.calls.clear();
+    }
+
     pub(super) fn handle_open(&mut self, id: CallId, service: u8) -> Result<(), ProtocolError> {
         if self.calls.len() >= CALLS_MAX {
             return Err(ProtocolError("too many concurrent calls"));
@@ -71,7 +80,7 @@ impl InboundCalls {
         };
         let (unsent, handler) = (VecDeque::new(), Waker::noop().clone());
         self.calls
-            .insert(id, Call { stage, request_bytes: 0, unsent, unsent_bytes: 0, window_used: 0, handler });
+            .insert(id, Call { stage, reserved: None, unsent, unsent_bytes: 0, window_used: 0, handler });
         Ok(())
     }
 
@@ -83,17 +92,16 @@ impl InboundCalls {
         // The rest of a rejected request may still be in flight.
         let Some(call) = self.calls.get_mut(&id) else { return Ok(None) };
         let Stage::Receiving(service, body) = &mut call.stage else { return Ok(None) };
-        call.request_bytes += fragment.bytes.len();
-        self.buffered_bytes += fragment.bytes.len();
-        if call.request_bytes > REQUEST_BYTES_MAX {
+        if body.len() + fragment.bytes.len() > REQUEST_BYTES_MAX {
             return Err(ProtocolError("request too large"));
         }
-        if self.buffered_bytes > BUFFERED_REQUEST_BYTES_MAX {
-            self.finish(
-                id,
-                Err(Refusal::new(RefusalCode::Busy, "too many large requests on the link at once")),
-            );
+        let Some(permit) = self.memory.try_reserve(fragment.bytes.len()) else {
+            self.finish(id, Err(Refusal::new(RefusalCode::Busy, "too many large requests at once")));
             return Ok(None);
+        };
+        match &mut call.reserved {
+            Some(reserved) => reserved.merge(permit),
+            None => call.reserved = Some(permit),
         }
         body.extend_from_slice(&fragment.bytes);
         if !fragment.is_last {
@@ -114,9 +122,7 @@ impl InboundCalls {
     }
 
     pub(super) fn handle_cancel(&mut self, id: CallId) {
-        if let Some(call) = self.calls.remove(&id) {
-            self.buffered_bytes -= call.request_bytes;
-        }
+        self.calls.remove(&id);
     }
 
     /// Queues a response as soon as the caller and the link have caught up with the previous ones.
@@ -148,7 +154,7 @@ impl InboundCalls {
     /// Sets the result of a call, unless it has one. The result is sent after the queued responses.
     pub(in crate::sites::link) fn finish(&mut self, id: CallId, result: Result<(), Refusal>) {
         if let Some(call) = self.calls.get_mut(&id).filter(|call| call.result().is_none()) {
-            self.buffered_bytes -= mem::take(&mut call.request_bytes);
+            call.reserved = None;
             call.stage = Stage::Finished(result);
         }
     }

@@ -22,7 +22,7 @@ pub(super) use self::inbound::Request;
 use self::liveness::{Liveness, SilenceLimit};
 use self::outbound::OutboundCalls;
 use self::window::{ACK_BYTES, Priority, SendWindow};
-use super::call::{LinkError, Service};
+use super::call::{LinkError, RequestMemory, Service};
 use super::frame::{CallId, Frame, ProtocolError};
 use super::limits::FRAGMENT_BYTES;
 
@@ -49,10 +49,10 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(now: Instant, role: Role) -> Self {
+    pub(super) fn new(now: Instant, role: Role, memory: RequestMemory) -> Self {
         Session {
             outbound: OutboundCalls::default(),
-            inbound: InboundCalls::default(),
+            inbound: InboundCalls::new(memory),
             traffic: Traffic::default(),
             window: SendWindow::new(),
             liveness: Liveness::heard_at(now),
@@ -82,7 +82,7 @@ impl Session {
     pub(super) fn close(&mut self, reason: &str) {
         let reason = self.close_reason.get_or_insert_with(|| reason.to_owned());
         self.outbound.fail_all(&LinkError::Closed(reason.clone()));
-        self.inbound = InboundCalls::default();
+        self.inbound.cancel_all();
     }
 
     pub(super) fn close_reason(&self) -> Option<&str> {

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
 use super::Session;
-use crate::sites::link::call::{LinkError, Service};
+use crate::sites::link::call::{LinkError, RequestMemory, Service};
 use crate::sites::link::frame::{CallId, Fragment, Frame};
 use crate::sites::link::limits::{
     CALLS_MAX, PACKET_BYTES_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, TEXT_BYTES_MAX,
@@ -38,7 +38,7 @@ struct Path {
 impl Path {
     fn new(bytes_per_second: u32) -> Self {
         let now = Instant::now();
-        let ends = [Session::new(now, Role::Client), Session::new(now, Role::Server)];
+        let ends = [Role::Client, Role::Server].map(|role| Session::new(now, role, RequestMemory::default()));
         Path { now, ends, bytes_per_second, in_transit: Default::default(), packets: 0, is_down: false }
     }
 
@@ -209,7 +209,7 @@ fn calls_beyond_the_limit_are_busy_until_one_is_cancelled() {
 /// A session with the outbound calls 1 to 3, after it has received `frames`.
 fn after(frames: impl IntoIterator<Item = Frame>) -> Session {
     let now = Instant::now();
-    let mut session = Session::new(now, Role::Server);
+    let mut session = Session::new(now, Role::Server, RequestMemory::default());
     for _ in 0..3 {
         session.call(now, Service::Query, Bytes::new(), None).unwrap();
     }
