@@ -6,6 +6,7 @@ mod conformance;
 mod forwarding;
 mod joining;
 mod lines;
+mod mistakes;
 mod network;
 mod queries;
 mod scale;

@@ -71,7 +71,7 @@ pub(super) async fn run_with(args: ServeArgs, config: Config) -> Result<Exit> {
         }
     };
     let (ready, _) = oneshot::channel();
-    serve_with(config, stop, ready, Some(hangups)).await?;
+    Box::pin(serve_with(config, stop, ready, Some(hangups))).await?;
     Ok(Exit::Done)
 }
 

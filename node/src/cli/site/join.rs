@@ -34,7 +34,7 @@ pub(super) async fn join(args: JoinArgs) -> Result<Exit> {
     let text = args.token.filter(|text| text != "-").map_or_else(read_token, Ok).context("read the token")?;
     let token =
         text.parse::<Token>().map_err(|error| ExitError { exit: Exit::Usage, message: error.to_string() })?;
-    let target = args.target.find().await?;
+    let target = args.target.find(true).await?;
     match &target {
         Target::Running(client, _) => join_running(client, &token, args.no_check).await,
         Target::Stopped { config, .. } => {
@@ -79,7 +79,7 @@ async fn join_running(client: &Client, token: &Token, no_check: bool) -> Result<
 }
 
 pub(super) async fn leave(args: TargetArgs) -> Result<Exit> {
-    let target = args.find().await?;
+    let target = args.find(false).await?;
     let had_joined = match &target {
         Target::Running(client, before) => {
             warn(&client.order::<UplinkReport>("/site/leave").await?.warnings);

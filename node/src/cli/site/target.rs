@@ -41,7 +41,8 @@ pub(super) enum Target {
 }
 
 impl TargetArgs {
-    pub(super) async fn find(&self) -> Result<Target> {
+    /// Finds the node. A missing data directory is an error unless `may_create` is set.
+    pub(super) async fn find(&self, may_create: bool) -> Result<Target> {
         let args = ConfigArgs {
             data_dir: self.data_dir.clone(),
             config: self.config.clone(),
@@ -49,12 +50,12 @@ impl TargetArgs {
         };
         let has_addr = self.client.addr != DEFAULT_ADDR;
         if self.data_dir.is_some() || !has_addr && service::is_named(&args) {
-            return self.in_directory(&args).await;
+            return self.in_directory(&args, may_create).await;
         }
         match self.running().await {
             Err(error) if !has_addr && exit::of(&error) == Exit::Unreachable => {
                 if service::is_installed() {
-                    return self.in_directory(&args).await;
+                    return self.in_directory(&args, may_create).await;
                 }
                 let message = format!("{error:#}. For a node that is not running, pass --data-dir");
                 Err(ExitError { exit: Exit::Unreachable, message }.into())
@@ -69,9 +70,13 @@ impl TargetArgs {
         Ok(Target::Running(client, report))
     }
 
-    async fn in_directory(&self, args: &ConfigArgs) -> Result<Target> {
+    async fn in_directory(&self, args: &ConfigArgs, may_create: bool) -> Result<Target> {
         let config = Box::new(Place::with_unit(args)?.config);
         let dir = config.server.data_dir.clone();
+        if !may_create && !dir.is_dir() {
+            let message = format!("the data directory `{}` does not exist", dir.display());
+            return Err(ExitError { exit: Exit::Usage, message }.into());
+        }
         let owner =
             Owner::making(&dir).with_context(|| format!("create the data directory `{}`", dir.display()))?;
         match lock(&dir) {
