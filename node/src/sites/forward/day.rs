@@ -63,9 +63,7 @@ impl DayState {
         let day = Day(transfer.day.0);
         self.error = match &result {
             Err(Failure::Day(error)) => Some(format!("failed to forward the lines of {day}: {error}")),
-            _ => transfer
-                .warning
-                .map(|warning| format!("some lines of {day} may not have been forwarded: {warning}")),
+            _ => warning_text(&transfer),
         };
         // A lasting warning, such as that about a dead node, must not delay the lines that can be read.
         match result {
@@ -90,7 +88,9 @@ impl DayState {
         report_removed(transfer, cursor.unsent.saturating_sub(unsent));
         cursor.unsent = unsent;
         self.set_backlog(transfer, &new, backlog);
-        let mut is_exact = deliver(transfer, cursor, (&plan.new, &new), !self.is_current).await?;
+        // Lines that have just become readable may have been forwarded by a node that could read them all along.
+        let compares = !self.is_current || self.error != warning_text(transfer);
+        let mut is_exact = deliver(transfer, cursor, (&plan.new, &new), compares).await?;
 
         let delays_search = !plan.late.is_empty() && !self.may_search();
         if !plan.late.is_empty() && !delays_search {
@@ -161,6 +161,14 @@ async fn deliver(
         report_removed(transfer, removed);
     }
     Ok(are_all_done)
+}
+
+fn warning_text(transfer: &Transfer<'_>) -> Option<String> {
+    Some(format!(
+        "some lines of {} may not have been forwarded: {}",
+        Day(transfer.day.0),
+        transfer.warning.as_ref()?
+    ))
 }
 
 /// Reports lines that have disappeared, unless a partial read explains that.

@@ -18,6 +18,8 @@ use crate::exec::lock;
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A claim ends this long after the node last had a link, so that a brief interruption does not move the role.
 const CLAIM_LIFETIME: Duration = Duration::from_secs(10);
+/// How long a node that has just started waits for the others, one of which is probably forwarding, before it acts alone.
+const STARTUP_WAIT: Duration = Duration::from_secs(15);
 
 /// The claim of a linked node, from weak to strong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -60,6 +62,13 @@ impl Election {
             cluster.methods().register(&[methods::FORWARD_CLAIM], claim.clone());
         }
         Election { cluster, claim }
+    }
+
+    /// Whether this node has just started, and has yet to meet the others.
+    pub(super) fn is_too_early(&self) -> bool {
+        self.cluster
+            .as_ref()
+            .is_some_and(|cluster| cluster.is_cut_off() && cluster.awake_for() < STARTUP_WAIT)
     }
 
     /// Renews this node's claim if it has a link, and returns whether another node has a stronger one.

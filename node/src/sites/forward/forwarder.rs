@@ -72,6 +72,9 @@ impl Forwarder {
         joined: &Joined,
         connection: &mut watch::Receiver<Option<Connection>>,
     ) {
+        while self.election.is_too_early() {
+            pause(connection).await;
+        }
         let mut is_takeover = false;
         loop {
             // The session gets a link only after this node has won the election with it.

@@ -17,6 +17,7 @@ use crate::env::Env;
 use crate::limits::TenantLimits;
 use crate::querier::export::fingerprint;
 use crate::querier::export::revisions::{RevisionSubquery, TenantDay};
+use crate::querier::scan::lru::Cache;
 use crate::querier::{Querier, QueryContext};
 use crate::sites::access::HubAccess;
 use crate::sites::link::Link;
@@ -26,6 +27,8 @@ use crate::tenant::SINGLE_TENANT;
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 /// The timeout of one read, which may have to filter a whole day.
 const READ_TIMEOUT: Duration = Duration::from_secs(600);
+/// The number of acknowledged lines that are remembered, at about 30 bytes each.
+const RECENT_LINES_MAX: usize = 64 << 10;
 
 /// The parts of the node that forwarding uses.
 #[derive(Clone, Debug)]
@@ -53,6 +56,7 @@ pub(super) struct Session {
     /// Whether another node has been forwarding since the cursors were saved.
     is_takeover: bool,
     sender: Sender,
+    recent: Cache<u64, ()>,
     files: CursorFiles,
     days: BTreeMap<TenantDay, DayState>,
     /// The cursors that may differ from their files, and when to save them. The others are not kept in memory.
@@ -70,7 +74,16 @@ impl Session {
             Sender::new(parts.env.exec.clone(), link, parts.reporter.clone(), joined.0.forward_rate());
         let files = CursorFiles::new(&parts.env);
         let days = files.list().await.into_iter().map(|day| (day, DayState::default())).collect();
-        Session { parts, joined, is_takeover, sender, files, days, unsaved: BTreeMap::new() }
+        Session {
+            parts,
+            joined,
+            is_takeover,
+            sender,
+            recent: Cache::new(RECENT_LINES_MAX),
+            files,
+            days,
+            unsaved: BTreeMap::new(),
+        }
     }
 
     /// Checks every day once.
@@ -81,6 +94,7 @@ impl Session {
             tracing::info!("the hub was restored from a backup; comparing all forwarded lines with it");
             self.days.clear();
             self.unsaved.clear();
+            self.recent = Cache::new(RECENT_LINES_MAX);
         }
         let stored = self.parts.querier.export(&self.parts.context(SINGLE_TENANT), &RevisionSubquery).await;
         let error = match stored {
@@ -148,6 +162,7 @@ impl Session {
             querier: &self.parts.querier,
             context: self.parts.context(&day.1),
             sender: &mut self.sender,
+            recent: &mut self.recent,
             reporter: &self.parts.reporter,
             day,
             hub_tenant,

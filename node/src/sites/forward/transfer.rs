@@ -18,6 +18,7 @@ use crate::querier::export::summaries::SummarySubquery;
 use crate::querier::export::summary::{Digest, Summaries};
 use crate::querier::export::window::{Position, Window};
 use crate::querier::result::Pairs;
+use crate::querier::scan::lru::Cache;
 use crate::querier::subquery::Subquery;
 use crate::querier::{Querier, QueryContext};
 
@@ -34,6 +35,8 @@ pub(super) struct Transfer<'a> {
     pub(super) querier: &'a Querier,
     pub(super) context: QueryContext,
     pub(super) sender: &'a mut Sender,
+    /// The hashes of recently acknowledged lines, which are not sent again as the neighbors of a late line.
+    pub(super) recent: &'a mut Cache<u64, ()>,
     pub(super) reporter: &'a Reporter,
     pub(super) day: &'a TenantDay,
     pub(super) hub_tenant: &'a str,
@@ -140,11 +143,13 @@ impl Transfer<'_> {
         while !windows.is_empty() {
             let mut page = self.read(PageSubquery(self.matching(&windows))).await?;
             let mut lines = page.take_lines();
-            let oversized: Vec<(Position, PageLine)> =
-                lines.extract_if(.., |(_, line)| line.is_oversized).collect();
+            let positions: Vec<Position> = lines.iter().map(|(position, _)| *position).collect();
+            lines.retain(|((stream, key), _)| self.recent.get(&(stream ^ key.entry_hash())).is_none());
+            let oversized = lines.extract_if(.., |(_, line)| line.is_oversized).count();
             self.store(&page.labels, &lines).await?;
-            self.reporter.on_loss(self.day, oversized.len() as u64, Loss::Oversized);
-            for ((stream, key), _) in lines.into_iter().chain(oversized) {
+            self.reporter.on_loss(self.day, oversized as u64, Loss::Oversized);
+            for (stream, key) in positions {
+                self.recent.put(stream ^ key.entry_hash(), (), 1);
                 delivered.entry(stream).or_default().merge(Digest::of(key));
             }
             let Some(next) = page.next else { break };

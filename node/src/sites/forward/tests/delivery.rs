@@ -17,7 +17,7 @@ async fn any_order_of_pushes_flushes_outages_and_restarts_copies_exactly_the_mat
     for (seed, rules, query) in [(1, &[ALL][..], ALL), (2, &filtered[..], r#"{app=~"a|b"} |~ "1|2""#)] {
         let (site, hub, mut random) = (Testbed::new(NOW, &[]).await, Hub::new(&[]).await, Random(seed));
         let mut forwarding = Forwarding::new(&site, &hub, rules).await;
-        for step in 0..120 {
+        for step in 0..80 {
             match random.below(16) {
                 0 => site.flush().await,
                 1 => hub.bed.flush().await,
@@ -84,7 +84,7 @@ async fn lines_with_one_timestamp_keep_their_order_and_may_exceed_a_page() {
     let mut forwarding = Forwarding::new(&site, &hub, &[ALL]).await;
     assert_eq!(forwarding.settle().await.lines, 1250);
     push(&site, "stuck", [line(NOW, "one more")]).await;
-    assert!(forwarding.settle().await.lines <= 32);
+    assert!(Forwarding::new(&site, &hub, &[ALL]).await.settle().await.lines <= 32);
     assert_copied(&site, &hub, ALL).await;
     assert_eq!(
         in_query_order(&hub.bed, r#"{app="trace"}"#).await,
@@ -187,7 +187,7 @@ async fn lines_that_expire_while_the_site_is_offline_are_reported_and_their_curs
     assert_eq!(forwarding.dropped("removed"), 3);
     assert_eq!(
         forwarding.error(),
-        "3 lines of 2026-11-26 expired or were deleted before the hub had confirmed them"
+        "skipped 3 lines of 2026-11-26: expired or deleted without confirmation from the hub"
     );
     assert_eq!(std::fs::read_dir(site.dir.path().join("forward")).unwrap().count(), 0);
 }

@@ -1,6 +1,7 @@
 //! Forwarding sends little more than the lines themselves.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use grapevine_storage::testdata::{KINDS, LogLines};
@@ -72,18 +73,25 @@ async fn lagging_and_slightly_unordered_streams_are_sent_once() {
     }
     forwarding.settle().await;
     assert_eq!(site.node.metrics.forward_lines.get(), 81);
+    assert_eq!(
+        i64::MAX - hub.requests_left.load(Ordering::SeqCst),
+        3 + 8,
+        "after the first round, each needs only its batch"
+    );
     assert_copied(&site, &hub, ALL).await;
 }
 
 #[tokio::test]
-async fn a_late_line_resends_only_its_neighbors() {
+async fn a_late_line_resends_at_most_its_neighbors() {
     let (site, hub) = (Testbed::new(NOW, &[]).await, Hub::new(&[]).await);
     push(&site, "a", numbered(NOW - 20 * DAY, 5000)).await;
     site.flush().await;
     let mut forwarding = Forwarding::new(&site, &hub, &[ALL]).await;
     forwarding.settle().await;
     push(&site, "a", [line(NOW - 20 * DAY + 1234 * SECOND, "late")]).await;
-    let sent = forwarding.settle().await;
+    assert_eq!(forwarding.settle().await.lines, 1, "the neighbors were sent recently");
+    push(&site, "a", [line(NOW - 20 * DAY + 4321 * SECOND, "late")]).await;
+    let sent = Forwarding::new(&site, &hub, &[ALL]).await.settle().await;
     assert!(sent.lines <= 32 && sent.bytes < 1000, "{sent:?}");
     assert_copied(&site, &hub, ALL).await;
 }
