@@ -45,9 +45,10 @@ impl Checkup {
         let others = others.filter(|peer| peer.profile.state != State::Left);
         let calls: Vec<_> = others.map(|peer| ask(cluster, peer)).collect();
         for finding in stream::iter(calls).buffered(CALLS_MAX).concat().await {
-            // Every node reports the same forgotten nodes.
-            let is_repeated =
-                finding.mend.contains(DISMISS) && found.iter().any(|known| known.mend == finding.mend);
+            // Every node reports the same forgotten nodes, and every node of a hub the same sites.
+            let is_shared =
+                finding.mend.contains(DISMISS) || HUB_FIXES.iter().any(|fix| finding.mend.starts_with(fix));
+            let is_repeated = is_shared && found.iter().any(|known| known.mend == finding.mend);
             found.extend((!is_repeated).then_some(finding));
         }
         found.extend(of_cluster(cluster));
@@ -134,6 +135,7 @@ impl Checkup {
 }
 
 const DISMISS: &str = "grapevine cluster forget";
+const HUB_FIXES: [&str; 3] = ["grapevine site invite", "grapevine site list", "grapevine site revoke"];
 
 /// Handles the method `PROBLEMS`.
 impl Handler for Checkup {
