@@ -62,7 +62,7 @@ async function hangingSite(page, hub) {
   const queries = queriesOf(page);
   await open(page, hub, "t=7d");
   await notice(page, "Waiting for site ferry").waitFor();
-  assert.match(await row(page, "paid").innerText(), /mill +till +pos .*mill-0/);
+  assert.match(await row(page, "paid").innerText(), /mill +till +pos .*mill-0/s);
   await page.keyboard.press("j");
   await accessible(page, "waiting for a site");
   sites.ferry.node.process.kill("SIGCONT");
@@ -71,13 +71,17 @@ async function hangingSite(page, hub) {
   assert.match(await text(page, ".lines .here"), /mill-0/);
   assert.deepEqual([await text(page, ".sites-notice"), await page.locator(".scroll").evaluate((box) => box.scrollTop)], ["", 0]);
 
-  step("a search fetches lines once, and the sidebar filters by site");
+  step("a search fetches its lines and its histogram once, and the sidebar filters by site");
   await shows(page, "Detect fields");
   assert.equal(queries.filter((url) => /limit=/.test(url)).length, 1, queries.join("\n"));
+  assert.equal(queries.filter((url) => /step=/.test(url)).length, 1, queries.join("\n"));
   await page.getByText("Detect fields").click();
   await page.getByRole("button", { name: "order", exact: true }).waitFor();
   await page.getByRole("button", { name: "shop", exact: true }).click();
   await shows(page, `${LINES_PER_SITE} lines`);
+  await page.getByLabel("Search logs").fill("paid site:mi");
+  await page.getByRole("option", { name: "mill" }).click();
+  await shows(page, '{site="mill"} | __search__="paid"');
 }
 
 async function accessControl(_, hub) {
@@ -88,12 +92,12 @@ async function accessControl(_, hub) {
   for await (const piece of response.body.pipeThrough(new TextDecoderStream())) if (/"pending":\["ferry"\].*shop-0.*\n/.test((body += piece))) break;
   assert.match(body, /shop-0/);
   assert.doesNotMatch(body, /mill/);
-  await eventually(async () => (await get(hub, rangePath('{__audit__="query"} |= `"ada"` |= "canceled"'))).data.result.length);
+  await eventually(async () => (await get(hub, rangePath('{__audit__="query", outcome="canceled"} | json | user="ada"'))).data.result.length);
   sites.ferry.node.process.kill("SIGCONT");
 }
 
 async function offlineSites(page, hub) {
-  step("offline sites share one notice, and paging reaches the oldest line");
+  step("a notice names an offline site, and paging reaches the oldest line");
   await open(page, hub, "t=1h");
   const lostContext = await row(page, "ferry-0").getByRole("link").getAttribute("href");
   await sites.ferry.node.stop("SIGKILL");
@@ -180,7 +184,7 @@ async function lostHub(page, hub) {
 }
 
 // The hub waits for a hanging site until the test resumes it.
-const settings = [usersSetting({ root: ["read", "admin"], ada: ["read"] }), "hub.site_timeout=5m", "limits.query_timeout=10m"];
+const settings = [usersSetting({ root: ["read", "admin", "audit"], ada: ["read"] }), "hub.site_timeout=5m", "limits.query_timeout=10m"];
 appendFileSync(join(dir, "users.toml"), `selectors = ['{site=~"ferry|shop"}']\n`);
 
 run({ settings }, async ({ page, site: hub }) => {

@@ -1,9 +1,9 @@
 // Autocompletion: LogQL labels, values, stages and functions, and labels whose value matches a search term.
 
-import { ask } from "./api";
+import { ask, hub } from "./api";
 import type { Facet } from "./counts";
 import { grouped } from "./number";
-import { isLogQL, LEVEL, phrase, SERVICE, type Kept } from "./query";
+import { isLogQL, LEVEL, ofSite, phrase, SERVICE, SITE, type Kept } from "./query";
 
 export interface Offer {
   readonly text: string;
@@ -106,6 +106,11 @@ async function ofField(text: string): Promise<Offers | undefined> {
   const label = [LEVEL, ...(await labelNames())].find((known) => known === name || spoken(known) === name);
   if (!label) return undefined;
   const found = fitting((label === LEVEL ? LEVELS : await valuesOf(label)).map((one) => [one, ""] as const), begun);
+  const before = text.slice(0, -`${SITE}:${begun}`.length);
+  // Unlike a search term, a filter keeps a hub from querying its other sites. It cannot replace an operand.
+  if (hub.hasSites && label === SITE && !/\S$|[("]|\b(OR|AND|NOT)\b/.test(before)) {
+    return { from: before.length, items: found.map(([site]) => ({ text: site, says: "query only this site", keep: ofSite(site) })) };
+  }
   const items = found.map(([one]): Offer => ({ text: one, says: "", insert: `${/^[\w.-]+$/.test(one) ? one : phrase(one)} ` }));
   return { from: text.length - begun.length, items };
 }

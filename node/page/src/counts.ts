@@ -80,6 +80,8 @@ export class Counts {
     let width = this.to - this.from <= AT_ONCE ? this.bars.length : 4;
     try {
       while (this.back > this.from) {
+        // On a hub, each request is a round trip to every site.
+        if (hub.hasSites) width = this.bars.length;
         const from = Math.max(this.from, this.back - Math.min(width, Math.max(1, Math.floor(AT_ONCE_MAX / this.step))) * this.step);
         const started = performance.now();
         await this.part(from, this.back);

@@ -5,7 +5,7 @@ import { countOf } from "./counts";
 import { identity, linesOf, sorted, type Line } from "./line";
 import { findOldest, type Oldest } from "./oldest";
 import { askLines, type Snapshot } from "./sites/progress";
-import { condensed, parseWarning } from "./sites/warnings";
+import { condensed, parseWarning, withoutSites } from "./sites/warnings";
 import { DAY, HOUR, MINUTE } from "./when";
 
 /** Lines per request. The first page fills the screen, and later ones are small enough to process within a frame. */
@@ -268,8 +268,13 @@ export class Feed {
     const known = new Set([...this.warnings].map(subject));
     const news = (answer.warnings ?? []).filter((text) => !known.has(subject(text)));
     news.forEach((text) => this.warnings.add(text));
-    // The notice goes above the newest line of the partial response.
-    for (const text of condensed(news)) this.note(`${t}+`, `Lines below this point may be incomplete: ${text}`, "warn");
+    // The notice above the list already names the sites that are missing from the first page.
+    this.noteIncomplete(t, this.lines.length ? condensed(news) : withoutSites(news));
+  }
+
+  /** Puts notes above the newest line of a partial response. */
+  noteIncomplete(t: string, reasons: readonly string[]): void {
+    for (const text of reasons) this.note(`${t}+`, `Lines below this point may be incomplete: ${text}`, "warn");
   }
 
   note(t: string, text: string, tone: Note["tone"] = ""): void {

@@ -2,7 +2,7 @@
 
 import { address, ask, fitsSocket, hub, isAborted, type Labels, toNs, type StreamsAnswer } from "./api";
 import { hostLabel, line, linesOf, siteOf, sorted, type Line } from "./line";
-import { LEVEL, logql, ofSite, SERVICE, SITE } from "./query";
+import { LEVEL, logql, ofSite, SERVICE } from "./query";
 import { bySite, withoutSites, type SiteWarning } from "./sites/warnings";
 
 /** The state of the connection. */
@@ -62,6 +62,8 @@ export class Live {
   private gapAt = 0;
   /** The sites that the tail is missing, and since when. */
   private readonly siteGaps = new Map<string, SiteWarning & { from: number }>();
+  /** The sites that the WebSocket has reported as missing. Their gaps stay open even if a range query reaches them. */
+  private readonly unsubscribed = new Set<string>();
   /** The number of frames with warnings. */
   private warned = 0;
   /** The keys and times of the lines that were shown. The map is complete after `knownFrom`. */
@@ -100,6 +102,7 @@ export class Live {
     let hasOpened = false;
     socket.onopen = () => {
       hasOpened = true;
+      this.unsubscribed.clear();
       void this.fill();
     };
     socket.onmessage = (message) => this.frame(JSON.parse(String(message.data)) as Frame);
@@ -149,7 +152,7 @@ export class Live {
     if (lostAt) this.heard.filled(count, lostAt);
     this.take(this.held.splice(0));
     const missing = bySite(warnings);
-    for (const site of this.siteGaps.keys()) if (!missing.some((one) => one.site === site)) void this.fillSite(site);
+    for (const site of this.siteGaps.keys()) if (!this.unsubscribed.has(site) && !missing.some((one) => one.site === site)) void this.fillSite(site);
     this.noteSites(missing, from);
   }
 
@@ -198,7 +201,12 @@ export class Live {
       this.batch = 0;
       if (!this.isFilling && !this.ended) this.take(this.held.splice(0));
     }, BATCH_MS);
-    if (frame.warnings) this.noteSites(bySite(frame.warnings), Date.now() - UNNOTICED);
+    const sites = bySite(frame.warnings ?? []);
+    for (const { site, kind } of sites) {
+      if (kind === "returned") this.unsubscribed.delete(site);
+      else this.unsubscribed.add(site);
+    }
+    if (sites.length) this.noteSites(sites, Date.now() - UNNOTICED);
     const hasGap = withoutSites(frame.warnings ?? []).length > 0;
     if (hasGap) [this.gapAt, this.warned] = [this.gapAt || Date.now() - UNNOTICED, this.warned + 1];
     if ((frame.dropped_entries?.length || hasGap) && !this.isFilling) void this.fill();
@@ -225,8 +233,9 @@ export class Live {
 }
 
 /** Identifies a line. It uses only some labels, because a tail returns more of them than a query. */
-function key({ t, stream, text }: Line): string {
-  return [t, stream[SITE], stream[SERVICE], stream[hostLabel(stream) ?? ""], text.length, text.slice(0, 200)].join(" ");
+function key(one: Line): string {
+  const { t, stream, text } = one;
+  return [t, siteOf(one), stream[SERVICE], stream[hostLabel(stream) ?? ""], text.length, text.slice(0, 200)].join(" ");
 }
 
 /** Separates the level from the labels. A tail returns metadata as labels. */

@@ -30,6 +30,7 @@ import { hasSession, isLoggedOut, loadSession, mayRead, syncSession } from "./se
 import { alike, Facets, Fields, ThisLine } from "./side";
 import { SitesNotice } from "./sites/notice";
 import { SitesView } from "./sites/view";
+import { withoutSites } from "./sites/warnings";
 import { TenantForm } from "./tenant-form";
 import { initTheme } from "./theme";
 import { brief, clock, shown } from "./when";
@@ -143,7 +144,7 @@ function Lines(): JSX.Element {
   };
   return (
     <>
-      {counts && !search.around && <Bars key={`bars ${feed?.id}`} own={(one) => void (bars = one)} counts={counts} isLive={search.live} isPartial={page.warnings.length > 0} zoom={(from, to) => page.go({ range: { words: "", from, to } })} />}
+      {counts && !search.around && <Bars key={`bars ${feed?.id}`} own={(one) => void (bars = one)} counts={counts} isLive={search.live} isPartial={withoutSites(page.warnings).length > 0} zoom={(from, to) => page.go({ range: { words: "", from, to } })} />}
       <div class="results">
         {feed && <List key={`list ${feed.id}`} own={(one) => void (list = one)} rows={all} selected={page.selected} centre={around?.line} whole={search.whole}
           sought={marker(page.sought)} columns={search.columns} label={`Lines${search.text && !search.around ? " found" : ""}, newest first`}

@@ -8,7 +8,7 @@ import { hostLabel, identity, levelOf, linesOf, tone, type Line } from "./line";
 import { categorized, Live, type State } from "./live";
 import { findOldest, hasLinesInMonth } from "./oldest";
 import { isLogQL, isMetric, logql, ofSite, SITE, type Kept } from "./query";
-import { condensed, type SiteWarning } from "./sites/warnings";
+import { bySite, condensed, summarize, type SiteWarning } from "./sites/warnings";
 import { brief, clock, DAY, HOUR, last, MINUTE, QUERY_LENGTH_MAX, SECOND } from "./when";
 
 /** Limits on the lines of a live tail. They apply separately to the list and to the lines that are buffered during a pause. */
@@ -270,6 +270,8 @@ class Page {
       this.error = feed.problem;
       if (this.error) return this.draw();
       for (const one of feed.lines) if (one.ms > from) counts.follow(one.ms, tone(levelOf(one)));
+      // These lines stay incomplete when a site returns to the tail.
+      feed.noteIncomplete(feed.lines[0]?.t ?? "", summarize(bySite(feed.warnings)));
       const heard = {
         lines: (found: Line[]) => this.hear(found),
         filled: (count: number, since: number) => {

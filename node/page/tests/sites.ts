@@ -60,14 +60,14 @@ test("a response that is cut anywhere is an error, and a retry has no duplicates
   assert.deepEqual(agesOf(feed.lines), [1, 2, 3]);
 });
 
-test("a page takes one request, and hundreds of absent sites make one note for all pages", async () => {
+test("a page takes one request, and hundreds of sites that go offline between pages make one note", async () => {
   const feed = new Feed("{}", NOW - DAY, NOW, () => undefined);
-  for (const page of [0, 1]) {
+  for (const page of [0, 1, 2]) {
     const data = { ...dataOf(...Array.from({ length: 199 }, (_, at) => 199 * page + at)), next: "more" };
-    const warnings = Array.from({ length: 300 }, (_, at) => offline(`s${100 + at}`, 10 + page));
+    const warnings = Array.from({ length: page ? 301 : 1 }, (_, at) => offline(`s${100 + at}`, 10 + page));
     assert.equal(await load(feed, ndjson({ status: "success", data, warnings })), 1);
   }
-  assert.deepEqual(feed.notes.map(({ text }) => text), ["Lines below this point may be incomplete: no response from 300 sites (s100, s101, s102, …)"]);
+  assert.deepEqual(feed.notes.map(({ text }) => text), ["Lines below this point may be incomplete: no response from 300 sites (s101, s102, s103, …)"]);
 });
 
 test("condensing keeps other warnings, and a site's own text does not change its state", () => {
