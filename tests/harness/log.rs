@@ -47,7 +47,12 @@ impl Log {
         let state = self.0.state.lock().unwrap();
         let waits = |state: &mut State| !state.ended && found(state).is_none();
         let (state, timeout) = self.0.changed.wait_timeout_while(state, DEADLINE, waits).unwrap();
-        assert!(!timeout.timed_out(), "never said: {text}\n{}", state.lines.join("\n"));
+        if timeout.timed_out() {
+            let lines = state.lines.join("\n");
+            // With a poisoned lock, dropping the node would panic again and abort all tests.
+            drop(state);
+            panic!("never said: {text}\n{lines}");
+        }
         found(&state)
     }
 
