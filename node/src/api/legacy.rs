@@ -57,7 +57,8 @@ pub async fn query(
         Value::Lines(lines) => streams(lines),
         Value::Numbers(_) => Vec::new(),
     };
-    let body = json!({"streams": streams, "stats": stats(&answer.stats)});
+    let body =
+        query::with_warnings(json!({"streams": streams, "stats": stats(&answer.stats)}), &answer.warnings);
     Ok(respond(&service.env.exec, &headers, &body).await)
 }
 

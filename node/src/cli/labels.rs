@@ -10,6 +10,7 @@ use super::arguments::{ClientArgs, RangeArgs};
 use super::client::Client;
 use super::exit::Exit;
 use super::output::{LabelMap, out, show};
+use super::query::warn;
 use super::terminal::Destination;
 use crate::env::{SystemClock, WallClock};
 
@@ -43,6 +44,8 @@ pub struct SeriesArgs {
 struct Answer<T> {
     #[serde(default = "Vec::new")]
     data: Vec<T>,
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 /// Runs `grapevine labels`.
@@ -55,7 +58,7 @@ pub async fn labels(args: LabelsArgs) -> Result<Exit> {
         None => "/loki/api/v1/labels".to_owned(),
     };
     let answer: Answer<String> = client.get(&path, &parameters).await?;
-    print(answer.data.into_iter())
+    print(answer.data, &answer.warnings)
 }
 
 /// Runs `grapevine series`.
@@ -66,7 +69,7 @@ pub async fn series(args: SeriesArgs) -> Result<Exit> {
     let answer: Answer<LabelMap> = client.get("/loki/api/v1/series", &parameters).await?;
     let mut rows: Vec<String> = answer.data.iter().map(show).collect();
     rows.sort();
-    print(rows.into_iter())
+    print(rows, &answer.warnings)
 }
 
 fn bounds(range: &RangeArgs) -> Result<Vec<(&'static str, String)>> {
@@ -74,11 +77,11 @@ fn bounds(range: &RangeArgs) -> Result<Vec<(&'static str, String)>> {
     Ok(vec![("start", start.to_string()), ("end", end.to_string())])
 }
 
-fn print(rows: impl Iterator<Item = String>) -> Result<Exit> {
+fn print(rows: Vec<String>, warnings: &[String]) -> Result<Exit> {
     let (mut out, destination) = (io::BufWriter::new(out()), Destination::stdout());
     for row in rows {
         writeln!(out, "{}", destination.row(&row)).context("write to standard output")?;
     }
     out.flush().context("write to standard output")?;
-    Ok(Exit::Done)
+    Ok(warn(warnings, Exit::Done))
 }

@@ -257,7 +257,8 @@ async fn instant(client: &Client, args: &QueryArgs, time: i64) -> Result<Exit> {
     Ok(warn(&answer.warnings, Exit::Done))
 }
 
-fn warn(warnings: &[String], exit: Exit) -> Exit {
+/// Prints the warnings of a partial result, and returns the exit status that they call for.
+pub(super) fn warn(warnings: &[String], exit: Exit) -> Exit {
     for warning in warnings {
         eprint_row(&format!("warning: {warning}"));
     }
