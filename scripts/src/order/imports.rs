@@ -43,6 +43,10 @@ fn walk(tokens: TokenStream, found: &mut Imports) {
             TokenTree::Ident(word) if word == "mod" => {
                 found.declared.extend(tokens.peek().map(ToString::to_string));
             }
+            // The path in `pub(in path)` limits visibility, and imports nothing.
+            TokenTree::Ident(word) if word == "pub" => {
+                tokens.next_if(|next| matches!(next, TokenTree::Group(group) if group.stream().to_string().starts_with("in ")));
+            }
             TokenTree::Ident(word) => path(vec![word.to_string()], &mut tokens, found),
             TokenTree::Group(group) => walk(group.stream(), found),
             _ => {}
@@ -113,6 +117,12 @@ fn is_next_colons(tokens: &mut Tokens) -> bool {
 #[cfg(test)]
 mod tests {
     use super::read;
+
+    #[test]
+    fn a_visibility_is_not_an_import() {
+        let found = read("pub(in crate::a) struct S(pub (crate::b::T, u8));").unwrap();
+        assert_eq!(Vec::from_iter(found.paths), [["crate", "b", "T"]]);
+    }
 
     #[test]
     fn paths_are_found_wherever_they_stand_but_in_tests() {
