@@ -13,7 +13,7 @@ use crate::sites::protocol::{STATUS_BYTES_MAX, Status, StatusResponse};
 /// The interval at which the status is compared with the last one sent.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The interval of reports while only the size of the lag or the text of an error changes, or the hub rejects them.
+/// The longest interval while only the size of the lag or the text of an error changes, or the hub rejects reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3 * 60);
 
 /// The interval of reports without any change. Their responses name the nodes that were added to the hub.
@@ -75,7 +75,8 @@ fn interval(sent: &ForwardStatus, current: &ForwardStatus) -> Duration {
     if outline(sent) != outline(current) {
         CHECK_INTERVAL
     } else if sent != current {
-        PROGRESS_INTERVAL
+        // The lag that the hub shows is then within about a tenth of the real one.
+        Duration::from_secs(current.lag_seconds.unwrap_or(0) / 10).clamp(CHECK_INTERVAL, PROGRESS_INTERVAL)
     } else {
         REFRESH_INTERVAL
     }
@@ -92,7 +93,16 @@ mod tests {
             lag_seconds: Some(lag),
             error: error.map(str::to_owned),
         };
-        let after = [status(60, None), status(65, None), status(0, None), status(60, Some("disk full"))];
-        assert_eq!(after.map(|current| interval(&status(60, None), &current).as_secs()), [1800, 180, 5, 5]);
+        let after = [
+            status(60, None),
+            status(90, None),
+            status(9000, None),
+            status(0, None),
+            status(60, Some("disk full")),
+        ];
+        assert_eq!(
+            after.map(|current| interval(&status(60, None), &current).as_secs()),
+            [1800, 9, 180, 5, 5]
+        );
     }
 }
