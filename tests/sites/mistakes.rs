@@ -2,7 +2,7 @@
 
 use tempfile::TempDir;
 
-use super::setup::{assert_fails, invite, node, sites};
+use super::setup::{LINK_DOWN, assert_fails, invite, node, sites};
 use crate::harness::cluster::{grapevine, printed};
 
 #[test]
@@ -28,6 +28,17 @@ fn an_invitation_that_cannot_work_registers_no_site() {
     assert_fails(&hub.run(&["site", "invite", "shop", "--trust=/nonexistent"]), 1, "/nonexistent");
     assert_fails(&hub.run(&["site", "invite", "../shop"]), 2, "invalid site name");
     assert!(sites(&hub).is_empty());
+}
+
+#[test]
+fn an_unreachable_hub_fails_a_join_unless_the_check_is_skipped() {
+    let dir = TempDir::new().unwrap();
+    let [hub, shop] = ["hub", "shop"].map(|name| node(dir.path(), name).listing(LINK_DOWN).start());
+    let token = invite(&hub, "shop", &["--url", &format!("{}/elsewhere", hub.url())]);
+    assert_fails(&shop.run(&["site", "join", &token]), 3, "grapevine: cannot reach the hub");
+    assert!(printed(&shop.run(&["site", "status"])).contains("has not joined"));
+    printed(&shop.run(&["site", "join", &token, "--no-check"]));
+    shop.says(LINK_DOWN);
 }
 
 #[test]

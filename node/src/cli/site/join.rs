@@ -60,7 +60,7 @@ fn read_token() -> io::Result<String> {
 
 async fn join_running(client: &Client, token: &Token, no_check: bool) -> Result<Exit> {
     let request = serde_json::to_string(&JoinRequest { token: token.expose(), no_check })?;
-    let report: UplinkReport = client.ask("/site/join", request).await?;
+    let report: UplinkReport = client.ask("/site/join", request).await.map_err(without_status)?;
     warn(&report.warnings);
     match report.hub {
         Some(hub) => eprint_row(&format!("Connected to the hub at {hub} as the site `{}`.", token.name)),
@@ -78,6 +78,17 @@ async fn join_running(client: &Client, token: &Token, no_check: bool) -> Result<
     Ok(Exit::Done)
 }
 
+/// Shortens the node's error to its cause if that is the hub, because the node's own HTTP status would mislead.
+fn without_status(mut error: anyhow::Error) -> anyhow::Error {
+    let causes = [ConnectError::Rejected(String::new()), ConnectError::Unreachable(String::new())];
+    if let Some(ExitError { message, .. }) = error.downcast_mut::<ExitError>()
+        && let Some(start) = causes.iter().filter_map(|cause| message.find(&cause.to_string())).min()
+    {
+        message.replace_range(..start, "");
+    }
+    error
+}
+
 pub(super) async fn leave(args: TargetArgs) -> Result<Exit> {
     let target = args.find(false).await?;
     let had_joined = match &target {
@@ -92,9 +103,7 @@ pub(super) async fn leave(args: TargetArgs) -> Result<Exit> {
         }
     };
     match had_joined {
-        true => eprintln!(
-            "Left the hub. It reports this site as offline until `grapevine site revoke` is run there."
-        ),
+        true => eprintln!("Left the hub. It reports this site as offline unless the site is revoked there."),
         false => eprintln!("This node has not joined a hub."),
     }
     Ok(Exit::Done)
