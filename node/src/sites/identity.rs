@@ -12,30 +12,39 @@ use crate::cluster::Cluster;
 
 /// The request header, whose value is JSON.
 const HEADER: &str = "grapevine-site-node";
-/// Maximum number of nodes that an identity lists. Two lists only need one node in common.
-const MEMBERS_MAX: usize = 8;
 
-/// One process at a site. Nodes are represented by the hashes of their names.
+/// One process at a site.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(default)]
 pub(crate) struct Identity {
     /// A random number that the process draws once.
     pub(crate) process: u64,
-    /// This node first, and then other nodes of its cluster. It is empty for a standalone node.
-    pub(crate) members: Vec<u64>,
+    /// `None` for a standalone node.
+    pub(crate) member: Option<Member>,
     /// Whether the link only tests a token. It then gets no queries and replaces no other link.
     pub(crate) is_trial: bool,
+}
+
+/// A node of a cluster. All of this is known before gossip starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub(crate) struct Member {
+    /// The hash of the cluster's name.
+    pub(crate) cluster: u64,
+    /// The hash of the node's name.
+    pub(crate) node: u64,
+    /// Whether it knows or expects other nodes. Two nodes that do not are copies of an image with a cluster key.
+    pub(crate) has_peers: bool,
 }
 
 impl Identity {
     /// The current identity of this process.
     pub(crate) fn new(process: u64, cluster: Option<&Cluster>, is_trial: bool) -> Self {
-        let members = cluster.map(|cluster| {
-            let view = cluster.view();
-            let names = [cluster.me()].into_iter().chain(view.peers().keys());
-            names.take(MEMBERS_MAX).map(|name| xxh3_64(name.as_str().as_bytes())).collect()
+        let member = cluster.map(|cluster| Member {
+            cluster: xxh3_64(cluster.name().as_bytes()),
+            node: xxh3_64(cluster.me().as_str().as_bytes()),
+            has_peers: cluster.knew_others() || cluster.size() > 1,
         });
-        Identity { process, members: members.unwrap_or_default(), is_trial }
+        Identity { process, member, is_trial }
     }
 
     /// Adds the identity to a request.
@@ -46,14 +55,15 @@ impl Identity {
 
     /// The identity of a request, or `None` if it is missing or invalid.
     pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
-        let identity: Identity = serde_json::from_slice(headers.get(HEADER)?.as_bytes()).ok()?;
-        (identity.members.len() <= MEMBERS_MAX).then_some(identity)
+        serde_json::from_slice(headers.get(HEADER)?.as_bytes()).ok()
     }
 
     /// Whether the two cannot serve one store at the same time: they are different processes, but not different nodes of
     /// one cluster.
     pub(crate) fn conflicts_with(&self, other: &Identity) -> bool {
-        let share_cluster = self.members.iter().any(|member| other.members.contains(member));
-        self.process != other.process && (!share_cluster || self.members.first() == other.members.first())
+        let are_peers = self.member.zip(other.member).is_some_and(|(one, other)| {
+            one.cluster == other.cluster && one.node != other.node && (one.has_peers || other.has_peers)
+        });
+        self.process != other.process && !are_peers
     }
 }

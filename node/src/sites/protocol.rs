@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum size of either message.
 pub(crate) const STATUS_BYTES_MAX: usize = 16 << 10;
+/// Clocks that differ by up to this many seconds count as equal. A status can take several seconds to arrive.
+pub(crate) const CLOCK_SKEW_MAX: i64 = 60;
 
 /// What a site's node reports about itself. The hub must not trust it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +17,8 @@ pub(crate) struct Status {
     pub(crate) version: String,
     /// The node's name in the site's cluster. It is empty for a standalone node.
     pub(crate) node: String,
+    /// The node's clock, in Unix seconds.
+    pub(crate) time: Option<i64>,
     /// How far forwarding is behind, or `None` if the node forwards nothing.
     pub(crate) lag_seconds: Option<u64>,
     /// Why forwarding currently fails.

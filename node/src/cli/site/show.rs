@@ -84,6 +84,7 @@ fn list_table(list: &SiteList) -> String {
         notes.extend(
             site.forward_error.iter().map(|error| format!("{name}: forwarding fails: {}\n", cell(error))),
         );
+        notes.extend(site.clock_warning().map(|warning| format!("{}\n", cell(&warning))));
         if site.duplicate {
             notes += &format!(
                 "{name}: another store tried to use this site's token; invite it under its own name\n"
@@ -155,11 +156,12 @@ mod tests {
         let list = json!({"sites": [{
             "name": "shop", "state": "online", "version": "1\nship online", "links": 2, "tenants": ["a"],
             "lag_seconds": u64::MAX, "forward_error": "\u{1b}[2J", "sent_bytes": 1, "received_bytes": u64::MAX,
-            "duplicate": false,
+            "duplicate": false, "clock_skew_seconds": -7200,
         }]});
         let table = list_table(&serde_json::from_value(list).unwrap());
         let rows: Vec<&str> = table.lines().collect();
         assert!(rows[1].starts_with(r"shop  online  -          1\nship online  2  "), "{table}");
-        assert_eq!(rows[2..], ["", r"shop: forwarding fails: \x1b[2J"]);
+        let clock = "the clock of site `shop` is 2h behind the hub's, so queries may miss its recent lines";
+        assert_eq!(rows[2..], ["", r"shop: forwarding fails: \x1b[2J", clock]);
     }
 }

@@ -28,8 +28,8 @@ pub(super) const LINKS_MAX: usize = 32;
 /// How long a rejected duplicate is reported. It exceeds the longest wait between a site's attempts.
 const DUPLICATE_REPORTED: Duration = Duration::from_secs(75 * 60);
 const VERSION_BYTES_MAX: usize = 40;
-/// A century. It keeps the number exact in JavaScript and in metrics.
-const LAG_SECONDS_MAX: u64 = 100 * 365 * 86_400;
+/// The limit of lag and clock skew, which is a century. It keeps the numbers exact in JavaScript and in metrics.
+const SECONDS_MAX: i64 = 100 * 365 * 86_400;
 
 /// The links of all sites to this node.
 #[derive(Debug)]
@@ -44,8 +44,16 @@ struct Site {
     /// The report without the open links.
     totals: SiteReport,
     duplicate: Option<(u64, Instant)>,
-    links: BTreeMap<u64, (Link, LinkReport)>,
+    links: BTreeMap<u64, Connection>,
     memory: RequestMemory,
+}
+
+#[derive(Debug)]
+struct Connection {
+    link: Link,
+    state: LinkReport,
+    /// The time in the last status, and when that arrived.
+    time: Option<(i64, Instant)>,
 }
 
 impl Connections {
@@ -67,10 +75,13 @@ impl Connections {
     pub(super) fn add(&self, site: &str, token_id: u64, id: u64, identity: Identity, link: Link) -> bool {
         let mut sites = lock(&self.sites);
         let links = &mut entry(&mut sites, site, token_id).links;
-        if links.values().filter(|(link, _)| !link.is_closed()).count() >= LINKS_MAX {
+        if links.values().filter(|open| !open.link.is_closed()).count() >= LINKS_MAX {
             return false;
         }
-        links.insert(id, (link, LinkReport { id, identity, ..LinkReport::default() }));
+        links.insert(
+            id,
+            Connection { link, state: LinkReport { id, identity, ..LinkReport::default() }, time: None },
+        );
         self.changes.send_replace(());
         true
     }
@@ -78,7 +89,7 @@ impl Connections {
     /// Removes a link that has closed.
     pub(super) fn remove(&self, site: &str, id: u64) {
         if let Some(site) = lock(&self.sites).get_mut(site)
-            && let Some((link, state)) = site.links.remove(&id)
+            && let Some(Connection { link, state, .. }) = site.links.remove(&id)
             && !state.identity.is_trial
         {
             self.count(&mut site.totals, &link);
@@ -96,7 +107,7 @@ impl Connections {
         lock(&self.sites)
             .values()
             .flat_map(|site| site.links.values())
-            .for_each(|(link, _)| link.close(reason));
+            .for_each(|open| open.link.close(reason));
     }
 
     /// Records that a process was rejected because another store is connected with the token.
@@ -108,12 +119,13 @@ impl Connections {
     /// Records what a site's node says about itself.
     pub(super) fn record_status(&self, site: &str, id: u64, status: &Status) {
         if let Some(site) = lock(&self.sites).get_mut(site)
-            && let Some((_, state)) = site.links.get_mut(&id)
+            && let Some(Connection { state, time, .. }) = site.links.get_mut(&id)
             && !state.identity.is_trial
         {
             let version = status.version.chars().filter(|c| c.is_ascii_alphanumeric() || ".-+".contains(*c));
             site.totals.version = version.take(VERSION_BYTES_MAX).collect();
-            state.lag_seconds = status.lag_seconds.map(|lag| lag.min(LAG_SECONDS_MAX));
+            *time = status.time.map(|time| (time, Instant::now()));
+            state.lag_seconds = status.lag_seconds.map(|lag| lag.min(SECONDS_MAX as u64));
             state.forward_error = status.forward_error.as_deref().map(printable);
             self.changes.send_replace(());
         }
@@ -131,13 +143,27 @@ impl Connections {
         let duplicate = site.duplicate.filter(|(_, at)| at.elapsed() < DUPLICATE_REPORTED);
         let mut report =
             SiteReport { duplicate: duplicate.map(|(process, _)| process), ..site.totals.clone() };
-        for (link, state) in site.links.values().filter(|(_, state)| !state.identity.is_trial) {
+        for Connection { link, state, time } in
+            site.links.values().filter(|open| !open.state.identity.is_trial)
+        {
             self.count(&mut report, link);
             if !link.is_closed() {
-                report.links.push(LinkReport { is_silent: link.is_silent(), ..state.clone() });
+                let clock_skew_seconds = time.map(|(time, arrived)| {
+                    time.saturating_sub(self.unix_time(arrived)).clamp(-SECONDS_MAX, SECONDS_MAX)
+                });
+                report.links.push(LinkReport {
+                    is_silent: link.is_silent(),
+                    clock_skew_seconds,
+                    ..state.clone()
+                });
             }
         }
         report
+    }
+
+    /// Converts a past instant to Unix seconds.
+    fn unix_time(&self, instant: Instant) -> i64 {
+        self.clock.now().saturating_sub(instant.elapsed().as_nanos() as i64) / SECOND
     }
 
     /// Adds the traffic of a link, and the time at which it was last heard.
@@ -145,7 +171,7 @@ impl Connections {
         let (traffic, now) = (link.traffic(), self.clock.now());
         report.sent_bytes += traffic.sent_bytes;
         report.received_bytes += traffic.received_bytes;
-        let heard = now.saturating_sub(link.last_heard().elapsed().as_nanos() as i64) / SECOND;
+        let heard = self.unix_time(link.last_heard());
         // An earlier value is in the future if the clock was set back since.
         report.last_seen = report.last_seen.filter(|seen| *seen <= now / SECOND).max(Some(heard));
     }
@@ -154,7 +180,7 @@ impl Connections {
     pub(super) fn execute(&self, request: LinkRequest) -> LinkResponse {
         let link = lock(&self.sites)
             .get(&request.site)
-            .and_then(|site| Some(site.links.get(&request.link)?.0.clone()));
+            .and_then(|site| Some(site.links.get(&request.link)?.link.clone()));
         let Some(link) = link else { return stream::iter([Err(Failure::OFFLINE)]).boxed() };
         let call = |service: Service, body: Bytes| link.call(service, body, Some(request.silence));
         let response = match request.operation {
@@ -177,7 +203,7 @@ impl Connections {
 /// The state of a site is discarded when its token becomes invalid.
 impl Drop for Site {
     fn drop(&mut self) {
-        self.links.values().for_each(|(link, _)| link.close(TOKEN_INVALID));
+        self.links.values().for_each(|open| open.link.close(TOKEN_INVALID));
     }
 }
 

@@ -97,9 +97,10 @@ impl Fleet {
         loop {
             let mut response = self.execute(&routes.remove(next), operation.clone(), self.site_timeout);
             // The other links are probed during the wait, so that their timeouts do not add up if the whole site is silent.
-            let mut standby = pin!(maybe_done(self.first_alive(&routes, self.site_timeout)));
+            let delay = self.site_timeout / 10;
+            let mut standby = pin!(maybe_done(self.first_alive(&routes, self.site_timeout - delay)));
             let probing = async {
-                sleep(self.site_timeout / 10).await;
+                sleep(delay).await;
                 standby.as_mut().await;
                 pending().await
             };

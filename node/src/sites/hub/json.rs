@@ -1,6 +1,10 @@
 //! The requests and responses of the routes below `/sites`.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
+
+use crate::config::units::Period;
 
 /// The body of `POST /sites/{name}/invite`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -53,8 +57,23 @@ pub(crate) struct SiteStatus {
     /// The bytes that the hub's nodes have sent to the site since they started.
     pub(crate) sent_bytes: u64,
     pub(crate) received_bytes: u64,
+    /// How far the site's clock is ahead of the hub's, if they differ by more than a minute. It is negative if behind.
+    pub(crate) clock_skew_seconds: Option<i64>,
     /// Whether an unrelated store recently tried to connect with the site's token.
     pub(crate) duplicate: bool,
+}
+
+impl SiteStatus {
+    /// Describes a wrong clock.
+    pub(crate) fn clock_warning(&self) -> Option<String> {
+        let skew = self.clock_skew_seconds?;
+        let amount = Period(Duration::from_secs(skew.unsigned_abs()));
+        let direction = if skew > 0 { "ahead of" } else { "behind" };
+        Some(format!(
+            "the clock of site `{}` is {amount} {direction} the hub's, so queries may miss its recent lines",
+            self.name
+        ))
+    }
 }
 
 /// Whether a site can be queried.

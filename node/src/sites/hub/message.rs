@@ -47,6 +47,8 @@ pub(super) struct LinkReport {
     pub(super) id: u64,
     pub(super) identity: Identity,
     pub(super) is_silent: bool,
+    /// How far the clock of the site's node is ahead.
+    pub(super) clock_skew_seconds: Option<i64>,
     pub(super) lag_seconds: Option<u64>,
     pub(super) forward_error: Option<String>,
 }

@@ -13,6 +13,7 @@ use crate::problems::Problem;
 
 const OFFLINE: &str = "site_offline";
 const LAGGING: &str = "site_lagging";
+const CLOCK: &str = "site_clock";
 const DUPLICATE: &str = "site_duplicate";
 
 /// Updates the metrics and the problems. `alert_after` is `hub.alert_after`.
@@ -40,7 +41,7 @@ pub(super) fn publish(metrics: &Metrics, sites: &[Presence], alert_after: Durati
         let found = problem(&status, presence.now.abs_diff(last_seen), alert_after.as_secs());
         problems.extend(found.map(|(kind, problem)| (kind, presence.name.as_str(), problem)));
     }
-    for kind in [OFFLINE, LAGGING, DUPLICATE] {
+    for kind in [OFFLINE, LAGGING, CLOCK, DUPLICATE] {
         let of_kind = problems.iter().filter(|(other, ..)| *other == kind);
         metrics
             .problems
@@ -74,6 +75,8 @@ fn problem(status: &SiteStatus, unseen_seconds: u64, seconds_max: u64) -> Option
     } else if status.state != SiteState::Online && unseen_seconds > seconds_max {
         let description = format!("site `{name}` is offline (last seen {})", status.last_seen.as_deref()?);
         (OFFLINE, description, format!("grapevine site revoke {name} # only if it will not return"))
+    } else if let Some(description) = status.clock_warning() {
+        (CLOCK, description, "grapevine site list # then correct the time at the site or the hub".to_owned())
     } else {
         let lag = Period(Duration::from_secs(status.lag_seconds.filter(|lag| *lag > seconds_max)?));
         let description = format!("forwarding from site `{name}` is {lag} behind");

@@ -8,9 +8,7 @@ use super::json::{SiteState, SiteStatus};
 use super::message::{LinkReport, SiteReport};
 use crate::clock::rfc3339;
 use crate::saved::sites::{LastSeen, Registration};
-
-/// A time that is more than this many seconds ahead comes from a wrong clock.
-const CLOCK_SKEW_MAX: i64 = 60;
+use crate::sites::protocol::CLOCK_SKEW_MAX;
 
 /// Everything that the hub knows about a site.
 #[derive(Debug)]
@@ -107,7 +105,7 @@ impl Presence {
 
     pub(super) fn status(&self) -> SiteStatus {
         let reports = || self.reports.iter().map(|(_, report)| report);
-        // A rejected process that is connected now was a node that had not found its cluster yet.
+        // A rejected process that is connected now has taken the place of the other one.
         let is_connected = |process: u64| self.links().any(|link| link.identity.process == process);
         SiteStatus {
             name: self.name.clone(),
@@ -120,6 +118,11 @@ impl Presence {
             forward_error: self.links().filter_map(|link| link.forward_error.clone()).max(),
             sent_bytes: reports().map(|report| report.sent_bytes).sum(),
             received_bytes: reports().map(|report| report.received_bytes).sum(),
+            clock_skew_seconds: self
+                .links()
+                .filter_map(|link| link.clock_skew_seconds)
+                .filter(|skew| skew.abs() > CLOCK_SKEW_MAX)
+                .max_by_key(|skew| skew.abs()),
             duplicate: reports().filter_map(|report| report.duplicate).any(|process| !is_connected(process)),
         }
     }

@@ -1,14 +1,17 @@
 //! Sends a node's status to the hub, as rarely as the hub's view of it allows.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use grapevine_ruler::SECOND;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use crate::env::WallClock;
 use crate::sites::forward::ForwardStatus;
 use crate::sites::link::{Link, Service};
-use crate::sites::protocol::{STATUS_BYTES_MAX, Status, StatusResponse};
+use crate::sites::protocol::{CLOCK_SKEW_MAX, STATUS_BYTES_MAX, Status, StatusResponse};
 
 /// The interval at which the status is compared with the last one sent.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -26,6 +29,7 @@ const ERROR_CHARS_MAX: usize = 300;
 #[derive(Debug)]
 pub(super) struct Reporter {
     link: Link,
+    clock: Arc<dyn WallClock>,
     node: String,
     forwarding: watch::Receiver<ForwardStatus>,
     /// The last status, unless the hub failed to accept it.
@@ -33,8 +37,13 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    pub(super) fn new(link: Link, node: String, forwarding: watch::Receiver<ForwardStatus>) -> Self {
-        Reporter { link, node, forwarding, sent: None }
+    pub(super) fn new(
+        link: Link,
+        clock: Arc<dyn WallClock>,
+        node: String,
+        forwarding: watch::Receiver<ForwardStatus>,
+    ) -> Self {
+        Reporter { link, clock, node, forwarding, sent: None }
     }
 
     /// Sends the current status.
@@ -43,6 +52,7 @@ impl Reporter {
         let status = Status {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             node: self.node.clone(),
+            time: Some(self.clock.now() / SECOND),
             lag_seconds: forwarding.lag_seconds,
             forward_error: forwarding
                 .error
@@ -56,11 +66,15 @@ impl Reporter {
         Ok(serde_json::from_slice(&response)?)
     }
 
-    /// Waits until the next report is due.
+    /// Waits until the next report is due, or the clock is set.
     pub(super) async fn wait(&self) {
         let began = Instant::now();
         while began.elapsed() < self.interval() {
+            let before = self.clock.now() / SECOND;
             sleep(CHECK_INTERVAL).await;
+            if (self.clock.now() / SECOND - before).abs() > CLOCK_SKEW_MAX / 2 {
+                return;
+            }
         }
     }
 

@@ -116,7 +116,8 @@ impl Uplink {
     async fn use_link(&self, link: &Link, url: &HubUrl, token: &Token, urls: &mut HubUrls) -> Duration {
         let (_guard, opened) = (LinkGuard { link, published: &self.connection }, Instant::now());
         let node = self.dialer.cluster.as_ref().map(|cluster| cluster.me().to_string()).unwrap_or_default();
-        let mut reporter = Reporter::new(link.clone(), node, self.forwarder.status());
+        let mut reporter =
+            Reporter::new(link.clone(), self.dialer.env.clock.clone(), node, self.forwarder.status());
         loop {
             match reporter.send().await {
                 Ok(response) => {

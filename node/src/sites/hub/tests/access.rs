@@ -37,7 +37,7 @@ async fn call(hub: &HubNode, authorization: &str, method: &str, uri: &str) -> (u
 async fn readers_see_only_the_sites_of_their_tenant_and_selectors() {
     let ((hub, _users), mut nodes) = (with_users().await, Vec::new());
     for (name, tenants) in [("mine", &["b"][..]), ("ship", &["a", "b"]), ("shop", &[])] {
-        nodes.push(hub.connect(&hub.invite(name, tenants).await, process(1, &[])).await.unwrap());
+        nodes.push(hub.connect(&hub.invite(name, tenants).await, process(1)).await.unwrap());
     }
     nodes[1].send_status(&Status { forward_error: Some("private".to_owned()), ..Status::default() }).await;
     for (user, expected) in [
@@ -65,14 +65,12 @@ async fn a_secret_opens_only_the_link_of_its_site_and_failures_are_audited() {
     for authorization in [basic(&shop), format!("Bearer {}", shop.secret)] {
         assert_eq!(call(&hub, &authorization, "GET", "/sites").await.0, 401);
     }
-    let site = hub.connect(&shop, process(1, &[])).await.unwrap();
+    let site = hub.connect(&shop, process(1)).await.unwrap();
     for service in [Service::Query, Service::Tail, Service::Status] {
         assert!(matches!(site.link.request(service, Bytes::new(), None).await, Err(LinkError::Refused(_))));
     }
     assert_eq!(call(&hub, "Bearer admin", "GET", "/sites/connect").await.0, 401);
-    assert!(
-        hub.rejection(&Token { secret: shop.secret, ..ship }, process(1, &[])).await.contains("is unknown")
-    );
+    assert!(hub.rejection(&Token { secret: shop.secret, ..ship }, process(1)).await.contains("is unknown"));
 
     let end = (NOW + 60 * SECOND).to_string();
     let uri = with_params("/loki/api/v1/query_range", &[("query", r#"{__audit__=~".+"}"#), ("end", &end)]);

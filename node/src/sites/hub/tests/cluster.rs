@@ -4,7 +4,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use super::{HubNode, NOW, SOON, process, until};
+use super::{HubNode, NOW, SOON, member, process, until};
 use crate::cluster::node_state;
 use crate::querier::sites::links::{CallKind, SiteError, SiteResponse};
 use crate::sites::hub::json::{InviteRequest, SiteState};
@@ -35,14 +35,14 @@ async fn a_site_on_one_node_is_listed_queried_and_revoked_on_another() {
     let (first, second) = pair().await;
     let token = first.invite("shop", &[]).await;
     assert_eq!(token.urls, [first.url(), second.url()]);
-    let site = second.connect(&token, process(1, &[])).await.unwrap();
+    let site = second.connect(&token, process(1)).await.unwrap();
     until("the site is reached", async || first.query("shop").await.as_deref() == Ok("from process 1")).await;
     until("both URLs are announced", async || site.send_status(&Status::default()).await.urls.len() == 2)
         .await;
     site.send_status(&Status { lag_seconds: Some(7), ..Status::default() }).await;
     assert_eq!(first.status("shop").await.lag_seconds, Some(7));
     until("both nodes agree", async || first.status("shop").await == second.status("shop").await).await;
-    assert!(first.rejection(&token, process(2, &[])).await.contains("another store"));
+    assert!(first.rejection(&token, process(2)).await.contains("another store"));
     assert!(second.status("shop").await.duplicate);
     for hub in [&first, &second] {
         hub.until_metric(r#"grapevine_problems{kind="site_duplicate"} 1"#).await;
@@ -50,7 +50,7 @@ async fn a_site_on_one_node_is_listed_queried_and_revoked_on_another() {
     let findings = first.bed.node.checkup().findings(first.bed.node.cluster.as_deref()).await;
     assert_eq!(findings.iter().filter(|finding| finding.problem.contains("site `shop`")).count(), 1);
 
-    let moved = first.connect(&token, process(1, &[])).await.unwrap();
+    let moved = first.connect(&token, process(1)).await.unwrap();
     assert!(site.closed().await.contains("replaced"));
     assert_eq!(second.bed.node.hub.revoke("shop").await.unwrap().warnings, [""; 0]);
     assert_eq!(first.query("shop").await, Err(SiteError::Offline));
@@ -68,7 +68,7 @@ async fn more_unread_tails_than_the_rpc_limits_allow_block_no_query_and_can_be_c
     let ((first, second), mut sites) = (pair().await, Vec::new());
     let mut tails: Vec<SiteResponse> = Vec::new();
     for name in ["a", "b", "c", "d", "e", "f"] {
-        sites.push(second.connect(&first.invite(name, &[]).await, process(1, &[])).await.unwrap());
+        sites.push(second.connect(&first.invite(name, &[]).await, process(1)).await.unwrap());
         assert_eq!(first.status(name).await.state, SiteState::Online);
         tails.extend((0..200).map(|_| first.call(name, CallKind::Tail)));
     }
@@ -90,8 +90,8 @@ async fn more_unread_tails_than_the_rpc_limits_allow_block_no_query_and_can_be_c
 async fn calls_avoid_a_stopped_node_which_learns_of_a_revocation_when_it_returns() {
     let (first, second) = pair().await;
     let token = first.invite("shop", &[]).await;
-    let _far = second.connect(&token, process(1, &[1, 2])).await.unwrap();
-    let _near = first.connect(&token, process(2, &[2, 1])).await.unwrap();
+    let _far = second.connect(&token, member(1, 1)).await.unwrap();
+    let _near = first.connect(&token, member(2, 2)).await.unwrap();
     assert_eq!(first.status("shop").await.links, 2);
     let mut tail = first.call("shop", CallKind::Tail).skip(4);
     assert_eq!(tail.next().await, Some(Ok("1".into())));
@@ -106,5 +106,5 @@ async fn calls_avoid_a_stopped_node_which_learns_of_a_revocation_when_it_returns
 
     let second = HubNode::serve(Testbed::open(dir, NOW, flags).await).await;
     until_they_meet([&first, &second]).await;
-    assert!(second.rejection(&token, process(1, &[1, 2])).await.contains("was revoked"));
+    assert!(second.rejection(&token, member(1, 1)).await.contains("was revoked"));
 }

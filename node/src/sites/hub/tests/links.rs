@@ -2,20 +2,21 @@
 
 use futures_util::{FutureExt, StreamExt};
 
-use super::{HubNode, process, until};
+use super::{HubNode, NOW, member, process, until};
 use crate::querier::sites::links::{CallKind, SiteError};
 use crate::sites::hub::connections::LINKS_MAX;
 use crate::sites::hub::json::SiteState;
-use crate::sites::identity::Identity;
+use crate::sites::identity::{Identity, Member};
 use crate::sites::link::Link;
 use crate::sites::protocol::Status;
+use crate::testbed::SECOND;
 
 #[tokio::test]
 async fn a_call_moves_past_silent_links_and_a_silent_site_costs_one_wait() {
     let hub = HubNode::new(&[("hub.site_timeout", "1s")]).await;
     let (token, mut nodes) = (hub.invite("shop", &[]).await, Vec::new());
     for n in 1..=4 {
-        nodes.push(hub.connect(&token, process(n, &[n, 1])).await.unwrap());
+        nodes.push(hub.connect(&token, member(n, n)).await.unwrap());
     }
     nodes[0].is_paused.send_replace(true);
     nodes[1].is_paused.send_replace(true);
@@ -34,18 +35,20 @@ async fn a_call_moves_past_silent_links_and_a_silent_site_costs_one_wait() {
 async fn a_clone_is_rejected_and_a_restarted_node_replaces_its_stale_link() {
     let hub = HubNode::new(&[]).await;
     let token = hub.invite("shop", &[]).await;
-    let earlier = hub.connect(&token, process(5, &[1, 2])).await.unwrap();
-    let original = hub.connect(&token, process(5, &[1, 2])).await.unwrap();
+    let earlier = hub.connect(&token, member(5, 1)).await.unwrap();
+    let founder = Identity { member: Some(Member { cluster: 1, node: 1, has_peers: false }), ..process(5) };
+    let original = hub.connect(&token, founder).await.unwrap();
     assert!(earlier.closed().await.contains("replaced"));
-    // The same node, a node of another cluster, and a standalone node.
-    for members in [&[1, 2][..], &[3, 4], &[]] {
-        assert!(hub.rejection(&token, process(2, members)).await.contains("another store"));
+    let alone = Member { cluster: 1, node: 2, has_peers: false };
+    let of_other_cluster = Member { cluster: 2, node: 2, has_peers: true };
+    for member in [member(2, 1).member, Some(alone), Some(of_other_cluster), None] {
+        assert!(hub.rejection(&token, Identity { member, ..process(2) }).await.contains("another store"));
     }
     assert_eq!(hub.query("shop").await.unwrap(), "from process 5");
     hub.until_metric(r#"grapevine_problems{kind="site_duplicate"} 1"#).await;
 
     original.is_paused.send_replace(true);
-    let _restarted = hub.connect(&token, process(6, &[1, 2])).await.unwrap();
+    let _restarted = hub.connect(&token, member(6, 1)).await.unwrap();
     assert_eq!(hub.status("shop").await.links, 1);
     assert_eq!(hub.query("shop").await.unwrap(), "from process 6");
 }
@@ -53,11 +56,11 @@ async fn a_clone_is_rejected_and_a_restarted_node_replaces_its_stale_link() {
 #[tokio::test]
 async fn one_of_two_clones_that_were_admitted_together_is_disconnected() {
     let hub = HubNode::new(&[]).await;
-    let site = hub.connect(&hub.invite("shop", &[]).await, process(1, &[])).await.unwrap();
+    let site = hub.connect(&hub.invite("shop", &[]).await, process(1)).await.unwrap();
     let fleet = &hub.bed.node.hub.fleet;
     let (clone, link) = Link::pair(site.handler.clone(), site.handler.clone());
     let token_id = fleet.registry.get("shop").unwrap().token_id().unwrap();
-    assert!(fleet.connections.add("shop", token_id, 0, process(2, &[]), link));
+    assert!(fleet.connections.add("shop", token_id, 0, process(2), link));
     until("the clone is disconnected", async || clone.is_closed()).await;
     assert!(!site.link.is_closed());
 }
@@ -65,7 +68,7 @@ async fn one_of_two_clones_that_were_admitted_together_is_disconnected() {
 #[tokio::test]
 async fn trial_links_are_limited_and_do_not_count_as_joining() {
     let hub = HubNode::new(&[]).await;
-    let (token, trial) = (hub.invite("shop", &[]).await, Identity { is_trial: true, ..process(1, &[]) });
+    let (token, trial) = (hub.invite("shop", &[]).await, Identity { is_trial: true, ..process(1) });
     let mut nodes = Vec::new();
     for _ in 0..LINKS_MAX {
         nodes.push(hub.connect(&token, trial.clone()).await.unwrap());
@@ -78,7 +81,7 @@ async fn trial_links_are_limited_and_do_not_count_as_joining() {
 #[tokio::test]
 async fn a_status_is_limited_and_stripped_of_control_characters() {
     let hub = HubNode::new(&[]).await;
-    let site = hub.connect(&hub.invite("shop", &[]).await, process(1, &[])).await.unwrap();
+    let site = hub.connect(&hub.invite("shop", &[]).await, process(1)).await.unwrap();
     let text = format!("\x1b<1\n{}", "é0".repeat(1000));
     let sent = Status {
         version: text.clone(),
@@ -93,4 +96,17 @@ async fn a_status_is_limited_and_stripped_of_control_characters() {
     assert!(status.received_bytes > 6000 && status.sent_bytes < 1000);
     hub.until_metric(r#"grapevine_hub_site_lag_seconds{site="shop"} 3153600000"#).await;
     hub.until_metric(r#"grapevine_problems{kind="site_lagging"} 1"#).await;
+}
+
+#[tokio::test]
+async fn a_clock_difference_is_reported_until_either_clock_is_corrected() {
+    let hub = HubNode::new(&[]).await;
+    let site = hub.connect(&hub.invite("shop", &[]).await, process(1)).await.unwrap();
+    for (time, hours) in [(i64::MIN, Some(-876_000)), (NOW / SECOND, None), (NOW / SECOND + 7200, Some(2))] {
+        site.send_status(&Status { time: Some(time), ..Status::default() }).await;
+        assert_eq!(hub.status("shop").await.clock_skew_seconds.map(|skew| skew / 3600), hours);
+    }
+    hub.until_metric(r#"grapevine_problems{kind="site_clock"} 1"#).await;
+    hub.bed.set_clock(NOW + 7200 * SECOND);
+    assert_eq!(hub.status("shop").await.clock_skew_seconds, None);
 }

@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::json::{InviteRequest, SiteStatus};
 use crate::api::{listen, server};
 use crate::querier::sites::links::{CallKind, SiteError, SiteResponse};
-use crate::sites::identity::Identity;
+use crate::sites::identity::{Identity, Member};
 use crate::sites::link::{DialError, DialOptions, Link, LinkHandler, Service, dial};
 use crate::sites::protocol::{Status, StatusResponse};
 use crate::sites::token::Token;
@@ -49,8 +49,12 @@ fn basic(token: &Token) -> String {
     format!("Basic {}", STANDARD.encode(format!("{}:{}", token.name, token.secret)))
 }
 
-fn process(process: u64, members: &[u64]) -> Identity {
-    Identity { process, members: members.to_vec(), is_trial: false }
+fn process(process: u64) -> Identity {
+    Identity { process, member: None, is_trial: false }
+}
+
+fn member(process: u64, node: u64) -> Identity {
+    Identity { process, member: Some(Member { cluster: 1, node, has_peers: true }), is_trial: false }
 }
 
 /// A node of a hub that listens on a port.

@@ -41,7 +41,7 @@ async fn the_token_of_a_joined_site_is_replaced_only_on_request() {
         (SiteState::Invited, "")
     );
     assert!(!std::fs::read_to_string(hub.bed.dir.path().join("sites.json")).unwrap().contains(&old.secret));
-    let site = hub.connect(&old, process(1, &[])).await.unwrap();
+    let site = hub.connect(&old, process(1)).await.unwrap();
     assert_eq!(hub.bed.call("POST", "/sites/shop/invite", Some(json!({"urls": [hub.url()]}))).await.0, 409);
     assert_eq!(hub.query("shop").await.unwrap(), "from process 1");
 
@@ -51,8 +51,8 @@ async fn the_token_of_a_joined_site_is_replaced_only_on_request() {
         (Err(SiteError::Offline), "shop")
     );
     assert!(site.closed().await.contains("replaced"));
-    assert!(hub.rejection(&old, process(1, &[])).await.contains("was replaced"));
-    let _site = hub.connect(&new, process(2, &[])).await.unwrap();
+    assert!(hub.rejection(&old, process(1)).await.contains("was replaced"));
+    let _site = hub.connect(&new, process(2)).await.unwrap();
     assert_eq!(hub.query("shop").await.unwrap(), "from process 2");
 }
 
@@ -60,7 +60,7 @@ async fn the_token_of_a_joined_site_is_replaced_only_on_request() {
 async fn a_revocation_outlasts_a_wrong_clock_and_a_stale_update() {
     let hub = HubNode::new(&[]).await;
     let (token, registry) = (hub.invite("shop", &[]).await, &hub.bed.node.hub.fleet.registry);
-    let _site = hub.connect(&token, process(1, &[])).await.unwrap();
+    let _site = hub.connect(&token, process(1)).await.unwrap();
     hub.until_metric(r#"grapevine_hub_site_up{site="shop"} 1"#).await;
     let seen = Some(LastSeen { revision: u64::MAX, time: i64::MAX, version: String::new() });
     let stale = Registration { seen, ..registry.get("shop").unwrap() };
@@ -69,7 +69,7 @@ async fn a_revocation_outlasts_a_wrong_clock_and_a_stale_update() {
     hub.bed.set_clock(NOW + 400 * DAY);
     hub.invite("other", &[]).await;
     registry.merge(vec![(Registration::key("shop"), stale)]).await.unwrap();
-    assert!(hub.rejection(&token, process(1, &[])).await.contains("was revoked"));
+    assert!(hub.rejection(&token, process(1)).await.contains("was revoked"));
     assert_eq!(
         (hub.status("shop").await.state, hub.queried_sites("fake").as_str()),
         (SiteState::Revoked, "")
@@ -80,7 +80,7 @@ async fn a_revocation_outlasts_a_wrong_clock_and_a_stale_update() {
 #[tokio::test]
 async fn an_offline_site_is_reported_after_a_crash_without_a_write_for_each_contact() {
     let hub = HubNode::new(&[]).await;
-    let site = hub.connect(&hub.invite("shop", &[]).await, process(1, &[])).await.unwrap();
+    let site = hub.connect(&hub.invite("shop", &[]).await, process(1)).await.unwrap();
     site.send_status(&Status { version: "9.1.0".to_owned(), ..Status::default() }).await;
     let saved = || hub.bed.node.hub.fleet.registry.get("shop").unwrap().seen.unwrap_or_default();
     until("the first contact is saved", async || saved().version == "9.1.0").await;
@@ -105,7 +105,7 @@ async fn an_offline_site_is_reported_after_a_crash_without_a_write_for_each_cont
 async fn a_time_from_a_clock_that_was_ahead_is_replaced() {
     let hub = HubNode::new(&[]).await;
     let (token, fleet) = (hub.invite("shop", &[]).await, &hub.bed.node.hub.fleet);
-    let _site = hub.connect(&token, process(1, &[])).await.unwrap();
+    let _site = hub.connect(&token, process(1)).await.unwrap();
     for now in [NOW + 400 * DAY, NOW] {
         hub.bed.set_clock(now);
         until("the time is saved", async || {
