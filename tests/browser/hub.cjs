@@ -157,11 +157,13 @@ async function sitesView(page, hub) {
 
   step("500 copies of a real status can be filtered and sorted, and their text stays text");
   const [online, offline] = (await get(hub, "sites")).sites;
-  const copy = (_, at) => ({ ...(at % 100 === 7 ? offline : online), name: `shop-${at}`, lag_seconds: at, ...(at === 49 && { version: MARKUP, forward_error: MARKUP, duplicate: true }) });
+  const problems = { version: MARKUP, forward_error: MARKUP, duplicate: true, clock_skew_seconds: -7200 };
+  const copy = (_, at) => ({ ...(at % 100 === 7 ? offline : online), name: `shop-${at}`, lag_seconds: at, ...(at === 49 && problems) });
   await page.route("**/sites", (route) => route.fulfill({ json: { sites: Array.from({ length: 500 }, copy) } }));
   await tab(page).click();
   await shows(page, "495 of 500 sites online");
   await shows(page, `Forwarding failed: ${MARKUP}`);
+  await shows(page, "2 hours behind");
   await page.getByLabel("Filter sites").pressSequentially("shop-49");
   await shows(page, "Showing 11 of 500 sites");
   await accessible(page, "sites on a phone");

@@ -87,7 +87,7 @@ test("a link to a context keeps its site", () => {
 
 test("sites sort by need of attention, numbers in names by value, and missing values last", () => {
   const site = (name: string, more: Partial<Site>): Site =>
-    ({ name, state: "online", last_seen: null, version: "0.9.0", lag_seconds: null, forward_error: null, duplicate: false, sent_bytes: 0, received_bytes: 0, ...more });
+    ({ name, state: "online", last_seen: null, version: "0.9.0", lag_seconds: null, forward_error: null, duplicate: false, clock_skew_seconds: null, sent_bytes: 0, received_bytes: 0, ...more });
   const sites = [site("s10", { lag_seconds: 0 }), site("s9", { lag_seconds: 7, version: "0.10.0" }), site("x", { forward_error: "Disk full" }), site("y", { state: "offline" })];
   const check = (choices: Choices, expected: string): void => assert.equal(arranged(sites, choices).map(({ name }) => name).join(" "), expected);
   check({}, "y x s9 s10");

@@ -44,7 +44,7 @@ function heading({ shared: { h, setParams }, params: { sort = DEFAULT_SORT } }: 
 }
 
 function rows({ h, brief, lasted, logsOf, oneLine, size }: Shared, site: Site): h.JSX.Element {
-  const { name, state, lag_seconds: lag } = site;
+  const { name, state, lag_seconds: lag, clock_skew_seconds: skew } = site;
   const [seen, logs] = [Date.parse(site.last_seen ?? ""), logsOf(name)];
   const problem = (text: string): h.JSX.Element => <tr><td colSpan={COLUMNS.size} class="problem warn">{text}</td></tr>;
   return (
@@ -60,6 +60,7 @@ function rows({ h, brief, lasted, logsOf, oneLine, size }: Shared, site: Site): 
       </tr>
       {site.forward_error && problem(`Forwarding failed: ${oneLine(site.forward_error)}`)}
       {site.duplicate && problem("Another installation recently tried to connect with the token of this site. Invite it under its own name.")}
+      {skew ? problem(`The clock of this site is ${lasted(Math.abs(skew) * 1000)} ${skew > 0 ? "ahead of" : "behind"} that of the hub.`) : null}
     </tbody>
   );
 }

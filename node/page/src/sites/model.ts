@@ -12,6 +12,8 @@ export interface Site {
   readonly forward_error: string | null;
   /** Whether a second installation recently tried to use the token. */
   readonly duplicate: boolean;
+  /** How far the clock of the site is ahead, if the hub considers it wrong. */
+  readonly clock_skew_seconds: number | null;
   readonly sent_bytes: number;
   readonly received_bytes: number;
 }
@@ -19,7 +21,7 @@ export interface Site {
 /** The groups that the summary counts. */
 export const GROUPS = ["online", "offline", "silent", "with problems", "invited", "revoked"] as const;
 
-const hasProblem = (site: Site): boolean => Boolean(site.forward_error) || site.duplicate;
+const hasProblem = (site: Site): boolean => Boolean(site.forward_error || site.duplicate || site.clock_skew_seconds);
 
 export const isIn = (site: Site, group: string): boolean => (group === "with problems" ? hasProblem(site) : site.state === group);
 
