@@ -51,13 +51,15 @@ impl Rot {
         !self.packs.is_empty()
     }
 
-    /// Damages one pack, preferably one of `indexed`. Returns what was done, or none if the store has no pack.
+    /// Damages one pack, preferably one of `indexed`. Returns what was done, or none if the store has no pack or
+    /// `may_damage` rejects the key of the chosen one.
     pub(crate) fn damage_pack(
         &mut self,
         node: usize,
         store: &FaultyStore,
         indexed: &BTreeSet<String>,
         bits: u32,
+        may_damage: impl Fn(&str) -> bool,
     ) -> Option<String> {
         let mut packs: Vec<(String, Bytes)> = store.objects().into_iter().collect();
         packs.retain(|(key, bytes)| key.ends_with(".gz") && !bytes.is_empty());
@@ -65,7 +67,7 @@ impl Rot {
             packs.retain(|(key, _)| indexed.contains(key));
         }
         let same = packs.iter().find(|(key, _)| Some(key) == self.chosen_pack.as_ref()).cloned();
-        let (key, original) = same.or_else(|| self.choose(packs))?;
+        let (key, original) = same.or_else(|| self.choose(packs)).filter(|(key, _)| may_damage(key))?;
         self.chosen_pack = Some(key.clone());
         let mut bytes = original.to_vec();
         let offsets = self.flip(node, &mut bytes, Target::Pack, bits);
