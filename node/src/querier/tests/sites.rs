@@ -224,6 +224,16 @@ async fn scattered_losses_are_counted_exactly_or_cause_a_warning() {
 }
 
 #[tokio::test]
+async fn a_lost_line_and_a_late_one_do_not_cancel_out() {
+    let (hub, site) = (Testbed::new(NOW, &[]).await, Testbed::new(NOW, &[]).await);
+    TestLinks::of(&hub).set("north", Behavior::Serves(site.node.clone(), "north", RULES));
+    let line = |second: i64| Line { labels: Labels::new([("app", "pos")]), second, text: "paid".into() };
+    push(&hub, &[line(20)], |labels| of_copy(labels, "north")).await;
+    push(&site, &[line(10)], Labels::clone).await;
+    assert_eq!(ask(&hub, "query", "sum(count_over_time(ALL[1000s]))").await["data"][0]["value"][1], "2");
+}
+
+#[tokio::test]
 async fn copies_from_an_earlier_rule_count_once() {
     Fleet::new(|line| line.second > 200, |line| line.second < 500).await.assert_all_same().await;
 }

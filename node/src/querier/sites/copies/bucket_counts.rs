@@ -7,6 +7,7 @@ use bincode::{Decode, Encode};
 use grapevine_gossip::rpc::{Method, Refusal};
 use grapevine_logql::ast::Matcher;
 use grapevine_storage::index::TimeRange;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::survey::Survey;
 use crate::budget;
@@ -26,6 +27,8 @@ use crate::querier::subquery::{Subquery, SubqueryContext, Taken, runs};
 
 /// The number of buckets. Each costs a few bytes on the link, and narrows the search for gaps.
 const BUCKETS: usize = 32;
+/// The number of intervals in a bucket that its checksum tells apart. With more, more timestamps must be read.
+const INTERVALS: usize = 32;
 /// The memory of a stream's token in a set.
 const TOKEN_BYTES: usize = 24;
 
@@ -42,10 +45,26 @@ pub(crate) struct BucketCounts {
 #[derive(Clone, Debug, Default, Encode, Decode)]
 pub(crate) struct Counts {
     pub(super) lines: [u64; BUCKETS],
+    /// They depend on the stream and the interval of each line, so that lost and new lines do not cancel out.
+    checksums: [u32; BUCKETS],
     /// No line is later than this. A site leaves it out.
     pub(super) last: Option<i64>,
     /// The tokens of their streams. A site leaves them out.
     pub(super) streams: BTreeSet<u64>,
+}
+
+impl Counts {
+    fn add(&mut self, token: u64, interval: usize, lines: u64) {
+        let (bucket, hash) = (interval / INTERVALS, xxh3_64_with_seed(&token.to_le_bytes(), interval as u64));
+        self.lines[bucket] += lines;
+        self.checksums[bucket] = self.checksums[bucket].wrapping_add(hash.wrapping_mul(lines) as u32);
+    }
+
+    /// Whether a bucket may have lines that `other` lacks.
+    pub(super) fn may_exceed(&self, other: &Counts, bucket: usize) -> bool {
+        self.lines[bucket] > 0
+            && (self.lines[bucket], self.checksums[bucket]) != (other.lines[bucket], other.checksums[bucket])
+    }
 }
 
 /// Counts by the hub's tenant and by site.
@@ -62,14 +81,17 @@ impl BucketCounts {
     /// The time range of each bucket.
     pub(super) fn buckets(&self) -> impl Iterator<Item = Bounds> + use<> {
         let edges = self.edges();
-        (1..edges.len()).map(move |next| (edges[next - 1], edges[next].saturating_sub(1)))
+        let end = edges.len() - 1;
+        (0..end)
+            .step_by(INTERVALS)
+            .map(move |first| (edges[first], edges[end.min(first + INTERVALS)].saturating_sub(1)))
     }
 
-    /// The start of each bucket, and the end of the last one. Empty buckets are left out.
+    /// The start of each interval, and the end of the last one. Empty intervals are left out.
     fn edges(&self) -> Vec<i64> {
         let (start, end) = (i128::from(self.range.first), i128::from(self.range.last.saturating_add(1)));
-        let mut edges: Vec<i64> =
-            (0..=BUCKETS as i128).map(|n| (start + (end - start) * n / BUCKETS as i128) as i64).collect();
+        let count = (BUCKETS * INTERVALS) as i128;
+        let mut edges: Vec<i64> = (0..=count).map(|n| (start + (end - start) * n / count) as i64).collect();
         edges.iter_mut().for_each(|edge| *edge = self.until.saturating_add(1).min(*edge));
         edges.dedup();
         edges
@@ -103,13 +125,13 @@ impl Counter {
             counts.last = counts.last.max(Some(task.last));
         }
         if rules.match_all() && !task.has_deletions() {
-            return task.count_entries(packs, fetched, scanner, &edges, &mut |bucket, lines| {
-                counts.lines[bucket] += lines
+            return task.count_entries(packs, fetched, scanner, &edges, &mut |interval, lines| {
+                counts.add(stream.id.token(), interval, lines)
             });
         }
         let read = task.lines::<()>(packs, fetched, scanner, rules.filter, self.span, &mut |line| {
-            if let Some(bucket) = edges.only(line.timestamp, line.timestamp) {
-                counts.lines[bucket] += u64::from(rules.matches(&line));
+            if let Some(interval) = edges.only(line.timestamp, line.timestamp) {
+                counts.add(stream.id.token(), interval, rules.matches(&line).into());
             }
             ControlFlow::Continue(())
         });
@@ -169,10 +191,14 @@ impl Subquery for BucketCounts {
     }
 
     fn merge(&self, part: CountsBySite, into: &mut CountsBySite) -> Result<(), QueryError> {
-        for (key, Counts { lines, last, streams }) in part {
+        for (key, Counts { lines, checksums, last, streams }) in part {
             budget::hold(size_of::<Counts>() + streams.len() * TOKEN_BYTES)?;
             let sum = into.entry(key).or_default();
             sum.lines.iter_mut().zip(lines).for_each(|(sum, lines)| *sum = sum.saturating_add(lines));
+            sum.checksums
+                .iter_mut()
+                .zip(checksums)
+                .for_each(|(sum, checksum)| *sum = sum.wrapping_add(checksum));
             sum.streams.extend(streams);
             sum.last = sum.last.max(last);
         }

@@ -79,10 +79,10 @@ impl Copies {
         let until = at_hub.last.unwrap_or(self.range.last);
         let originals = BucketCounts { selector: self.selector.clone(), range: self.range, until };
         let at_site = call.ask(&originals).await?.0.remove(&key).unwrap_or_default();
-        let buckets = originals.buckets().zip(at_hub.lines.iter().zip(&at_site.lines));
-        let differing = buckets.filter(|(_, (hub, site))| **hub > 0 && hub != site);
+        let differing =
+            originals.buckets().enumerate().filter(|(bucket, _)| at_hub.may_exceed(&at_site, *bucket));
         let (mut within, copies): (Vec<Bounds>, Vec<u64>) =
-            differing.map(|(bucket, (hub, _))| (bucket, *hub)).unzip();
+            differing.map(|(bucket, range)| (range, at_hub.lines[bucket])).unzip();
         if within.is_empty() {
             return Ok(Gaps::default());
         }
