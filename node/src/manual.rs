@@ -2,6 +2,7 @@
 
 /// The name and Markdown source of each page. `tests/readme.rs` checks their code blocks.
 pub const PAGES: &[(&str, &str)] = &[
+    ("contents", include_str!("../manual/contents.md")),
     ("concepts", include_str!("../manual/concepts.md")),
     ("install", include_str!("../manual/install.md")),
     ("kubernetes", include_str!("../manual/kubernetes.md")),
