@@ -4,21 +4,34 @@
 //!
 //! - `run`: run it while a node serves the directory `data`.
 //! - `run: node stopped`: run it on the same directory without a node.
-//! - `printed`: the earlier commands must have printed these lines.
+//! - `run: until printed`: repeat it until it prints the lines of the next block.
+//! - `printed`: the earlier commands must have printed these lines. A leading `…` stands for any text.
+//! - `query`: run this LogQL query. Its comments must be the whole result.
+//! - `file: PATH`: write it to this file.
+//! - `node`: it starts the node for the following blocks.
+//! - `node: COMMAND`: it starts the node's systemd service, so only parse it, and start this command instead.
+//! - `agents: HOSTS`: it starts the agent's systemd service, so only parse it, and start an agent for each host.
 //! - `config`: it must be a valid configuration.
 //! - `syntax: KIND -- REASON`: only parse it here.
 //! - `not run: REASON`: skip it.
 //!
+//! Paths below `/etc` and `/var` are moved to a temporary directory, and addresses become that of the test's node.
 //! The `operator` module runs the commands that need a booted machine.
 
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::harness::until;
 
 const GRAPEVINE: &str = env!("CARGO_BIN_EXE_grapevine");
 /// The node's address in the documents.
 const ADDRESS: &str = "127.0.0.1:3100";
+/// The node of a page that does not start its own.
+const SERVE: &str = "grapevine serve --data-dir=data";
 
 /// A document for users.
 struct Page {
@@ -45,6 +58,10 @@ fn topics() -> Vec<String> {
     names.iter().map(|name| name.strip_suffix(".md").expect(name).to_owned()).collect()
 }
 
+fn manual_page(topic: &str) -> String {
+    std::fs::read_to_string(root().join(format!("node/manual/{topic}.md"))).unwrap()
+}
+
 fn pages() -> Vec<Page> {
     let manual = topics().into_iter().map(|topic| format!("node/manual/{topic}.md"));
     let names = ["README.md".to_owned()].into_iter().chain(manual);
@@ -55,8 +72,11 @@ fn pages() -> Vec<Page> {
 
 /// The first block of a manual page that contains `with`.
 pub fn commands(topic: &str, with: &str) -> String {
-    let page = std::fs::read_to_string(root().join(format!("node/manual/{topic}.md"))).unwrap();
-    blocks(&page).into_iter().map(|block| block.text).find(|text| text.contains(with)).expect(with)
+    blocks(&manual_page(topic))
+        .into_iter()
+        .map(|block| block.text)
+        .find(|text| text.contains(with))
+        .expect(with)
 }
 
 fn blocks(text: &str) -> Vec<Block> {
@@ -74,77 +94,190 @@ fn blocks(text: &str) -> Vec<Block> {
     blocks
 }
 
-/// A node that is killed on drop.
-struct Node {
-    process: Child,
-    address: String,
-}
+/// A process that is killed on drop.
+struct Process(Child);
 
-impl Drop for Node {
+impl Drop for Process {
     fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }
 
-fn start(folder: &Path) -> Node {
-    use std::io::{BufRead, BufReader};
-    let mut command = Command::new(GRAPEVINE);
-    command.args(["serve", "--data-dir=data", "--http-listen=127.0.0.1:0"]).current_dir(folder);
-    let mut process = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let log = BufReader::new(process.stderr.take().unwrap());
-    let mut node = Node { process, address: String::new() };
-    let (found, address) = std::sync::mpsc::channel();
-    // Keep reading to the end, because a full pipe would block the node.
-    std::thread::spawn(move || {
-        for line in log.lines().map_while(Result::ok) {
-            let address = line.split("address=").nth(1).and_then(|rest| rest.split_whitespace().next());
-            if let Some(address) = address {
-                let _ = found.send(address.to_owned());
-            }
-        }
-    });
-    node.address = address.recv().expect("the node says where it listens before it ends");
-    node
+/// The directory and the processes with which one page's commands run.
+struct Sandbox {
+    agents: Vec<Process>,
+    node: Option<Process>,
+    address: String,
+    dir: TempDir,
 }
 
-fn shell(arguments: &[&str], text: &str, folder: &Path, address: &str) -> String {
-    let bin = Path::new(GRAPEVINE).parent().unwrap().display().to_string();
-    let path = format!("{bin}:{}", std::env::var("PATH").unwrap());
-    let mut command = Command::new("bash");
-    command.args(["-euo", "pipefail"]).args(arguments).arg("-c").arg(text.replace(ADDRESS, address));
-    command.env("PATH", path).env("GRAPEVINE_ADDR", format!("http://{address}")).current_dir(folder);
-    let output = command.stdin(Stdio::null()).output().unwrap();
-    let complaints = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{text}\n{complaints}");
-    String::from_utf8(output.stdout).unwrap()
+impl Sandbox {
+    fn new() -> Self {
+        let dir = TempDir::new().unwrap();
+        std::fs::create_dir_all(dir.path().join("var/log")).unwrap();
+        Sandbox { agents: Vec::new(), node: None, address: ADDRESS.to_owned(), dir }
+    }
+
+    /// Replaces the addresses and system paths of the documents with those of the sandbox.
+    fn localize(&self, text: &str) -> String {
+        let dir = self.dir.path().display();
+        text.replace(ADDRESS, &self.address)
+            .replace("logs.example.net:3100", &self.address.replace("127.0.0.1", "localhost"))
+            .replace("logs.example.net", "localhost")
+            .replace("/var/", &format!("{dir}/var/"))
+            .replace("/etc/", &format!("{dir}/etc/"))
+            .replace("journal: {", &format!("journal: {{path: {dir}, "))
+    }
+
+    fn write(&self, path: &str, text: &str) {
+        let path = self.dir.path().join(self.localize(path));
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, self.localize(text)).unwrap();
+    }
+
+    fn bash(&self, options: &[&str], text: &str) -> Command {
+        let bin = Path::new(GRAPEVINE).parent().unwrap().display().to_string();
+        let path = format!("{bin}:{}", std::env::var("PATH").unwrap());
+        let mut command = Command::new("bash");
+        command.args(["-euo", "pipefail"]).args(options).arg("-c").arg(self.localize(text));
+        command.env("PATH", path).env("GRAPEVINE_ADDR", format!("http://{}", self.address));
+        command.current_dir(self.dir.path()).stdin(Stdio::null());
+        command
+    }
+
+    /// Runs commands that must succeed, and returns their output.
+    fn shell(&self, options: &[&str], text: &str) -> String {
+        let output = self.bash(options, text).output().unwrap();
+        assert!(output.status.success(), "{text}\n{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Repeats commands until they succeed and print the expected lines.
+    fn repeat_until(&self, text: &str, expected: &str) -> String {
+        until(expected, || {
+            let output = self.bash(&[], text).output().unwrap();
+            let printed = String::from_utf8(output.stdout).unwrap();
+            (output.status.success() && missing_line(expected, &printed).is_none()).then_some(printed)
+        })
+    }
+
+    /// Starts a node on a free port, unless one is running.
+    fn start_node(&mut self, text: &str) {
+        if self.node.is_some() {
+            return;
+        }
+        let mut command = self.bash(&[], &format!("exec {text}"));
+        command.env("GRAPEVINE_HTTP_LISTEN", "127.0.0.1:0").stderr(Stdio::piped());
+        let node = self.node.insert(Process(command.spawn().unwrap()));
+        let log = BufReader::new(node.0.stderr.take().unwrap());
+        let (found, address) = std::sync::mpsc::channel();
+        // Keep reading to the end, because a full pipe would block the node.
+        std::thread::spawn(move || {
+            for line in log.lines().map_while(Result::ok) {
+                let address = line.split("address=").nth(1).and_then(|rest| rest.split_whitespace().next());
+                if let Some(address) = address {
+                    let _ = found.send(address.to_owned());
+                }
+            }
+        });
+        self.address = address.recv().expect("the node logs its address before it exits");
+    }
+
+    fn start_agent(&mut self, flags: &str) {
+        let mut command = self.bash(&[], &format!("exec grapevine agent {flags}"));
+        self.agents.push(Process(command.stderr(Stdio::null()).spawn().unwrap()));
+    }
+
+    /// Returns the lines of a log query, or the sorted series of a metric query as `{LABELS} VALUE`.
+    fn query(&self, query: &str) -> Vec<String> {
+        let command = format!("grapevine query --output raw '{query}'");
+        if query.starts_with('{') {
+            return self.shell(&[], &command).lines().map(str::to_owned).collect();
+        }
+        let result: Vec<Value> =
+            serde_json::from_str(&self.shell(&[], &format!("{command} --instant"))).unwrap();
+        let mut rows: Vec<String> = Vec::new();
+        for series in result {
+            let labels = series["metric"].as_object().unwrap();
+            let labels: Vec<String> = labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            rows.push(format!("{{{}}} {}", labels.join(", "), series["value"][1].as_str().unwrap()));
+        }
+        rows.sort();
+        rows
+    }
+}
+
+/// The first expected line that was not printed.
+fn missing_line<'a>(expected: &'a str, printed: &str) -> Option<&'a str> {
+    expected.lines().find(|line| match line.strip_prefix('…') {
+        Some(end) => !printed.lines().any(|found| found.ends_with(end)),
+        None => !printed.lines().any(|found| found == *line),
+    })
 }
 
 /// Handles each block of a page as its marker says, and returns the output.
 fn follow(page: &Page) -> String {
-    let dir = TempDir::new().unwrap();
-    let (mut node, mut printed): (Option<Node>, String) = (None, String::new());
-    for Block { mark, text, .. } in &page.blocks {
-        match mark.split(" -- ").next().unwrap() {
-            "run" => {
-                let node = node.get_or_insert_with(|| start(dir.path()));
-                printed += &shell(&[], text, dir.path(), &node.address);
+    let (mut sandbox, mut printed) = (Sandbox::new(), String::new());
+    for (index, Block { mark, text, .. }) in page.blocks.iter().enumerate() {
+        let action = mark.split(" -- ").next().unwrap();
+        match action.split_once(": ").unwrap_or((action, "")) {
+            ("run", "") => {
+                sandbox.start_node(SERVE);
+                printed += &sandbox.shell(&[], text);
             }
-            "run: node stopped" => {
-                node = None;
-                printed += &shell(&[], text, dir.path(), ADDRESS);
+            ("run", "node stopped") => {
+                sandbox.node = None;
+                printed += &sandbox.shell(&[], text);
             }
-            "printed" => {
-                let missing = text.lines().find(|line| !printed.lines().any(|found| found == *line));
-                assert_eq!(missing, None, "{}: it is not in\n{printed}", page.name);
+            ("run", "until printed") => printed += &sandbox.repeat_until(text, &page.blocks[index + 1].text),
+            ("printed", "") => {
+                assert_eq!(missing_line(text, &printed), None, "{}: it is not in\n{printed}", page.name);
             }
-            "syntax: sh" => drop(shell(&["-n"], text, dir.path(), ADDRESS)),
-            "syntax: toml" => drop(text.parse::<toml::Table>().expect(text)),
-            "config" => drop(grapevine::config::Config::load(text, [], []).expect(text)),
+            ("query", "") => {
+                let expected: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("# ")).collect();
+                let rows = sandbox.query(text);
+                assert_eq!(rows, expected, "{}: {text}", page.name);
+                printed.extend(rows.into_iter().map(|row| row + "\n"));
+            }
+            ("file", path) => sandbox.write(path, text),
+            ("node", "") => sandbox.start_node(text),
+            ("node", command) => {
+                sandbox.shell(&["-n"], text);
+                sandbox.start_node(command);
+            }
+            ("agents", hosts) => {
+                sandbox.shell(&["-n"], text);
+                let (flags, _) = text.split_once("AGENT_FLAGS=").unwrap().1.split_once('"').unwrap();
+                for host in hosts.split(' ') {
+                    let flags = flags.replace("$(hostname)", host);
+                    sandbox.start_agent(&format!("{flags} -positions.file={host}.yaml"));
+                }
+            }
+            ("syntax", "sh") => drop(sandbox.shell(&["-n"], text)),
+            ("syntax", "toml") => drop(text.parse::<toml::Table>().expect(text)),
+            ("config", "") => drop(grapevine::config::Config::load(text, [], []).expect(text)),
             _ => assert!(mark.starts_with("not run: "), "unknown mark `{mark}`"),
         }
     }
     printed
+}
+
+/// The text of a document without its fenced blocks.
+fn prose(document: &str) -> String {
+    document.split("\n```").step_by(2).collect()
+}
+
+/// The targets of a document's links, in order.
+fn links(document: &str) -> Vec<String> {
+    let text = prose(document);
+    text.split("](").skip(1).filter_map(|rest| Some(rest.split_once(')')?.0.to_owned())).collect()
+}
+
+/// The anchor that GitHub and the web UI give to a heading.
+fn anchor(heading: &str) -> String {
+    let title = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+    title.chars().filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_')).collect()
 }
 
 #[test]
@@ -154,7 +287,8 @@ fn every_block_says_what_becomes_of_it() {
             let (mark, language) = (block.mark.as_str(), block.language.as_str());
             let reason =
                 mark.strip_prefix("not run: ").or_else(|| mark.split_once(" -- ").map(|(_, why)| why));
-            let plain = ["run", "run: node stopped", "printed", "config"].contains(&mark);
+            let kind = mark.split(": ").next().unwrap();
+            let plain = ["run", "printed", "query", "file", "node", "agents", "config"].contains(&kind);
             let is_said = plain || reason.is_some_and(|why| why.len() > 5);
             assert!(is_said, "{}: `{mark}`:\n{}", page.name, block.text);
             assert!(!language.is_empty(), "{}: name the language of:\n{}", page.name, block.text);
@@ -172,22 +306,82 @@ fn the_documents_commands_do_what_they_say() {
 }
 
 #[test]
-fn every_page_of_the_manual_is_in_the_program_and_in_the_readme() {
-    let readme = std::fs::read_to_string(root().join("README.md")).unwrap();
-    let folder = TempDir::new().unwrap();
-    let overview = shell(&[], "grapevine help", folder.path(), ADDRESS);
+fn the_recipes_store_fields_timestamps_and_whole_stack_traces() {
+    let mut sandbox = Sandbox::new();
+    sandbox.start_node(SERVE);
+    sandbox.write(
+        "/var/log/nginx/access.log",
+        "10.0.0.1 - - [31/Jan/2025:12:00:00 +0100] \"GET /pay?id=7 HTTP/1.1\" 502 157 \"-\" \"curl/8\"\n\
+         ::1 - - [31/Jan/2025:12:00:01 +0100] \"\\x16\\x03\" 400 0 \"-\" \"-\"\n",
+    );
+    let error =
+        "2025-01-31T12:00:00.123+01:00 ERROR failed\njava.io.IOException\n\tat Pool.get(Pool.java:7)\n";
+    sandbox.write("/var/log/orders/app.log", &format!("{error}2025-01-31T11:00:01.000Z  INFO recovered\n"));
+    for name in ["nginx", "java"] {
+        sandbox.write(&format!("{name}.yml"), &commands("recipes", &format!("{name}.yaml")));
+        sandbox.start_agent(&format!("-config.file={name}.yml"));
+    }
+    let fields = r#"{app="nginx"} | line_format "{{.client}},{{.method}},{{.path}},{{.status}},{{.bytes}}""#;
+    let flags = "--from 2025-01-31T11:00:00Z --to 2025-01-31T11:00:02Z --forward --output raw";
+    for (query, expected) in
+        [(fields, "10.0.0.1,GET,/pay,502,157\n::1,,,400,0\n"), (r#"{app="orders"} | level="ERROR""#, error)]
+    {
+        assert_eq!(sandbox.repeat_until(&format!("grapevine query {flags} '{query}'"), expected), expected);
+    }
+}
+
+#[test]
+fn every_page_of_the_manual_is_in_the_program() {
+    let sandbox = Sandbox::new();
+    let overview = sandbox.shell(&[], "grapevine help");
     for topic in topics() {
-        assert!(readme.contains(&format!("[{topic}](node/manual/{topic}.md)")), "{topic}");
         assert!(overview.split_whitespace().any(|word| word == topic), "{topic}: {overview}");
-        let page = std::fs::read_to_string(root().join(format!("node/manual/{topic}.md"))).unwrap();
-        let shown = shell(&[], &format!("grapevine help {topic}"), folder.path(), ADDRESS);
-        assert!(shown.contains(page.lines().next().unwrap()), "{topic}: {shown}");
+        let shown = sandbox.shell(&[], &format!("grapevine help {topic}"));
+        assert!(shown.contains(manual_page(&topic).lines().next().unwrap()), "{topic}: {shown}");
+    }
+    assert_eq!(sandbox.shell(&[], "grapevine help ui"), sandbox.shell(&[], "grapevine help page"));
+}
+
+#[test]
+fn the_contents_and_the_readme_list_every_page_in_the_same_parts() {
+    let readme = std::fs::read_to_string(root().join("README.md")).unwrap().replace("node/manual/", "");
+    let contents = manual_page("contents");
+    let mut listed = links(&contents);
+    listed.push("contents.md".to_owned());
+    listed.sort();
+    assert_eq!(listed, topics().iter().map(|topic| format!("{topic}.md")).collect::<Vec<String>>());
+    assert!(readme.contains("](contents.md)"));
+    for part in contents.split("\n## ").skip(1) {
+        let start = format!("| {} |", part.lines().next().unwrap());
+        let row = readme.lines().find(|line| line.starts_with(&start)).expect(&start);
+        assert_eq!(links(row), links(part));
+    }
+}
+
+#[test]
+fn every_relative_link_leads_to_a_file_and_a_heading() {
+    for name in pages().into_iter().map(|page| page.name).chain(["CHANGELOG.md".to_owned()]) {
+        let path = root().join(&name);
+        for link in
+            links(&std::fs::read_to_string(&path).unwrap()).iter().filter(|link| !link.contains("://"))
+        {
+            let (file, heading) = link.split_once('#').unwrap_or((link.as_str(), ""));
+            let target = if file.is_empty() { path.clone() } else { path.parent().unwrap().join(file) };
+            assert!(target.exists(), "{name}: {link}");
+            if !heading.is_empty() {
+                let text = prose(&std::fs::read_to_string(target).unwrap());
+                assert!(
+                    text.lines().any(|line| line.starts_with('#') && anchor(line) == heading),
+                    "{name}: {link}"
+                );
+            }
+        }
     }
 }
 
 #[test]
 fn the_manual_and_the_program_agree_on_exit_codes() {
-    let page = std::fs::read_to_string(root().join("node/manual/troubleshooting.md")).unwrap();
+    let page = manual_page("cli");
     for line in grapevine::cli::exit::HELP.lines().skip(1) {
         let (code, meaning) = line.trim().split_once("  ").unwrap();
         assert!(page.contains(&format!("| {code} | {meaning} |")), "{line}");
