@@ -1,0 +1,264 @@
+//! Runs the check on rustdoc's output for small generated crates.
+
+use std::fs;
+use std::process::Command;
+
+use tempfile::{TempDir, tempdir};
+
+use super::{FACADE, check_crates, record_crates};
+
+/// Documents crates, given as name and source. Each crate can use those before it.
+fn document(crates: &[(&str, &str)]) -> TempDir {
+    let dir = tempdir().unwrap();
+    for (position, (name, source)) in crates.iter().enumerate() {
+        let file = dir.path().join(format!("{name}.rs"));
+        fs::write(&file, source).unwrap();
+        let run = |program: &str, flags: &str| {
+            let mut command = Command::new(program);
+            command.env("RUSTC_BOOTSTRAP", "1").arg(&file).args(["--edition=2024", "--crate-type=lib"]);
+            command.arg("--out-dir").arg(dir.path()).arg("-L").arg(dir.path()).args(flags.split(' '));
+            command.args(crates[..position].iter().map(|(name, _)| format!("--extern={name}")));
+            let output = command.output().unwrap();
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        };
+        run(
+            "rustdoc",
+            "-Zunstable-options --output-format=json --document-private-items --document-hidden-items",
+        );
+        if position + 1 < crates.len() {
+            run("rustc", "--emit=metadata");
+        }
+    }
+    dir
+}
+
+/// Records `old` as the release of the crate `name`, and returns the report on `new`, which is empty if it passes.
+fn compare(name: &str, old: &str, new: &[(&str, &str)]) -> String {
+    let old = document(&[(name, old)]);
+    record_crates(old.path(), old.path(), &[name]).unwrap();
+    check_crates(old.path(), old.path(), &[name]).unwrap();
+    let result = check_crates(document(new).path(), old.path(), &[name]);
+    result.err().map(|error| format!("{error:#}")).unwrap_or_default()
+}
+
+/// Compares the two versions of each case, in which `«old|new»` marks an edit. Case N becomes the module `caseN`,
+/// so that all cases share two runs of rustdoc.
+fn compare_cases(name: &str, cases: &[&str]) -> String {
+    let modules = cases.iter().enumerate().map(|(n, case)| format!("pub mod case{n} {{ {case} }}"));
+    let source = modules.collect::<Vec<_>>().join("\n");
+    let (old, new): (String, String) =
+        source.split(['«', '»']).map(|part| part.split_once('|').unwrap_or((part, part))).unzip();
+    compare(name, &old, &[(name, &new)])
+}
+
+/// Asserts that each case is reported with the given text.
+fn assert_reported(name: &str, cases: &[(&str, &str)]) {
+    let report = compare_cases(name, &cases.iter().map(|case| case.0).collect::<Vec<_>>());
+    for (n, (source, expected)) in cases.iter().enumerate() {
+        let expected = expected.replacen(": ", &format!(": {name}::case{n}::"), 1);
+        assert!(report.contains(&expected), "`{source}` did not cause `{expected}`:\n{report}");
+    }
+}
+
+#[test]
+fn removed_paths_fail() {
+    let cases = [
+        ("«pub|pub(crate)» fn f() {}", "missing: f fn"),
+        ("«pub mod empty {}|»", "missing: empty mod"),
+        ("«#[doc(hidden)] pub fn f() {}|»", "missing: f fn"),
+        ("pub struct A; «pub use A as B;|»", "missing: B ="),
+        ("pub struct A; «pub use A as B|pub struct B»;", "missing: B ="),
+        ("pub use std::«fmt|io»::Error;", "changed: Error ="),
+        ("mod m { «pub fn f() {}|» } pub use m::*;", "missing: f fn"),
+        ("mod m { pub fn f() {} } pub use m::*; «|fn f() {}»", "missing: f fn"),
+        ("pub struct S; impl S { «pub|» fn f() {} }", "missing: S::f fn"),
+        ("pub struct S { «pub|» a: u8, b: u8 }", "missing: S::a field"),
+        ("#[non_exhaustive] pub enum E { A, «B|» }", "missing: E::B variant"),
+    ];
+    assert_reported("library", &cases);
+}
+
+#[test]
+fn changed_signatures_fail() {
+    let functions = [
+        "pub fn f(a: u8«|, b: u8») {}",
+        "pub fn f() -> Option<«u8|u16»> { None }",
+        "pub fn f(a: &«|mut» u8) {}",
+        "pub fn f(a: &«|'static» u8) {}",
+        "pub fn f(a: (u8«|,»)) {}",
+        "pub fn f(a: fn(&[«u8|i8»])) {}",
+        "pub fn f(a: impl Fn(u8) -> «u8|i8») {}",
+        "pub fn f(a: Box<dyn Fn() «|+ Send»>) {}",
+        "pub fn f(a: impl Iterator<Item = «u8|i8»>) {}",
+        "pub fn f«|<T>»() {}",
+        "pub fn f<«A, B|B, A»>(a: A, b: B) {}",
+        "pub fn f<T«|: Send»>() {}",
+        "pub fn f<T«: ?Sized|»>() {}",
+        "pub fn f<T>() «|where T: 'static» {}",
+        "pub «|async» fn f() {}",
+        "pub «const|» fn f() {}",
+        "pub «|unsafe» fn f() {}",
+        "pub fn f(a: std::«fmt|io»::Error) {}",
+        "pub mod a { pub struct S; } pub mod b { pub struct S; } pub fn f(s: «a|b»::S) {}",
+        "type A = «u8|i8»; pub fn f(a: A) {}",
+    ];
+    let methods = [
+        ("pub struct S; impl S { pub fn f(«&self|this: &Self») {} }", "changed: S::f fn"),
+        ("pub struct S<T>(T); impl<T«|: Copy»> S<T> { pub fn f() {} }", "changed: S::f fn"),
+        ("pub trait T { fn f(&«|mut» self); }", "changed: T::f fn"),
+    ];
+    assert_reported("library", &[&functions.map(|case| (case, "changed: f fn"))[..], &methods].concat());
+}
+
+#[test]
+fn changed_types_fail() {
+    let cases = [
+        ("pub struct S { pub a: «u8|i8» }", "changed: S::a field\n    was: u8\n    now: i8"),
+        ("pub struct S<T«|: Copy»>(T);", "changed: S struct"),
+        ("pub struct S<T = «u8|i8»>(T);", "changed: S struct"),
+        ("pub enum E { A(«u8|i8») }", "changed: E::A variant"),
+        ("const N: usize = «1|2»; pub const ALL: [u8; N] = [0; N];", "changed: ALL const"),
+        ("pub struct S; impl S { pub const ALL: [u8; «1|2»] = [0; _]; }", "changed: S::ALL const"),
+        ("pub static S: «u8|i8» = 0;", "changed: S static"),
+        ("pub type A = Vec<«u8|i8»>;", "changed: A type"),
+        ("pub enum E { A = «1|2», B }", "changed: E::B variant\n    was: = 2\n    now: = 3"),
+        ("pub enum E { «A, B|B, A» }", "changed: E::A variant"),
+        ("#[repr(«u8|u16»)] pub enum E { A }", "changed: E repr"),
+    ];
+    assert_reported("library", &cases);
+}
+
+#[test]
+fn exhaustive_types_cannot_grow() {
+    let cases = [
+        ("pub struct S { pub a: u8, «|pub b: u8» }", "changed: S exhaustive\n    was: {a}\n    now: {a, b}"),
+        ("pub struct S { pub a: u8, «|b: u8» }", "missing: S exhaustive"),
+        ("pub struct S { pub a: u8, «|#[doc(hidden)] pub b: u8» }", "changed: S exhaustive"),
+        ("pub struct S(pub u8, «|u8»);", "missing: S exhaustive"),
+        ("pub struct S«;|{}»", "changed: S exhaustive"),
+        ("pub enum E { A, «|B» }", "changed: E exhaustive"),
+        ("pub enum E { A { a: u8, «|b: u8» } }", "changed: E::A variant"),
+        ("«|#[non_exhaustive]» pub struct S { pub a: u8 }", "missing: S exhaustive"),
+        ("«|#[non_exhaustive]» pub enum E { A }", "missing: E exhaustive"),
+        ("pub enum E { «|#[non_exhaustive]» A }", "changed: E::A variant"),
+    ];
+    assert_reported("library", &cases);
+}
+
+#[test]
+fn stricter_traits_and_lost_impls_fail() {
+    let cases = [
+        ("pub trait T { «|fn f(&self);» }", "new required trait item: T::f"),
+        ("pub trait T { fn f(&self)«{}|;» }", "new required trait item: T::f"),
+        ("pub trait T { «|type A;» }", "new required trait item: T::A"),
+        ("pub trait T { «|const C: u8;» }", "new required trait item: T::C"),
+        ("pub trait T«|: Send» {}", "changed: T trait"),
+        ("pub trait T { «|fn f<A>(&self) {}» }", "missing: T dyn-compatible"),
+        ("«#[derive(Clone)]|» pub struct S;", "missing: S impl Clone"),
+        ("pub struct S(«u8|std::rc::Rc<u8>»);", "missing: S impl Send"),
+        ("pub struct S(«u8|std::cell::Cell<u8>»);", "missing: S impl Sync"),
+        ("pub trait T {} «impl<A: Copy> T for A {}|»", "missing: T impl"),
+        ("pub struct S; «impl From<S> for u8 { fn from(_: S) -> u8 { 0 } }|»", "missing: S impl From"),
+        ("pub trait T { type A; } impl T for u8 { type A = «u8|i8»; }", "missing: T impl"),
+    ];
+    assert_reported("library", &cases);
+}
+
+#[test]
+fn types_without_an_importable_path_are_checked() {
+    let case = "mod m { pub struct S { pub a: «u8|i8» } } pub fn f(s: m::S) {}";
+    let report = compare_cases("library", &[case]);
+    assert!(report.contains("changed: library::{S}::a field"), "{report}");
+}
+
+#[test]
+fn only_the_facade_cannot_gain_paths() {
+    let cases = [
+        ("«|pub fn f() {}»", "exported but not released: f"),
+        ("«|#[doc(hidden)] pub mod m {}»", "exported but not released: m"),
+        ("pub mod f {} «|pub fn f() {}»", "exported but not released: f"),
+        ("«|pub trait T { fn f(); }»", "exported but not released: T"),
+        ("pub mod m { pub struct S; } «|pub use m::S;»", "exported but not released: S"),
+    ];
+    assert_reported(FACADE, &cases);
+    assert_eq!(compare_cases("library", &cases.map(|case| case.0)), "");
+}
+
+#[test]
+fn compatible_changes_pass() {
+    let cases = [
+        "«|#[derive(Clone)]» pub struct S; impl S { «|pub fn f() {}» }",
+        "pub fn f(«a|b»: u8) {}",
+        "pub fn f«<'a, A>(a: &'a A)|<'b, B>(b: &'b B)» {}",
+        "pub fn f«<T: Send + Copy>()|<T>() where T: Copy + Send» {}",
+        "pub struct S; impl S { pub fn f() -> «S|Self» { S } }",
+        "pub type A<'a, T, E = u8> = Result<&'a T, E>; pub fn f(a: «A<i8>|Result<&i8, u8>») {}",
+        "pub struct S { pub a: u8, «|pub» b: u8 }",
+        "pub struct S { a: «u8|i8, pub b: u8, c: u8» }",
+        "pub struct S { «pub a: u8, pub b: u8|pub b: u8, pub a: u8» }",
+        "#[non_exhaustive] pub struct S { pub a: u8, «|pub b: u8» }",
+        "#[non_exhaustive] pub enum E { #[non_exhaustive] A { a: u8, «|b: u8» }, «|B» }",
+        "pub trait T { fn f(&self)«;|{} fn g(&self) {}» }",
+        "pub struct S; «trait Private {} impl Private for S {}|»",
+        "pub struct S(«std::rc::Rc<u8>|u8»);",
+        "pub mod cycle { pub use super::*; } pub use cycle::*; «|fn f() {}»",
+    ];
+    assert_eq!(compare_cases(FACADE, &cases), "");
+}
+
+#[test]
+fn items_are_followed_into_internal_crates() {
+    let old = "pub mod store {
+            pub struct Old { pub size: u8 }
+            impl Old { pub fn merge(&self, others: &[Old]) {} }
+            pub trait Sink {}
+            impl Sink for Old {}
+            type Batch = Vec<Old>;
+            pub fn write(batch: Batch, sink: &dyn Sink) {}
+        }
+        #[deprecated]
+        pub mod compat { pub use crate::store::{Old as Older, write}; }";
+    let base = "mod private {
+            pub struct New { pub size: u8 }
+            impl New { pub fn merge(&self, others: &[New]) {} }
+        }
+        pub use private::New;
+        pub type Batch = Vec<New>;";
+    let server = "pub use base::New as Entry;
+        pub trait Output {}
+        impl Output for Entry {}
+        pub fn append(batch: base::Batch, output: &dyn Output) {}";
+    let facade = "pub mod store { pub use server::{Entry as Old, Output as Sink, append as write}; }
+        pub mod compat {
+            pub use base::New as Older;
+            pub fn write(batch: Vec<Older>, sink: &dyn server::Output) { server::append(batch, sink) }
+        }";
+    let split = |base: &str| compare(FACADE, old, &[("base", base), ("server", server), (FACADE, facade)]);
+    assert_eq!(split(base), "");
+    let report = split(&base.replace("pub size: u8", "pub size: u8, pub added: u8"));
+    assert!(report.ends_with("exhaustive\n    was: {size}\n    now: {added, size}"), "{report}");
+}
+
+#[test]
+fn incomplete_input_is_an_error() {
+    let dir = document(&[("library", "pub fn f() {}")]);
+    let assert_error = |expected: &str| {
+        let error = format!("{:#}", check_crates(dir.path(), dir.path(), &["library"]).unwrap_err());
+        assert!(error.contains(expected), "{error}");
+    };
+    assert_error("library.txt");
+    for (list, expected) in [("", "is empty"), ("f\n", "invalid line")] {
+        fs::write(dir.path().join("library.txt"), list).unwrap();
+        assert_error(expected);
+    }
+    record_crates(dir.path(), dir.path(), &["library"]).unwrap();
+    let file = dir.path().join("library.json");
+    let json = fs::read_to_string(&file).unwrap();
+    for (key, expected) in [("format_version", "unsupported rustdoc"), ("includes_private", "private items")]
+    {
+        fs::write(&file, json.replace(key, "other")).unwrap();
+        assert_error(expected);
+    }
+    fs::remove_file(file).unwrap();
+    assert_error("output for `library` is missing");
+}
