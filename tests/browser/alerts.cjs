@@ -73,7 +73,7 @@ async function createRule(page, site) {
   }
   await page.getByLabel("Fire on").selectOption("more than");
   await field(page, "Lines").fill("2");
-  await field(page, "Group by labels").fill("app host");
+  await field(page, "Group by").fill("app host");
   await field(page, "Summary").fill("{{ $value }} payments failed");
   await shows(page, "still firing");
   await usable(page, "editor");

@@ -2,7 +2,7 @@
 const assert = require("node:assert/strict");
 const { readFileSync } = require("node:fs");
 const { push } = require("./site.cjs");
-const { run, step, shows, accessible, PHONE } = require("./steps.cjs");
+const { run, step, shows, becomes, accessible, PHONE } = require("./steps.cjs");
 
 const MINUTE = 60_000;
 const DAY = 1440 * MINUTE;
@@ -79,7 +79,7 @@ async function searchViews(page, site) {
   step("patterns cover the lines of the search, and narrow it");
   await page.goto(`${site.url}#view=patterns&q=lock&is=host:web1`);
   await shows(page, "lock released");
-  assert.deepEqual((await page.locator("main td.n").allInnerTexts()).sort(), ["1", "3"]);
+  await becomes(async () => (await page.locator("main td.n").allInnerTexts()).sort(), ["1", "3"]);
   await page.getByRole("button", { name: "a:b OR *" }).click();
   await shows(page, /^3 lines$/);
 
@@ -201,7 +201,7 @@ async function files(page, site) {
 }
 
 async function problems(page, site) {
-  step("on a phone, each panel shows its own warning or error, and a reader is offered no changes");
+  step("on a phone, panels share one warning and show their own errors, and a reader is offered no changes");
   const types = ["number", "chart", "top", "silent", "lines"];
   const panels = [{ title: "broken", query: "{app=\"db\"} |~ \"(\"" }, ...types.map((type) => ({ title: type, type }))];
   await fetch(`${site.url}dashboards/Problems`, { method: "PUT", body: JSON.stringify({ panels }) });
@@ -209,16 +209,17 @@ async function problems(page, site) {
     const response = await route.fetch();
     await route.fulfill({ response, ...(response.ok() && { json: { ...(await response.json()), ...fields } }) });
   });
-  await extend(/v1\/query/, { warnings: ["node n2 is unreachable"] });
+  await extend(/v1\/query/, { warnings: ["node `n2` is unreachable"] });
   await extend(/auth\/session/, { permissions: ["read"] });
   await page.goto(`${site.url}#view=dashboards&dashboard=Problems`);
-  for (const type of types) await shows(panel(page, type), "Partial result: node n2 is unreachable");
+  for (const type of types) await shows(panel(page, type), "incomplete");
+  await becomes(() => page.getByText("Partial result").allInnerTexts(), ["Partial result: node n2 is unreachable Retry"]);
   await panel(page, "broken").getByRole("alert").waitFor();
   assert.deepEqual(await page.locator(".dashboard-heading button, .dashboards > nav button").allInnerTexts(), ["Export"]);
   await accessible(page, "dashboard on a phone");
   await page.unroute(/v1\/query/);
-  await button(panel(page, "number"), "Retry").click();
-  await panel(page, "number").getByText("Partial result").waitFor({ state: "detached" });
+  await button(page.locator(".partial"), "Retry").click();
+  await page.getByText("Partial result").waitFor({ state: "detached" });
   await panel(page, "top").getByRole("link").click();
   await row(page, /^job0 4 /);
 }

@@ -40,7 +40,7 @@ function fill(site) {
 async function content(page, site) {
   step("the panel shows indented JSON with exact numbers, and a whole stack trace as text");
   await inspect(page, site);
-  assert.match(await text(page, ".details pre"), /\n  "order": 9007199254740993,\n  "http": \{\n    "status": 502\n  \},/);
+  assert.match(await text(page, ".details-json pre"), /\n  "order": 9007199254740993,\n  "http": \{\n    "status": 502\n  \},/);
   assert.equal(await text(page, ".details dd pre"), STACK.replaceAll("\t", "    "));
   await press(page, "Copy exception_stacktrace");
   assert.equal(await clipboard(page), STACK);
@@ -62,7 +62,7 @@ async function fieldActions(page, site) {
   step("nested, large, array, empty, shadowed and multi-line values can be filtered by and excluded");
   await inspect(page, site);
   for (const name of ["http.status", "order", "tags", "note", "host", "exception_stacktrace"]) {
-    for (const [action, left] of [["Filter by", `{"level":"error"`], ["Exclude", "payment done"]]) {
+    for (const [action, left] of [["Filter by", "payment failed"], ["Exclude", "payment done"]]) {
       await panel(page).getByRole("button", { name: `${action} this ${name}` }).first().click();
       await lists(page, left);
       await page.goBack();
@@ -80,7 +80,7 @@ async function traces(page, site) {
   for (const row of ["payment failed", "proxied", "card declined", "job queued"]) {
     await inspect(page, site, "not=app:mail&t=15m", row);
     await press(page, "All lines of this trace");
-    await lists(page, "shop", "gateway", "card declined", "job queued", "mail");
+    await lists(page, "mail", "job queued", "card declined", "gateway", "payment failed");
   }
   step("the manual's links expand to valid URLs");
   await inspect(page, site);

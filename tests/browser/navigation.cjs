@@ -2,7 +2,7 @@
 const assert = require("node:assert/strict");
 const { join } = require("node:path");
 const { startNode, openSite, push } = require("./site.cjs");
-const { binary, dir, run, step, text, shows, search, accessible, usersSetting, submitLogin, DESKTOP } = require("./steps.cjs");
+const { binary, dir, run, step, text, shows, search, accessible, usersSetting, submitLogin, DESKTOP, PHONE } = require("./steps.cjs");
 
 const DAY = 86_400_000;
 const button = (page, name) => page.getByRole("button", { name, exact: true });
@@ -38,6 +38,8 @@ async function contextAtTheEnd(page, site) {
   step("the context of a line that cannot be centered opens without freezing");
   await page.goto(`${site.url}#q=first&t=1h`);
   await page.locator(".lines li", { hasText: "first line" }).getByRole("link").click();
+  await page.locator(".around .here", { hasText: "first line" }).waitFor();
+  await button(page, "Oldest first").click();
   await shows(page, "No older lines");
   await shows(page, "All streams 155");
   await button(page, "Back to results").click();
@@ -86,6 +88,24 @@ async function navigation(page, site) {
   await page.goto(`${site.url}#q=heartbeat&t=1h`);
   await visitAll(page);
   await shows(page, "70 lines");
+}
+
+async function manual(page, site) {
+  step("the manual is grouped, and its search leads to a section");
+  await page.goto(`${site.url}#view=manual`);
+  await page.getByRole("group", { name: "Use logs" }).getByRole("link", { name: "Web UI" }).click();
+  await page.getByRole("heading", { name: "Web UI", level: 1 }).waitFor();
+  await page.getByLabel("Search the manual").fill("concurrent edit");
+  const result = page.getByRole("link", { name: "Dashboards › Concurrent edits" });
+  await result.waitFor();
+  await accessible(page, "a search in the manual");
+  await result.click();
+  await page.waitForFunction(() => document.querySelector('[data-anchor="concurrent-edits"]')?.getBoundingClientRect().top < innerHeight);
+  await page.setViewportSize(PHONE.viewport);
+  await page.getByRole("link", { name: "Contents" }).click();
+  await page.getByRole("heading", { name: "Use logs" }).waitFor();
+  await accessible(page, "the manual on a phone");
+  await page.setViewportSize(DESKTOP.viewport);
 }
 
 async function history(page, site) {
@@ -161,6 +181,6 @@ async function users(newPage) {
 
 run({}, async ({ page, site, newPage }) => {
   await fill(site);
-  for (const part of [contextAtTheEnd, lineBreakInLabel, moreValues, navigation, history, theme, allTime]) await part(page, site);
+  for (const part of [contextAtTheEnd, lineBreakInLabel, moreValues, navigation, manual, history, theme, allTime]) await part(page, site);
   await users(newPage);
 });

@@ -10,7 +10,7 @@ const { chromium } = require("playwright-core");
 
 // The timeout is long enough for an overloaded machine.
 const PATIENCE_MS = Number(process.env.PATIENCE_MS ?? 120_000);
-// A directory to serve the UI from, to try a change without rebuilding the node.
+// A directory to serve the UI from, to try a change without rebuilding the node. The manual then comes from the checkout.
 const { PAGE } = process.env;
 const QUIET = ["--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-sync", "--disable-background-networking",
   "--disable-component-update", "--disable-dev-shm-usage"];
@@ -81,6 +81,9 @@ async function openSite(node) {
   const server = http.createServer((question, answer) => {
     const name = /^\/logs\/(?:page\/(\w+\.\w+)(\?v=.*)?)?$/.exec(question.url);
     if (PAGE && name) return own(answer, name[1] ?? "index.html", name[2]);
+    const topic = /^\/logs\/page\/manual\/([\w-]+)$/.exec(question.url)?.[1];
+    const markdown = PAGE && topic && join(__dirname, `../../node/manual/${topic}.md`);
+    if (markdown && existsSync(markdown)) return answer.end(readFileSync(markdown));
     const passed = http.request(options(question), (found) => {
       answer.writeHead(found.statusCode, found.headers);
       pipeline(found, answer, () => undefined);
@@ -108,9 +111,9 @@ async function openSite(node) {
   return site;
 }
 
-/** Pushes lines: `[labels, [[ms, text, metadata?], …]]`. */
+/** Pushes lines: `[labels, [[ms, text, metadata?], …]]`. A time that is a BigInt is in nanoseconds. */
 async function push(site, streams, headers = {}) {
-  const body = JSON.stringify({ streams: streams.map(([stream, lines]) => ({ stream, values: lines.map(([ms, ...rest]) => [`${Math.floor(ms)}000000`, ...rest]) })) });
+  const body = JSON.stringify({ streams: streams.map(([stream, lines]) => ({ stream, values: lines.map(([ms, ...rest]) => [typeof ms === "bigint" ? String(ms) : `${Math.floor(ms)}000000`, ...rest]) })) });
   const answer = await fetch(`${site.url}loki/api/v1/push`, { method: "POST", headers: { "Content-Type": "application/json", ...headers }, body });
   if (!answer.ok) throw new Error(`a push was refused: ${answer.status} ${await answer.text()}`);
 }

@@ -4,6 +4,8 @@ const assert = require("node:assert/strict");
 const { execFileSync } = require("node:child_process");
 const { readFileSync, writeFileSync } = require("node:fs");
 const { join } = require("node:path");
+const { setTimeout: sleep } = require("node:timers/promises");
+const { isDeepStrictEqual } = require("node:util");
 const { startNode, openSite, openBrowser, PATIENCE_MS } = require("./site.cjs");
 
 const AXE = readFileSync(require.resolve("axe-core/axe.min.js"), "utf8");
@@ -16,6 +18,15 @@ const step = (title) => console.log(`${(performance.now() / 1000).toFixed(1)} s:
 const text = (page, selector) => page.locator(selector).first().innerText();
 /** Waits until a text is visible. */
 const shows = (page, expected) => page.getByText(expected).first().waitFor();
+
+/** Waits until `read` returns the expected value. */
+async function becomes(read, expected) {
+  const deadline = Date.now() + PATIENCE_MS;
+  for (let actual = await read(); !isDeepStrictEqual(actual, expected); actual = await read()) {
+    if (Date.now() > deadline) assert.deepEqual(actual, expected);
+    await sleep(50);
+  }
+}
 
 async function search(page, words) {
   await page.keyboard.press("/");
@@ -94,4 +105,4 @@ async function run({ settings = [], flags = [], browserFlags = [] }, test) {
   }
 }
 
-module.exports = { binary, dir, run, step, text, shows, search, screenshot, accessible, usersSetting, submitLogin, DESKTOP, PHONE, PASSWORD };
+module.exports = { binary, dir, run, step, text, shows, becomes, search, screenshot, accessible, usersSetting, submitLogin, DESKTOP, PHONE, PASSWORD };

@@ -3,6 +3,7 @@
 import { tenant } from "./api";
 import { identity, siteOf, type Line } from "./line";
 import type { Kept, Source } from "./query";
+import type { Sort } from "./sorting";
 import { DAY, last, readRange, zone, type Range } from "./when";
 
 const SEARCH_VIEWS = ["lines", "patterns", "values", "chart"] as const;
@@ -29,6 +30,7 @@ export interface Around {
   readonly scope: "all" | "site" | "host" | "stream";
   /** The search text that filters only the context. */
   readonly text: string;
+  readonly isOldestFirst: boolean;
 }
 
 export interface Search {
@@ -39,6 +41,9 @@ export interface Search {
   readonly columns: readonly Column[];
   /** Whether long lines are wrapped. */
   readonly whole: boolean;
+  readonly isOldestFirst: boolean;
+  /** The column that the lines are sorted by instead of their time. */
+  readonly sort: Sort | undefined;
   readonly live: boolean;
   readonly around: Around | undefined;
   /** The label or field whose values are counted. */
@@ -51,7 +56,7 @@ export interface Search {
   readonly params: Readonly<Record<string, string>>;
 }
 
-const RESERVED = new Set("q is not t from to view columns whole live around scope with by page heading zone tenant".split(" "));
+const RESERVED = new Set("q is not t from to view columns whole first context_first sort_by live around scope with by page heading zone tenant".split(" "));
 const DEFAULT_RANGE = "1h";
 export const COLUMN_WIDTH = 16;
 const isName = (name: string): boolean => /^[a-zA-Z_]\w*$/.test(name);
@@ -59,13 +64,13 @@ const isName = (name: string): boolean => /^[a-zA-Z_]\w*$/.test(name);
 /** The default search. */
 export function blank(): Search {
   const range = last(DEFAULT_RANGE);
-  return { text: "", kept: [], range, view: "lines", columns: [], whole: false, live: false, around: undefined, by: "", page: "", heading: "", params: {} };
+  return { text: "", kept: [], range, view: "lines", columns: [], whole: false, isOldestFirst: false, sort: undefined, live: false, around: undefined, by: "", page: "", heading: "", params: {} };
 }
 
 /** The context of a line. On a hub, it starts with the line's own site. */
 export function contextOf(line: Line, id = identity(line)): Around {
   const site = siteOf(line);
-  return { t: line.t.replace(/^0+/, ""), id, site, scope: site === undefined ? "all" : "site", text: "" };
+  return { t: line.t.replace(/^0+/, ""), id, site, scope: site === undefined ? "all" : "site", text: "", isOldestFirst: true };
 }
 
 /** The value of the `around` parameter. */
@@ -74,7 +79,7 @@ export const aroundText = ({ t, id, site }: Around): string => `${t}.${id}${site
 const keptText = ({ name, value, source }: Kept): string => `${source === "label" ? "" : `${source}.`}${name}:${value}`;
 
 function readKept(text: string, not: boolean): Kept[] {
-  const [, source = "label", name = "", value = ""] = /^(?:(line|json|logfmt|any)\.)?([a-zA-Z_]\w*):([^]*)$/.exec(text) ?? [];
+  const [, source = "label", name = "", value = ""] = /^(?:(line|json|logfmt|any|embedded)\.)?([a-zA-Z_]\w*):([^]*)$/.exec(text) ?? [];
   return isName(name) ? [{ name, value, not, source: source as Source }] : [];
 }
 
@@ -106,11 +111,14 @@ export function write(search: Search, isSaved = false): string {
   add("view", search.view !== "lines" && search.view);
   add("columns", search.columns.map(({ name, width }) => `${name}~${width}`).join(","));
   add("whole", search.whole && "1");
+  add("first", search.isOldestFirst && "oldest");
+  add("sort_by", search.sort && `${search.sort.isDescending ? "-" : ""}${search.sort.name}`);
   add("live", search.live && "1");
   if (search.around) {
     add("around", aroundText(search.around));
     add("scope", search.around.scope);
     add("with", search.around.text);
+    add("context_first", !search.around.isOldestFirst && "newest");
   }
   add("by", search.by);
   add("page", search.page);
@@ -139,14 +147,17 @@ export function read(hash: string, isFresh: boolean): Search {
   const asked = readRange(words || DEFAULT_RANGE)[0]?.range ?? last(DEFAULT_RANGE);
   const [t = "", id = "", ...site] = get("around").split(".");
   const scope = (["site", "host", "stream"] as const).find((one) => one === get("scope")) ?? "all";
+  const [, minus, sortName] = /^(-?)(\w+)$/.exec(get("sort_by")) ?? [];
   return {
     ...readFilters(given),
     range: isRange && !(isFresh && words) ? { words, from, to } : asked,
     view: VIEWS.find((view) => view === get("view")) ?? "lines",
     columns: readColumns(get("columns")),
     whole: get("whole") === "1",
+    isOldestFirst: get("first") === "oldest",
+    sort: sortName ? { name: sortName, isDescending: Boolean(minus) } : undefined,
     live: get("live") === "1",
-    around: /^\d{1,19}$/.test(t) ? { t, id, site: site.length ? site.join(".") : undefined, scope, text: get("with") } : undefined,
+    around: /^\d{1,19}$/.test(t) ? { t, id, site: site.length ? site.join(".") : undefined, scope, text: get("with"), isOldestFirst: get("context_first") !== "newest" } : undefined,
     by: isName(get("by")) ? get("by") : "",
     page: get("page"),
     heading: get("heading"),

@@ -51,6 +51,9 @@ export const toNs = (ms: number): bigint => BigInt(Math.floor(ms)) * 1_000_000n;
 /** The `start` and `end` parameters for a range in milliseconds. */
 export const bounds = (from: number, to: number): Params => ({ start: timestamp(toNs(from)), end: timestamp(toNs(Math.ceil(to))) });
 
+/** The `time` of an instant query whose window ends with a range. A window includes its end, and a range does not. */
+export const instantBefore = (to: number): string => timestamp(toNs(Math.ceil(to)) - 1n);
+
 /** The URL of an API path. */
 export function address(path: string, params: Params = {}): URL {
   const url = new URL(path, base);

@@ -2,7 +2,7 @@
 
 import { Component, type JSX } from "preact";
 import type { Counts } from "./counts";
-import { grouped } from "./number";
+import { grouped, many } from "./number";
 import { brief, DAY, dayName, dayShort, HOUR, lasted, MINUTE, minutes, clock, offset, SECOND, zone } from "./when";
 
 interface Props {
@@ -93,7 +93,7 @@ export class Bars extends Component<Props, State> {
     if (!drag) return;
     const [first, last] = [Math.min(...drag), Math.max(...drag)];
     const [from, to] = [counts.bars[first]?.at, counts.bars[last]?.at];
-    if (from !== undefined && to !== undefined) this.props.zoom(from, to + counts.step);
+    if (from !== undefined && to !== undefined) this.props.zoom(Math.max(from, counts.from), Math.min(to + counts.step, counts.to));
   };
 
   override render(): JSX.Element {
@@ -107,14 +107,14 @@ export class Bars extends Component<Props, State> {
     const unread = counts.isDone || isLive ? 0 : place(counts.back);
     const pointed = bars[over];
     const count = pointed ? pointed.error + pointed.warn + pointed.other : 0;
-    const bad = pointed ? [pointed.error && `${pointed.error} errors`, pointed.warn && `${pointed.warn} warnings`].filter(Boolean).join(", ") : "";
+    const bad = pointed ? [pointed.error && many(pointed.error, "error"), pointed.warn && many(pointed.warn, "warning")].filter(Boolean).join(", ") : "";
     const interval = lasted(step).replace(/^an? /, "");
-    const says = pointed ? `${brief(pointed.at)}: ${grouped(count)}${bad && `, ${bad}`}` : counts.total ? `up to ${grouped(most)} per ${interval}` : "";
+    const says = pointed ? `${brief(Math.max(pointed.at, counts.from))}: ${grouped(count)}${bad && `, ${bad}`}` : counts.total ? `up to ${grouped(most)} per ${interval}` : "";
     const height = (lines: number): number => (lines ? Math.max(1, (lines / most) * HEIGHT) : 0);
     const stack = bars.map((bar, at) => {
       const [error, warn, other] = [height(bar.error), height(bar.warn), height(bar.other)];
       const rect = (kind: string, high: number, below: number) => high > 0 && <rect class={kind} x={at + 0.1} y={HEIGHT - below - high} width={0.8} height={high} />;
-      return <g key={bar.at}>{rect("other", other, error + warn)}{rect("warn", warn, error)}{rect("error", error, 0)}</g>;
+      return <g key={bar.at} class={!isLive && (bar.at < counts.from || bar.at + step > counts.to) ? "cut" : ""}>{rect("other", other, error + warn)}{rect("warn", warn, error)}{rect("error", error, 0)}</g>;
     });
     return (
       <div class="times">

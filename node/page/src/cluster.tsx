@@ -3,11 +3,11 @@
 import { Component, type JSX } from "preact";
 import { ask, needsLogin, Refused, text } from "./api";
 import { Login } from "./login";
-import { grouped, size } from "./number";
+import { grouped, many, size } from "./number";
 import { SERVICE } from "./query";
 import { ownStreams, Sources } from "./sources";
 import { may, mayRead, session } from "./session";
-import { DAY } from "./when";
+import { DAY, type Range } from "./when";
 
 interface Member {
   name: string;
@@ -85,11 +85,11 @@ function state(member: Member): [string, string] {
   if (member.error) return ["busy", "warn"];
   const { to_learn: all = 0, learnt = 0, lacking = 0 } = member.load?.transfer ?? {};
   if (all > learnt) return [`syncing packs, ${learnt} of ${all} days`, "warn"];
-  if (lacking) return [`replicating ${lacking} pushes`, ""];
+  if (lacking) return [`replicating ${many(lacking, "push", "pushes")}`, ""];
   return [member.state === "active" ? "healthy" : member.state, ""];
 }
 
-export class Cluster extends Component<{ search(query: string): void }, State> {
+export class Cluster extends Component<{ search(query: string, range: Range): void }, State> {
   override state: State = {};
   private timer = 0;
   private isGone = false;
@@ -141,8 +141,8 @@ export class Cluster extends Component<{ search(query: string): void }, State> {
         {alone && <><h1>Single node</h1>
           <p>This node stores the only copy of each line. A cluster of three nodes stores three copies and keeps working when one node fails. See <code>grapevine cluster --help</code>.{disk !== undefined && ` The disk is ${Math.round(100 * disk)}% full.`}</p></>}
         {ring && this.members(ring, linesADay)}
-        {linesADay > 0 && <><h2>Ingestion</h2><p>{grouped(linesADay)} lines in the last 24 hours, {(linesADay / 86_400).toLocaleString("en", { maximumSignificantDigits: 2 })} per second.</p></>}
-        <Sources search={this.props.search} />
+        {linesADay > 0 && <><h2>Ingestion</h2><p>About {grouped(linesADay)} lines in the last 24 hours, {(linesADay / 86_400).toLocaleString("en", { maximumSignificantDigits: 2 })} per second.</p></>}
+        {mayRead() && <Sources search={this.props.search} />}
         {workers && <><h2>Background workers</h2><p>{busy.length ? busy.map(({ name, about, state }) => `${name} is ${state} (${about})`).join("; ") : "All workers are idle."}</p></>}
       </div>
     );
@@ -159,7 +159,7 @@ export class Cluster extends Component<{ search(query: string): void }, State> {
         <p>The replication factor is {ring.replication_factor}.{silent.length > 0 && ` ${silent.map((one) => one.name).join(", ")} cannot be reached. Queries miss any lines that have no other replica.`}
           {ring.disagreements.length > 0 && ` The ring differs on ${ring.disagreements.map((one) => one.name).join(", ")}. If this persists, check for a network partition.`}
           {versions.size > 1 && " Nodes run different versions. New features become available once all nodes are upgraded."}</p>
-        <table>
+        <table class="stacked">
           <thead><tr><th scope="col">node</th><th scope="col">state</th><th scope="col">disk used</th><th scope="col" class="n">full in</th><th scope="col" class="n">stored</th><th scope="col" class="n">ring ownership</th><th scope="col">zone</th><th scope="col">version</th></tr></thead>
           <tbody>{ring.members.map((member) => {
             const [says, kind] = state(member);
@@ -169,12 +169,12 @@ export class Cluster extends Component<{ search(query: string): void }, State> {
               <tr key={member.name}>
                 <td><b>{member.name}</b>{member.name === ring.node && <small> this node</small>}</td>
                 <td class={kind}>{says}</td>
-                <td>{used !== undefined && <>{used}%<svg class="used" viewBox="0 0 100 1" preserveAspectRatio="none" aria-hidden="true"><rect width={used} height="1" /></svg></>}</td>
-                <td class={`n ${days !== undefined && days < 30 ? "warn" : ""}`}>{days === undefined ? "" : days > 3650 ? "over 10 years" : `${Math.floor(days)} days`}</td>
-                <td class="n">{member.load && size(member.load.pack_bytes + member.load.head_bytes)}</td>
-                <td class="n">{Math.round(100 * member.owned)}%</td>
-                <td>{member.zone}</td>
-                <td>{member.build}</td>
+                <td data-label="disk used">{used !== undefined && <>{used}%<svg class="used" viewBox="0 0 100 1" preserveAspectRatio="none" aria-hidden="true"><rect width={used} height="1" /></svg></>}</td>
+                <td data-label="full in" class={`n ${days !== undefined && days < 30 ? "warn" : ""}`}>{days === undefined ? null : days > 3650 ? "over 10 years" : `about ${Math.floor(days)} days`}</td>
+                <td class="n" data-label="stored">{member.load && size(member.load.pack_bytes + member.load.head_bytes)}</td>
+                <td class="n" data-label="ring ownership">{Math.round(100 * member.owned)}%</td>
+                <td data-label="zone">{member.zone || null}</td>
+                <td data-label="version">{member.build}</td>
               </tr>
             );
           })}</tbody>

@@ -1,20 +1,25 @@
-// The headers of field columns. Columns are resized by dragging an edge, and moved or resized with the arrow keys.
+// The headers of field columns. Columns are sorted by a click, resized by dragging an edge, and moved or resized with the arrow keys.
 
 import type { JSX } from "preact";
 import type { Column } from "./address";
+import type { Sort } from "./sorting";
 
 interface Props {
   readonly columns: readonly Column[];
   /** How many columns stand before them, and how wide all are. */
   readonly before: number;
   readonly grid: Readonly<Record<string, string>>;
+  readonly sort: Sort | undefined;
+  /** It is undefined in a list that must stay in time order. */
+  readonly setSort: ((sort: Sort | undefined) => void) | undefined;
   change(columns: readonly Column[]): void;
 }
 
 const WIDTH_MIN = 4;
 const WIDTH_MAX = 200;
 
-export function Columns({ columns, before, grid, change }: Props): JSX.Element {
+export function Columns({ columns, before, grid, sort, setSort, change }: Props): JSX.Element {
+  const cycle = (name: string): void => setSort?.(sort?.name !== name ? { name, isDescending: true } : sort.isDescending ? { name, isDescending: false } : undefined);
   const widened = (at: number, width: number): void =>
     change(columns.map((column, place) => (place === at ? { ...column, width: Math.min(WIDTH_MAX, Math.max(WIDTH_MIN, Math.round(width))) } : column)));
   const moved = (at: number, by: number): void => {
@@ -46,7 +51,8 @@ export function Columns({ columns, before, grid, change }: Props): JSX.Element {
       <li style={{ gridColumn: `1 / ${before + 1}` }}>time and source</li>
       {columns.map(({ name, width }, at) => (
         <li key={name}>
-          <button type="button" class="value" title="Arrow keys move this column; hold Shift to resize it" onKeyDown={(event) => key(event, at, width)}>{name}</button>
+          <button type="button" class="value" title={`${setSort ? "Click to sort. " : ""}Arrow keys move this column; hold Shift to resize it`}
+            onClick={() => cycle(name)} onKeyDown={(event) => key(event, at, width)}>{name}{sort?.name === name && (sort.isDescending ? " ↓" : " ↑")}</button>
           <span class="tools">{at > 0 && <button type="button" onClick={() => moved(at, -1)}>←<span class="unseen"> move {name} left</span></button>}
           <button type="button" onClick={() => change(columns.filter((_, place) => place !== at))}>×<span class="unseen"> remove {name}</span></button></span>
           <span class="edge" aria-hidden="true" onPointerDown={(event) => drag(event, at, width)} />

@@ -1,7 +1,9 @@
 // Counts the results by time, level and label with metric queries, starting from the newest interval.
 
-import { ask, bounds, hub, isAborted, Refused, type Labels, type NumbersAnswer } from "./api";
+import { ask, bounds, hub, instantBefore, isAborted, Refused, type NumbersAnswer, type Series } from "./api";
+import { overRange, perInterval, type Span } from "./intervals";
 import { tone, type Tone } from "./line";
+import { fetcherOf, type Fetcher } from "./loader";
 import { LEVEL, SERVICE, SITE } from "./query";
 import { DAY, HOUR, MINUTE, SECOND } from "./when";
 
@@ -38,7 +40,7 @@ const LABELS = 6;
 /** Labels with more values are not useful for grouping. */
 const CARDINALITY_MAX = 500;
 
-/** Extends a range to whole histogram bars. The list uses the same range, so that it agrees with the counts. */
+/** The width of the histogram's bars for a range, and the multiples of it that enclose the range. */
 export function inBars(from: number, to: number): { from: number; to: number; step: number } {
   const step = STEPS.find((step) => (to - from) / step <= BARS_MAX - 1) ?? 365 * DAY;
   return { from: Math.floor(from / step) * step, to: Math.ceil(to / step) * step, step };
@@ -59,10 +61,11 @@ export class Counts {
   /** Incremented on each change. */
   changes = 0;
   private readonly stopping = new AbortController();
+  private readonly fetcher = fetcherOf(this.stopping.signal, (text) => this.warnings.add(text));
 
   constructor(readonly query: string, readonly from: number, readonly to: number, readonly step: number, private readonly draw: () => void) {
     this.back = to;
-    for (let at = from; at < to; at += step) this.bars.push({ at, error: 0, warn: 0, other: 0 });
+    for (let at = Math.floor(from / step) * step; at < to; at += step) this.bars.push({ at, error: 0, warn: 0, other: 0 });
   }
 
   private changed(): void {
@@ -74,15 +77,15 @@ export class Counts {
     this.stopping.abort();
   }
 
-  /** `newest` is the time of the newest matching line. */
-  async count(newest = this.to): Promise<void> {
+  /** The names of labels come from the month before `sampleEnd`. */
+  async count(sampleEnd = this.to): Promise<void> {
     const began = performance.now();
     let width = this.to - this.from <= AT_ONCE ? this.bars.length : 4;
     try {
       while (this.back > this.from) {
         // On a hub, each request is a round trip to every site.
         if (hub.hasSites) width = this.bars.length;
-        const from = Math.max(this.from, this.back - Math.min(width, Math.max(1, Math.floor(AT_ONCE_MAX / this.step))) * this.step);
+        const from = Math.max(this.from, Math.ceil(this.back / this.step) * this.step - Math.min(width, Math.max(1, Math.floor(AT_ONCE_MAX / this.step))) * this.step);
         const started = performance.now();
         await this.part(from, this.back);
         this.back = from;
@@ -93,7 +96,7 @@ export class Counts {
       }
       this.isDone = true;
       this.changed();
-      await this.values(newest);
+      await this.values(sampleEnd);
     } catch (error) {
       if (!isAborted(error)) this.problem = error instanceof Refused ? error.message : String(error);
     }
@@ -102,14 +105,11 @@ export class Counts {
   }
 
   private async part(from: number, to: number): Promise<void> {
-    const query = `sum by (${LEVEL}) (count_over_time(${this.query} [${this.step}ms]))`;
-    const params = { query, start: (from + this.step) / 1000, end: to / 1000, step: this.step / 1000 };
-    const answer = await ask<NumbersAnswer>("loki/api/v1/query_range", params, this.stopping.signal);
-    answer.warnings?.forEach((text) => this.warnings.add(text));
-    for (const { metric, values } of answer.data.result) {
+    const query = (window: string): string => `sum by (${LEVEL}) (count_over_time(${this.query} ${window}))`;
+    for (const { metric, values } of await perInterval(this.fetcher, query, { from, to }, this.step)) {
       const kind = tone(metric[LEVEL] ?? "") || "other";
       for (const [at, count] of values ?? []) {
-        const bar = this.bars[Math.round((at * 1000 - this.from) / this.step) - 1];
+        const bar = this.bars[Math.round((at * SECOND) / this.step) - Math.floor(this.from / this.step) - 1];
         if (!bar) continue;
         bar[kind] += Number(count);
         this.total += Number(count);
@@ -133,32 +133,28 @@ export class Counts {
     this.total++;
   }
 
-  private async values(newest: number): Promise<void> {
+  private async values(sampleEnd: number): Promise<void> {
     if (!this.total) return;
-    const names = await this.labels(newest);
+    const names = await this.labels(sampleEnd);
     const by = [...new Set([LEVEL, ...(hub.hasSites ? [SITE] : []), ...names])];
-    const length = Math.max(1, Math.round(this.to - this.from));
-    const instant = (query: string) =>
-      ask<NumbersAnswer>("loki/api/v1/query", { query, time: this.to / 1000 }, this.stopping.signal);
-    const counted = `count_over_time(${this.query} [${length}ms])`;
     try {
       // One query counts all labels. The node rejects it if there are too many series.
-      const answer = await instant(`sum by (${by.join(", ")}) (${counted})`);
-      this.facets = tidy(by.map((name) => ({ name, values: tally(answer, name) })));
+      const series = await overRange(this.fetcher, (window) => `sum by (${by.join(", ")}) (count_over_time(${this.query} ${window}))`, this);
+      this.facets = tidy(by.map((name) => ({ name, values: tally(series, name) })));
     } catch (error) {
       if (!(error instanceof Refused) || error.status !== 400) throw error;
       for (const name of by) {
-        this.facets = [...this.facets, await topValues(name, counted, this.to, this.stopping.signal)];
+        this.facets = [...this.facets, await topValues(this.fetcher, name, this.query, this)];
         this.changed();
       }
     }
   }
 
-  private async labels(newest: number): Promise<string[]> {
+  private async labels(sampleEnd: number): Promise<string[]> {
     const selector = /\{[^}]*\}/.exec(this.query)?.[0];
     type Detected = { detectedLabels?: { label: string; cardinality: number }[] };
-    // The node rejects longer ranges, so the names come from the month before the newest line.
-    const end = Math.min(this.to, newest + 1);
+    // The node rejects longer ranges.
+    const end = Math.min(this.to, sampleEnd);
     const params = { query: selector, ...bounds(Math.max(this.from, end - AT_ONCE_MAX), end) };
     const found = await ask<Detected>("loki/api/v1/detected_labels", params, this.stopping.signal).catch(() => ask<Detected>("loki/api/v1/detected_labels", {}, this.stopping.signal));
     const useful = (found.detectedLabels ?? []).filter(({ label, cardinality }) => label !== SERVICE && label !== LEVEL && cardinality <= CARDINALITY_MAX);
@@ -168,27 +164,27 @@ export class Counts {
   }
 }
 
-/** Counts the lines after `from` and up to `to`. Warnings about a partial result are appended to `warnings`. */
+/** Counts the lines from `from` until before `to`. Warnings about a partial result are appended to `warnings`. */
 export async function countOf(query: string, from: number, to: number, warnings: string[] = [], signal?: AbortSignal): Promise<number> {
   const length = Math.max(1, Math.round(to - from));
-  const response = await ask<NumbersAnswer>("loki/api/v1/query", { query: `sum(count_over_time(${query} [${length}ms]))`, time: to / 1000 }, signal);
+  const response = await ask<NumbersAnswer>("loki/api/v1/query", { query: `sum(count_over_time(${query} [${length}ms]))`, time: instantBefore(to) }, signal);
   warnings.push(...(response.warnings ?? []));
   return Number(response.data.result[0]?.value?.[1] ?? 0);
 }
 
-/** The most frequent values of a label in `counted`, which is a range aggregation. */
-export async function topValues(name: string, counted: string, to: number, signal?: AbortSignal): Promise<Facet> {
+/** The most frequent values of a label in the lines of a log query. */
+export async function topValues(fetcher: Fetcher, name: string, query: string, range: Span): Promise<Facet> {
   const top = async (limit: number): Promise<Facet> => {
-    const response = await ask<NumbersAnswer>("loki/api/v1/query", { query: `topk(${limit}, sum by (${name}) (${counted}))`, time: to / 1000 }, signal);
-    return { name, values: tally(response, name), isTruncated: response.data.result.length >= limit };
+    const series = await overRange(fetcher, (window) => `topk(${limit}, sum by (${name}) (count_over_time(${query} ${window})))`, range);
+    return { name, values: tally(series, name), isTruncated: series.length >= limit };
   };
   return top(VALUES_MAX).catch((error: unknown) => (error instanceof Refused && error.status === 400 ? top(VALUES_MIN) : Promise.reject(error)));
 }
 
-function tally(answer: NumbersAnswer, name: string): Valued[] {
+function tally(series: readonly Series[], name: string): Valued[] {
   const sums = new Map<string, number>();
-  for (const { metric, value } of answer.data.result) {
-    const named = (metric as Labels)[name] ?? "";
+  for (const { metric, value } of series) {
+    const named = metric[name] ?? "";
     if (value) sums.set(named, (sums.get(named) ?? 0) + Number(value[1]));
   }
   const rank = (value: string): number => (name === LEVEL ? ["error", "warn", ""].indexOf(tone(value)) : 0);
@@ -201,8 +197,7 @@ function tidy(facets: readonly Facet[]): Facet[] {
   const seen = new Set<string>();
   return facets.filter(({ name, values }) => {
     const said = values.map(([value, count]) => `${value} ${count}`);
-    // A label with a single value is useless as a filter.
-    const isNews = values.length > 1 && said.some((one) => !seen.has(one));
+    const isNews = said.some((one) => !seen.has(one));
     said.forEach((one) => seen.add(one));
     return isNews || name === LEVEL || (name === SITE && hub.hasSites);
   }).filter(({ values }) => values.length);

@@ -41,14 +41,14 @@ export async function download(
   let count = 0;
   // This is the default `limits.max_query_length`.
   const month = toNs(30 * 86_400_000);
-  const end = toNs(to) + 1n;
-  for (let start = toNs(from) + 1n; start < end; start += month) {
+  const end = toNs(Math.ceil(to));
+  for (let start = toNs(from); start < end; start += month) {
     const stop = start + month < end ? start + month : end;
     let cursor = "start";
     while (cursor) {
       const params = { query, start: timestamp(start), end: timestamp(stop), limit: PAGE, direction: "forward", cursor };
       const answer = await ask<StreamsAnswer>("loki/api/v1/query_range", params, signal);
-      const lines = linesOf(answer).reverse();
+      const lines = linesOf(answer, true);
       answer.warnings?.forEach((text) => warnings.add(text));
       parts.push(new Blob([written(lines, format, columns)]));
       told((count += lines.length));

@@ -114,7 +114,7 @@ export class Nothing extends Component<{ readonly search: Search }, State> {
           <tbody>
             {ways.map(({ says, changes, count, newest }) => (
               <tr key={says}>
-                <td><button type="button" class="do" onClick={() => page.go(changes)}>{says}</button></td>
+                <td><button type="button" class="do" onClick={() => page.go({ range: search.range, ...changes })}>{says}</button></td>
                 <td class="n">{grouped(count)}</td>
                 <td class="fill"><code>{newest && [newest.ms < Date.now() - DAY ? new Date(newest.ms).toISOString().slice(0, 10) : minutes(newest.ms), hostOf(newest), serviceOf(newest), clean(newest.text).slice(0, 160)].filter(Boolean).join(" ")}</code></td>
               </tr>

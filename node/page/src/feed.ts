@@ -1,4 +1,6 @@
 // Infinite scrolling in both directions: fetches pages of lines from the API and keeps a limited number of them in order.
+//
+// The list always runs from high to low positions. A position is a timestamp in nanoseconds, which is mirrored for oldest-first order.
 
 import { hub, isAborted, Refused, timestamp, toNs, type StreamsAnswer } from "./api";
 import { countOf } from "./counts";
@@ -23,7 +25,7 @@ const WINDOW_MAX = 30 * DAY;
 const QUICK = 400;
 const SLOW = 3000;
 
-/** A notice in the list, above the lines that are older than `t`. */
+/** A notice in the list, above the lines that follow the time `t`. */
 export interface Note {
   readonly t: string;
   readonly text: string;
@@ -52,45 +54,65 @@ export class Feed {
   notes: Note[] = [];
   warnings = new Set<string>();
   problem: Refused | undefined;
-  /** Whether older lines are being fetched. `readTo` is the time that has been reached. */
+  /** Whether more lines are being fetched. `readTo` is the time that has been reached. */
   isReading = false;
   readTo: number;
-  /** Whether the whole range has been fetched. `isAtStart` means that there are no older lines either. */
+  /** Whether the whole range has been fetched. `isExhausted` means that there are no lines beyond it either. */
   isComplete = false;
-  isAtStart = false;
+  isExhausted = false;
   tookMs = 0;
-  /** The sites that have not yet responded to the request for older lines. */
+  /** The sites that have not yet responded to the request for more lines. */
   pending: readonly string[] = [];
   /** Whether lines that appear at the top come from slower sites, rather than from scrolling up. */
   isMerging = false;
   /** The lines of the last snapshot, which the next one or the complete page replaces. */
   private provisional: readonly Line[] = [];
-  private newerFrom: bigint;
-  private olderTo: bigint;
+  /** The positions from `tail` until before `head` have been fetched. The range ends at `floor`. */
+  private head: bigint;
+  private tail: bigint;
   private floor: bigint;
   private next: { cursor: string; start: bigint; end: bigint } | undefined;
+  private previous: Feed["next"];
   private window: number;
   private windowMax = WINDOW_MAX;
   private oldest: Oldest | undefined;
-  private isReadingNewer = false;
+  private isReadingPrevious = false;
   private isHalted = false;
   private hasCursors = true;
   private characters = 0;
   private readonly stopping = new AbortController();
 
-  /** The range excludes `from` and includes `to`. Scrolling can continue beyond both ends. */
-  constructor(readonly query: string, public from: number, readonly to: number, private readonly changed: () => void) {
-    this.floor = toNs(from) + 1n;
-    this.olderTo = toNs(to) + 1n;
-    this.newerFrom = this.olderTo;
-    this.readTo = to;
+  /** The range includes `from` and excludes `to`. Scrolling can continue beyond both ends. */
+  constructor(readonly query: string, public from: number, readonly to: number, private readonly changed: () => void, readonly isForward = false) {
+    [this.floor, this.tail] = this.mirrored(toNs(from), toNs(Math.ceil(to)));
+    this.head = this.tail;
+    this.readTo = isForward ? from : to;
     this.window = Math.max(HOUR, Math.min(WINDOW_MAX, (to - from) / 20));
   }
 
-  /** Moves the start of the range. */
+  /** Converts a range of times to positions, or back. */
+  private mirrored(start: bigint, end: bigint): [bigint, bigint] {
+    return this.isForward ? [-end, -start] : [start, end];
+  }
+
+  private position({ t }: Line): bigint {
+    return this.isForward ? -BigInt(t) - 1n : BigInt(t);
+  }
+
+  private timeAt(position: bigint): bigint {
+    return this.isForward ? -position : position;
+  }
+
+  /** The end of a month in the range that has lines. Labels and fields are detected in it, because the node rejects longer ranges. */
+  get sampleEnd(): number {
+    const first = this.lines[0]?.ms ?? this.to;
+    return Math.min(this.to, Math.max(this.from, first) + (this.isForward ? WINDOW_MAX : 1));
+  }
+
+  /** Moves the start of a range that is read newest first. */
   startAt(from: number): void {
-    [this.from, this.floor] = [from, toNs(from) + 1n];
-    this.isComplete = this.olderTo <= this.floor;
+    [this.from, this.floor] = [from, toNs(from)];
+    this.isComplete = this.tail <= this.floor;
   }
 
   stop(): void {
@@ -106,20 +128,20 @@ export class Feed {
     return this.stopping.signal.aborted;
   }
 
-  /** Fetches older lines. With `beyond`, it continues past the start of the range. */
-  async older(beyond = false): Promise<void> {
-    if (this.isReading || this.isAtStart || (this.isComplete && !beyond)) return;
+  /** Fetches lines for the end of the list. With `beyond`, it continues past the range. */
+  async loadMore(beyond = false): Promise<void> {
+    if (this.isReading || this.isExhausted || (this.isComplete && !beyond)) return;
     this.isReading = true;
     this.isHalted = false;
     this.problem = undefined;
     const before = this.lines.length;
     // A full page is a little shorter than its limit, which is no reason to query all sites again.
     const wanted = (): number => before + (hub.hasSites ? FIRST / 2 : before ? PAGE : FIRST);
-    const began = performance.now();
+    const [began, now] = [performance.now(), Date.now()];
     this.changed();
     try {
-      while (this.lines.length < wanted() && !this.isHalted && !this.isAtStart && !(this.isComplete && !beyond)) {
-        await this.olderPage(this.lines.length ? pageSize() : FIRST);
+      while (this.lines.length < wanted() && !this.isHalted && !this.isExhausted && !(this.isComplete && !beyond)) {
+        await this.nextPage(this.lines.length ? pageSize() : FIRST, now);
       }
     } catch (error) {
       this.pending = [];
@@ -134,42 +156,48 @@ export class Feed {
     this.changed();
   }
 
-  private async olderPage(limit: number): Promise<void> {
-    if (this.isComplete) this.oldest ??= await findOldest();
-    const floor = this.isComplete ? toNs(this.oldest?.from ?? this.from) : this.floor;
-    if (this.isComplete && !this.next && this.olderTo <= floor) {
-      if (this.oldest?.warning) this.note(padded(floor), `The list may be incomplete: ${this.oldest.warning}`, "warn");
-      this.isAtStart = true;
+  /** Looks for lines that arrived after an oldest-first list reached the present. */
+  checkAgain(): Promise<void> {
+    this.isExhausted = false;
+    return this.loadMore(true);
+  }
+
+  private async nextPage(limit: number, now: number): Promise<void> {
+    if (this.isComplete && !this.isForward) this.oldest ??= await findOldest();
+    const floor = !this.isComplete ? this.floor : this.isForward ? -toNs(now) : toNs(this.oldest?.from ?? this.from);
+    if (this.isComplete && !this.next && this.tail <= floor) {
+      if (this.oldest?.warning && !this.isForward) this.note(padded(floor), `The list may be incomplete: ${this.oldest.warning}`, "warn");
+      this.isExhausted = true;
       return;
     }
     // On a hub, the slowest link decides how long a request takes, so shorter windows would only add round trips.
     if (hub.hasSites) this.window = this.windowMax;
     const span = toNs(this.window);
-    const end = this.next?.end ?? this.olderTo;
+    const end = this.next?.end ?? this.tail;
     const start = this.next?.start ?? (end - span > floor ? end - span : floor);
     const began = performance.now();
-    const answer = await this.page(start, end, limit, "backward", this.next?.cursor).catch((error: unknown) => this.narrower(error));
+    const answer = await this.page(start, end, limit, this.isForward, this.next?.cursor).catch((error: unknown) => this.narrower(error));
     if (!answer) return;
-    const found = this.supersede(linesOf(answer));
+    const found = this.supersede(linesOf(answer, this.isForward));
     const last = found.at(-1);
-    this.warn(answer, found[0]?.t ?? padded(end));
+    this.warn(answer, found[0]?.t ?? padded(this.timeAt(end)));
     this.add(found);
-    const rest = this.hasCursors || !last ? end : BigInt(last.t);
+    const rest = this.hasCursors || !last ? end : this.position(last);
     this.next = answer.data.next ? { cursor: answer.data.next, start, end: rest } : undefined;
     if (!this.next) {
-      this.olderTo = start;
+      this.tail = start;
       const took = performance.now() - began;
       if (took < QUICK && found.length < limit) this.window = Math.min(WINDOW_MAX, this.window * 4);
       else if (took > SLOW) this.window = Math.max(MINUTE, this.window / 4);
     }
-    this.readTo = this.next && last ? last.ms : Number(start / NS);
+    this.readTo = this.next && last ? last.ms : Number(this.timeAt(start) / NS);
     if (!this.next && start <= floor) this.isComplete = true;
     this.changed();
     if (!this.next && !found.length && this.window === WINDOW_MAX) await this.skipGap(Number(floor / NS));
   }
 
   private readonly preview = (snapshot: Snapshot): void => {
-    this.provisional = this.supersede(linesOf(snapshot));
+    this.provisional = this.supersede(linesOf(snapshot, this.isForward));
     this.lines.push(...this.provisional);
     [this.pending, this.isMerging] = [snapshot.pending, true];
     this.changed();
@@ -192,11 +220,12 @@ export class Feed {
   /** Skips months without matches by an exponential search. Unlike a range query, a count can cover more than `WINDOW_MAX`. */
   private async skipGap(floor: number): Promise<void> {
     for (let [length, factor] = [2 * WINDOW_MAX, 2]; length >= WINDOW_MAX && !this.isHalted; length *= factor) {
-      const to = Number(this.olderTo / NS) + 1;
+      const to = Number(this.tail / NS) + 1;
+      const from = this.isForward ? -to : to - length;
       const warnings: string[] = [];
-      const count = to - length > floor ? await countOf(this.query, to - length, to, warnings, this.stopping.signal).catch(() => undefined) : undefined;
+      const count = to - length > floor ? await countOf(this.query, from, from + length, warnings, this.stopping.signal).catch(() => undefined) : undefined;
       // A site that the list already reports as absent would be missing from the range queries too.
-      if (count === 0 && warnings.every((text) => this.warnings.has(text) && parseWarning(text))) this.olderTo = toNs(to - length) + 1n;
+      if (count === 0 && warnings.every((text) => this.warnings.has(text) && parseWarning(text))) this.tail = toNs(to - length);
       else factor = 0.5;
     }
   }
@@ -209,41 +238,43 @@ export class Feed {
     return undefined;
   }
 
-  /** Fetches newer lines, and returns their number. */
-  async newer(until = Date.now()): Promise<number> {
-    const end = toNs(until) + 1n;
-    if (this.isReadingNewer || end <= this.newerFrom) return 0;
-    this.isReadingNewer = true;
+  /** Fetches lines for the top of the list, as far as the time `until`. By default that is now, or the oldest stored line. */
+  async loadPrevious(until?: number): Promise<void> {
+    if (this.isReadingPrevious) return;
+    this.isReadingPrevious = true;
+    const limit = this.isForward ? -toNs(until ?? (this.oldest ??= await findOldest()).from ?? this.from) : toNs(until ?? Date.now()) + 1n;
+    const hasMore = this.head < limit;
     try {
-      const widest = this.newerFrom + toNs(WINDOW_MAX);
-      const stop = end < widest ? end : widest;
-      const answer = await this.page(this.newerFrom, stop, pageSize(), "forward");
-      const found = linesOf(answer);
-      const first = found[0];
-      this.warn(answer, first?.t ?? padded(this.newerFrom));
-      this.newerFrom = answer.data.next && first ? BigInt(first.t) + 1n : stop;
-      this.isMerging = false;
-      this.put(found);
-      return found.length;
+      while (this.head < limit && !(await this.previousPage(limit)));
     } catch (error) {
       if (!isAborted(error)) this.problem = error instanceof Refused ? error : new Refused(0, String(error));
-      return 0;
-    } finally {
-      this.isReadingNewer = false;
-      this.changed();
     }
+    this.isReadingPrevious = false;
+    if (hasMore) this.changed();
   }
 
-  /** Whether there may be newer lines than are shown. */
-  hasNewer(now = Date.now()): boolean {
-    return this.newerFrom < toNs(now);
+  /** Returns the number of lines that it added. */
+  private async previousPage(limit: bigint): Promise<number> {
+    const widest = this.head + toNs(this.windowMax);
+    const { start = this.head, end = limit < widest ? limit : widest, cursor } = this.previous ?? {};
+    const answer = await this.page(start, end, pageSize(), !this.isForward, cursor).catch((error: unknown) => this.narrower(error));
+    if (!answer) return 0;
+    const found = linesOf(answer, !this.isForward).reverse();
+    const [first, { next }] = [found[0], answer.data];
+    this.warn(answer, first?.t ?? padded(this.timeAt(start)));
+    this.previous = next && this.hasCursors ? { cursor: next, start, end } : undefined;
+    if (!this.previous) this.head = next && first ? this.position(first) + 1n : end;
+    this.isMerging = false;
+    this.put(found);
+    return found.length;
   }
 
-  private async page(start: bigint, end: bigint, limit: number, direction: string, cursor = "start"): Promise<StreamsAnswer> {
-    const params = { query: this.query, start: timestamp(start), end: timestamp(end), limit, direction };
+  private async page(low: bigint, high: bigint, limit: number, isForward: boolean, cursor = "start"): Promise<StreamsAnswer> {
+    const [start, end] = this.mirrored(low, high);
+    const params = { query: this.query, start: timestamp(start), end: timestamp(end), limit, direction: isForward ? "forward" : "backward" };
     if (!this.hasCursors) return this.pageWithout(params, limit);
     try {
-      return await askLines({ ...params, cursor }, this.stopping.signal, direction === "backward" ? this.preview : undefined);
+      return await askLines({ ...params, cursor }, this.stopping.signal, isForward === this.isForward ? this.preview : undefined);
     } catch (error) {
       if (!(error instanceof Refused) || !error.message.includes("`cursor` is an extension")) throw error;
       this.hasCursors = false;
@@ -272,7 +303,7 @@ export class Feed {
     this.noteIncomplete(t, this.lines.length ? condensed(news) : withoutSites(news));
   }
 
-  /** Puts notes above the newest line of a partial response. */
+  /** Puts notes above the first line of a partial response. */
   noteIncomplete(t: string, reasons: readonly string[]): void {
     for (const text of reasons) this.note(`${t}+`, `Lines below this point may be incomplete: ${text}`, "warn");
   }
@@ -281,7 +312,7 @@ export class Feed {
     this.notes.push({ t, text, tone });
   }
 
-  /** Puts older lines at the end, and evicts the newest if there are too many. */
+  /** Appends lines, and evicts the first ones if there are too many. */
   private add(found: Line[]): void {
     // Copying the array for each page would cause garbage collection pauses.
     this.lines.push(...found);
@@ -291,16 +322,16 @@ export class Feed {
     while (count < this.lines.length - 1 && this.lines[count]?.t === this.lines[count - 1]?.t) count++;
     this.forget(this.lines.slice(0, count));
     this.lines = this.lines.slice(count);
-    this.newerFrom = BigInt(this.lines[0]?.t ?? 0) + 1n;
+    if (this.lines[0]) [this.head, this.previous] = [this.position(this.lines[0]) + 1n, undefined];
   }
 
-  /** Puts newer lines where they belong, and evicts the oldest if there are too many. */
+  /** Inserts lines near the top, and evicts the last ones if there are too many. */
   put(found: readonly Line[], most = LINES_MAX, characters = CHARACTERS_MAX): void {
-    const oldest = found.at(-1);
-    if (!oldest) return;
+    const lowest = found.at(-1);
+    if (!lowest) return;
     let at = 0;
-    while (at < this.lines.length && (this.lines[at]?.t ?? "") >= oldest.t) at++;
-    const mixed = at === 0 ? [...found] : sorted([...found, ...this.lines.slice(0, at)]);
+    while (at < this.lines.length && this.position(this.lines[at] as Line) >= this.position(lowest)) at++;
+    const mixed = at === 0 ? [...found] : sorted([...found, ...this.lines.slice(0, at)], this.isForward);
     this.lines = mixed.concat(at === 0 ? this.lines : this.lines.slice(at));
     this.characters += found.reduce((sum, one) => sum + one.text.length, 0);
     if (!this.isFull(most, characters)) return;
@@ -310,11 +341,11 @@ export class Feed {
     const last = this.lines.at(-1);
     if (!last) return;
     // Evicted lines are fetched again when the user scrolls to them.
-    this.olderTo = BigInt(last.t);
+    this.tail = this.position(last);
     this.next = undefined;
     this.readTo = last.ms;
-    this.isAtStart = false;
-    this.isComplete = this.olderTo <= this.floor;
+    this.isExhausted = false;
+    this.isComplete = this.tail <= this.floor;
   }
 
   private isFull(most: number, characters: number): boolean {
@@ -328,6 +359,6 @@ export class Feed {
   /** Records that the live tail has delivered the lines up to this time. */
   seenUntil(ms: number): void {
     const until = toNs(ms);
-    if (until > this.newerFrom) this.newerFrom = until;
+    if (until > this.head) this.head = until;
   }
 }

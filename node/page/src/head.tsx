@@ -4,15 +4,14 @@ import type { JSX } from "preact";
 import type { Around, Search, View } from "./address";
 import { CreateAlertButton } from "./alerts/create";
 import { PinButton } from "./dashboards/pin";
-import { grouped } from "./number";
+import { many } from "./number";
 import { Download } from "./save";
 import { AROUND_MS, page, scopesOf } from "./page";
 import { withoutSites } from "./sites/warnings";
+import { withCode } from "./warning";
 import { clock, brief, lasted, SECOND } from "./when";
 
 const WAYS: readonly (readonly [View, string])[] = [["lines", "Lines"], ["patterns", "Patterns"], ["values", "Top values"], ["chart", "Chart"]];
-
-const many = (count: number, one: string): string => `${grouped(count)} ${one}${count === 1 ? "" : "s"}`;
 
 function Count({ search }: { search: Search }): JSX.Element {
   const { feed, counts, warnings } = page;
@@ -26,14 +25,20 @@ function Count({ search }: { search: Search }): JSX.Element {
   const isCounting = !isCounted && counts.total > 0 && share < 100;
   return (
     <>
-      <h1><span role="status">{isCounted || isCounting ? `${isPartial ? "At least " : ""}${many(counts.total, "line")}` : feed.isReading || !feed.lines.length ? "Searching…" : "Lines"}{isCounting && " so far"}</span></h1>
+      <h1><span role="status">{isCounted || isCounting ? `${isPartial || (isCounted && !counts.isDone) ? "At least " : ""}${many(counts.total, "line")}` : feed.isReading || !feed.lines.length ? "Searching…" : "Lines"}{isCounting && " so far"}</span></h1>
       {isCounting && <><small>{progress}</small><button type="button" class="do" onClick={() => { counts.stop(); counts.problem = "stopped"; page.draw(); }}>Stop</button></>}
-      {counts.isDone && !isPartial && counts.total > 0 && <small>newest first, complete, {Math.max(1, Math.round(feed.tookMs))} ms</small>}
+      {counts.isDone && !isPartial && counts.total > 0 && <small>complete, {Math.max(1, Math.round(feed.tookMs))} ms</small>}
       {counts.problem && !lacks && <small>counted back to {brief(counts.back)}{counts.problem !== "stopped" && `: ${counts.problem.slice(0, 200)}`}</small>}
-      {lacks && <b class="warn lacks">{lacks}</b>}
+      {lacks && <b class="warn lacks" title={lacks}>{withCode(lacks)}</b>}
       {isPartial && <button type="button" class="do" onClick={() => page.start()}>Retry</button>}
     </>
   );
+}
+
+function OrderButton(): JSX.Element {
+  const { sort, isOldestFirst } = page;
+  const text = sort ? `Sorted by ${sort.name}` : isOldestFirst ? "Oldest first" : "Newest first";
+  return <button type="button" class="do" title={sort ? "Sort by time (o)" : "Reverse the order (o)"} onClick={() => page.reverse()}>{text}<span aria-hidden="true"> ⇅</span></button>;
 }
 
 function LiveHead(): JSX.Element {
@@ -57,7 +62,8 @@ function AroundHead({ around }: { around: Around }): JSX.Element {
   return (
     <>
       <h1><span role="status">{found ? "Log context" : page.error ? "Context unavailable" : "Loading context…"}</span></h1>
-      <small>newest first; counts cover {AROUND_MS / SECOND} seconds before and after</small>
+      <small>counts cover {AROUND_MS / SECOND} seconds before and after</small>
+      <OrderButton />
       <button type="button" class="do" onClick={() => page.go({ around: undefined })}>Back to results</button>
       <nav aria-label="Context scope">
         {SCOPES.filter(([scope]) => scopesOf(found?.line).includes(scope)).map(([scope, says]) => (
@@ -77,6 +83,7 @@ export function Head({ search, narrow }: { search: Search; narrow(): void }): JS
   return (
     <div class="head">
       {page.isMetric ? <h1>Chart</h1> : <Count search={search} />}
+      {!page.isMetric && search.view === "lines" && <OrderButton />}
       <button type="button" class="do narrow" onClick={narrow}>Filters</button>
       {!page.isMetric && <nav aria-label="Views">
         {WAYS.map(([view, says]) => (

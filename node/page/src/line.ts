@@ -32,18 +32,18 @@ export function line(t: string, text: string, stream: Labels, more?: Labels, par
   return { id: ++made, t: padded, ms: Number(padded.slice(0, -6)), text, stream, more: more && shared(more), parsed };
 }
 
-/** The lines of a response, newest first. */
-export function linesOf(answer: StreamsAnswer): Line[] {
+/** The lines of a response, in the direction of its query. */
+export function linesOf(answer: StreamsAnswer, isForward = false): Line[] {
   const lines = answer.data.result.flatMap(({ stream, values }) => values.map(([t, text, others]) => {
     const more = others?.parsed ? { ...others.structuredMetadata, ...others.parsed } : others?.structuredMetadata;
     return line(t, text, stream, more, others?.parsed);
   }));
-  return sorted(lines);
+  return sorted(lines, isForward);
 }
 
-/** Sorts newest first, and keeps the order of lines with the same timestamp. */
-export function sorted(lines: Line[]): Line[] {
-  return lines.sort((one, other) => (one.t < other.t ? 1 : one.t > other.t ? -1 : one.id - other.id));
+/** Sorts newest first, or oldest first with `isForward`. Lines with the same timestamp keep their order. */
+export function sorted(lines: Line[], isForward = false): Line[] {
+  return lines.sort((one, other) => (one.t === other.t ? 0 : one.t < other.t === isForward ? -1 : 1));
 }
 
 /** A stable hash of a line's labels and text, for links. */
@@ -71,9 +71,12 @@ export const levelShown = (one: Line): string => (tone(levelOf(one)) ? levelOf(o
 /** Labels that can name the host, in order of preference. */
 export const HOSTS = ["host", "hostname", "instance", "node", "node_name", "nodename", "machine", "pod", "server"];
 
+/** OpenTelemetry's `host.name`, which is structured metadata by default. */
+export const OTLP_HOST = "host_name";
+
 /** The host label of a stream. */
 export const hostLabel = (stream: Labels): string | undefined => HOSTS.find((name) => stream[name]);
-export const hostOf = (one: Line): string => one.stream[hostLabel(one.stream) ?? ""] ?? "";
+export const hostOf = (one: Line): string => one.stream[hostLabel(one.stream) ?? OTLP_HOST] ?? one.more?.[OTLP_HOST] ?? "";
 /** The site of a line. It is empty for a hub's own lines, and undefined on a node without sites. */
 export const siteOf = (one: Line): string | undefined => (hub.hasSites ? (one.stream[SITE] ?? "") : undefined);
 export const serviceOf = (one: Line): string => {
@@ -114,15 +117,15 @@ export interface Ink {
 const INKS_MAX = 200;
 const INK = /\x1b\[([\d;:]*)m/g;
 
-/** Like `clean`, but also returns the styled spans. `isFlat` replaces line breaks. */
-export function inked(text: string, isFlat = false): { text: string; inks: Ink[] } {
+/** Like `clean`, but also returns the styled spans. */
+export function inked(text: string): { text: string; inks: Ink[] } {
   const inks: Ink[] = [];
   const style = { colour: 0, isBold: false };
   const cut = (text.length > SHOWN_MAX ? text.slice(0, SHOWN_MAX) : text).replaceAll("\t", "    ");
   let [found, from] = ["", 0];
   const add = (part: string): void => {
     const as = [style.colour && `ink${style.colour}`, style.isBold && "bold"].filter(Boolean).join(" ");
-    const shown = isFlat ? inOneRow(plain(part)) : plain(part);
+    const shown = plain(part);
     if (as && shown && inks.length < INKS_MAX) inks.push({ from: found.length, to: found.length + shown.length, as });
     found += shown;
   };
@@ -132,7 +135,7 @@ export function inked(text: string, isFlat = false): { text: string; inks: Ink[]
     obey(style, (match[1] ?? "").split(/[;:]/).map(Number));
   }
   add(cut.slice(from));
-  return { text: isFlat ? found.replace(/( ⏎ ?)+$/, "") : found, inks };
+  return { text: found, inks };
 }
 
 /** Applies SGR codes. The colors are 0 default, 1 red, 2 green, 3 yellow, 4 blue, 5 magenta, 6 cyan and 8 gray. */
@@ -173,7 +176,7 @@ function nearest([red = 0, green = 0, blue = 0]: readonly number[]): number {
 /** A part of a line's text: highlighted, dimmed or plain. */
 export interface Piece {
   readonly text: string;
-  readonly is?: "found" | "low";
+  readonly is?: "found" | "low" | "more";
   /** The offset in the line's text. */
   readonly at?: number;
   /** The CSS classes of its ANSI style. */
@@ -223,14 +226,18 @@ const inOneRow = (text: string): string => text.replace(/\n\s*/g, " ⏎ ");
 /** Truncates text with an ellipsis. */
 const ended = (text: string, width: number): string => (text.length > width ? `${text.slice(0, width - 1)}…` : text);
 
-/** Fits a line into one row. If the first match would be cut off, the middle of the line is omitted instead. */
-export function folded(text: string, sought: RegExp | undefined, width: number): Piece[] {
+/** An ID is the same in all matching lines, so it is not worth the space of their messages. */
+export const IS_ID = /^(?=.*\d)[\da-f-]{16,}$/i;
+
+/** Fits a line into one row. If the first match would be cut off, the middle of the line is omitted instead. The first
+ * `message` characters then get most of the row. */
+export function folded(text: string, sought: RegExp | undefined, width: number, message = 0): Piece[] {
   const flat = text.includes("\n") ? inOneRow(text.trimEnd()) : text;
   if (flat.length <= width) return pieces(flat, sought);
   if (sought) sought.lastIndex = 0;
   const match = sought?.exec(flat);
-  if (!match || match.index + match[0].length <= width - 2) return pieces(ended(flat, width), sought);
-  const space = Math.max(8, Math.floor(width / 4));
+  if (!match || IS_ID.test(match[0]) || match.index + match[0].length <= width - 2) return pieces(ended(flat, width), sought);
+  const space = Math.max(8, Math.floor(width / 4), Math.min(message, match.index, Math.floor(width * 0.6), width - match[0].length - 16));
   const head = flat.slice(0, Math.max(4, flat.lastIndexOf(" ", space) > space / 2 ? flat.lastIndexOf(" ", space) : space));
   const left = Math.max(width - head.length - 3, 12);
   const before = Math.max(0, Math.min(Math.floor(left / 3), left - match[0].length));
@@ -301,7 +308,7 @@ export function fieldOf(one: Line, name: string): string {
 
 /** A pattern in which each word with a digit is a placeholder. */
 export function patternOf(text: string): string {
-  const short = clean(text).slice(0, 300).split("\n")[0] ?? "";
-  const holes = short.replace(/<_>/g, " ").replace(/[\w.\-]*\d[\w.\-]*/g, "<_>").replace(/(<_>)([^\s\w]{0,2}<_>)+/g, "<_>");
+  const short = text.slice(0, 300).split("\n")[0] ?? "";
+  const holes = short.replace(/<\w+>/g, "<_>").replace(/[\w.\-]*\d[\w.\-]*/g, "<_>").replace(/(<_>)([^\s\w]{0,2}<_>)+/g, "<_>");
   return text.length > short.length || /\n/.test(text) ? `${holes.replace(/<_>$/, "")}<_>` : holes;
 }

@@ -5,9 +5,13 @@ import { Component, type JSX } from "preact";
 import type { Column } from "./address";
 import { hub } from "./api";
 import { Columns } from "./columns";
-import { BREAK, breaks, clean, coloured, cut, fieldOf, folded, hostOf, inked, levelShown, oneLine, pieces, rowsOf, serviceOf, SHOWN_MAX, siteOf, tone, type Line, type Piece } from "./line";
+import { BREAK, breaks, clean, coloured, cut, fieldOf, hostOf, inked, levelShown, oneLine, pieces, rowsOf, serviceOf, SHOWN_MAX, siteOf, tone, type Line, type Piece } from "./line";
+import { piece } from "./line-text";
 import { grouped } from "./number";
 import { isTold, type Row } from "./rows";
+import type { Sort } from "./sorting";
+import { shortForm } from "./summary";
+import { withCode } from "./warning";
 import { clock } from "./when";
 
 const ROW = 20;
@@ -38,6 +42,8 @@ export interface Shown {
   readonly expanded: Line | undefined;
   readonly sought: RegExp | undefined;
   readonly columns: readonly Column[];
+  readonly sort: Sort | undefined;
+  readonly setSort: ((sort: Sort | undefined) => void) | undefined;
   readonly label: string;
   /** The buttons below `centre`. */
   readonly actions?: JSX.Element;
@@ -51,8 +57,8 @@ export interface Shown {
   /** Selects a line and opens its details. */
   inspect(line: Line): void;
   open(line: Line): void;
-  older(): void;
-  newer(): void;
+  loadMore(): void;
+  loadPrevious(): void;
   /** Reports the times of the newest and the oldest visible line. */
   seen(newest: number, oldest: number): void;
   scrolled(isAtTop: boolean): void;
@@ -151,8 +157,13 @@ export class List extends Component<Shown, Place> {
     const extra = row === centre && this.props.actions ? ACTIONS : 0;
     if (!isOpen && !this.state.isNarrow) return ROW;
     let rows = this.heights.get(row);
-    if (rows === undefined) this.heights.set(row, (rows = rowsOf(this.wholeText(row), width)));
+    if (rows === undefined) this.heights.set(row, (rows = rowsOf(isOpen ? this.wholeText(row) : this.collapsed(row).map(({ text }) => text).join(""), width)));
     return extra + (this.state.isNarrow ? NARROW_EXTRA + NARROW_ROW * (isOpen ? rows : Math.min(rows, NARROW_ROWS)) : ROW * rows);
+  }
+
+  private collapsed(line: Line): Piece[] {
+    // Wrapping at spaces leaves part of each row unused.
+    return shortForm(line, this.props.sought, this.state.isNarrow ? Math.floor(this.characters * (NARROW_ROWS - 0.5)) : this.characters);
   }
 
   private wholeText(line: Line): string {
@@ -259,12 +270,14 @@ export class List extends Component<Shown, Place> {
   private remember(): void {
     const { box } = this;
     if (!box || !this.rows.length) return;
-    const first = this.indexAt(box.scrollTop);
+    let first = this.indexAt(box.scrollTop);
+    // Separators are created again when lines are inserted, so they cannot be anchors.
+    while (first < this.count - 1 && isTold(this.rows[first] as Row)) first++;
     const row = this.rows[first];
     this.anchor = row && { row, below: box.scrollTop - (this.offsets[first] ?? 0) };
     const inSight = this.rows.slice(first, this.indexAt(box.scrollTop + box.clientHeight) + 1).filter((one): one is Line => !isTold(one));
-    const [newest, oldest] = [inSight[0], inSight.at(-1)];
-    if (newest && oldest) this.props.seen(newest.ms, oldest.ms);
+    const times = inSight.map(({ ms }) => ms);
+    if (times.length) this.props.seen(Math.max(...times), Math.min(...times));
   }
 
   private readonly onScroll = (): void => {
@@ -276,15 +289,15 @@ export class List extends Component<Shown, Place> {
     this.top = scrollTop;
     this.remember();
     if (isMoved) this.props.scrolled(scrollTop < 2);
-    if (scrollHeight - scrollTop - clientHeight < near() && scrollTop > 0) this.props.older();
-    if (scrollTop < near() && this.props.centre) this.props.newer();
+    if (scrollHeight - scrollTop - clientHeight < near() && scrollTop > 0) this.props.loadMore();
+    if (scrollTop < near() && this.props.centre) this.props.loadPrevious();
     // Renders in this frame, unless the whole UI already has.
     requestAnimationFrame(() => this.drawn.top !== this.top && this.forceUpdate());
   };
 
   private readonly onWheel = (event: WheelEvent): void => {
     this.hasScrolled = true;
-    if (event.deltaY < 0 && this.box && this.box.scrollTop < 2) this.props.newer();
+    if (event.deltaY < 0 && this.box && this.box.scrollTop < 2) this.props.loadPrevious();
   };
 
   private readonly onClick = (event: MouseEvent): void => {
@@ -330,8 +343,8 @@ export class List extends Component<Shown, Place> {
     }
     const row = rows[Math.max(0, at)];
     if (row && !isTold(row)) this.props.select(row);
-    if (rows.length - at < 50) this.props.older();
-    if (at < 3 && by < 0) this.props.newer();
+    if (rows.length - at < 50) this.props.loadMore();
+    if (at < 3 && by < 0) this.props.loadPrevious();
   }
 
   focus(): void {
@@ -364,11 +377,11 @@ export class List extends Component<Shown, Place> {
     this.drawn = { rows, top, ahead, first, last, origin: isLeap ? first : this.drawn.origin };
     const all = this.offsets[rows.length] ?? 0;
     this.pool = Math.max(this.pool, last - first);
-    const kinds = `lines${centre ? " around" : ""}${this.props.whole ? " whole" : ""}${columns.length ? " fields" : ""}`;
+    const kinds = `lines${centre ? " around" : ""}${this.props.whole ? " whole" : ""}`;
     const grid = { "--grid": this.grid };
     return (
       <div class="list">
-        {columns.length > 0 && !this.state.isNarrow && <Columns columns={columns} before={this.leading.length} grid={grid} change={this.props.arrange} />}
+        {columns.length > 0 && !this.state.isNarrow && <Columns columns={columns} before={this.leading.length} grid={grid} sort={this.props.sort} setSort={this.props.setSort} change={this.props.arrange} />}
         <div class="scroll" tabIndex={0} ref={(box) => void (this.box = box)} onScroll={this.onScroll} onWheel={this.onWheel}
           onPointerDown={() => void (this.hasScrolled = true)} onCopy={this.onCopy} onClick={this.onClick} onDblClick={this.onClick}>
           <ol class={kinds} aria-label={label} style={{ ...grid, paddingTop: `${this.offsets[first] ?? 0}px`, paddingBottom: `${all - (this.offsets[last] ?? all)}px` }}>
@@ -381,15 +394,12 @@ export class List extends Component<Shown, Place> {
   }
 
   private row(row: Row, at: number): JSX.Element {
-    if (isTold(row)) return <li key={`told ${at}`} class={`told ${row.tone}`}>{row.told}</li>;
+    if (isTold(row)) return <li key={`told ${at}`} class={`told ${row.tone}`}><span>{withCode(row.told)}</span></li>;
     const { selected, expanded, centre, whole, sought, columns, actions } = this.props;
     const isOpen = whole || row === expanded || row === centre;
-    // Wrapping at spaces leaves part of each row unused.
-    const width = this.state.isNarrow ? Math.floor(this.characters * (NARROW_ROWS - 0.5)) : this.characters;
     const text = isOpen ? this.wholeText(row).trimEnd() : "";
-    const ink = row.text.includes("\x1b[") ? inked(row.text, !isOpen) : undefined;
-    let shown = isOpen ? pieces(text, sought) : folded(ink?.text ?? clean(row.text), sought, width);
-    if (ink?.inks.length) shown = coloured(shown, ink.inks);
+    let shown = isOpen ? pieces(text, sought) : this.collapsed(row);
+    if (isOpen && row.text.includes("\x1b[")) shown = coloured(shown, inked(row.text).inks);
     if (isOpen || this.state.isNarrow) {
       const places = breaks(isOpen ? text : shown.map((one) => one.text).join(""), this.characters);
       shown = cut(shown, isOpen ? places : places.slice(0, NARROW_ROWS - 1));
@@ -428,10 +438,6 @@ const GAP = 2;
 const SPACE = " ".repeat(GAP);
 
 const padded = (text: string, width: number): string => (width ? (text.length > width ? `${text.slice(0, width - 1)}…` : text.padEnd(width)) + SPACE : "");
-
-function piece({ text, is, as }: Piece): JSX.Element | string {
-  return is === "found" ? <mark>{text}</mark> : is === "low" ? <q>{text}</q> : as ? <span class={as}>{text}</span> : text;
-}
 
 /** Seconds between two lines. */
 function difference(line: Line, centre: Line): string {

@@ -1,7 +1,7 @@
 // Live tail: receives lines over a WebSocket, and fills gaps with range queries.
 
 import { address, ask, fitsSocket, hub, isAborted, type Labels, toNs, type StreamsAnswer } from "./api";
-import { hostLabel, line, linesOf, siteOf, sorted, type Line } from "./line";
+import { hostOf, line, linesOf, siteOf, sorted, type Line } from "./line";
 import { LEVEL, logql, ofSite, SERVICE } from "./query";
 import { bySite, withoutSites, type SiteWarning } from "./sites/warnings";
 
@@ -150,7 +150,7 @@ export class Live {
     this.heard.state("following", "");
     const count = this.take(found);
     if (lostAt) this.heard.filled(count, lostAt);
-    this.take(this.held.splice(0));
+    this.take(this.held.splice(0).reverse());
     const missing = bySite(warnings);
     for (const site of this.siteGaps.keys()) if (!this.unsubscribed.has(site) && !missing.some((one) => one.site === site)) void this.fillSite(site);
     this.noteSites(missing, from);
@@ -199,7 +199,7 @@ export class Live {
     this.held = this.held.concat(lines);
     this.batch ||= window.setTimeout(() => {
       this.batch = 0;
-      if (!this.isFilling && !this.ended) this.take(this.held.splice(0));
+      if (!this.isFilling && !this.ended) this.take(this.held.splice(0).reverse());
     }, BATCH_MS);
     const sites = bySite(frame.warnings ?? []);
     for (const { site, kind } of sites) {
@@ -235,7 +235,7 @@ export class Live {
 /** Identifies a line. It uses only some labels, because a tail returns more of them than a query. */
 function key(one: Line): string {
   const { t, stream, text } = one;
-  return [t, siteOf(one), stream[SERVICE], stream[hostLabel(stream) ?? ""], text.length, text.slice(0, 200)].join(" ");
+  return [t, siteOf(one), stream[SERVICE], hostOf(one), text.length, text.slice(0, 200)].join(" ");
 }
 
 /** Separates the level from the labels. A tail returns metadata as labels. */

@@ -1,12 +1,38 @@
 // Runs the requests of a view, and shows its loading state, its error, and the warnings about partial results.
 
-import type { ComponentChildren, JSX } from "preact";
-import { useLayoutEffect, useState } from "preact/hooks";
+import { createContext, type ComponentChildren, type JSX } from "preact";
+import { useContext, useLayoutEffect, useState } from "preact/hooks";
 import { ask, type Params } from "./api";
 import { condensed } from "./sites/warnings";
+import { withCode } from "./warning";
 
 /** Requests a path below `loki/api/v1/`, and records the warnings of the response. */
 export type Fetcher = <R>(path: string, params: Params) => Promise<R>;
+
+export function fetcherOf(signal: AbortSignal | undefined, warn: (text: string) => void): Fetcher {
+  return async <R,>(path: string, params: Params): Promise<R> => {
+    const response = await ask<R & { warnings?: string[] }>(`loki/api/v1/${path}`, params, signal);
+    response.warnings?.forEach((text) => warn(text));
+    return response;
+  };
+}
+
+/** Adds warnings to a banner, and returns the function that removes them. */
+const Banner = createContext<((warnings: readonly string[]) => () => void) | undefined>(undefined);
+
+function PartialResult({ warnings, retry }: { readonly warnings: readonly string[]; retry(): void }): JSX.Element {
+  return <p class="warn partial" role="status">Partial result: {withCode(condensed([...new Set(warnings)]).join("; "))} <button type="button" class="do" onClick={retry}>Retry</button></p>;
+}
+
+/** Shows the warnings of all loaders inside it in one banner. */
+export function SharedWarnings({ children, retry }: { readonly children: ComponentChildren; retry(): void }): JSX.Element {
+  const [lists, setLists] = useState<(readonly string[])[]>([]);
+  const [report] = useState(() => (warnings: readonly string[]) => {
+    setLists((old) => [...old, warnings]);
+    return () => setLists((old) => old.filter((list) => list !== warnings));
+  });
+  return <Banner.Provider value={report}>{lists.length > 0 && <PartialResult warnings={lists.flat()} retry={retry} />}{children}</Banner.Provider>;
+}
 
 export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error)).slice(0, 1000);
 
@@ -20,7 +46,7 @@ interface Props {
 interface Outcome {
   readonly id: string;
   readonly content?: ComponentChildren;
-  readonly warning?: string;
+  readonly warnings?: readonly string[];
   readonly error?: string;
 }
 
@@ -31,22 +57,21 @@ export function Loader({ inputs, load }: Props): JSX.Element {
   useLayoutEffect(() => {
     const controller = new AbortController();
     const warnings = new Set<string>();
-    const fetcher = async <R,>(path: string, params: Params): Promise<R> => {
-      const response = await ask<R & { warnings?: string[] }>(`loki/api/v1/${path}`, params, controller.signal);
-      response.warnings?.forEach((warning) => warnings.add(warning));
-      return response;
-    };
-    void load(fetcher, (text) => warnings.add(text))
-      .then((content) => ({ id, content, warning: condensed([...warnings]).join("; ") }), (error) => ({ id, error: messageOf(error) }))
+    const warn = (text: string): void => void warnings.add(text);
+    void load(fetcherOf(controller.signal, warn), warn)
+      .then((content) => ({ id, content, warnings: [...warnings] }), (error) => ({ id, error: messageOf(error) }))
       .then((next) => controller.signal.aborted || setOutcome(next));
     return () => controller.abort();
   }, [id]);
+  const report = useContext(Banner);
+  const warnings = outcome?.warnings ?? [];
+  useLayoutEffect(() => (warnings.length ? report?.(warnings) : undefined), [outcome]);
   const retry = <button type="button" class="do" onClick={() => setAttempt(attempt + 1)}>Retry</button>;
   return (
     <div class="result" aria-busy={outcome?.id !== id}>
       {!outcome && <p role="status">Loading…</p>}
-      {outcome?.error && <p class="error" role="alert">{outcome.error} {retry}</p>}
-      {outcome?.warning && <p class="warn" role="status">Partial result: {outcome.warning} {retry}</p>}
+      {outcome?.error && <p class="error" role="alert">{withCode(outcome.error)} {retry}</p>}
+      {warnings.length > 0 && (report ? <small class="warn">incomplete</small> : <PartialResult warnings={warnings} retry={() => setAttempt(attempt + 1)} />)}
       {outcome?.content}
     </div>
   );

@@ -11,29 +11,32 @@ import { copy, CopyButton } from "./clipboard";
 import { Cluster } from "./cluster";
 import { mistake } from "./complete";
 import { DashboardsView } from "./dashboards/view";
+import { searchAll } from "./details/actions";
 import { Details } from "./details/panel";
 import { Fresh, Nothing } from "./empty";
 import { Head } from "./head";
 import { History, recordSearch } from "./history";
 import { Help, shownKeys } from "./keys";
-import { clean, hostLabel, hostOf, identity, siteOf, type Line } from "./line";
+import { clean, hostOf, identity, siteOf, type Line } from "./line";
 import { List } from "./list";
 import { Login } from "./login";
-import { Manual } from "./manual";
+import { Manual } from "./manual/view";
 import { NavBar } from "./nav";
 import { page } from "./page";
-import { Patterns } from "./patterns";
+import { Patterns } from "./patterns/view";
 import { marker, type Kept } from "./query";
 import { currentRows } from "./rows";
 import { SavedSearches } from "./saved";
 import { hasSession, isLoggedOut, loadSession, mayRead, syncSession } from "./session";
-import { alike, Facets, Fields, ThisLine } from "./side";
+import { Facets, Fields, ThisLine } from "./side";
+import { similarLines } from "./similar";
 import { SitesNotice } from "./sites/notice";
 import { SitesView } from "./sites/view";
 import { withoutSites } from "./sites/warnings";
+import { sortedRows } from "./sorting";
 import { TenantForm } from "./tenant-form";
 import { initTheme } from "./theme";
-import { brief, clock, shown } from "./when";
+import { brief, clock, shown, type Range } from "./when";
 
 const root = document.querySelector("#app") as HTMLElement;
 let [list, bars, box] = [null as List | null, null as Bars | null, null as Box | null];
@@ -54,7 +57,7 @@ const keep = (kept: Kept): void => {
   page.keep(kept);
 };
 
-const ask = (text: string): void => page.go({ text, kept: [], around: undefined, view: "lines" });
+const ask = (text: string, range: Range): void => page.go({ text, range, kept: [], around: undefined, live: false, view: "lines" });
 
 const showsLogin = (): boolean => needsLogin(page.error) || (isLoggedOut() && !page.error && !page.feed?.lines.length);
 /** Whether the search box and the sidebar are shown. */
@@ -99,7 +102,7 @@ function Side(): JSX.Element {
       {isLines && around && <ThisLine key={around.line.t} line={around.line} keep={keep} ask={ask} />}
       {isLines && !search.around && counts && <>
         <Facets facets={counts.facets} keep={keep} />
-        {feed && feed.lines.length > 0 && !search.live && counts.isSettled && <Fields key={feed.id} query={feed.query} from={feed.from} to={feed.to} columns={search.columns} keep={keep} column={(name) => page.toggleColumn(name)} />}
+        {feed && feed.lines.length > 0 && !search.live && counts.isSettled && <Fields key={feed.id} feed={feed} total={counts.isDone && !page.warnings.length ? counts.total : Infinity} columns={search.columns} keep={keep} column={(name) => page.toggleColumn(name)} />}
       </>}
       {isLines && !search.around && <SavedSearches search={search} open={(hash) => void (location.hash = hash)} />}
     </aside>
@@ -112,7 +115,7 @@ function actions(line: Line): JSX.Element {
       <button type="button" class="do" onClick={() => page.select(line, true)}>Details</button>
       <CopyButton text={line.text}>Copy line</CopyButton>
       <CopyButton text={location.href}>Copy link</CopyButton>
-      <button type="button" class="do" onClick={() => ask(alike(line))}>Similar lines</button>
+      <button type="button" class="do" onClick={() => searchAll(line, { text: similarLines(line) })}>Similar lines</button>
     </div>
   );
 }
@@ -120,16 +123,17 @@ function actions(line: Line): JSX.Element {
 /** The end of the list: the progress of the search, or a button to continue it. */
 function End(): JSX.Element | null {
   const { feed } = page;
-  if (!feed) return null;
-  if (feed.problem) return <><span class="error">{feed.problem.message.slice(0, 300)}</span> <button type="button" class="do" onClick={() => void feed.older(true)}>Retry</button></>;
-  if (feed.isAtStart || (feed.isComplete && page.span && page.search.range.words === "all" && !page.warnings.length)) return <>No older lines.</>;
-  if (feed.isReading) return <><span role="status">Searching back to {brief(feed.readTo)}…</span> <button type="button" class="do" onClick={() => feed.halt()}>Stop</button></>;
-  return <button type="button" class="do" onClick={() => void feed.older(true)}>Load older lines</button>;
+  if (!feed || (page.sort && feed.isComplete)) return null;
+  const further = feed.isForward ? "newer" : "older";
+  if (feed.problem) return <><span class="error">{feed.problem.message.slice(0, 300)}</span> <button type="button" class="do" onClick={() => void feed.loadMore(!page.sort)}>Retry</button></>;
+  if (feed.isExhausted || (feed.isComplete && page.span && page.search.range.words === "all" && !page.warnings.length)) return <>No {further} lines. {feed.isForward && <button type="button" class="do" onClick={() => void feed.checkAgain()}>Check again</button>}</>;
+  if (feed.isReading) return <><span role="status">Searching {feed.isForward ? "forward" : "back"} to {brief(feed.readTo)}…</span> <button type="button" class="do" onClick={() => feed.halt()}>Stop</button></>;
+  return <button type="button" class="do" onClick={() => void feed.loadMore(!page.sort)}>Load {further} lines</button>;
 }
 
 function Lines(): JSX.Element {
-  const { feed, counts, search, around } = page;
-  const all = feed ? currentRows(feed, !search.around && !search.live) : [];
+  const { feed, counts, search, around, sort } = page;
+  const all = !feed ? [] : sort ? sortedRows(feed, sort, counts?.total ?? 0) : currentRows(feed, !search.around && !search.live);
   const prefix = `#${write({ ...search, around: undefined, live: false })}`;
   const link = (line: Line): string => {
     const context = contextOf(line, identityOf(line));
@@ -138,20 +142,21 @@ function Lines(): JSX.Element {
   const nearOf = (line: Line): string => {
     const centre = around?.line;
     if (!centre || siteOf(line) !== siteOf(centre)) return "";
-    const host = hostLabel(centre.stream);
+    const host = hostOf(centre);
     const isStream = Object.entries(centre.stream).every(([name, value]) => line.stream[name] === value);
-    return isStream ? "stream" : host && line.stream[host] === centre.stream[host] ? "host" : "";
+    return isStream ? "stream" : host && hostOf(line) === host ? "host" : "";
   };
   return (
     <>
       {counts && !search.around && <Bars key={`bars ${feed?.id}`} own={(one) => void (bars = one)} counts={counts} isLive={search.live} isPartial={withoutSites(page.warnings).length > 0} zoom={(from, to) => page.go({ range: { words: "", from, to } })} />}
       <div class="results">
         {feed && <List key={`list ${feed.id}`} own={(one) => void (list = one)} rows={all} selected={page.selected} centre={around?.line} whole={search.whole}
-          sought={marker(page.sought)} columns={search.columns} label={`Lines${search.text && !search.around ? " found" : ""}, newest first`}
-          {...(around ? { actions: actions(around.line) } : {})} end={<End />} isTop={search.live ? !page.isPaused : !around && feed.isMerging} near={nearOf}
+          sought={marker(page.sought)} columns={search.columns} label={`Lines${search.text && !search.around ? " found" : ""}, ${sort ? `sorted by ${sort.name}` : feed.isForward ? "oldest first" : "newest first"}`}
+          {...(around ? { actions: actions(around.line) } : {})} end={<End />} isTop={search.live ? !page.isPaused : !around && (feed.isMerging || sort !== undefined)} near={nearOf}
           link={link} select={(line) => page.select(line)} inspect={(line) => page.select(line, true)} expanded={page.details ? undefined : page.selected}
-          open={(line) => page.open(line)} older={() => void feed.older(true)}
-          newer={() => void (!search.live && feed.hasNewer() && feed.newer())}
+          open={(line) => page.open(line)} loadMore={() => void (sort || feed.loadMore(true))}
+          loadPrevious={() => void (search.live || sort || feed.loadPrevious(feed.isForward && !around ? feed.from : undefined))}
+          sort={sort} setSort={around || search.live ? undefined : (next) => page.refine({ sort: next })}
           seen={(newest, oldest) => bars?.seen(newest, oldest)}
           scrolled={(isAtTop) => !isAtTop && page.pause()} arrange={(columns) => page.go({ columns }, true)} />}
         {page.details && <Details line={page.details} search={search} href={link(page.details)} close={closeDetails} />}
@@ -166,7 +171,7 @@ function Main(): JSX.Element {
   if (search.view === "cluster" && !hasSession()) return <div class="page" />;
   if (search.view === "dashboards") return <DashboardsView />;
   if (search.view === "cluster") return <Cluster search={ask} />;
-  if (search.view === "manual") return <Manual search={search} open={(name) => page.go({ page: name, heading: "" })} />;
+  if (search.view === "manual") return <Manual search={search} />;
   if (search.view === "alerts") return <AlertsView />;
   if (search.view === "sites") return <SitesView />;
   if (isEmpty) return <Fresh />;
@@ -265,6 +270,7 @@ const searchKeys: Record<string, () => void> = {
     draw();
   },
   w: () => page.go({ whole: !page.search.whole }, true),
+  o: () => page.search.live || page.reverse(),
   f: () => page.go({ live: !page.search.live, around: undefined, view: "lines" }),
   " ": () => (page.search.live ? (page.isPaused ? page.resume() : page.pause()) : list?.move(20)),
   c: () => page.selected && copy(page.selected.text),

@@ -3,6 +3,8 @@
 /** `1,234,567`. Without `Intl`, whose first use holds up the first lines. */
 export const grouped = (count: number): string => String(Math.round(count)).replace(/\B(?=(\d{3})+$)/g, ",");
 
+export const many = (count: number, one: string, several = `${one}s`): string => `${grouped(count)} ${count === 1 ? one : several}`;
+
 export function size(bytes: number): string {
   const units = ["B", "KB", "MB", "GB", "TB", "PB"];
   const unit = Math.min(units.length - 1, bytes > 0 ? Math.floor(Math.log(bytes) / Math.log(1024)) : 0);

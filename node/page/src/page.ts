@@ -1,14 +1,15 @@
 // The UI's state and the actions that change it. Components only render it.
 
-import { COLUMN_WIDTH, contextOf, isSearchView, read, write, type Around, type Search } from "./address";
+import { COLUMN_WIDTH, contextOf, isSearchView, read, write, type Around, type Search, type View } from "./address";
 import { ask, hub, Refused, timestamp, type StreamsAnswer } from "./api";
 import { countOf, Counts, inBars } from "./counts";
 import { Feed, fitting } from "./feed";
-import { hostLabel, identity, levelOf, linesOf, tone, type Line } from "./line";
+import { hostLabel, hostOf, identity, levelOf, linesOf, OTLP_HOST, tone, type Line } from "./line";
 import { categorized, Live, type State } from "./live";
 import { findOldest, hasLinesInMonth } from "./oldest";
 import { isLogQL, isMetric, logql, ofSite, SITE, type Kept } from "./query";
 import { bySite, condensed, summarize, type SiteWarning } from "./sites/warnings";
+import { SORTED_LINES, type Sort } from "./sorting";
 import { brief, clock, DAY, HOUR, last, MINUTE, QUERY_LENGTH_MAX, SECOND } from "./when";
 
 /** Limits on the lines of a live tail. They apply separately to the list and to the lines that are buffered during a pause. */
@@ -34,7 +35,7 @@ export interface Surroundings {
 
 /** The scopes that the context of a line offers. */
 export function scopesOf(line: Line | undefined): Around["scope"][] {
-  return (["all", "site", "host", "stream"] as const).filter((scope) => (scope === "site" ? hub.hasSites : scope !== "host" || !line || hostLabel(line.stream)));
+  return (["all", "site", "host", "stream"] as const).filter((scope) => (scope === "site" ? hub.hasSites : scope !== "host" || !line || hostOf(line)));
 }
 
 class Page {
@@ -57,7 +58,7 @@ class Page {
   liveGaps: readonly SiteWarning[] | undefined;
   /** Whether the node has no lines at all, or undefined until that is known. */
   isEmpty: boolean | undefined;
-  /** The range of the search in whole bars. For "All time", it is undefined until the oldest line is found. */
+  /** The range of the search. For "All time", it is undefined until the oldest line is found. */
   span: { readonly from: number; readonly to: number } | undefined;
   /** Incremented for each search; components of an older search are reset. */
   turn = 0;
@@ -89,6 +90,17 @@ class Page {
 
   get isMetric(): boolean {
     return isMetric(this.search.text) && isLogQL(this.search.text);
+  }
+
+  get isOldestFirst(): boolean {
+    const { around, live, isOldestFirst } = this.search;
+    return around ? around.isOldestFirst : isOldestFirst && !live;
+  }
+
+  /** The sort by a column, if it applies. */
+  get sort(): Sort | undefined {
+    const { around, live, sort, columns } = this.search;
+    return !around && !live && columns.some(({ name }) => name === sort?.name) ? sort : undefined;
   }
 
   /** The warnings about partial results, without duplicates. */
@@ -136,9 +148,26 @@ class Page {
     return Date.now() - to < 12 * HOUR;
   }
 
-  keep(kept: Kept): void {
+  /** Changes the search without moving a relative time range, so that a count leads to the lines that it counted. */
+  refine(changes: Partial<Search>): void {
+    this.go({ range: this.search.range, ...changes });
+  }
+
+  reverse(): void {
+    const { around } = this.search;
+    if (this.sort) this.refine({ sort: undefined });
+    else this.refine(around ? { around: { ...around, isOldestFirst: !around.isOldestFirst } } : { isOldestFirst: !this.isOldestFirst });
+  }
+
+  keep(filter: Kept, view: View = this.search.view): void {
+    // A selector would miss the lines that have this name as metadata or as a field.
+    const isMixed = filter.source === "label" && this.feed?.lines.some(({ more }) => more?.[filter.name] !== undefined);
+    const kept: Kept = isMixed ? { ...filter, source: "line" } : filter;
     const others = this.search.kept.filter((one) => one.name !== kept.name || (kept.not && one.not && one.value !== kept.value));
-    this.go({ kept: [...others, kept], around: undefined, view: isSearchView(this.search.view) ? this.search.view : "lines" });
+    const changes: Partial<Search> = { kept: [...others, kept], around: undefined, view: isSearchView(view) ? view : "lines" };
+    // Scrolling and contexts reach lines that are newer than the range.
+    if (this.search.around || (this.details && this.details.ms >= this.search.range.to)) this.go(changes);
+    else this.refine(changes);
   }
 
   drop(kept: Kept): void {
@@ -206,7 +235,7 @@ class Page {
     const feed = new Feed(this.query, from, to, () => {
       if (this.feed !== feed && turn === this.turn && (feed.lines.length || !(feed.isReading || feed.problem))) show();
       this.draw();
-    });
+    }, this.isOldestFirst);
     this.upcoming = feed;
     if (!this.feed) show();
     else {
@@ -222,18 +251,19 @@ class Page {
     const turn = this.turn;
     const { range } = this.search;
     // A hub needs several round trips to its sites to find the oldest line, so it shows the newest lines first.
-    const early = range.words === "all" && hub.hasSites && !this.isMetric ? this.find(range.to - QUERY_LENGTH_MAX, range.to, DAY).feed : undefined;
-    await early?.older();
+    const early = range.words === "all" && hub.hasSites && !this.isMetric && !this.isOldestFirst ? this.find(range.to - QUERY_LENGTH_MAX, range.to, DAY).feed : undefined;
+    await early?.loadMore();
     if (turn !== this.turn) return;
     const oldest = range.words === "all" && !early?.problem ? await findOldest() : undefined;
     if (turn !== this.turn) return;
-    const { from, to, step } = inBars(oldest ? Math.min(oldest.from ?? range.to, range.to - MINUTE) : range.from, range.to);
+    const [from, to] = [Math.floor(oldest ? Math.min(oldest.from ?? range.to, range.to - MINUTE) : range.from), Math.ceil(range.to)];
+    const { step } = inBars(from, to);
     this.span = { from, to };
     if (this.isMetric) return this.draw();
     early?.startAt(from);
     const { feed, counts } = early ? { feed: early, counts: (this.counts = new Counts(this.query, from, to, step, this.draw)) } : this.find(from, to, step);
     if (oldest?.warning) feed.warnings.add(oldest.warning);
-    if (!feed.lines.length && !feed.problem) await feed.older();
+    if (!feed.lines.length && !feed.problem) await feed.loadMore();
     if (turn !== this.turn) return;
     if (feed.problem) {
       clearTimeout(this.timer);
@@ -245,7 +275,14 @@ class Page {
     else this.isEmpty = false;
     // The lines are drawn first.
     await new Promise((done) => setTimeout(done, COUNT_AFTER_MS));
-    if (turn === this.turn) await counts.count(feed.lines[0]?.ms);
+    if (turn === this.turn) await Promise.all([counts.count(feed.sampleEnd), this.loadForSort(feed)]);
+  }
+
+  private async loadForSort(feed: Feed): Promise<void> {
+    for (let count = 0; this.sort && count < feed.lines.length && feed.lines.length < SORTED_LINES;) {
+      count = feed.lines.length;
+      await feed.loadMore();
+    }
   }
 
   /** Checks whether the node has any lines, and polls until it does. */
@@ -264,12 +301,12 @@ class Page {
     const { from, to, step } = inBars(now - LIVE_RANGE, now);
     const { feed, counts } = this.find(from, to, step);
     const turn = this.turn;
-    void feed.older(!hub.hasSites).then(() => {
+    void feed.loadMore(!hub.hasSites).then(() => {
       if (turn !== this.turn) return;
       clearTimeout(this.timer);
       this.error = feed.problem;
       if (this.error) return this.draw();
-      for (const one of feed.lines) if (one.ms > from) counts.follow(one.ms, tone(levelOf(one)));
+      for (const one of feed.lines) if (one.ms >= from) counts.follow(one.ms, tone(levelOf(one)));
       // These lines stay incomplete when a site returns to the tail.
       feed.noteIncomplete(feed.lines[0]?.t ?? "", summarize(bySite(feed.warnings)));
       const heard = {
@@ -335,8 +372,10 @@ class Page {
       if (!line) throw new Refused(404, `The line at ${clock(Number(t / 1_000_000n))} ${reason}.`);
       this.selected = line;
       this.around = { line, counts: {} };
-      const feed = (this.feed = new Feed(logql(around.text, this.scoped(line, around.scope)), line.ms - AROUND_MS, line.ms, this.draw));
-      await Promise.all([feed.older(true), feed.newer(Math.min(Date.now(), line.ms + 30 * MINUTE))]);
+      const { isOldestFirst } = around;
+      const [from, to] = isOldestFirst ? [line.ms, line.ms + AROUND_MS] : [line.ms - AROUND_MS, line.ms + 1];
+      const feed = (this.feed = new Feed(logql(around.text, this.scoped(line, around.scope)), from, to, this.draw, isOldestFirst));
+      await Promise.all([feed.loadMore(true), feed.loadPrevious(isOldestFirst ? line.ms - DAY : Math.min(Date.now(), line.ms + 30 * MINUTE))]);
       if (turn !== this.turn) return;
       const same = feed.lines.find((one) => one.t === line.t && one.text === line.text);
       // The context's filter may exclude the line itself.
@@ -356,7 +395,8 @@ class Page {
     const names = scope === "stream" ? Object.keys(line.stream) : scope === "host" && host ? [host] : [];
     // Hosts at different sites often have the same name.
     if (scope !== "all" && hub.hasSites && !names.includes(SITE)) names.push(SITE);
-    return names.map((name) => ({ name, value: line.stream[name] ?? "", not: false, source: "label" }));
+    const labels = names.map((name): Kept => ({ name, value: line.stream[name] ?? "", not: false, source: "label" }));
+    return scope === "host" && !host ? [...labels, { name: OTLP_HOST, value: hostOf(line), not: false, source: "line" }] : labels;
   }
 
   private async countAround(line: Line, turn: number): Promise<void> {

@@ -1,7 +1,8 @@
 // Builds a LogQL query from the search text and the filters that were added by clicking.
 
-/** Where a value comes from: a stream label, the line's structured metadata, a JSON or logfmt field, or any of these. */
-export type Source = "label" | "line" | "json" | "logfmt" | "any";
+/** Where a value comes from: a stream label, the line's structured metadata, a JSON or logfmt field, or any of these.
+ * "embedded" also covers JSON after a prefix, which the node reads without its indexes and columns. */
+export type Source = "label" | "line" | "json" | "logfmt" | "any" | "embedded";
 
 /** A filter that keeps or excludes a value. */
 export interface Kept {
@@ -52,7 +53,7 @@ export function words(text: string): string[] {
   });
 }
 
-const escaped = (word: string): string => word.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
+export const escaped = (word: string): string => word.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
 
 const matcher = ({ name, value, not }: Kept): string => `${name}${not ? "!=" : "="}${quoted(value)}`;
 
@@ -76,17 +77,19 @@ function selectorEnds(query: string): number[] {
   return ends;
 }
 
+/** The `json` stage needs a line that starts with its JSON, so these stages remove the prefix and then restore it. */
+export const EMBEDDED_JSON = " | regexp `^(?P<_prefix>[^{]+)[{]` | line_format `{{trimPrefix ._prefix __line__}}` | json | line_format `{{._prefix}}{{__line__}}` | drop _prefix";
+export const DROP_ERRORS = " | drop __error__, __error_details__";
+
 /** The stages that extract the fields of these sources. A line in another format has no such fields, which is not an error. */
-function parsers(sources: readonly Source[]): string {
+export function parsers(...sources: readonly Source[]): string {
+  if (sources.includes("embedded")) return EMBEDDED_JSON + parsers("logfmt");
   const stages = (["json", "logfmt"] as const).filter((parser) => sources.includes(parser) || sources.includes("any"));
-  return stages.length ? ` | ${stages.join(" | ")} | drop __error__, __error_details__` : "";
+  return stages.length ? ` | ${stages.join(" | ")}${DROP_ERRORS}` : "";
 }
 
-/** Appends the stages that make a field a label, wherever it is stored. */
-export const withField = (query: string, name: string): string => (name === SERVICE || name === LEVEL ? query : query + parsers(["any"]));
-
 function stages(kept: readonly Kept[]): string {
-  return parsers(kept.map((one) => one.source)) + kept.map((one) => ` | ${matcher(one)}`).join("");
+  return parsers(...kept.map((one) => one.source)) + kept.map((one) => ` | ${matcher(one)}`).join("");
 }
 
 /** The LogQL for the text of the search box and the filters. */

@@ -41,15 +41,18 @@ export function currentRows(feed: Feed, hasRange: boolean): readonly Row[] {
 
 /** Lines with their days, with what is missing where it is missing, and with the end of the range that was asked. */
 function addRows(rows: Row[], feed: Feed, hasRange: boolean, from: number): Row[] {
-  const notes = [...feed.notes].sort((one, other) => (one.t < other.t ? 1 : -1));
+  const notes = [...feed.notes].sort((one, other) => (one.t < other.t === feed.isForward ? -1 : 1));
   const before = feed.lines[from - 1];
   let day = dayNumber(before?.ms ?? Date.now());
-  let isInRange = hasRange && (before?.ms ?? feed.from) >= feed.from;
+  const sideOf = ({ ms }: Line): number => (!hasRange ? 0 : ms < feed.from ? -1 : ms >= feed.to ? 1 : 0);
+  const edge = (told: string): void => void rows.push({ id: told, told, tone: "" });
+  let side = before ? sideOf(before) : 0;
   for (const line of from ? feed.lines.slice(from) : feed.lines) {
-    while (notes[0] && notes[0].t > line.t) told(rows, notes.shift());
-    if (isInRange && line.ms < feed.from) {
-      isInRange = false;
-      rows.push({ id: "range", told: `Older than the selected time range, which starts at ${brief(feed.from)}`, tone: "" });
+    while (notes[0] && (feed.isForward ? notes[0].t <= `${line.t}+` : notes[0].t > line.t)) told(rows, notes.shift());
+    if (side !== sideOf(line)) {
+      side = sideOf(line);
+      if (side < 0) edge(`Older than the selected time range, which starts at ${brief(feed.from)}`);
+      else edge(side ? `Newer than the selected time range, which ends at ${brief(feed.to)}` : "In the selected time range");
     }
     // The zone moves by whole quarters of an hour, so most lines need no look at the calendar.
     const own = dayNumber(line.ms);

@@ -1,32 +1,35 @@
 // The sidebar: label and field values of the results or of one line. Clicking a value filters by it; `not` excludes it.
 
 import { Component, type JSX } from "preact";
-import { ask, bounds, hub } from "./api";
+import { hub } from "./api";
 import type { Column } from "./address";
+import { recentBounds } from "./charts/long-ranges";
 import { spoken } from "./complete";
 import { countOf, topValues, type Facet } from "./counts";
-import { oneLine, patternOf, tone, type Line } from "./line";
+import { detectFields, findExtraction, type DetectedField } from "./extraction";
+import type { Feed } from "./feed";
+import { oneLine, tone, type Line } from "./line";
+import { fetcherOf, messageOf } from "./loader";
 import { grouped } from "./number";
-import { page } from "./page";
-import { LEVEL, quoted, SERVICE, type Kept, type Source } from "./query";
-import { DAY, HOUR } from "./when";
+import { LEVEL, parsers, SERVICE, type Kept, type Source } from "./query";
+import { similarLines } from "./similar";
+import { withCode } from "./warning";
+import { HOUR, QUERY_LENGTH_MAX, type Range } from "./when";
 
 /** The number of values that a list starts with, and that each click adds. */
 const VALUES = 6;
 const VALUES_STEP = 50;
 const FIELDS = 8;
 
-interface Field {
-  label: string;
-  cardinality: number;
-  parsers: string[] | null;
-}
+/** The number of lines in which fields are detected. */
+const sampleSize = (): number => (hub.hasSites ? 100 : 500);
 
 /** Paths are truncated at the start, because they usually differ at the end. */
 const isPath = (value: string): boolean => /^\/.*\//.test(value);
 
 interface ValuesProps extends Facet {
   readonly source: Source;
+  readonly warning?: string;
   keep(kept: Kept): void;
 }
 
@@ -34,7 +37,7 @@ interface ValuesProps extends Facet {
 class Values extends Component<ValuesProps, { limit: number; filter: string }> {
   override state = { limit: VALUES, filter: "" };
 
-  override render({ name, source, values, isTruncated, keep }: ValuesProps): JSX.Element {
+  override render({ name, source, values, isTruncated, warning, keep }: ValuesProps): JSX.Element {
     const { limit, filter } = this.state;
     const isExpanded = limit > VALUES;
     const matching = values.filter(([value]) => value.toLowerCase().includes(filter.toLowerCase()));
@@ -43,6 +46,7 @@ class Values extends Component<ValuesProps, { limit: number; filter: string }> {
     return (
       <section>
         <h2>{spoken(name)}</h2>
+        {warning && <small class="warn">Partial result: {withCode(warning)}</small>}
         {isExpanded && <input class="input" type="search" value={filter} placeholder="Find a value" aria-label={`Find a value of ${spoken(name)}`}
           onInput={(event) => this.setState({ filter: event.currentTarget.value })} />}
         <ul>
@@ -52,7 +56,7 @@ class Values extends Component<ValuesProps, { limit: number; filter: string }> {
                 {name === LEVEL && <i class={tone(value)} />}{isPath(value) ? <span class="path"><bdi>{oneLine(value)}</bdi></span> : oneLine(value)}
               </button>
               <button type="button" class="not" onClick={() => keep(kept(value, true))}>not<span class="unseen"> {value}</span></button>
-              <small>{grouped(count)}</small>
+              <small class="count" onClick={() => keep(kept(value, false))}>{grouped(count)}</small>
             </li>
           ))}
         </ul>
@@ -66,17 +70,17 @@ class Values extends Component<ValuesProps, { limit: number; filter: string }> {
 }
 
 interface FieldsProps {
-  readonly query: string;
-  readonly from: number;
-  readonly to: number;
+  readonly feed: Feed;
+  /** The number of matching lines, or infinity if it is unknown. */
+  readonly total: number;
   readonly columns: readonly Column[];
   keep(kept: Kept): void;
   column(name: string): void;
 }
 
 interface FieldsState {
-  fields: Field[];
-  values: Readonly<Record<string, Facet>>;
+  fields: DetectedField[];
+  values: Readonly<Record<string, Omit<ValuesProps, "keep">>>;
   isAll: boolean;
   status: "deferred" | "loading" | "loaded";
 }
@@ -84,7 +88,7 @@ interface FieldsState {
 /** Lists the fields that can become columns, and the values of those that are columns. */
 export class Fields extends Component<FieldsProps, FieldsState> {
   override state: FieldsState = { fields: [], values: {}, isAll: false, status: "deferred" };
-  private isGone = false;
+  private readonly leaving = new AbortController();
 
   override componentDidMount(): void {
     // A hub fetches a sample of lines from every site to detect fields.
@@ -92,7 +96,7 @@ export class Fields extends Component<FieldsProps, FieldsState> {
   }
 
   override componentWillUnmount(): void {
-    this.isGone = true;
+    this.leaving.abort();
   }
 
   override componentDidUpdate(before: Readonly<FieldsProps>): void {
@@ -100,45 +104,35 @@ export class Fields extends Component<FieldsProps, FieldsState> {
   }
 
   private async load(): Promise<void> {
-    const { query, from, to } = this.props;
+    const { query, from, sampleEnd } = this.props.feed;
     this.setState({ status: "loading" });
-    // The node samples the newest lines, and rejects a range of more than 30 days.
-    const newest = Math.min(to, (page.feed?.lines[0]?.ms ?? to) + 1);
-    const params = { query, ...bounds(Math.max(Math.min(from, newest - 1), newest - 30 * DAY), newest), line_limit: hub.hasSites ? 100 : 500 };
-    const found = await ask<{ fields?: Field[] }>("loki/api/v1/detected_fields", params).catch(() => ({ fields: [] }));
-    if (this.isGone) return;
-    this.setState({ status: "loaded", fields: (found.fields ?? []).filter((field) => field.label !== LEVEL && !field.label.endsWith("_extracted")).sort((one, other) => Number(one.cardinality === 1) - Number(other.cardinality === 1) || one.cardinality - other.cardinality || (one.label < other.label ? -1 : 1)) });
+    const found = await detectFields(query, recentBounds({ words: "", from, to: sampleEnd }), sampleSize(), this.leaving.signal).catch(() => []);
+    this.setState({ status: "loaded", fields: found.filter((field) => field.label !== LEVEL && !field.label.endsWith("_extracted")).sort((one, other) => Number(one.cardinality === 1) - Number(other.cardinality === 1) || one.cardinality - other.cardinality || (one.label < other.label ? -1 : 1)) });
     await this.loadValues();
   }
 
   private async loadValues(): Promise<void> {
-    const { query, from, to, columns } = this.props;
+    const { feed, columns } = this.props;
     for (const { name } of columns) {
       if (this.state.values[name]) continue;
-      const parser = this.parserOf(name);
-      const parse = parser === "line" ? "" : ` | ${parser} | drop __error__, __error_details__`;
-      const counted = `count_over_time(${query}${parse} | ${name}!="" [${Math.round(to - from)}ms])`;
-      const facet = await topValues(name, counted, to).catch(() => ({ name, values: [] }));
-      if (!this.isGone) this.setState(({ values }) => ({ values: { ...values, [name]: facet } }));
+      let warning = "";
+      const fetcher = fetcherOf(this.leaving.signal, (text) => (warning = text));
+      const facet = await findExtraction(fetcher, feed.query, [name], feed)
+        .then(async (source) => ({ ...(await topValues(fetcher, name, `${feed.query}${parsers(source)} | ${name}!=""`, feed)), source, warning }))
+        .catch((error: unknown) => ({ name, values: [], source: "any" as const, warning: messageOf(error) }));
+      this.setState(({ values }) => ({ values: { ...values, [name]: facet } }));
     }
   }
 
-  private parserOf(name: string): Source {
-    const known = this.state.fields.find((field) => field.label === name);
-    // The node samples only some lines, so it can miss a field.
-    if (!known) return page.feed?.lines[0]?.text.startsWith("{") ? "json" : "logfmt";
-    const parser = known.parsers?.[0];
-    return parser === "json" || parser === "logfmt" ? parser : "line";
-  }
-
   override render(): JSX.Element | null {
-    const { columns, column, keep } = this.props;
+    const { columns, column, keep, feed, total } = this.props;
+    const isSampled = total > sampleSize() || feed.to - feed.from > QUERY_LENGTH_MAX;
     const { fields, values, isAll, status } = this.state;
     const others = fields.filter(({ label }) => !columns.some(({ name }) => name === label));
     if (!fields.length && !hub.hasSites) return null;
     return (
       <>
-        {columns.map(({ name }) => values[name]?.values?.length ? <Values key={name} {...values[name]} source={this.parserOf(name)} keep={keep} /> : null)}
+        {columns.map(({ name }) => values[name]?.values?.length || values[name]?.warning ? <Values key={name} {...values[name]} keep={keep} /> : null)}
         <section>
           <h2>Fields as columns</h2>
           {status === "deferred" ? <button type="button" class="do" onClick={() => void this.load()}>Detect fields</button>
@@ -146,7 +140,7 @@ export class Fields extends Component<FieldsProps, FieldsState> {
           <ul>
             {others.slice(0, isAll ? undefined : FIELDS).map(({ label, cardinality }) => (
               <li key={label}><button type="button" class="value" onClick={() => column(label)}>{label}</button>
-                <small>{cardinality === 1 ? "1 value" : `${cardinality} values`}</small></li>
+                <small title={isSampled ? "Counted in a sample of the lines" : undefined}>{isSampled ? `${cardinality}+ values` : cardinality === 1 ? "1 value" : `${cardinality} values`}</small></li>
             ))}
             {!isAll && others.length > FIELDS && <li><button type="button" class="value" onClick={() => this.setState({ isAll: true })}>{others.length - FIELDS} more</button></li>}
           </ul>
@@ -174,21 +168,22 @@ export class Facets extends Component<FacetsProps> {
 interface LineProps {
   readonly line: Line;
   keep(kept: Kept): void;
-  ask(query: string): void;
+  ask(query: string, range: Range): void;
 }
 
-/** A query for the lines that differ from this one only in numbers. */
-export function alike(line: Line): string {
-  const service = line.stream[SERVICE];
-  return `{${SERVICE}${service ? `=${quoted(service)}` : "=~\".+\""}} |> ${quoted(patternOf(line.text))}`;
-}
+/** The hour that ends with a line, or an earlier one. */
+const hourBefore = ({ ms }: Line, hours: number): Range => ({ words: "", from: ms + 1 - (hours + 1) * HOUR, to: ms + 1 - hours * HOUR });
 
 /** The sidebar of a context: the line's labels, and the number of similar lines. */
-export class ThisLine extends Component<LineProps, { now?: number; before?: number }> {
+export class ThisLine extends Component<LineProps, { now?: string; before?: string }> {
   override componentDidMount(): void {
-    const [query, { ms }] = [alike(this.props.line), this.props.line];
-    void countOf(query, ms - HOUR, ms).then((now) => this.setState({ now })).catch(() => undefined);
-    void countOf(query, ms - 2 * HOUR, ms - HOUR).then((before) => this.setState({ before })).catch(() => undefined);
+    const count = async (hours: number): Promise<string> => {
+      const { from, to } = hourBefore(this.props.line, hours);
+      const warnings: string[] = [];
+      return grouped(await countOf(similarLines(this.props.line), from, to, warnings)) + (warnings.length ? "+" : "");
+    };
+    count(0).then((now) => this.setState({ now }), () => undefined);
+    count(1).then((before) => this.setState({ before }), () => undefined);
   }
 
   override render(): JSX.Element {
@@ -215,8 +210,8 @@ export class ThisLine extends Component<LineProps, { now?: number; before?: numb
         <section>
           <h2>Similar lines</h2>
           <ul>
-            <li><button type="button" class="value" onClick={() => ask(alike(line))}>in the preceding hour</button><small>{now?.toLocaleString("en")}</small></li>
-            <li><button type="button" class="value" onClick={() => ask(alike(line))}>in the hour before that</button><small>{before?.toLocaleString("en")}</small></li>
+            <li><button type="button" class="value" onClick={() => ask(similarLines(line), hourBefore(line, 0))}>in the preceding hour</button><small>{now}</small></li>
+            <li><button type="button" class="value" onClick={() => ask(similarLines(line), hourBefore(line, 1))}>in the hour before that</button><small>{before}</small></li>
           </ul>
         </section>
       </>

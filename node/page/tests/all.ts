@@ -12,3 +12,7 @@ import "./dashboards";
 import "./download";
 import "./anchors";
 import "./sites";
+import "./summary";
+import "./patterns";
+import "./sorting";
+import "./manual";

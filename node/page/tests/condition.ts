@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { durationMs, fromExpression, fromSearch, toExpression } from "../src/alerts/condition";
+import { LINE_COUNT } from "../src/charts/measure";
 import { texts } from "./seeded";
 
 test("a search becomes an expression with exactly one threshold", () => {
@@ -14,8 +15,8 @@ test("a search becomes an expression with exactly one threshold", () => {
 
 test("a saved line count opens with the same fields", () => {
   for (const text of texts(['"', "\\", "`", " [5m]", ")) > 1", "#", "{", "}", "\n", "a"], 500, 8)) {
-    for (const [kind, threshold, by] of [["more", "7", "app, host"], ["fewer", "3", ""], ["none", "0", ""]] as const) {
-      const count = { search: `{app="a"} |= ${JSON.stringify(text)}`, test: kind, threshold, window: "1h30m", by };
+    for (const [kind, threshold, by] of [["more", "7", "app, host"], ["fewer", "3", ""], ["none", "0", ""], ["fewer", "3", "host"], ["none", "0", "app, host"]] as const) {
+      const count = { ...LINE_COUNT, extraction: "line" as const, search: `{app="a"} |= ${JSON.stringify(text)}`, test: kind, threshold, window: "1h30m", by };
       assert.deepEqual(fromExpression(toExpression(count)), count);
     }
   }
@@ -32,4 +33,13 @@ test("any other expression opens as LogQL", () => {
 
 test("durations have the syntax of Prometheus", () => {
   assert.deepEqual(["1h30m", "5ms", "2w", "30m1h", "5", "-1h", ""].map(durationMs), [5_400_000, 5, 1_209_600_000, 0, 0, 0, 0]);
+});
+
+test("a rule with a calculation opens with the same fields", () => {
+  for (const name of ["sum", "avg", "max", "p50", "p95"] as const) {
+    for (const [extraction, unit, by, kind] of [["any", "number", "host", "more"], ["embedded", "duration", "", "fewer"]] as const) {
+      const condition = { search: "by (x) [1m]", function: name, field: "took", unit, by, test: kind, threshold: "0.25", window: "5m", extraction };
+      assert.deepEqual(fromExpression(toExpression(condition)), condition);
+    }
+  }
 });

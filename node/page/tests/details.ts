@@ -42,12 +42,14 @@ test("fields have their LogQL names, or the text to search for if no parser extr
   check(`GET msg="a \\"b\\" c=d" key=YQ== url=/?x=1`, `msg is a "b" c=d`, "key is YQ==", "url=/?x=1");
   check(`a="" {"b":""}`, `a=""`, `"b":""`);
   check(`{"empty":""}`, `"empty":""`);
-  check(`[main] pid=7 {"a":1}`, "pid is 7", `"a":1`);
+  check(`[main] pid=7 {"a":1}`, "pid is 7", "a is 1");
+  check(`{main} {"a":1}`, `"a":1`);
   assert.deepEqual(fieldsOf(line("1", "a=1 b=2", { b: "3" }, { a: "1" }, { a: "1" })).map(({ name }) => name), ["a", "b_extracted", "b"]);
 });
 
 test("a trace ID is found in its usual forms, and placeholders are ignored", () => {
   for (const text of [`{"trace":{"id":"${ID}"}}`, `X-B3-TraceId=${ID}`, `otelTraceID=${ID}`, `uber-trace-id=${ID}:1:0:1`, `[Trace ID: ${ID}]`, `trace_id=${ID}, next`,
+    `ERROR [orders,${ID},00f067aa0ba902b7] failed`, `[${ID}-00f067aa0ba902b7]`,
     `header 00-${ID}-00f067aa0ba902b7-01`, `{"logging.googleapis.com/trace":"projects/p/traces/${ID}"}`]) assert.equal(trace(text)?.id, ID, text);
   assert.equal(trace("X-Amzn-Trace-Id=Root=1-67891233-abcdef012345678912345678;Sampled=1")?.id, "1-67891233-abcdef012345678912345678");
   for (const text of [`trace_id=${"0".repeat(32)}`, `{"trace_id":null}`, "trace_id=-", "trace=true", `span_id=${ID}`]) assert.equal(trace(text), undefined, text);

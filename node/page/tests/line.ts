@@ -33,8 +33,8 @@ test("a line has the colours of its escape codes, and nothing else of them", () 
   assert.deepEqual(shown("\x1b[37;40mplain\x1b[90mlow"), [":plain", "ink8:low"]);
   for (const text of texts(["\x1b[31m", "\x1b[0m", "\x1b[38;5;", "\x1b[1;94m", "200m", "\x1b", "word", " ", "\n", "\r", "\t", "4;7"], 20_000, 14)) {
     for (const isFlat of [false, true]) {
-      const { text: own, inks } = inked(text, isFlat);
-      if (!isFlat && text.includes("\x1b[")) assert.equal(own, clean(text));
+      const { text: own, inks } = inked(text);
+      if (text.includes("\x1b[")) assert.equal(own, clean(text));
       assert.ok(inks.every(({ from, to, as }, at) => from < to && from >= (inks[at - 1]?.to ?? 0) && /^(ink[1-68])?( ?bold)?$/.test(as)), JSON.stringify([text, inks]));
       const parts = isFlat ? folded(own, marker("word"), 12) : pieces(own, marker("word"));
       assert.equal(said(coloured(parts, inks)), said(parts));

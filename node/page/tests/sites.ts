@@ -27,7 +27,7 @@ async function load(feed: Feed, body: string, random = seeded(1)): Promise<numbe
     return new Response(stream, { headers: { "Content-Type": "application/x-ndjson" } });
   };
   hub.hasSites = true;
-  await feed.older();
+  await feed.loadMore();
   [globalThis.fetch, hub.hasSites] = [original, false];
   return requests;
 }
@@ -80,7 +80,7 @@ test("condensing keeps other warnings, and a site's own text does not change its
 
 test("a link to a context keeps its site", () => {
   for (const site of [undefined, "", "shop.eu.1"]) {
-    const around = { t: "1", id: "x", site, scope: "site", text: "" } as const;
+    const around = { t: "1", id: "x", site, scope: "site", text: "", isOldestFirst: true } as const;
     assert.deepEqual(read(write({ ...blank(), around }), false).around, around);
   }
 });

@@ -1,21 +1,22 @@
 // Converts between a rule's LogQL expression and the fields of the rule editor.
 
-import { isLogQL, isMetric, logql } from "../query";
+import { fieldName, LINE_COUNT, metricQuery, readMeasure, type Measure } from "../charts/measure";
+import type { Extraction } from "../extraction";
+import { isLogQL, isMetric, logql, parsers } from "../query";
 import { DAY, HOUR, MINUTE, SECOND } from "../when";
 
-/** A condition on the number of lines that a search finds. */
-export interface LineCount {
+/** A condition on the lines that a search finds. Its `by` can have several names, separated by commas. */
+export interface Threshold extends Measure {
   /** Search terms or a log query. */
   readonly search: string;
   readonly test: "more" | "fewer" | "none";
   readonly threshold: string;
   readonly window: string;
-  /** Label names, separated by commas. They apply only to "more", because a stream without lines has no series. */
-  readonly by: string;
+  readonly extraction: Extraction;
 }
 
-/** A line count, or any LogQL expression. */
-export type Condition = LineCount | string;
+/** The fields of the form, or any LogQL expression. */
+export type Condition = Threshold | string;
 
 const STRINGS = /"(?:[^"\\]|\\.)*"|`[^`]*`/gs;
 const UNITS = [["y", 365 * DAY], ["w", 7 * DAY], ["d", DAY], ["h", HOUR], ["m", MINUTE], ["s", SECOND], ["ms", 1]] as const;
@@ -33,22 +34,39 @@ const outline = (query: string): string => query.replace(STRINGS, '""');
 /** Ends a comment, which would otherwise swallow what is appended. */
 const closed = (query: string): string => (/#.*$/.test(outline(query)) ? `${query}\n` : query);
 
-export function toExpression(condition: Condition): string {
-  if (typeof condition === "string") return condition;
-  const { search, test, threshold, window, by } = condition;
-  const range = `${closed(logql(search, []))} [${window}]`;
-  if (test === "none") return `absent_over_time(${range})`;
-  if (test === "fewer") return `(sum(count_over_time(${range})) or vector(0)) < ${threshold}`;
-  const labels = by.split(/[\s,]+/).filter(Boolean).join(", ");
-  return `sum${labels && ` by (${labels}) `}(count_over_time(${range})) > ${threshold}`;
+/** A group without lines has no series, so a rule expects the groups that had lines in this time before its window. */
+export const LOOKBACK = "24h";
+
+/** The labels to which the selector of a search gives one value. */
+function fixedLabels(search: string): string[] {
+  const [selector = ""] = outline(logql(search, [])).split("}");
+  return selector.match(/\w+(?=\s*=\s*")/g) ?? [];
 }
 
-const RANGE = String.raw`(?<search>\{.*) \[(?<window>\w+)\]`;
-const SHAPES = [
-  ["more", String.raw`sum(?: by \((?<by>[\w, ]+)\) )?\(count_over_time\(${RANGE}\)\) > (?<threshold>\d+)`],
-  ["fewer", String.raw`\(sum\(count_over_time\(${RANGE}\)\) or vector\(0\)\) < (?<threshold>\d+)`],
-  ["none", String.raw`absent_over_time\(${RANGE}\)`],
-] as const;
+const namesOf = (by: string): string[] => [...new Set(by.split(/[\s,]+/).filter(Boolean).map(fieldName))];
+
+/** The grouping names that can have several values. */
+export const varyingNames = ({ search, by }: Threshold): string[] => namesOf(by).filter((name) => !fixedLabels(search).includes(name));
+
+export const logQuery = ({ search }: Threshold): string => closed(logql(search, []));
+
+/** Whether the condition fires for each group whose lines are missing. */
+export const expectsGroups = (condition: Threshold): boolean => condition.function === "count" && condition.test !== "more" && varyingNames(condition).length > 0;
+
+const present = (condition: Threshold): string => varyingNames(condition).map((name) => ` | ${name}!=""`).join("");
+
+export function toExpression(condition: Condition): string {
+  if (typeof condition === "string") return condition;
+  const { test, threshold, window, extraction } = condition;
+  const lines = logQuery(condition) + parsers(extraction);
+  const measure = { ...condition, by: namesOf(condition.by).join(", ") };
+  if (expectsGroups(condition)) {
+    const [now, before] = [`[${window}]`, `[${LOOKBACK}] offset ${window}`].map((range) => metricQuery(lines + present(condition), measure, range));
+    return test === "none" ? `${before} unless ${now}` : `(${now} or ${before} * 0) < ${threshold}`;
+  }
+  if (test === "more" || measure.function !== "count") return `${metricQuery(lines, measure, `[${window}]`)} ${test === "more" ? ">" : "<"} ${threshold}`;
+  return test === "none" ? `absent_over_time(${lines} [${window}])` : `(sum(count_over_time(${lines} [${window}])) or vector(0)) < ${threshold}`;
+}
 
 /** The search terms from which a query was generated, or else the query itself. */
 function searchTerms(query: string): string {
@@ -58,22 +76,29 @@ function searchTerms(query: string): string {
 
 /** The fields that produce exactly this expression, or else the expression itself. */
 export function fromExpression(expr: string): Condition {
-  for (const [test, shape] of SHAPES) {
-    const { search = "", window = "", by = "", threshold = "0" } = new RegExp(`^${shape}$`).exec(expr)?.groups ?? {};
-    const count = { search: searchTerms(search), test, threshold, window, by };
-    if (durationMs(window) && !outline(search).includes("[") && toExpression(count) === expr) return count;
-  }
-  return expr;
+  // Blanking the strings keeps the offsets of everything else.
+  const bare = expr.replace(STRINGS, (text) => `"${" ".repeat(text.length - 2)}"`);
+  const [, by = ""] = /by \(([\w, ]*)\)/.exec(bare) ?? [];
+  const [, name, percentile] = /([a-z]+)_over_time\((?:0\.(\d+),)?/.exec(bare) ?? [];
+  const [, unit, field] = /unwrap (?:(\w+)\()?(\w+)/.exec(bare) ?? [];
+  const [, window = ""] = /\[(\w+)\]\)/.exec(bare) ?? [];
+  const measure = readMeasure({ function: percentile ? `p${percentile}` : name, field, unit }, by);
+  const [, operator, threshold = "0"] = (measure.function === "count" ? / ([<>]) (\d+)$/ : / ([<>]) (-?[\d.]+)$/).exec(bare) ?? [];
+  const test = operator === ">" ? "more" : operator ? "fewer" : "none";
+  const whole: Threshold = { ...measure, search: expr.slice(bare.indexOf("{"), bare.search(/ \| unwrap | \[/)), test, threshold, window, extraction: "line" };
+  const lines = expectsGroups(whole) ? whole.search.slice(0, -present(whole).length) : whole.search;
+  const extraction = (["embedded", "any"] as const).find((one) => lines.endsWith(parsers(one))) ?? "line";
+  const condition: Threshold = { ...whole, search: searchTerms(lines.slice(0, lines.length - parsers(extraction).length)), extraction };
+  return durationMs(window) && toExpression(condition) === expr ? condition : expr;
 }
 
-/** The condition for a search. It keeps the other fields of `previous`. */
-export function fromSearch(search: string, previous?: Condition): Condition {
+/** The condition for a search and the measure of its view. It keeps the other fields of `previous`. */
+export function fromSearch(search: string, previous?: Condition, measure = LINE_COUNT): Condition {
   if (isMetric(search) && isLogQL(search)) return fromExpression(withThreshold(search));
   if (typeof previous === "object") return { ...previous, search };
   // The alert keeps the labels that the selector fixes, so that receivers and silences can match them.
-  const [selector = ""] = outline(logql(search, [])).split("}");
-  const by = [...new Set(selector.match(/\w+(?=\s*=\s*")/g))].join(", ");
-  return { search, test: "more", threshold: "0", window: "5m", by };
+  const by = namesOf([...fixedLabels(search), measure.by].join()).join(", ");
+  return { ...measure, search, test: "more", threshold: "0", window: "5m", by, extraction: "line" };
 }
 
 function withThreshold(query: string): string {

@@ -3,14 +3,17 @@
 import type { JSX } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { change, type Labels } from "../api";
+import { readMeasure } from "../charts/measure";
 import { page } from "../page";
-import { fromExpression, fromSearch, toExpression, type Condition, type LineCount } from "./condition";
+import { fromExpression, fromSearch, toExpression, type Condition } from "./condition";
 import { NEW_RULE } from "./create";
 import { DURATION, Field, Pairs, toPairs, type Pair } from "./fields";
+import { useExtraction, type Extracted } from "./grouping";
 import { ruleName, type Definition, type Group, type Overview, type Rule } from "./model";
 import { ErrorText, labelTexts } from "./parts";
 import { Preview } from "./preview";
 import { useAction } from "./requests";
+import { ThresholdFields } from "./threshold";
 
 const DEFAULT_NAMESPACE = "ui";
 
@@ -33,11 +36,11 @@ const toMap = (pairs: readonly Pair[]): Labels => Object.fromEntries(pairs.filte
 const findGroup = ({ groups }: Overview, namespace?: string, name?: string): Group | undefined => groups.find((group) => group.namespace === namespace && group.name === name);
 
 function toDraft(definition: Definition | undefined): Draft {
-  const { namespace = DEFAULT_NAMESPACE, group = "" } = page.search.params;
+  const { namespace = DEFAULT_NAMESPACE, group = "", group_by: by = "" } = page.search.params;
   const { summary = "", ...annotations } = definition?.annotations ?? {};
   return {
     name: definition ? ruleName(definition) : "",
-    condition: definition ? fromExpression(definition.expr) : fromSearch(currentSearch()),
+    condition: definition ? fromExpression(definition.expr) : fromSearch(currentSearch(), undefined, readMeasure(page.search.params, by)),
     hold: definition?.for ?? "",
     keepFiring: definition?.keep_firing_for ?? "",
     labels: toPairs(definition?.labels ?? { severity: "warning" }),
@@ -59,38 +62,14 @@ function toDefinition(draft: Draft, isAlert: boolean): Definition {
   };
 }
 
-function LineCountFields({ count, set }: { count: LineCount; set(count: LineCount): void }): JSX.Element {
-  // No count is below zero.
-  const choose = (test: LineCount["test"]): void => set({ ...count, test, threshold: test === "fewer" && count.threshold === "0" ? "1" : count.threshold });
-  return (
-    <>
-      <Field label="Search" isQuery placeholder="Search terms or a LogQL log query; empty for all lines" value={count.search} set={(search) => set({ ...count, search })} />
-      <div class="alert-row">
-        <label class="alert-field">
-          <span>Fire on</span>
-          <select class="input" value={count.test} onChange={(event) => choose(event.currentTarget.value as LineCount["test"])}>
-            <option value="more">more than</option>
-            <option value="fewer">fewer than</option>
-            <option value="none">no lines</option>
-          </select>
-        </label>
-        {count.test !== "none" && <Field label="Lines" required pattern="\d+" title="A whole number" value={count.threshold} set={(threshold) => set({ ...count, threshold })} />}
-        <Field label="Within" required {...DURATION} value={count.window} set={(window) => set({ ...count, window })} />
-        {count.test === "more" && <Field label="Group by labels" placeholder="none" value={count.by} set={(by) => set({ ...count, by })} />}
-      </div>
-      <pre>{toExpression(count)}</pre>
-    </>
-  );
-}
-
-function ConditionFields({ condition, set, offersSearch }: { condition: Condition; set(condition: Condition): void; offersSearch: boolean }): JSX.Element {
+function ConditionFields({ condition, missing, settled, set, offersSearch }: Extracted & { set(condition: Condition): void; offersSearch: boolean }): JSX.Element {
   const isText = typeof condition === "string";
   const converted = isText ? fromExpression(condition) : toExpression(condition);
   return (
     <>
-      {isText ? <Field label="LogQL expression" isQuery required value={condition} set={set} /> : <LineCountFields count={condition} set={set} />}
+      {isText ? <Field label="LogQL expression" isQuery required value={condition} set={set} /> : <ThresholdFields condition={condition} missing={missing} set={set} />}
       <div class="alert-actions">
-        {converted !== condition && <button type="button" class="do" onClick={() => set(converted)}>{isText ? "Edit as a line count" : "Edit as LogQL"}</button>}
+        {converted !== condition && <button type="button" class="do" onClick={async () => set(isText ? converted : toExpression(await settled()))}>{isText ? "Edit in the form" : "Edit as LogQL"}</button>}
         {offersSearch && <button type="button" class="do" title={currentSearch()} onClick={() => set(fromSearch(currentSearch(), condition))}>Use current search</button>}
       </div>
     </>
@@ -122,7 +101,8 @@ function RuleForm({ overview, opened, siblings }: { overview: Overview; opened: 
 
   const setter = <K extends keyof Draft>(key: K) => (value: Draft[K]): void => setDraft((old) => ({ ...old, [key]: value }));
   const isAlert = !opened?.definition.record;
-  const definition = toDefinition(draft, isAlert);
+  const extracted = useExtraction(draft.condition, opened && fromExpression(opened.definition.expr));
+  const definition = toDefinition({ ...draft, condition: extracted.condition }, isAlert);
   const place = { namespace: draft.namespace || DEFAULT_NAMESPACE, group: draft.group || ruleName(definition) };
   const group = findGroup(overview, place.namespace, place.group);
   const hasConflict = replaced && !action.isBusy && !isSaved && !group?.rules.some(({ id }) => id === replaced.id);
@@ -131,14 +111,14 @@ function RuleForm({ overview, opened, siblings }: { overview: Overview; opened: 
   const close = (): void => void (form.current && page.go({ params: { tab: "rules" } }, true));
   const save = (event: Event): void => {
     event.preventDefault();
-    action.run(() => change("POST", "alerts/rules", definition, { ...place, id: replaced?.id }).then(() => setSaved(true)), close);
+    action.run(async () => change("POST", "alerts/rules", { ...definition, expr: toExpression(await extracted.settled()) }, { ...place, id: replaced?.id }).then(() => setSaved(true)), close);
   };
   return (
     <form class="alert-editor" ref={form} onSubmit={save}>
       <div class="alert-form">
         <h2>{opened ? "Edit" : "New"} {isAlert ? "alerting" : "recording"} rule</h2>
         <Field label="Name" required pattern=".*\S.*" value={draft.name} set={setter("name")} />
-        <ConditionFields condition={draft.condition} set={setter("condition")} offersSearch={Boolean(isAlert && opened && currentSearch())} />
+        <ConditionFields {...extracted} set={setter("condition")} offersSearch={Boolean(isAlert && opened && currentSearch())} />
         {isAlert && <Field label="Summary" placeholder="Optional; may use {{ $value }} and {{ $labels.host }}" value={draft.summary} set={setter("summary")} />}
         <Pairs noun="Label" pairs={draft.labels} set={setter("labels")} />
         {isAlert && <details open={hasOptions} onInvalidCapture={(event) => void (event.currentTarget.open = true)}>
@@ -156,7 +136,7 @@ function RuleForm({ overview, opened, siblings }: { overview: Overview; opened: 
           </div>
         </details>}
       </div>
-      {isAlert && <Preview definition={definition} group={group} now={overview.now} />}
+      {isAlert && <Preview isPending={extracted.isPending} definition={definition} group={group} now={overview.now} />}
       <div class="alert-form">
         {hasConflict && <Conflict current={current} accept={() => setReplaced(current)} />}
         <ErrorText text={action.error} />

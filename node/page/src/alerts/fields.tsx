@@ -29,6 +29,17 @@ export function Field({ label, set, isQuery, ...rest }: FieldProps): JSX.Element
   );
 }
 
+export function Choice<T extends string>({ label, value, options, set }: { label: string; value: T; options: Partial<Record<T, string>>; set(value: T): void }): JSX.Element {
+  return (
+    <label class="alert-field">
+      <span>{label}</span>
+      <select class="input" value={value} onChange={(event) => set(event.currentTarget.value as T)}>
+        {Object.entries<string | undefined>(options).map(([key, text]) => <option key={key} value={key}>{text}</option>)}
+      </select>
+    </label>
+  );
+}
+
 /** A label, an annotation or a matcher. */
 export interface Pair {
   readonly name: string;

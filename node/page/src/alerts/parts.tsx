@@ -5,8 +5,10 @@ import { useState } from "preact/hooks";
 import { write } from "../address";
 import type { Labels } from "../api";
 import { clean } from "../line";
+import { ShortLine } from "../line-text";
 import { grouped } from "../number";
 import { page } from "../page";
+import { withCode } from "../warning";
 import { brief, type Range } from "../when";
 import type { LogLine } from "./model";
 
@@ -25,7 +27,8 @@ export function Tags({ texts }: { texts: readonly string[] }): JSX.Element | nul
 }
 
 export function LogLines({ lines }: { lines: readonly LogLine[] }): JSX.Element | null {
-  return lines.length ? <pre>{lines.map(({ at, line }) => <><small>{time(at)}</small> {shortened(line)}{"\n"}</>)}</pre> : null;
+  const item = ({ at, line }: LogLine): JSX.Element => <details><summary><small>{time(at)}</small><ShortLine line={{ text: line }} /></summary><pre>{clean(line)}</pre></details>;
+  return lines.length ? <div class="alert-lines">{lines.map(item)}</div> : null;
 }
 
 export function ErrorText({ text }: { text: string | undefined }): JSX.Element | null {
@@ -33,7 +36,6 @@ export function ErrorText({ text }: { text: string | undefined }): JSX.Element |
 }
 
 export function Warnings({ texts }: { texts: readonly string[] }): JSX.Element {
-  const withCode = (text: string): ComponentChildren => text.split("`").map((part, at) => (at % 2 ? <code>{part}</code> : part));
   return <>{texts.map((text) => <p class="warn">Warning: {withCode(shortened(text))}</p>)}</>;
 }
 

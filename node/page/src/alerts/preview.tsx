@@ -63,21 +63,23 @@ function Outcome({ result }: { result: Result }): JSX.Element {
   );
 }
 
-export function Preview({ definition, group, now }: { definition: Definition; group: Group | undefined; now: string }): JSX.Element {
+/** With `isPending`, the expression is not final yet, and is not tested. */
+export function Preview({ isPending, definition, group, now }: { isPending: boolean; definition: Definition; group: Group | undefined; now: string }): JSX.Element {
   const [since, setSince] = useState("24h");
   // The name and the annotations do not affect when a rule fires, so typing them must not repeat the query.
   const rules = [{ ...definition, alert: "Preview", annotations: {} }];
   const file = { groups: [{ name: "preview", interval: group?.interval, limit: group?.limit, labels: group?.labels, rules }] };
-  const { data, error, isStale } = usePreview<Result>(JSON.stringify([file, since]), async (signal) => {
+  const { data, error, isStale } = usePreview<Result | undefined>(JSON.stringify([file, since, isPending]), async (signal) => {
+    if (isPending) return undefined;
     const { rules: [result] } = JSON.parse(await change("POST", "prometheus/api/v1/rules/test", file, { since }, signal)) as { rules: [Backtest] };
     if (result.error) throw new Error(result.error);
     return { ...result, from: Date.parse(now) - durationMs(since), to: Date.parse(now) };
   });
   return (
-    <section class="alert-preview" aria-label="Preview" aria-busy={isStale}>
+    <section class="alert-preview" aria-label="Preview" aria-busy={isStale || isPending}>
       <div class="alert-title">
         <h2>Preview</h2>
-        {isStale && <small>Testing the rule…</small>}
+        {(isStale || isPending) && <small>Testing the rule…</small>}
         <select class="input" aria-label="Preview period" value={since} onChange={(event) => setSince(event.currentTarget.value)}>
           {PERIODS.map((period) => <option value={period}>{shown(last(period))}</option>)}
         </select>

@@ -12,6 +12,8 @@ export interface CanvasProps {
   readonly library: typeof uPlot;
   readonly times: readonly number[];
   readonly curves: readonly (Curve & { readonly color: string })[];
+  /** The indexes of the intervals that are unfinished, or only partly inside the time range. */
+  readonly partial: readonly number[];
   readonly unit: Unit;
   zoom(range: Range): void;
   /** Reports the index of the time under the pointer. */
@@ -33,7 +35,7 @@ function tickLabel(at: number, interval: number): string {
 const isolated = (values: Curve["values"]): number[] =>
   values.flatMap((value, index) => (value !== null && (values[index - 1] ?? values[index + 1] ?? null) === null ? [index] : []));
 
-function draw(box: HTMLElement, { library, times, curves, unit, zoom, hover }: CanvasProps): uPlot {
+function draw(box: HTMLElement, { library, times, curves, partial, unit, zoom, hover }: CanvasProps): uPlot {
   const grid = { stroke: computedColor(box, "var(--rule)"), width: 1 };
   const axis = { stroke: computedColor(box, "var(--low)"), grid, ticks: { show: false }, font: "11px Inter, system-ui, sans-serif" };
   const series = curves.map(({ color, values }): uPlot.Series => {
@@ -43,6 +45,17 @@ function draw(box: HTMLElement, { library, times, curves, unit, zoom, hover }: C
   const select = (plot: uPlot): void => {
     const { left, width } = plot.select;
     if (width > 3) zoom({ words: "", from: Math.floor(plot.posToVal(left, "x")), to: Math.ceil(plot.posToVal(left + width, "x")) });
+  };
+  const shade = computedColor(box, "var(--rule)");
+  const shadePartial = (plot: uPlot): void => {
+    const { ctx, bbox } = plot;
+    ctx.save();
+    [ctx.fillStyle, ctx.globalAlpha] = [shade, 0.65];
+    for (const index of partial) {
+      const [left = 0, right = 0] = times.slice(Math.max(0, index - 1)).slice(0, 2).map((at) => plot.valToPos(at, "x", true));
+      ctx.fillRect(left, bbox.top, right - left, bbox.height);
+    }
+    ctx.restore();
   };
   return new library({
     width: box.clientWidth, height: box.clientHeight, ms: 1, legend: { show: false },
@@ -54,7 +67,7 @@ function draw(box: HTMLElement, { library, times, curves, unit, zoom, hover }: C
       { ...axis, size: (_, labels) => 12 + 7 * Math.max(3, ...(labels ?? []).map(({ length }) => length)), values: (_, ticks) => ticks.map((value) => formatValue(value, unit)) },
     ],
     series: [{}, ...series],
-    hooks: { setSelect: [select], setCursor: [(plot) => hover(plot.cursor.idx ?? undefined)] },
+    hooks: { draw: [shadePartial], setSelect: [select], setCursor: [(plot) => hover(plot.cursor.idx ?? undefined)] },
   }, [[...times], ...curves.map(({ values }) => values)], box);
 }
 

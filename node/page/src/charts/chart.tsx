@@ -3,6 +3,7 @@
 import type { JSX } from "preact";
 import { useContext, useMemo, useState } from "preact/hooks";
 import type { Fetcher } from "../loader";
+import { grouped } from "../number";
 import { brief, lasted, type Range } from "../when";
 import { Canvas, type CanvasProps } from "./canvas";
 import { Palette, SharedPalette } from "./colors";
@@ -10,29 +11,26 @@ import { fetchCurves, type Curve, type DataRequest } from "./data";
 import { formatValue, isMetricQuery, unitOf } from "./measure";
 import { NoData } from "./no-data";
 
-/** More series would make drawing and hovering slow. */
-const SERIES_MAX = 100;
-
 interface Props extends Omit<CanvasProps, "hover" | "curves"> {
   readonly curves: readonly Curve[];
   readonly heading: string;
 }
 
 function Chart({ heading, ...props }: Props): JSX.Element {
-  const { times, unit } = props;
+  const { times, unit, partial } = props;
   const [palette] = useState(useContext(SharedPalette) ?? new Palette());
   const curves = useMemo(() => props.curves.map((curve) => ({ ...curve, color: palette.colorOf(curve.name) })), [props.curves]);
   const [hovered, hover] = useState<number | undefined>(undefined);
   const [selected, select] = useState("");
   const only = curves.find(({ name }) => name === selected);
-  const lastHeading = useMemo(() => ((times.at(-1) ?? 0) > Date.now() ? "last (so far)" : "last"), [times]);
+  const lastHeading = partial.includes(times.length - 1) ? "last (partial)" : "last";
   const drawn = useMemo(() => (only ? [only] : curves), [curves, only]);
   return (
     <>
       <Canvas {...props} curves={drawn} hover={hover} />
       <div class="legend"><table>
         <thead><tr>
-          <th scope="col">{heading}</th><th scope="col" class="n">{hovered === undefined ? lastHeading : brief(times[hovered] ?? 0)}</th>
+          <th scope="col">{heading}</th><th scope="col" class="n">{hovered === undefined ? lastHeading : `${brief(times[hovered] ?? 0)}${partial.includes(hovered) ? " (partial)" : ""}`}</th>
           <th scope="col" class="n">min</th><th scope="col" class="n">max</th>
         </tr></thead>
         <tbody>{curves.map(({ name, color, values }) => {
@@ -53,16 +51,17 @@ function Chart({ heading, ...props }: Props): JSX.Element {
 
 /** With `edit`, the chart offers to edit its metric query. */
 export async function loadChart(fetcher: Fetcher, request: DataRequest, zoom: (range: Range) => void, edit?: (logql: string) => void): Promise<JSX.Element> {
-  const [{ times, step, curves, logql }, { default: library }] = await Promise.all([fetchCurves(fetcher, request), import("../plot")]);
+  const [{ times, step, curves, total, logql }, { default: library }] = await Promise.all([fetchCurves(fetcher, request), import("../plot")]);
   if (!curves.length) return <NoData measure={request.measure} />;
-  const shown = curves.slice(0, SERIES_MAX);
   const isMetric = isMetricQuery(request.query);
+  const { from, to } = request.range;
+  const partial = isMetric ? [] : times.flatMap((end, index) => (end - step < from || end > Math.min(to, Date.now()) ? [index] : []));
   const heading = isMetric ? "series" : `series, per ${lasted(step).replace(/^an? /, "")}`;
   return (
     <>
       {edit && !isMetric && <p><button type="button" class="do" onClick={() => edit(logql)}>Edit as LogQL</button></p>}
-      {shown.length < curves.length && <p>Showing the {shown.length} largest of {curves.length} series.</p>}
-      <Chart library={library} times={times} curves={shown} unit={unitOf(request.measure)} heading={heading} zoom={zoom} />
+      {curves.length < total && <p>Showing the {curves.length} largest of {grouped(total)} series.</p>}
+      <Chart library={library} times={times} curves={curves} partial={partial} unit={unitOf(request.measure)} heading={heading} zoom={zoom} />
     </>
   );
 }

@@ -2,8 +2,8 @@
 
 import type { JSX } from "preact";
 import { useEffect, useId, useState } from "preact/hooks";
-import { ask } from "../api";
 import { labelNames } from "../complete";
+import { detectFields, type DetectedField } from "../extraction";
 import { LEVEL, SERVICE } from "../query";
 import { recentBounds } from "./long-ranges";
 import type { DataRequest } from "./data";
@@ -71,13 +71,12 @@ const WITHOUT_GROUPS = { top: "", chart: "Nothing", silent: "Host (automatic)" }
 
 export function MeasureControls({ query, range, measure, type, change }: Props): JSX.Element {
   const [labels, setLabels] = useState<string[]>([]);
-  const [fields, setFields] = useState<{ label: string; type: string }[]>([]);
+  const [fields, setFields] = useState<DetectedField[]>([]);
   useEffect(() => {
     const controller = new AbortController();
-    const params = { query, ...recentBounds(range), line_limit: 500 };
     void labelNames().then(setLabels);
     // These are only suggestions. The result shows any error of the query.
-    ask<{ fields?: typeof fields }>("loki/api/v1/detected_fields", params, controller.signal).then((found) => setFields(found.fields ?? []), () => undefined);
+    detectFields(query, recentBounds(range), 500, controller.signal).then(setFields, () => undefined);
     return () => controller.abort();
   }, [query, range.from]);
   const numeric = fields.filter((field) => field.type in UNIT_OF_TYPE).map(({ label }) => label).sort();

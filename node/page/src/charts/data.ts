@@ -1,12 +1,13 @@
 // Runs the metric queries for numbers, tables and charts.
 
-import type { Labels, NumbersAnswer, Series } from "../api";
+import { Refused, type Labels, type Series } from "../api";
 import { spoken } from "../complete";
 import { inBars } from "../counts";
+import { findExtraction, type Extraction } from "../extraction";
+import { overRange, perInterval, windowOf, type Windowed } from "../intervals";
 import type { Fetcher } from "../loader";
-import { withField } from "../query";
+import { parsers, quoted } from "../query";
 import { SECOND, type Range } from "../when";
-import { rangeSeries } from "./long-ranges";
 import { isAdditive, isMetricQuery, metricQuery, type Measure } from "./measure";
 
 export interface DataRequest {
@@ -29,46 +30,69 @@ export interface Curve {
 
 export const seriesName = (labels: Labels): string => Object.entries(labels).map(([name, value]) => `${spoken(name)} ${value}`).join(", ");
 
-/** Evaluates a request. A count parses the lines only if some have no label or metadata to group by, because parsing is slow. */
-async function evaluate(
-  { query, measure }: DataRequest, ms: number, run: (logql: string) => Promise<Series[]>,
-): Promise<{ series: Series[]; logql: string; isParsed: boolean }> {
-  if (isMetricQuery(query)) return { series: await run(query), logql: query, isParsed: false };
-  const isParsed = measure.function !== "count";
-  const plain = metricQuery(query, measure, ms);
-  const series = await run(plain);
-  if (isParsed || !measure.by || series.every(({ metric }) => metric[measure.by])) return { series, logql: plain, isParsed };
-  const logql = metricQuery(withField(query, measure.by), measure, ms);
-  return { series: await run(logql), logql, isParsed: true };
+export interface Curves {
+  /** The ends of the intervals, in milliseconds. */
+  readonly times: number[];
+  readonly step: number;
+  /** The largest first. */
+  readonly curves: Curve[];
+  /** The number of series, including those that were left out. */
+  readonly total: number;
+  readonly logql: string;
 }
+
+/** More series would make drawing and hovering slow. */
+const SERIES_MAX = 100;
+
+async function extractionOf(fetcher: Fetcher, { query, measure, range }: DataRequest): Promise<Extraction> {
+  if (isMetricQuery(query)) return "line";
+  return measure.function === "count" ? findExtraction(fetcher, query, [measure.by], range) : findExtraction(fetcher, query, [measure.by, measure.field], range, "any");
+}
+
+const windowed = ({ query, measure }: DataRequest, stages: string): Windowed => (window) => (isMetricQuery(query) ? query : metricQuery(query + stages, measure, window));
 
 /** The groups with the highest values over the whole range, in descending order. */
-export async function fetchGroups(fetcher: Fetcher, request: DataRequest, limit: number): Promise<{ groups: Group[]; isParsed: boolean }> {
-  const { from, to } = request.range;
+export async function fetchGroups(fetcher: Fetcher, request: DataRequest, limit: number, known?: Extraction): Promise<{ groups: Group[]; extraction: Extraction }> {
+  const extraction = known ?? await extractionOf(fetcher, request);
+  const query = windowed(request, parsers(extraction));
   // The user's own query is not wrapped, so that the positions in its errors are correct.
-  const top = (logql: string): string => (logql === request.query ? logql : `topk(${limit}, ${logql})`);
-  const run = async (logql: string): Promise<Series[]> => (await fetcher<NumbersAnswer>("query", { query: top(logql), time: to / SECOND })).data.result;
-  const { series, isParsed } = await evaluate(request, to - from, run);
+  const series = await overRange(fetcher, isMetricQuery(request.query) ? query : (window) => `topk(${limit}, ${query(window)})`, request.range);
   const groups = series.map(({ metric, value }) => ({ labels: metric, value: Number(value?.[1]) }));
-  return { groups: groups.sort((one, other) => other.value - one.value).slice(0, limit), isParsed };
+  return { groups: groups.sort((one, other) => other.value - one.value).slice(0, limit), extraction };
 }
 
-/** The series over time, the largest first. `times` are the ends of the intervals, in milliseconds. */
-export async function fetchCurves(fetcher: Fetcher, request: DataRequest): Promise<{ times: number[]; step: number; curves: Curve[]; logql: string }> {
-  const { query, measure, range } = request;
-  // The node evaluates a query at multiples of the step, so the last interval can end in the future.
-  const { from, to: end, step } = inBars(range.from, range.to);
+/** All series, or the largest ones if there are more than `limits.max_query_series`. */
+async function fetchSeries(fetcher: Fetcher, request: DataRequest, step: number): Promise<{ series: Series[]; total: number; query: Windowed }> {
+  const { range, measure: { by } } = request;
+  const extraction = await extractionOf(fetcher, request);
+  const all = windowed(request, parsers(extraction));
+  try {
+    const series = await perInterval(fetcher, all, range, step);
+    return { series, total: series.length, query: all };
+  } catch (error) {
+    const limit = error instanceof Refused && /maximum number of series \((\d+)\)/.exec(error.message)?.[1];
+    if (!limit || !by) throw error;
+    const [{ groups }, [count]] = await Promise.all([
+      fetchGroups(fetcher, request, Math.min(SERIES_MAX, Number(limit)), extraction), overRange(fetcher, (window) => `count(${all(window)})`, range),
+    ]);
+    const query = windowed(request, `${parsers(extraction)} | ${groups.map(({ labels }) => `${by}=${quoted(labels[by] ?? "")}`).join(" or ")}`);
+    return { series: await perInterval(fetcher, query, range, step), total: Number(count?.value?.[1]), query };
+  }
+}
+
+export async function fetchCurves(fetcher: Fetcher, request: DataRequest): Promise<Curves> {
+  const { measure, range } = request;
+  const isMetric = isMetricQuery(request.query);
+  const { from, to, step } = inBars(range.from, range.to);
   const start = from + step;
-  const times = Array.from({ length: (end - from) / step }, (_, index) => start + index * step);
-  const { series, logql } = await evaluate(request, step, (logql) => rangeSeries(fetcher, logql, start, end, step));
-  const missing = !isMetricQuery(query) && isAdditive(measure) ? 0 : null;
-  // A query with a short window has no result in the future. That does not mean that its series have ended.
-  if (missing === null && end > Date.now() && !series.some(({ values }) => values?.at(-1)?.[0] === end / SECOND)) times.pop();
+  const times = Array.from({ length: (to - from) / step }, (_, index) => Math.min(start + index * step, isMetric ? range.to : to));
+  const { series, total, query } = await fetchSeries(fetcher, request, step);
+  const missing = !isMetric && isAdditive(measure) ? 0 : null;
   const curves = series.map(({ metric, values: samples = [] }): Curve => {
     const byIndex = new Map(samples.map(([at, value]) => [Math.round((at * SECOND - start) / step), Number(value)]));
     const values = times.map((_, index) => byIndex.get(index) ?? missing).map((value) => (Number.isFinite(value) ? value : null));
     return { name: seriesName(metric) || (measure.by ? `no ${spoken(measure.by)}` : "all"), values };
   });
   const size = ({ values }: Curve): number => values.reduce<number>((sum, value) => sum + Math.abs(value ?? 0), 0);
-  return { times, step, curves: curves.sort((one, other) => size(other) - size(one)), logql };
+  return { times, step, curves: curves.sort((one, other) => size(other) - size(one)).slice(0, SERIES_MAX), total, logql: query(windowOf(step)) };
 }

@@ -34,13 +34,19 @@ export async function newestLines(fetcher: Fetcher, query: string, range: Range,
 /** Evaluates a metric query at each step from `start` to `end`, in as many requests as the length needs. */
 export async function rangeSeries(fetcher: Fetcher, query: string, start: number, end: number, step: number): Promise<Series[]> {
   const length = Math.floor(QUERY_LENGTH_MAX / step) * step;
-  const merged = new Map<string, Series>();
+  const parts: Series[] = [];
   for (let from = start; from <= end; from += length + step) {
-    const { data } = await fetcher<NumbersAnswer>("query_range", { query, ...bounds(from, Math.min(end, from + length)), step: step / SECOND });
-    for (const { metric, values = [] } of data.result) {
-      const key = JSON.stringify(metric);
-      merged.set(key, { metric, values: [...(merged.get(key)?.values ?? []), ...values] });
-    }
+    parts.push(...(await fetcher<NumbersAnswer>("query_range", { query, ...bounds(from, Math.min(end, from + length)), step: step / SECOND })).data.result);
+  }
+  return mergeSeries(parts);
+}
+
+/** Joins the values of series with the same labels. */
+export function mergeSeries(parts: readonly Series[]): Series[] {
+  const merged = new Map<string, Series>();
+  for (const { metric, values = [] } of parts) {
+    const key = JSON.stringify(metric);
+    merged.set(key, { metric, values: [...(merged.get(key)?.values ?? []), ...values] });
   }
   return [...merged.values()];
 }

@@ -1,8 +1,7 @@
 // What a number, a table or a chart computes from log lines, and the LogQL for it.
 
 import { spoken } from "../complete";
-import { isLogQL, isMetric, withField } from "../query";
-import { SECOND } from "../when";
+import { isLogQL, isMetric } from "../query";
 
 export const FUNCTIONS = {
   count: "Line count", sum: "Sum", avg: "Average", min: "Minimum", max: "Maximum",
@@ -33,18 +32,24 @@ export const unitOf = (measure: Measure): Unit => (measure.function === "count" 
 /** The name that LogQL's parsers give to a field: `http.status` becomes `http_status`. */
 export const fieldName = (text: string): string => text.trim().replace(/\W/g, "_").replace(/^\d/, "_$&");
 
+const keyOf = <K extends string>(options: Readonly<Record<K, string>>, text = ""): K | undefined => (Object.hasOwn(options, text) ? (text as K) : undefined);
+
+/** Reads a measure from untrusted text, such as URL parameters. */
+export function readMeasure(given: Readonly<Record<string, string | undefined>>, by: string): Measure {
+  return { function: keyOf(FUNCTIONS, given.function) ?? "count", field: fieldName(given.field ?? ""), unit: keyOf(UNITS, given.unit) ?? "number", by };
+}
+
 /** For example `Average of took by service`. */
 export function describe(measure: Measure): string {
   const what = measure.function === "count" ? "Lines" : `${FUNCTIONS[measure.function]} of ${measure.field}`;
   return measure.by ? `${what} by ${spoken(measure.by)}` : what;
 }
 
-/** The metric query that applies a measure to the lines of a log query, in windows of `ms`. */
-export function metricQuery(query: string, { function: name, field, unit, by }: Measure, ms: number): string {
-  const window = ms % SECOND ? `[${Math.ceil(ms)}ms]` : `[${ms / SECOND}s]`;
+/** The metric query that applies a measure to the lines of a log query, which must extract its fields. */
+export function metricQuery(query: string, { function: name, field, unit, by }: Measure, window: string): string {
   const sum = by ? `sum by (${by}) ` : "sum";
   if (name === "count") return `${sum}(count_over_time(${query} ${window}))`;
-  const values = `${withField(query, field)} | unwrap ${unit === "number" ? field : `${unit}(${field})`} | __error__="" ${window}`;
+  const values = `${query} | unwrap ${unit === "number" ? field : `${unit}(${field})`} | __error__="" ${window}`;
   if (name === "sum") return `${sum}(sum_over_time(${values}))`;
   // The range aggregation itself must group. An average of the streams' averages would be wrong.
   return name.startsWith("p") ? `quantile_over_time(0.${name.slice(1)}, ${values}) by (${by})` : `${name}_over_time(${values}) by (${by})`;

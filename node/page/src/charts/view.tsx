@@ -9,21 +9,14 @@ import { zone, type Range } from "../when";
 import { resolveRange } from "./long-ranges";
 import { loadChart } from "./chart";
 import { MeasureControls } from "./controls";
-import { fieldName, FUNCTIONS, isMetricQuery, LINE_COUNT, UNITS, type Measure } from "./measure";
+import { isMetricQuery, LINE_COUNT, readMeasure, type Measure } from "./measure";
 import { loadTopValues } from "./top-values";
 
 const ROWS_MAX = 100;
 
-const keyOf = <K extends string>(options: Readonly<Record<K, string>>, text = ""): K | undefined => (Object.hasOwn(options, text) ? (text as K) : undefined);
-
 export function measureOf({ text, params, by, view }: Search): Measure {
   if (isMetricQuery(text)) return LINE_COUNT;
-  return {
-    function: keyOf(FUNCTIONS, params.function) ?? "count",
-    field: fieldName(params.field ?? ""),
-    unit: keyOf(UNITS, params.unit) ?? "number",
-    by: params.total && view === "chart" ? "" : by || SERVICE,
-  };
+  return readMeasure(params, params.total && view === "chart" ? "" : by || SERVICE);
 }
 
 /** The inverse of `measureOf`. */
@@ -31,14 +24,13 @@ export function searchWith({ function: name, field, unit, by }: Measure): Pick<S
   return { by, params: { ...(name !== "count" && { function: name, field, unit }), total: by ? "" : "1" } };
 }
 
-/** `range` is what the heading counts: the search's range in whole bars. A chart does that rounding itself. */
 export function MeasureView({ range }: { readonly range: Range }): JSX.Element {
   const { search, query, turn, isMetric } = page;
   const measure = measureOf(search);
   const request = { query, measure, range };
   const type = isMetric || search.view === "chart" ? "chart" : "top";
   const load = async (fetcher: Fetcher, warn: (text: string) => void): Promise<JSX.Element> => type === "top"
-    ? loadTopValues(fetcher, request, ROWS_MAX, (kept) => page.keep(kept))
+    ? loadTopValues(fetcher, request, ROWS_MAX, (kept) => page.keep(kept), (kept) => page.keep(kept, "lines"))
     : loadChart(fetcher, { ...request, range: await resolveRange(search.range, warn) }, (zoomed) => page.go({ range: zoomed }), (text) => page.go({ text, kept: [], view: "lines" }));
   return (
     <div class="page measure-view">

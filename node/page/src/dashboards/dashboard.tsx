@@ -4,7 +4,7 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { saveFile } from "../download";
 import { FormDialog } from "../form-dialog";
-import { messageOf } from "../loader";
+import { messageOf, SharedWarnings } from "../loader";
 import { page } from "../page";
 import { may } from "../session";
 import { last } from "../when";
@@ -62,7 +62,9 @@ export function DashboardPage({ dashboard, now, reload }: Props): JSX.Element {
       {error && <p class="error" role="alert">{error}</p>}
       {!range && <p class="warn" role="alert">The time range “{settings.range}” is invalid. Showing the last hour.</p>}
       {!definition.panels.length && <p>This dashboard has no panels.{isWritable && " Choose Add panel, or run a search and choose Pin to dashboard."}</p>}
-      <Grid definition={definition} scope={scope} isEditing={isEditing} apply={apply} report={report} />
+      <SharedWarnings retry={() => page.start()}>
+        <Grid definition={definition} scope={scope} isEditing={isEditing} apply={apply} report={report} />
+      </SharedWarnings>
       {dialog}
     </>
   );

@@ -9,7 +9,8 @@ import { formatValue, isMetricQuery, unitOf } from "../charts/measure";
 import { NoData } from "../charts/no-data";
 import { loadTopValues } from "../charts/top-values";
 import { searchWith } from "../charts/view";
-import { clean, levelOf, serviceOf, siteOf, tone } from "../line";
+import { levelOf, serviceOf, siteOf, tone } from "../line";
+import { ShortLine } from "../line-text";
 import { Loader, type Fetcher } from "../loader";
 import { logql, type Kept } from "../query";
 import { brief, zone, type Range } from "../when";
@@ -18,7 +19,6 @@ import { panelMeasure, type Panel } from "./model";
 import { loadSilentHosts } from "./silent-hosts";
 
 const LINES_MAX = 50;
-const LINE_CHARACTERS_MAX = 500;
 const TOP_VALUES_MAX = 10;
 
 /** What a dashboard passes to its panels. */
@@ -47,7 +47,7 @@ async function loadLines(fetcher: Fetcher, { query, range }: DataRequest, search
         <li>
           <a href={searchLink({ ...search, around: contextOf(line) })}>{brief(line.ms)}</a>
           <span class={tone(levelOf(line))}>{[siteOf(line), serviceOf(line)].filter(Boolean).join(" ")}</span>
-          <code>{clean(line.text.slice(0, LINE_CHARACTERS_MAX))}</code>
+          <ShortLine line={line} />
         </li>
       ))}</ol>
       {lines.length > LINES_MAX && <small>Showing the newest {LINES_MAX}. <a class="do" href={searchLink(search)}>Show all</a></small>}
@@ -55,12 +55,12 @@ async function loadLines(fetcher: Fetcher, { query, range }: DataRequest, search
   );
 }
 
-async function loadNumber(fetcher: Fetcher, request: DataRequest): Promise<JSX.Element> {
+async function loadNumber(fetcher: Fetcher, request: DataRequest, search: Search): Promise<JSX.Element> {
   const { query, measure } = request;
   const [first, second] = (await fetchGroups(fetcher, request, 2)).groups;
   if (second) throw new Error("The query returns several series. Aggregate them with sum(), or choose the type Top values.");
   if (!first && (measure.function !== "count" || isMetricQuery(query))) return <NoData measure={measure} />;
-  return <div class="big-number">{formatValue(first?.value ?? 0, unitOf(measure))}</div>;
+  return <a class="big-number count" href={searchLink(search)}>{formatValue(first?.value ?? 0, unitOf(measure))}</a>;
 }
 
 async function loadPanel(fetcher: Fetcher, panel: Panel, scope: Scope): Promise<JSX.Element> {
@@ -68,10 +68,13 @@ async function loadPanel(fetcher: Fetcher, panel: Panel, scope: Scope): Promise<
   const request = { query: logql(search.text, search.kept), measure: panelMeasure(panel), range: search.range };
   const problem = problemOf(panel);
   if (problem) throw new Error(problem);
+  const showLines = (kept: Kept): void => void (location.hash = searchLink({ ...search, view: "lines", kept: [...search.kept, kept] }));
+  // A dashboard cannot store a filter on JSON after a prefix.
+  const filter = (kept: Kept): void => (kept.source === "embedded" ? showLines(kept) : scope.filter?.(kept));
   switch (panel.type) {
     case "lines": return loadLines(fetcher, request, search);
-    case "number": return loadNumber(fetcher, request);
-    case "top": return loadTopValues(fetcher, request, TOP_VALUES_MAX, (kept) => scope.filter?.(kept));
+    case "number": return loadNumber(fetcher, request, search);
+    case "top": return loadTopValues(fetcher, request, TOP_VALUES_MAX, filter, showLines);
     case "chart": return loadChart(fetcher, request, (range) => scope.zoom?.(range));
     case "silent": return loadSilentHosts(fetcher, search);
     default: throw new Error("This type of panel needs a newer release of Grapevine.");

@@ -17,7 +17,9 @@ let lastTarget = "";
 function currentPanel(): Panel {
   const { search, isMetric } = page;
   const type = isMetric || search.view === "chart" ? "chart" : search.view === "values" ? "top" : "lines";
-  return { ...NEW_PANEL, ...measureOf(search), type, query: search.text, filters: search.kept };
+  // A dashboard cannot store a filter on JSON after a prefix, so such a search is pinned as LogQL.
+  const isEmbedded = search.kept.some(({ source }) => source === "embedded");
+  return { ...NEW_PANEL, ...measureOf(search), type, query: isEmbedded ? page.query : search.text, filters: isEmbedded ? [] : search.kept };
 }
 
 function PinDialog({ names, done, close }: { readonly names: readonly string[]; done(): void; close(): void }): JSX.Element {

@@ -2,13 +2,13 @@
 
 import type { JSX } from "preact";
 import type { Search } from "../address";
-import type { NumbersAnswer } from "../api";
 import { newestLines, recentBounds } from "../charts/long-ranges";
 import { LINE_COUNT, metricQuery } from "../charts/measure";
 import { spoken } from "../complete";
-import { HOSTS } from "../line";
+import { hostField, hostFields } from "../hosts";
+import { countLines, overRange, windowOf } from "../intervals";
 import type { Fetcher } from "../loader";
-import { logql, type Kept } from "../query";
+import { logql } from "../query";
 import { brief, DAY, lasted, MINUTE } from "../when";
 import { searchLink } from "./links";
 
@@ -22,20 +22,25 @@ export async function loadSilentHosts(fetcher: Fetcher, { text, kept, by, range:
   const range = { words: "", from: Math.min(from, end - DAY), to: end };
   const period = recentBounds(range);
   const { data: labels = [] } = await fetcher<{ data?: string[] }>("labels", period);
-  const name = (by ? [by] : HOSTS).find((one) => labels.includes(one));
-  if (!name) return <p>No stream has the label {by || "host, hostname or a similar one"}.</p>;
+  const fields = by ? [hostField(by, labels.includes(by) ? "label" : "line")] : hostFields(labels);
+  const name = by || (fields.find((field) => labels.includes(field.name))?.name ?? "host");
+  const queries = fields.map((field) => ({ field, query: logql(text, [...kept, ...field.filters()]) }));
+  const silent = (await Promise.all(queries.map(async ({ field, query }) => {
+    const count = (window: string): string => metricQuery(query, { ...LINE_COUNT, by: field.name }, window);
+    const series = await overRange(fetcher, (window) => `${count(window)} unless ${count(windowOf(SILENCE))}`, range);
+    return series.map(({ metric, value }) => ({ field, host: metric[field.name] ?? "", lines: Number(value?.[1]) }));
+  }))).flat().sort((one, other) => other.lines - one.lines);
+  if (!silent.length) {
+    const hasHosts = labels.includes(name) || (await countLines(fetcher, queries[0]?.query ?? "", range)) > 0;
+    return <p role="status">{hasHosts ? `No ${spoken(name)} has been silent for ${lasted(SILENCE)}.` : `No stream has the label ${by || "host, hostname or a similar one"}.`}</p>;
+  }
 
-  const filters = (value: string, not = false): Kept[] => [...kept, { name, value, not, source: "label" }];
-  const count = (ms: number): string => metricQuery(logql(text, filters("", true)), { ...LINE_COUNT, by: name }, ms);
-  const query = `sort_desc(${count(end - range.from)} unless ${count(SILENCE)})`;
-  const silent = (await fetcher<NumbersAnswer>("query", { query, time: period.end })).data.result.map(({ metric }) => metric[name] ?? "");
-  if (!silent.length) return <p role="status">No {spoken(name)} has been silent for {lasted(SILENCE)}.</p>;
-
-  const rows = await Promise.all(silent.slice(0, ROWS_MAX).map(async (host) => {
-    const [newest] = await newestLines(fetcher, logql(text, filters(host)), range, 1);
+  const rows = await Promise.all(silent.slice(0, ROWS_MAX).map(async ({ field, host }) => {
+    const filters = [...kept, ...field.filters(host)];
+    const [newest] = await newestLines(fetcher, logql(text, filters), range, 1);
     return (
-      <tr key={host}>
-        <td class="fill"><a class="do" href={searchLink({ text, kept: filters(host), range })}>{host}</a></td>
+      <tr key={`${field.name} ${host}`}>
+        <td class="fill"><a class="do" href={searchLink({ text, kept: filters, range })}>{host}</a></td>
         <td class="n">{newest && brief(newest.ms)}</td>
         <td class="n warn">{newest && lasted(end - newest.ms)}</td>
       </tr>

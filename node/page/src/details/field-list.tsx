@@ -12,17 +12,23 @@ const FIELDS_STEP = 200;
 /** Longer values get a block of their own below the name. */
 const INLINE_MAX = 120;
 
+/** Colors the keys, strings and other values of indented JSON. */
+function highlighted(json: string): (JSX.Element | string)[] {
+  return json.split(/("(?:[^"\\\n]|\\.)*":?|(?<= )[\w.+-]+(?=,?$))/m)
+    .map((part, at) => (at % 2 ? <span class={part.endsWith(":") ? "ink4" : part.startsWith("\"") ? "ink6" : "ink5"}>{part}</span> : part));
+}
+
 /** Text of any length. Long text is revealed in steps, because laying out megabytes would block the tab. */
-export class LongText extends Component<{ readonly text: string }, { length: number }> {
+export class LongText extends Component<{ readonly text: string; readonly isJson?: boolean }, { length: number }> {
   override state = { length: 5 * SHOWN_MAX };
 
-  override render({ text }: { text: string }): JSX.Element {
+  override render({ text, isJson }: LongText["props"]): JSX.Element {
     const length = Math.min(text.length, this.state.length);
     const parts = Array.from({ length: Math.ceil(length / SHOWN_MAX) }, (_, at) => clean(text.slice(at * SHOWN_MAX, (at + 1) * SHOWN_MAX)));
     const more = Math.min(text.length - length, 3 * length);
     return (
       <>
-        <pre>{parts}</pre>
+        <pre tabIndex={0}>{isJson && parts.length === 1 ? parts.map(highlighted) : parts}</pre>
         {more > 0 && <button type="button" class="do" onClick={() => this.setState({ length: length + more })}>Show {grouped(more)} more characters</button>}
       </>
     );

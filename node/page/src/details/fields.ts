@@ -19,6 +19,8 @@ export interface Field {
   readonly source: Source;
   /** The text to search for instead, if LogQL's parsers do not extract this field. LogQL treats an empty field as missing. */
   readonly raw?: string;
+  /** The key and the value as they are written in the text. */
+  readonly written?: string;
   /** Whether a stage of the query made this field. */
   readonly isComputed?: boolean;
 }
@@ -33,7 +35,7 @@ function* logfmtFields(text: string): Generator<Field> {
   for (const [raw, title, quoted, bare = ""] of text.matchAll(PAIR)) {
     if (!title) continue;
     const value = quoted ? unquoted(quoted) : /^([^="\x00-\x1f]+=*)?$/.test(bare) ? bare : undefined;
-    yield { title, name: labelName(title), value: value ?? quoted?.slice(1, -1) ?? bare, source: "logfmt", ...((value === undefined || quoted === "\"\"") && { raw }) };
+    yield { title, name: labelName(title), value: value ?? quoted?.slice(1, -1) ?? bare, source: "logfmt", written: raw, ...((value === undefined || quoted === "\"\"") && { raw }) };
   }
 }
 
@@ -55,9 +57,9 @@ export function* textFields(text: string): Generator<Field> {
   for (const { path, value, isScalar, raw } of members(json)) {
     const keys = path.map((key) => key.slice(0, KEY_MAX).trim()).filter(Boolean);
     const name = labelName(keys.join("_"));
-    const isExtracted = isScalar && value !== "" && !json.prefix && name !== "" && !names.has(name) && path.every((key) => key.length <= KEY_MAX);
+    const isExtracted = isScalar && value !== "" && !json.prefix.includes("{") && name !== "" && !names.has(name) && path.every((key) => key.length <= KEY_MAX);
     names.add(name);
-    yield { title: keys.join("."), name, value, source: "json", ...(!isExtracted && { raw }) };
+    yield { title: keys.join("."), name, value, source: json.prefix ? "embedded" : "json", written: raw, ...(!isExtracted && { raw }) };
   }
 }
 

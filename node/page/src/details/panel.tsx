@@ -6,7 +6,8 @@ import { ask } from "../api";
 import { CopyButton } from "../clipboard";
 import type { Line } from "../line";
 import { page } from "../page";
-import { alike } from "../side";
+import { similarLines } from "../similar";
+import { messageField } from "../summary";
 import { clock, dayName } from "../when";
 import { rangeAround, searchAll, showTrace } from "./actions";
 import { FieldList, LongText } from "./field-list";
@@ -59,6 +60,8 @@ export class Details extends Component<Props, State> {
     const fields = fieldsOf(line);
     const trace = traceOf(fields, line.text);
     const json = line.text.length <= PARSED_MAX ? findJson(line.text) : undefined;
+    const parsed = fields.filter(({ written, isComputed }) => written || isComputed);
+    const message = messageField(parsed);
     const context = { line, fields, traceId: trace?.id, range: rangeAround(line) };
     return (
       <section class="details" aria-label="Line details" tabIndex={-1} ref={this.root} onClickCapture={this.onClick}>
@@ -68,7 +71,7 @@ export class Details extends Component<Props, State> {
         </div>
         <div class="details-actions">
           <button type="button" class="do" onClick={() => page.open(line)}>Show context</button>
-          <button type="button" class="do" onClick={() => searchAll(line, { text: alike(line) })}>Similar lines</button>
+          <button type="button" class="do" onClick={() => searchAll(line, { text: similarLines(line) })}>Similar lines</button>
           <CopyButton text={line.text}>Copy line</CopyButton>
           <CopyButton text={new URL(href, location.href).href}>Copy link</CopyButton>
         </div>
@@ -80,10 +83,11 @@ export class Details extends Component<Props, State> {
           })}
         </div>
         <div key={line.id}>
-          <LongText text={json ? indented(json) : line.text} />
-          <FieldList title="Fields" line={line} fields={fields.filter(({ source, isComputed }) => source === "json" || source === "logfmt" || isComputed)} />
+          {!json && <LongText text={line.text} />}
+          <FieldList title="Fields" line={line} fields={message ? [message, ...parsed.filter((field) => field !== message)] : parsed} />
           <FieldList title="Metadata" line={line} fields={fields.filter(({ source, isComputed }) => source === "line" && !isComputed)} />
           <FieldList title="Labels" line={line} fields={fields.filter(({ source }) => source === "label")} />
+          {json && <div class="details-json"><h3>JSON</h3><LongText text={indented(json)} isJson /></div>}
         </div>
       </section>
     );

@@ -10,6 +10,8 @@ const CONTEXT_NAME = /(?:^|[\W_])trace(?:[\W_]?(?:parent|context))?$/i;
 /** The ID in a W3C `traceparent`, a Google Cloud resource name, a Jaeger header, or an AWS X-Ray header. */
 const CONTEXT = /^(?:[\da-f]{2}-|projects\/[^/]+\/traces\/)?([\da-f]{32}|[\da-f]{16})(?:$|[-:/])|\bRoot=(1-[\da-f-]{33})/i;
 const IN_TEXT = /trace[-_. ]?id\W{1,6}([\da-f][\da-f-]{14,34}[\da-f])\b|\b00-([\da-f]{32})-[\da-f]{16}\b/i;
+/** Spring writes `[APP,TRACE,SPAN]` or `[TRACE-SPAN]`. */
+const SPRING = /\[(?:[^\s,[\]]*,)?([\da-f]{32}|[\da-f]{16})[,-][\da-f]{16}(?:,\w+)?\]/i;
 /** A shorter ID could occur in unrelated text by chance. */
 const UNIQUE_LENGTH = 12;
 const USUAL_NAMES = ["trace_id", "traceId", "traceID", "TraceId", "TraceID", "traceid"];
@@ -32,7 +34,7 @@ export function traceOf(fields: readonly Field[], text: string): Trace | undefin
     const id = capture(CONTEXT, field.value) ?? (isNamedId ? field.value : undefined);
     if (isId(id)) return { id, field };
   }
-  const id = capture(IN_TEXT, text);
+  const id = capture(IN_TEXT, text) ?? capture(SPRING, text);
   return isId(id) ? { id } : undefined;
 }
 

@@ -2,18 +2,22 @@
 
 import { Component, createRef, type JSX } from "preact";
 import type { Token, Tokens } from "marked";
-import type { Search } from "./address";
-import { anchor, linkAddress } from "./anchors";
-import { text } from "./api";
+import { write, type Search } from "../address";
+import { anchor, linkAddress } from "../anchors";
+import { Refused, text } from "../api";
+import { readContents, type Part } from "./contents";
+import { Results } from "./results";
+
+const CONTENTS = "contents";
 
 interface Props {
   /** Every navigation makes a new object, even if it leads to the same heading. */
   readonly search: Search;
-  open(name: string): void;
 }
 
 interface State {
-  names: string[];
+  parts: Part[];
+  query: string;
   /** The requested page that `tokens` belong to. */
   loaded: string | undefined;
   tokens: Token[] | undefined;
@@ -21,7 +25,7 @@ interface State {
 }
 
 export class Manual extends Component<Props, State> {
-  override state: State = { names: [], loaded: undefined, tokens: undefined, error: "" };
+  override state: State = { parts: [], query: "", loaded: undefined, tokens: undefined, error: "" };
   private readonly root = createRef<HTMLDivElement>();
   /** The anchors of the headings that have been rendered so far. */
   private readonly anchors = new Set<string>();
@@ -34,12 +38,13 @@ export class Manual extends Component<Props, State> {
   override componentDidUpdate(before: Readonly<Props>): void {
     const { search } = this.props;
     if (before.search.page !== search.page) void this.load();
-    if (this.state.loaded === search.page && this.scrolledFor !== search) this.scroll();
+    if (before.search !== search && this.state.query) this.setState({ query: "" });
+    else if (this.state.loaded === search.page && this.scrolledFor !== search) this.scroll();
   }
 
   /** A link to the current address causes no navigation. */
   private readonly handleClick = (event: MouseEvent): void => {
-    if ((event.currentTarget as HTMLAnchorElement).href === location.href) this.scroll();
+    if ((event.currentTarget as HTMLAnchorElement).href === location.href) this.setState({ query: "" }, () => this.scroll());
   };
 
   private scroll(): void {
@@ -53,10 +58,11 @@ export class Manual extends Component<Props, State> {
   private async load(): Promise<void> {
     const { page } = this.props.search;
     try {
-      const names = this.state.names.length ? this.state.names : (await text("page/manual")).split("\n").filter(Boolean);
-      const wanted = names.find((name) => name === page) ?? names[0] ?? "";
-      const [{ lexer }, written] = await Promise.all([import("./markdown"), text(`page/manual/${wanted}`)]);
-      if (page === this.props.search.page) this.setState({ names, loaded: page, tokens: lexer(written), error: "" });
+      const contents = text(`page/manual/${CONTENTS}`);
+      const wanted = /^[\w-]+$/.test(page) ? text(`page/manual/${page}`) : contents;
+      const orContents = (error: unknown): Promise<string> => (error instanceof Refused && error.status === 404 ? contents : Promise.reject(error));
+      const [{ lexer }, parts, written] = await Promise.all([import("../markdown"), contents.then(readContents), wanted.catch(orContents)]);
+      if (page === this.props.search.page) this.setState({ parts, loaded: page, tokens: lexer(written), error: "" });
     } catch (error) {
       this.setState({ error: error instanceof Error ? error.message : String(error) });
     }
@@ -106,15 +112,24 @@ export class Manual extends Component<Props, State> {
   }
 
   override render(): JSX.Element {
-    const { names, tokens, error } = this.state;
-    const { search: { page: name }, open } = this.props;
+    const { parts, query, tokens, error } = this.state;
+    const { search } = this.props;
+    const link = (page: string, heading: string, title: string): JSX.Element => (
+      <a href={`#${write({ ...search, page, heading })}`} aria-current={!heading && page === (search.page || CONTENTS) ? "page" : undefined} onClick={this.handleClick}>{title}</a>
+    );
     this.anchors.clear();
     return (
       <div class="page manual" ref={this.root}>
-        {names.length > 1 && <nav aria-label="Manual">{names.map((one) => (
-          <button type="button" key={one} aria-current={one === (name || names[0]) ? "page" : undefined} onClick={() => open(one)}>{one.replaceAll("-", " ")}</button>
-        ))}</nav>}
-        {error ? <p class="error" role="alert">{error}</p> : tokens ? tokens.map((token, at) => this.block(token, at)) : <p role="status">Loading…</p>}
+        <nav aria-label="Manual">
+          <input class="input" type="search" aria-label="Search the manual" placeholder="Search the manual" value={query}
+            onInput={(event) => this.setState({ query: event.currentTarget.value }, () => this.root.current?.scrollTo(0, 0))} />
+          {link(CONTENTS, "", "Contents")}
+          {parts.map(({ title, entries }) => <div role="group" aria-label={title}><b>{title}</b>{entries.map((entry) => link(entry.name, "", entry.title))}</div>)}
+        </nav>
+        {error ? <p class="error" role="alert">{error}</p>
+          : !tokens ? <p role="status">Loading…</p>
+          : query.trim() ? <Results parts={parts} query={query} link={link} />
+          : tokens.map((token, at) => this.block(token, at))}
       </div>
     );
   }

@@ -1,0 +1,46 @@
+// The rule editor's fields for a calculation, its grouping and its threshold.
+
+import type { JSX } from "preact";
+import { fieldName, FUNCTIONS, UNITS } from "../charts/measure";
+import { expectsGroups, LOOKBACK, toExpression, varyingNames, type Threshold } from "./condition";
+import { Choice, DURATION, Field } from "./fields";
+import { Warnings } from "./parts";
+
+const COUNT_TESTS = { more: "more than", fewer: "fewer than", none: "no lines" } as const;
+const VALUE_TESTS = { more: "more than", fewer: "less than" } as const;
+const VALUE_LABELS = { number: "Value", duration: "Seconds", bytes: "Bytes" } as const;
+
+interface Props {
+  readonly condition: Threshold;
+  /** The grouping names that some lines do not have. */
+  readonly missing: readonly string[];
+  set(condition: Threshold): void;
+}
+
+export function ThresholdFields({ condition, missing, set }: Props): JSX.Element {
+  const { search, function: name, field, unit, test, threshold, window, by } = condition;
+  const isCount = name === "count";
+  const edit = (changes: Partial<Threshold>): void => set({ ...condition, ...changes });
+  // No count is below zero.
+  const choose = (test: Threshold["test"]): void => edit({ test, threshold: test === "fewer" && threshold === "0" ? "1" : threshold });
+  const format = isCount ? { label: "Lines", pattern: "\\d+", title: "A whole number" } : { label: VALUE_LABELS[unit], pattern: "-?\\d+(\\.\\d+)?", title: "A number" };
+  return (
+    <>
+      <Field label="Search" isQuery placeholder="Search terms or a LogQL log query; empty for all lines" value={search} set={(search) => edit({ search })} />
+      <div class="alert-row">
+        <Choice label="Calculate" value={name} options={FUNCTIONS} set={(next) => edit({ function: next, test: test === "none" ? "more" : test })} />
+        {!isCount && <Field label="Field" required value={field} set={(text) => edit({ field: fieldName(text) })} />}
+        {!isCount && <Choice label="Format" value={unit} options={UNITS} set={(unit) => edit({ unit })} />}
+        <Field label="Group by" placeholder="labels or fields" value={by} set={(by) => edit({ by })} />
+      </div>
+      <div class="alert-row">
+        <Choice label="Fire on" value={test} options={isCount ? COUNT_TESTS : VALUE_TESTS} set={choose} />
+        {test !== "none" && <Field {...format} required value={threshold} set={(threshold) => edit({ threshold })} />}
+        <Field label="Within" required {...DURATION} value={window} set={(window) => edit({ window })} />
+      </div>
+      {expectsGroups(condition) && <p>The rule fires for each {varyingNames(condition).join(" and ")} that had lines in the {LOOKBACK} before. After a longer silence, its alert ends.</p>}
+      <Warnings texts={missing.map((one) => `there are matching lines without \`${one}\`; they ${expectsGroups(condition) ? "are ignored" : "count as one group"}`)} />
+      <pre>{toExpression(condition)}</pre>
+    </>
+  );
+}

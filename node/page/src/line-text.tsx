@@ -1,0 +1,17 @@
+// Renders the text of a log line.
+
+import type { JSX } from "preact";
+import type { Piece } from "./line";
+import { shortForm } from "./summary";
+
+const CHARACTERS_MAX = 500;
+
+export function piece({ text, is, as }: Piece): JSX.Element | string {
+  return is === "found" ? <mark>{text}</mark> : is === "low" ? <q>{text}</q> : (is ?? as) ? <span class={is ?? as}>{text}</span> : text;
+}
+
+/** The short form of a line outside the results list. The style sheet cuts it to the available width, and keeps its mark visible. */
+export function ShortLine({ line }: { readonly line: Parameters<typeof shortForm>[0] }): JSX.Element {
+  const parts = shortForm(line, undefined, CHARACTERS_MAX);
+  return <code class="short-line"><span>{parts.filter(({ is }) => is !== "more").map(piece)}</span>{parts.filter(({ is }) => is === "more").map(piece)}</code>;
+}

@@ -1,0 +1,73 @@
+// Turns the patterns that the node mined into rows that do not repeat each other, each with the filter that selects its lines.
+
+import { LEVEL, quoted } from "../query";
+
+export interface Mined {
+  readonly pattern: string;
+  readonly level: string;
+  readonly count: number;
+  /** The start of the first interval with lines, in milliseconds. */
+  readonly first: number;
+}
+
+export interface Group extends Mined {
+  /** LogQL stages. */
+  readonly filter: string;
+}
+
+const ANY = "<_>";
+/** A placeholder or a word. Numbers that are joined as in a time or an address are one word. */
+const WORD = /(<_>|[\w.+-]+(?:(?<=\d)[:,/]\d[\w.+-]*)*)/;
+
+interface Template extends Mined {
+  /** Separators and words, in turn. */
+  readonly parts: readonly string[];
+}
+
+const isVariable = (word: string): boolean => word === ANY || /\d/.test(word);
+const constants = (parts: readonly string[]): number => parts.filter((word, at) => at % 2 && !isVariable(word)).length;
+
+/** The parts of a pattern that covers both, if they differ only in placeholders and numbers. */
+function unified({ parts }: Template, { parts: others }: Template): string[] | undefined {
+  const fits = (one: string, other = ""): boolean => one === other || one === ANY || other === ANY || (isVariable(one) && isVariable(other));
+  if (parts.length !== others.length || !parts.every((part, at) => fits(part, others[at]))) return undefined;
+  return parts.map((part, at) => (part === others[at] ? part : ANY));
+}
+
+/** Whether the filter `|>` may accept the lines of another pattern. A placeholder matches any text, and the start is not anchored. */
+function covers(pattern: string, other: string): boolean {
+  let at = 0;
+  return pattern.split(ANY).every((literal) => {
+    const found = other.indexOf(literal, at);
+    at = found + literal.length;
+    return found >= 0;
+  });
+}
+
+/** Each node mines its own lines, so a value can be constant in one pattern and a placeholder in another. */
+function merged(mined: readonly Mined[]): Template[] {
+  let templates: Template[] = [];
+  for (const one of mined) {
+    let next: Template = { ...one, parts: one.pattern.split(WORD) };
+    templates = templates.filter((other) => {
+      const parts = other.level === next.level && unified(other, next);
+      if (!parts || constants(parts) < 0.6 * Math.max(constants(other.parts), constants(next.parts))) return true;
+      next = { pattern: parts.join("").replace(/(<_>)+/g, ANY), parts, level: next.level, count: other.count + next.count, first: Math.min(other.first, next.first) };
+      return false;
+    });
+    templates.push(next);
+  }
+  return templates;
+}
+
+/** A line that fits two patterns belongs to the more specific one. */
+export function groupsOf(mined: readonly Mined[]): Group[] {
+  const length = ({ pattern }: Mined): number => pattern.replaceAll(ANY, "").length;
+  const templates = merged(mined).sort((one, other) => length(other) - length(one));
+  return templates.map((one, place) => {
+    const overlaps = (other: Template): boolean => covers(one.pattern, other.pattern) || unified(one, other) !== undefined;
+    const excluded = templates.slice(0, place).filter((other) => other.level === one.level && overlaps(other)).map(({ pattern }) => ` !> ${quoted(pattern)}`);
+    const needsLevel = templates.some((other) => other.level !== one.level && (overlaps(other) || covers(other.pattern, one.pattern)));
+    return { ...one, filter: ` |> ${quoted(one.pattern)}${excluded.join("")}${needsLevel ? ` | ${LEVEL}=${quoted(one.level)}` : ""}` };
+  });
+}
