@@ -37,6 +37,16 @@ fn a_hub_shows_lines_as_sites_respond_and_lists_its_sites_in_a_browser() {
     run_script("hub.cjs");
 }
 
+#[test]
+fn the_numbers_of_all_views_equal_a_brute_force_result() {
+    run_script("numbers.cjs");
+}
+
+#[test]
+fn an_incident_is_read_and_turned_into_alerts_in_a_browser() {
+    run_script("incident.cjs");
+}
+
 fn run_script(name: &str) {
     let Some(modules) = tool("node/node_modules/axe-core") else { return };
     if !Path::new(CHROMIUM).exists() {
