@@ -58,25 +58,6 @@ pub fn text(topic: &str) -> Option<String> {
     Some(lines.flat_map(|line| [line, "\n"]).collect())
 }
 
-/// Fails unless `manual/FILE_NAME` equals the generated text. With `UPDATE_REFERENCE=1` it rewrites the file instead.
-#[cfg(test)]
-pub(crate) fn assert_current(file_name: &str, generated: &str) {
-    let folder = std::env::var("CARGO_MANIFEST_DIR").expect("cargo sets it for tests");
-    let path = std::path::Path::new(&folder).join("manual").join(file_name);
-    if std::env::var("UPDATE_REFERENCE").is_ok_and(|value| value == "1") {
-        std::fs::write(&path, generated).unwrap();
-        return;
-    }
-    let committed = std::fs::read_to_string(&path).unwrap_or_default();
-    let equal_lines = committed.lines().zip(generated.lines()).take_while(|(old, new)| old == new).count();
-    assert!(
-        committed == generated,
-        "{} is stale from line {}; regenerate it with `UPDATE_REFERENCE=1 cargo test -p grapevine --lib reference`",
-        path.display(),
-        equal_lines + 1
-    );
-}
-
 #[cfg(test)]
 mod tests {
     use super::{PAGES, text};

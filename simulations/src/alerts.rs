@@ -12,16 +12,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use grapevine::ruler::outbox::{Mail, Outbox, Post, SendError};
 use grapevine_ruler::evaluate::Phase;
 use grapevine_ruler::facts::{Key, What};
 use grapevine_ruler::late::LABEL;
+use grapevine_server::ruler::notifications::outbox::{Mail, Outbox, Post, SendError};
 use serde::Deserialize;
 
-use crate::det;
 use crate::member::Nodes;
 use crate::scenario::format::Expect;
-use crate::trace;
+use crate::{det, trace};
 
 /// The rule group in the API's format. An alarm fires after 30 seconds and is resolved after two minutes.
 pub const RULES: &str = "name: alarms\ninterval: 5s\nrules:\n- alert: Alarm\n  expr: sum by (alarm) \

@@ -7,12 +7,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
-use grapevine::api::server::router;
-use grapevine::backup::{self, At, BackupOptions, RestoreOptions};
-use grapevine::config::Config;
-use grapevine::env::Env;
-use grapevine::exec::lock;
-use grapevine::node::{Node, run};
+use grapevine_base::config::Config;
+use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::lock;
+use grapevine_server::api::server::router;
+use grapevine_server::backup::{self, At, BackupOptions, RestoreOptions};
+use grapevine_server::node::{Node, run};
 use grapevine_storage::chunk_store::{ChunkStore, StoreOptions};
 use tower::ServiceExt;
 

@@ -6,8 +6,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use grapevine::planted::{self, Bug};
 use grapevine_agent::planted as of_agent;
+use grapevine_base::planted::{self, Bug};
 
 /// A bug to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

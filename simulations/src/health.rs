@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use flate2::bufread::MultiGzDecoder;
-use grapevine::compactor::pack_name::PackName;
 use grapevine_gossip::membership::{State, View};
 use grapevine_gossip::ring::{Member, Token};
+use grapevine_server::compactor::pack_name::PackName;
 use grapevine_storage::index::PackId;
 
 use crate::client::Clients;

@@ -10,28 +10,26 @@
 //! seeds that abort or hang.
 
 use std::cell::{Cell, RefCell};
-use std::fmt;
 use std::future::Future;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
+use std::{fmt, io};
 
 use anyhow::{Context as _, Result, bail};
-use grapevine::env::WallClock;
+use grapevine_base::runtime::env::WallClock;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::det;
 use crate::disk::{Disk, Latency};
 use crate::net::{LATENCY_MIN, Network};
 use crate::random::Random;
-use crate::trace;
+use crate::{det, trace};
 
 /// The maximum length of a window, so that faults begin close to their scheduled time.
 const WINDOW_MAX: Duration = Duration::from_millis(100);

@@ -128,7 +128,7 @@ impl Scale {
         for tick in 0..=(self.seconds / step) as u64 {
             let at = Duration::from_secs_f64(tick as f64 * step);
             let x = self.x(at);
-            let label = grapevine::config::units::Period(at).to_string();
+            let label = grapevine_base::config::units::Period(at).to_string();
             let _ = writeln!(
                 svg,
                 "<path d=\"M{x:.1} {TOP}V{height}\" stroke=\"#e3e8ed\"/><text x=\"{x:.1}\" y=\"{}\" \

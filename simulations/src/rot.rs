@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use grapevine::node::Node;
+use grapevine_server::node::Node;
 
 use crate::disk::Disk;
 use crate::random::Random;

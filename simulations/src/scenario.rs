@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use grapevine::config::units::Period;
+use grapevine_base::config::units::Period;
 
 use self::format::{Expect, File, Generator, Kind, Store, Workload};
 pub(crate) use self::sites::SitePlan;

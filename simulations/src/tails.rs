@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use grapevine::node::Node;
-use grapevine::querier::Querier;
-use grapevine::querier::tail::cluster::TailEvent;
 use grapevine_logql::ast::Expr;
 use grapevine_logql::pipeline::Options;
+use grapevine_querier::Querier;
+use grapevine_querier::tail::cluster::TailEvent;
+use grapevine_server::node::Node;
 
 use crate::det;
 use crate::workload::Workload;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine::node::Node;
 use grapevine_gossip::membership::View;
+use grapevine_server::node::Node;
 
 use crate::health;
 use crate::member::Nodes;

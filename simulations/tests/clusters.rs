@@ -156,7 +156,7 @@ fn seeds_of_clusters_of_other_sizes_that_once_broke_a_promise_hold() {
 /// This many seeds are enough to detect each injected bug.
 const SEEDS: u64 = 8;
 
-/// Each injected bug (see [`grapevine::planted`]), with a scenario and faults that expose it.
+/// Each injected bug (see [`grapevine_base::planted`]), with a scenario and faults that expose it.
 const PLANTED: &[(&str, &[&str])] = &[
     ("answers-unsynced", &["all-power-lost", "--minutes", "0.5"]),
     ("answers-unheld", &["three-nodes", "--faults", "power,pause", "--events", "30", "--minutes", "1"]),

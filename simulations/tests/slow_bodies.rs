@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use futures_util::stream;
-use grapevine::api::body::read_body;
+use grapevine_server::api::codec::body::read_body;
 use tokio::time::{Instant, sleep};
 
 const MOST: usize = 1 << 20;

@@ -4,9 +4,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use grapevine::metrics::Metrics;
-use grapevine::workers::Workers;
-use grapevine::workers::worker::{Rhythm, RunError, Worker};
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::workers::Workers;
+use grapevine_base::workers::worker::{Rhythm, RunError, Worker};
 use tokio::time::{Instant, sleep};
 
 const RHYTHM: Rhythm = Rhythm { every: seconds(60), after_failure: seconds(5) };

@@ -4,9 +4,9 @@
 use anyhow::Result;
 use clap::Args;
 use grapevine_agent::command::{self, Command, End};
+use grapevine_base::config::sections::server::{Log, LogFormat};
 
 use super::exit::Exit;
-use crate::config::server::{Log, LogFormat};
 
 /// Arguments of `grapevine agent`: those of Promtail, whose flags have one dash.
 #[derive(Debug, Args)]
@@ -24,7 +24,7 @@ pub async fn run(args: AgentArgs) -> Result<Exit> {
         Command::Ended(End::Usage) => Ok(Exit::Usage),
         Command::Run(config, flags) => {
             let level = config.log_level.clone().unwrap_or_else(|| "info".into());
-            crate::logging::start(&Log { level, format: LogFormat::Text })?;
+            grapevine_base::telemetry::logging::start(&Log { level, format: LogFormat::Text })?;
             command::run(*config, &flags).await?;
             Ok(Exit::Done)
         }

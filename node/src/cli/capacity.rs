@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use grapevine_base::runtime::env::{SystemClock, WallClock};
+use grapevine_cluster::capacity::forecast::{Part, a_day, days_left};
+use grapevine_cluster::capacity::{Growth, Member};
+use grapevine_server::api::admin::ring::size;
 use serde::{Deserialize, Serialize};
 
 use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::Exit;
 use super::output::print;
-use crate::api::ring::size;
-use crate::capacity::forecast::{Part, a_day, days_left};
-use crate::capacity::{Growth, Member};
-use crate::env::{SystemClock, WallClock};
 
 /// The alternative retention periods that are forecast, in days.
 const TRIED: [u32; 3] = [90, 30, 7];

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use grapevine_base::tls::trust;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use serde::de::DeserializeOwned;
 
 use super::arguments::ClientArgs;
 use super::exit::{Exit, ExitError};
 use super::hints;
-use crate::tls::trust;
 
 /// A client for one node and one tenant.
 #[derive(Clone)]

@@ -2,12 +2,12 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use grapevine_server::compactor::clock_check::ClockStatus;
 
 use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::Exit;
 use super::output::print;
-use crate::compactor::clock_check::ClockStatus;
 
 /// Arguments of `grapevine clock`.
 #[derive(Debug, Args)]

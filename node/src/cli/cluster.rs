@@ -9,6 +9,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
+use grapevine_base::config::units::Period;
+use grapevine_base::config::{Config, variable_of};
+use grapevine_base::runtime::env::{SystemClock, SystemNet, WallClock};
+use grapevine_cluster::advertised;
+use grapevine_cluster::node_state::{self, NodeStateError};
 use grapevine_gossip::identity::{ClusterKey, Invitation, JoinToken};
 use grapevine_gossip::ring::NodeId;
 
@@ -20,11 +25,6 @@ use super::output::out;
 use super::owner::Owner;
 use super::service::{self, Place};
 use super::sources::ConfigArgs;
-use crate::cluster::node_state::NodeStateError;
-use crate::cluster::{advertised, node_state};
-use crate::config::units::Period;
-use crate::config::{Config, variable_of};
-use crate::env::{SystemClock, SystemNet, WallClock};
 
 /// The maximum number of addresses in a printed token. One live address is enough to join.
 const SEEDS_MAX: usize = 3;

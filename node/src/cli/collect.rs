@@ -9,8 +9,7 @@ use anyhow::{Context, Result};
 use axum::http::StatusCode;
 use bytes::Bytes;
 use grapevine_agent::clock::Clock;
-use grapevine_agent::command;
-use grapevine_agent::config::{self as agent_config, Client, Config as AgentConfig, Job, Journal, Source};
+use grapevine_agent::config::{Client, Config as AgentConfig, Job, Journal, Source};
 use grapevine_agent::discovery::host_name;
 use grapevine_agent::exec::Exec;
 use grapevine_agent::files::disk::SystemDisk;
@@ -21,18 +20,18 @@ use grapevine_agent::run::{self, Env as AgentEnv};
 use grapevine_agent::send::push::Network;
 use grapevine_agent::send::{Answer, Store, Stores};
 use grapevine_agent::syslog::listen::finish;
+use grapevine_agent::{command, config as agent_config};
+use grapevine_base::config::Config;
+use grapevine_base::config::sections::server::Tenancy;
+use grapevine_base::runtime::env::WallClock;
+use grapevine_ingest::push::request::Endpoint;
+use grapevine_ingest::tenant::{SINGLE_TENANT, check_name};
+use grapevine_server::distributor::{Distributor, PushHeaders};
+use grapevine_server::listeners::gelf;
+use grapevine_server::listeners::syslog::Sockets;
+use grapevine_server::node::Node;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
-
-use crate::config::Config;
-use crate::config::server::Tenancy;
-use crate::distributor::{Distributor, PushHeaders};
-use crate::env::WallClock;
-use crate::node::Node;
-use crate::push::request::Endpoint;
-use crate::syslog::Sockets;
-use crate::tenant::{SINGLE_TENANT, check_name};
-use crate::{api, gelf};
 
 /// The client URL that stands for the local node in the agent's configuration. Nothing is sent to it.
 const THIS_NODE: &str = "http://this-node/loki/api/v1/push";
@@ -85,7 +84,12 @@ impl Sources {
             );
             let mut stopped = stopped.clone();
             let stop = async move { drop(stopped.wait_for(|stopped| *stopped).await) };
-            ports.spawn(api::gelf::serve(node.clone(), tenant.to_owned(), http, stop));
+            ports.spawn(grapevine_server::api::write::gelf::serve(
+                node.clone(),
+                tenant.to_owned(),
+                http,
+                stop,
+            ));
         }
         if let Some(sockets) = self.syslog {
             let sockets = sockets.within(node.intake_parts(), stopped);
@@ -262,16 +266,32 @@ impl Store for Within {
 #[cfg(test)]
 mod tests {
     use std::path::Path;
+    use std::sync::Arc;
     use std::time::Duration;
 
+    use axum::body::{Body, to_bytes};
+    use axum::http::Request;
     use grapevine_agent::config::{self, Source};
     use grapevine_agent::flags::Flags;
+    use grapevine_base::config::Config;
+    use grapevine_base::runtime::env::Env;
+    use grapevine_server::api::server::router;
+    use grapevine_server::node::{Node, Rounds, begin, open_store};
     use tokio::time::{sleep, timeout};
+    use tower::ServiceExt;
 
     use super::{Sources, THIS_NODE, of_machine};
-    use crate::testbed::{SECOND, Testbed};
 
-    const NOW: i64 = 1_700_000_000 * SECOND;
+    /// The lines of the job `a`, oldest first.
+    async fn lines(node: &Arc<Node>) -> Vec<String> {
+        let request = Request::get("/loki/api/v1/query_range?direction=forward&query=%7Bjob%3D%22a%22%7D");
+        let response = router(node.clone()).oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
+        let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
+        let body: serde_json::Value = serde_json::from_slice(&body).unwrap();
+        let streams = body["data"]["result"].as_array().unwrap().iter();
+        let values = streams.flat_map(|stream| stream["values"].as_array().unwrap());
+        values.map(|value| value[1].as_str().unwrap().to_owned()).collect()
+    }
 
     fn jobs(root: &Path) -> Vec<config::Job> {
         let flags = Flags { client_url: Some(THIS_NODE.into()), ..Flags::default() };
@@ -306,12 +326,16 @@ mod tests {
             log.display()
         );
         std::fs::write(&yaml, text).unwrap();
-        let flags = [("agent.enabled", "true"), ("agent.config_file", yaml.to_str().unwrap())];
-        let bed = Testbed::new(NOW, &flags).await;
-        let found = async || bed.lines(r#"{job="a"}"#, NOW - SECOND, NOW + 100 * SECOND).await;
+        let data = tempfile::tempdir().unwrap();
+        let file = format!("data_dir = {:?}\n[agent]\nenabled = true\nconfig_file = {yaml:?}", data.path());
+        let config = Config::load(&file, [], []).unwrap();
+        let store = open_store(&config, 1, |_| None).unwrap();
+        let (node, loops) = Node::open(Env::system(data.path().to_owned()), config, store).await.unwrap();
+        let _working = begin(&node, loops, Rounds::OnDemand).await;
+        let found = async || lines(&node).await;
         for (text, expected) in [("one\n", &["one"][..]), ("one\ntwo\n", &["one", "two"])] {
             std::fs::write(&log, text).unwrap();
-            let collecting = Sources::open(&bed.node.config).await.unwrap().start(&bed.node);
+            let collecting = Sources::open(&node.config).await.unwrap().start(&node);
             let all = async {
                 while found().await.len() < expected.len() {
                     sleep(Duration::from_millis(20)).await;
@@ -320,7 +344,6 @@ mod tests {
             timeout(Duration::from_secs(60), all).await.unwrap();
             collecting.stop().await;
             assert_eq!(found().await, expected);
-            bed.set_clock(NOW + 10 * SECOND);
         }
     }
 }

@@ -5,11 +5,11 @@ mod check;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use grapevine_base::config::reference;
 
 use super::exit::Exit;
 use super::output::print;
 use super::sources::ConfigArgs;
-use crate::config::reference;
 
 /// Arguments of `grapevine config`.
 #[derive(Debug, Args)]

@@ -4,12 +4,12 @@ use std::io::Write;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
+use grapevine_ingest::ingester::damage::DamageReport;
 
 use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::Exit;
 use super::output::out;
-use crate::ingester::damage::DamageReport;
 
 const ADVICE: &str = "Restore damaged packs from a backup; the node uses them without a restart.\n\
     If the data is permanently lost, run `grapevine damage acknowledge`.\n";

@@ -6,13 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_base::config::sections::cluster::OnStop;
+use grapevine_server::node::Node;
+use grapevine_server::replication::Replication;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use super::{notify, serve};
-use crate::config::cluster::OnStop;
-use crate::node::Node;
-use crate::replication::Replication;
 
 /// The time by which each notification extends systemd's stop timeout.
 const PATIENCE: Duration = Duration::from_secs(30);

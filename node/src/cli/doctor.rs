@@ -2,6 +2,8 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
+use grapevine_base::config::check::faults;
+use grapevine_cluster::doctor::Finding;
 
 use super::arguments::ClientArgs;
 use super::client::Client;
@@ -9,8 +11,6 @@ use super::exit::{Exit, of};
 use super::output::print;
 use super::service;
 use super::sources::{ConfigArgs, Sources};
-use crate::config::check::faults;
-use crate::doctor::Finding;
 
 /// Arguments of `grapevine doctor`.
 #[derive(Debug, Args)]

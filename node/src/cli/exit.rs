@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-use crate::cluster::node_state::NodeStateError;
-use crate::config::ConfigError;
+use grapevine_base::config::ConfigError;
+use grapevine_cluster::node_state::NodeStateError;
 
 /// Shown at the end of `--help` and in the man page.
 pub const HELP: &str = "\

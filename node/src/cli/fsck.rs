@@ -5,6 +5,8 @@ use std::fs::File;
 
 use anyhow::Result;
 use clap::Args;
+use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_server::catalog::replacements::replaced_by;
 use grapevine_storage::index::{Day, PackId, PackState};
 use grapevine_storage::pack::verify;
 use grapevine_storage::wal;
@@ -13,8 +15,6 @@ use super::exit::Exit;
 use super::offline::{Stopped, open};
 use super::output::tell;
 use super::sources::ConfigArgs;
-use crate::catalog::replacements::replaced_by;
-use crate::ingester::pack_name::PackName;
 
 /// Arguments of `grapevine fsck`.
 #[derive(Debug, Args)]

@@ -4,10 +4,10 @@ use std::io::{self, BufRead, IsTerminal, Read, Write};
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
+use grapevine_access::hash::{PasswordHash, new_token, of_token, token_text};
 
 use super::exit::{Exit, ExitError};
 use super::output::out;
-use crate::access::hash::{PasswordHash, new_token, of_token, token_text};
 
 /// Maximum size of a password. A node does not accept much longer credentials.
 const PASSWORD_BYTES_MAX: usize = 2800;

@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn every_limit_is_a_setting_that_the_manual_lists_with_its_message() {
-        let (manual, known) = (crate::manual::text("troubleshooting").unwrap(), crate::config::paths());
+        let (manual, known) =
+            (crate::manual::text("troubleshooting").unwrap(), grapevine_base::config::paths());
         for (message, settings) in LIMITS {
             let row = manual.lines().find(|line| line.contains(message)).expect(message);
             for setting in settings {

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use anyhow::{Context, Result};
 use clap::Args;
+use grapevine_base::runtime::env::{SystemClock, WallClock};
 use serde::Deserialize;
 
 use super::arguments::{ClientArgs, RangeArgs};
@@ -12,7 +13,6 @@ use super::exit::Exit;
 use super::output::{LabelMap, out, show};
 use super::query::warn;
 use super::terminal::Destination;
-use crate::env::{SystemClock, WallClock};
 
 /// Arguments of `grapevine labels`.
 #[derive(Debug, Args)]

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
+use grapevine_server::api::admin::ops::LEFT_AND_RUNNING;
 
 use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::{Exit, ExitError};
-use crate::api::ops::LEFT_AND_RUNNING;
 
 /// How often the command checks whether the node is still running.
 const LOOK: Duration = Duration::from_secs(1);

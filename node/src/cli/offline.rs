@@ -4,6 +4,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Result;
+use grapevine_base::clock::GuardedClock;
+use grapevine_base::config::limits::retention::Retention;
+use grapevine_base::disk::DiskGate;
+use grapevine_base::runtime::env::Env;
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::workers::Workers;
+use grapevine_cluster::node_state;
+use grapevine_ingest::deletes::Deletes;
+use grapevine_ingest::ingester::packs::spool::Spool;
+use grapevine_server::backup::source::Settings;
+use grapevine_server::compactor::Compactor;
+use grapevine_server::compactor::ownership::Everything;
+use grapevine_server::compactor::storage::Storage;
+use grapevine_server::node::open_store;
 use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::{Index, IndexOptions};
 
@@ -11,20 +25,6 @@ use super::lock::lock;
 use super::owner::Owner;
 use super::service::{Place, is_named};
 use super::sources::ConfigArgs;
-use crate::backup::source::Settings;
-use crate::clock::GuardedClock;
-use crate::cluster::node_state;
-use crate::compactor::Compactor;
-use crate::compactor::ownership::Everything;
-use crate::compactor::storage::Storage;
-use crate::deletes::Deletes;
-use crate::disk::DiskGate;
-use crate::env::Env;
-use crate::ingester::spool::Spool;
-use crate::limits::retention::Retention;
-use crate::metrics::Metrics;
-use crate::node::open_store;
-use crate::workers::Workers;
 
 /// The storage of a stopped node.
 pub(super) struct Stopped {
@@ -53,7 +53,7 @@ pub(super) async fn open(args: &ConfigArgs) -> Result<Stopped> {
         recorded.complete(&mut node.config);
     }
     let config = &node.config;
-    crate::tls::install_crypto();
+    grapevine_base::tls::install_crypto();
     let dir = config.server.data_dir.clone();
     anyhow::ensure!(
         dir.is_dir(),

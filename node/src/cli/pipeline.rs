@@ -8,18 +8,18 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use grapevine_agent::clock::{Clock, SystemClock};
 use grapevine_agent::limits::LINE_BYTES_MAX;
+use grapevine_base::config::limits::Limits;
+use grapevine_base::config::sections::server::Tenancy;
+use grapevine_ingest::pipeline::Pipeline;
+use grapevine_ingest::push::formats::lines::{self, Line, StreamLines};
+use grapevine_ingest::push::labeling::stream_cache::StreamCache;
+use grapevine_ingest::push::request::Context;
+use grapevine_ingest::tenant::SINGLE_TENANT;
 
 use super::exit::{Exit, ExitError};
 use super::output::{self, show_time};
 use super::push::pair;
 use super::terminal::Destination;
-use crate::config::server::Tenancy;
-use crate::limits::Limits;
-use crate::pipeline::Pipeline;
-use crate::push::lines::{self, Line, StreamLines};
-use crate::push::request::Context;
-use crate::push::stream_cache::StreamCache;
-use crate::tenant::SINGLE_TENANT;
 
 /// Arguments of `grapevine pipeline`.
 #[derive(Debug, Args)]

@@ -5,6 +5,10 @@
 
 use std::process::ExitCode;
 
+use clap::Parser;
+use grapevine_base::config::Config;
+use grapevine_base::runtime::budget::detect;
+
 use super::exit::{self, Exit};
 use super::terminal::Destination;
 use super::{
@@ -12,9 +16,6 @@ use super::{
     generate, hash, help, import, index, labels, leave, output, pack, pipeline, push, query, replace,
     restore, ring, rules, serve, site, tail, upgrade, user, workers,
 };
-use crate::budget::detect;
-use crate::config::Config;
-use clap::Parser;
 
 /// The maximum number of blocking threads. The blocking pools use far fewer.
 const BLOCKING_THREADS_MAX: usize = 64;
@@ -31,7 +32,9 @@ pub fn main() -> ExitCode {
     let config = if let Command::Serve(args) = &command { Some(args.load_config()) } else { None };
     let budget = config.iter().flatten().map(|config| config.memory.budget.0).find(|bytes| *bytes > 0);
     let memory = detect::limit();
-    crate::allocator::set_up(budget.map_or(memory, |bytes| bytes.min(memory as u64) as usize));
+    grapevine_base::runtime::allocator::set_up(
+        budget.map_or(memory, |bytes| bytes.min(memory as u64) as usize),
+    );
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     // Each stack takes 2 MB of `RLIMIT_DATA`.
     builder

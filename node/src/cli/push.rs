@@ -10,6 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::{Context, Result};
 use clap::Args;
 use encoding_rs::Encoding;
+use grapevine_base::runtime::env::{SystemClock, WallClock};
 use jiff::tz::TimeZone;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -21,7 +22,6 @@ use super::output::LabelMap;
 use super::text::{self, Lines, NoText};
 use super::timestamp::format::TimeFormat;
 use super::timestamp::{LineClock, Timestamp};
-use crate::env::{SystemClock, WallClock};
 
 /// The maximum number of lines and bytes in a batch.
 const BATCH_LINES_MAX: usize = 10_000;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use grapevine_base::runtime::env::{SystemClock, WallClock};
 use grapevine_logql::quantity::parse_duration;
 use jiff::tz::TimeZone;
 use jiff::{Span, SpanRelativeTo};
@@ -21,7 +22,6 @@ use super::pages::{Page, Pages};
 use super::search::to_logql;
 use super::terminal::{Destination, eprint_row};
 use super::time;
-use crate::env::{SystemClock, WallClock};
 
 /// The delay before the first progress message on standard error, and the interval between the following
 /// ones.

@@ -145,7 +145,7 @@ fn markdown() -> String {
 
 #[test]
 fn the_cli_reference_is_current() {
-    crate::manual::assert_current("cli.md", &markdown());
+    grapevine_test_support::assert_current("cli.md", &markdown());
 }
 
 #[test]

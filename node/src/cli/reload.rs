@@ -5,15 +5,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
+use grapevine_access::watch::on_change;
+use grapevine_base::config::Config;
+use grapevine_base::runtime::exec::{Exec, Lane};
+use grapevine_base::telemetry::logging;
+use grapevine_server::node::Node;
+use grapevine_server::ruler::directory;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinHandle;
-
-use crate::access::watch::on_change;
-use crate::config::Config;
-use crate::exec::{Exec, Lane};
-use crate::logging;
-use crate::node::Node;
-use crate::ruler::directory;
 
 /// The maximum number of changed settings that a log message lists.
 const NAMED_MAX: usize = 20;

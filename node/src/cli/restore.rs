@@ -4,6 +4,10 @@ use std::io::IsTerminal;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use grapevine_base::config::sections::server::ChunkStore as Location;
+use grapevine_base::runtime::env::Env;
+use grapevine_server::backup::source::Settings;
+use grapevine_server::backup::{self, At, RestoreOptions, RestorePlan};
 use grapevine_storage::chunk_store::ChunkStore;
 use jiff::tz::TimeZone;
 
@@ -15,10 +19,6 @@ use super::owner::Owner;
 use super::service::Place;
 use super::sources::ConfigArgs;
 use super::time;
-use crate::backup::source::Settings;
-use crate::backup::{self, At, RestoreOptions, RestorePlan};
-use crate::config::server::ChunkStore as Location;
-use crate::env::Env;
 
 /// Arguments of `grapevine restore`.
 #[derive(Debug, Args)]

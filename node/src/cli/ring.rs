@@ -2,15 +2,15 @@
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
+use grapevine_cluster::reporting::report::{MemberReport, Report};
 use grapevine_gossip::membership::State;
+use grapevine_server::api::admin::ring::{moving, size};
 
 use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::Exit;
 use super::output::print;
 use super::table::aligned;
-use crate::api::ring::{moving, size};
-use crate::cluster::report::{MemberReport, Report};
 
 /// Arguments of `grapevine ring`.
 #[derive(Debug, Args)]
@@ -90,9 +90,10 @@ fn row(member: &MemberReport) -> [String; HEADINGS.len()] {
 
 #[cfg(test)]
 mod tests {
+    use grapevine_cluster::reporting::report::{Disagreement, MemberReport, Report};
+    use grapevine_cluster::reporting::status::{Load, Transfer};
+
     use super::table;
-    use crate::cluster::report::{Disagreement, MemberReport, Report};
-    use crate::cluster::status::{Load, Transfer};
 
     #[test]
     fn members_stand_in_columns_and_who_disagrees_below() {

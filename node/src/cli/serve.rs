@@ -8,6 +8,19 @@ use axum::Router;
 use clap::Args;
 use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
+use grapevine_access::Access;
+use grapevine_access::oidc::Oidc;
+use grapevine_base::config::Config;
+use grapevine_base::config::sections::server::listen_address;
+use grapevine_base::runtime::env::Env;
+use grapevine_base::telemetry::logging;
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_ingest::pipeline::PipelineFile;
+use grapevine_server::api::middleware::starting::Door;
+use grapevine_server::api::server;
+use grapevine_server::api::transport::listen;
+use grapevine_server::api::transport::tls::{Certificate, TlsListener};
+use grapevine_server::node::{Node, open_store, run as run_node};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
@@ -20,18 +33,6 @@ use super::notify;
 use super::owner::Owner;
 use super::reload::{self, Hangups, KeptFiles};
 pub use super::sources::ConfigArgs;
-use crate::access::Access;
-use crate::access::oidc::Oidc;
-use crate::api::starting::Door;
-use crate::api::tls::{Certificate, TlsListener};
-use crate::api::{listen, server};
-use crate::config::Config;
-use crate::config::server::listen_address;
-use crate::env::Env;
-use crate::logging;
-use crate::metrics::Metrics;
-use crate::node::{Node, open_store, run as run_node};
-use crate::pipeline::PipelineFile;
 
 /// Arguments of `grapevine serve`. Any setting can also be given with --set.
 #[derive(Debug, Args)]
@@ -108,7 +109,7 @@ async fn serve_with(
     ready: oneshot::Sender<SocketAddr>,
     hangups: Option<Hangups>,
 ) -> Result<()> {
-    crate::tls::install_crypto();
+    grapevine_base::tls::install_crypto();
     let usage = |message| ExitError { exit: Exit::Usage, message };
     let listen = &config.server.http_listen;
     let wrong =
@@ -135,7 +136,7 @@ async fn serve_with(
     let address = listener.local_addr()?;
     let grpc_listener =
         OptionFuture::from(grpc_address.map(|address| listen_for_grpc(&env, address))).await.transpose()?;
-    crate::backup::source::Settings::record(&config, address, env.seed);
+    grapevine_server::backup::source::Settings::record(&config, address, env.seed);
     notify::tell(notify::REPLAYING);
     let sources = Sources::open(&config).await.map_err(|error| usage(format!("{error:#}")))?;
     let (opened, node) = oneshot::channel::<Arc<Node>>();
@@ -167,7 +168,7 @@ async fn serve_with(
     let mut watching: Vec<_> = files.iter().map(|kept| kept.watch(&node.env.exec)).collect();
     watching.extend(hangups.map(|hangups| tokio::spawn(hangups.heed(node.clone(), files))));
     let served = async {
-        door.open(server::router(node.clone()));
+        door.open(crate::assets::router(node.clone()));
         tracing::info!(%address, version = env!("CARGO_PKG_VERSION"), "grapevine is listening");
         notify::tell(notify::READY);
         // The receiver may have been dropped.

@@ -9,11 +9,11 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use futures_util::FutureExt;
+use grapevine_base::config::Config;
 
 use self::unit::{Unit, assignments};
 use super::exit::{Exit, ExitError};
 use super::sources::{ConfigArgs, Sources};
-use crate::config::Config;
 
 /// The unit's environment file.
 const ENVIRONMENT: &str = "/etc/grapevine/environment";

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use clap::Args;
+use grapevine_base::config::{Config, FILE_BYTES_MAX, paths, variable_of};
 use toml::{Table, Value};
 
 use super::exit::{Exit, ExitError};
-use crate::config::{Config, FILE_BYTES_MAX, paths, variable_of};
 
 /// Where the configuration comes from.
 #[derive(Clone, Debug, Default, Args)]

@@ -10,9 +10,12 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Args;
 use futures_util::StreamExt;
+use grapevine_base::runtime::env::{SystemClock, WallClock};
+use grapevine_base::tls::trust;
 use reqwest::StatusCode;
 use serde::Deserialize;
-use tokio_tungstenite::tungstenite::{self, Message, client::IntoClientRequest};
+use tokio_tungstenite::tungstenite::client::IntoClientRequest;
+use tokio_tungstenite::tungstenite::{self, Message};
 use tokio_tungstenite::{Connector, connect_async_tls_with_config};
 
 use super::arguments::{ClientArgs, OutputFormat};
@@ -22,8 +25,6 @@ use super::output::{LabelMap, Line, Printer, out};
 use super::resume::Resume;
 use super::search::to_logql;
 use super::terminal::eprint_row;
-use crate::env::{SystemClock, WallClock};
-use crate::tls::trust;
 
 /// The initial and the maximum delay before reconnecting.
 const RETRY_FIRST: Duration = Duration::from_millis(250);

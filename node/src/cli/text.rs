@@ -11,8 +11,7 @@ use std::path::Path;
 use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use grapevine_agent::compression::{Codec, FILE_WINDOW_KIB};
-
-use crate::push::charset::marked;
+use grapevine_ingest::push::body::charset::marked;
 
 /// The number of bytes that are inspected to detect binary input.
 const PROBE_BYTES: usize = 512;

@@ -1,6 +1,7 @@
 //! Parses the times that users type: log timestamps, local times, relative times and Unix timestamps in any
 //! unit.
 
+use grapevine_ingest::push::checks::time_units::{self, NANOSECONDS_FROM};
 use grapevine_logql::quantity::parse_duration;
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime, Time};
@@ -8,7 +9,6 @@ use jiff::tz::TimeZone;
 
 use super::timestamp::LineClock;
 use super::words;
-use crate::push::time_units::{self, NANOSECONDS_FROM};
 
 /// Reads a point in time, ns since 1970. One without a zone is in `zone`; `now` tells which day and which year are meant
 /// where none is given.

@@ -5,13 +5,13 @@
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
+use grapevine_cluster::reporting::report::{MemberReport, Report};
 use serde::Serialize;
 
 use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::Exit;
 use super::output::print;
-use crate::cluster::report::{MemberReport, Report};
 
 /// Arguments of `grapevine upgrade`.
 #[derive(Debug, Args)]
@@ -115,8 +115,9 @@ fn told(progress: &Progress) -> String {
 
 #[cfg(test)]
 mod tests {
+    use grapevine_cluster::reporting::status::{Load, Transfer};
+
     use super::{MemberReport, Progress, Report, order, progress, told};
-    use crate::cluster::status::{Load, Transfer};
 
     fn member(name: &str, build: &str) -> MemberReport {
         MemberReport {

@@ -7,6 +7,11 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
+use grapevine_access::hash::{PasswordHash, new_token, of_token, token_text};
+use grapevine_access::principal::{NAME_BYTES_MAX, is_valid_name};
+use grapevine_access::users::Credentials;
+use grapevine_base::config::sections::server::Tenancy;
+use grapevine_ingest::tenant::{SINGLE_TENANT, tenants};
 
 use self::document::{Changes, Document};
 use super::exit::{Exit, ExitError};
@@ -14,11 +19,6 @@ use super::hash::read_password;
 use super::output::print;
 use super::service::Place;
 use super::sources::ConfigArgs;
-use crate::access::hash::{PasswordHash, new_token, of_token, token_text};
-use crate::access::principal::{NAME_BYTES_MAX, is_valid_name};
-use crate::access::users::Credentials;
-use crate::config::server::Tenancy;
-use crate::tenant::{SINGLE_TENANT, tenants};
 
 /// Arguments of `grapevine user`.
 #[derive(Debug, Args)]

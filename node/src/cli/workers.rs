@@ -93,10 +93,10 @@ fn show(row: &Row) -> String {
         line += &format!(", {} failed", row.errors);
     }
     if row.bytes > 0 {
-        line += &format!(", {} transferred", crate::api::ring::size(row.bytes));
+        line += &format!(", {} transferred", grapevine_server::api::admin::ring::size(row.bytes));
     }
     if let Some(rate) = row.bytes_per_s {
-        line += &format!(", limited to {}/s", crate::config::units::ByteSize(rate));
+        line += &format!(", limited to {}/s", grapevine_base::config::units::ByteSize(rate));
     }
     line += &format!("  {}\n", row.about);
     if let Some(error) = &row.last_error {

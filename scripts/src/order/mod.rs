@@ -1,4 +1,4 @@
-//! Checks that imports in `node/src` follow the module order in ARCHITECTURE.md and form no large cycles.
+//! Checks that imports in the node's crates follow the module order in ARCHITECTURE.md and form no large cycles.
 //!
 //! A module can then be understood without the modules above it. Tests are exempt.
 
@@ -18,23 +18,28 @@ const BROKEN: &[(&str, &str)] = &[];
 /// Maximum number of files in an import cycle. Such files can be understood only together.
 const CIRCLE_MAX: usize = 3;
 
-/// Other crates of the node to which the cycle limit applies.
-const OTHER_SOURCES: [&str; 3] = ["node/agent/src", "node/loki/src", "node/ruler/src"];
+/// The crates whose top-level modules ARCHITECTURE.md puts in order.
+const ORDERED: [&str; 3] = ["node/base", "node/ingest", "node/server"];
+/// The further crates to which the cycle limit applies.
+const OTHERS: [&str; 7] =
+    ["node", "node/access", "node/agent", "node/cluster", "node/loki", "node/querier", "node/ruler"];
 
 /// The import graph: each source file, by relative path, with the files that it imports.
 type Arrows = BTreeMap<String, BTreeSet<String>>;
 
 /// Checks the node's sources.
 pub(crate) fn check() -> Result<()> {
-    let arrows = without_compat(Map::read(&root().join("node/src"))?.arrows()?);
     let document = std::fs::read_to_string(root().join("ARCHITECTURE.md")).context("read ARCHITECTURE.md")?;
-    let order =
-        stated_order(&document).context("ARCHITECTURE.md has no paragraph that starts with `cli` ·")?;
-    let mut complaints = folders(&arrows, &order, BROKEN);
-    complaints.extend(circles(&arrows));
-    for sources in OTHER_SOURCES {
-        let found = circles(&without_compat(Map::read(&root().join(sources))?.arrows()?));
-        complaints.extend(found.into_iter().map(|circle| format!("{sources}: {circle}")));
+    let mut complaints = Vec::new();
+    for package in ORDERED.into_iter().chain(OTHERS) {
+        let arrows = without_compat(Map::read(&root().join(package).join("src"))?.arrows()?);
+        let mut found = circles(&arrows);
+        if ORDERED.contains(&package) {
+            let order = stated_order(&document, package)
+                .with_context(|| format!("ARCHITECTURE.md has no module order for `{package}`"))?;
+            found.extend(folders(&arrows, &order, BROKEN));
+        }
+        complaints.extend(found.into_iter().map(|complaint| format!("{package}: {complaint}")));
     }
     ensure!(
         complaints.is_empty(),
@@ -52,9 +57,9 @@ fn without_compat(mut arrows: Arrows) -> Arrows {
     arrows
 }
 
-/// The top-level modules of `node/src` in the order of ARCHITECTURE.md. Each may import only later ones.
-fn stated_order(document: &str) -> Option<Vec<&str>> {
-    let list = document.split("\n\n").find(|paragraph| paragraph.starts_with("`cli` ·"))?;
+/// The top-level modules of a crate in the order of ARCHITECTURE.md. Each may import only later ones.
+fn stated_order<'a>(document: &'a str, package: &str) -> Option<Vec<&'a str>> {
+    let list = document.lines().find_map(|line| line.strip_prefix(&format!("- `{package}`: ")))?;
     Some(list.split('`').skip(1).step_by(2).collect())
 }
 

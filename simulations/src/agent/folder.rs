@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, Weak};
 
-use grapevine::exec::lock;
 use grapevine_agent::files::disk::{Disk, FileId, OpenFile, Stat};
+use grapevine_base::runtime::exec::lock;
 
 use crate::det;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use grapevine::exec::lock;
+use grapevine_base::runtime::exec::lock;
 
 /// The record of all written lines. It survives crashes and is cheap to clone.
 #[derive(Clone, Debug, Default)]

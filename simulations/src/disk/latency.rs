@@ -1,10 +1,10 @@
-//! A slow disk. System calls cannot wait in simulated time, so the node's [`grapevine::exec::Exec`] delays each piece of
+//! A slow disk. System calls cannot wait in simulated time, so the node's [`grapevine_base::runtime::exec::Exec`] delays each piece of
 //! blocking work instead.
 
 use std::sync::Mutex;
 use std::time::Duration;
 
-use grapevine::exec::{DiskLatency, lock};
+use grapevine_base::runtime::exec::{DiskLatency, lock};
 
 use crate::random::Random;
 
@@ -40,7 +40,7 @@ mod tests {
     use std::time::Duration;
 
     use futures_util::FutureExt;
-    use grapevine::exec::{Exec, Lane, lock};
+    use grapevine_base::runtime::exec::{Exec, Lane, lock};
     use tokio::time::Instant;
 
     use super::Latency;

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
-use grapevine::config::Config;
+use grapevine_base::config::Config;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

@@ -8,8 +8,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use grapevine::api::server::router;
-use tokio::sync::oneshot::{self, Receiver, error::TryRecvError};
+use grapevine_server::api::server::router;
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::oneshot::{self, Receiver};
 
 use super::{RESTART, Run, state};
 use crate::effects::Effect;

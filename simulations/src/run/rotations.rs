@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
-use grapevine::cluster::rotation::{Exclusions, Rotation};
-use grapevine::cluster::{Cluster, methods, node_state};
-use grapevine::env::{CertificateTime, Env};
+use grapevine_base::runtime::env::{CertificateTime, Env};
+use grapevine_cluster::rotation::{Exclusions, Rotation};
+use grapevine_cluster::rpc::methods;
+use grapevine_cluster::{Cluster, node_state};
 use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::identity::{ClusterKey, Identity, KeySet, VALIDITY};
 use grapevine_gossip::rpc::{CallError, NoMethods};

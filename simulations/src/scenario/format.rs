@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use grapevine::config::units::{ByteSize, Period};
+use grapevine_base::config::units::{ByteSize, Period};
 use serde::Deserialize;
 
 /// The whole file.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use grapevine::config::units::Period;
+use grapevine_base::config::units::Period;
 
 use super::format::{self, File, Kind, Link, Nodes, flattened, permille};
 use super::sites::{self, SitePlan};

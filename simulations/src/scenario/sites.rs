@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::ValueEnum;
-use grapevine::config::units::Period;
+use grapevine_base::config::units::Period;
 
 use super::format::{File, Kind, Site, SiteWorkload, flattened, permille};
 use super::{NodePlan, Options};

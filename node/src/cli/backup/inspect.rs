@@ -2,17 +2,17 @@
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
+use grapevine_base::runtime::env::Env;
+use grapevine_server::api::admin::ring::size;
+use grapevine_server::backup::source::{Settings, is_data_dir};
+use grapevine_server::backup::{self, ListedSnapshot};
 
 use super::stores::{self, IfAbsent, complain};
-use crate::api::ring::size;
-use crate::backup::source::{Settings, is_data_dir};
-use crate::backup::{self, ListedSnapshot};
 use crate::cli::arguments::ClientArgs;
 use crate::cli::exit::Exit;
 use crate::cli::output::{print, show_time, tell};
 use crate::cli::service::Place;
 use crate::cli::sources::ConfigArgs;
-use crate::env::Env;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum InspectCommand {
@@ -82,7 +82,7 @@ fn table(snapshots: &[ListedSnapshot]) -> String {
         "{:width$}  {:20} {:>7} {:>12} {:>9}  STATUS\n",
         "SNAPSHOT", "TIME", "PACKS", "LINES", "SIZE"
     );
-    for ListedSnapshot { id, time, packs, bytes, lines, missing, imported, held, error } in snapshots {
+    for ListedSnapshot { id, time, packs, bytes, lines, missing, imported, held, error, .. } in snapshots {
         let time =
             time.map_or_else(|| "unknown".to_owned(), |time| show_time(time.saturating_mul(1_000_000_000)));
         let status = match (error, missing.first()) {

@@ -10,6 +10,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use grapevine_base::config::units::Period;
+use grapevine_base::runtime::env::Env;
+use grapevine_server::backup::source::{Settings, is_data_dir};
+use grapevine_server::backup::status::Status;
+use grapevine_server::backup::{BackupOptions, BackupReport, ClusterInfo, RunningNode, back_up};
 use tokio::time::{Instant, sleep};
 
 use self::inspect::InspectCommand;
@@ -21,11 +26,6 @@ use super::output::tell;
 use super::owner::Owner;
 use super::service::Place;
 use super::sources::ConfigArgs;
-use crate::backup::source::{Settings, is_data_dir};
-use crate::backup::status::Status;
-use crate::backup::{BackupOptions, BackupReport, ClusterInfo, RunningNode, back_up};
-use crate::config::units::Period;
-use crate::env::Env;
 
 /// How long a run waits for another backup of the same node.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
@@ -116,12 +116,11 @@ async fn take_snapshot(
     }
     let store = stores::chunk_store(node, &env, IfAbsent::Fail)?;
     let place = stores::backup(node, &env, place, IfAbsent::Create)?;
-    let options = BackupOptions {
-        data_dir: env.data_dir.canonicalize().context("resolve the data directory")?.display().to_string(),
-        allow_smaller: args.allow_smaller,
-        cluster: info.map_or_else(|| ClusterInfo::on_disk(&node.config), |info| info.cluster),
-        ..BackupOptions::new(&rustix::system::uname().nodename().to_string_lossy(), args.keep.0)
-    };
+    let mut options = BackupOptions::new(&rustix::system::uname().nodename().to_string_lossy(), args.keep.0);
+    options.data_dir =
+        env.data_dir.canonicalize().context("resolve the data directory")?.display().to_string();
+    options.allow_smaller = args.allow_smaller;
+    options.cluster = info.map_or_else(|| ClusterInfo::on_disk(&node.config), |info| info.cluster);
     back_up(&env, &store, &place, &options, running.map(|running| running as &dyn RunningNode)).await
 }
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures_util::future::BoxFuture;
+use grapevine_server::backup::source::{DirectoryId, NodeInfo, Settings};
+use grapevine_server::backup::status::Status;
+use grapevine_server::backup::{Inventory, RunningNode};
 use tokio::time::timeout;
 
-use crate::backup::source::{DirectoryId, NodeInfo, Settings};
-use crate::backup::status::Status;
-use crate::backup::{Inventory, RunningNode};
 use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, of};
@@ -107,7 +107,9 @@ impl RunningNode for RemoteNode {
             if self.info.is_some() {
                 return self.client.get("/backup/packs", &[]).await;
             }
-            Ok(Inventory { replaced: self.client.get("/packs/replaced", &[]).await?, ..Inventory::default() })
+            let mut inventory = Inventory::default();
+            inventory.replaced = self.client.get("/packs/replaced", &[]).await?;
+            Ok(inventory)
         }))
     }
 }

@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use grapevine_base::config::Config;
+use grapevine_base::config::sections::server::ChunkStore as Location;
+use grapevine_base::runtime::env::Env;
+use grapevine_server::node::open_store;
 use grapevine_storage::chunk_store::ChunkStore;
 
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::service::Place;
-use crate::config::Config;
-use crate::config::server::ChunkStore as Location;
-use crate::env::Env;
-use crate::node::open_store;
 
 /// The most lines that are printed of one list of problems.
 const PRINTED_MAX: usize = 100;
@@ -67,7 +67,7 @@ pub(super) fn absolute(place: &str) -> Result<String> {
 }
 
 fn open(node: &Place, config: &Config, env: &Env, if_absent: IfAbsent) -> Result<ChunkStore> {
-    crate::tls::install_crypto();
+    grapevine_base::tls::install_crypto();
     if let Location::Directory(path) = config.chunk_store()? {
         ensure!(
             if_absent == IfAbsent::Create || path.is_dir(),

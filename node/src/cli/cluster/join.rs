@@ -2,6 +2,9 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
+use grapevine_base::runtime::env::Env;
+use grapevine_cluster::invitation::{self, Admission};
+use grapevine_cluster::node_state;
 use grapevine_gossip::identity::{Invitation, JoinToken};
 use grapevine_gossip::ring::NodeId;
 
@@ -11,10 +14,6 @@ use crate::cli::lock::lock;
 use crate::cli::owner::Owner;
 use crate::cli::service::{self, Place};
 use crate::cli::sources::ConfigArgs;
-use crate::cluster::invitation;
-use crate::cluster::invitation::Admission;
-use crate::cluster::node_state;
-use crate::env::Env;
 
 /// Arguments of `grapevine cluster join`.
 #[derive(Debug, Args)]

@@ -4,13 +4,13 @@ use std::io::Write;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use grapevine_cluster::rotation::Rotation;
 use grapevine_gossip::ring::NodeId;
 
 use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
 use crate::cli::exit::Exit;
 use crate::cli::output::out;
-use crate::cluster::rotation::Rotation;
 
 /// Arguments of `grapevine cluster rotate-key`.
 #[derive(Debug, Args)]

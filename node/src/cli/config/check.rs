@@ -4,25 +4,25 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow};
 use clap::Args;
+use grapevine_access::Access;
+use grapevine_access::oidc::Oidc;
+use grapevine_base::config::check::{Fault, faults, line_of};
+use grapevine_base::config::limits::retention::Retention;
+use grapevine_base::config::sections::server::listen_address;
+use grapevine_base::config::{Config, paths};
+use grapevine_base::telemetry::logging;
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_ingest::pipeline::PipelineFile;
+use grapevine_server::api::transport::tls::Certificate;
+use grapevine_server::ruler::directory;
+use grapevine_server::ruler::notifications::receivers::Receivers;
+use grapevine_server::sites::hub::urls::parse_urls;
+use grapevine_server::sites::settings::Settings;
 
-use crate::access::Access;
-use crate::access::oidc::Oidc;
-use crate::api::tls::Certificate;
 use crate::cli::exit::Exit;
 use crate::cli::output::print;
 use crate::cli::service;
 use crate::cli::sources::{ConfigArgs, Sources};
-use crate::config::check::{Fault, faults, line_of};
-use crate::config::server::listen_address;
-use crate::config::{Config, paths};
-use crate::limits::retention::Retention;
-use crate::logging;
-use crate::metrics::Metrics;
-use crate::pipeline::PipelineFile;
-use crate::ruler::directory;
-use crate::ruler::receivers::Receivers;
-use crate::sites::hub::urls::parse_urls;
-use crate::sites::settings::Settings;
 
 /// Arguments of `grapevine config check`.
 #[derive(Debug, Args)]

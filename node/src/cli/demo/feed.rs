@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::Result;
+use grapevine_base::runtime::env::{SystemClock, WallClock};
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::cli::client::Client;
 use crate::cli::output::LabelMap;
-use crate::env::{SystemClock, WallClock};
 
 /// Limits on what the demo reads: at worst a minute of work, and less than 100 MB on disk.
 pub(super) const LINES_MAX: usize = 500_000;

@@ -11,11 +11,11 @@ use grapevine_agent::files::disk::SystemDisk;
 use grapevine_agent::journal::file::{JournalEntry, Place};
 use grapevine_agent::journal::{Directory, entry_labels};
 use grapevine_agent::relabel::Rule;
+use grapevine_base::runtime::env::{SystemClock, WallClock};
 
 use super::feed::{Enough, LINES_MAX, Outlet, Record};
 use crate::cli::collect::journal_settings;
 use crate::cli::output::LabelMap;
-use crate::env::{SystemClock, WallClock};
 
 /// Older entries are not read.
 const AGE_MAX: Duration = Duration::from_secs(60 * 86_400);

@@ -16,6 +16,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use grapevine_base::config::Config;
+use grapevine_base::config::sections::server::listen_address;
+use grapevine_base::runtime::env::{SystemClock, WallClock};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -31,9 +34,6 @@ use super::output::print;
 use super::serve::{serve, wait_for_stop};
 #[doc(hidden)]
 pub use crate::compat::cli::demo::*;
-use crate::config::Config;
-use crate::config::server::listen_address;
-use crate::env::{SystemClock, WallClock};
 
 /// If the journal has fewer lines than this, files are read as well.
 const LINES_ENOUGH: usize = 1000;
@@ -73,7 +73,7 @@ pub async fn run(args: DemoArgs) -> Result<Exit> {
         return Err(ExitError { exit: Exit::Usage, message }.into());
     }
     let config = config(&args)?;
-    crate::logging::start(&config.log)?;
+    grapevine_base::telemetry::logging::start(&config.log)?;
     let packs = config.server.data_dir.join("packs");
     let (stop, stopped) = oneshot::channel::<()>();
     let (ready, listening) = oneshot::channel();

@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex};
 use anyhow::Result;
 use grapevine_logql::quantity::format_binary_bytes;
 use grapevine_loki::{Counts, Event, Progress, Reporter, RuleFile, Source};
+use grapevine_server::metadata::rules::group::Group;
 use tokio::time::Instant;
 
 use crate::cli::output;
 use crate::cli::terminal::Destination;
-use crate::rules::group::Group;
 
 /// The time between two progress lines in a file or a pipe. A terminal has one line, which is updated.
 const LOGGED_PROGRESS_SECONDS: u64 = 10;

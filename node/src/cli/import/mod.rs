@@ -8,9 +8,14 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use async_trait::async_trait;
+use grapevine_base::config::ConfigError;
+use grapevine_base::runtime::env::{SystemClock, WallClock};
+use grapevine_ingest::push::labeling::metadata::normal_name;
 use grapevine_loki::{
     Config, Failure, Import, ImportOptions, Reporter, Request, Response, RuleFile, Source, Target, Transport,
 };
+use grapevine_server::metadata::rules::group::Group;
+use grapevine_server::metadata::rules::{print, read};
 use reqwest::Method;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -20,11 +25,6 @@ use self::display::Display;
 use super::client::Client;
 use super::exit::{Exit, ExitError};
 use super::output;
-use crate::config::ConfigError;
-use crate::env::{SystemClock, WallClock};
-use crate::push::metadata::normal_name;
-use crate::rules::group::Group;
-use crate::rules::{print, read};
 
 /// How much of a response is read. The largest one is a rule group.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
@@ -109,7 +109,7 @@ fn check_setting(table: &str, key: &str, value: &toml::Value) -> Result<(), Stri
     if table == "http" && key.starts_with("tls_") {
         return Ok(());
     }
-    match crate::config::Config::load(&format!("[{table}]\n{key} = {value}"), [], []) {
+    match grapevine_base::config::Config::load(&format!("[{table}]\n{key} = {value}"), [], []) {
         Ok(_) => Ok(()),
         Err(ConfigError::Elsewhere { reason, .. }) => {
             Err(reason.trim_end_matches("; remove the setting").to_owned())

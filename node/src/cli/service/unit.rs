@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use grapevine_base::config::variable_of;
 
 use crate::cli::sources::{CREDENTIAL_FILES, CREDENTIALS, ConfigArgs};
-use crate::config::variable_of;
 
 /// The folders of units. A file hides those of the same name in later folders.
 const FOLDERS: [&str; 6] = [

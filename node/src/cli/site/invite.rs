@@ -4,16 +4,16 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use grapevine_base::tls::trust;
+use grapevine_server::sites::hub::json::{InviteRequest, InviteResponse, RevokeResponse};
+use grapevine_server::sites::link::HubUrl;
+use grapevine_server::sites::token::{Token, check_name};
 
 use super::show::warn;
 use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::print;
-use crate::sites::hub::json::{InviteRequest, InviteResponse, RevokeResponse};
-use crate::sites::link::HubUrl;
-use crate::sites::token::{Token, check_name};
-use crate::tls::trust;
 
 /// Maximum size of the certificates in a token. It is enough for a chain, but not for a bundle of public CAs.
 const CERTIFICATES_BYTES_MAX: usize = 16 << 10;

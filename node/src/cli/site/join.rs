@@ -4,18 +4,18 @@ use std::io::{self, IsTerminal, Read};
 
 use anyhow::{Context, Result};
 use clap::Args;
+use grapevine_base::runtime::env::Env;
+use grapevine_server::sites::settings::Settings;
+use grapevine_server::sites::token::{TOKEN_BYTES_MAX, Token};
+use grapevine_server::sites::uplink::error::{ConnectError, MembershipError};
+use grapevine_server::sites::uplink::json::{JoinRequest, UplinkReport, UplinkState};
+use grapevine_server::sites::uplink::{join_stopped, leave_stopped};
 
 use super::show::warn;
 use super::target::{Target, TargetArgs};
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::terminal::eprint_row;
-use crate::env::Env;
-use crate::sites::settings::Settings;
-use crate::sites::token::{TOKEN_BYTES_MAX, Token};
-use crate::sites::uplink::error::{ConnectError, MembershipError};
-use crate::sites::uplink::json::{JoinRequest, UplinkReport, UplinkState};
-use crate::sites::uplink::{join_stopped, leave_stopped};
 
 /// Arguments of `grapevine site join`.
 #[derive(Debug, Args)]

@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
+use grapevine_base::config::units::Period;
+use grapevine_server::api::admin::ring::size;
+use grapevine_server::sites::hub::json::{SiteList, SiteStatus};
+use grapevine_server::sites::uplink::json::{UplinkReport, UplinkState};
 use serde::Serialize;
 
-use crate::api::ring::size;
 use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
 use crate::cli::exit::Exit;
 use crate::cli::output::print;
 use crate::cli::table::aligned;
 use crate::cli::terminal::{Destination, eprint_row};
-use crate::config::units::Period;
-use crate::sites::hub::json::{SiteList, SiteStatus};
-use crate::sites::uplink::json::{UplinkReport, UplinkState};
 
 const HEADINGS: [&str; 9] =
     ["NAME", "STATE", "LAST SEEN", "VERSION", "LINKS", "LAG", "SENT", "RECEIVED", "TENANTS"];

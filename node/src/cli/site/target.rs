@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use clap::Args;
+use grapevine_base::config::Config;
+use grapevine_server::sites::uplink::json::UplinkReport;
 
 use crate::cli::arguments::{ClientArgs, DEFAULT_ADDR};
 use crate::cli::client::Client;
@@ -13,8 +15,6 @@ use crate::cli::lock::lock;
 use crate::cli::owner::Owner;
 use crate::cli::service::{self, Place};
 use crate::cli::sources::ConfigArgs;
-use crate::config::Config;
-use crate::sites::uplink::json::UplinkReport;
 
 /// Selects a node of the site.
 #[derive(Debug, Args)]

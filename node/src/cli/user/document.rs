@@ -1,8 +1,7 @@
 //! Changes the text of a users file, and keeps its comments and layout.
 
+use grapevine_access::users::{Credentials, Users};
 use toml_edit::{DocumentMut, Item, RawString, Table, TableLike, Value};
-
-use crate::access::users::{Credentials, Users};
 
 const USERS: &str = "users";
 const GROUPS: &str = "groups";
@@ -183,9 +182,10 @@ fn put(table: &mut dyn TableLike, key: &str, mut value: Value) {
 
 #[cfg(test)]
 mod tests {
+    use grapevine_access::hash::{of_token, token_text};
+    use grapevine_access::users::Credentials;
+
     use super::{Changes, Document};
-    use crate::access::hash::{of_token, token_text};
-    use crate::access::users::Credentials;
 
     fn changes(token: &str, permission: &str) -> Changes {
         let secret = Some(("token", token_text(&of_token(token))));

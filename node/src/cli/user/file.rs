@@ -6,9 +6,8 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use grapevine_access::FILE_BYTES_MAX;
 use rustix::fs::{XattrFlags, fsetxattr, getxattr};
-
-use crate::access::FILE_BYTES_MAX;
 
 /// The extended attributes that control who may read a file: its ACL and its SELinux label.
 const ACCESS_ATTRIBUTES: [&str; 2] = ["system.posix_acl_access", "security.selinux"];

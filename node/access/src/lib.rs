@@ -1,0 +1,295 @@
+//! Authentication and authorization for the HTTP API: passwords, tokens, tenants and permissions.
+//!
+//! This crate is internal and has no stable API. Programs use the crate `grapevine`.
+
+pub mod cookies;
+mod dn;
+pub mod hash;
+mod ldap;
+pub mod login;
+pub mod oidc;
+mod oidc_users;
+pub mod principal;
+mod proxy;
+pub mod sessions;
+mod throttle;
+pub mod users;
+pub mod watch;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, RwLock};
+
+use anyhow::Context;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use grapevine_base::config::Config;
+use grapevine_base::config::sections::proxy::ProxySettings;
+use grapevine_base::runtime::exec::{Exec, Lane};
+use grapevine_base::telemetry::metrics::Metrics;
+use ring::hmac;
+use ring::rand::SystemRandom;
+
+use self::hash::{PasswordHash, of_token};
+use self::ldap::Directory;
+use self::proxy::Proxies;
+use self::users::{Credentials, User, Users};
+
+/// Maximum size of the users file.
+pub const FILE_BYTES_MAX: u64 = 4 << 20;
+/// Maximum number of password verifications that are running or queued. Each takes about 0.2 s of CPU time, so a flood
+/// of wrong passwords must not build up a long queue.
+const VERIFYING_MAX: usize = 32;
+/// Maximum combined size of a user name and a password.
+const CREDENTIALS_BYTES_MAX: usize = 4096;
+/// Maximum number of verified credentials in the cache.
+const KNOWN_MAX: usize = 10_000;
+
+const POISON: &str = "no one panics with the users locked";
+
+/// Why authentication failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The credentials are missing or match no user.
+    Unknown,
+    /// Too many passwords are being verified.
+    Busy,
+}
+
+/// Authenticates users against the users file, which is reloaded when it changes.
+#[derive(Debug)]
+pub struct Access {
+    path: PathBuf,
+    oidc: Option<Box<oidc::Oidc>>,
+    users: RwLock<Arc<Users>>,
+    /// The key that derives cache entries from credentials. It is random for each process.
+    key: hmac::Key,
+    /// The HMACs of credentials that were verified successfully.
+    known: Mutex<BTreeSet<Vec<u8>>>,
+    verifying: AtomicUsize,
+    /// A dummy hash that is checked for unknown users, so that timing does not reveal which users exist.
+    nobody: PasswordHash,
+    proxies: Option<Proxies>,
+    directory: Option<Directory>,
+    throttle: throttle::Throttle,
+}
+
+impl Access {
+    /// Reads the users file.
+    ///
+    /// # Errors
+    /// The file cannot be read or parsed.
+    pub fn open(path: &Path) -> anyhow::Result<Self> {
+        Self::with_proxies(path, None)
+    }
+
+    /// Sets up the login methods of a configuration. Returns `None` if it has no users file.
+    #[doc(hidden)]
+    pub fn configured(config: &Config, metrics: &Arc<Metrics>) -> anyhow::Result<Option<Self>> {
+        let proxies = ProxySettings::parse(&config.http).map_err(anyhow::Error::msg)?.map(Proxies);
+        let ldap = Some(&config.ldap).filter(|ldap| ldap.is_enabled());
+        if config.http.users.as_os_str().is_empty() {
+            for (key, is_set) in [("http.user_header", proxies.is_some()), ("ldap.urls", ldap.is_some())] {
+                anyhow::ensure!(
+                    !is_set,
+                    "`{key}` needs `http.users`, the file that grants users and groups access"
+                );
+            }
+            return Ok(None);
+        }
+        let mut access = Self::with_proxies(&config.http.users, proxies)?;
+        access.directory = ldap.map(|ldap| Directory::open(ldap, metrics.clone())).transpose()?;
+        Ok(Some(access))
+    }
+
+    fn with_proxies(path: &Path, proxies: Option<Proxies>) -> anyhow::Result<Self> {
+        let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new());
+        Ok(Access {
+            path: path.to_owned(),
+            users: RwLock::new(Arc::new(read(path, proxies.as_ref())?)),
+            key: key.map_err(|_| anyhow::anyhow!("the operating system failed to provide random numbers"))?,
+            known: Mutex::default(),
+            oidc: None,
+            verifying: AtomicUsize::new(0),
+            throttle: throttle::Throttle::default(),
+            nobody: PasswordHash::new("")?,
+            proxies,
+            directory: None,
+        })
+    }
+
+    /// The path of the users file.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Reloads the file. Users who were removed are rejected from now on.
+    ///
+    /// # Errors
+    /// The file cannot be read or parsed. The previous users then stay in effect.
+    pub fn reload(&self) -> anyhow::Result<()> {
+        let users = Arc::new(read(&self.path, self.proxies.as_ref())?);
+        *self.users.write().expect(POISON) = users;
+        self.known.lock().expect(POISON).clear();
+        self.throttle.forget_failures();
+        Ok(())
+    }
+
+    /// Returns the user that an `Authorization` header authenticates.
+    ///
+    /// # Errors
+    /// [`Refusal`]
+    pub async fn who(&self, exec: &Exec, authorization: Option<&str>) -> Result<Arc<User>, Refusal> {
+        let authorization = authorization.ok_or(Refusal::Unknown)?;
+        let users = self.users.read().expect(POISON).clone();
+        if let Some(token) = user_token(authorization) {
+            return users.with_token(&of_token(&token)).cloned().ok_or(Refusal::Unknown);
+        }
+        let (name, password) = basic_credentials(authorization).ok_or(Refusal::Unknown)?;
+        self.with_password(exec, &users, &name, &password).await
+    }
+
+    async fn with_password(
+        &self,
+        exec: &Exec,
+        users: &Arc<Users>,
+        name: &str,
+        password: &str,
+    ) -> Result<Arc<User>, Refusal> {
+        let found = users.named(name);
+        let credentials = hmac::sign(&self.key, format!("{name}:{password}").as_bytes()).as_ref().to_vec();
+        if let Some((user, _)) = found
+            && self.known.lock().expect(POISON).contains(&credentials)
+        {
+            return Ok(user.clone());
+        }
+        let hash = found.map_or(&self.nobody, |(_, hash)| hash).clone();
+        let password = password.to_owned();
+        let is_right = {
+            let _place = Place::take(&self.verifying).ok_or(Refusal::Busy)?;
+            exec.run(Lane::Decode, move || hash.is_of(&password)).await
+        };
+        let (user, _) = found.filter(|_| is_right).ok_or(Refusal::Unknown)?;
+        let is_current = Arc::ptr_eq(&*self.users.read().expect(POISON), users);
+        let mut known = self.known.lock().expect(POISON);
+        if known.len() >= KNOWN_MAX {
+            known.clear();
+        }
+        if is_current {
+            known.insert(credentials);
+        }
+        Ok(user.clone())
+    }
+}
+
+/// The token in an `Authorization` header with the `Bearer` scheme.
+fn bearer_token(authorization: &str) -> Option<&str> {
+    let (scheme, token) = authorization.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
+/// A user's token in an `Authorization` header. Splunk's clients send it with the scheme `Splunk`. Elasticsearch's use
+/// `ApiKey`, with the token either as it is or as `ID:TOKEN` in Base64.
+fn user_token(authorization: &str) -> Option<String> {
+    let (scheme, token) = authorization.split_once(' ')?;
+    let (is, token) = (|name: &str| scheme.eq_ignore_ascii_case(name), token.trim());
+    if is("apikey") {
+        let decoded = STANDARD.decode(token).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+        let key = decoded.as_deref().and_then(|text| text.split_once(':'));
+        return Some(key.map_or(token, |(_, key)| key).to_owned());
+    }
+    (is("bearer") || is("splunk")).then(|| token.to_owned())
+}
+
+/// The user name and the password in an `Authorization` header with the `Basic` scheme.
+pub fn basic_credentials(authorization: &str) -> Option<(String, String)> {
+    let (scheme, encoded) = authorization.split_once(' ')?;
+    let encoded = encoded.trim();
+    if !scheme.eq_ignore_ascii_case("basic") || encoded.len() > CREDENTIALS_BYTES_MAX {
+        return None;
+    }
+    let decoded = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
+    let (name, password) = decoded.split_once(':')?;
+    Some((name.to_owned(), password.to_owned()))
+}
+
+/// One of the limited slots for password verification.
+struct Place<'a>(&'a AtomicUsize);
+
+impl<'a> Place<'a> {
+    fn take(count: &'a AtomicUsize) -> Option<Self> {
+        let taken = Place(count);
+        (count.fetch_add(1, Ordering::AcqRel) < VERIFYING_MAX).then_some(taken)
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+fn read(path: &Path, proxies: Option<&Proxies>) -> anyhow::Result<Users> {
+    let wrong = || format!("failed to load the users file `{}`", path.display());
+    let bytes = std::fs::metadata(path).with_context(wrong)?.len();
+    anyhow::ensure!(
+        bytes <= FILE_BYTES_MAX,
+        "the users file `{}` is too large: {bytes} bytes, limit {FILE_BYTES_MAX}",
+        path.display()
+    );
+    let text = std::fs::read_to_string(path).with_context(wrong)?;
+    let credentials = proxies.map_or(Credentials::Required, |_| Credentials::Optional);
+    Users::parse_with(&text, credentials).map_err(anyhow::Error::msg).with_context(wrong)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU32;
+
+    use base64::Engine;
+    use base64::engine::general_purpose::STANDARD;
+    use grapevine_base::runtime::exec::Exec;
+
+    use super::hash::{PasswordHash, of_token, token_text};
+    use super::{Access, Refusal};
+
+    fn basic(text: &str) -> String {
+        format!("Basic {}", STANDARD.encode(text))
+    }
+
+    #[tokio::test]
+    async fn users_are_known_by_password_or_token_until_the_file_says_otherwise() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("users.toml");
+        let hash = PasswordHash::with_rounds("hush", NonZeroU32::new(5).unwrap()).unwrap().to_text();
+        let token = token_text(&of_token("t"));
+        let text = format!(
+            "[users.a]\npassword = '{hash}'\ntenants = ['x']\nmay = ['read']\n\
+             [users.b]\ntoken = '{token}'\ntenants = ['*']\nmay = ['write']"
+        );
+        std::fs::write(&path, &text).unwrap();
+        let access = Access::open(&path).unwrap();
+        let exec = Exec::inline();
+        let name = async |shown: Option<String>| {
+            access.who(&exec, shown.as_deref()).await.map(|user| user.name.clone())
+        };
+        for _ in 0..2 {
+            assert_eq!(name(Some(basic("a:hush"))).await.as_deref(), Ok("a"));
+            assert_eq!(name(Some("bearer t".into())).await.as_deref(), Ok("b"));
+            for shown in ["a:hus", "a:", "b:t", "c:hush", "a"] {
+                assert_eq!(name(Some(basic(shown))).await, Err(Refusal::Unknown), "{shown}");
+            }
+            for shown in ["", "Basic", "Basic !", "Bearer x", "Digest t", "Bearer"] {
+                assert_eq!(name(Some(shown.into())).await, Err(Refusal::Unknown), "{shown}");
+            }
+        }
+        std::fs::write(&path, "nonsense").unwrap();
+        access.reload().unwrap_err();
+        assert_eq!(name(Some(basic("a:hush"))).await.as_deref(), Ok("a"), "a broken file changes nothing");
+        std::fs::write(&path, text.replace("[users.a]", "[users.z]")).unwrap();
+        access.reload().unwrap();
+        assert_eq!(name(Some(basic("a:hush"))).await, Err(Refusal::Unknown));
+        assert_eq!(name(None).await, Err(Refusal::Unknown));
+    }
+}

@@ -1,0 +1,115 @@
+//! An authenticated user, whatever the login method, and what the user is granted.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use grapevine_logql::ast::Matcher;
+use serde::Deserialize;
+
+use super::users::Permission;
+
+/// Maximum size of a user name that a directory, a proxy or `grapevine user` supplies.
+pub const NAME_BYTES_MAX: usize = 256;
+
+/// Whether a user name is fit to appear in messages and in the audit trail.
+pub fn is_valid_name(name: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len()) && name.trim() == name && !name.contains(char::is_control)
+}
+
+/// An entry of `permissions`. It is [`Permission`] with the values that were added after that enum was published.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Privilege {
+    Read,
+    Write,
+    Delete,
+    Admin,
+    /// Query the audit trail.
+    Audit,
+}
+
+impl Privilege {
+    /// The same value in the published enum, if it has one.
+    pub(crate) fn permission(self) -> Option<Permission> {
+        match self {
+            Privilege::Read => Some(Permission::Read),
+            Privilege::Write => Some(Permission::Write),
+            Privilege::Delete => Some(Permission::Delete),
+            Privilege::Admin => Some(Permission::Admin),
+            Privilege::Audit => None,
+        }
+    }
+}
+
+impl From<Permission> for Privilege {
+    fn from(permission: Permission) -> Self {
+        match permission {
+            Permission::Read => Privilege::Read,
+            Permission::Write => Privilege::Write,
+            Permission::Delete => Privilege::Delete,
+            Permission::Admin => Privilege::Admin,
+        }
+    }
+}
+
+/// What one user or group of the users file is granted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Grant {
+    /// `None` means all tenants.
+    pub(crate) tenants: Option<BTreeSet<String>>,
+    pub(crate) privileges: BTreeSet<Privilege>,
+    /// The stream selectors of which at least one must match. `None` means all streams.
+    pub selectors: Option<Vec<Vec<Matcher>>>,
+}
+
+impl Grant {
+    fn covers(&self, tenant: &str) -> bool {
+        self.tenants.as_ref().is_none_or(|tenants| tenants.contains(tenant))
+    }
+}
+
+/// An authenticated user.
+///
+/// Grants are not merged, so that a group that may write to one tenant and a group that may read another do not add up to
+/// writing to both.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Principal {
+    pub name: String,
+    /// How the user was authenticated: `password`, `token`, `oidc`, `ldap` or `proxy`.
+    pub method: &'static str,
+    pub grants: Vec<Arc<Grant>>,
+}
+
+impl Principal {
+    fn grants_with(&self, privilege: Privilege) -> impl Iterator<Item = &Grant> {
+        self.grants.iter().map(|grant| &**grant).filter(move |grant| grant.privileges.contains(&privilege))
+    }
+
+    /// Whether the user has a privilege for at least one tenant.
+    pub fn has(&self, privilege: Privilege) -> bool {
+        self.grants_with(privilege).next().is_some()
+    }
+
+    /// Whether the user has a privilege for this tenant.
+    pub fn has_for(&self, privilege: Privilege, tenant: &str) -> bool {
+        self.grants_with(privilege).any(|grant| grant.covers(tenant))
+    }
+
+    /// The selectors to which a privilege is limited in a tenant. `None` means all streams.
+    pub fn selectors(&self, privilege: Privilege, tenant: &str) -> Option<Vec<Vec<Matcher>>> {
+        let mut all: Vec<Vec<Matcher>> = Vec::new();
+        for grant in self.grants_with(privilege).filter(|grant| grant.covers(tenant)) {
+            all.extend(grant.selectors.clone()?);
+        }
+        Some(all)
+    }
+
+    /// The user's tenant, if there is exactly one. It is the default for requests that name none.
+    pub fn only_tenant(&self) -> Option<&str> {
+        let mut all: BTreeSet<&str> = BTreeSet::new();
+        for grant in &self.grants {
+            all.extend(grant.tenants.as_ref()?.iter().map(String::as_str));
+        }
+        all.first().copied().filter(|_| all.len() == 1)
+    }
+}

@@ -1,0 +1,239 @@
+//! The retention rules of a tenant: `retention_period` and `retention_stream`.
+//!
+//! A stream's entries of one UTC day expire together, when the end of the day is older than the stream's period. An entry is
+//! therefore kept for at least its period, and at most one day longer. This module does no IO.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use grapevine_logql::parse::parse_matchers;
+use grapevine_storage::index::{Day, Matcher};
+use grapevine_storage::stream::Labels;
+
+use super::{Limits, TenantLimits};
+use crate::config::latest::{Latest, TooOften};
+use crate::config::sections::audit::AUDIT_TENANT;
+use crate::pushdown::{compile, matches};
+use crate::runtime::env::WallClock;
+
+/// A selector in `retention_stream` that cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("`retention_stream.selector` = `{selector}` cannot be used: {problem}")]
+pub struct BadSelector {
+    /// As it was written.
+    pub selector: String,
+    /// What is wrong with it.
+    pub problem: String,
+}
+
+/// The rules of all tenants.
+#[derive(Debug, Default)]
+pub struct Retention {
+    book: Latest<Book>,
+    /// Its confirmed time limits every `now` that is passed in.
+    clock: Option<Arc<dyn WallClock>>,
+}
+
+/// Which rules are whose.
+#[derive(Clone, Debug, Default)]
+struct Book {
+    everyone: Rules,
+    own: BTreeMap<String, Rules>,
+}
+
+/// The rules of one tenant.
+#[derive(Clone, Debug, Default)]
+struct Rules {
+    /// In nanoseconds; `None` means unlimited.
+    period: Option<i64>,
+    /// The highest priority first; of equal ones, the first written.
+    streams: Vec<StreamRule>,
+}
+
+#[derive(Clone, Debug)]
+struct StreamRule {
+    priority: i64,
+    matchers: Vec<Matcher>,
+    /// ns.
+    period: i64,
+}
+
+impl Retention {
+    /// Reads the rules of all tenants.
+    ///
+    /// # Errors
+    /// A selector is invalid.
+    pub fn new(limits: &TenantLimits) -> Result<Self, BadSelector> {
+        let own = limits.with_internal().map(|(tenant, limits)| Ok((tenant.to_owned(), Rules::new(limits)?)));
+        let book = Book { everyone: Rules::new(limits.everyone())?, own: own.collect::<Result<_, _>>()? };
+        Ok(Retention { book: Latest::from(book), clock: None })
+    }
+
+    /// Lets nothing expire that has not expired by the confirmed time of `clock`.
+    #[doc(hidden)]
+    pub fn confirmed_by(self, clock: Arc<dyn WallClock>) -> Self {
+        Retention { clock: Some(clock), ..self }
+    }
+
+    /// Whether any logs ever expire. The audit trail does not count, because every node has a period for it.
+    #[doc(hidden)]
+    pub fn is_configured(&self) -> bool {
+        let is_limited = |(tenant, rules): (&String, &Rules)| tenant != AUDIT_TENANT && rules.is_limited();
+        self.book.everyone.is_limited() || self.book.own.iter().any(is_limited)
+    }
+
+    /// Lets other rules hold from now on, for all who have these.
+    ///
+    /// # Errors
+    /// That was done too often.
+    pub fn replace(&self, retention: &Retention) -> Result<(), TooOften> {
+        self.book.replace(Book::clone(&retention.book))
+    }
+
+    /// Whether what a stream holds of a day is to be gone at `now`.
+    pub fn is_expired(&self, tenant: &str, labels: &Labels, day: Day, now: i64) -> bool {
+        self.of(tenant).period(labels).is_some_and(|period| is_over(day, period, self.confirmed(now)))
+    }
+
+    /// The first moment of the oldest day of which a stream's entries are kept at `now`; none if all are.
+    pub fn oldest_kept(&self, tenant: &str, labels: &Labels, now: i64) -> Option<i64> {
+        let period = self.of(tenant).period(labels)?;
+        Some(*Day::of(self.confirmed(now).saturating_sub(period)).timestamps().start())
+    }
+
+    /// Whether all that a tenant may hold of a day is to be gone at `now`, whatever its streams are.
+    pub fn is_day_expired(&self, tenant: &str, day: Day, now: i64) -> bool {
+        self.of(tenant).longest().is_some_and(|period| is_over(day, period, self.confirmed(now)))
+    }
+
+    /// Whether anything of a tenant ever expires.
+    pub fn is_limited(&self, tenant: &str) -> bool {
+        self.of(tenant).is_limited()
+    }
+
+    /// How many of a tenant's periods have passed a day: as long as that is the same, no more of the day has expired.
+    pub fn periods_passed(&self, tenant: &str, day: Day, now: i64) -> usize {
+        let (rules, now) = (self.of(tenant), self.confirmed(now));
+        let periods = rules.streams.iter().map(|rule| rule.period).chain(rules.period);
+        periods.filter(|period| is_over(day, *period, now)).count()
+    }
+
+    fn confirmed(&self, now: i64) -> i64 {
+        self.clock.as_ref().map_or(now, |clock| clock.confirmed().min(now))
+    }
+
+    fn of(&self, tenant: &str) -> &Rules {
+        let book: &Book = &self.book;
+        book.own.get(tenant).unwrap_or(&book.everyone)
+    }
+}
+
+impl Rules {
+    fn new(limits: &Limits) -> Result<Self, BadSelector> {
+        let rule = |rule: &super::RetentionStream| {
+            let bad = |problem: String| BadSelector { selector: rule.selector.clone(), problem };
+            let selector = parse_matchers(&rule.selector).map_err(|error| bad(error.to_string()))?;
+            let matchers = compile(&selector).map_err(|error| bad(error.to_string()))?;
+            Ok(StreamRule { priority: rule.priority, matchers, period: rule.period.nanos() })
+        };
+        let mut streams = limits.retention_stream.iter().map(rule).collect::<Result<Vec<_>, _>>()?;
+        streams.sort_by_key(|rule| std::cmp::Reverse(rule.priority));
+        let period = (!limits.retention_period.is_zero()).then(|| limits.retention_period.nanos());
+        Ok(Rules { period, streams })
+    }
+
+    fn is_limited(&self) -> bool {
+        self.period.is_some() || !self.streams.is_empty()
+    }
+
+    fn period(&self, labels: &Labels) -> Option<i64> {
+        let rule = self.streams.iter().find(|rule| matches(&rule.matchers, labels));
+        rule.map(|rule| rule.period).or(self.period)
+    }
+
+    fn longest(&self) -> Option<i64> {
+        Some(self.streams.iter().map(|rule| rule.period).fold(self.period?, i64::max))
+    }
+}
+
+fn is_over(day: Day, period: i64, now: i64) -> bool {
+    day.timestamps().end().saturating_add(period) < now
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_storage::index::Day;
+    use grapevine_storage::stream::Labels;
+
+    use super::Retention;
+    use crate::config::limits::{Limits, RetentionStream, TenantLimits};
+    use crate::config::units::Period;
+
+    const TODAY: i32 = 20_000;
+
+    fn limits(period: u64, streams: &[(&str, i64, u64)]) -> Limits {
+        let rule = |(selector, priority, days): &(&str, i64, u64)| RetentionStream {
+            selector: (*selector).to_owned(),
+            priority: *priority,
+            period: Period::days(*days),
+        };
+        let retention_stream = streams.iter().map(rule).collect();
+        Limits { retention_period: Period::days(period), retention_stream, ..Limits::default() }
+    }
+
+    /// On how many days before today a stream's entries are still there at noon.
+    fn days_kept(retention: &Retention, tenant: &str, app: &str) -> usize {
+        let labels = Labels::new([("app", app)]);
+        let noon = Day(TODAY).timestamps().start() + 43_200_000_000_000;
+        let kept = |day: &i32| !retention.is_expired(tenant, &labels, Day(*day), noon);
+        (TODAY - 1000..TODAY).filter(kept).count()
+    }
+
+    #[test]
+    fn the_rule_of_highest_priority_decides_and_days_go_as_a_whole() {
+        let everyone =
+            limits(7, &[(r#"{app=~"a.*"}"#, 1, 3), (r#"{app="ab"}"#, 2, 30), (r#"{app="ab"}"#, 2, 40)]);
+        let retention =
+            Retention::new(&TenantLimits::new(everyone, [("own".to_owned(), limits(0, &[("{}", 0, 2)]))]))
+                .unwrap();
+        for (tenant, app, days) in [("t", "x", 7), ("t", "a", 3), ("t", "ab", 30), ("own", "x", 2)] {
+            // At noon, the day at the retention boundary is only half expired, so it is kept.
+            assert_eq!(days_kept(&retention, tenant, app), days, "{tenant} {app}");
+        }
+    }
+
+    #[test]
+    fn what_is_taken_in_is_what_has_not_expired() {
+        let retention = Retention::new(&TenantLimits::new(limits(3, &[]), [])).unwrap();
+        let labels = Labels::new([("app", "a")]);
+        for now in [0, 1, 86_399_999_999_999].map(|offset| Day(TODAY).timestamps().start() + offset) {
+            let oldest = retention.oldest_kept("t", &labels, now).unwrap();
+            assert!(!retention.is_expired("t", &labels, Day::of(oldest), now), "{now}");
+            assert!(retention.is_expired("t", &labels, Day::of(oldest - 1), now), "{now}");
+        }
+    }
+
+    #[test]
+    fn a_day_is_dropped_whole_only_when_the_longest_period_is_over() {
+        let of = |limits| Retention::new(&TenantLimits::new(limits, [])).unwrap();
+        let is_over = |retention: &Retention, days| {
+            let now = Day(TODAY + days).timestamps().start() + 1;
+            retention.is_day_expired("t", Day(TODAY), now)
+        };
+        let mixed = of(limits(2, &[(r#"{a="b"}"#, 0, 5)]));
+        assert_eq!([3, 5, 6].map(|days| is_over(&mixed, days)), [false, false, true]);
+        let passed = |days| mixed.periods_passed("t", Day(TODAY), Day(TODAY + days).timestamps().start() + 1);
+        assert_eq!([2, 3, 5, 6].map(passed), [0, 1, 1, 2]);
+        let forever = of(limits(0, &[(r#"{a="b"}"#, 0, 1)]));
+        assert!(!is_over(&forever, 900) && forever.is_limited("t"));
+        assert!(!of(Limits::default()).is_limited("t"));
+    }
+
+    #[test]
+    fn a_selector_that_is_none_is_named() {
+        for selector in ["{", "{a=~\"(\"}", "{a=\"b\"} |= \"c\""] {
+            let error = Retention::new(&TenantLimits::new(limits(1, &[(selector, 0, 1)]), [])).unwrap_err();
+            assert_eq!(error.selector, selector);
+        }
+    }
+}

@@ -1,0 +1,543 @@
+//! Configuration from a TOML file, `GRAPEVINE_*` environment variables and flags, in rising precedence.
+//!
+//! The sources are merged before validation, so all three accept the same values. An unknown setting is an error that suggests
+//! the closest name. The rest of the node receives a [`Config`], in which every setting has a value.
+
+pub mod check;
+pub(crate) mod keys;
+pub mod latest;
+pub mod limits;
+pub mod reference;
+pub mod reload;
+pub mod sections;
+mod sources;
+pub mod suggest;
+pub mod units;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use toml::{Table, Value};
+
+use self::keys::Table as KeyTable;
+use self::sections::audit::{AUDIT_TENANT, Audit, AuditWritten};
+use self::sections::cluster::{Cluster, ClusterWritten};
+use self::sections::collecting::{Agent, AgentWritten, Syslog, SyslogWritten};
+use self::sections::http::{Http, HttpWritten};
+use self::sections::hub::{Hub, HubWritten};
+use self::sections::ingest::{Ingest, IngestWritten};
+use self::sections::intake::{Gelf, GelfWritten, Grpc, GrpcWritten};
+use self::sections::ldap::{Ldap, LdapWritten};
+use self::sections::oidc::{Oidc, OidcWritten};
+use self::sections::proxy::ProxySettings;
+use self::sections::rules::{Rules, RulesWritten};
+use self::sections::server::{
+    ChunkStore, Disk, DiskWritten, Head, HeadWritten, Housekeeping, HousekeepingWritten, Log, LogWritten,
+    Memory, MemoryWritten, S3, S3Written, Server, ServerWritten, Wal, WalWritten,
+};
+use self::sections::site::{Site, SiteWritten};
+use self::sections::ui::{Ui, UiWritten};
+use crate::config::limits::{Limits, LimitsWritten, TenantLimits};
+
+pub use self::keys::Key;
+use self::sections::server;
+pub use self::sources::{paths, variable_of};
+
+/// Bytes of a configuration file.
+pub const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// Tenants with limits of their own.
+const TENANTS_MAX: usize = 10_000;
+
+/// The configuration that is meant.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct Config {
+    /// The node itself.
+    #[serde(flatten)]
+    pub server: Server,
+    /// The cluster.
+    pub cluster: Cluster,
+    /// Who reaches the HTTP API.
+    pub http: Http,
+    /// Logins against a directory.
+    pub ldap: Ldap,
+    /// Access to S3.
+    pub s3: S3,
+    /// Login with OpenID Connect.
+    pub oidc: Oidc,
+    /// The write-ahead log.
+    pub wal: Wal,
+    /// The heads.
+    pub head: Head,
+    /// The memory budget.
+    pub memory: Memory,
+    /// The disk.
+    pub disk: Disk,
+    /// What is done with packs when no one asks.
+    pub housekeeping: Housekeeping,
+    /// Rules and alerts.
+    pub rules: Rules,
+    /// The ingest pipeline.
+    pub ingest: Ingest,
+    /// Syslog from devices.
+    pub syslog: Syslog,
+    /// The GELF port.
+    pub gelf: Gelf,
+    /// The gRPC port.
+    pub grpc: Grpc,
+    /// The agent within the node.
+    pub agent: Agent,
+    /// The audit trail.
+    pub audit: Audit,
+    /// The link to a hub.
+    pub site: Site,
+    /// The sites that connect to this node.
+    pub hub: Hub,
+    /// The web UI.
+    pub ui: Ui,
+    /// The node's own log.
+    pub log: Log,
+    /// Limits of every tenant.
+    pub limits: Limits,
+    /// Tenants with limits of their own.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tenants: BTreeMap<String, Tenant>,
+}
+
+/// What is configured for one tenant.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct Tenant {
+    /// Its limits, those of everyone where it has none of its own.
+    pub limits: Limits,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Written {
+    #[serde(flatten)]
+    server: ServerWritten,
+    cluster: ClusterWritten,
+    http: HttpWritten,
+    ldap: LdapWritten,
+    s3: S3Written,
+    oidc: OidcWritten,
+    wal: WalWritten,
+    head: HeadWritten,
+    memory: MemoryWritten,
+    disk: DiskWritten,
+    housekeeping: HousekeepingWritten,
+    rules: RulesWritten,
+    ingest: IngestWritten,
+    syslog: SyslogWritten,
+    gelf: GelfWritten,
+    grpc: GrpcWritten,
+    agent: AgentWritten,
+    audit: AuditWritten,
+    site: SiteWritten,
+    hub: HubWritten,
+    ui: UiWritten,
+    log: LogWritten,
+    limits: LimitsWritten,
+    tenants: BTreeMap<String, TenantWritten>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct TenantWritten {
+    limits: LimitsWritten,
+}
+
+/// A configuration that cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ConfigError {
+    /// The file is not TOML, or a value is not of its key's kind.
+    #[error("{0}")]
+    Syntax(String),
+    /// A key that does not exist.
+    #[error("unknown setting `{key}`{}", hint(.nearest))]
+    UnknownKey {
+        /// The key with its tables.
+        key: String,
+        /// The nearest one that exists.
+        nearest: Option<String>,
+    },
+    /// A limit that Loki has and that has no meaning here.
+    #[error("`{key}` is not supported: {reason}")]
+    Elsewhere {
+        /// The key with its tables.
+        key: String,
+        /// Why, and what to do.
+        reason: &'static str,
+    },
+    /// A variable that belongs to no key.
+    #[error("unknown environment variable `{variable}`{}", hint(.nearest))]
+    UnknownVariable {
+        /// Its name.
+        variable: String,
+        /// The nearest one that exists.
+        nearest: Option<String>,
+    },
+    /// A value that makes no sense.
+    #[error("{0}")]
+    Value(String),
+}
+
+fn hint(nearest: &Option<String>) -> String {
+    nearest.as_ref().map(|name| format!("; did you mean `{name}`?")).unwrap_or_default()
+}
+
+/// Every table of keys, in the order of the reference page.
+pub fn tables() -> Vec<KeyTable> {
+    vec![
+        Server::table(),
+        Cluster::table(),
+        Http::table(),
+        Ldap::table(),
+        Oidc::table(),
+        S3::table(),
+        Wal::table(),
+        Head::table(),
+        Memory::table(),
+        Disk::table(),
+        Housekeeping::table(),
+        Rules::table(),
+        Ingest::table(),
+        Syslog::table(),
+        Gelf::table(),
+        Grpc::table(),
+        Agent::table(),
+        Site::table(),
+        Hub::table(),
+        Ui::table(),
+        Log::table(),
+        Limits::table(),
+        // It comes after `[limits]`, so that a misplaced `retention_period` is taken to mean the logs.
+        Audit::table(),
+    ]
+}
+
+impl Config {
+    /// Puts the configuration together.
+    ///
+    /// `file` is the text of the TOML file, `variables` the environment (others than `GRAPEVINE_*` are passed
+    /// over), `flags` keys with their tables and values, such as `("limits.query_timeout", "5m")`.
+    ///
+    /// # Errors
+    /// The first thing that is wrong.
+    pub fn load(
+        file: &str,
+        variables: impl IntoIterator<Item = (String, String)>,
+        flags: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Self, ConfigError> {
+        let table = file.parse::<Table>();
+        // The full error would quote the line, which may contain a secret.
+        let syntax = |error: toml::de::Error| {
+            let before = error.span().and_then(|span| file.get(..span.start)).unwrap_or_default();
+            let line = before.matches('\n').count() + 1;
+            let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
+            ConfigError::Syntax(format!(
+                "TOML parse error at line {line}, column {column}: {}",
+                error.message()
+            ))
+        };
+        Self::of(table.map_err(syntax)?, variables, flags)
+    }
+
+    /// The same from a file that was parsed.
+    fn of(
+        file: Table,
+        variables: impl IntoIterator<Item = (String, String)>,
+        flags: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Self, ConfigError> {
+        let table = sources::merged(file, variables, flags)?;
+        let written = Value::Table(table)
+            .try_into()
+            .map_err(|error| ConfigError::Value(error.to_string().trim_end().to_owned()))?;
+        Self::meant(written)
+    }
+
+    fn meant(written: Written) -> Result<Self, ConfigError> {
+        let server = written.server.over(&Server::default());
+        let limits = written.limits.over(&Limits::default_for(server.tenancy));
+        if written.tenants.len() > TENANTS_MAX {
+            let text = format!(
+                "too many tenants with their own limits: {}, limit {TENANTS_MAX}",
+                written.tenants.len()
+            );
+            return Err(ConfigError::Value(text));
+        }
+        let tenants = written.tenants.into_iter();
+        let config = Config {
+            server,
+            cluster: written.cluster.over(&Cluster::default()),
+            http: written.http.over(&Http::default()),
+            ldap: written.ldap.over(&Ldap::default()),
+            s3: written.s3.over(&S3::default()),
+            oidc: written.oidc.over(&Oidc::default()),
+            wal: written.wal.over(&Wal::default()),
+            head: written.head.over(&Head::default()),
+            memory: written.memory.over(&Memory::default()),
+            disk: written.disk.over(&Disk::default()),
+            housekeeping: written.housekeeping.over(&Housekeeping::default()),
+            rules: written.rules.over(&Rules::default()),
+            ingest: written.ingest.over(&Ingest::default()),
+            syslog: written.syslog.over(&Syslog::default()),
+            gelf: written.gelf.over(&Gelf::default()),
+            grpc: written.grpc.over(&Grpc::default()),
+            agent: written.agent.over(&Agent::default()),
+            audit: written.audit.over(&Audit::default()),
+            site: written.site.over(&Site::default()),
+            hub: written.hub.over(&Hub::default()),
+            ui: written.ui.over(&Ui::default()),
+            log: written.log.over(&Log::default()),
+            tenants: tenants
+                .map(|(name, tenant)| (name, Tenant { limits: tenant.limits.over(&limits) }))
+                .collect(),
+            limits,
+        };
+        config.validate()?;
+        Ok(config)
+    }
+
+    /// Checks what types cannot say.
+    fn validate(&self) -> Result<(), ConfigError> {
+        let value = |text: String| Err(ConfigError::Value(text));
+        self.chunk_store()?;
+        self.cluster.meant()?;
+        let listen = &self.server.http_listen;
+        if server::listen_address(listen).is_none() {
+            return value(format!(
+                "`http_listen` = `{listen}` is not an address and port such as `127.0.0.1:3100`"
+            ));
+        }
+        self.http.validate().map_err(ConfigError::Value)?;
+        ProxySettings::parse(&self.http).map_err(ConfigError::Value)?;
+        self.ldap.validate().map_err(ConfigError::Value)?;
+        self.rules.validate().map_err(ConfigError::Value)?;
+        self.oidc.validate(&self.http).map_err(ConfigError::Value)?;
+        self.syslog.validate().map_err(ConfigError::Value)?;
+        self.gelf.validate().map_err(ConfigError::Value)?;
+        self.grpc.validate().map_err(ConfigError::Value)?;
+        self.check_whose_lines().map_err(ConfigError::Value)?;
+        self.ui.validate().map_err(ConfigError::Value)?;
+        self.hub.validate().map_err(ConfigError::Value)?;
+        self.audit.validate().map_err(ConfigError::Value)?;
+        if self.tenants.contains_key(AUDIT_TENANT) {
+            return value(format!(
+                "`tenants.{AUDIT_TENANT}` is reserved; configure the audit trail in `[audit]`"
+            ));
+        }
+        let disk = &self.disk;
+        let watermarks = [disk.retention_percent, disk.refuse_percent, disk.read_only_percent, 100];
+        if !watermarks.is_sorted() {
+            return value(format!(
+                "`disk` percentages `{}`, `{}`, `{}` must satisfy retention_percent <= refuse_percent <= \
+                 read_only_percent <= 100",
+                watermarks[0], watermarks[1], watermarks[2]
+            ));
+        }
+        for (key, size) in [
+            ("wal.segment_size", self.wal.segment_size),
+            ("wal.size_max", self.wal.size_max),
+            ("head.open_size_max", self.head.open_size_max),
+            ("head.sealed_size_max", self.head.sealed_size_max),
+            ("head.inflight_size_max", self.head.inflight_size_max),
+        ] {
+            if size < units::ByteSize::mib(1) {
+                return value(format!("`{key}` = `{size}` is too small; the minimum is `1MB`"));
+            }
+        }
+        let (budget, least) = (self.memory.budget, units::ByteSize::mib(16));
+        if budget.0 != 0 && budget < least {
+            return value(format!("`memory.budget` = `{budget}` is too small; the minimum is `{least}`"));
+        }
+        self.limits.validate().map_err(|error| ConfigError::Value(format!("limits: {error}")))?;
+        self.tenants.iter().try_for_each(|(name, tenant)| {
+            let error = tenant.limits.validate();
+            error.map_err(|error| ConfigError::Value(format!("tenants.{name}.limits: {error}")))
+        })
+    }
+
+    /// What comes in without a header that names its tenant must have one named here.
+    fn check_whose_lines(&self) -> Result<(), String> {
+        let sources = [
+            ("syslog", !self.syslog.listen_address.is_empty(), &self.syslog.tenant),
+            ("gelf", !self.gelf.listen_address.is_empty(), &self.gelf.tenant),
+            ("agent", self.agent.enabled, &self.agent.tenant),
+        ];
+        for (table, is_on, tenant) in sources {
+            if is_on && tenant.is_empty() && self.server.tenancy == server::Tenancy::Header {
+                return Err(format!("`{table}.tenant` must be set when `tenancy` is `header`"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Where packs go.
+    ///
+    /// # Errors
+    /// None, once the configuration has been loaded.
+    pub fn chunk_store(&self) -> Result<ChunkStore, ConfigError> {
+        self.server.chunk_store().map_err(|error| ConfigError::Value(error.to_string()))
+    }
+
+    /// Everyone's limits.
+    pub fn tenant_limits(&self) -> TenantLimits {
+        let own = self.tenants.iter().map(|(name, tenant)| (name.clone(), tenant.limits.clone()));
+        // A node without users needs this too: it may hold records of other nodes, or of an earlier time.
+        let audit = (AUDIT_TENANT.to_owned(), self.audit.limits(&self.limits));
+        TenantLimits::new(self.limits.clone(), own.chain([audit]))
+    }
+
+    /// What holds where nothing is said.
+    pub fn unsaid() -> Self {
+        Self::load("", [], []).expect("nothing is wrong with saying nothing")
+    }
+
+    /// The configuration in effect as a TOML file, secrets hidden.
+    pub fn to_toml(&self) -> String {
+        toml::to_string(self).expect("every key is a TOML value")
+    }
+
+    /// The same, of the keys alone that differ from what they are where nothing is said.
+    pub fn differences_to_toml(&self) -> String {
+        let table = |config: &Config| Table::try_from(config).expect("every key is a TOML value");
+        let mut own = table(self);
+        leave_out(&mut own, &table(&Config::unsaid()));
+        toml::to_string(&own).expect("it was a table")
+    }
+}
+
+/// Leaves out of a table what another has as well.
+fn leave_out(table: &mut Table, other: &Table) {
+    table.retain(|key, value| match (value, other.get(key)) {
+        (Value::Table(inner), Some(Value::Table(other))) => {
+            leave_out(inner, other);
+            !inner.is_empty()
+        }
+        (value, other) => other != Some(value),
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::sections::server::{LogFormat, Tenancy};
+    use super::units::{ByteSize, Period};
+    use super::{Config, ConfigError, paths, variable_of};
+    use crate::config::limits::Limits;
+
+    fn pairs(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
+        pairs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect()
+    }
+
+    fn load(file: &str, variables: &[(&str, &str)], flags: &[(&str, &str)]) -> Result<Config, ConfigError> {
+        Config::load(file, pairs(variables), pairs(flags))
+    }
+
+    #[test]
+    fn nothing_written_means_the_defaults() {
+        let config = load("", &[("HOME", "/root"), ("GRAPEVINE_CONFIG", "x")], &[]).unwrap();
+        let limits = Limits::default_for(Tenancy::Single);
+        assert_eq!(config, Config { limits, ..Config::default() });
+        let shared = load("tenancy = 'header'", &[], &[]).unwrap();
+        assert_eq!(shared.limits, Limits::default());
+        assert_eq!(config.server.http_listen, "127.0.0.1:3100");
+    }
+
+    #[test]
+    fn a_secret_of_digits_is_a_text() {
+        let config = load("", &[("GRAPEVINE_S3_SECRET_ACCESS_KEY", "12345678")], &[]).unwrap();
+        assert_eq!(config.s3.secret_access_key.reveal(), "12345678");
+    }
+
+    #[test]
+    fn flags_beat_variables_and_those_the_file() {
+        let file = "tenancy = 'header'\nhttp_listen = '[::1]:1'\n[limits]\nmax_line_size = '1KB'\n[tenants.a.limits]\nquery_timeout = '1s'";
+        let variables = [
+            ("GRAPEVINE_LIMITS_MAX_LINE_SIZE", "2KB"),
+            ("GRAPEVINE_LOG_FORMAT", "json"),
+            ("GRAPEVINE_DATA_DIR", "/a"),
+        ];
+        let flags =
+            [("data_dir", "/b"), ("limits.discover_service_name", "[]"), ("limits.max_query_series", "7")];
+        let config = load(file, &variables, &flags).unwrap();
+        assert_eq!((config.server.tenancy, config.server.http_listen.as_str()), (Tenancy::Header, "[::1]:1"));
+        assert_eq!((config.limits.max_line_size, config.log.format), (ByteSize::kib(2), LogFormat::Json));
+        assert_eq!(config.server.data_dir, std::path::Path::new("/b"));
+        let own = config.tenant_limits().of("a").clone();
+        assert_eq!((own.query_timeout, own.max_line_size), (Period::seconds(1), ByteSize::kib(2)));
+        assert!(own.discover_service_name.is_empty() && own.max_query_series == 7);
+    }
+
+    #[test]
+    fn the_search_index_limit_has_two_names_in_every_source() {
+        let percent = |config: Result<Config, ConfigError>| config.unwrap().disk.sliced_filters_percent;
+        let (new, old) = ("[disk]\nsearch_index_percent = 1", "[disk]\nsliced_filters_percent = 2");
+        assert_eq!((percent(load(new, &[], &[])), percent(load(old, &[], &[]))), (1, 2));
+        assert_eq!(percent(load(old, &[("GRAPEVINE_DISK_SEARCH_INDEX_PERCENT", "3")], &[])), 3);
+        assert_eq!(percent(load(old, &[], &[("disk.search_index_percent", "4")])), 4);
+        assert_eq!(percent(load(new, &[], &[("disk.sliced_filters_percent", "5")])), 5);
+        check_error(&format!("{new}\nsliced_filters_percent = 2"), &[], &[], "are the same setting");
+    }
+
+    fn check_error(file: &str, variables: &[(&str, &str)], flags: &[(&str, &str)], part: &str) {
+        let error = load(file, variables, flags).unwrap_err().to_string();
+        assert!(error.contains(part), "{file}: {error}");
+    }
+
+    #[test]
+    fn what_is_wrong_is_named_with_a_way_out() {
+        check_error("datadir = 'x'", &[], &[], "unknown setting `datadir`; did you mean `data_dir`?");
+        check_error("[wall]", &[], &[], "unknown setting `wall`; did you mean `wal`?");
+        check_error(
+            "[limits]\nmax_lines_size = 1",
+            &[],
+            &[],
+            "unknown setting `limits.max_lines_size`; did you mean `max_line_size`?",
+        );
+        check_error("[tenants.a.limits]\nx = 1", &[], &[], "unknown setting `tenants.a.limits.x`");
+        let elsewhere = "limits.split_queries_by_interval` is not supported: queries are not split by time";
+        check_error("[limits]\nsplit_queries_by_interval = '1h'", &[], &[], elsewhere);
+        check_error("[tenants.a.limits]\nsplit_queries_by_interval = '1h'", &[], &[], elsewhere);
+        check_error("", &[], &[("limits.split_queries_by_interval", "1h")], elsewhere);
+        check_error("[tenants.a]\nlimit = {}", &[], &[], "did you mean `limits`?");
+        check_error("wal = 5", &[], &[], "write `[wal]`");
+        check_error("[tenants]\na = 5", &[], &[], "`tenants.a` must be a table");
+        check_error("data_dir = ", &[], &[], "line 1, column");
+        let error = Config::load("[oidc]\nclient_secret = hush", [], []).unwrap_err().to_string();
+        assert!(error.contains("line 2, column 17") && !error.contains("hush"), "{error}");
+        check_error("[wal]\nsegment_size = 'big'", &[], &[], "invalid size `big`");
+        check_error("[wal]\nsegment_size = '1KB'", &[], &[], "`wal.segment_size` = `1KB` is too small");
+        check_error("chunk_store = 'ftp://x'", &[], &[], "use `/DIR`, `file:///DIR` or `s3://BUCKET/PREFIX`");
+        check_error("http_listen = 'localhost'", &[], &[], "is not an address and port");
+        check_error("[disk]\nrefuse_percent = 98", &[], &[], "must satisfy");
+        check_error("tenancy = 'header'\n[agent]\nenabled = true", &[], &[], "`agent.tenant` must be set");
+        check_error("[disk]\nread_only_percent = 101", &[], &[], "must satisfy");
+        check_error(
+            "[tenants.a.limits]\nretention_period = '1s'",
+            &[],
+            &[],
+            "tenants.a.limits: `retention_period`",
+        );
+        check_error("tenancy = 'many'", &[], &[], "unknown variant `many`");
+        check_error("", &[("GRAPEVINE_DATADIR", "x")], &[], "did you mean `GRAPEVINE_DATA_DIR`?");
+        check_error("", &[], &[("datadir", "x")], "did you mean `data_dir`?");
+    }
+
+    #[test]
+    fn the_configuration_in_effect_can_be_loaded_again_and_hides_secrets() {
+        let file = "[s3]\nsecret_access_key = 'hush'\n[tenants.a.limits]\nretention_stream = [{selector = '{a=\"b\"}', period = '2d'}]";
+        let config = load(file, &[], &[]).unwrap();
+        let text = config.to_toml();
+        assert!(text.contains("<secret>") && !text.contains("hush"), "{text}");
+        let mut again = load(&text, &[], &[]).unwrap();
+        again.s3.secret_access_key = config.s3.secret_access_key.clone();
+        assert_eq!(again, config);
+    }
+
+    #[test]
+    fn no_two_keys_share_a_variable() {
+        let names: std::collections::BTreeSet<_> = paths().iter().map(|path| variable_of(path)).collect();
+        assert_eq!(names.len(), paths().len());
+    }
+}

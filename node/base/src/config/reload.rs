@@ -1,0 +1,152 @@
+//! Determines which changed settings apply to a running node, and which need a restart.
+
+use std::collections::BTreeMap;
+
+use toml::{Table, Value};
+
+use super::Config;
+use super::sections::rules::Rules;
+
+/// The result of applying a new configuration to a running node.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Change {
+    /// What holds from now on.
+    pub config: Config,
+    /// The keys that are new in it.
+    pub taken: Vec<String>,
+    /// The keys that differ and stay as they are until the node is restarted.
+    pub restart: Vec<String>,
+}
+
+impl Config {
+    /// What becomes of this configuration in a running node to which another is given.
+    pub fn changed_to(&self, new: &Config) -> Change {
+        let mut config = self.clone();
+        // The default limits depend on the tenancy mode, so limits are not reloaded if the mode changes.
+        if new.server.tenancy == self.server.tenancy {
+            config.limits = new.limits.clone();
+            config.tenants = new.tenants.clone();
+        }
+        config.log.level.clone_from(&new.log.level);
+        config.audit = new.audit.clone();
+        config.site = new.site.clone();
+        config.disk = new.disk.clone();
+        config.housekeeping = new.housekeeping.clone();
+        let rules = new.rules.clone();
+        config.rules = Rules {
+            evaluation_interval: rules.evaluation_interval,
+            lines: rules.lines,
+            alertmanager_url: rules.alertmanager_url,
+            alertmanager_authorization_file: rules.alertmanager_authorization_file,
+            remote_write_authorization_file: rules.remote_write_authorization_file,
+            external_url: rules.external_url,
+            external_labels: rules.external_labels,
+            time_zone: rules.time_zone,
+            ..config.rules
+        };
+        Change { taken: differing(self, &config), restart: differing(&config, new), config }
+    }
+}
+
+/// The keys in which two configurations differ, in order.
+fn differing(one: &Config, other: &Config) -> Vec<String> {
+    let (one_keys, other_keys) = (keys(one), keys(other));
+    let mut names: Vec<String> = one_keys.keys().chain(other_keys.keys()).cloned().collect();
+    names.retain(|name| value(&one_keys, name) != value(&other_keys, name));
+    // Secrets are redacted in the rendered values, so they are compared directly.
+    for (name, differs) in [
+        ("cluster.join", one.cluster.join != other.cluster.join),
+        ("cluster.key", one.cluster.key != other.cluster.key),
+        ("ldap.bind_password", one.ldap.bind_password != other.ldap.bind_password),
+        ("s3.secret_access_key", one.s3.secret_access_key != other.s3.secret_access_key),
+        ("oidc.client_secret", one.oidc.client_secret != other.oidc.client_secret),
+        ("s3.session_token", one.s3.session_token != other.s3.session_token),
+        ("site.join", one.site.join != other.site.join),
+        ("site.proxy", one.site.proxy != other.site.proxy),
+    ] {
+        names.extend(differs.then(|| name.to_owned()));
+    }
+    names.sort();
+    names.dedup();
+    names
+}
+
+/// What holds for a key: a tenant without limits of its own has those of everyone.
+fn value<'a>(keys: &'a BTreeMap<String, Value>, name: &str) -> Option<&'a Value> {
+    let everyones = || keys.get(&format!("limits.{}", name.rsplit_once(".limits.")?.1));
+    keys.get(name).or_else(everyones)
+}
+
+/// All keys by their path.
+fn keys(config: &Config) -> BTreeMap<String, Value> {
+    let mut keys = BTreeMap::new();
+    let table = Table::try_from(config).expect("every key is a TOML value");
+    for (name, value) in table {
+        // `[tenants.NAME.limits]` is nested deeper than the other tables.
+        let depth = if name == "tenants" { 3 } else { 1 };
+        add(&mut keys, name, value, depth);
+    }
+    keys
+}
+
+fn add(keys: &mut BTreeMap<String, Value>, path: String, value: Value, depth: usize) {
+    match value {
+        Value::Table(table) if depth > 0 => {
+            for (name, value) in table {
+                add(keys, format!("{path}.{name}"), value, depth - 1);
+            }
+        }
+        value => drop(keys.insert(path, value)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::Config;
+
+    fn check(old: &str, new: &str, taken: &[&str], restart: &[&str]) {
+        let [old, new] = [old, new].map(|text| Config::load(text, [], []).unwrap());
+        let change = old.changed_to(&new);
+        assert_eq!((change.taken, change.restart), (strings(taken), strings(restart)));
+        let again = change.config.changed_to(&new);
+        assert_eq!(
+            (again.taken, again.restart),
+            (Vec::new(), strings(restart)),
+            "a restart is named until it is done"
+        );
+    }
+
+    fn strings(names: &[&str]) -> Vec<String> {
+        names.iter().map(|name| (*name).to_owned()).collect()
+    }
+
+    #[test]
+    fn what_can_be_is_taken_over_and_the_rest_is_named() {
+        check("", "", &[], &[]);
+        check(
+            "[limits]\nretention_period = '3d'\n[tenants.a.limits]\nmax_query_series = 2",
+            "http_listen = '127.0.0.1:1'\n[limits]\nretention_period = '4d'\n[log]\nlevel = 'warn'\n[rules]\nlines = 1\nevaluate = false",
+            &[
+                "limits.retention_period",
+                "log.level",
+                "rules.lines",
+                "tenants.a.limits.max_query_series",
+                "tenants.a.limits.retention_period",
+            ],
+            &["http_listen", "rules.evaluate"],
+        );
+        check(
+            "[s3]\nsecret_access_key = 'a'",
+            "[s3]\nsecret_access_key = 'b'\n[disk]\nrefuse_percent = 90",
+            &["disk.refuse_percent"],
+            &["s3.secret_access_key"],
+        );
+    }
+
+    #[test]
+    fn limits_wait_for_the_restart_that_tells_tenants_apart() {
+        let new = Config::load("tenancy = 'header'\n[limits]\nmax_query_series = 2", [], []).unwrap();
+        let change = Config::unsaid().changed_to(&new);
+        assert!(change.taken.is_empty() && change.restart.contains(&"limits.max_query_series".to_owned()));
+    }
+}

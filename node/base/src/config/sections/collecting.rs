@@ -1,0 +1,123 @@
+//! The `[syslog]` and `[agent]` settings.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use super::server::check_address;
+use crate::config::keys::table;
+use crate::config::units::{ByteSize, Period};
+
+table! {
+    /// The syslog receiver (RFC 5424 and RFC 3164). Anyone who can reach its address can write, unless `tls_client_ca` is
+    /// set and UDP is off.
+    "syslog": SyslogWritten => Syslog {
+        /// Address and port to listen on, such as `0.0.0.0:514` or `127.0.0.1:5514`. If empty, the receiver is off.
+        listen_address: String = String::new(),
+        /// Transport protocol: `both`, `udp` or `tcp`. UDP messages are lost while the node is down, whereas TCP senders
+        /// can wait and reconnect.
+        listen_protocol: Protocol = Protocol::Both,
+        /// Tenant for syslog messages. Required if `tenancy` is `header`.
+        tenant: String = String::new(),
+        /// Whether lines get the timestamp in their header instead of their arrival time. A line with an impossible timestamp
+        /// gets its arrival time, and the original is kept as metadata.
+        use_incoming_timestamp: bool = false,
+        /// Maximum length of a message. A longer one is split into several lines of the same stream, with a warning.
+        max_message_length: ByteSize = ByteSize::kib(8),
+        /// How long a connection is silent before TCP keepalive probes start. It stays open as long as the sender responds.
+        idle_timeout: Period = Period::seconds(120),
+        /// Maximum number of open connections. Further connections are not read until another one closes, with a warning.
+        max_connections: usize = 4000,
+        /// Maximum number of `host` label values from one sender address. Raise it for a relay that serves more hosts.
+        max_hosts_per_sender: usize = 1000,
+        /// Maximum number of `app` label values for one host. Further names are stored as metadata.
+        max_apps_per_host: usize = 250,
+        /// A PEM file with the certificate chain. If it is set, TCP connections must use TLS. It is read at startup.
+        tls_cert: PathBuf = PathBuf::new(),
+        /// A PEM file with the private key for `tls_cert`.
+        tls_key: PathBuf = PathBuf::new(),
+        /// A PEM file with CA certificates. If it is set, TLS senders must present a certificate that one of them signed.
+        /// Datagrams are not authenticated; set `listen_protocol = "tcp"` to turn them off.
+        tls_client_ca: PathBuf = PathBuf::new(),
+    }
+}
+
+table! {
+    /// The embedded agent, which collects the logs of the node's own host.
+    "agent": AgentWritten => Agent {
+        /// Runs the embedded agent, as `grapevine serve --agent` does.
+        enabled: bool = false,
+        /// Agent configuration in Promtail's format, without `clients`. If empty, the agent reads the journal and the text
+        /// files in `/var/log`.
+        config_file: PathBuf = PathBuf::new(),
+        /// Tenant for the lines that the agent collects. Required if `tenancy` is `header`.
+        tenant: String = String::new(),
+    }
+}
+
+/// How messages travel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Protocol {
+    /// In either way.
+    Both,
+    /// As datagrams.
+    Udp,
+    /// In streams.
+    Tcp,
+}
+
+impl Syslog {
+    /// Checks what types cannot say.
+    ///
+    /// # Errors
+    /// What is wrong, and the way out.
+    pub fn validate(&self) -> Result<(), String> {
+        check_address("syslog.listen_address", &self.listen_address, 514)?;
+        let most = self.max_message_length;
+        if !(ByteSize(480)..=ByteSize::mib(1)).contains(&most) {
+            return Err(format!("`syslog.max_message_length` = `{most}` must be from `480B` to `1MB`"));
+        }
+        if self.max_connections == 0 {
+            return Err("`syslog.max_connections` must be at least 1".into());
+        }
+        let [cert, key, ca] =
+            [&self.tls_cert, &self.tls_key, &self.tls_client_ca].map(|path| !path.as_os_str().is_empty());
+        if cert != key || ca && !cert {
+            return Err("TLS for syslog needs both `syslog.tls_cert` and `syslog.tls_key`".into());
+        }
+        if cert && self.listen_protocol == Protocol::Udp {
+            return Err("`syslog.tls_cert` needs `syslog.listen_protocol` = `tcp` or `both`".into());
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Syslog;
+    use crate::config::units::ByteSize;
+
+    #[test]
+    fn an_address_that_is_none_and_lengths_out_of_bounds_are_refused() {
+        let syslog = |address: &str, length| Syslog {
+            listen_address: address.into(),
+            max_message_length: ByteSize(length),
+            ..Syslog::default()
+        };
+        for address in ["", "514", "0.0.0.0:514", ":514"] {
+            syslog(address, 8192).validate().unwrap();
+        }
+        assert!(syslog("localhost", 8192).validate().unwrap_err().contains("0.0.0.0:514"));
+        for length in [0, 100, 2 << 20] {
+            syslog("", length).validate().unwrap_err();
+        }
+    }
+
+    #[test]
+    fn incomplete_tls_settings_are_rejected() {
+        Syslog { tls_cert: "c".into(), tls_key: "k".into(), ..Syslog::default() }.validate().unwrap();
+        Syslog { tls_cert: "c".into(), ..Syslog::default() }.validate().unwrap_err();
+        Syslog { tls_client_ca: "a".into(), ..Syslog::default() }.validate().unwrap_err();
+    }
+}

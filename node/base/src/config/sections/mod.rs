@@ -1,0 +1,16 @@
+//! The sections of the configuration file, with their settings and validation.
+
+pub mod audit;
+pub mod cluster;
+pub mod collecting;
+pub mod http;
+pub mod hub;
+pub mod ingest;
+pub mod intake;
+pub mod ldap;
+pub mod oidc;
+pub mod proxy;
+pub mod rules;
+pub mod server;
+pub mod site;
+pub mod ui;

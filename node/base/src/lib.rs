@@ -1,0 +1,15 @@
+//! What all parts of a node share: the configuration, the runtime, telemetry and state files.
+//!
+//! This crate is internal and has no stable API. Programs use the crate `grapevine`.
+
+pub mod clock;
+pub mod config;
+pub mod disk;
+pub mod planted;
+pub mod policy;
+pub mod pushdown;
+pub mod runtime;
+pub mod state_file;
+pub mod telemetry;
+pub mod tls;
+pub mod workers;

@@ -1,0 +1,105 @@
+//! The streams that a request may access in each of its tenants.
+//!
+//! The API runs each request within its policy. The querier that a handler receives, and the distributor, take the policy
+//! from there, so a handler neither passes it on nor can forget to.
+
+pub mod stream_filter;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use grapevine_logql::ast::{Expr, MatchOp, Matcher, SampleExpr};
+
+use self::stream_filter::StreamFilter;
+use crate::config::sections::audit::{AUDIT_LABEL, AUDIT_TENANT, OTHER_TENANT};
+
+tokio::task_local! {
+    static POLICY: Arc<Policy>;
+}
+
+/// The policy of the request that the current task serves, if one applies.
+pub fn current() -> Option<Arc<Policy>> {
+    POLICY.try_with(Arc::clone).ok()
+}
+
+/// Runs a request within a policy.
+pub async fn within<T>(policy: Policy, request: impl Future<Output = T>) -> T {
+    POLICY.scope(Arc::new(policy), request).await
+}
+
+/// The streams that a request may access.
+#[derive(Debug, Default)]
+pub struct Policy {
+    filters: BTreeMap<Arc<str>, StreamFilter>,
+    /// The tenants whose audit records it may read.
+    audited: BTreeSet<Arc<str>>,
+    /// The name of the user, for the audit trails of sites.
+    pub user: Option<String>,
+}
+
+impl Policy {
+    /// Allows access to some streams of a tenant. Tenants that are not added have no accessible streams.
+    pub fn allow(&mut self, tenant: Arc<str>, filter: StreamFilter) {
+        self.filters.insert(tenant, filter);
+    }
+
+    /// Allows reading the audit records of a tenant, and those that concern no tenant.
+    pub fn allow_audit(&mut self, tenant: Arc<str>) {
+        self.audited.insert(tenant);
+    }
+
+    pub fn filter(&self, tenant: &str) -> StreamFilter {
+        self.filters.get(tenant).cloned().unwrap_or_else(StreamFilter::nothing)
+    }
+
+    /// The policy for reading the audit records of these tenants, or `None` if no tenant allows that.
+    pub fn for_audit(&self, tenants: &[Arc<str>]) -> Option<Policy> {
+        let audited: Vec<&str> =
+            tenants.iter().filter(|tenant| self.audited.contains(*tenant)).map(|tenant| &**tenant).collect();
+        audited.first()?;
+        let other = self.audited.contains(OTHER_TENANT).then_some(OTHER_TENANT);
+        let of_tenant = |tenant: &str| {
+            vec![Matcher { name: "tenant".to_owned(), op: MatchOp::Equal, value: tenant.to_owned() }]
+        };
+        let (mut policy, mut filter) = (Policy::default(), StreamFilter::default());
+        filter.narrow(audited.into_iter().chain([""]).chain(other).map(of_tenant).collect()).ok()?;
+        policy.allow(AUDIT_TENANT.into(), filter);
+        Some(policy)
+    }
+
+    /// Whether a query can only ever read streams that the policy allows.
+    pub fn contains(&self, tenant: &str, expr: &Expr) -> bool {
+        let filter = self.filter(tenant);
+        selectors(expr).into_iter().all(|selector| match selects_audit(selector) {
+            true => self.audited.contains(tenant),
+            false => filter.contains(selector),
+        })
+    }
+}
+
+/// Whether a selector asks for audit records: it names their label, and does not just exclude them.
+pub fn selects_audit(selector: &[Matcher]) -> bool {
+    let excludes = |matcher: &Matcher| matcher.op == MatchOp::Equal && matcher.value.is_empty();
+    selector.iter().any(|matcher| matcher.name == AUDIT_LABEL && !excludes(matcher))
+}
+
+/// All stream selectors of a query.
+pub fn selectors(expr: &Expr) -> Vec<&[Matcher]> {
+    let (mut found, mut pending): (Vec<&[Matcher]>, Vec<&SampleExpr>) = match expr {
+        Expr::Log(log) => return vec![&log.selector],
+        Expr::Sample(sample) => (Vec::new(), vec![sample]),
+    };
+    while let Some(sample) = pending.pop() {
+        match sample {
+            SampleExpr::Range(range) => found.push(&range.range.log.selector),
+            SampleExpr::Vector(vector) => pending.push(&vector.inner),
+            SampleExpr::LabelReplace(replace) => pending.push(&replace.inner),
+            SampleExpr::Binary(binary) => {
+                pending.push(&binary.lhs);
+                pending.push(&binary.rhs);
+            }
+            SampleExpr::Literal(_) | SampleExpr::VectorLiteral(_) => {}
+        }
+    }
+    found
+}

@@ -1,0 +1,163 @@
+//! The set of a tenant's streams that a request may access, described by stream selectors.
+
+use std::sync::Arc;
+
+use grapevine_logql::ast::{LogExpr, MatchOp, Matcher as AstMatcher};
+use grapevine_storage::index::{Matcher, StreamRef};
+use grapevine_storage::stream::Labels;
+
+use crate::pushdown::{BadExpression, compile};
+
+/// A selector, as it was written and compiled.
+#[derive(Debug)]
+struct Selector {
+    written: Vec<AstMatcher>,
+    compiled: Vec<Matcher>,
+}
+
+impl Selector {
+    /// Whether it matches every stream that `other` matches, as far as single matchers prove that.
+    fn contains(&self, other: &[AstMatcher]) -> bool {
+        self.written.iter().zip(&self.compiled).all(|(written, compiled)| {
+            let is_implied_by = |given: &AstMatcher| {
+                given == written
+                    || given.name == written.name
+                        && given.op == MatchOp::Equal
+                        && compiled.matches(&given.value)
+            };
+            other.iter().any(is_implied_by)
+        })
+    }
+}
+
+/// A set of streams. A stream belongs to it if it matches at least one selector of each condition, so the default, which
+/// has no conditions, allows all streams.
+#[derive(Clone, Debug, Default)]
+pub struct StreamFilter {
+    conditions: Vec<Arc<[Selector]>>,
+}
+
+impl StreamFilter {
+    /// The filter that allows no stream.
+    pub(crate) fn nothing() -> Self {
+        StreamFilter { conditions: vec![Arc::default()] }
+    }
+
+    /// Narrows the filter to the streams that match at least one of these selectors.
+    pub fn narrow(&mut self, any_of: Vec<Vec<AstMatcher>>) -> Result<(), BadExpression> {
+        let selector = |written: Vec<AstMatcher>| Ok(Selector { compiled: compile(&written)?, written });
+        self.conditions.push(any_of.into_iter().map(selector).collect::<Result<_, BadExpression>>()?);
+        Ok(())
+    }
+
+    /// Whether it has no conditions.
+    pub fn is_open(&self) -> bool {
+        self.conditions.is_empty()
+    }
+
+    pub fn allows(&self, labels: &Labels) -> bool {
+        self.allows_with(|name| labels.get(name))
+    }
+
+    /// Like `allows`, for a stream in the index.
+    pub fn allows_indexed(&self, stream: &StreamRef<'_>) -> bool {
+        self.allows_with(|name| stream.labels().iter().find(|(own, _)| *own == name).map(|(_, value)| *value))
+    }
+
+    fn allows_with<'a>(&self, value_of: impl Fn(&str) -> Option<&'a str>) -> bool {
+        let matches = |matcher: &Matcher| matcher.matches(value_of(&matcher.name).unwrap_or_default());
+        self.conditions
+            .iter()
+            .all(|any_of| any_of.iter().any(|selector| selector.compiled.iter().all(matches)))
+    }
+
+    /// Whether it certainly allows every stream that a selector matches, now and in the future. This is the case if the
+    /// selector repeats an allowed one, or gives its labels allowed values.
+    pub fn contains(&self, selector: &[AstMatcher]) -> bool {
+        self.conditions.iter().all(|any_of| any_of.iter().any(|allowed| allowed.contains(selector)))
+    }
+
+    /// The selectors of each condition that can match a stream with this label value.
+    pub fn conditions_given(
+        &self,
+        name: &str,
+        value: &str,
+    ) -> impl Iterator<Item = impl Iterator<Item = &[AstMatcher]>> {
+        let can_match = move |selector: &&Selector| {
+            selector.compiled.iter().all(|matcher| matcher.name != name || matcher.matches(value))
+        };
+        self.conditions
+            .iter()
+            .map(move |any_of| any_of.iter().filter(can_match).map(|selector| &selector.written[..]))
+    }
+
+    /// The selectors of each condition.
+    pub fn conditions(&self) -> impl Iterator<Item = impl Iterator<Item = &[AstMatcher]>> {
+        self.conditions.iter().map(|any_of| any_of.iter().map(|selector| &selector.written[..]))
+    }
+}
+
+impl std::fmt::Display for StreamFilter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let text =
+            |selector: &[AstMatcher]| LogExpr { selector: selector.to_vec(), stages: Vec::new() }.to_string();
+        let conditions: Vec<String> =
+            self.conditions().map(|any_of| any_of.map(text).collect::<Vec<String>>().join(" or ")).collect();
+        f.write_str(&conditions.join(", and also "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_logql::ast::{MatchOp, Matcher};
+    use grapevine_logql::parse::parse_matchers;
+    use grapevine_storage::stream::Labels;
+    use proptest::prelude::*;
+
+    use super::StreamFilter;
+    use crate::pushdown::{compile, matches};
+
+    const VALUES: [&str; 3] = ["", "x", "y"];
+
+    fn selector() -> impl Strategy<Value = Vec<Matcher>> {
+        let ops = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
+        let matcher =
+            ("[ab]", prop::sample::select(ops.to_vec()), prop::sample::select(vec!["", "x", "y", "x|y"]))
+                .prop_map(|(name, op, value)| Matcher { name, op, value: value.to_owned() });
+        prop::collection::vec(matcher, 0..3)
+    }
+
+    proptest! {
+        #[test]
+        fn a_contained_selector_matches_only_allowed_streams(
+            any_of in prop::collection::vec(selector(), 0..3),
+            asked in selector(),
+        ) {
+            let mut filter = StreamFilter::default();
+            filter.narrow(any_of.clone()).unwrap();
+            for (a, b) in VALUES.into_iter().flat_map(|a| VALUES.map(|b| (a, b))) {
+                let labels = Labels::new([("a", a), ("b", b)].into_iter().filter(|(_, value)| !value.is_empty()));
+                let selects = |selector: &Vec<Matcher>| matches(&compile(selector).unwrap(), &labels);
+                prop_assert_eq!(filter.allows(&labels), any_of.iter().any(selects));
+                prop_assert!(!filter.contains(&asked) || !selects(&asked) || filter.allows(&labels));
+            }
+        }
+    }
+
+    #[test]
+    fn a_selector_is_contained_if_it_repeats_an_allowed_one_or_names_allowed_values() {
+        let mut filter = StreamFilter::default();
+        let allowed = [r#"{app=~"shop|cart", env!="prod"}"#, r#"{team="a"}"#];
+        filter.narrow(allowed.map(|text| parse_matchers(text).unwrap()).to_vec()).unwrap();
+        for (text, expected) in [
+            (r#"{env!="prod", app=~"shop|cart", host="h"}"#, true),
+            (r#"{app="cart", env="test"}"#, true),
+            (r#"{team="a"}"#, true),
+            (r#"{app="cart"}"#, false),
+            (r#"{team=~"a|b"}"#, false),
+            ("{}", false),
+        ] {
+            assert_eq!(filter.contains(&parse_matchers(text).unwrap()), expected, "{text}");
+        }
+    }
+}

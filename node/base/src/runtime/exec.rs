@@ -1,0 +1,261 @@
+//! Runs blocking work outside the async runtime: compression, scans, LMDB transactions and disk I/O.
+//!
+//! Each kind of work has its own pool with a fixed concurrency, so a heavy query cannot delay the write-ahead
+//! log. In production the work runs on the runtime's blocking threads. In a simulation it runs inline, so
+//! that a seed always gives the same order of events.
+
+use std::any::Any;
+use std::fmt;
+use std::panic;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+
+use crate::runtime::budget::{self, Budget, Gauges, detect};
+
+/// Locks a mutex and ignores poisoning. Use it only for state that a panic cannot leave inconsistent, and never hold
+/// the guard across an await.
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A kind of blocking work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lane {
+    /// The write-ahead log and the heads: one at a time, in order.
+    Log,
+    /// Decoding and validating pushed bodies.
+    Decode,
+    /// Compressing blocks and writing packs.
+    Seal,
+    /// Reading blocks for queries.
+    Scan,
+    /// Index reads and writes, files.
+    Disk,
+}
+
+const LANES: [Lane; 5] = [Lane::Log, Lane::Decode, Lane::Seal, Lane::Scan, Lane::Disk];
+
+/// The concurrency of the disk pool. More would only queue in the device.
+const DISK_PLACES: usize = 4;
+
+/// Runs blocking work. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Exec {
+    /// One semaphore for each pool, in the order of [`LANES`], or `None` if work runs inline.
+    places: Option<Arc<[Arc<Semaphore>; LANES.len()]>>,
+    cores: usize,
+    budget: Arc<Budget>,
+    disk_bytes: Option<u64>,
+    /// Set only by the simulator.
+    slow_disk: Option<Arc<SlowDisk>>,
+}
+
+impl Exec {
+    /// Runs work on threads. Each CPU-bound pool has as many as there are cores.
+    pub fn threads() -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from).min(detect::cores_max());
+        let places = |lane| match lane {
+            Lane::Log => 1,
+            Lane::Disk => DISK_PLACES,
+            Lane::Decode | Lane::Seal | Lane::Scan => cores,
+        };
+        let places = LANES.map(|lane| Arc::new(Semaphore::new(places(lane))));
+        Exec {
+            places: Some(Arc::new(places)),
+            cores,
+            budget: default_budget(detect::limit()),
+            disk_bytes: None,
+            slow_disk: None,
+        }
+    }
+
+    /// Runs all work on the caller's thread, for simulations.
+    pub fn inline() -> Self {
+        Exec {
+            places: None,
+            cores: 1,
+            budget: default_budget(budget::SIMULATED_BYTES),
+            disk_bytes: None,
+            slow_disk: None,
+        }
+    }
+
+    /// Simulates a disk of this size that never fills up. A simulated disk is a directory on a shared file system.
+    pub fn over_disk(self, bytes: u64) -> Self {
+        Exec { disk_bytes: Some(bytes), ..self }
+    }
+
+    /// Delays inline work by the latency of a simulated disk.
+    pub fn with_disk_latency(self, latency: Arc<dyn DiskLatency>) -> Self {
+        let places = LANES.map(|lane| Arc::new(Semaphore::new(SlowDisk::places(lane))));
+        Exec { slow_disk: Some(Arc::new(SlowDisk { latency, places })), ..self }
+    }
+
+    /// The size of the simulated disk, which replaces that of the file system.
+    pub fn disk_bytes(&self) -> Option<u64> {
+        self.disk_bytes
+    }
+
+    /// Sets the node's memory budget.
+    #[doc(hidden)]
+    pub fn with_budget(self, budget: Budget) -> Self {
+        Exec { budget: Arc::new(budget), ..self }
+    }
+
+    /// The memory budget that work draws from.
+    #[doc(hidden)]
+    pub fn budget(&self) -> &Arc<Budget> {
+        &self.budget
+    }
+
+    /// Whether work runs inline, as in a simulation.
+    pub fn is_inline(&self) -> bool {
+        self.places.is_none()
+    }
+
+    /// The number of tasks that a CPU-bound pool can run at once.
+    pub fn parallelism(&self) -> usize {
+        self.cores
+    }
+
+    /// Waits for a slot in the pool, runs the work and returns its result. Work that has started finishes even if the
+    /// caller is dropped. A panic in the work propagates to the caller.
+    pub async fn run<R, F>(&self, lane: Lane, work: F) -> R
+    where
+        R: Send + 'static,
+        F: FnOnce() -> R + Send + 'static,
+    {
+        let (places, latency) = match (&self.places, &self.slow_disk) {
+            (Some(places), _) => (&places[lane as usize], None),
+            (None, Some(disk)) if disk.delays(lane) => {
+                (&disk.places[lane as usize], Some(disk.latency.next()))
+            }
+            (None, _) => return work(),
+        };
+        let work = budget::inherit(work);
+        let done = on_thread(places, latency, Box::new(move || Box::new(work()))).await;
+        *done.downcast().expect("it is what the work returned")
+    }
+}
+
+/// The latency of a simulated disk.
+pub trait DiskLatency: Send + Sync + fmt::Debug {
+    /// Whether the disk is slow at the moment.
+    fn is_slow(&self) -> bool;
+
+    /// How long the next operation takes.
+    fn next(&self) -> Duration;
+}
+
+/// The queues of a simulated disk, one for each pool.
+#[derive(Debug)]
+struct SlowDisk {
+    latency: Arc<dyn DiskLatency>,
+    places: [Arc<Semaphore>; LANES.len()],
+}
+
+impl SlowDisk {
+    fn places(lane: Lane) -> usize {
+        if lane == Lane::Log { 1 } else { DISK_PLACES }
+    }
+
+    /// Whether new work must queue. After the disk recovers, work still must not overtake what is queued.
+    fn delays(&self, lane: Lane) -> bool {
+        let is_busy = self.places[lane as usize].available_permits() < Self::places(lane);
+        lane != Lane::Decode && (self.latency.is_slow() || is_busy)
+    }
+}
+
+fn default_budget(bytes: usize) -> Arc<Budget> {
+    Arc::new(Budget::new(bytes, 0, Gauges::default()))
+}
+
+/// One result type for all work. Otherwise the runtime's task code would be instantiated hundreds of times.
+type Done = Box<dyn Any + Send>;
+
+/// With a simulated `latency`, a task that sleeps before and after the work takes the place of the thread.
+async fn on_thread(
+    places: &Arc<Semaphore>,
+    latency: Option<Duration>,
+    work: Box<dyn FnOnce() -> Done + Send>,
+) -> Done {
+    let start = move |place| match latency {
+        None => tokio::task::spawn_blocking(move || {
+            let result = work();
+            drop(place);
+            result
+        }),
+        Some(latency) => tokio::spawn(async move {
+            tokio::time::sleep(latency / 2).await;
+            let result = work();
+            tokio::time::sleep(latency / 2).await;
+            drop(place);
+            result
+        }),
+    };
+    let done = match places.clone().try_acquire_owned() {
+        Ok(place) => start(place).await,
+        // Wait in a separate task. A slot that is granted to a caller that is not being polled would be unavailable
+        // to everyone else.
+        Err(_) => {
+            let (mut waiting, place) = (JoinSet::new(), places.clone().acquire_owned());
+            waiting.spawn(async move {
+                start(place.await.expect("the lanes' semaphores are never closed")).await
+            });
+            waiting.join_next().await.expect("one task was begun").flatten()
+        }
+    };
+    match done {
+        Ok(result) => result,
+        Err(error) => match error.try_into_panic() {
+            Ok(reason) => panic::resume_unwind(reason),
+            // The runtime is shutting down: the caller is about to be dropped as well.
+            Err(_) => std::future::pending().await,
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use futures_util::FutureExt;
+
+    use super::{Exec, Lane};
+
+    #[tokio::test]
+    async fn one_piece_of_log_work_runs_at_a_time() {
+        let exec = Exec::threads();
+        let running = Arc::new(AtomicUsize::new(0));
+        let work = (0..16).map(|_| {
+            let running = running.clone();
+            exec.run(Lane::Log, move || {
+                let others = running.fetch_add(1, Ordering::SeqCst);
+                std::thread::yield_now();
+                running.fetch_sub(1, Ordering::SeqCst);
+                others
+            })
+        });
+        assert_eq!(futures_util::future::join_all(work).await, vec![0; 16]);
+    }
+
+    #[tokio::test]
+    async fn inline_work_runs_on_the_callers_thread() {
+        let here = std::thread::current().id();
+        assert_eq!(Exec::inline().run(Lane::Scan, || std::thread::current().id()).await, here);
+    }
+
+    #[tokio::test]
+    async fn a_caller_that_is_not_polled_keeps_no_place_from_others() {
+        let (exec, (end, ended)) = (Exec::threads(), std::sync::mpsc::channel());
+        let mut first = Box::pin(exec.run(Lane::Log, move || ended.recv().unwrap()));
+        let mut neglected = Box::pin(exec.run(Lane::Log, || ()));
+        assert_eq!([(&mut first).now_or_never(), (&mut neglected).now_or_never()], [None, None]);
+        end.send(()).unwrap();
+        tokio::time::timeout(std::time::Duration::from_secs(60), exec.run(Lane::Log, || ())).await.unwrap();
+    }
+}

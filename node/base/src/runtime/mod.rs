@@ -1,0 +1,6 @@
+//! What the node runs on: the clock and the network, thread pools, and memory.
+
+pub mod allocator;
+pub mod budget;
+pub mod env;
+pub mod exec;

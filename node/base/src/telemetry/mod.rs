@@ -1,0 +1,6 @@
+//! What the node reports about itself: metrics, problems, its own log and its version.
+
+pub mod logging;
+pub mod metrics;
+pub mod problems;
+pub mod version;

@@ -1,0 +1,389 @@
+//! Diagnoses common misconfigurations of the nodes' hosts. All nodes are queried concurrently, and each
+//! problem is reported with a command that fixes it.
+//!
+//! [`findings`] evaluates the facts; the rest of the module collects them.
+
+mod certificate;
+pub mod checkup;
+pub mod facts;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use grapevine_base::config::Config;
+use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_gossip::membership::{Peer, State};
+use grapevine_gossip::rpc::{CallError, Handler, Reply, Request, Served};
+use grapevine_storage::chunk_store::ChunkStore;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use self::facts::Facts;
+use crate::Cluster;
+use crate::rpc::{message, methods};
+
+/// The timeout for a node's response. Its chunk store may be slow to report a missing object.
+const CALL: Duration = Duration::from_secs(20);
+/// The maximum number of concurrent requests.
+const CALLS_MAX: usize = 32;
+/// The maximum clock offset from the median. Lines from two hosts are only ordered as well as their clocks
+/// agree.
+const CLOCK_OFF_MAX: i64 = 5_000_000_000;
+/// How many seconds before its expiry a certificate is reported, which leaves time to renew it.
+const CERTIFICATE_LEFT_MIN: i64 = 30 * 86_400;
+/// The minimum limit of open files. A node needs one per index day, per pack being read and per connection.
+const OPEN_FILES_MIN: u64 = 4096;
+
+/// A problem and its fix.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// The name of the node or of this host.
+    pub node: String,
+    /// The description of the problem.
+    pub problem: String,
+    /// The command that fixes it, to be run on that node's host.
+    pub mend: String,
+}
+
+/// A node, as seen by the node that runs the check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Seen {
+    /// Its name.
+    pub name: String,
+    /// Its peer address, or an empty string for a standalone node.
+    pub address: String,
+    /// The version of its software.
+    pub build: String,
+    /// Its facts and its clock offset in nanoseconds, or why it did not respond. `None` if its version does
+    /// not report facts.
+    pub told: Result<Option<(Facts, i64)>, String>,
+}
+
+/// Collects the facts of the local host and requests those of the other nodes.
+#[derive(Clone, Debug)]
+pub struct Doctor {
+    /// The clock, name resolution and the data directory.
+    pub env: Env,
+    /// The node's configuration.
+    pub config: Arc<Config>,
+    /// Its chunk store.
+    pub store: ChunkStore,
+}
+
+impl Handler for Doctor {
+    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+        Box::pin(async move {
+            let marker: String = message::decode(&request.body)?;
+            let facts = facts::facts(&self.env, &self.config, &self.store, &marker).await;
+            Ok(reply.send(message::encode(&facts)?).await?)
+        })
+    }
+}
+
+impl Doctor {
+    /// Checks all nodes of a cluster, or a standalone node.
+    pub async fn examine(&self, cluster: Option<&Cluster>) -> Vec<Finding> {
+        let marker = self.mark().await;
+        let own = facts::facts(&self.env, &self.config, &self.store, &marker).await;
+        let build = env!("CARGO_PKG_VERSION").to_owned();
+        let (name, address) = match cluster {
+            Some(cluster) => (cluster.me().to_string(), cluster.address().to_string()),
+            None => (host_name(), String::new()),
+        };
+        let mut seen = vec![Seen { name, address, build, told: Ok(Some((own, 0))) }];
+        if let Some(cluster) = cluster {
+            let view = cluster.view();
+            let others = view.peers().values().filter(|peer| peer.id != *cluster.me());
+            let others = others.filter(|peer| peer.profile.state != State::Left);
+            // Collected first: the borrow checker does not follow closures through a stream that is awaited.
+            let calls: Vec<_> = others.map(|peer| self.ask(cluster, peer, &marker)).collect();
+            seen.extend(stream::iter(calls).buffered(CALLS_MAX).collect::<Vec<_>>().await);
+        }
+        if !marker.is_empty()
+            && let Err(error) = self.store.delete(&marker).await
+        {
+            tracing::warn!(%error, "failed to delete the probe object from the chunk store");
+        }
+        findings(&seen, self.env.clock.now() / 1_000_000_000)
+    }
+
+    /// Writes a probe object to the chunk store and returns its key, which is empty if packs are stored
+    /// locally.
+    async fn mark(&self) -> String {
+        if self.config.server.chunk_store.is_empty() {
+            return String::new();
+        }
+        let key = format!("trial-{:x}", self.env.clock.now());
+        let path = self.env.data_dir.join(&key);
+        let (file, text) = (
+            path.clone(),
+            "Written by `grapevine doctor` to check that all nodes share this store. It is safe to \
+             delete.\n",
+        );
+        let written = self.env.exec.run(Lane::Disk, move || std::fs::write(file, text)).await;
+        let put = match written {
+            Ok(()) => self.store.put_file(&key, &path).await.is_ok(),
+            Err(_) => false,
+        };
+        self.env.exec.run(Lane::Disk, move || drop(std::fs::remove_file(path))).await;
+        if put { key } else { String::new() }
+    }
+
+    async fn ask(&self, cluster: &Cluster, peer: &Peer, marker: &str) -> Seen {
+        Seen {
+            name: peer.id.to_string(),
+            address: peer.address.to_string(),
+            build: peer.profile.build.clone(),
+            told: self.told(cluster, peer, marker).await,
+        }
+    }
+
+    async fn told(
+        &self,
+        cluster: &Cluster,
+        peer: &Peer,
+        marker: &str,
+    ) -> Result<Option<(Facts, i64)>, String> {
+        let body = message::encode(&marker.to_owned()).map_err(|error| error.to_string())?;
+        let sent = self.env.clock.now();
+        let until = Instant::now() + CALL;
+        let answer = match cluster.peers().call(peer.address, methods::FACTS, body, until).await {
+            Err(CallError::Refused { .. }) => return Ok(None),
+            answer => answer.map_err(|error| error.to_string())?,
+        };
+        let received = self.env.clock.now();
+        let facts: Facts = message::decode(&answer).map_err(|error| error.to_string())?;
+        // The peer read its clock between `sent` and `received`. Only the offset beyond that interval is certain.
+        let ahead = facts.now.saturating_sub(received).max(0);
+        let behind = facts.now.saturating_sub(sent).min(0);
+        Ok(Some((facts, ahead.saturating_add(behind))))
+    }
+}
+
+fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+/// The problems of these nodes at `now`, in seconds since 1970.
+pub fn findings(members: &[Seen], now: i64) -> Vec<Finding> {
+    let mut found = Vec::new();
+    let clock = middle_clock(members);
+    let newest = members.iter().filter_map(|member| version(&member.build)).max();
+    let is_local = |member: &Seen| member.address.starts_with("127.") || member.address.starts_with("[::1]");
+    let is_spread = members.iter().any(|member| !member.address.is_empty() && !is_local(member));
+    for member in members {
+        let mut say = |problem: String, mend: String| {
+            found.push(Finding { node: member.name.clone(), problem, mend });
+        };
+        // Only adjacent releases are supported in one cluster.
+        if let Some((newest, own)) = newest.zip(version(&member.build))
+            && (own.0 != newest.0 || own.1.saturating_add(1) < newest.1)
+        {
+            say(
+                format!(
+                    "it runs version {}, which is too old for the nodes that run {}.{}",
+                    member.build, newest.0, newest.1
+                ),
+                "sudo apt install --only-upgrade grapevine".to_owned(),
+            );
+        }
+        if is_spread && is_local(member) {
+            say(
+                format!(
+                    "it advertises the loopback address {}, which other hosts cannot reach",
+                    member.address
+                ),
+                "echo GRAPEVINE_CLUSTER_ADVERTISE=$(hostname -I | cut -d ' ' -f 1) | sudo tee -a \
+                 /etc/grapevine/environment && sudo systemctl restart grapevine"
+                    .to_owned(),
+            );
+        }
+        match &member.told {
+            Ok(Some((facts, ahead))) => of_machine(facts, ahead.saturating_sub(clock), now, &mut say),
+            Ok(None) => {}
+            Err(error) => {
+                let port = member.address.rsplit(':').next().unwrap_or_default();
+                say(
+                    format!("it does not respond at {} (UDP): {error}", member.address),
+                    format!("sudo systemctl start grapevine # and open UDP port {port} in its firewall"),
+                );
+            }
+        }
+    }
+    found.extend(of_stores(members));
+    found
+}
+
+/// The median clock offset relative to the local node.
+fn middle_clock(members: &[Seen]) -> i64 {
+    let told = members.iter().filter_map(|member| member.told.as_ref().ok()?.as_ref());
+    let mut clocks: Vec<i64> = told.map(|(_, ahead)| *ahead).collect();
+    clocks.sort_unstable();
+    clocks.get(clocks.len().saturating_sub(1) / 2).copied().unwrap_or_default()
+}
+
+fn version(build: &str) -> Option<(u64, u64)> {
+    let mut numbers = build.split('.').map(str::parse::<u64>);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+}
+
+fn of_machine(facts: &Facts, ahead: i64, now: i64, say: &mut impl FnMut(String, String)) {
+    if ahead.abs() > CLOCK_OFF_MAX {
+        let way = if ahead > 0 { "ahead of" } else { "behind" };
+        let seconds = ahead.unsigned_abs() / 1_000_000_000;
+        say(format!("its clock is {seconds} s {way} the others"), "sudo timedatectl set-ntp true".to_owned());
+    }
+    if let Some((name, why)) = &facts.disk {
+        say(
+            format!("its data directory is on {name}: {why}"),
+            "grapevine config | grep data_dir # then set it to a directory on a local disk".to_owned(),
+        );
+    }
+    if let Some(ends) = facts.certificate_ends {
+        let left = ends.saturating_sub(now);
+        if ends <= now {
+            say("its HTTPS certificate has expired".to_owned(), renewal());
+        } else if left < CERTIFICATE_LEFT_MIN {
+            say(format!("its HTTPS certificate expires in {} days", left / 86_400), renewal());
+        }
+    }
+    if facts.open_files < OPEN_FILES_MIN {
+        say(
+            format!("its limit of open files is {}, but it needs {OPEN_FILES_MIN}", facts.open_files),
+            "printf '[Service]\\nLimitNOFILE=65536\\n' | sudo SYSTEMD_EDITOR=tee systemctl edit grapevine && sudo \
+             systemctl restart grapevine"
+                .to_owned(),
+        );
+    }
+    for (key, name) in &facts.unknown_names {
+        say(format!("the host name `{name}` in `{key}` cannot be resolved"), format!("getent hosts {name}"));
+    }
+}
+
+fn renewal() -> String {
+    "sudo cp cert.pem key.pem /etc/grapevine/ && sudo systemctl restart grapevine # with the renewed \
+     certificate"
+        .to_owned()
+}
+
+/// Reports the nodes that do not use the same chunk store as the others.
+fn of_stores(members: &[Seen]) -> Vec<Finding> {
+    let told = || members.iter().filter_map(|member| Some((member, &member.told.as_ref().ok()?.as_ref()?.0)));
+    let Some((_, first)) = told().find(|(_, facts)| !facts.store.is_empty()) else { return Vec::new() };
+    let finding = |(member, facts): (&Seen, &Facts)| {
+        let problem = match (facts.store.as_str(), facts.finds) {
+            ("", _) => {
+                format!("it stores its packs locally, but other nodes use the chunk store `{}`", first.store)
+            }
+            (store, Some(false)) => {
+                format!("its chunk store `{store}` is not the same storage that the queried node uses")
+            }
+            _ => return None,
+        };
+        let mend = match first.store.contains("://") && !first.store.starts_with("file:") {
+            true => "grapevine config | grep -A9 -e chunk_store -e s3".to_owned(),
+            false => format!("findmnt -T {}", first.store.trim_start_matches("file://")),
+        };
+        Some(Finding { node: member.name.clone(), problem, mend })
+    };
+    told().filter_map(finding).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::facts::Facts;
+    use super::{Finding, Seen, findings};
+
+    const NOW: i64 = 1_800_000_000;
+    const SECOND: i64 = 1_000_000_000;
+
+    fn well() -> Facts {
+        Facts { open_files: 65536, store: "/srv/logs".to_owned(), finds: Some(true), ..Facts::default() }
+    }
+
+    fn member(name: &str, build: &str, facts: Facts, ahead: i64) -> Seen {
+        let (name, address) = (name.to_owned(), format!("10.0.0.{}:3101", name.len()));
+        Seen { name, address, build: build.to_owned(), told: Ok(Some((facts, ahead * SECOND))) }
+    }
+
+    fn check(members: &[Seen], expected: &[(&str, &str)]) {
+        let found = findings(members, NOW);
+        let is_so = |(Finding { node, problem, mend }, (name, part)): (&Finding, &(&str, &str))| {
+            node == name && problem.contains(part) && !mend.is_empty()
+        };
+        assert!(found.len() == expected.len() && found.iter().zip(expected).all(is_so), "{found:#?}");
+    }
+
+    #[test]
+    fn nothing_is_found_where_nothing_is_wrong() {
+        check(
+            &[
+                member("a", "1.4.0", well(), 0),
+                member("bb", "1.5.2", well(), 1),
+                member("ccc", "1.4.1", well(), -1),
+            ],
+            &[],
+        );
+        check(
+            &[Seen {
+                address: String::new(),
+                ..member("alone", "1.0.0", Facts { store: String::new(), ..well() }, 0)
+            }],
+            &[],
+        );
+    }
+
+    #[test]
+    fn each_fault_is_found_where_it_is() {
+        let odd = Facts {
+            open_files: 1024,
+            disk: Some(("tmpfs".to_owned(), "gone".to_owned())),
+            certificate_ends: Some(NOW + 9 * 86_400),
+            unknown_names: vec![("s3.endpoint".to_owned(), "minoi".to_owned())],
+            finds: Some(false),
+            ..well()
+        };
+        let ended = Facts { certificate_ends: Some(NOW - 1), store: String::new(), ..well() };
+        let mut lost = member("dddd", "1.5.0", well(), 0);
+        lost.told = Err("no answer".to_owned());
+        let mut shy = member("eeeee", "1.5.0", well(), 0);
+        (shy.told, shy.address) = (Ok(None), "127.0.0.1:3101".to_owned());
+        check(
+            &[
+                member("a", "1.5.0", well(), 0),
+                member("bb", "1.3.9", odd, 0),
+                member("ccc", "2.0.0", ended, 0),
+                lost,
+                shy,
+            ],
+            &[
+                ("a", "too old"),
+                ("bb", "too old"),
+                ("bb", "tmpfs"),
+                ("bb", "expires in 9 days"),
+                ("bb", "limit of open files is 1024"),
+                ("bb", "`minoi`"),
+                ("ccc", "certificate has expired"),
+                ("dddd", "too old"),
+                ("dddd", "does not respond at 10.0.0.4:3101"),
+                ("eeeee", "too old"),
+                ("eeeee", "loopback address"),
+                ("bb", "not the same storage"),
+                ("ccc", "stores its packs locally"),
+            ],
+        );
+    }
+
+    #[test]
+    fn the_clock_that_is_off_is_the_one_that_few_have() {
+        let members = |clocks: [i64; 3]| {
+            let names = ["a", "bb", "ccc"];
+            std::array::from_fn::<_, 3, _>(|i| member(names[i], "1.0.0", well(), clocks[i]))
+        };
+        check(&members([0, 0, 31]), &[("ccc", "31 s ahead of the others")]);
+        // The node that runs the check is the one with the wrong clock.
+        check(&members([0, 60, 60]), &[("a", "60 s behind the others")]);
+    }
+}

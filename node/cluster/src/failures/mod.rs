@@ -1,0 +1,8 @@
+//! Tracks nodes that are unresponsive, paused, stopped, forgotten or cloned.
+
+pub(crate) mod clone;
+pub(crate) mod forgotten;
+pub mod liveness;
+pub mod stopped;
+pub mod unheard;
+pub(crate) mod uptime;

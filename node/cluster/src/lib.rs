@@ -1,0 +1,528 @@
+//! Cluster membership of a node: its identity, its connections to other nodes, and its view of the ring.
+//!
+//! A [`Cluster`] is opened before the node's other components, which register their RPC handlers with
+//! [`Cluster::methods`], and is started after them. From then on gossip runs, and a background task saves the
+//! state that the node needs after a restart.
+//!
+//! **Invariant.** A node without a cluster key, in its data directory or in its settings, opens no cluster
+//! port.
+//!
+//! This crate is internal and has no stable API. Programs use the crate `grapevine`.
+
+pub mod capacity;
+mod discovery;
+pub mod doctor;
+pub mod failures;
+pub mod invitation;
+mod membership_task;
+pub mod node_state;
+pub mod reporting;
+pub mod rotation;
+pub mod rpc;
+pub mod token_ranges;
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use grapevine_base::config::Config;
+use grapevine_base::config::sections::cluster::Meant;
+use grapevine_base::runtime::env::{CertificateTime, Env, Net};
+use grapevine_base::runtime::exec::{Exec, Lane, lock};
+use grapevine_gossip::endpoint::Peers;
+use grapevine_gossip::identity::{Identity, JoinToken, KeySet, VALIDITY};
+use grapevine_gossip::membership::{Membership, Peer, Profile, Settings, State, Tuning, View};
+use grapevine_gossip::ring::NodeId;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use rustls::time_provider::TimeProvider;
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
+
+use self::discovery::Discovery;
+use self::failures::clone::{self, CloneWatch, IdentifyHandler};
+use self::failures::forgotten::Forgotten;
+use self::failures::liveness::Liveness;
+use self::failures::stopped::Stopped;
+use self::failures::unheard::Unheard;
+use self::failures::uptime::Awake;
+use self::node_state::{NodeSettings, NodeState, NodeStateError};
+use self::reporting::status::Asked;
+use self::rpc::methods::{self, Dispatch};
+
+/// A node's membership in its cluster.
+#[derive(Debug)]
+pub struct Cluster {
+    settings: Settings,
+    replication_factor: usize,
+    write_acks: usize,
+    strict_quorum: bool,
+    exec: Exec,
+    time: CertificateTime,
+    peers: Peers,
+    pulse: Arc<Liveness>,
+    methods: Arc<Dispatch>,
+    home: Arc<Mutex<NodeState>>,
+    views: watch::Sender<Arc<View>>,
+    running: Mutex<Running>,
+    asked: Asked,
+    /// Set if the node finds its peers through `cluster.peers`.
+    discovery: Option<Arc<Discovery>>,
+    /// Whether other nodes were known before this node started.
+    knew_others: bool,
+    /// Whether any other node has been seen since.
+    heard: AtomicBool,
+    unheard: Arc<Unheard>,
+    awake: Mutex<Awake>,
+    forgotten: Arc<Forgotten>,
+    stopped: Stopped,
+    /// Why this node must stop, once another instance of it has taken its place.
+    superseded: watch::Sender<Option<String>>,
+}
+
+/// The state that exists once gossip has started.
+#[derive(Debug, Default)]
+struct Running {
+    membership: Option<Arc<Membership>>,
+    since: Option<Instant>,
+    /// When the view last changed.
+    changed: Option<Instant>,
+    was_ready: bool,
+    keeper: Option<AbortHandle>,
+    beside: Vec<AbortHandle>,
+    /// A message that explains why the node is not in the ring yet.
+    waiting: String,
+}
+
+impl Cluster {
+    /// Opens the cluster port. Calls are served as soon as their handlers are registered. Returns `None` for a
+    /// standalone node.
+    ///
+    /// # Errors
+    /// The stored state is damaged or conflicts with the configuration, the port cannot be bound, or the address to
+    /// advertise cannot be determined.
+    pub async fn open(env: &Env, config: &Config) -> Result<Option<Arc<Self>>> {
+        let meant = config.cluster.meant()?;
+        let Some(home) = open_home(env, config, &meant).await? else { return Ok(None) };
+        let time = CertificateTime(env.clock.clone());
+        let identity = identity(home.keys(), home.name(), &time)?;
+        let methods = Arc::new(Dispatch::default());
+        let listen = meant.listen;
+        let socket = env
+            .net
+            .udp(listen)
+            .with_context(|| format!("failed to listen for other nodes on `{listen}` (UDP)"))?;
+        let peers = Peers::open(socket, &identity, Arc::new(time.clone()), methods.clone())?;
+        let local = peers.local_addr()?;
+        let seeds = resolve(&*env.net, home.seeds(), local).await;
+        let names = config.cluster.peers.with_port(local.port()).map_err(anyhow::Error::msg)?;
+        let discovery = Discovery::new(env.net.clone(), names, local);
+        let mut routes = seeds.clone();
+        if let Some(discovery) =
+            discovery.as_ref().filter(|_| meant.advertise.is_none() && local.ip().is_unspecified())
+        {
+            routes.splice(..0, discovery.first_addresses().await);
+        }
+        let ip = advertised(&*env.net, &meant, &routes)?;
+        let advertise = SocketAddr::new(ip, local.port());
+        let home = claim_identity(env, &peers, home, &meant, advertise).await?;
+        methods.register(&[methods::IDENTIFY], Arc::new(IdentifyHandler(home.name().clone())));
+        let own = advertise.to_string();
+        let knew_others = match discovery {
+            // Stored addresses may be outdated, so only names count.
+            Some(_) => !home.others().is_empty() || !home.forgotten().is_empty(),
+            None => home.seeds().iter().any(|seed| *seed != own),
+        };
+        let unheard = Arc::new(Unheard::new(home.others().iter().cloned(), meant.forget_after));
+        let settings = Settings {
+            id: home.name().clone(),
+            incarnation: home.incarnation(),
+            advertise,
+            cluster: identity.origin().to_owned(),
+            seeds: seeds.into_iter().filter(|seed| *seed != advertise).collect(),
+            profile: Profile {
+                state: State::Joining,
+                zone: meant.zone,
+                weight: meant.weight,
+                tokens: home.tokens().to_vec(),
+                build: env!("CARGO_PKG_VERSION").to_owned(),
+            },
+            replicas: meant.replication_factor,
+            tuning: Tuning { grace: meant.forget_after, ..Tuning::default() },
+        };
+        tracing::info!(cluster = settings.cluster, name = %settings.id, %advertise, "started as a cluster node");
+        let home = Arc::new(Mutex::new(home));
+        Ok(Some(Arc::new(Self {
+            forgotten: Arc::new(Forgotten::new(home.clone(), env.exec.clone())),
+            stopped: Stopped::new(
+                env.clock.clone(),
+                config.cluster.stop_promise.then_some(meant.forget_after),
+            ),
+            settings,
+            replication_factor: meant.replication_factor,
+            write_acks: meant.write_acks,
+            strict_quorum: config.cluster.strict_quorum,
+            exec: env.exec.clone(),
+            time,
+            pulse: Arc::new(Liveness::new(peers.clone())),
+            peers,
+            methods,
+            home,
+            views: watch::Sender::new(Arc::default()),
+            running: Mutex::default(),
+            asked: Asked::default(),
+            discovery,
+            knew_others,
+            heard: AtomicBool::new(false),
+            unheard,
+            awake: Mutex::new(Awake::new(Instant::now())),
+            superseded: watch::Sender::new(None),
+        })))
+    }
+
+    /// Starts gossip in the background.
+    pub fn start(self: &Arc<Self>) {
+        let keeper = tokio::spawn(membership_task::run(
+            Arc::downgrade(self),
+            self.peers.clone(),
+            self.settings.clone(),
+            self.discovery.clone(),
+        ));
+        lock(&self.running).since = Some(Instant::now());
+        lock(&self.running).keeper = Some(keeper.abort_handle());
+        self.run_beside(membership_task::renew(Arc::downgrade(self)));
+        self.run_beside(membership_task::look(Arc::downgrade(self)));
+        let clones = CloneWatch {
+            me: self.settings.clone(),
+            peers: self.peers.clone(),
+            home: self.home.clone(),
+            exec: self.exec.clone(),
+            superseded: self.superseded.clone(),
+        };
+        self.run_beside(clones.run(self.watch()));
+        self.run_beside(self.forgotten.clone().watch(self.watch(), self.unheard.clone()));
+        self.methods.register(&[methods::FORGET], self.forgotten.clone());
+    }
+
+    /// The nodes that dropped out of the ring without leaving, and that no operator has dismissed.
+    #[doc(hidden)]
+    pub fn forgotten(&self) -> BTreeSet<NodeId> {
+        self.forgotten.names()
+    }
+
+    /// The promises of nodes that have stopped cleanly.
+    #[doc(hidden)]
+    pub fn stopped(&self) -> &Stopped {
+        &self.stopped
+    }
+
+    /// Stops reporting a forgotten node on all nodes. Returns whether any node reported it.
+    #[doc(hidden)]
+    pub async fn dismiss(&self, name: &NodeId) -> Result<bool> {
+        self.forgotten.dismiss(name, &self.peers, &self.view(), self.me()).await
+    }
+
+    /// Completes, with the reason, once another instance of this node has taken its place in the cluster. The node has
+    /// then closed its connections to the others, and must be stopped without a flush.
+    pub async fn superseded(&self) -> String {
+        let mut reason = self.superseded.subscribe();
+        let reason = reason.wait_for(Option::is_some).await.expect("`self` holds the sender");
+        reason.clone().unwrap_or_default()
+    }
+
+    /// Runs a background task for as long as gossip runs.
+    pub fn run_beside(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let task = tokio::spawn(task);
+        lock(&self.running).beside.push(task.abort_handle());
+    }
+
+    /// Stops gossip and RPC, drops the handlers, and notifies the other nodes so that they do not wait for responses.
+    pub async fn stop(&self) {
+        let view = self.view();
+        self.end();
+        let others = view.peers().values().filter(|peer| peer.live && peer.id != *self.me());
+        self.pulse.take_leave(others.map(|peer| peer.address)).await;
+        self.peers.close().await;
+    }
+
+    fn end(&self) {
+        let Running { membership, keeper, beside, .. } = std::mem::take(&mut *lock(&self.running));
+        drop(membership);
+        if let Some(keeper) = keeper {
+            keeper.abort();
+        }
+        beside.iter().for_each(AbortHandle::abort);
+        self.methods.clear();
+    }
+
+    /// The registry of RPC handlers. They are registered between [`Cluster::open`] and [`Cluster::start`].
+    pub fn methods(&self) -> &Dispatch {
+        &self.methods
+    }
+
+    /// This node's name.
+    pub fn me(&self) -> &NodeId {
+        &self.settings.id
+    }
+
+    /// The address that this node advertises.
+    pub fn address(&self) -> SocketAddr {
+        self.settings.advertise
+    }
+
+    /// The cluster's name, which stays the same when its key is rotated.
+    pub fn name(&self) -> &str {
+        &self.settings.cluster
+    }
+
+    /// The current membership view. It is empty before gossip starts.
+    pub fn view(&self) -> Arc<View> {
+        Arc::clone(&self.views.borrow())
+    }
+
+    /// Subscribes to changes of the membership view.
+    pub fn watch(&self) -> watch::Receiver<Arc<View>> {
+        self.views.subscribe()
+    }
+
+    /// The RPC client for calling other nodes.
+    pub fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    /// The liveness of the other nodes.
+    pub fn pulse(&self) -> &Arc<Liveness> {
+        &self.pulse
+    }
+
+    /// The number of replicas of each token range.
+    pub fn replication_factor(&self) -> usize {
+        self.replication_factor
+    }
+
+    /// The number of replicas that must store a push before it is acknowledged.
+    pub fn write_acks(&self) -> usize {
+        self.write_acks
+    }
+
+    /// Whether a push needs [`Cluster::write_acks`] copies even if fewer nodes are alive.
+    pub fn has_strict_quorum(&self) -> bool {
+        self.strict_quorum
+    }
+
+    /// Why the node is not in the ring yet, or `None` once it is.
+    pub fn waiting(&self) -> Option<String> {
+        let view = self.view();
+        if view.peer(self.me()).is_some_and(|me| !me.profile.tokens.is_empty()) {
+            return None;
+        }
+        let waiting = lock(&self.running).waiting.clone();
+        Some(if waiting.is_empty() {
+            let others = view.peers().values().filter(|peer| peer.live && peer.id != *self.me()).count();
+            format!("waiting to join the ring; other nodes seen so far: {others}")
+        } else {
+            waiting
+        })
+    }
+
+    /// Changes this node's state and gossips it.
+    pub async fn set_state(&self, state: State) {
+        let membership = lock(&self.running).membership.clone();
+        if let Some(membership) = membership {
+            membership.set_state(state).await;
+        }
+    }
+
+    /// Whether this node cannot tell which data it is missing: it knows that other nodes exist but has seen none since it
+    /// started, or it has not found a ring through `cluster.peers` yet.
+    pub fn is_cut_off(&self) -> bool {
+        self.misses_all_known_nodes() || self.discovery.is_some() && self.view().ring().members().is_empty()
+    }
+
+    fn misses_all_known_nodes(&self) -> bool {
+        self.knew_others && !self.heard.load(Ordering::Acquire)
+    }
+
+    /// Whether this node was configured to join a cluster, but has never been in its ring and has seen none
+    /// of its nodes. The cluster then knows neither this node nor the entries that it ingests.
+    pub fn is_stranger(&self) -> bool {
+        self.is_cut_off() && self.settings.profile.tokens.is_empty()
+    }
+
+    /// The nodes that were members before this node started and have not been seen since. They may hold the only copy
+    /// of some data.
+    pub fn unheard(&self) -> Vec<NodeId> {
+        self.unheard.names()
+    }
+
+    /// How long this node has run since it started or was last paused.
+    pub fn awake_for(&self) -> Duration {
+        lock(&self.awake).look(Instant::now())
+    }
+
+    /// The number of members, including this node: those in the view, dead or alive, and those known from before the
+    /// start.
+    pub fn size(&self) -> usize {
+        let view = self.view();
+        let others = view.peers().values().filter(|peer| peer.id != *self.me());
+        let in_sight = others.filter(|peer| peer.profile.state != State::Left).count();
+        let unheard = self.unheard().iter().filter(|member| view.peer(member).is_none()).count();
+        1 + (in_sight + unheard).max(usize::from(self.is_cut_off()))
+    }
+
+    /// The former name of [`Cluster::unheard`].
+    #[deprecated(note = "is `unheard` now")]
+    pub fn awaited(&self) -> Vec<NodeId> {
+        self.unheard()
+    }
+
+    /// Whether this node knew of other nodes when it started, or has found some through `cluster.peers`.
+    pub fn knew_others(&self) -> bool {
+        self.knew_others || self.discovery.is_some() && self.size() > 1
+    }
+
+    /// Whether gossip has reported, as dead or alive, every node that this node knew before it started.
+    /// Gossip reports a few nodes first, and in a smaller ring this node would appear to have more token
+    /// ranges.
+    pub fn has_heard_of_all(&self) -> bool {
+        if self.discovery.is_some() {
+            return self.unheard().is_empty() && !self.is_cut_off();
+        }
+        let view = self.view();
+        let is_known = |seed: &SocketAddr| view.peers().values().any(|peer| peer.address == *seed);
+        self.settings.seeds.iter().all(is_known)
+    }
+
+    /// Announces that this node has the data of its token ranges and can serve queries.
+    pub async fn set_active(&self) {
+        let membership = lock(&self.running).membership.clone();
+        let joins = self.myself(&self.view()).is_some_and(|me| me.profile.state == State::Joining);
+        if let Some(membership) = membership.filter(|_| joins) {
+            membership.set_state(State::Active).await;
+        }
+    }
+
+    /// Switches to a new certificate that is valid from now on. Existing connections are not affected.
+    fn renew(&self) -> Result<()> {
+        // Hold the lock to the end, or this could undo a step of a key rotation.
+        let home = lock(&self.home);
+        let identity = identity(home.keys(), home.name(), &self.time)?;
+        Ok(self.peers.renew(&identity)?)
+    }
+
+    /// This node's incarnation, which increases at each start.
+    pub fn life(&self) -> u64 {
+        self.settings.incarnation
+    }
+
+    fn myself<'a>(&self, view: &'a View) -> Option<&'a Peer> {
+        view.peer(self.me()).filter(|me| me.incarnation == self.settings.incarnation)
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.end();
+        self.peers.hang_up();
+    }
+}
+
+/// Issues the TLS certificate of this node.
+fn identity(keys: &KeySet, name: &NodeId, time: &CertificateTime) -> Result<Identity> {
+    let now = time.current_time().context("the system clock is set to a time before 1970")?;
+    Ok(Identity::mint_with(keys, name, Duration::from_secs(now.as_secs()) + VALIDITY)?)
+}
+
+async fn open_home(env: &Env, config: &Config, meant: &Meant) -> Result<Option<NodeState>> {
+    let mut wish = NodeSettings {
+        join: meant.join.clone(),
+        name: meant.name.clone(),
+        fresh_name: node_state::fresh_name(&machine(), StdRng::seed_from_u64(env.seed).random()),
+        now: u64::try_from(env.clock.now() / 1_000_000_000).unwrap_or_default(),
+    };
+    let (dir, settings) = (env.data_dir.clone(), config.cluster.clone());
+    let open = move || {
+        if let Some(key) = settings.shared_key()? {
+            wish.join = Some(JoinToken { key, seeds: Vec::new() });
+        }
+        match NodeState::open(&dir, wish) {
+            Err(NodeStateError::OtherCluster { kept, joined, .. }) if settings.has_shared_key() => bail!(
+                "`{}` belongs to the cluster `{kept}`, but the configured key is for `{joined}`; restore the \
+                 previous key, or use the output of `grapevine cluster token`. To change the key, run \
+                 `grapevine cluster rotate-key`",
+                dir.display()
+            ),
+            Ok(None) if !settings.peers.is_empty() => {
+                bail!(
+                    "`cluster.peers` is set, but there is no cluster key; set `cluster.key_file` or `cluster.key`"
+                )
+            }
+            opened => Ok(opened?),
+        }
+    };
+    env.exec.run(Lane::Disk, open).await
+}
+
+/// Checks that this node does not already run elsewhere, and records its address for the next start.
+async fn claim_identity(
+    env: &Env,
+    peers: &Peers,
+    mut home: NodeState,
+    meant: &Meant,
+    own: SocketAddr,
+) -> Result<NodeState> {
+    // A cloned host inherits a configured address, which then leads to the original.
+    let is_foreign = meant.advertise.is_some() && env.net.route(own).is_ok_and(|local| local != own.ip());
+    let mut addresses = home.addresses().to_vec();
+    addresses.retain(|address| *address != own || is_foreign);
+    clone::ensure_not_running(peers, home.name(), &addresses).await?;
+    Ok(env.exec.run(Lane::Disk, move || home.keep_addresses(vec![own]).map(|()| home)).await?)
+}
+
+fn machine() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+/// Resolves names to the addresses that a socket on `local` can send to. Names that do not resolve are skipped.
+async fn resolve(net: &dyn Net, names: &[String], local: SocketAddr) -> Vec<SocketAddr> {
+    let mut addresses = Vec::new();
+    for name in names {
+        match net.resolve(name).await {
+            Ok(found) => {
+                addresses.extend(found.into_iter().filter(|found| found.is_ipv4() == local.is_ipv4()))
+            }
+            Err(error) => tracing::warn!(%error, member = name, "failed to resolve the address of a node"),
+        }
+    }
+    addresses
+}
+
+/// The address to advertise: the configured one, else the listen address, else the local address of the route to the
+/// other nodes. Interface names are never used.
+///
+/// # Errors
+/// None of these yields an address.
+pub fn advertised(net: &dyn Net, meant: &Meant, seeds: &[SocketAddr]) -> Result<IpAddr> {
+    /// Documentation addresses (RFC 5737, RFC 3849), which select the default route. Nothing is sent to them.
+    const ANYWHERE: [&str; 2] = ["192.0.2.1:1", "[2001:db8::1]:1"];
+    if let Some(address) = meant.advertise {
+        return Ok(address);
+    }
+    if !meant.listen.ip().is_unspecified() {
+        return Ok(meant.listen.ip());
+    }
+    let anywhere = ANYWHERE.iter().filter_map(|text| text.parse::<SocketAddr>().ok());
+    let anywhere = anywhere.filter(|address| address.is_ipv4() == meant.listen.is_ipv4());
+    let mut ways = seeds.iter().copied().chain(anywhere).filter_map(|peer| net.route(peer).ok());
+    ways.find(|address| !address.is_unspecified()).context(
+        "failed to determine the address to advertise: there is no route to another node and no default \
+         route; set it with --advertise",
+    )
+}
+
+#[cfg(test)]
+mod tests;

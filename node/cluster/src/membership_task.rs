@@ -1,0 +1,193 @@
+//! The membership task: joins the cluster through seed nodes, watches the membership view, and saves the
+//! state that the node needs after a restart.
+//!
+//! A new node must reach an existing node before it picks ring tokens, or it would found a second ring. A
+//! node that already has tokens starts without waiting. With `cluster.peers`, the module `discovery` decides instead.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use grapevine_base::planted::{self, Bug};
+use grapevine_base::runtime::exec::Lane;
+use grapevine_gossip::endpoint::Peers;
+use grapevine_gossip::membership::{Membership, Settings, State, View};
+use grapevine_gossip::ring::{NodeId, Token};
+use grapevine_gossip::rpc::CallError;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::discovery::{Discovery, is_displaced};
+use super::failures::uptime::LOOK_EVERY;
+use super::rpc::methods;
+use super::{Cluster, lock};
+
+/// The timeout of a call to one node.
+const CALL: Duration = Duration::from_secs(3);
+/// The delay before retrying after all seeds have failed. The endpoint also has its own backoff for each.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// How often the certificate is renewed. It is valid for a year from the wall clock's time of its creation.
+const RENEW_EVERY: Duration = Duration::from_secs(10 * 60);
+/// How often the wall clock is read. A node that started with a wrong clock can rejoin this soon after it is corrected.
+const CLOCK_POLL: Duration = Duration::from_secs(10);
+
+/// Renews the certificate whenever the wall clock has moved by [`RENEW_EVERY`], whether steadily or in a jump.
+pub(super) async fn renew(cluster: Weak<Cluster>) {
+    let mut renewed_at = None;
+    loop {
+        sleep(CLOCK_POLL).await;
+        let Some(cluster) = cluster.upgrade() else { return };
+        let now = cluster.time.0.now();
+        if renewed_at.is_some_and(|then| Duration::from_nanos(now.abs_diff(then)) < RENEW_EVERY) {
+            continue;
+        }
+        renewed_at = Some(now);
+        if let Err(error) = cluster.renew() {
+            tracing::warn!(error = format!("{error:#}"), "failed to renew this node's certificate");
+        }
+    }
+}
+
+/// Detects pauses of this node.
+pub(super) async fn look(cluster: Weak<Cluster>) {
+    loop {
+        sleep(LOOK_EVERY).await;
+        let Some(cluster) = cluster.upgrade() else { return };
+        cluster.awake_for();
+    }
+}
+
+/// Runs until the cluster is dropped.
+pub(super) async fn run(
+    cluster: Weak<Cluster>,
+    peers: Peers,
+    settings: Settings,
+    discovery: Option<Arc<Discovery>>,
+) {
+    let (may_found, permission) = watch::channel(false);
+    let started = if discovery.is_some() {
+        // Gossip would contact the stored addresses forever, although other hosts may have them by now.
+        Membership::start_discovering(&peers, Settings { seeds: Vec::new(), ..settings }, permission).await
+    } else {
+        if settings.profile.tokens.is_empty() && !settings.seeds.is_empty() {
+            reach_somebody(&cluster, &peers, &settings.seeds).await;
+        }
+        Membership::start(&peers, settings).await
+    };
+    let membership = match started {
+        Ok(membership) => Arc::new(membership),
+        Err(error) => return tracing::error!(%error, "failed to start cluster membership on this node"),
+    };
+    let mut views = membership.watch();
+    match cluster.upgrade() {
+        Some(cluster) => lock(&cluster.running).membership = Some(membership),
+        None => return,
+    }
+    if let Some(discovery) = discovery {
+        return discovery.run(&cluster, views, may_found).await;
+    }
+    loop {
+        let view = Arc::clone(&views.borrow_and_update());
+        match cluster.upgrade() {
+            Some(cluster) => cluster.on_view(view).await,
+            None => return,
+        }
+        if views.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Calls the seeds in turn until one responds.
+async fn reach_somebody(cluster: &Weak<Cluster>, peers: &Peers, seeds: &[SocketAddr]) {
+    loop {
+        let mut reasons = Vec::new();
+        for seed in seeds {
+            match peers.call(*seed, methods::STATUS, Bytes::new(), Instant::now() + CALL).await {
+                Ok(_) | Err(CallError::Refused { .. }) => return note(cluster, String::new()),
+                // The reason was already reported.
+                Err(CallError::BackingOff { .. }) => {}
+                Err(error) => reasons.push(error.to_string()),
+            }
+        }
+        if !reasons.is_empty() {
+            note(cluster, format!("no other node of the cluster is reachable: {}", reasons.join("; ")));
+        }
+        sleep(AGAIN).await;
+    }
+}
+
+/// Records why the node is waiting, and logs the reason when it changes.
+fn note(cluster: &Weak<Cluster>, waiting: String) {
+    let Some(cluster) = cluster.upgrade() else { return };
+    let mut running = lock(&cluster.running);
+    if running.waiting != waiting && !waiting.is_empty() {
+        tracing::warn!("{waiting}; retrying");
+    }
+    running.waiting = waiting;
+}
+
+impl Cluster {
+    pub(super) async fn on_view(&self, view: Arc<View>) {
+        let me = self.myself(&view).map(|me| me.profile.clone()).unwrap_or_default();
+        let others = view.peers().values().filter(|peer| peer.id != *self.me());
+        let (left, there): (Vec<_>, Vec<_>) = others.partition(|peer| peer.profile.state == State::Left);
+        lock(&self.running).changed = Some(Instant::now());
+        self.views.send_replace(Arc::clone(&view));
+        if self.discovery.is_some() && !planted::is(Bug::TrustsAddresses) {
+            self.peers
+                .expect_names(view.peers().values().map(|peer| (peer.address, peer.id.clone())).collect());
+        }
+        // Set this after publishing the view, so that a reader of the flag also sees the nodes.
+        if !there.is_empty() {
+            self.heard.store(true, Ordering::Release);
+        }
+        self.unheard.on_view(&view);
+        let others = there.iter().map(|peer| peer.id.clone()).chain(self.unheard.names()).collect();
+        let [left, there] = [left, there].map(|peers| {
+            peers
+                .iter()
+                .filter(|peer| !is_displaced(peer))
+                .map(|peer| peer.address.to_string())
+                .collect::<Vec<String>>()
+        });
+        // Save tokens immediately, or a restarted node would pick new ones. A node that has left discards its tokens,
+        // or on its return it would accept pushes before the other nodes know of it.
+        let tokens = match me.state {
+            State::Left => Some(Vec::new()),
+            _ => Some(me.tokens).filter(|tokens| !tokens.is_empty()),
+        };
+        self.keep(tokens, others, there, left).await;
+    }
+
+    /// Saves the changed state. A write error is not fatal, and the next change retries.
+    async fn keep(
+        &self,
+        tokens: Option<Vec<Token>>,
+        others: BTreeSet<NodeId>,
+        there: Vec<String>,
+        left: Vec<String>,
+    ) {
+        let home = Arc::clone(&self.home);
+        let keeps_former = self.discovery.is_none() || !self.has_heard_of_all();
+        let kept = self.exec.run(Lane::Disk, move || {
+            let mut home = lock(&home);
+            if let Some(tokens) = tokens {
+                home.keep_tokens(&tokens)?;
+            }
+            home.keep_others(others)?;
+            // Keep the seeds that are not in the view, after the others. They may be the only ones left after a long
+            // partition, unless `cluster.peers` lists the nodes.
+            let former: Vec<String> =
+                home.seeds().iter().filter(|seed| keeps_former && !left.contains(seed)).cloned().collect();
+            home.keep_seeds(there.into_iter().chain(former))
+        });
+        if let Err(error) = kept.await {
+            tracing::warn!(%error, "failed to save the cluster state that this node needs to rejoin after a restart");
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Detects what another node supports, so that a cluster stays correct during a rolling upgrade.
+//!
+//! Nodes do not advertise capabilities. A missing RPC method is detected from the response to a call, and a
+//! difference within a method from the version that the node gossips. No other module may choose a protocol
+//! by that version. Only correctness justifies a capability: a cluster of mixed releases may be slow.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use grapevine_gossip::endpoint::Peers;
+use grapevine_gossip::membership::{Peer, State, View};
+use grapevine_gossip::ring::NodeId;
+use grapevine_gossip::rpc::{CallError, RefusalCode};
+use tokio::time::Instant;
+
+use super::methods;
+
+/// How long a node has to respond to a call that tests a capability.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns another node that does not support the filter `__any__`, or does not respond. The method `IDENTIFY` was added
+/// in the same release as the filter.
+pub async fn node_without_any_filter(peers: &Peers, view: &View, me: &NodeId) -> Option<NodeId> {
+    let deadline = Instant::now() + PROBE_TIMEOUT;
+    let others = view.peers().values().filter(|peer| peer.id != *me && peer.profile.state != State::Left);
+    let calls = others.map(|peer| async move {
+        let response = peers.call(peer.address, methods::IDENTIFY, Bytes::new(), deadline).await;
+        response.is_err().then(|| peer.id.clone())
+    });
+    join_all(calls).await.into_iter().flatten().next()
+}
+
+/// Whether a node sends entry IDs to live tails. Without them, a tail must deduplicate entries by content.
+pub fn sends_tail_entry_ids(peer: &Peer) -> bool {
+    peer.profile.build != "0.1.0"
+}
+
+/// Whether a call failed because the node does not have the method.
+pub fn lacks_method(error: &CallError) -> bool {
+    matches!(error, CallError::Refused { refusal, .. } if refusal.code == RefusalCode::UnknownMethod)
+}
+
+/// Whether a call failed because the node does not have the method, or does not support this version of it.
+pub fn is_unsupported(error: &anyhow::Error) -> bool {
+    let Some(CallError::Refused { refusal, .. }) = error.downcast_ref::<CallError>() else { return false };
+    matches!(refusal.code, RefusalCode::UnknownMethod | RefusalCode::UnknownVersion)
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_gossip::membership::{Peer, Profile};
+    use grapevine_gossip::rpc::{CallError, Refusal, RefusalCode};
+
+    use super::{is_unsupported, lacks_method, sends_tail_entry_ids};
+
+    #[test]
+    fn only_an_unknown_method_or_version_means_a_missing_capability() {
+        let detect = |code| {
+            let peer = ([127, 0, 0, 1], 1).into();
+            let error = CallError::Refused { peer, refusal: Refusal::new(code, "refused") };
+            (lacks_method(&error), is_unsupported(&anyhow::Error::from(error).context("failed to call")))
+        };
+        assert_eq!(detect(RefusalCode::UnknownMethod), (true, true));
+        assert_eq!(detect(RefusalCode::UnknownVersion), (false, true));
+        assert_eq!(detect(RefusalCode::Unavailable), (false, false));
+    }
+
+    #[test]
+    fn only_the_first_release_sends_no_tail_entry_ids() {
+        let peer = |build: &str| Peer {
+            id: "n1".parse().unwrap(),
+            incarnation: 1,
+            address: ([127, 0, 0, 1], 1).into(),
+            profile: Profile { build: build.into(), ..Profile::default() },
+            live: true,
+        };
+        let builds = ["0.1.0", "0.1.1", env!("CARGO_PKG_VERSION")];
+        assert_eq!(builds.map(|build| sends_tail_entry_ids(&peer(build))), [false, true, true]);
+    }
+}

@@ -1,0 +1,220 @@
+//! The encoding of messages between nodes: a version byte, then bincode, optionally compressed. It is
+//! confined to this file so that the libraries can be replaced.
+
+use bincode::config::{Configuration, Limit, LittleEndian, Varint};
+use bincode::{Decode, Encode};
+use bytes::Bytes;
+use grapevine_gossip::limits::MESSAGE_BYTES_MAX;
+use grapevine_gossip::rpc::{Refusal, RefusalCode};
+use libdeflater::{CompressionError, CompressionLvl, Compressor, Decompressor};
+
+/// The format version. A reader rejects other versions.
+const VERSION: u8 = 1;
+
+/// Replaces the version byte in a compressed message. It is followed by the uncompressed length as a little-endian
+/// u32, and then the whole message, including its version byte, as DEFLATE (RFC 1951).
+const COMPRESSED: u8 = 2;
+
+/// Compression does not speed up a message that fits in one packet.
+const COMPRESSED_FROM_BYTES: usize = 1200;
+
+/// The maximum expansion ratio of DEFLATE: 258 bytes from two bits.
+const INFLATED_MAX: usize = 1032;
+
+/// The limit also applies to a decoder's allocations, whatever lengths the input claims.
+const CONFIG: Configuration<LittleEndian, Varint, Limit<MESSAGE_BYTES_MAX>> =
+    bincode::config::standard().with_limit::<MESSAGE_BYTES_MAX>();
+
+/// Why a message cannot be encoded or decoded.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MessageError {
+    /// The message exceeds the size limit.
+    #[error("message is too large to send ({0}); split it")]
+    TooLarge(String),
+    /// The message has an unsupported version.
+    #[error("unsupported message version `{0}`; expected `{VERSION}`")]
+    Version(u8),
+    /// The message is malformed.
+    #[error("invalid message: {0}")]
+    Malformed(String),
+}
+
+impl From<MessageError> for Refusal {
+    fn from(error: MessageError) -> Self {
+        let code = match error {
+            MessageError::TooLarge(_) => RefusalCode::Failed,
+            MessageError::Version(_) => RefusalCode::UnknownVersion,
+            MessageError::Malformed(_) => RefusalCode::Invalid,
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+/// Encodes a message.
+///
+/// # Errors
+/// It is larger than [`MESSAGE_BYTES_MAX`].
+pub fn encode(message: &impl Encode) -> Result<Bytes, MessageError> {
+    encode_before(message, &[])
+}
+
+/// Encodes a message followed by raw bytes, which are copied only once.
+///
+/// # Errors
+/// Both together are larger than [`MESSAGE_BYTES_MAX`].
+pub fn encode_before(message: &impl Encode, rest: &[&[u8]]) -> Result<Bytes, MessageError> {
+    let mut bytes = vec![VERSION];
+    let written = bincode::encode_into_std_write(message, &mut bytes, CONFIG);
+    written.map_err(|error| MessageError::TooLarge(error.to_string()))?;
+    bytes.reserve_exact(rest.iter().map(|part| part.len()).sum());
+    rest.iter().for_each(|part| bytes.extend_from_slice(part));
+    if bytes.len() > MESSAGE_BYTES_MAX {
+        return Err(MessageError::TooLarge(format!("{} bytes", bytes.len())));
+    }
+    Ok(bytes.into())
+}
+
+/// Compresses the output of [`encode`] for a slow link, unless that does not make it smaller. A megabyte of log lines
+/// takes about 4 ms.
+pub fn compressed(plain: Bytes) -> Bytes {
+    let (Ok(length), true) = (u32::try_from(plain.len()), plain.len() >= COMPRESSED_FROM_BYTES) else {
+        return plain;
+    };
+    let mut compressor = Compressor::new(CompressionLvl::new(1).expect("level 1 exists"));
+    let mut bytes = [&[COMPRESSED][..], &length.to_le_bytes()].concat();
+    let header = bytes.len();
+    bytes.resize(plain.len(), 0);
+    match compressor.deflate_compress(&plain, &mut bytes[header..]) {
+        Ok(size) => Bytes::copy_from_slice(&bytes[..header + size]),
+        // The encoded message would exceed the limit.
+        Err(CompressionError::InsufficientSpace) => plain,
+    }
+}
+
+/// The size of a message after decompression, as its header declares it. Decoding enforces that size.
+pub fn plain_length(message: &[u8]) -> usize {
+    match message {
+        [COMPRESSED, a, b, c, d, ..] => (u32::from_le_bytes([*a, *b, *c, *d]) as usize).max(message.len()),
+        _ => message.len(),
+    }
+}
+
+fn inflated(bytes: &[u8]) -> Result<Vec<u8>, MessageError> {
+    let malformed = |text: &str| MessageError::Malformed(text.to_owned());
+    let (length, body) = bytes.split_first_chunk().ok_or_else(|| malformed("it is truncated"))?;
+    let length = u32::from_le_bytes(*length) as usize;
+    if length > MESSAGE_BYTES_MAX.min(body.len().saturating_mul(INFLATED_MAX)) {
+        return Err(malformed("its declared length exceeds the maximum"));
+    }
+    let mut plain = vec![0; length];
+    match Decompressor::new().deflate_decompress(body, &mut plain) {
+        Ok(inflated) if inflated == length => Ok(plain),
+        _ => Err(malformed("decompression failed")),
+    }
+}
+
+/// Decodes a message from an untrusted sender.
+///
+/// # Errors
+/// The message has another version, or is truncated, too long or malformed.
+pub fn decode<T: Decode<()>>(bytes: &[u8]) -> Result<T, MessageError> {
+    match bytes.split_first() {
+        Some((&COMPRESSED, rest)) => decode_plain(&inflated(rest)?),
+        _ => decode_plain(bytes),
+    }
+}
+
+fn decode_plain<T: Decode<()>>(bytes: &[u8]) -> Result<T, MessageError> {
+    match decode_before(bytes)? {
+        (message, []) => Ok(message),
+        (_, rest) => Err(MessageError::Malformed(format!("{} trailing bytes", rest.len()))),
+    }
+}
+
+/// Decodes a message, and returns the bytes that follow it.
+///
+/// # Errors
+/// The message has another version, or is truncated or malformed.
+pub fn decode_before<T: Decode<()>>(bytes: &[u8]) -> Result<(T, &[u8]), MessageError> {
+    let malformed = |text: String| MessageError::Malformed(text);
+    let (version, body) = bytes.split_first().ok_or_else(|| malformed("it is empty".to_owned()))?;
+    if *version != VERSION {
+        return Err(MessageError::Version(*version));
+    }
+    let (message, used) =
+        bincode::decode_from_slice(body, CONFIG).map_err(|error| malformed(error.to_string()))?;
+    Ok((message, &body[used..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_storage::testdata::Random;
+    use proptest::collection::vec;
+    use proptest::prelude::{prop_assert, prop_assert_eq, proptest};
+
+    use super::{COMPRESSED, MESSAGE_BYTES_MAX, MessageError, compressed, decode, encode};
+
+    proptest! {
+        #[test]
+        fn a_message_is_read_as_written_and_no_part_of_it_is(texts: Vec<String>) {
+            let bytes = encode(&texts).unwrap();
+            for cut in 0..bytes.len() {
+                decode::<Vec<String>>(&bytes[..cut]).unwrap_err();
+            }
+            prop_assert_eq!(decode::<Vec<String>>(&bytes), Ok(texts));
+        }
+
+        #[test]
+        fn a_compressed_message_is_read_as_written_and_no_part_of_it_is(words in vec("[a-c]{1,9}", 0..900)) {
+            let plain = encode(&words).unwrap();
+            let bytes = compressed(plain.clone());
+            prop_assert!(bytes.len() <= plain.len());
+            for cut in (0..bytes.len()).step_by(7) {
+                decode::<Vec<String>>(&bytes[..cut]).unwrap_err();
+            }
+            prop_assert_eq!(decode::<Vec<String>>(&bytes), Ok(words));
+        }
+
+        #[test]
+        fn no_bytes_make_the_reader_panic(bytes: Vec<u8>) {
+            let _ = decode::<Vec<String>>(&[&[1], &bytes[..]].concat());
+            let _ = decode::<Vec<String>>(&[&[COMPRESSED], &bytes[..]].concat());
+        }
+    }
+
+    #[test]
+    fn lengths_that_are_not_there_take_no_memory() {
+        // The length prefix claims 2^60 strings.
+        let claim = [1, 253, 0, 0, 0, 0, 0, 0, 0, 16];
+        assert!(matches!(decode::<Vec<String>>(&claim), Err(MessageError::Malformed(_))));
+    }
+
+    #[test]
+    fn what_has_words_twice_is_much_smaller_compressed_and_noise_stays_as_it_is() {
+        let lines = encode(&vec!["GET /cart 200 12ms".to_owned(); 1000]).unwrap();
+        assert!(compressed(lines.clone()).len() * 20 < lines.len());
+        let mut random = Random(1);
+        let noise = encode(&(0..5000).map(|_| random.draw() as u8).collect::<Vec<_>>()).unwrap();
+        assert_eq!(compressed(noise.clone()), noise);
+    }
+
+    #[test]
+    fn a_compressed_message_cannot_claim_more_than_it_can_be() {
+        let claim = [&[COMPRESSED][..], &u32::MAX.to_le_bytes(), &[0; 100]].concat();
+        let error = decode::<Vec<u8>>(&claim).unwrap_err().to_string();
+        assert!(error.contains("length exceeds the maximum"), "{error}");
+        // A megabyte compressed to 1 KB is inflated and then rejected, because it contains another compressed
+        // message.
+        let nothing = compressed(vec![COMPRESSED; 1 << 20].into());
+        assert!(nothing.len() < 2000);
+        assert_eq!(decode::<Vec<u8>>(&nothing), Err(MessageError::Version(COMPRESSED)));
+    }
+
+    #[test]
+    fn versions_excess_and_size_are_judged() {
+        assert_eq!(decode::<u8>(&[3, 5]), Err(MessageError::Version(3)));
+        assert!(matches!(decode::<u8>(&[1, 5, 5]), Err(MessageError::Malformed(_))));
+        let large = vec![0_u8; MESSAGE_BYTES_MAX];
+        assert!(matches!(encode(&large), Err(MessageError::TooLarge(_))));
+    }
+}

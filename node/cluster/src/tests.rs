@@ -1,0 +1,274 @@
+//! Tests of cluster membership, with several nodes in one process over real sockets.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use grapevine_base::config::Config;
+use grapevine_base::runtime::env::{Env, SystemClock, SystemNet, WallClock};
+use grapevine_gossip::identity::{ClusterKey, Invitation};
+use grapevine_gossip::membership::{State, View};
+use tempfile::TempDir;
+use tokio::time::timeout;
+
+use super::invitation::{self, InvitationHandler};
+use super::rpc::methods;
+use super::{Cluster, advertised, lock, node_state};
+
+/// A node's data directory and settings.
+pub(super) struct Place {
+    pub(super) dir: TempDir,
+    pub(super) flags: Vec<(String, String)>,
+}
+
+impl Place {
+    fn new(flags: &[(&str, &str)]) -> Self {
+        let flags = flags.iter().map(|(key, value)| (format!("cluster.{key}"), (*value).to_owned()));
+        Place { dir: tempfile::tempdir().unwrap(), flags: flags.collect() }
+    }
+
+    /// The first node of a cluster, on a port that is reused after restarts.
+    pub(super) fn founder() -> Self {
+        let place = Place::new(&[("peer_listen", "127.0.0.1:0")]);
+        node_state::found(place.dir.path()).unwrap();
+        place
+    }
+
+    pub(super) fn joining(token: &str) -> Self {
+        Place::new(&[("peer_listen", "127.0.0.1:0"), ("join", token)])
+    }
+
+    async fn open(&self) -> anyhow::Result<Option<Arc<Cluster>>> {
+        self.open_in(&Env::system(self.dir.path().to_owned())).await
+    }
+
+    async fn open_in(&self, env: &Env) -> anyhow::Result<Option<Arc<Cluster>>> {
+        let config = Config::load("", [], self.flags.clone()).unwrap();
+        Cluster::open(env, &config).await
+    }
+
+    pub(super) async fn start(&self) -> Arc<Cluster> {
+        let cluster = self.open().await.unwrap().unwrap();
+        cluster.start();
+        cluster
+    }
+
+    pub(super) fn token(&self, at: SocketAddr) -> String {
+        format!("{}@{at}", node_state::key(self.dir.path()).unwrap().unwrap().expose())
+    }
+}
+
+pub(super) async fn sees(cluster: &Cluster, what: &str, condition: impl Fn(&View) -> bool) -> Arc<View> {
+    let mut views = cluster.watch();
+    let seen = timeout(Duration::from_secs(60), views.wait_for(|view| condition(view))).await;
+    let view = seen.unwrap_or_else(|_| panic!("{} did not see {what}: {:?}", cluster.me(), cluster.view()));
+    Arc::clone(&view.unwrap())
+}
+
+/// Waits until a node reports that it is waiting for the given reason.
+async fn waits(cluster: &Cluster, why: &str) {
+    let told = async {
+        while !cluster.waiting().is_some_and(|text| text.contains(why)) {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(Duration::from_secs(60), told).await.expect("it says why");
+}
+
+/// Waits for the port of a stopped node. QUIC's tasks release it a moment later, and another test may briefly hold
+/// it.
+pub(super) async fn until_free(address: SocketAddr) {
+    let free = async {
+        while std::net::UdpSocket::bind(address).is_err() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(Duration::from_secs(180), free).await.expect("the port is given back");
+}
+
+fn placed(view: &View, count: usize) -> bool {
+    view.peers().values().filter(|peer| peer.live && !peer.profile.tokens.is_empty()).count() == count
+        && view.ring().members().len() == count
+}
+
+#[tokio::test]
+async fn a_node_without_a_key_stands_alone() {
+    assert!(Place::new(&[]).open().await.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn members_find_each_other_and_come_back_with_their_tokens() {
+    let (a, port) = (Place::founder(), "peer_listen");
+    let first = a.start().await;
+    sees(&first, "itself placed", |view| placed(view, 1)).await;
+    assert_eq!(first.waiting(), None);
+    let b = Place::joining(&a.token(first.address()));
+    let second = b.start().await;
+    for node in [&first, &second] {
+        sees(node, "both placed", |view| placed(view, 2)).await;
+    }
+    let (ring, names) = (first.view().ring().hash(), [first.me().clone(), second.me().clone()]);
+    let noted = async {
+        while lock(&second.home).others().is_empty() {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(Duration::from_secs(60), noted).await.expect("it keeps who is there");
+    // Both nodes stop, and restart on the same addresses in reverse order, without a token.
+    let addresses = [first.address(), second.address()];
+    for node in [first, second] {
+        node.stop().await;
+    }
+    let again = |place: &Place, address: SocketAddr| Place {
+        flags: vec![(format!("cluster.{port}"), address.to_string())],
+        dir: TempDir::with_prefix_in("x", place.dir.path()).unwrap(),
+    };
+    let mut places = [again(&a, addresses[0]), again(&b, addresses[1])];
+    for (place, kept) in places.iter_mut().zip([a, b]) {
+        place.dir = kept.dir;
+    }
+    let [a, b] = places;
+    until_free(addresses[1]).await;
+    let second = b.start().await;
+    assert_eq!(second.unheard(), [names[0].clone()], "it knows whom it does not see");
+    until_free(addresses[0]).await;
+    let first = a.start().await;
+    assert_eq!([first.me(), second.me()], [&names[0], &names[1]]);
+    for node in [&first, &second] {
+        let view = sees(node, "both placed again", |view| placed(view, 2)).await;
+        assert_eq!(view.ring().hash(), ring);
+        let seen = async {
+            while !node.unheard().is_empty() {
+                tokio::task::yield_now().await;
+            }
+        };
+        timeout(Duration::from_secs(60), seen).await.expect("who is seen has been heard of");
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_has_left_gives_its_tokens_up() {
+    let a = Place::founder();
+    let first = a.start().await;
+    let second = Place::joining(&a.token(first.address())).start().await;
+    sees(&second, "both placed", |view| placed(view, 2)).await;
+    second.set_state(State::Left).await;
+    let given_up = async {
+        while !lock(&second.home).tokens().is_empty() {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(Duration::from_secs(60), given_up).await.expect("it keeps no tokens");
+    sees(&first, "itself alone in the ring", |view| view.ring().members().len() == 1).await;
+}
+
+#[tokio::test]
+async fn a_joiner_that_reaches_nobody_takes_no_tokens_and_says_why() {
+    let stranger = Place::founder();
+    let other = stranger.start().await;
+    let key = ClusterKey::from_bytes([9; 32]).expose();
+    let joiner = Place::joining(&format!("{key}@{}", other.address())).start().await;
+    waits(&joiner, "it belongs to another cluster").await;
+    assert!(joiner.view().peers().is_empty());
+}
+
+/// A clock that is set by hand.
+#[derive(Debug)]
+struct SetClock(AtomicI64);
+
+impl WallClock for SetClock {
+    fn now(&self) -> i64 {
+        self.0.load(Ordering::SeqCst)
+    }
+}
+
+#[tokio::test]
+async fn a_node_whose_clock_was_wrong_is_let_in_once_it_is_set_right() {
+    const IN_1971: i64 = 365 * 86_400_000_000_000;
+    let founder = Place::founder();
+    let first = founder.start().await;
+    let place = Place::joining(&founder.token(first.address()));
+    let clock = Arc::new(SetClock(AtomicI64::new(IN_1971)));
+    let env = Env { clock: clock.clone(), ..Env::system(place.dir.path().to_owned()) };
+    let late = place.open_in(&env).await.unwrap().unwrap();
+    late.start();
+    waits(&late, "a certificate is expired or not yet valid").await;
+    clock.0.store(SystemClock.now(), Ordering::SeqCst);
+    late.renew().unwrap();
+    sees(&late, "itself placed", |view| placed(view, 2)).await;
+}
+
+#[tokio::test]
+async fn a_cluster_whose_certificates_have_all_run_out_starts_by_itself_and_lets_no_old_guest_in() {
+    const TWO_YEARS: i64 = 2 * 366 * 86_400_000_000_000;
+    let clock = Arc::new(SetClock(AtomicI64::new(SystemClock.now())));
+    let env = |place: &Place| Env { clock: clock.clone(), ..Env::system(place.dir.path().to_owned()) };
+    let start = async |place: &Place| {
+        let cluster = place.open_in(&env(place)).await.unwrap().unwrap();
+        cluster.methods().register(&[methods::KEY], Arc::new(InvitationHandler(Arc::downgrade(&cluster))));
+        cluster.start();
+        cluster
+    };
+    let mut a = Place::founder();
+    let first = start(&a).await;
+    let mut b = Place::joining(&a.token(first.address()));
+    let second = start(&b).await;
+    for node in [&first, &second] {
+        sees(node, "both placed", |view| placed(view, 2)).await;
+    }
+    let key = node_state::key(a.dir.path()).unwrap().unwrap();
+    let tomorrow = Duration::from_nanos(clock.now() as u64 + 86_400_000_000_000);
+    let guest = Invitation::new(&key, tomorrow, vec![first.address().to_string()]).unwrap();
+    let told = invitation::ask(&env(&a), &guest, Duration::ZERO).await.unwrap();
+    assert!(told.token.key == key && told.token.seeds.contains(&second.address().to_string()), "{told:?}");
+    assert!(told.living.contains(&second.me().to_string()), "{told:?}");
+
+    // The state is saved after the view changes.
+    let noted = async {
+        while [&first, &second].iter().any(|node| lock(&node.home).others().is_empty()) {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(Duration::from_secs(60), noted).await.expect("they keep who is there");
+    for (node, place) in [(first, &mut a), (second, &mut b)] {
+        let address = node.address();
+        place.flags = vec![("cluster.peer_listen".to_owned(), address.to_string())];
+        node.stop().await;
+        drop(node);
+        until_free(address).await;
+    }
+    clock.0.fetch_add(TWO_YEARS, Ordering::SeqCst);
+    let (first, second) = (start(&a).await, start(&b).await);
+    for node in [&first, &second] {
+        sees(node, "both placed again", |view| placed(view, 2)).await;
+    }
+    assert!(invitation::ask(&env(&a), &guest, Duration::ZERO).await.is_err());
+}
+
+#[tokio::test]
+async fn a_dropped_cluster_gives_its_port_back() {
+    let mut place = Place::founder();
+    let address = place.start().await.address();
+    place.flags = vec![("cluster.peer_listen".to_owned(), address.to_string())];
+    let freed = async {
+        while place.open().await.is_err() {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(Duration::from_secs(60), freed).await.expect("the port is free again");
+}
+
+#[test]
+fn the_advertised_address_is_the_operators_the_sockets_or_that_on_the_way() {
+    let check = |listen: &str, advertise: &str, seed: &str, expected: &str| {
+        let flags = [("peer_listen", listen), ("advertise", advertise)];
+        let flags = flags.map(|(key, value)| (format!("cluster.{key}"), value.to_owned()));
+        let meant = Config::load("", [], flags).unwrap().cluster.meant().unwrap();
+        let found = advertised(&SystemNet, &meant, &[seed.parse().unwrap()]).unwrap();
+        assert_eq!(found.to_string(), expected);
+    };
+    check("0.0.0.0:1", "10.1.2.3", "127.0.0.1:9", "10.1.2.3");
+    check("127.0.0.2:1", "", "127.0.0.1:9", "127.0.0.2");
+    check("0.0.0.0:1", "", "127.0.0.1:9", "127.0.0.1");
+}

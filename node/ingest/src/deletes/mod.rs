@@ -1,0 +1,452 @@
+//! Delete requests. They are stored durably, applied to queries immediately, and applied to packs after the cancel period.
+//!
+//! Every node stores all requests and applies them to its own data. A request is processed once all nodes have confirmed it.
+//! Its lines then stay hidden, and newly found packs are checked for them, for as long as a returning replica could bring them
+//! back. The request becomes active again if a node appears that has not confirmed it.
+
+pub mod file;
+pub mod matcher;
+mod memory;
+pub mod request;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{Hash, Hasher};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
+
+use anyhow::Context;
+use grapevine_base::config::limits::retention::Retention;
+use grapevine_base::config::limits::{DeletionMode, TenantLimits};
+use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_logql::quantity::format_go_duration;
+use grapevine_storage::index::{Day, TimeRange};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+
+use self::matcher::Deletion;
+pub use self::request::DeleteRequest;
+use self::request::{Name, Requests, merge};
+use crate::ingester::covered;
+
+/// The maximum number of listed requests of all tenants. Each unprocessed one slows every query that it overlaps.
+pub const REQUESTS_MAX: usize = 10_000;
+/// The maximum number of stored records. They keep a returning node from restoring lines or requests, but all are
+/// rewritten whenever one changes.
+const KEPT_MAX: usize = 2 * REQUESTS_MAX;
+
+/// The status of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Status {
+    /// Queries hide the matching lines.
+    Received,
+    /// The lines are removed from every pack that any node knows.
+    Processed,
+}
+
+/// Why a request cannot be created or canceled.
+#[derive(Debug, thiserror::Error)]
+pub enum DeleteError {
+    /// The query is invalid.
+    #[error("invalid query expression: {0}")]
+    Query(String),
+    /// There are too many requests.
+    #[error(
+        "the limit of {REQUESTS_MAX} delete requests is reached; cancel some, or combine them into fewer \
+         requests"
+    )]
+    TooMany,
+    /// There is no such request.
+    #[error("could not find delete request with given id")]
+    Unknown,
+    /// The request was already processed.
+    #[error("deletion of request which is in process or already processed is not allowed")]
+    Processed,
+    /// The cancel period has passed.
+    #[error(
+        "Cancellation of partially completed delete request or delete request past the deadline of {0} since its \
+         creation is not allowed. To force, use the ?force query parameter"
+    )]
+    TooLate(String),
+    /// The file cannot be written.
+    #[error("failed to store the delete request: {0:#}")]
+    Storage(#[from] anyhow::Error),
+}
+
+/// A node's set of delete requests.
+#[derive(Debug)]
+pub struct Deletes {
+    env: Env,
+    limits: Arc<TenantLimits>,
+    retention: Arc<Retention>,
+    path: PathBuf,
+    /// This node's name. Empty on a standalone node.
+    me: String,
+    /// How long after a request is processed a replica may still resend its lines, in nanoseconds.
+    late: i64,
+    /// The start time of this process, if the node had no data then.
+    began_empty: OnceLock<i64>,
+    state: RwLock<State>,
+    /// The percentage of each request's packs that are done.
+    progress: Mutex<BTreeMap<Name, u8>>,
+    /// Serializes writes to the file.
+    writing: tokio::sync::Mutex<()>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct State {
+    requests: Requests,
+    /// The nodes that must process each request.
+    members: BTreeSet<String>,
+    /// The requests that queries apply, by tenant.
+    active: BTreeMap<String, Vec<Hiding>>,
+}
+
+#[derive(Clone, Debug)]
+struct Hiding {
+    deletion: Arc<Deletion>,
+    until: i64,
+}
+
+const POISON: &str = "no one panics with the delete requests locked";
+
+impl Deletes {
+    /// Loads the stored requests, for the cluster node `me` or for a standalone node.
+    ///
+    /// # Errors
+    /// The file cannot be read. Continuing without it would make deleted lines visible again.
+    pub async fn open(
+        env: Env,
+        limits: Arc<TenantLimits>,
+        retention: Arc<Retention>,
+        me: Option<&str>,
+    ) -> anyhow::Result<Self> {
+        let path = env.data_dir.join("deletes.json");
+        let late = me.map_or(0, |_| covered::MEMORY.as_nanos() as i64);
+        let me = me.unwrap_or_default().to_owned();
+        let (from, name) = (path.clone(), me.clone());
+        let requests = env.exec.run(Lane::Disk, move || file::read(&from, &name)).await?;
+        let state = State::of(requests, [me.clone()].into(), late, env.clock.now(), &limits);
+        let state = state.context("failed to load the delete requests")?;
+        let (state, writing) = (RwLock::new(state), tokio::sync::Mutex::default());
+        let (progress, began_empty) = (Mutex::default(), OnceLock::new());
+        Ok(Deletes { env, limits, retention, path, me, late, began_empty, state, progress, writing })
+    }
+
+    /// Records that the node has no data, so that it can skip the requests that other nodes finished earlier.
+    pub fn begin_empty(&self) {
+        self.began_empty.get_or_init(|| self.env.clock.now());
+    }
+
+    /// Creates a request. Once this returns, queries apply it, even after a crash. Identical requests within the same
+    /// millisecond count as one.
+    ///
+    /// # Errors
+    /// [`DeleteError`]. Nothing has changed then, unless the disk failed.
+    pub async fn create(
+        &self,
+        tenant: &str,
+        query: &str,
+        start: i64,
+        end: i64,
+    ) -> Result<String, DeleteError> {
+        let created_at = self.env.clock.now();
+        let mut name = format!("{tenant}\n{query}\n{start}\n{end}\n{}", created_at / 1_000_000);
+        let mut request = DeleteRequest {
+            id: String::new(),
+            tenant: tenant.to_owned(),
+            query: query.to_owned(),
+            start,
+            end,
+            created_at,
+            cancelled_at: None,
+            processed: BTreeMap::new(),
+        };
+        self.compile(&request).map_err(DeleteError::Query)?;
+        let members = self.state.read().expect(POISON).members.clone();
+        self.change(|requests| {
+            if requests.values().filter(|request| self.is_listed(request, &members)).count() >= REQUESTS_MAX {
+                return Err(DeleteError::TooMany);
+            }
+            loop {
+                request.id = format!("{:08x}", xxh3_64(name.as_bytes()) as u32);
+                match requests.get(&request.name()) {
+                    None => break,
+                    Some(known) if !known.is_cancelled() && known.is_same(&request) => {
+                        return Ok(request.id);
+                    }
+                    // The ID belongs to a different or a canceled request.
+                    Some(_) => name.push('\n'),
+                }
+            }
+            let id = request.id.clone();
+            requests.insert(request.name(), request);
+            Ok(id)
+        })
+        .await
+    }
+
+    /// Cancels a request. `force` allows that after the cancel period too.
+    ///
+    /// # Errors
+    /// [`DeleteError`]
+    pub async fn cancel(&self, tenant: &str, id: &str, force: bool) -> Result<(), DeleteError> {
+        let now = self.env.clock.now();
+        let period = self.cancel_period(tenant);
+        self.change(|requests| {
+            let request = living(requests, tenant, id)?;
+            if !request.processed.is_empty() {
+                return Err(DeleteError::Processed);
+            }
+            if !force && now.saturating_sub(request.created_at) > period {
+                return Err(DeleteError::TooLate(format_go_duration(period)));
+            }
+            request.cancelled_at = Some(now);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Records that this node has processed a request.
+    ///
+    /// # Errors
+    /// The request was canceled in the meantime, or the file cannot be written.
+    pub async fn mark_processed(&self, tenant: &str, id: &str) -> Result<(), DeleteError> {
+        let now = self.env.clock.now();
+        self.change(|requests| {
+            living(requests, tenant, id)?.processed.entry(self.me.clone()).or_insert(now);
+            Ok(())
+        })
+        .await?;
+        self.progress.lock().expect(POISON).remove(&(tenant.to_owned(), id.to_owned()));
+        Ok(())
+    }
+
+    /// A tenant's requests, in order of creation.
+    pub fn list(&self, tenant: &str) -> Vec<DeleteRequest> {
+        let state = self.state.read().expect(POISON);
+        let own = state.requests.values().filter(|request| request.tenant == tenant);
+        let own = own.filter(|request| self.is_listed(request, &state.members));
+        let mut own: Vec<DeleteRequest> = own.cloned().collect();
+        own.sort_by_key(|request| request.created_at);
+        own
+    }
+
+    fn is_listed(&self, request: &DeleteRequest, members: &BTreeSet<String>) -> bool {
+        !request.is_cancelled() && !memory::is_past(request, members, self.env.clock.now())
+    }
+
+    /// The status of a request. It is processed only once every node has processed it.
+    pub fn status(&self, request: &DeleteRequest) -> Status {
+        match request.done_at(&self.state.read().expect(POISON).members) {
+            Some(_) => Status::Processed,
+            None => Status::Received,
+        }
+    }
+
+    /// Whether this node has processed a request.
+    pub fn is_done_here(&self, request: &DeleteRequest) -> bool {
+        request.processed.contains_key(&self.me)
+    }
+
+    /// The requests whose cancel period has passed and that must be processed, or processed again for late data.
+    pub fn due(&self) -> Vec<DeleteRequest> {
+        let (now, confirmed) = (self.env.clock.now(), self.env.clock.confirmed());
+        let state = self.state.read().expect(POISON);
+        let is_due = |request: &&DeleteRequest| {
+            now < hides_until(request, &state.members, self.late)
+                && confirmed.saturating_sub(request.created_at) > self.cancel_period(&request.tenant)
+                && self.limits.of(&request.tenant).deletion_mode == DeletionMode::FilterAndDelete
+        };
+        state.requests.values().filter(is_due).cloned().collect()
+    }
+
+    /// Whether any node has processed a request that overlaps a tenant's day.
+    pub fn concern(&self, tenant: &str, day: Day) -> bool {
+        let times = day.timestamps();
+        let overlaps =
+            |request: &DeleteRequest| request.start <= *times.end() && *times.start() <= request.end;
+        let state = self.state.read().expect(POISON);
+        let mut own = state.requests.values().filter(|request| request.tenant == tenant);
+        own.any(|request| !request.processed.is_empty() && overlaps(request))
+    }
+
+    /// All records, including canceled requests. This is the state that nodes exchange.
+    pub fn known(&self) -> Requests {
+        self.state.read().expect(POISON).requests.clone()
+    }
+
+    /// Looks up one request.
+    pub fn find(&self, tenant: &str, id: &str) -> Option<DeleteRequest> {
+        let name = (tenant.to_owned(), id.to_owned());
+        self.state.read().expect(POISON).requests.get(&name).cloned()
+    }
+
+    /// A hash that is equal on nodes with the same records.
+    pub fn digest(&self) -> u64 {
+        let mut hasher = Xxh3::new();
+        self.state.read().expect(POISON).requests.hash(&mut hasher);
+        hasher.finish()
+    }
+
+    /// Compiles a request into the selection of lines that it deletes.
+    ///
+    /// # Errors
+    /// The query is invalid.
+    pub fn compile(&self, request: &DeleteRequest) -> Result<Deletion, String> {
+        compile(request, &self.limits)
+    }
+
+    /// Merges another node's records. Once this returns, queries apply them. A request that this release cannot
+    /// compile is skipped.
+    ///
+    /// # Errors
+    /// There are too many requests, or the file cannot be written.
+    pub async fn learn(&self, mut theirs: Requests) -> Result<(), DeleteError> {
+        theirs.retain(|_, request| match self.compile(request) {
+            Ok(_) => true,
+            Err(error) => {
+                tracing::warn!(id = request.id, error, "ignored an invalid delete request from another node");
+                false
+            }
+        });
+        self.change(|requests| {
+            *requests = merge(std::mem::take(requests), theirs);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Sets the nodes that must process requests from now on.
+    ///
+    /// # Errors
+    /// A previously valid request no longer compiles, or the file cannot be written.
+    pub async fn set_members(&self, members: BTreeSet<String>) -> anyhow::Result<()> {
+        if self.state.read().expect(POISON).members == members {
+            return Ok(());
+        }
+        {
+            let _one_at_a_time = self.writing.lock().await;
+            let state = State::of(self.known(), members, self.late, self.env.clock.now(), &self.limits)?;
+            *self.state.write().expect(POISON) = state;
+        }
+        // State may have arrived before the cluster membership was known.
+        Ok(self.change(|_| Ok(())).await?)
+    }
+
+    /// Marks the requests that other nodes had finished before this node started empty as processed here.
+    fn take_over(&self, requests: &mut Requests, members: &BTreeSet<String>) {
+        let Some(began) = self.began_empty.get() else { return };
+        let others = members.iter().filter(|member| **member != self.me).cloned().collect();
+        for request in requests.values_mut() {
+            let over = request.done_at(&others).filter(|at| at.saturating_add(self.late) <= *began);
+            if let Some(at) = over {
+                request.processed.entry(self.me.clone()).or_insert(at);
+            }
+        }
+    }
+
+    fn cancel_period(&self, tenant: &str) -> i64 {
+        self.limits.of(tenant).delete_request_cancel_period.nanos()
+    }
+
+    /// Records that `clean` of the request's `packs` have no matching lines left.
+    pub fn note_progress(&self, request: &DeleteRequest, clean: usize, packs: usize) {
+        let percent = (clean * 100).checked_div(packs).unwrap_or(0) as u8;
+        self.progress.lock().expect(POISON).insert(request.name(), percent);
+    }
+
+    /// The percentage of the request's packs on this node that have no matching lines left.
+    pub fn progress(&self, request: &DeleteRequest) -> u8 {
+        if self.is_done_here(request) {
+            return 100;
+        }
+        self.progress.lock().expect(POISON).get(&request.name()).copied().unwrap_or(0)
+    }
+
+    /// The deletions that a tenant's queries must apply in a range. There are usually none.
+    pub fn overlapping(&self, tenant: &str, range: TimeRange) -> Vec<Arc<Deletion>> {
+        if self.limits.of(tenant).deletion_mode == DeletionMode::Disabled {
+            return Vec::new();
+        }
+        let now = self.env.clock.now();
+        let state = self.state.read().expect(POISON);
+        let active = state.active.get(tenant).into_iter().flatten();
+        let active = active.filter(|hiding| now < hiding.until).map(|hiding| &hiding.deletion);
+        active.filter(|deletion| deletion.overlaps(range.first, range.last)).cloned().collect()
+    }
+
+    async fn change<T>(
+        &self,
+        change: impl FnOnce(&mut Requests) -> Result<T, DeleteError>,
+    ) -> Result<T, DeleteError> {
+        let _one_at_a_time = self.writing.lock().await;
+        let State { requests: before, members, .. } = self.state.read().expect(POISON).clone();
+        let now = self.env.clock.now();
+        let mut requests = before.clone();
+        let outcome = change(&mut requests)?;
+        self.take_over(&mut requests, &members);
+        memory::forget(&mut requests, &members, &self.retention, now, KEPT_MAX);
+        if requests == before {
+            return Ok(outcome);
+        }
+        if requests.len() > KEPT_MAX.max(before.len()) {
+            return Err(DeleteError::TooMany);
+        }
+        let state = State::of(requests.clone(), members, self.late, now, &self.limits)?;
+        let path = self.path.clone();
+        self.env.exec.run(Lane::Disk, move || file::write(&path, &requests)).await?;
+        *self.state.write().expect(POISON) = state;
+        Ok(outcome)
+    }
+}
+
+/// Looks up a request that is not canceled.
+fn living<'r>(
+    requests: &'r mut Requests,
+    tenant: &str,
+    id: &str,
+) -> Result<&'r mut DeleteRequest, DeleteError> {
+    let request = requests.get_mut(&(tenant.to_owned(), id.to_owned()));
+    request.filter(|request| !request.is_cancelled()).ok_or(DeleteError::Unknown)
+}
+
+/// The time until which a request's lines are hidden and searched for, as far as is known.
+fn hides_until(request: &DeleteRequest, members: &BTreeSet<String>, late: i64) -> i64 {
+    if request.is_cancelled() {
+        return i64::MIN;
+    }
+    request.done_at(members).map_or(i64::MAX, |at| at.saturating_add(late))
+}
+
+fn compile(request: &DeleteRequest, limits: &TenantLimits) -> Result<Deletion, String> {
+    Deletion::compile(request, limits.of(&request.tenant).levels())
+}
+
+impl State {
+    fn of(
+        requests: Requests,
+        members: BTreeSet<String>,
+        late: i64,
+        now: i64,
+        limits: &TenantLimits,
+    ) -> anyhow::Result<Self> {
+        let mut active: BTreeMap<String, Vec<Hiding>> = BTreeMap::new();
+        for request in requests.values() {
+            let until = hides_until(request, &members, late);
+            if until <= now {
+                continue;
+            }
+            let deletion = compile(request, limits).map_err(anyhow::Error::msg);
+            let deletion =
+                deletion.with_context(|| format!("failed to compile the delete request `{}`", request.id))?;
+            let hiding = Hiding { deletion: Arc::new(deletion), until };
+            active.entry(request.tenant.clone()).or_default().push(hiding);
+        }
+        Ok(State { requests, members, active })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,208 @@
+//! Tracks which pushes are already in packs, so that their entries are neither kept in heads nor accepted
+//! again from a replica that rejoins.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use grapevine_base::runtime::exec::lock;
+use grapevine_storage::index::{Day, Index, IndexError};
+use grapevine_storage::push_id::{PushId, PushRun, PushSet};
+
+use super::heads::HeadKey;
+
+/// How long a flushed push is remembered. A replica that was down for longer may resend entries, which are then stored
+/// twice. Queries and compaction deduplicate them.
+pub const MEMORY: Duration = Duration::from_secs(6 * 60 * 60);
+/// How often old pushes are dropped from memory.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(30 * 60);
+/// The number of most recent days whose flushed pushes are loaded at startup.
+const LOADED_DAYS: usize = 3;
+
+/// The highest sequence number of each origin.
+type Watermark = BTreeMap<u64, u64>;
+
+/// Distinguishes old pushes from recent ones by their sequence numbers. The time at which a push was added cannot do
+/// that, because the announcement of a compacted pack repeats all pushes of its source packs.
+#[derive(Debug, Default)]
+struct Ages {
+    current: Watermark,
+    /// Earlier values of `current`, oldest first, each with its time.
+    history: VecDeque<(i64, Watermark)>,
+    /// Pushes up to these numbers were flushed more than [`MEMORY`] ago.
+    expired: Watermark,
+}
+
+impl Ages {
+    /// Moves on to the time `now`. Returns true if more pushes have expired. A clock that is set back counts as advancing.
+    fn advance(&mut self, now: i64) -> bool {
+        let age = |at: i64| Duration::from_nanos(now.abs_diff(at));
+        if self.history.back().is_none_or(|(at, _)| age(*at) >= EXPIRY_INTERVAL) {
+            self.history.push_back((now, std::mem::take(&mut self.current)));
+        }
+        let mut has_expired = false;
+        while let Some((_, watermark)) = self.history.pop_front_if(|(at, _)| age(*at) >= MEMORY) {
+            watermark.into_iter().for_each(|(origin, last)| raise(&mut self.expired, origin, last));
+            has_expired = true;
+        }
+        has_expired
+    }
+
+    /// The runs of a set that have not wholly expired.
+    fn recent<'a>(&'a self, pushes: &'a PushSet) -> impl Iterator<Item = PushRun> + 'a {
+        pushes.runs().filter(|run| self.expired.get(&run.origin).is_none_or(|last| last_of(run) > *last))
+    }
+
+    fn record(&mut self, pushes: &PushSet) {
+        pushes.runs().for_each(|run| raise(&mut self.current, run.origin, last_of(&run)));
+    }
+}
+
+fn raise(watermark: &mut Watermark, origin: u64, sequence: u64) {
+    let highest = watermark.entry(origin).or_default();
+    *highest = sequence.max(*highest);
+}
+
+fn last_of(run: &PushRun) -> u64 {
+    run.first.saturating_add(run.more)
+}
+
+/// The pushes that are in packs, by tenant, day and stream.
+#[derive(Debug, Default)]
+pub struct Covered {
+    sets: Mutex<BTreeMap<HeadKey, Known>>,
+    turns: Mutex<Turns>,
+    ages: Mutex<Ages>,
+}
+
+/// The turn of the last addition to each day. Entries that disappeared from a head were flushed in a later turn.
+#[derive(Debug, Default)]
+struct Turns {
+    now: u64,
+    of_days: BTreeMap<Day, u64>,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    pushes: PushSet,
+    /// The time of the latest addition, in nanoseconds since the Unix epoch.
+    at: i64,
+}
+
+impl Covered {
+    /// Loads the flushed pushes of the most recent days from the index.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn load(index: &Index) -> Result<Self, IndexError> {
+        let covered = Covered::default();
+        for day in index.days()?.into_iter().rev().take(LOADED_DAYS) {
+            let Some(open) = index.day(day)? else { continue };
+            if !open.overview()?.has_covers {
+                continue;
+            }
+            for known in open.read(|snapshot| snapshot.covers(None))? {
+                let key = HeadKey { tenant: known.tenant.into(), day, id: known.cover.stream };
+                covered.insert(&mut lock(&covered.ages), &key, &known.cover.pushes, known.at);
+            }
+        }
+        Ok(covered)
+    }
+
+    fn sets(&self) -> MutexGuard<'_, BTreeMap<HeadKey, Known>> {
+        self.sets.lock().expect("no one panics with the sets locked")
+    }
+
+    fn turns(&self) -> MutexGuard<'_, Turns> {
+        self.turns.lock().expect("no one panics with the turns locked")
+    }
+
+    /// Records that these pushes are in packs as of `at`. Call it before their head releases them.
+    pub fn add(&self, key: &HeadKey, pushes: &PushSet, at: i64) {
+        let mut ages = lock(&self.ages);
+        if ages.advance(at) {
+            self.sets().retain(|_, known| {
+                known.pushes = ages.recent(&known.pushes).collect();
+                !known.pushes.is_empty()
+            });
+        }
+        self.insert(&mut ages, key, pushes, at);
+    }
+
+    fn insert(&self, ages: &mut Ages, key: &HeadKey, pushes: &PushSet, at: i64) {
+        ages.record(pushes);
+        let mut sets = self.sets();
+        let known = sets.entry(key.clone()).or_default();
+        ages.recent(pushes).for_each(|run| known.pushes.insert_run(run));
+        known.at = known.at.max(at);
+        drop(sets);
+        let mut turns = self.turns();
+        turns.now += 1;
+        let now = turns.now;
+        turns.of_days.insert(key.day, now);
+    }
+
+    /// The number of additions since the process started.
+    pub fn turn(&self) -> u64 {
+        self.turns().now
+    }
+
+    /// The days that have had additions since a turn.
+    pub fn days_since(&self, turn: u64) -> Vec<Day> {
+        let turns = self.turns();
+        turns.of_days.iter().filter(|(_, at)| **at > turn).map(|(day, _)| *day).collect()
+    }
+
+    /// Whether a push is known to be in a pack.
+    pub fn contains(&self, key: &HeadKey, push: PushId) -> bool {
+        self.sets().get(key).is_some_and(|known| known.pushes.contains(push))
+    }
+
+    /// Removes the sets whose last addition is older than `before`.
+    pub fn forget(&self, before: i64) {
+        self.sets().retain(|_, known| known.at >= before);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_storage::index::Day;
+    use grapevine_storage::push_id::PushId;
+    use grapevine_storage::stream::StreamId;
+
+    use super::{Covered, HeadKey};
+
+    #[test]
+    fn memory_levels_off_although_compactions_repeat_all_pushes_of_a_stream() {
+        const MINUTE: i64 = 60_000_000_000;
+        let key = |stream| HeadKey { tenant: "t".into(), day: Day(1), id: StreamId(stream) };
+        // Every other push belongs to another stream, so no two are joined into a run.
+        let push = |minute: i64| PushId { origin: 1, sequence: 2 * minute as u64 };
+        let covered = Covered::default();
+        covered.add(&key(2), &[PushId { origin: 2, sequence: 0 }].into_iter().collect(), 0);
+        for minute in 0..24 * 60 {
+            let first = if minute % 60 == 0 { 0 } else { minute };
+            covered.add(&key(1), &(first..=minute).map(push).collect(), minute * MINUTE);
+            assert!(covered.contains(&key(1), push((minute - 6 * 60).max(0))), "minute {minute}");
+            assert!(covered.sets()[&key(1)].pushes.run_count() <= 7 * 60, "minute {minute}");
+        }
+        assert_eq!(covered.sets().len(), 1, "the idle stream is forgotten");
+    }
+
+    #[test]
+    fn what_is_covered_is_forgotten_once_nothing_is_added_any_more() {
+        let key = |stream| HeadKey { tenant: "t".into(), day: Day(1), id: StreamId(stream) };
+        let push = PushId { origin: 1, sequence: 7 };
+        let covered = Covered::default();
+        covered.add(&key(1), &[push].into_iter().collect(), 10);
+        covered.add(&key(2), &[push].into_iter().collect(), 20);
+        assert!(covered.contains(&key(1), push) && covered.contains(&key(2), push));
+        assert!(!covered.contains(&key(3), push));
+        let turn = covered.turn();
+        covered.forget(11);
+        assert!(!covered.contains(&key(1), push) && covered.contains(&key(2), push));
+        assert_eq!(covered.days_since(turn), []);
+        covered.add(&HeadKey { day: Day(2), ..key(1) }, &[push].into_iter().collect(), 30);
+        assert_eq!((covered.days_since(turn), covered.days_since(0)), (vec![Day(2)], vec![Day(1), Day(2)]));
+    }
+}

@@ -1,0 +1,271 @@
+//! The spool: packs on the local disk that may not be in the chunk store yet.
+//!
+//! A pack is written under a temporary name, synced and renamed, and then its directory is synced, so a file
+//! with a pack's name is complete and durable. Temporary files from a crash are removed at startup. The file
+//! name encodes the pack's object key, so the index can be rebuilt from the spool alone.
+
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use grapevine_storage::index::Day;
+use grapevine_storage::pack::merge::MergeError;
+use grapevine_storage::pack::seal::SealedChunk;
+use grapevine_storage::pack::writer::{PackSummary, PackWriter, WriteError};
+use grapevine_storage::pack::{
+    DeletePredicate, Level, PackReader, dedup_merge, filter_rewrite, merge, merge_recompressed,
+};
+use grapevine_storage::stream::{Labels, StreamId};
+
+use super::records::object_key;
+use crate::ingester::seal::with_sealer;
+
+/// The size of the write buffer. The gzip members of low-volume streams are small.
+const WRITE_BUFFER_BYTES: usize = 256 << 10;
+const TEMPORARY: &str = "tmp";
+/// The extension of packs that are being downloaded from other nodes.
+const INCOMING: &str = "part";
+/// Replaces `/` in file names. Tenant names cannot contain it.
+const SEPARATOR: &str = "@";
+
+/// The spool directory.
+#[derive(Clone, Debug)]
+pub struct Spool {
+    dir: Arc<Path>,
+    /// The counter for the names of temporary files.
+    written: Arc<AtomicU64>,
+}
+
+/// What a pack is written to.
+type Output = BufWriter<File>;
+/// The result of writing a pack.
+type Written = Result<(PackSummary, Output), SpoolError>;
+
+/// One stream's chunks, in order of arrival; they may overlap in time.
+#[derive(Debug)]
+pub struct StreamChunks {
+    /// The stream.
+    pub id: StreamId,
+    /// Its labels.
+    pub labels: Labels,
+    /// At least one.
+    pub chunks: Vec<SealedChunk>,
+}
+
+/// Why a pack could not be written.
+#[derive(Debug, thiserror::Error)]
+pub enum SpoolError {
+    /// A file system operation failed.
+    #[error("failed to {action} `{}`", path.display())]
+    Io {
+        /// The operation.
+        action: &'static str,
+        /// The path.
+        path: PathBuf,
+        /// The underlying error.
+        source: io::Error,
+    },
+    /// The pack writer rejected the data, or failed to write it.
+    #[error("failed to write a pack to the spool")]
+    Write(#[from] WriteError),
+    /// A block in memory is damaged.
+    #[error("an unflushed block is damaged")]
+    Damaged(#[from] grapevine_storage::pack::FormatError),
+    /// Packs cannot be merged.
+    #[error("failed to merge packs")]
+    Merge(#[from] MergeError),
+}
+
+impl Spool {
+    /// Opens the directory, creates it if necessary, and removes temporary files left by a crash.
+    ///
+    /// # Errors
+    /// The directory cannot be created or read.
+    pub fn open(dir: &Path) -> Result<Self, SpoolError> {
+        let fail = |action| move |source| SpoolError::Io { action, path: dir.to_owned(), source };
+        fs::create_dir_all(dir).map_err(fail("create"))?;
+        for entry in fs::read_dir(dir).map_err(fail("read"))? {
+            let path = entry.map_err(fail("read"))?.path();
+            if path.extension().is_some_and(|extension| extension == TEMPORARY) {
+                fs::remove_file(&path).map_err(fail("clean up"))?;
+            }
+        }
+        Ok(Spool { dir: dir.into(), written: Arc::default() })
+    }
+
+    /// The directory.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// The path of the pack with this object key.
+    pub fn path(&self, object_key: &str) -> PathBuf {
+        self.dir.join(object_key.replace('/', SEPARATOR))
+    }
+
+    /// The object keys of all packs in the spool, sorted.
+    ///
+    /// # Errors
+    /// The directory cannot be read.
+    pub fn keys(&self) -> io::Result<Vec<String>> {
+        let names =
+            fs::read_dir(&self.dir)?.map(|entry| Ok(entry?.file_name().into_string().unwrap_or_default()));
+        let names = names.collect::<io::Result<Vec<String>>>()?;
+        let packs = names.iter().filter(|name| name.ends_with(".gz"));
+        let mut keys: Vec<String> = packs.map(|name| name.replace(SEPARATOR, "/")).collect();
+        keys.sort_unstable();
+        Ok(keys)
+    }
+
+    /// Returns a unique path for a temporary file, which is removed at the next start.
+    pub fn temporary(&self) -> PathBuf {
+        let number = self.written.fetch_add(1, Ordering::Relaxed);
+        self.dir.join(format!("{number}.{TEMPORARY}"))
+    }
+
+    /// The path for a pack that is being downloaded from another node. The partial file survives a restart, so that
+    /// the download can resume.
+    pub fn incoming(&self, object_key: &str) -> PathBuf {
+        let name = object_key.rsplit('/').next().unwrap_or(object_key);
+        self.dir.join(format!("{name}.{INCOMING}"))
+    }
+
+    /// Removes the partial downloads, once they are no longer needed.
+    ///
+    /// # Errors
+    /// The directory cannot be read, or a file cannot be removed.
+    pub fn forget_incoming(&self) -> io::Result<()> {
+        for entry in fs::read_dir(&self.dir)? {
+            let path = entry?.path();
+            if path.extension().is_some_and(|extension| extension == INCOMING) {
+                fs::remove_file(&path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sorts and deduplicates the chunks of each stream, and writes them as one durable pack. `streams` must be
+    /// sorted by ID.
+    ///
+    /// # Errors
+    /// The pack cannot be written. At worst this leaves a temporary file, which the next start removes.
+    pub fn write(
+        &self,
+        tenant: &str,
+        day: Day,
+        streams: Vec<StreamChunks>,
+        level: Level,
+    ) -> Result<PackSummary, SpoolError> {
+        self.written(tenant, day, |output| {
+            let mut pack = PackWriter::new(output);
+            for stream in streams {
+                let chunks = with_sealer(level, |sealer| dedup_merge(stream.id, stream.chunks, sealer))?;
+                for chunk in &chunks {
+                    pack.chunk(stream.id, &stream.labels, chunk)?;
+                }
+            }
+            Ok(pack.finish()?)
+        })
+    }
+
+    /// Compacts packs, in the arrival order of their entries, into one durable pack with the streams that `keep`
+    /// selects. With a compression level other than the default, all blocks are recompressed.
+    ///
+    /// # Errors
+    /// As [`Self::write`]; also if a pack cannot be read.
+    pub fn merge(
+        &self,
+        tenant: &str,
+        day: Day,
+        packs: &[PackReader<File>],
+        keep: impl Fn(StreamId) -> bool,
+        level: Level,
+    ) -> Result<PackSummary, SpoolError> {
+        self.written(tenant, day, |output| {
+            Ok(with_sealer(level, |sealer| match level == Level::default() {
+                true => merge(packs, keep, output, sealer),
+                false => merge_recompressed(packs, keep, output, sealer),
+            })?)
+        })
+    }
+
+    /// Rewrites a pack without the entries that the predicate deletes. Returns `None` if no entries remain.
+    ///
+    /// # Errors
+    /// As [`Self::merge`].
+    pub fn sift(
+        &self,
+        tenant: &str,
+        day: Day,
+        pack: &PackReader<File>,
+        sieve: &mut dyn DeletePredicate,
+        level: Level,
+    ) -> Result<Option<PackSummary>, SpoolError> {
+        let summary = self.written(tenant, day, |output| {
+            Ok(with_sealer(level, |sealer| filter_rewrite(pack, sieve, output, sealer))?)
+        })?;
+        Ok((!summary.directory.streams.is_empty()).then_some(summary))
+    }
+
+    fn written(
+        &self,
+        tenant: &str,
+        day: Day,
+        write: impl FnOnce(Output) -> Written,
+    ) -> Result<PackSummary, SpoolError> {
+        let temporary = self.temporary();
+        let written = self.write_to(&temporary, tenant, day, write);
+        if written.is_err() {
+            // The error of the write is the one to report; a leftover is removed at the next start.
+            let _ = fs::remove_file(&temporary);
+        }
+        written
+    }
+
+    fn write_to(
+        &self,
+        temporary: &Path,
+        tenant: &str,
+        day: Day,
+        write: impl FnOnce(Output) -> Written,
+    ) -> Result<PackSummary, SpoolError> {
+        let fail = |action| move |source| SpoolError::Io { action, path: temporary.to_owned(), source };
+        let file = File::create(temporary).map_err(fail("create"))?;
+        let (summary, mut output) = write(BufWriter::with_capacity(WRITE_BUFFER_BYTES, file))?;
+        if summary.directory.streams.is_empty() {
+            fs::remove_file(temporary).map_err(fail("remove"))?;
+            return Ok(summary);
+        }
+        output.flush().map_err(fail("write"))?;
+        output.get_ref().sync_all().map_err(fail("sync"))?;
+        fs::rename(temporary, self.path(&object_key(tenant, day, &summary))).map_err(fail("rename"))?;
+        self.sync().map_err(fail("sync the directory of"))?;
+        Ok(summary)
+    }
+
+    /// Moves a complete, synced pack from a [temporary](Self::temporary) path to its final one.
+    ///
+    /// # Errors
+    /// The rename or the directory sync failed.
+    pub fn adopt(&self, temporary: &Path, object_key: &str) -> io::Result<()> {
+        fs::rename(temporary, self.path(object_key))?;
+        self.sync()
+    }
+
+    /// Removes a pack that has been uploaded. A missing file is not an error.
+    ///
+    /// # Errors
+    /// The file cannot be removed.
+    pub fn remove(&self, object_key: &str) -> io::Result<()> {
+        match fs::remove_file(self.path(object_key)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        File::open(&self.dir)?.sync_all()
+    }
+}

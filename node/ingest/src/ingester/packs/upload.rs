@@ -1,0 +1,221 @@
+//! Uploads packs from the spool to the chunk store, oldest first, and retries until it succeeds.
+//!
+//! While the chunk store is unavailable, packs stay on the local disk and are queried there. An outage
+//! therefore uses disk space rather than memory, and loses no data.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::ensure;
+use grapevine_base::disk::{DiskGate, Watermark};
+use grapevine_base::runtime::exec::{Exec, Lane};
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::workers::worker::{Rhythm, Worker};
+use grapevine_storage::chunk_store::{ChunkStore, ErrorKind};
+use grapevine_storage::index::{Day, Index, IndexError, PackId, PackRecord, PackState};
+use tokio::sync::Mutex;
+
+use super::spool::Spool;
+use crate::ingester::damage::Damage;
+use crate::ingester::damage::verify::{Condition, verify_file};
+use crate::ingester::duty::Duty;
+
+/// How long to wait before retrying a failed upload, in addition to the store's own retries. New packs do not
+/// end that wait. The spool is also checked periodically when nothing has failed.
+const RHYTHM: Rhythm = Rhythm { every: Duration::from_secs(3600), after_failure: Duration::from_secs(5) };
+
+/// The index and the storage locations of packs.
+#[derive(Clone, Debug)]
+pub struct Places {
+    /// The index.
+    pub index: Arc<Index>,
+    /// The source of uploads.
+    pub spool: Spool,
+    /// The destination of uploads.
+    pub store: ChunkStore,
+}
+
+/// Uploads packs.
+#[derive(Debug)]
+pub struct Uploader {
+    exec: Exec,
+    index: Arc<Index>,
+    spool: Spool,
+    store: ChunkStore,
+    disk: Arc<DiskGate>,
+    worker: Arc<Worker>,
+    metrics: Arc<Metrics>,
+    duty: Arc<dyn Duty>,
+    damage: Arc<Damage>,
+    /// Held for as long as a round runs.
+    shipping: Mutex<()>,
+}
+
+/// A pack that is waiting for upload.
+type Waiting = (Day, PackId, PackRecord);
+
+impl Uploader {
+    /// Creates an uploader from a spool to a chunk store.
+    pub fn new(
+        exec: Exec,
+        places: Places,
+        disk: Arc<DiskGate>,
+        worker: Arc<Worker>,
+        metrics: Arc<Metrics>,
+        duty: Arc<dyn Duty>,
+    ) -> Self {
+        let Places { index, spool, store } = places;
+        Uploader {
+            exec,
+            index,
+            spool,
+            store,
+            disk,
+            worker,
+            metrics,
+            duty,
+            damage: Arc::default(),
+            shipping: Mutex::default(),
+        }
+    }
+
+    /// Reports damaged packs in the spool to a node's registry.
+    #[doc(hidden)]
+    pub fn with_damage(self, damage: Arc<Damage>) -> Self {
+        Uploader { damage, ..self }
+    }
+
+    /// Signals that there are packs to upload.
+    pub fn wake(&self) {
+        self.worker.wake();
+    }
+
+    /// Uploads packs until the future is dropped.
+    pub async fn run(&self) {
+        self.worker.keep(RHYTHM, || async { self.ship_in_turn().await.map(drop) }).await;
+    }
+
+    /// Uploads all pending packs.
+    ///
+    /// # Errors
+    /// The chunk store or the index failed, or uploads are paused. The remaining packs stay in the spool.
+    pub async fn ship_all(&self) -> anyhow::Result<()> {
+        ensure!(
+            !self.worker.is_paused(),
+            "uploads are paused; resume them with `grapevine workers resume ship`"
+        );
+        let ship = async {
+            let damaged = self.ship_in_turn().await?;
+            ensure!(
+                damaged == 0,
+                "damaged packs that were not uploaded: {damaged}; `grapevine damage` lists them"
+            );
+            Ok(())
+        };
+        self.worker.round(ship).await.map_err(anyhow::Error::msg)
+    }
+
+    /// Returns the number of damaged packs that stay in the spool.
+    async fn ship_in_turn(&self) -> anyhow::Result<usize> {
+        let _one_at_a_time = self.shipping.lock().await;
+        // Uploading to a remote store frees this disk, but a directory store may be on the same disk.
+        let fills = self.disk.watermark() >= Watermark::ReadOnly && self.store.is_directory();
+        ensure!(
+            !fills,
+            "the disk is too full to copy packs to the chunk store directory; they remain in the spool"
+        );
+        self.round().await
+    }
+
+    async fn round(&self) -> anyhow::Result<usize> {
+        let mut waiting = self.waiting().await?;
+        self.report(&waiting);
+        waiting.sort_by_key(|(day, _, record)| (*day, record.first_ts));
+        let (total, mut damaged) = (waiting.len() as u64, 0);
+        while let Some((day, id, record)) = waiting.first().cloned() {
+            self.worker.progress(total - waiting.len() as u64, total);
+            if self.worker.is_paused() {
+                return Ok(damaged);
+            }
+            let bytes = record.bytes;
+            match self.ship(day, id, record).await {
+                Ok(is_done) => damaged += usize::from(!is_done),
+                Err(error) => {
+                    self.metrics.store_errors.inc();
+                    let packs = waiting.len();
+                    return Err(error.context(format!(
+                        "failed to upload to the chunk store; packs waiting in the spool: {packs}"
+                    )));
+                }
+            }
+            waiting.remove(0);
+            self.report(&waiting);
+            self.worker.spend(bytes).await;
+        }
+        self.worker.progress(total, total);
+        Ok(damaged)
+    }
+
+    fn report(&self, waiting: &[Waiting]) {
+        let bytes: u64 = waiting.iter().map(|(_, _, record)| record.bytes).sum();
+        self.metrics.spool_packs.set(waiting.len() as i64);
+        self.metrics.spool_bytes.set(bytes as i64);
+    }
+
+    async fn waiting(&self) -> Result<Vec<Waiting>, IndexError> {
+        let index = self.index.clone();
+        self.exec.run(Lane::Disk, move || spooled(&index)).await
+    }
+
+    /// Uploads a pack. Returns false if it is damaged: it must not overwrite an intact object, nor block other uploads.
+    async fn ship(&self, day: Day, id: PackId, record: PackRecord) -> anyhow::Result<bool> {
+        let day_of_pack = day;
+        let (key, path) = (&record.object_key, self.spool.path(&record.object_key));
+        let is_stored = match verify_file(&self.exec, path.clone(), id.0, None).await {
+            Condition::Intact => self.store.put_file(key, &path).await.map(|()| true)?,
+            // An index that was rebuilt during the upload does not know that the upload has completed.
+            Condition::Missing => match self.store.head(key).await {
+                Err(error) if error.kind == ErrorKind::NotFound => false,
+                object => object.map(|_| true)?,
+            },
+            Condition::Corrupted | Condition::Unreadable(_) => false,
+        };
+        if !is_stored {
+            if let Some(pack) = self.damage.damaged_pack(key).filter(|pack| pack.reason.is_some()) {
+                return Ok(pack.acknowledged);
+            }
+            self.damage.suspect(key);
+            return Ok(false);
+        }
+        let (index, spool) = (self.index.clone(), self.spool.clone());
+        self.exec
+            .run(Lane::Disk, move || {
+                // Update the record first, so that a pack that is in both places is read from the store.
+                if let Some(day) = index.day(day)? {
+                    day.mark_shipped(id)?;
+                }
+                Ok::<_, anyhow::Error>(spool.remove(&record.object_key)?)
+            })
+            .await?;
+        self.duty.on_shipped(day_of_pack, id);
+        Ok(true)
+    }
+}
+
+/// Every pack that the index says is in the spool.
+///
+/// # Errors
+/// The index cannot be read.
+pub fn spooled(index: &Index) -> Result<Vec<Waiting>, IndexError> {
+    let mut found = Vec::new();
+    for day in index.days()? {
+        let Some(open) = index.day(day)? else { continue };
+        if open.overview()?.spooled_packs == 0 {
+            continue;
+        }
+        let packs = open.read(|snapshot| snapshot.packs())?;
+        let waits = |(_, record): &(PackId, PackRecord)| record.state == PackState::Spooled;
+        found.extend(packs.into_iter().filter(waits).map(|(id, record)| (day, id, record)));
+    }
+    Ok(found)
+}

@@ -1,0 +1,10 @@
+//! The write path of one node: decoding and validating pushes, the WAL, heads, flushes and delete requests.
+//!
+//! This crate is internal and has no stable API. Programs use the crate `grapevine`.
+
+pub mod deletes;
+pub mod ingester;
+pub mod journal;
+pub mod pipeline;
+pub mod push;
+pub mod tenant;

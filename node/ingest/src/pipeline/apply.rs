@@ -1,0 +1,180 @@
+//! Runs a pipeline on a decoded push. It does no I/O and reads no clock.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use grapevine_agent::distinct::DistinctTimes;
+use grapevine_agent::entry::Entry;
+use grapevine_agent::labels::{Labels, TENANT};
+use grapevine_agent::loss::Loss;
+use grapevine_agent::stages::Dropped;
+use grapevine_storage::entry::EntryRef;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::Pipeline;
+use crate::push::batch::{PushBatch, PushStream};
+use crate::push::error::PushError;
+use crate::push::labeling::labels::Pair;
+use crate::push::labeling::service_name::{self, LOKI_OWN, SERVICE_NAME};
+use crate::push::labeling::stream_cache::{Duplicate, NamedStream, Naming};
+use crate::push::request::{BACKFILL, Context};
+use crate::push::rewrite::{Rewriter, StreamSlot, read_entries};
+use crate::tenant::AUDIT_LABEL;
+
+/// Why the output of the stages may not be stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Violation {
+    Tenant,
+    ReservedLabel,
+}
+
+impl Violation {
+    /// The `reason` in the metrics of rejected lines.
+    pub fn reason(self) -> &'static str {
+        match self {
+            Violation::Tenant => "pipeline_tenant_not_allowed",
+            Violation::ReservedLabel => "pipeline_reserved_label",
+        }
+    }
+
+    /// The message does not name the tenant, which may be unmasked text from a line.
+    pub fn message(self) -> &'static str {
+        match self {
+            Violation::Tenant => "the ingest pipeline chose a tenant that is not in its `allowed_tenants`",
+            Violation::ReservedLabel => "the ingest pipeline set a reserved label",
+        }
+    }
+}
+
+/// Entries that were rejected for one reason.
+#[derive(Debug, Default)]
+pub struct Rejected {
+    pub ordinals: Vec<u32>,
+    pub bytes: u64,
+}
+
+/// What happened to the entries that a pipeline did not pass on as intended.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// The number of lines that each stage dropped.
+    pub dropped: BTreeMap<Dropped, u64>,
+    pub rejected: BTreeMap<Violation, Rejected>,
+    pub losses: BTreeMap<Loss, u64>,
+}
+
+impl Pipeline {
+    /// Returns a new batch for each tenant that receives lines.
+    ///
+    /// # Errors
+    /// The output exceeds the size limits of a push.
+    pub fn apply(
+        &self,
+        batch: &PushBatch,
+        context: &Context<'_>,
+    ) -> Result<(Vec<(String, PushBatch)>, Report), PushError> {
+        let mut run = self.stages.start(context.now);
+        let (mut rewriter, mut report, mut times) =
+            (Rewriter::default(), Report::default(), DistinctTimes::default());
+        for stream in batch.streams() {
+            // This replaces a label of that name from the sender, who therefore cannot choose the tenant with it.
+            let pairs = stream.labels().iter().chain([(TENANT, context.tenant)]);
+            let mut labels = Labels::new();
+            labels.extend(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            let labels = Arc::new(labels);
+            // Consecutive lines usually end up in the same stream.
+            let mut previous: Option<(Arc<Labels>, Result<StreamSlot, Violation>)> = None;
+            read_entries(batch, stream, context.limits, |ordinal, input| {
+                let mut output = match run.process(to_entry(&labels, &input)) {
+                    Ok(output) => output,
+                    Err(dropped) => {
+                        *report.dropped.entry(dropped).or_default() += 1;
+                        return Ok(());
+                    }
+                };
+                let slot = match previous.take().filter(|(known, _)| *known == output.labels) {
+                    Some((_, slot)) => slot,
+                    None => match self.destination(stream, &output.labels, context) {
+                        Ok((tenant, named)) => Ok(rewriter.stream(tenant, named)?),
+                        Err(violation) => Err(violation),
+                    },
+                };
+                previous = Some((output.labels.clone(), slot));
+                match slot {
+                    Ok(slot) => {
+                        // Lines that the stages have made equal would be deduplicated.
+                        if output.labels != labels || is_changed(&input, &output) {
+                            let key = xxh3_64_with_seed(&output.line, slot.id.0 as u64);
+                            output.timestamp = times.assign(key, output.timestamp);
+                        }
+                        rewriter.entry(slot, ordinal, output.timestamp, &output.line, &output.metadata)
+                    }
+                    Err(violation) => {
+                        let rejected = report.rejected.entry(violation).or_default();
+                        rejected.ordinals.push(ordinal);
+                        rejected.bytes += input.line.len() as u64;
+                        Ok(())
+                    }
+                }
+            })?;
+        }
+        report.losses = run.take_losses();
+        Ok((rewriter.finish(), report))
+    }
+
+    /// The tenant and the stream of a line of `input` that has left the stages with `labels`.
+    fn destination<'a>(
+        &self,
+        input: &PushStream,
+        labels: &'a Labels,
+        context: &Context<'a>,
+    ) -> Result<(&'a str, NamedStream), Violation> {
+        let tenant = labels.get(TENANT).map_or(context.tenant, String::as_str);
+        if tenant != context.tenant && !self.allowed_tenants.contains(tenant) {
+            return Err(Violation::Tenant);
+        }
+        let is_new = |name: &str| {
+            labels.get(name).is_some_and(|value| input.labels().get(name) != Some(value.as_str()))
+        };
+        if BACKFILL.into_iter().chain(LOKI_OWN).chain([AUDIT_LABEL]).any(is_new) {
+            return Err(Violation::ReservedLabel);
+        }
+        // A derived service name is a copy of another label, which the stages may have changed or removed.
+        let service_name_sources = &context.limits.discover_service_name;
+        let others: Vec<(&str, &str)> =
+            input.labels().iter().filter(|(name, _)| *name != SERVICE_NAME).collect();
+        let derived = service_name::discover(&others, service_name_sources);
+        let is_derived = derived == input.labels().get(SERVICE_NAME) && !is_new(SERVICE_NAME);
+        let is_kept = |name: &str| name != TENANT && !(is_derived && name == SERVICE_NAME);
+        let kept = labels.iter().filter(|(name, _)| is_kept(name));
+        let pairs: Vec<Pair<'_>> =
+            kept.map(|(name, value)| (name.as_str().into(), value.as_str().into())).collect();
+        let mut named = Naming { tenant, service_name_sources }.stream(pairs);
+        // The error for a duplicate label quotes the labels, which must not be the unmasked ones.
+        if let Some(Duplicate { name, .. }) = &input.named().duplicate {
+            named.duplicate = Some(Duplicate { name: name.clone(), labels: named.labels.to_string().into() });
+        }
+        Ok((tenant, named))
+    }
+}
+
+fn to_entry(labels: &Arc<Labels>, input: &EntryRef<'_>) -> Entry {
+    Entry {
+        labels: labels.clone(),
+        timestamp: input.timestamp,
+        line: Bytes::copy_from_slice(input.line),
+        metadata: input
+            .metadata
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect(),
+        ..Entry::default()
+    }
+}
+
+fn is_changed(input: &EntryRef<'_>, output: &Entry) -> bool {
+    let metadata = output.metadata.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    input.timestamp != output.timestamp
+        || *input.line != *output.line
+        || !metadata.eq(input.metadata.iter().copied())
+}

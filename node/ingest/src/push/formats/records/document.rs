@@ -1,0 +1,162 @@
+//! Scans a JSON object into a flat list of fields, and finds those that have a role.
+
+use super::names::{NameId, Names};
+use super::options::{Options, Protocol};
+use super::roles::Role;
+use super::values;
+use crate::push::batch::{BatchBuilder, Span};
+use crate::push::error::PushError;
+use crate::push::formats::json::reader::{Reader, Str};
+use crate::push::request::Context;
+
+/// Maximum depth to which objects are flattened, which limits the recursion. A deeper object is one field with its JSON text.
+pub(super) const DEPTH_MAX: usize = 16;
+/// Maximum number of fields of a document that are listed. A document with more is stored as a line of JSON.
+pub(super) const FIELDS_MAX: usize = 1024;
+/// Maximum length of a field's path. A document with a longer one is stored as a line of JSON.
+pub(super) const PATH_BYTES_MAX: usize = 256;
+
+/// A field: its name, and its value as an unescaped string or as JSON text.
+pub(super) type Field = (NameId, Span);
+
+/// The field that fills a role.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Chosen {
+    rank: usize,
+    /// Its position in [`Document::fields`].
+    pub(super) at: usize,
+    pub(super) value: Span,
+    /// The timestamp, or the position in [`values::LEVELS`].
+    pub(super) parsed: i64,
+}
+
+/// The result of a scan. It is reused for all documents of a request.
+#[derive(Debug, Default)]
+pub(super) struct Document {
+    pub(super) fields: Vec<Field>,
+    /// Whether `fields` lacks some fields, because a limit was exceeded.
+    pub(super) is_incomplete: bool,
+    /// The JSON text of the event in Splunk's envelope.
+    pub(super) event: Option<Span>,
+    /// Indexed by [`Role::index`].
+    chosen: Vec<Option<Chosen>>,
+    path: Vec<u8>,
+}
+
+impl Document {
+    /// Forgets the previous document.
+    pub(super) fn clear(&mut self, options: &Options) {
+        self.fields.clear();
+        self.path.clear();
+        self.chosen.clear();
+        self.chosen.resize(Role::FIXED + options.labels.len(), None);
+        (self.is_incomplete, self.event) = (false, None);
+    }
+
+    pub(super) fn chosen(&self, role: Role) -> Option<Chosen> {
+        self.chosen[role.index()]
+    }
+}
+
+/// Scans one document. Invalid JSON is an error with the code `Invalid`, and all other errors are exceeded limits.
+pub(super) struct Scanner<'a> {
+    pub(super) document: &'a mut Document,
+    pub(super) names: &'a mut Names,
+    pub(super) builder: &'a mut BatchBuilder,
+    pub(super) options: &'a Options,
+    pub(super) context: &'a Context<'a>,
+}
+
+impl Scanner<'_> {
+    /// Reads an object, and returns whether it had any key.
+    pub(super) fn object(&mut self, json: &mut Reader<'_>, depth: usize) -> Result<bool, PushError> {
+        let mut object = json.open(b'{', "an object")?;
+        let (prefix, mut has_keys) = (self.document.path.len(), false);
+        while json.item(&mut object)? {
+            has_keys = true;
+            let key = json.string()?.text();
+            json.expect(b':')?;
+            if prefix + key.len() > PATH_BYTES_MAX {
+                self.document.is_incomplete = true;
+                json.skip_value()?;
+                continue;
+            }
+            self.document.path.extend_from_slice(&key);
+            json.peek()?;
+            let start = json.at();
+            self.value(json, depth)?;
+            if depth == 0 && self.options.protocol == Protocol::SplunkEvents {
+                let is_event = *key == *b"event";
+                // If the event is spread over several keys, only the whole envelope has all of it.
+                self.document.is_incomplete |=
+                    key.starts_with(b"event.") || is_event && self.document.event.is_some();
+                if is_event {
+                    self.document.event = Some(Span::new(start, json.at()));
+                }
+            }
+            self.document.path.truncate(prefix);
+        }
+        Ok(has_keys)
+    }
+
+    fn value(&mut self, json: &mut Reader<'_>, depth: usize) -> Result<(), PushError> {
+        let (first, start) = (json.peek()?, json.at());
+        match first {
+            Some(b'"') => {
+                let value = match json.string()? {
+                    Str::Plain { start, end, .. } => Span::new(start, end),
+                    Str::Escaped(text) => self.builder.add_text(&text)?,
+                };
+                return self.field(value, b'"');
+            }
+            Some(b'{') if depth + 1 < DEPTH_MAX => {
+                self.document.path.push(b'.');
+                if self.object(json, depth + 1)? {
+                    return Ok(());
+                }
+                self.document.path.pop();
+            }
+            _ => json.skip_value()?,
+        }
+        self.field(Span::new(start, json.at()), first.unwrap_or_default())
+    }
+
+    /// Lists the field at the current path. `first` is the first byte of its JSON text, which tells its type.
+    fn field(&mut self, value: Span, first: u8) -> Result<(), PushError> {
+        let Some(id) = self.names.of_path(&self.document.path, self.options, self.builder)? else {
+            self.document.is_incomplete = true;
+            return Ok(());
+        };
+        let at = self.document.fields.len();
+        if let Some((role, rank)) = self.names.get(id).role
+            && self.document.chosen(role).is_none_or(|chosen| rank < chosen.rank)
+            && let Some(parsed) = self.parse(role, value, first)
+        {
+            self.document.chosen[role.index()] = Some(Chosen { rank, at, value, parsed });
+        }
+        if at == FIELDS_MAX {
+            self.document.is_incomplete = true;
+        } else {
+            self.document.fields.push((id, value));
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if a value cannot fill a role. It then stays an ordinary field.
+    fn parse(&self, role: Role, value: Span, first: u8) -> Option<i64> {
+        if value.is_empty() || matches!(first, b'{' | b'[' | b'n') {
+            return None;
+        }
+        let (text, limits) = (self.builder.text(value), self.context.limits);
+        match role {
+            Role::Message => (first == b'"').then_some(0),
+            Role::Time => {
+                let newest = self.context.now.saturating_add(limits.creation_grace_period.nanos());
+                values::time(text).filter(|time| *time <= newest)
+            }
+            Role::Level => values::level(text).map(|level| level as i64),
+            Role::EventId => Some(0),
+            Role::Label(_) => (text.len() <= limits.max_label_value_length).then_some(0),
+        }
+    }
+}

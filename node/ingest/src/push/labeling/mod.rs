@@ -1,0 +1,7 @@
+//! Parses and derives the labels of streams and the metadata of entries.
+
+pub mod generic_fields;
+pub mod labels;
+pub mod metadata;
+pub mod service_name;
+pub mod stream_cache;

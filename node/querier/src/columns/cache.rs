@@ -1,0 +1,90 @@
+//! The column cache of a node: where the columns of a pack are stored, and how much disk space is left for them.
+//!
+//! Queries add columns while there is room. The compactor deletes old ones and measures the room again; see
+//! `compactor/column_eviction`.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use grapevine_base::planted;
+use grapevine_base::runtime::exec::lock;
+use grapevine_storage::columns::{ColumnKey, ColumnStore};
+use grapevine_storage::index::{Day, Index};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::report::RowReason;
+use crate::select::PackedChunk;
+use crate::select::scan_task::ScanTask;
+
+/// A chunk with less data is parsed about as fast as its columns and cached results are looked up.
+const CHUNK_BYTES_MIN: u64 = if cfg!(test) { 0 } else { planted::limit(16 << 10, 0) as u64 };
+
+/// Whether it pays to cache anything that is derived from a chunk.
+pub(crate) fn is_worth_caching(chunk: &PackedChunk) -> bool {
+    (CHUNK_BYTES_MIN..).contains(&(chunk.chunk.text_bytes + chunk.chunk.columns.length))
+}
+
+/// The key of a column with this name. Each release has its own keys, because it may parse lines differently.
+pub(super) fn key_of(name: &str) -> ColumnKey {
+    let mut hash = Xxh3::new();
+    [env!("CARGO_PKG_VERSION"), "\n", name].iter().for_each(|part| hash.update(part.as_bytes()));
+    ColumnKey(hash.digest128())
+}
+
+/// The columns of all days.
+#[derive(Debug)]
+pub struct ColumnCache {
+    index: Arc<Index>,
+    /// The bytes that may still be written.
+    room: AtomicU64,
+    /// Held while a file is extended.
+    writing: Mutex<()>,
+}
+
+impl ColumnCache {
+    /// Creates a cache that stores nothing until it [gets room](Self::set_room).
+    pub(crate) fn new(index: Arc<Index>) -> Self {
+        ColumnCache { index, room: AtomicU64::new(0), writing: Mutex::default() }
+    }
+
+    /// Sets the number of bytes that may be added.
+    pub fn set_room(&self, bytes: u64) {
+        self.room.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Checks whether new columns of a task would be stored.
+    pub(super) fn accepts(&self, work: &ScanTask) -> Result<(), RowReason> {
+        match work.chunk() {
+            None => Err(RowReason::Head),
+            Some(chunk) if !is_worth_caching(chunk) => Err(RowReason::SmallChunk),
+            Some(_) if self.room.load(Ordering::Relaxed) == 0 => Err(RowReason::NoSpace),
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// The column files of a chunk's day, unless the day has been deleted.
+    pub(super) fn store_of(&self, chunk: &PackedChunk) -> Option<ColumnStore> {
+        Some(self.index.day(Day::of(chunk.chunk.first_ts)).ok()??.columns().clone())
+    }
+
+    /// Stores the records of one column for a chunk's blocks, from `first_block` on. After a failure, nothing is stored
+    /// until the compactor has measured the room again.
+    pub(super) fn write(
+        &self,
+        store: &ColumnStore,
+        (chunk, first_block): (&PackedChunk, usize),
+        key: ColumnKey,
+        records: &[Bytes],
+    ) {
+        let _writing = lock(&self.writing);
+        let file = store.create(chunk.pack, key);
+        let written =
+            file.and_then(|file| file.write(chunk.record.chunks, chunk.chunk.number, first_block, records));
+        let used = written.unwrap_or_else(|error| {
+            tracing::info!(pack = %chunk.pack, %error, "failed to cache a column; queries parse the lines instead");
+            u64::MAX
+        });
+        self.set_room(self.room.load(Ordering::Relaxed).saturating_sub(used));
+    }
+}

@@ -1,0 +1,282 @@
+//! Scans blocks through columns of their fields instead of line by line.
+//!
+//! The first query that needs a field of a block extracts it from the lines, and stores it in the column cache. Later
+//! queries read only that column, whatever their time range, step or filter values. A metric query whose result the
+//! columns determine reads no text at all. Any other query uses them to find the lines that can pass its label filters.
+
+pub mod cache;
+mod report;
+pub(crate) mod result_cache;
+mod worker;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use grapevine_base::planted::{self, Bug};
+use grapevine_base::runtime::budget;
+use grapevine_logql::ast::Stage;
+use grapevine_logql::columns::{Block, Column, ColumnPlan, RowsNeeded, StreamColumns};
+use grapevine_logql::plan::Leaf;
+use grapevine_logql::range::Accumulator;
+use grapevine_logql::reservation::Reservation;
+use grapevine_storage::columns::{Codec, Values, decode_timestamps};
+
+use self::cache::ColumnCache;
+pub(crate) use self::report::ColumnReport;
+use self::report::RowReason;
+pub(crate) use self::worker::ColumnWorker;
+use self::worker::TaskRecords;
+use super::request::pipeline_options::OptionsOf;
+use super::response::error::QueryError;
+use super::response::result::Stats;
+use super::scan::Scanner;
+use super::scan::executor::reserve_blocks;
+use super::scan::packs::Packs;
+use super::select::scan_task::{Fetched, ScanTask, Unreadable};
+
+/// The memory for each row while a task is evaluated, and for each row of a column.
+const ROW_BYTES: usize = 56;
+const CELL_BYTES: usize = 16;
+
+/// How one query uses columns.
+#[derive(Debug)]
+pub(crate) struct ColumnScan {
+    plan: Result<ColumnPlan, RowsNeeded>,
+    /// Why a metric query does not aggregate on columns.
+    not_aggregated: Option<RowsNeeded>,
+    /// Whether a line filter spares most lines from being parsed, so that building columns would slow the query down.
+    has_line_filter: bool,
+    cache: Arc<ColumnCache>,
+    options: OptionsOf,
+}
+
+/// What remains to be done with a task after its columns were evaluated.
+#[derive(Debug)]
+enum Verdict {
+    Done,
+    /// Only these rows of each block can pass.
+    Selected(Vec<Vec<usize>>),
+    Rows(RowReason),
+}
+
+/// The state of the worker that scans a task.
+pub(crate) struct ScanState<'a> {
+    pub(crate) columns: &'a mut ColumnWorker,
+    pub(crate) scanner: &'a mut Scanner,
+    /// The partial result, if this is a metric query.
+    pub(crate) sums: Option<&'a mut Accumulator>,
+}
+
+/// Lets the evaluator read the storage crate's columns.
+struct Decoded(Values);
+
+impl Column for Decoded {
+    fn codes(&self) -> &[u32] {
+        self.0.codes()
+    }
+
+    fn distinct(&self) -> u32 {
+        self.0.distinct()
+    }
+
+    fn text<'a>(&'a self, code: u32, buffer: &'a mut String) -> &'a str {
+        self.0.text(code, buffer)
+    }
+
+    fn number(&self, code: u32) -> Option<f64> {
+        self.0.number(code)
+    }
+}
+
+impl ColumnScan {
+    /// Plans the use of columns for a log query.
+    pub(crate) fn of_stages(stages: &[Stage], cache: Arc<ColumnCache>, options: OptionsOf) -> Self {
+        let has_line_filter = stages.iter().any(|stage| matches!(stage, Stage::LineFilter(_)));
+        ColumnScan {
+            plan: ColumnPlan::of_filters(stages),
+            not_aggregated: None,
+            has_line_filter,
+            cache,
+            options,
+        }
+    }
+
+    /// Plans the use of columns for one leaf of a metric query.
+    pub(crate) fn of_leaf(leaf: &Leaf, cache: Arc<ColumnCache>, options: OptionsOf) -> Self {
+        match ColumnPlan::of_leaf(leaf) {
+            Ok(plan) => {
+                ColumnScan { plan: Ok(plan), not_aggregated: None, has_line_filter: false, cache, options }
+            }
+            Err(reason) => {
+                ColumnScan { not_aggregated: Some(reason), ..Self::of_stages(&leaf.stages, cache, options) }
+            }
+        }
+    }
+
+    /// Whether the query can use columns at all.
+    pub(crate) fn is_planned(&self) -> bool {
+        self.plan.is_ok()
+    }
+
+    /// Evaluates a task on cached columns, without reading its pack. Returns whether that has completed the task.
+    ///
+    /// # Errors
+    /// The query has reached a limit.
+    pub(crate) fn scan_cached(&self, work: &ScanTask, state: &mut ScanState<'_>) -> Result<bool, QueryError> {
+        let Ok((plan, mut stream)) = self.start(work) else { return Ok(false) };
+        let records = state.columns.load(&self.cache, work, &stream, plan.aggregates());
+        if !records.is_complete() {
+            return Ok(planted::is(Bug::TrustsMissingColumns));
+        }
+        let is_done = matches!(evaluate(work, &mut stream, &records, state)?, Verdict::Done);
+        state.columns.report.cached_blocks += if is_done { work.block_count() } else { 0 };
+        Ok(is_done)
+    }
+
+    /// Scans a task through columns, which it builds if necessary. `by_rows` processes the lines of whatever remains.
+    ///
+    /// # Errors
+    /// The outer error ends the whole query. Unreadable data is the inner error.
+    pub(crate) fn scan(
+        &self,
+        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        state: &mut ScanState<'_>,
+        by_rows: impl FnOnce(&ScanTask, &mut ScanState<'_>) -> Result<Result<(), Unreadable>, QueryError>,
+    ) -> Result<Result<(), Unreadable>, QueryError> {
+        let rows = match self.build_and_evaluate((packs, work, fetched), state)? {
+            Err(unreadable) => return Ok(Err(unreadable)),
+            Ok(Verdict::Done) => return Ok(Ok(())),
+            Ok(Verdict::Selected(rows)) => rows,
+            Ok(Verdict::Rows(reason)) => {
+                state.columns.report.add_rows(reason, work.block_count());
+                return by_rows(work, state);
+            }
+        };
+        let (blocks, timestamps) = match state.columns.timestamps_of((packs, work, fetched), &rows) {
+            Ok(selected) => selected,
+            Err(unreadable) => return Ok(Err(unreadable)),
+        };
+        state.scanner.restrict_to(Some(timestamps));
+        let scanned = by_rows(&narrowed(work, blocks), state);
+        state.scanner.restrict_to(None);
+        scanned
+    }
+
+    fn build_and_evaluate(
+        &self,
+        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        state: &mut ScanState<'_>,
+    ) -> Result<Result<Verdict, Unreadable>, QueryError> {
+        let (plan, mut stream) = match self.start(work) {
+            Ok(started) => started,
+            Err(reason) => return Ok(Ok(Verdict::Rows(reason))),
+        };
+        let mut records = state.columns.load(&self.cache, work, &stream, plan.aggregates());
+        let is_cached = records.is_complete();
+        if !is_cached {
+            // Columns that are used only once pay off only if they spare the text.
+            let obstacle =
+                if self.has_line_filter { Err(RowReason::LineFilter) } else { self.cache.accepts(work) };
+            if let Some(reason) = obstacle.err().filter(|_| plan.parses_text() || self.has_line_filter) {
+                return Ok(Ok(Verdict::Rows(reason)));
+            }
+            let _memory = (reserve_blocks(work)?, reserve(work, &records)?);
+            let built =
+                state.columns.build((packs, work, fetched), &stream, &mut records, &mut state.scanner.stats);
+            match built {
+                Ok(built) if obstacle.is_ok() => state.columns.store(&self.cache, work, &records, &built),
+                Ok(_) => {}
+                Err(unreadable) => return Ok(Err(unreadable)),
+            }
+        }
+        let verdict = evaluate(work, &mut stream, &records, state)?;
+        let report = &mut state.columns.report;
+        match verdict {
+            Verdict::Rows(_) => {}
+            _ if is_cached => report.cached_blocks += work.block_count(),
+            _ => report.built_blocks += work.block_count(),
+        }
+        Ok(Ok(verdict))
+    }
+
+    /// Applies the plan to a task's stream, if the task can be evaluated on columns.
+    fn start(&self, work: &ScanTask) -> Result<(&ColumnPlan, StreamColumns<'_>), RowReason> {
+        let plan = self.plan.as_ref().map_err(|_| RowReason::NoPlan)?;
+        if work.has_deletions() {
+            return Err(RowReason::DeleteRequest);
+        }
+        if !work.is_sealed_run() {
+            return Err(if work.is_run() { RowReason::Head } else { RowReason::Overlap });
+        }
+        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
+        let stream = plan.stream(&labels, &self.options.of(&work.stream.tenant));
+        Ok((plan, stream))
+    }
+
+    /// The `explain` lines: which path the query took, and why.
+    pub(crate) fn explain(&self, report: &ColumnReport) -> Vec<String> {
+        let plan = match (&self.plan, self.not_aggregated) {
+            (Ok(plan), _) if plan.aggregates() => format!("columns that replace the lines: {plan}"),
+            (Ok(plan), None) => format!("columns that select the lines: {plan}"),
+            (Ok(plan), Some(reason)) => {
+                format!("columns that select the lines: {plan}; the lines are read because {reason}")
+            }
+            (Err(reason), first) => {
+                return vec![format!("columns: none, because {}", first.unwrap_or(*reason))];
+            }
+        };
+        vec![plan, report.to_string()]
+    }
+}
+
+fn reserve(work: &ScanTask, records: &TaskRecords) -> Result<Reservation, QueryError> {
+    Ok(budget::reserve(work.entries() as usize * (ROW_BYTES + CELL_BYTES * records.columns()))?)
+}
+
+/// Evaluates complete records. A record that cannot be decoded counts as irregular, so the lines decide.
+fn evaluate(
+    work: &ScanTask,
+    stream: &mut StreamColumns<'_>,
+    records: &TaskRecords,
+    state: &mut ScanState<'_>,
+) -> Result<Verdict, QueryError> {
+    let _memory = reserve(work, records)?;
+    let ColumnWorker { codec, outcomes, .. } = &mut *state.columns;
+    let (mut blocks, mut selected) = (Vec::new(), Vec::new());
+    for (block, rows) in work.block_entries().enumerate() {
+        let (values, timestamps) = records.of_block(block);
+        if !stream.may_match(|column, value| Codec::may_contain(values[column], value)) {
+            selected.push(Vec::new());
+            continue;
+        }
+        let decode = |record: &&Bytes| codec.decode(record, rows).ok().flatten().map(Decoded);
+        let Some(columns) = values.iter().map(decode).collect::<Option<Vec<_>>>() else {
+            return Ok(Verdict::Rows(RowReason::Irregular));
+        };
+        match timestamps.map(|record| decode_timestamps(record, rows)) {
+            None => selected.push(stream.select(&columns, rows, outcomes)),
+            Some(Ok(timestamps)) => blocks.push(Block { timestamps, columns }),
+            Some(Err(_)) => return Ok(Verdict::Rows(RowReason::Irregular)),
+        }
+    }
+    let passed = match state.sums.as_deref_mut().filter(|_| !blocks.is_empty()) {
+        Some(sums) => stream.aggregate(&blocks, outcomes, sums)?,
+        None if selected.iter().all(Vec::is_empty) => Some(0),
+        None => return Ok(Verdict::Selected(selected)),
+    };
+    let Some(lines_passed) = passed else { return Ok(Verdict::Rows(RowReason::Irregular)) };
+    let scanned =
+        Stats { blocks: work.block_count(), lines: work.entries(), lines_passed, ..Stats::default() };
+    state.scanner.stats.merge(&scanned);
+    Ok(Verdict::Done)
+}
+
+/// A task for some blocks of a task with one part. `blocks` counts from the first block of that part.
+fn narrowed(work: &ScanTask, blocks: Range<usize>) -> ScanTask {
+    let mut narrowed = work.clone();
+    for (_, range) in &mut narrowed.parts {
+        *range = range.start + blocks.start..range.start + blocks.end;
+    }
+    narrowed
+}

@@ -1,0 +1,78 @@
+//! The querier's view of the cluster.
+
+use std::sync::Arc;
+
+use grapevine_cluster::Cluster;
+use grapevine_cluster::failures::liveness::Liveness;
+use grapevine_gossip::endpoint::Peers;
+use grapevine_gossip::membership::View;
+use grapevine_gossip::ring::NodeId;
+use tokio::sync::watch;
+
+/// What a query needs to know about the cluster.
+pub trait ClusterView: Send + Sync + std::fmt::Debug {
+    /// This node's name.
+    fn me(&self) -> NodeId;
+    /// The current membership view.
+    fn view(&self) -> Arc<View>;
+    /// Subscribes to changes of the membership view.
+    fn changes(&self) -> watch::Receiver<Arc<View>>;
+    /// The number of replicas of each token range.
+    fn replication_factor(&self) -> usize;
+    /// The RPC client for calling other nodes.
+    fn peers(&self) -> Peers;
+    /// Whether the cluster has other nodes, none of which has been seen yet.
+    fn is_cut_off(&self) -> bool;
+    /// The nodes that were members before this node started and have not been seen since.
+    fn unheard(&self) -> Vec<NodeId> {
+        #[expect(deprecated, reason = "who wrote it against the first release has only that")]
+        self.awaited()
+    }
+    /// The former name of [`ClusterView::unheard`].
+    #[deprecated(note = "is `unheard` now")]
+    fn awaited(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
+    /// The liveness of the other nodes. With `None`, calls wait until their deadline.
+    fn pulse(&self) -> Option<Arc<Liveness>> {
+        None
+    }
+}
+
+impl ClusterView for Cluster {
+    fn me(&self) -> NodeId {
+        Cluster::me(self).clone()
+    }
+
+    fn view(&self) -> Arc<View> {
+        Cluster::view(self)
+    }
+
+    fn changes(&self) -> watch::Receiver<Arc<View>> {
+        self.watch()
+    }
+
+    fn replication_factor(&self) -> usize {
+        Cluster::replication_factor(self)
+    }
+
+    fn peers(&self) -> Peers {
+        Cluster::peers(self).clone()
+    }
+
+    fn is_cut_off(&self) -> bool {
+        Cluster::is_cut_off(self)
+    }
+
+    fn unheard(&self) -> Vec<NodeId> {
+        Cluster::unheard(self)
+    }
+
+    fn awaited(&self) -> Vec<NodeId> {
+        Cluster::unheard(self)
+    }
+
+    fn pulse(&self) -> Option<Arc<Liveness>> {
+        Some(Cluster::pulse(self).clone())
+    }
+}

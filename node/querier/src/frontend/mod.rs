@@ -1,0 +1,10 @@
+//! The first stage of a query, on the node that received it: planning, assigning shards to replicas, and fanning out subqueries.
+
+pub mod cluster_view;
+pub mod fan_out;
+mod plan;
+pub mod shard_assignment;
+mod shard_reader;
+mod slice_length;
+mod slices;
+pub mod standby;

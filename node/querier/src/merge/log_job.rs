@@ -1,0 +1,97 @@
+//! The scan job of a log query. It uses columns to find the lines that can pass the label filters, and processes those.
+
+use std::sync::Arc;
+
+use grapevine_base::pushdown::ParsedLabel;
+use grapevine_storage::scan::LineFilter;
+
+use super::disjoint::process_parts;
+use crate::columns::{ColumnReport, ColumnScan, ColumnWorker, ScanState};
+use crate::response::error::QueryError;
+use crate::scan::Scanner;
+use crate::scan::executor::{Job, Reading};
+use crate::scan::packs::Packs;
+use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
+
+/// Wraps a job that processes lines.
+#[derive(Debug)]
+pub(super) struct LogJob<J> {
+    pub(super) rows: Arc<J>,
+    pub(super) columns: ColumnScan,
+}
+
+/// The state of one worker.
+#[derive(Debug)]
+pub(super) struct LogWorker {
+    pub(super) scanner: Scanner,
+    pub(super) columns: ColumnWorker,
+}
+
+impl LogWorker {
+    fn state(&mut self) -> ScanState<'_> {
+        ScanState { columns: &mut self.columns, scanner: &mut self.scanner, sums: None }
+    }
+}
+
+impl<J> LogJob<J> {
+    /// The `explain` lines for the paths that the workers took.
+    pub(super) fn explain(&self, workers: &[LogWorker]) -> Vec<String> {
+        let mut report = ColumnReport::default();
+        workers.iter().for_each(|worker| report.merge(&worker.columns.report));
+        self.columns.explain(&report)
+    }
+}
+
+impl<J: Job<Local = Scanner>> Job for LogJob<J> {
+    type Local = LogWorker;
+
+    fn filter(&self) -> &LineFilter {
+        self.rows.filter()
+    }
+
+    fn parsed_labels(&self) -> &[ParsedLabel] {
+        self.rows.parsed_labels()
+    }
+
+    fn reads_text(&self) -> bool {
+        self.rows.reads_text()
+    }
+
+    fn reading(&self) -> Reading {
+        self.rows.reading()
+    }
+
+    fn is_done_before(&self, work: &ScanTask) -> bool {
+        self.rows.is_done_before(work)
+    }
+
+    fn scanner(worker: &mut LogWorker) -> &mut Scanner {
+        &mut worker.scanner
+    }
+
+    fn uses_caches(&self) -> bool {
+        self.columns.is_planned()
+    }
+
+    fn process_cached(&self, work: &ScanTask, worker: &mut LogWorker) -> Result<bool, QueryError> {
+        self.columns.scan_cached(work, &mut worker.state())
+    }
+
+    fn process(
+        &self,
+        packs: &Packs,
+        work: &ScanTask,
+        fetched: &Fetched,
+        worker: &mut LogWorker,
+    ) -> Result<Result<(), Unreadable>, QueryError> {
+        if self.uses_caches()
+            && let Some(scanned) = process_parts(self, (packs, work, fetched), worker)?
+        {
+            return Ok(scanned);
+        }
+        let by_rows = |work: &ScanTask, state: &mut ScanState<'_>| {
+            self.rows.process(packs, work, fetched, state.scanner)
+        };
+        self.columns.scan((packs, work, fetched), &mut worker.state(), by_rows)
+    }
+}

@@ -1,0 +1,527 @@
+//! Executes log queries: returns the newest or oldest entries across all streams, up to a limit.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex};
+
+use bincode::{Decode, Encode};
+use grapevine_base::pushdown::{self, ParsedLabel};
+use grapevine_base::runtime::budget;
+use grapevine_cluster::rpc::methods;
+use grapevine_gossip::rpc::{Method, Refusal};
+use grapevine_logql::ast::{Expr, LogExpr, Matcher};
+use grapevine_logql::labels::{Category, LabelSet};
+use grapevine_logql::level::LevelSources;
+use grapevine_logql::pipeline::{Options, Pipeline, Wanted, split_leading};
+use grapevine_logql::print::to_query;
+use grapevine_logql::reservation::{MemoryExhausted, Reservation};
+use grapevine_storage::index::TimeRange;
+use grapevine_storage::scan::LineFilter;
+use grapevine_storage::stream::StreamId;
+
+use super::log_job::{LogJob, LogWorker};
+use super::union::without_copies;
+use crate::Querier;
+use crate::columns::ColumnScan;
+use crate::request::context::QueryContext;
+use crate::request::memory::{pairs_bytes, reserve_compiled};
+pub use crate::request::pipeline_options::OptionsOf;
+use crate::response::diagnostics::QueryDiagnostics;
+use crate::response::error::{QueryError, stage_error};
+use crate::response::result::{LineLabels, LogLine, Stats};
+use crate::scan::executor::{Job, Reading, drive, reserve_blocks};
+use crate::scan::packs::Packs;
+use crate::scan::{Scanner, Span};
+use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
+use crate::sites::site_label::SiteLabel;
+use crate::sites::subquery::SiteSubquery;
+use crate::subquery::selectors::log_of;
+use crate::subquery::{ITEM_BYTES, Subquery, SubqueryContext, Taken, pairs_weight};
+
+/// The maximum number of label sets that one task caches, so that lines with equal labels share them.
+const KNOWN_LABELS_MAX: usize = 1024;
+
+/// The scan job of a log query.
+#[derive(Debug)]
+pub struct LineJob {
+    /// The compiled stages.
+    pub pipeline: Pipeline,
+    /// The line filters that are pushed down to the block scan.
+    pub filter: LineFilter,
+    /// The values that labels must have after parsing.
+    pub parsed_labels: Vec<ParsedLabel>,
+    /// The time range and direction.
+    pub span: Span,
+    /// The maximum number of lines.
+    pub limit: usize,
+    /// The pipeline options.
+    pub options: OptionsOf,
+    /// The top lines found so far.
+    pub best: Mutex<TopLines>,
+}
+
+impl OptionsOf {
+    /// Creates the options for the tenants of a subquery.
+    pub fn of_piece(piece: &SubqueryContext) -> Self {
+        let levels = piece.asker.levels.iter();
+        let of = |(tenant, levels): (&Arc<str>, &Option<Arc<LevelSources>>)| {
+            (tenant.clone(), Options { levels: levels.clone(), now: piece.now })
+        };
+        OptionsOf { by_tenant: levels.map(of).collect() }
+    }
+}
+
+/// The top lines found so far, each with its stream ID for ordering.
+#[derive(Debug, Default)]
+pub struct TopLines {
+    lines: Vec<(StreamId, LogLine)>,
+    /// Whether no lines were added since the last truncation.
+    is_cut: bool,
+    /// The reservation for the lines, including those that were truncated since the size was last measured.
+    memory: Reservation,
+    measured_bytes: usize,
+}
+
+/// The memory of a line besides its text: its place in a list that has spare capacity and is sorted.
+const LINE_BYTES: usize = 160;
+
+fn labels_bytes(labels: &LineLabels) -> usize {
+    size_of::<LineLabels>()
+        + [&labels.stream, &labels.metadata, &labels.parsed]
+            .map(|pairs| pairs_bytes(pairs))
+            .iter()
+            .sum::<usize>()
+}
+
+/// The approximate memory of lines. Each counts with its share of the labels.
+pub fn lines_bytes<'a>(lines: impl IntoIterator<Item = &'a LogLine>) -> usize {
+    let of = |line: &LogLine| {
+        LINE_BYTES + line.line.len() + labels_bytes(&line.labels) / Arc::strong_count(&line.labels)
+    };
+    lines.into_iter().map(of).sum()
+}
+
+/// The list may grow to this multiple of the limit before it is sorted and truncated.
+const SLACK: usize = 2;
+
+impl TopLines {
+    fn add(&mut self, found: Vec<(StreamId, LogLine)>, limit: usize, forward: bool) {
+        self.is_cut &= found.is_empty();
+        self.lines.extend(found);
+        if self.lines.len() > limit.saturating_mul(SLACK) {
+            self.cut(limit, forward);
+        }
+    }
+
+    /// Sorts and truncates to the limit. The sort is stable: lines with the same stream and timestamp keep their
+    /// order.
+    fn cut(&mut self, limit: usize, forward: bool) {
+        if std::mem::replace(&mut self.is_cut, true) {
+            return;
+        }
+        sort(&mut self.lines, forward);
+        self.lines.truncate(limit);
+        if self.memory.bytes() > self.measured_bytes + self.measured_bytes / 4 + (256 << 10) {
+            self.measured_bytes = lines_bytes(self.lines.iter().map(|(_, line)| line));
+            self.memory.shrink(self.memory.bytes().saturating_sub(self.measured_bytes));
+        }
+    }
+
+    /// The timestamp beyond which no line can enter the result.
+    fn bound(&mut self, limit: usize, forward: bool) -> Option<i64> {
+        if self.lines.len() < limit {
+            return None;
+        }
+        self.cut(limit, forward);
+        self.lines.last().map(|(_, line)| line.timestamp)
+    }
+}
+
+fn sort(lines: &mut [(StreamId, LogLine)], forward: bool) {
+    if forward {
+        lines.sort_by_key(|(stream, line)| (line.timestamp, *stream));
+    } else {
+        lines.sort_by_key(|(stream, line)| (std::cmp::Reverse(line.timestamp), *stream));
+    }
+}
+
+impl LineJob {
+    fn best(&self) -> std::sync::MutexGuard<'_, TopLines> {
+        self.best.lock().expect("a panic while a query runs ends the process")
+    }
+
+    /// Narrows a time span to the part that can still contribute to the result.
+    fn still_wanted(&self, part: Span) -> Span {
+        match self.best().bound(self.limit, part.forward) {
+            Some(bound) if part.forward => Span { last: bound.min(part.last), ..part },
+            Some(bound) => Span { first: bound.max(part.first), ..part },
+            None => part,
+        }
+    }
+
+    /// Returns the lines in result order.
+    pub fn finish(&self) -> Vec<(StreamId, LogLine)> {
+        let mut best = std::mem::take(&mut *self.best());
+        best.cut(self.limit, self.span.forward);
+        best.lines
+    }
+}
+
+impl Job for LineJob {
+    type Local = Scanner;
+
+    fn filter(&self) -> &LineFilter {
+        &self.filter
+    }
+
+    fn parsed_labels(&self) -> &[ParsedLabel] {
+        &self.parsed_labels
+    }
+
+    fn reads_text(&self) -> bool {
+        true
+    }
+
+    fn reading(&self) -> Reading {
+        Reading::UntilEnough
+    }
+
+    /// Tasks are ordered by the timestamp that the scan reaches first.
+    fn is_done_before(&self, work: &ScanTask) -> bool {
+        let forward = self.span.forward;
+        let bound = self.best().bound(self.limit, forward);
+        bound.is_some_and(|bound| if forward { work.first > bound } else { work.last < bound })
+    }
+
+    fn scanner(local: &mut Scanner) -> &mut Scanner {
+        local
+    }
+
+    fn process(
+        &self,
+        packs: &Packs,
+        work: &ScanTask,
+        fetched: &Fetched,
+        scanner: &mut Scanner,
+    ) -> Result<Result<(), Unreadable>, QueryError> {
+        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
+        let mut stages = self.pipeline.stream(&labels, &self.options.of(&work.stream.tenant));
+        let mut known: BTreeMap<u128, Arc<LineLabels>> = BTreeMap::new();
+        let (mut found, mut memory, _blocks) = (Vec::new(), budget::reservation(), reserve_blocks(work)?);
+        let mut passed = 0;
+        let forward = self.span.forward;
+        let bound = self.best().bound(self.limit, forward);
+        let is_beyond =
+            |timestamp| bound.is_some_and(|b| if forward { timestamp > b } else { timestamp < b });
+        let read = work.lines::<Option<MemoryExhausted>>(
+            packs,
+            fetched,
+            scanner,
+            &self.filter,
+            self.span,
+            &mut |line| {
+                if is_beyond(line.timestamp) {
+                    return ControlFlow::Break(None);
+                }
+                let outcome = stages.process(line.timestamp, line.line, line.metadata);
+                let Some(outcome) = outcome else { return ControlFlow::Continue(()) };
+                passed += 1;
+                let labels = share(&mut known, outcome.labels);
+                // New labels are held by `known` and by this line only.
+                let new_labels = if Arc::strong_count(&labels) == 2 { labels_bytes(&labels) } else { 0 };
+                if let Err(error) = memory.grow(LINE_BYTES + outcome.line.len() + new_labels) {
+                    return ControlFlow::Break(Some(error));
+                }
+                let line = LogLine { timestamp: line.timestamp, line: outcome.line.to_vec(), labels };
+                found.push((work.stream.id, line));
+                if found.len() >= self.limit { ControlFlow::Break(None) } else { ControlFlow::Continue(()) }
+            },
+        );
+        scanner.stats.lines_passed += passed;
+        if let Ok(ControlFlow::Break(Some(error))) = read {
+            return Err(error.into());
+        }
+        drop(known);
+        let mut best = self.best();
+        best.memory.absorb(memory);
+        best.add(found, self.limit, forward);
+        Ok(read.map(drop))
+    }
+}
+
+/// Returns the labels of a line, shared with earlier lines that have the same labels.
+pub(crate) fn share(known: &mut BTreeMap<u128, Arc<LineLabels>>, labels: &LabelSet) -> Arc<LineLabels> {
+    let hash = labels.hash();
+    if let Some(found) = known.get(&hash) {
+        return found.clone();
+    }
+    if known.len() >= KNOWN_LABELS_MAX {
+        known.clear();
+    }
+    let mut made = LineLabels::default();
+    for label in labels.iter() {
+        let pair = (label.name.to_owned(), label.value.to_owned());
+        match label.category {
+            Category::Stream => made.stream.push(pair),
+            Category::Metadata => made.metadata.push(pair),
+            Category::Parsed => made.parsed.push(pair),
+        }
+    }
+    known.entry(hash).or_insert(Arc::new(made)).clone()
+}
+
+/// Sums the statistics of a query's workers.
+pub fn stats_of(scanners: impl IntoIterator<Item = Scanner>) -> Stats {
+    let mut stats = Stats::default();
+    scanners.into_iter().for_each(|scanner| stats.merge(&scanner.stats));
+    stats
+}
+
+/// The subquery of a log query.
+#[derive(Clone, Debug)]
+pub struct LogSubquery {
+    log: Arc<LogExpr>,
+    span: Span,
+    limit: usize,
+    /// The timestamp beyond which no line can enter the result. Set once the limit is reached.
+    bound: Arc<Mutex<Option<i64>>>,
+}
+
+/// The wire format of [`LogSubquery`].
+#[derive(Clone, Debug, Encode, Decode)]
+pub struct LogRequest {
+    query: String,
+    first: i64,
+    last: i64,
+    forward: bool,
+    limit: u64,
+}
+
+/// The wire format of lines, in result order.
+#[derive(Clone, Debug, Default, Encode, Decode)]
+pub struct FoundLines {
+    /// The distinct label sets.
+    labels: Vec<LineLabels>,
+    lines: Vec<FoundLine>,
+}
+
+#[derive(Clone, Debug, Encode, Decode)]
+struct FoundLine {
+    stream: u128,
+    timestamp: i64,
+    line: Vec<u8>,
+    /// An index into the label sets.
+    labels: u32,
+}
+
+/// Splits lines into items of about [`ITEM_BYTES`].
+pub(crate) fn in_items(found: Vec<(StreamId, LogLine)>) -> impl Iterator<Item = FoundLines> + Send {
+    let mut found = found.into_iter().peekable();
+    std::iter::from_fn(move || {
+        found.peek()?;
+        let mut item = FoundLines::default();
+        let mut known: BTreeMap<Arc<LineLabels>, u32> = BTreeMap::new();
+        let mut bytes = 0;
+        while bytes < ITEM_BYTES {
+            let Some((stream, line)) = found.next() else { break };
+            bytes += size_of::<FoundLine>() + line.line.len();
+            let labels = *known.entry(line.labels).or_insert_with_key(|labels| {
+                let all = [&labels.stream, &labels.metadata, &labels.parsed];
+                bytes += all.iter().map(|pairs| pairs_weight(pairs)).sum::<usize>();
+                item.labels.push((**labels).clone());
+                item.labels.len() as u32 - 1
+            });
+            let LogLine { timestamp, line, .. } = line;
+            item.lines.push(FoundLine { stream: stream.0, timestamp, line, labels });
+        }
+        Some(item)
+    })
+}
+
+impl FoundLines {
+    /// Converts from the wire format.
+    ///
+    /// # Errors
+    /// A line refers to a label set that was not sent.
+    pub(crate) fn into_lines(self) -> Result<Vec<(StreamId, LogLine)>, String> {
+        let shared: Vec<Arc<LineLabels>> = self.labels.into_iter().map(Arc::new).collect();
+        let line = |FoundLine { stream, timestamp, line, labels }| {
+            let missing = || format!("an entry refers to label set `{labels}`, which was not sent");
+            let labels = shared.get(labels as usize).cloned().ok_or_else(missing)?;
+            Ok((StreamId(stream), LogLine { timestamp, line, labels }))
+        };
+        self.lines.into_iter().map(line).collect()
+    }
+}
+
+impl LogRequest {
+    /// Converts the request to a subquery.
+    ///
+    /// # Errors
+    /// This node cannot parse the query.
+    pub fn question(self) -> Result<LogSubquery, Refusal> {
+        let span = Span { first: self.first, last: self.last, forward: self.forward };
+        let limit = usize::try_from(self.limit).unwrap_or(usize::MAX);
+        Ok(LogSubquery::new(Arc::new(log_of(&self.query)?), span, limit))
+    }
+}
+
+impl LogSubquery {
+    /// Creates a subquery for the first `limit` lines of a span.
+    pub fn new(log: Arc<LogExpr>, span: Span, limit: usize) -> Self {
+        LogSubquery { log, span, limit, bound: Arc::default() }
+    }
+
+    fn bound(&self) -> std::sync::MutexGuard<'_, Option<i64>> {
+        self.bound.lock().expect("a panic while a query runs ends the process")
+    }
+}
+
+impl Subquery for LogSubquery {
+    const METHOD: Method = methods::READ_LINES;
+    type Wire = LogRequest;
+    type Found = Vec<(StreamId, LogLine)>;
+    type Item = FoundLines;
+
+    fn wire(&self) -> LogRequest {
+        LogRequest {
+            query: to_query(&Expr::Log((*self.log).clone())),
+            first: self.span.first,
+            last: self.span.last,
+            forward: self.span.forward,
+            limit: self.limit as u64,
+        }
+    }
+
+    fn range(&self) -> TimeRange {
+        self.span.range()
+    }
+
+    fn nothing(&self, _: &QueryContext) -> Self::Found {
+        Vec::new()
+    }
+
+    async fn read(
+        &self,
+        querier: &Querier,
+        piece: &SubqueryContext,
+        notes: &mut QueryDiagnostics,
+    ) -> Result<Self::Found, QueryError> {
+        let LogSubquery { log, span, limit, .. } = self;
+        let (span, limit) = (*span, *limit);
+        let _compiled = reserve_compiled(&log.to_string())?;
+        let pipeline = Pipeline::compile(&log.stages, &Wanted::All)
+            .map_err(|error| QueryError::Bad(stage_error(&log.stages, &error)))?;
+        let filter = pushdown::of_stages(&log.stages)?.filter;
+        if span.first > span.last || limit == 0 {
+            return Ok(Vec::new());
+        }
+        let options = OptionsOf::of_piece(piece);
+        let (parsed_labels, best) = (pushdown::parsed_labels(&log.stages)?, Mutex::default());
+        let job = Arc::new(LineJob { pipeline, filter, parsed_labels, span, limit, options, best });
+        let columns = ColumnScan::of_stages(&log.stages, querier.columns.clone(), job.options.clone());
+        let scan_job = Arc::new(LogJob { rows: job.clone(), columns });
+        let mut workers =
+            querier.workers(|| LogWorker { scanner: Scanner::new(), columns: querier.column_worker() });
+        let (streams_before, mut streams) = (notes.stats.streams, Vec::new());
+        for part in querier.stretches(span).await? {
+            let mut choice = querier.choose(piece, &log.selector, &job.filter, &job.parsed_labels)?;
+            while let Some(mut works) = choice.next(job.still_wanted(part), notes).await? {
+                streams.extend(works.iter().filter(|_| part != span).map(|work| work.stream.id));
+                match span.forward {
+                    true => works.sort_by_key(|work| work.first),
+                    false => works.sort_by_key(|work| std::cmp::Reverse(work.last)),
+                }
+                workers =
+                    drive(&querier.env.exec, &querier.packs, &scan_job, works, workers, &mut notes.warnings)
+                        .await?;
+            }
+            if part != span {
+                // Count each stream once, even if it has lines in several parts of the span.
+                streams.sort();
+                streams.dedup();
+                notes.stats.streams = streams_before + streams.len() as u64;
+            }
+            if job.best().bound(limit, span.forward).is_some() {
+                break;
+            }
+        }
+        if piece.asker.explain {
+            notes.explain.extend(scan_job.explain(&workers));
+        }
+        notes.stats.merge(&stats_of(workers.into_iter().map(|worker| worker.scanner)));
+        let (pushed, _) = split_leading(&log.stages);
+        querier.explain(piece, &log.selector, &pushed, span, notes).await?;
+        let found = job.finish();
+        budget::hold(lines_bytes(found.iter().map(|(_, line)| line)))?;
+        Ok(found)
+    }
+
+    fn items(found: Self::Found) -> impl Iterator<Item = FoundLines> + Send {
+        in_items(found)
+    }
+
+    fn take(&self, item: FoundLines, into: &mut Self::Found) -> Result<Taken, QueryError> {
+        let mut lines = match item.into_lines() {
+            Ok(lines) => lines,
+            Err(why) => return Ok(Taken::Unfit(why)),
+        };
+        let bound = *self.bound();
+        let is_beyond = |timestamp: i64| {
+            bound.is_some_and(|b| if self.span.forward { timestamp > b } else { timestamp < b })
+        };
+        // Lines arrive in result order.
+        let beyond = lines.iter().position(|(_, line)| is_beyond(line.timestamp));
+        lines.truncate(beyond.unwrap_or(lines.len()));
+        if into.len() + lines.len() > self.limit
+            || !lines.iter().all(|(_, line)| self.span.contains(line.timestamp))
+        {
+            return Ok(Taken::Unfit("a node sent entries that were not requested".into()));
+        }
+        budget::hold(lines_bytes(lines.iter().map(|(_, line)| line)))?;
+        into.extend(lines);
+        Ok(if beyond.is_some() { Taken::Enough } else { Taken::More })
+    }
+
+    /// Shards are disjoint, so nothing is deduplicated. Two entries that the pipeline made identical remain two
+    /// lines.
+    fn merge(&self, part: Self::Found, into: &mut Self::Found) -> Result<(), QueryError> {
+        into.extend(part);
+        sort(into, self.span.forward);
+        into.truncate(self.limit);
+        if into.len() >= self.limit {
+            *self.bound() = into.last().map(|(_, line)| line.timestamp);
+        }
+        Ok(())
+    }
+}
+
+impl SiteSubquery for LogSubquery {
+    const IS_ADDITIVE: bool = false;
+
+    fn selectors(&self) -> &[Vec<Matcher>] {
+        std::slice::from_ref(&self.log.selector)
+    }
+
+    fn text(&self) -> String {
+        self.log.to_string()
+    }
+
+    fn is_from(&self, site: &str, found: &Self::Found) -> bool {
+        let label = SiteLabel::after(&self.log.stages);
+        found.iter().all(|(_, line)| label.allows_line(site, line))
+    }
+
+    /// Releases the memory of the discarded lines, so that it does not grow with the number of sites.
+    fn unite(&self, part: Self::Found, into: &mut Self::Found) -> Result<(), QueryError> {
+        let bytes = |found: &Self::Found| lines_bytes(found.iter().map(|(_, line)| line));
+        let before = bytes(&part) + bytes(into);
+        self.merge(without_copies(std::mem::take(into), part), into)?;
+        budget::release(before.saturating_sub(bytes(into)));
+        Ok(())
+    }
+
+    fn lines(found: &Self::Found) -> Option<Vec<LogLine>> {
+        Some(found.iter().map(|(_, line)| line.clone()).collect())
+    }
+}

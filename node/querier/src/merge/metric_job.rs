@@ -1,0 +1,234 @@
+//! The scan job of a metric query. For each task it takes the cheapest path: a cached result, columns, or the lines.
+
+use std::sync::Arc;
+
+use grapevine_base::pushdown::ParsedLabel;
+use grapevine_logql::plan::Leaf;
+use grapevine_storage::pack::column::Column;
+use grapevine_storage::pack::{BlockReader, FormatError};
+use grapevine_storage::scan::LineFilter;
+
+use super::disjoint::process_parts;
+use super::metric_query::{LeafJob, LeafLocal};
+use crate::columns::result_cache::{CachedResult, LeafResults};
+use crate::columns::{ColumnReport, ColumnScan, ColumnWorker, ScanState};
+use crate::response::error::QueryError;
+use crate::scan::Scanner;
+use crate::scan::executor::{Job, Reading, reserve_blocks};
+use crate::scan::packs::Packs;
+use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
+use crate::select::stored_blocks::StoredBlock;
+
+/// After this many results in a row were too large to cache, a worker stops recording them.
+const OVERSIZED_MAX: u32 = 4;
+
+/// The scan job of one leaf.
+#[derive(Debug)]
+pub(super) struct MetricJob {
+    pub(super) leaf: Arc<Leaf>,
+    /// Processes lines.
+    pub(super) rows: Arc<LeafJob>,
+    pub(super) columns: ColumnScan,
+    pub(super) results: Option<LeafResults>,
+    pub(super) needs_text: bool,
+}
+
+/// The state of one worker.
+#[derive(Debug)]
+pub(super) struct MetricWorker {
+    pub(super) rows: LeafLocal,
+    columns: ColumnWorker,
+    /// The number of tasks whose result came from the cache.
+    cached_results: u64,
+    oversized: u32,
+}
+
+impl MetricWorker {
+    pub(super) fn new(rows: LeafLocal, columns: ColumnWorker) -> Self {
+        MetricWorker { rows, columns, cached_results: 0, oversized: 0 }
+    }
+
+    fn state(&mut self) -> ScanState<'_> {
+        ScanState {
+            columns: &mut self.columns,
+            scanner: &mut self.rows.scanner,
+            sums: Some(&mut self.rows.sums),
+        }
+    }
+}
+
+impl MetricJob {
+    /// Whether the labels of a task's stream determine the series, so that its lines only have to be counted.
+    fn is_settled(&self, work: &ScanTask) -> bool {
+        self.leaf.hit_filters.is_some()
+            && self.leaf.is_settled_by(&work.stream.labels.iter().collect::<Vec<_>>())
+    }
+
+    /// The result cache, unless the task only counts timestamps, which is as fast as a lookup.
+    fn results_for(&self, work: &ScanTask) -> Option<&LeafResults> {
+        self.results.as_ref().filter(|_| self.needs_text || !self.is_settled(work))
+    }
+
+    /// Runs `scan`, and caches what it adds to the result if it reports that the task is complete.
+    fn recorded<T>(
+        &self,
+        work: &ScanTask,
+        worker: &mut MetricWorker,
+        scan: impl FnOnce(&mut MetricWorker) -> Result<(T, bool), QueryError>,
+    ) -> Result<T, QueryError> {
+        worker.rows.sums.set_origin(work.stream.id.token());
+        let results = self.results_for(work).filter(|_| worker.oversized < OVERSIZED_MAX);
+        let Some((results, key)) =
+            results.and_then(|results| Some((results, results.key(work, worker.rows.sums.windows())?)))
+        else {
+            return Ok(scan(worker)?.0);
+        };
+        let passed_before = worker.rows.scanner.stats.lines_passed;
+        worker.rows.sums.begin_fragment();
+        let (scanned, is_complete) = scan(worker)?;
+        match worker.rows.sums.end_fragment(work.first, results.fragment_bytes_max(work))? {
+            _ if !is_complete => {}
+            None => worker.oversized += 1,
+            Some(fragment) => {
+                worker.oversized = 0;
+                let lines_passed = worker.rows.scanner.stats.lines_passed - passed_before;
+                results.put(key, CachedResult { fragment, lines_passed });
+            }
+        }
+        Ok(scanned)
+    }
+
+    /// Processes the lines of a task.
+    fn by_rows(
+        &self,
+        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        state: &mut ScanState<'_>,
+    ) -> Result<Result<(), Unreadable>, QueryError> {
+        let ScanState { scanner, sums: Some(sums), .. } = state else {
+            unreachable!("a metric query has a result")
+        };
+        if self.needs_text || !work.is_sealed_run() || self.is_settled(work) {
+            return self.rows.scan_task((packs, work, fetched), scanner, sums);
+        }
+        // The text was not fetched, and is not needed.
+        let _blocks = reserve_blocks(work)?;
+        let blocks = match work.stored_blocks(packs, fetched, false) {
+            Ok(blocks) => blocks,
+            Err(unreadable) => return Ok(Err(unreadable)),
+        };
+        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
+        let mut stream = self.rows.scan.stream(&labels, &self.rows.options.of(&work.stream.tenant));
+        let (mut reader, mut timestamps) = (BlockReader::new(), Vec::new());
+        for StoredBlock { header, column, .. } in &blocks {
+            let mut decode = || -> Result<_, FormatError> {
+                let column = Column::parse(column)?;
+                reader.timestamps(header, &column, &mut timestamps)?;
+                reader.metadata(header, &column)
+            };
+            let metadata = match decode() {
+                Ok(metadata) => metadata,
+                Err(error) => return Ok(Err(work.damaged(packs, error))),
+            };
+            let stats = &mut scanner.stats;
+            (stats.blocks, stats.lines) = (stats.blocks + 1, stats.lines + u64::from(header.entries));
+            stats.metadata_bytes += metadata.memory_bytes() as u64;
+            let mut pairs = Vec::new();
+            for (row, timestamp) in timestamps.iter().enumerate() {
+                pairs.clear();
+                pairs.extend(metadata.pairs(row));
+                stats.lines_passed += u64::from(stream.add(sums, *timestamp, b"", &pairs)?);
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// The `explain` lines for the paths that the workers took.
+    pub(super) fn explain(&self, workers: &[MetricWorker]) -> Vec<String> {
+        let mut report = ColumnReport::default();
+        workers.iter().for_each(|worker| report.merge(&worker.columns.report));
+        let mut lines = self.columns.explain(&report);
+        let cached: u64 = workers.iter().map(|worker| worker.cached_results).sum();
+        lines.push(match self.results {
+            Some(_) => format!("chunk sections with cached results: {cached}"),
+            None => "cached results: none, because the cache is off or the query has a template".to_owned(),
+        });
+        lines
+    }
+}
+
+impl Job for MetricJob {
+    type Local = MetricWorker;
+
+    fn filter(&self) -> &LineFilter {
+        self.rows.filter()
+    }
+
+    fn parsed_labels(&self) -> &[ParsedLabel] {
+        self.rows.parsed_labels()
+    }
+
+    fn reads_text(&self) -> bool {
+        self.needs_text
+    }
+
+    fn reading(&self) -> Reading {
+        Reading::AnyOrder
+    }
+
+    fn is_done_before(&self, _: &ScanTask) -> bool {
+        false
+    }
+
+    fn scanner(worker: &mut MetricWorker) -> &mut Scanner {
+        &mut worker.rows.scanner
+    }
+
+    fn uses_caches(&self) -> bool {
+        let only_counts = !self.needs_text && self.leaf.is_settled_by(&[]);
+        self.columns.is_planned() || self.results.is_some() && !only_counts
+    }
+
+    fn process_cached(&self, work: &ScanTask, worker: &mut MetricWorker) -> Result<bool, QueryError> {
+        let sums = &mut worker.rows.sums;
+        if let Some(cached) =
+            self.results_for(work).and_then(|results| results.get(results.key(work, sums.windows())?))
+        {
+            sums.add_fragment(work.first, &cached.fragment)?;
+            worker.rows.scanner.stats.lines_passed += cached.lines_passed;
+            worker.cached_results += 1;
+            return Ok(true);
+        }
+        if !self.columns.is_planned() || self.is_settled(work) {
+            return Ok(false);
+        }
+        self.recorded(work, worker, |worker| {
+            self.columns.scan_cached(work, &mut worker.state()).map(|is_done| (is_done, is_done))
+        })
+    }
+
+    fn process(
+        &self,
+        packs: &Packs,
+        work: &ScanTask,
+        fetched: &Fetched,
+        worker: &mut MetricWorker,
+    ) -> Result<Result<(), Unreadable>, QueryError> {
+        let only_counts = !self.needs_text && self.is_settled(work);
+        if self.uses_caches()
+            && !only_counts
+            && let Some(scanned) = process_parts(self, (packs, work, fetched), worker)?
+        {
+            return Ok(scanned);
+        }
+        self.recorded(work, worker, |worker| {
+            let by_rows =
+                |work: &ScanTask, state: &mut ScanState<'_>| self.by_rows((packs, work, fetched), state);
+            let scanned = match self.is_settled(work) {
+                true => by_rows(work, &mut worker.state())?,
+                false => self.columns.scan((packs, work, fetched), &mut worker.state(), by_rows)?,
+            };
+            let is_complete = scanned.is_ok();
+            Ok((scanned, is_complete))
+        })
+    }
+}

@@ -1,0 +1,468 @@
+//! Evaluates one leaf of a metric query, by aggregating its entries for each time window.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+use grapevine_base::pushdown::{self, ParsedLabel, Pushed};
+use grapevine_base::runtime::budget;
+use grapevine_cluster::rpc::methods;
+use grapevine_gossip::rpc::{Method, Refusal, RefusalCode};
+use grapevine_logql::ast::{Expr, Matcher};
+use grapevine_logql::eval_error::EvalError;
+use grapevine_logql::leaf_scan::{Fate, LeafScan};
+use grapevine_logql::parse::parse;
+use grapevine_logql::pipeline::{Options, split_leading};
+use grapevine_logql::plan::{Leaf, MetricPlan, PlanOptions};
+use grapevine_logql::range::{Accumulator, Part, SeriesId, Steps};
+use grapevine_storage::index::{BlockRecord, StreamRef, TimeRange};
+use grapevine_storage::scan::LineFilter;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::metric_job::{MetricJob, MetricWorker};
+use crate::Querier;
+use crate::columns::ColumnScan;
+use crate::request::context::QueryContext;
+use crate::request::memory::reserve_compiled;
+use crate::request::pipeline_options::OptionsOf;
+use crate::response::diagnostics::QueryDiagnostics;
+use crate::response::error::{QueryError, stage_error};
+use crate::scan::executor::{Job, Reading, Warnings, drive, reserve_blocks};
+use crate::scan::packs::Packs;
+use crate::scan::{Edges, Scanner, Span};
+use crate::select::PackedChunk;
+use crate::select::batches::{BATCHES_AT_ONCE, InPlace};
+use crate::select::scan_task::{Fetched, ScanTask, Unreadable, count_packed, local_or};
+use crate::sites::labels::SITE_LABEL;
+use crate::sites::site_label::SiteLabel;
+use crate::sites::subquery::SiteSubquery;
+use crate::subquery::selectors::invalid;
+use crate::subquery::{ITEM_BYTES, Subquery, SubqueryContext, Taken};
+
+/// The scan job of one leaf.
+#[derive(Debug)]
+pub struct LeafJob {
+    /// The compiled leaf.
+    pub scan: LeafScan,
+    /// Whether the leaf needs the text of the lines.
+    pub reads_text: bool,
+    /// The line filters that are pushed down to the block scan.
+    pub pushed: Pushed,
+    /// The values that labels must have after parsing.
+    pub parsed_labels: Vec<ParsedLabel>,
+    /// The time range that the leaf's windows cover.
+    pub span: Span,
+    /// The start times of the elementary intervals of the windows.
+    pub edges: Arc<[i64]>,
+    /// The pipeline options.
+    pub options: OptionsOf,
+}
+
+/// The state of one worker.
+#[derive(Debug)]
+pub struct LeafLocal {
+    /// The scan buffers.
+    pub scanner: Scanner,
+    /// The partial aggregates.
+    pub sums: Accumulator,
+}
+
+/// Returns the start times of the intervals. A window is `(from, to]`, so each starts 1 ns after its boundary.
+pub fn edges(leaf_windows: &grapevine_logql::range::Windows) -> Arc<[i64]> {
+    leaf_windows.boundaries().iter().map(|edge| edge.saturating_add(1)).collect()
+}
+
+/// The time range that the windows cover.
+pub fn span(leaf: &Leaf, steps: &Steps) -> Span {
+    let (from, to) = leaf.windows(steps).extent();
+    Span { first: from.saturating_add(1), last: to, forward: true }
+}
+
+impl Job for LeafJob {
+    type Local = LeafLocal;
+
+    fn filter(&self) -> &LineFilter {
+        &self.pushed.filter
+    }
+
+    fn parsed_labels(&self) -> &[ParsedLabel] {
+        &self.parsed_labels
+    }
+
+    fn reads_text(&self) -> bool {
+        self.reads_text
+    }
+
+    fn reading(&self) -> Reading {
+        Reading::AnyOrder
+    }
+
+    fn is_done_before(&self, _: &ScanTask) -> bool {
+        false
+    }
+
+    fn scanner(local: &mut LeafLocal) -> &mut Scanner {
+        &mut local.scanner
+    }
+
+    fn process(
+        &self,
+        packs: &Packs,
+        work: &ScanTask,
+        fetched: &Fetched,
+        local: &mut LeafLocal,
+    ) -> Result<Result<(), Unreadable>, QueryError> {
+        self.scan_task((packs, work, fetched), &mut local.scanner, &mut local.sums)
+    }
+}
+
+impl LeafJob {
+    /// Counts or processes the lines of one task.
+    pub(super) fn scan_task(
+        &self,
+        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        scanner: &mut Scanner,
+        sums: &mut Accumulator,
+    ) -> Result<Result<(), Unreadable>, QueryError> {
+        let _blocks = reserve_blocks(work)?;
+        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
+        let options = self.options.of(&work.stream.tenant);
+        // Lines with the same stream and timestamp are in one task. Streams are identified by their token, so the
+        // result does not depend on which worker or node reads them.
+        sums.set_origin(work.stream.id.token());
+        match self.scan.settle(&labels, &options, sums)? {
+            Fate::Dropped => Ok(Ok(())),
+            Fate::Series(series) if !self.reads_text && !work.has_deletions() => {
+                self.count(sums, series, scanner, |scanner, edges, add| {
+                    work.count_entries(packs, fetched, scanner, edges, add)
+                })
+            }
+            Fate::Series(series) if self.pushed.exact && work.is_sealed_run() => {
+                self.count(sums, series, scanner, |scanner, edges, add| {
+                    work.count_matches(packs, fetched, scanner, &self.pushed.filter, edges, add)
+                })
+            }
+            Fate::Series(series) if self.pushed.exact => {
+                self.each_line(packs, work, fetched, scanner, |ts, _, _| {
+                    sums.add(series, ts, 1.0)?;
+                    Ok(sums.wants(ts))
+                })
+            }
+            Fate::Series(_) | Fate::Lines => {
+                let mut stream = self.scan.stream(&labels, &options);
+                self.each_line(packs, work, fetched, scanner, |ts, line, metadata| {
+                    stream.add(sums, ts, line, metadata)
+                })
+            }
+        }
+    }
+
+    /// Runs a count and adds the results to a series.
+    fn count(
+        &self,
+        sums: &mut Accumulator,
+        series: SeriesId,
+        scanner: &mut Scanner,
+        count: impl FnOnce(&mut Scanner, &Edges<'_>, &mut dyn FnMut(usize, u64)) -> Result<(), Unreadable>,
+    ) -> Result<Result<(), Unreadable>, QueryError> {
+        let (mut failed, mut passed): (Result<(), EvalError>, u64) = (Ok(()), 0);
+        let counted = count(scanner, &Edges(&self.edges), &mut |interval, lines| {
+            if failed.is_ok() {
+                failed = sums.add_count(series, interval, lines);
+            }
+            passed += if sums.windows().is_covered(interval) { lines } else { 0 };
+        });
+        failed?;
+        scanner.stats.lines_passed += passed;
+        Ok(counted)
+    }
+
+    /// Calls `add` for each line that passes the pushed-down filters. `add` returns whether the line counts.
+    fn each_line(
+        &self,
+        packs: &Packs,
+        work: &ScanTask,
+        fetched: &Fetched,
+        scanner: &mut Scanner,
+        mut add: impl FnMut(i64, &[u8], &[(&str, &str)]) -> Result<bool, EvalError>,
+    ) -> Result<Result<(), Unreadable>, QueryError> {
+        let mut passed = 0;
+        let read = work.lines(packs, fetched, scanner, &self.pushed.filter, self.span, &mut |line| {
+            let added = add(line.timestamp, line.line, line.metadata);
+            passed += u64::from(matches!(added, Ok(true)));
+            added.map_or_else(ControlFlow::Break, |_| ControlFlow::Continue(()))
+        });
+        scanner.stats.lines_passed += passed;
+        match read {
+            Ok(ControlFlow::Break(error)) => Err(error.into()),
+            Ok(ControlFlow::Continue(())) => Ok(Ok(())),
+            Err(unreadable) => Ok(Err(unreadable)),
+        }
+    }
+}
+
+/// The maximum number of blocks of a stream's day to count in place. More are worth spreading over threads.
+const BLOCKS_IN_PLACE_MAX: usize = 256;
+
+/// Counts the lines of streams whose labels determine their series, and whose chunks do not overlap.
+struct Counter {
+    job: Arc<LeafJob>,
+    packs: Arc<Packs>,
+    options: Options,
+    local: LeafLocal,
+    warnings: Warnings,
+    /// The error that ends the query, if any.
+    failed: Option<QueryError>,
+}
+
+impl Counter {
+    fn count(&mut self, stream: &StreamRef<'_>, chunks: &[PackedChunk]) -> Result<bool, QueryError> {
+        let Counter { job, packs, local: LeafLocal { scanner, sums }, .. } = self;
+        let is_wanted = |block: &BlockRecord| job.span.overlaps(block.first_ts, block.last_ts);
+        let is_whole = |block: &BlockRecord| Edges(&job.edges).only(block.first_ts, block.last_ts).is_some();
+        let blocks = || chunks.iter().flat_map(|chunk| &chunk.chunk.blocks).filter(|block| is_wanted(block));
+        let is_simple = chunks.is_sorted_by(|one, next| one.chunk.last_ts < next.chunk.first_ts)
+            && (1..=BLOCKS_IN_PLACE_MAX).contains(&blocks().count())
+            && (!packs.is_remote() || blocks().all(is_whole));
+        if !is_simple {
+            return Ok(false);
+        }
+        let Fate::Series(series) = job.scan.settle(stream.labels(), &self.options, sums)? else {
+            return Ok(false);
+        };
+        for chunk in chunks {
+            let blocks = &chunk.chunk.blocks;
+            let Some((first, last)) =
+                blocks.iter().position(is_wanted).zip(blocks.iter().rposition(is_wanted))
+            else {
+                continue;
+            };
+            scanner.stats.chunks += 1;
+            let counted = job.count(sums, series, scanner, |scanner, edges, add| {
+                count_packed(
+                    (stream.id, chunk),
+                    first..last + 1,
+                    || local_or(packs, chunk, None),
+                    scanner,
+                    edges,
+                    add,
+                )
+            });
+            if let Err(Unreadable(why)) = counted? {
+                packs.on_failure(chunk);
+                self.warnings.add(why);
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl InPlace for Counter {
+    fn read(&mut self, stream: &StreamRef<'_>, chunks: &[PackedChunk]) -> bool {
+        self.count(stream, chunks).unwrap_or_else(|error| {
+            self.failed = Some(error);
+            true
+        })
+    }
+}
+
+/// The subquery for one leaf of a metric query.
+#[derive(Clone, Debug)]
+pub struct MetricSubquery {
+    query: Arc<str>,
+    number: usize,
+    leaf: Arc<Leaf>,
+    steps: Steps,
+    options: PlanOptions,
+}
+
+/// The wire format of [`MetricSubquery`]: the whole query, and the index of the leaf in its plan.
+#[derive(Clone, Debug, Encode, Decode)]
+pub struct MetricRequest {
+    query: String,
+    discover_levels: bool,
+    leaf: u32,
+    /// A hash of the leaf's description. A node with a different plan must fail rather than aggregate something else.
+    fingerprint: u64,
+    start: i64,
+    end: i64,
+    /// 0 for an instant query.
+    step: i64,
+}
+
+fn fingerprint(leaf: &Leaf) -> u64 {
+    xxh3_64(leaf.to_string().as_bytes())
+}
+
+impl MetricRequest {
+    /// Converts the request to a subquery.
+    ///
+    /// # Errors
+    /// This node cannot parse the query, or builds a different plan.
+    pub fn question(self) -> Result<MetricSubquery, Refusal> {
+        let expr = parse(&self.query).map_err(|error| invalid(&error))?;
+        let Expr::Sample(sample) = &expr else {
+            return Err(invalid(&"expected a metric query, but got a log query"));
+        };
+        let options = PlanOptions { discover_levels: self.discover_levels };
+        let plan = MetricPlan::new(sample, options).map_err(|error| invalid(&error))?;
+        let number = self.leaf as usize;
+        let leaf = plan.leaves.into_iter().nth(number).filter(|leaf| fingerprint(leaf) == self.fingerprint);
+        let leaf = leaf.ok_or_else(|| {
+            let text = "this node built a different query plan because it runs a different version";
+            Refusal::new(RefusalCode::UnknownVersion, text)
+        })?;
+        let steps = match self.step {
+            0 => Steps::instant(self.start),
+            step => Steps::range(self.start, self.end, step).map_err(|error| invalid(&error))?,
+        };
+        Ok(MetricSubquery { query: self.query.into(), number, leaf: Arc::new(leaf), steps, options })
+    }
+}
+
+impl MetricSubquery {
+    /// Creates the subquery for leaf `number` of a query's plan.
+    pub fn new(
+        query: Arc<str>,
+        plan: &MetricPlan,
+        number: usize,
+        steps: Steps,
+        options: PlanOptions,
+    ) -> Self {
+        MetricSubquery { query, number, leaf: Arc::new(plan.leaves[number].clone()), steps, options }
+    }
+}
+
+impl Subquery for MetricSubquery {
+    const METHOD: Method = methods::READ_LEAF;
+    type Wire = MetricRequest;
+    type Found = Accumulator;
+    type Item = Part;
+
+    fn wire(&self) -> MetricRequest {
+        MetricRequest {
+            query: self.query.to_string(),
+            discover_levels: self.options.discover_levels,
+            leaf: self.number as u32,
+            fingerprint: fingerprint(&self.leaf),
+            start: self.steps.time(0),
+            end: self.steps.time(self.steps.count() - 1),
+            step: if self.steps.is_instant() { 0 } else { self.steps.step() },
+        }
+    }
+
+    fn range(&self) -> TimeRange {
+        span(&self.leaf, &self.steps).range()
+    }
+
+    fn nothing(&self, asker: &QueryContext) -> Accumulator {
+        Accumulator::new(&self.leaf, self.leaf.windows(&self.steps), asker.limits)
+            .with_reservation(budget::reservation())
+    }
+
+    async fn read(
+        &self,
+        querier: &Querier,
+        piece: &SubqueryContext,
+        notes: &mut QueryDiagnostics,
+    ) -> Result<Accumulator, QueryError> {
+        let leaf = &*self.leaf;
+        // The querying node has reserved this already, unless it is another node.
+        let _compiled = budget::current()
+            .filter(|account| account.is_subquery())
+            .map(|_| reserve_compiled(&self.query))
+            .transpose()?;
+        let windows = leaf.windows(&self.steps);
+        let scan =
+            LeafScan::compile(leaf).map_err(|error| QueryError::Bad(stage_error(&leaf.stages, &error)))?;
+        let filters = leaf.hit_filters.clone().unwrap_or_else(|| split_leading(&leaf.stages).0);
+        let span = span(leaf, &self.steps);
+        let job = Arc::new(LeafJob {
+            scan,
+            reads_text: leaf.reads_text,
+            pushed: pushdown::of_filters(&filters)?,
+            parsed_labels: pushdown::parsed_labels(&leaf.stages)?,
+            span,
+            edges: edges(&windows),
+            options: OptionsOf::of_piece(piece),
+        });
+        let local = || LeafLocal { scanner: Scanner::new(), sums: self.nothing(&piece.asker) };
+        let scan_job = Arc::new(MetricJob {
+            leaf: self.leaf.clone(),
+            rows: job.clone(),
+            columns: ColumnScan::of_leaf(leaf, querier.columns.clone(), job.options.clone()),
+            results: querier.results.of_leaf(leaf, &job.options),
+            needs_text: job.scan.needs_text(self.options.discover_levels),
+        });
+        let (exec, packs) = (&querier.env.exec, &querier.packs);
+        let mut workers = querier.workers(|| MetricWorker::new(local(), querier.column_worker()));
+        let mut choice = querier.choose(piece, &leaf.selector, &job.pushed.filter, &job.parsed_labels)?;
+        let counter = |tenant: &str| Counter {
+            job: job.clone(),
+            packs: packs.clone(),
+            options: job.options.of(tenant),
+            local: local(),
+            warnings: Warnings::default(),
+            failed: None,
+        };
+        let mut counters = match &piece.asker.tenants[..] {
+            [tenant] if !leaf.reads_text => (0..BATCHES_AT_ONCE).map(|_| counter(tenant)).collect(),
+            _ => Vec::new(),
+        };
+        while let Some(works) = choice.next_reading(span, notes, &mut counters).await? {
+            counters.iter_mut().find_map(|counter| counter.failed.take()).map_or(Ok(()), Err)?;
+            workers = drive(exec, packs, &scan_job, works, workers, &mut notes.warnings).await?;
+        }
+        if piece.asker.explain {
+            notes.explain.extend(scan_job.explain(&workers));
+        }
+        let mut locals: Vec<LeafLocal> = workers.into_iter().map(|worker| worker.rows).collect();
+        for Counter { local, warnings, .. } in counters {
+            warnings.into_texts().into_iter().for_each(|text| notes.warnings.add(text));
+            locals.push(local);
+        }
+        let mut total = self.nothing(&piece.asker);
+        for local in locals {
+            notes.stats.merge(&local.scanner.stats);
+            total.merge(local.sums)?;
+        }
+        querier.explain(piece, &leaf.selector, &filters, span, notes).await?;
+        Ok(total)
+    }
+
+    fn items(found: Accumulator) -> impl Iterator<Item = Part> + Send {
+        found.into_parts(ITEM_BYTES)
+    }
+
+    fn take(&self, item: Part, into: &mut Accumulator) -> Result<Taken, QueryError> {
+        Ok(match into.take_part(item)? {
+            Ok(()) => Taken::More,
+            Err(unfit) => Taken::Unfit(unfit.to_string()),
+        })
+    }
+
+    fn merge(&self, part: Accumulator, into: &mut Accumulator) -> Result<(), QueryError> {
+        Ok(into.merge(part)?)
+    }
+}
+
+impl SiteSubquery for MetricSubquery {
+    const IS_ADDITIVE: bool = true;
+
+    fn selectors(&self) -> &[Vec<Matcher>] {
+        std::slice::from_ref(&self.leaf.selector)
+    }
+
+    fn text(&self) -> String {
+        self.query.to_string()
+    }
+
+    fn is_from(&self, site: &str, found: &Accumulator) -> bool {
+        let label = SiteLabel::after(&self.leaf.stages).kept_if(self.leaf.by.keeps(SITE_LABEL));
+        found.labels().all(|labels| label.allows(site, labels.iter()))
+    }
+
+    fn can_be_split(&self) -> bool {
+        self.steps.count() > 1
+    }
+}

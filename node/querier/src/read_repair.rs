@@ -1,0 +1,139 @@
+//! The querier's interface to read repair.
+//!
+//! A push is acknowledged once some of its replicas have it, and a query may read from another replica. The
+//! querying node therefore first collects the *unconfirmed* pushes, which are not known to be on all
+//! replicas, and each replica fetches those that it is missing before it reads. A single node uses
+//! [`NoReadRepair`].
+
+use std::fmt;
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+use grapevine_cluster::token_ranges::TokenRangeSet;
+use grapevine_gossip::ring::NodeId;
+use grapevine_storage::index::{Day, TimeRange};
+use grapevine_storage::push_id::PushId;
+use tokio::time::Instant;
+
+use super::frontend::shard_assignment::ShardAssigner;
+
+/// The maximum number of unconfirmed pushes in one query, counted once for each holder. It is enough for
+/// 10,000 pushes a second with two other holders and confirmation within half a second. Beyond it, the result
+/// has a warning.
+pub const UNCONFIRMED_MAX: usize = 16_384;
+/// The number of pushes that are normally in flight. Above it, it is worth checking which replicas really miss them.
+pub const UNCONFIRMED_USUAL: usize = 64;
+/// The maximum number of pushes that a replica fetches for a query. About this many are in flight at 10,000 pushes a
+/// second. A replica that misses more has been down, and anti-entropy repairs it within seconds.
+pub const FETCHED_MAX: usize = 256;
+
+/// Data that a replica may be missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum UnconfirmedItem {
+    /// A push that is not known to be on all its replicas.
+    Push(PushId),
+    /// A push with streams for which the reading node is not a replica, so it was not sent them.
+    Beyond(PushId),
+    /// The packs of a day that have not been announced to all replicas of their streams.
+    Packs(Day),
+    /// Data that the holder announced in an earlier incarnation and no longer tracks, and entries that it has
+    /// flushed since it was asked.
+    Before(Moment),
+}
+
+/// The point at which a holder reported its unconfirmed data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct Moment {
+    /// The holder's incarnation at that time, with which the reading replica must have synced.
+    pub life: u64,
+    /// The number of times that entries had been removed from its heads in this incarnation.
+    pub turn: u64,
+}
+
+/// An item that a replica may be missing, and a node that has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unconfirmed {
+    /// The item.
+    pub doubt: UnconfirmedItem,
+    /// A node that has the item.
+    pub holder: NodeId,
+}
+
+/// The unconfirmed items that were collected before the subqueries are sent.
+#[derive(Clone, Debug, Default)]
+pub struct UnconfirmedSet {
+    /// At most [`UNCONFIRMED_MAX`] items. Any further ones are dropped, with a warning.
+    pub unconfirmed: Vec<Unconfirmed>,
+    /// Warnings about data that may be missing because a node was unreachable.
+    pub warnings: Vec<String>,
+}
+
+/// Tracks the data that has not reached all its replicas yet.
+#[async_trait::async_trait]
+pub trait ReadRepair: Send + Sync + fmt::Debug {
+    /// Collects the unconfirmed pushes of these tenants that have entries in the range, from the nodes in `spread`.
+    /// It is called before the subqueries are sent.
+    async fn unconfirmed(
+        &self,
+        tenants: &[Arc<str>],
+        range: TimeRange,
+        spread: &ShardAssigner,
+        deadline: Instant,
+    ) -> UnconfirmedSet;
+
+    /// Like `unconfirmed`, but for one node and its shard. Returns `None` if that is not supported.
+    async fn unconfirmed_for(
+        &self,
+        _: &[Arc<str>],
+        _: TimeRange,
+        _: (NodeId, TokenRangeSet),
+        _: Instant,
+    ) -> Option<UnconfirmedSet> {
+        None
+    }
+
+    /// Makes sure that the replica of a shard has its part of these items, and has completed pack sync with
+    /// all live nodes. Returns warnings about data that may be missing.
+    async fn catch_up(
+        &self,
+        share: &TokenRangeSet,
+        unconfirmed: &[Unconfirmed],
+        deadline: Instant,
+    ) -> Vec<String>;
+
+    /// The nodes that have stopped cleanly, and hold no acknowledged entry that the others lack.
+    async fn stopped(&self, _: Instant) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    /// Why this node cannot serve a shard, if it cannot. Another replica is then queried.
+    fn unreadable(&self, _: &TokenRangeSet) -> Option<String> {
+        None
+    }
+
+    /// Why this node would respond slowly, if it has too much to fetch first. Another replica is then queried.
+    fn behind(&self, _: &[Unconfirmed]) -> Option<String> {
+        None
+    }
+}
+
+/// The read repair of a single node, which does nothing.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NoReadRepair;
+
+#[async_trait::async_trait]
+impl ReadRepair for NoReadRepair {
+    async fn unconfirmed(
+        &self,
+        _: &[Arc<str>],
+        _: TimeRange,
+        _: &ShardAssigner,
+        _: Instant,
+    ) -> UnconfirmedSet {
+        UnconfirmedSet::default()
+    }
+
+    async fn catch_up(&self, _: &TokenRangeSet, _: &[Unconfirmed], _: Instant) -> Vec<String> {
+        Vec::new()
+    }
+}

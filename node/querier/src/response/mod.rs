@@ -1,0 +1,6 @@
+//! What a query returns: its result or error, statistics, warnings and plan.
+
+pub mod diagnostics;
+pub mod error;
+pub mod explain;
+pub mod result;

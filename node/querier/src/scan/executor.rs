@@ -1,0 +1,288 @@
+//! The scan executor: runs a query's scan tasks on the blocking pool, in order and a few at a time, and stops
+//! when the result is complete.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+
+use futures_util::future::join_all;
+use grapevine_base::pushdown::ParsedLabel;
+use grapevine_base::runtime::budget;
+use grapevine_base::runtime::exec::{Exec, Lane};
+use grapevine_logql::reservation::{MemoryExhausted, Reservation};
+use grapevine_storage::index::PackId;
+use grapevine_storage::scan::LineFilter;
+
+use super::packs::{ChunkSource, Packs};
+use super::{Scanner, remote};
+use crate::response::error::QueryError;
+use crate::select::scan_task::{Fetched, ScanTask, Source, Unreadable};
+
+/// The maximum bytes of text to scan in one turn on the pool. Queries take turns, so that a small query does not wait
+/// for a large one to finish.
+const TURN_TEXT_BYTES: u64 = 4 << 20;
+/// The maximum number of tasks in one turn. A Bloom filter excludes most tasks within a microsecond.
+const TURN_WORKS: usize = 256;
+/// The buffers of one worker: a decompressed block, its columns and the pipeline's labels.
+const WORKER_BYTES: usize = 384 << 10;
+/// The bytes that one worker fetches at a time from a remote chunk store, unless a single task is larger.
+pub(crate) const FETCH_BYTES: usize = 2 << 20;
+/// The maximum number of warnings of one query. Further ones are only counted.
+const WARNINGS_MAX: usize = 20;
+
+/// The processing that is applied to each scan task.
+pub trait Job: Send + Sync + 'static {
+    /// The state of one worker.
+    type Local: Send + 'static;
+
+    /// The filter that every line must pass.
+    fn filter(&self) -> &LineFilter;
+    /// The values that labels must have after parsing.
+    fn parsed_labels(&self) -> &[ParsedLabel] {
+        &[]
+    }
+    /// Whether the job needs the text of the lines.
+    fn reads_text(&self) -> bool;
+    /// The order in which tasks are read, and whether the job may stop early.
+    fn reading(&self) -> Reading;
+    /// Whether this task and all later ones can be skipped.
+    fn is_done_before(&self, work: &ScanTask) -> bool;
+    /// The worker's buffers.
+    fn scanner(local: &mut Self::Local) -> &mut Scanner;
+    /// Whether [`Self::process_cached`] can complete any task.
+    fn uses_caches(&self) -> bool {
+        false
+    }
+    /// Tries to complete a task from local caches, before anything is fetched for it. Returns whether it did.
+    ///
+    /// # Errors
+    /// An error that ends the whole query.
+    fn process_cached(&self, _work: &ScanTask, _local: &mut Self::Local) -> Result<bool, QueryError> {
+        Ok(false)
+    }
+    /// Scans one task.
+    ///
+    /// # Errors
+    /// The outer error ends the whole query. Unreadable data is the inner error.
+    fn process(
+        &self,
+        packs: &Packs,
+        work: &ScanTask,
+        fetched: &Fetched,
+        local: &mut Self::Local,
+    ) -> Result<Result<(), Unreadable>, QueryError>;
+}
+
+/// The order in which tasks are read, and whether the scan may stop early.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reading {
+    /// All tasks, in any order.
+    AnyOrder,
+    /// All tasks, in order.
+    InOrder,
+    /// In order, until the result is complete.
+    UntilEnough,
+}
+
+/// Warnings about data that is missing from a result.
+#[derive(Clone, Debug, Default)]
+pub struct Warnings {
+    texts: Vec<String>,
+    more: usize,
+}
+
+impl Warnings {
+    /// Adds a warning, unless it is already present.
+    pub fn add(&mut self, text: String) {
+        match self.texts.len() < WARNINGS_MAX {
+            _ if self.texts.contains(&text) => {}
+            true => self.texts.push(text),
+            false => self.more += 1,
+        }
+    }
+
+    /// Adds warnings regardless of the limit. The caller bounds their number.
+    pub(crate) fn add_all(&mut self, texts: impl IntoIterator<Item = String>) {
+        self.texts.extend(texts);
+    }
+
+    pub(crate) fn remove(&mut self, text: &str) {
+        self.texts.retain(|other| other != text);
+    }
+
+    /// Returns the warnings as they appear in the response.
+    pub fn into_texts(mut self) -> Vec<String> {
+        if self.more > 0 {
+            self.texts.push(format!("{} more warnings are not shown", self.more));
+        }
+        self.texts
+    }
+}
+
+/// The remaining tasks and the warnings so far.
+pub(crate) struct Queue {
+    works: Mutex<VecDeque<ScanTask>>,
+    warnings: Mutex<Warnings>,
+    /// Held by the worker that prefetches Bloom filters for all workers.
+    pub(crate) ahead: tokio::sync::Mutex<()>,
+}
+
+const POISON: &str = "a panic while a query runs ends the process";
+
+/// Runs a job on the tasks, with one worker for each of `locals`, and returns the workers' states.
+///
+/// # Errors
+/// The first error that ends the query.
+pub async fn drive<J: Job>(
+    exec: &Exec,
+    packs: &Arc<Packs>,
+    job: &Arc<J>,
+    mut works: Vec<ScanTask>,
+    locals: Vec<J::Local>,
+    warnings: &mut Warnings,
+) -> Result<Vec<J::Local>, QueryError> {
+    // Adjacent chunks are fetched together, and share their column files.
+    if (packs.is_remote() || job.uses_caches()) && job.reading() == Reading::AnyOrder {
+        works.sort_by_cached_key(ScanTask::place);
+    }
+    let busy_workers = locals.len().min(works.len());
+    let fetched = if packs.is_remote() { fetched_bytes(&**job, &works, busy_workers) } else { 0 };
+    let _buffers = budget::reserve(busy_workers * WORKER_BYTES + fetched)?;
+    let queue = Arc::new(Queue {
+        works: Mutex::new(works.into()),
+        warnings: Mutex::default(),
+        ahead: tokio::sync::Mutex::default(),
+    });
+    let workers = locals.into_iter().map(|local| async {
+        let done = match packs.is_remote() {
+            true => remote::run(exec, packs, job, &queue, local).await,
+            false => run_local(exec, packs, job, &queue, local).await,
+        };
+        // The query has failed, so the other workers stop too.
+        done.inspect_err(|_| queue.works.lock().expect(POISON).clear())
+    });
+    let done: Result<Vec<_>, QueryError> = join_all(workers).await.into_iter().collect();
+    let found = std::mem::take(&mut *queue.warnings.lock().expect(POISON));
+    found.into_texts().into_iter().for_each(|text| warnings.add(text));
+    done
+}
+
+/// The bytes of data from a remote chunk store that this many workers hold together.
+fn fetched_bytes<J: Job>(job: &J, works: &[ScanTask], workers: usize) -> usize {
+    let sizes = works.iter().map(|work| work.block_bytes() as usize);
+    let (total, largest) = sizes.fold((0, 0), |(total, largest), bytes| (total + bytes, bytes.max(largest)));
+    let each = if job.reading() == Reading::UntilEnough { largest } else { FETCH_BYTES };
+    if job.reads_text() { total.min(workers * each) } else { 0 }
+}
+
+/// Reserves the memory that a task needs beyond the worker's own buffers: its compressed blocks, and one decompressed
+/// block of each part, since parts that overlap in time are merged.
+pub(crate) fn reserve_blocks(work: &ScanTask) -> Result<Reservation, MemoryExhausted> {
+    /// Timestamp and line offset of a decompressed entry.
+    const ENTRY_BYTES: usize = 16;
+    let of_part = |(source, range): &(Source, std::ops::Range<usize>)| match source {
+        Source::Packed(chunk) => {
+            let blocks = chunk.chunk.blocks.get(range.clone()).unwrap_or_default().iter();
+            let open =
+                blocks.clone().map(|block| block.text_bytes as usize + block.entries as usize * ENTRY_BYTES);
+            blocks.map(|block| block.member_bytes as usize).sum::<usize>() + open.max().unwrap_or(0)
+        }
+        Source::Sealed(block) => block.text_bytes() as usize + block.header().entries as usize * ENTRY_BYTES,
+        Source::Open(block) => block.text_bytes() + block.entries() * ENTRY_BYTES,
+    };
+    match work.parts.iter().map(of_part).sum::<usize>().saturating_sub(WORKER_BYTES) {
+        0 => Ok(Reservation::default()),
+        bytes => budget::reserve(bytes),
+    }
+}
+
+impl Queue {
+    pub(crate) fn next<J: Job>(&self, job: &J) -> Option<ScanTask> {
+        let mut works = self.works.lock().expect(POISON);
+        let done = works.front().is_none_or(|work| job.is_done_before(work));
+        if done {
+            works.clear();
+        }
+        works.pop_front()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.works.lock().expect(POISON).is_empty()
+    }
+
+    /// Takes the next task if it satisfies the predicate.
+    pub(crate) fn next_if(&self, wanted: impl FnOnce(&ScanTask) -> bool) -> Option<ScanTask> {
+        let mut works = self.works.lock().expect(POISON);
+        if works.front().is_some_and(wanted) { works.pop_front() } else { None }
+    }
+
+    /// Returns copies of up to `most` upcoming single-chunk tasks of a pack, and leaves them in the queue.
+    pub(crate) fn next_of(&self, pack: PackId, most: usize) -> Vec<ScanTask> {
+        let works = self.works.lock().expect(POISON);
+        let is_of_it = |work: &&ScanTask| work.chunk().is_some_and(|chunk| chunk.pack == pack);
+        works.iter().take(4 * most).filter(is_of_it).take(most).cloned().collect()
+    }
+
+    pub(crate) fn warn(&self, unreadable: Unreadable) {
+        self.warnings.lock().expect(POISON).add(unreadable.0);
+    }
+}
+
+async fn run_local<J: Job>(
+    exec: &Exec,
+    packs: &Arc<Packs>,
+    job: &Arc<J>,
+    queue: &Arc<Queue>,
+    mut local: J::Local,
+) -> Result<J::Local, QueryError> {
+    while !queue.is_empty() {
+        let (packs, job, queue) = (packs.clone(), job.clone(), queue.clone());
+        local = exec.run(Lane::Scan, move || turn(&packs, &*job, &queue, local)).await?;
+    }
+    Ok(local)
+}
+
+fn turn<J: Job>(packs: &Packs, job: &J, queue: &Queue, mut local: J::Local) -> Result<J::Local, QueryError> {
+    let before = J::scanner(&mut local).stats.text_bytes;
+    for _ in 0..TURN_WORKS {
+        let Some(mut work) = queue.next(job) else { break };
+        if is_cached(job, &work, &mut local)? || !leave_out(packs, job, &mut work, None, &mut local) {
+            continue;
+        }
+        let fetched = vec![None; work.parts.len()];
+        if let Err(unreadable) = job.process(packs, &work, &fetched, &mut local)? {
+            queue.warn(unreadable);
+        }
+        if J::scanner(&mut local).stats.text_bytes - before > TURN_TEXT_BYTES {
+            break;
+        }
+    }
+    Ok(local)
+}
+
+/// Completes a task from local caches if possible, and returns whether it did.
+pub(crate) fn is_cached<J: Job>(job: &J, work: &ScanTask, local: &mut J::Local) -> Result<bool, QueryError> {
+    let is_done = job.uses_caches() && job.process_cached(work, local)?;
+    J::scanner(local).stats.chunks += if is_done { work.chunks().count() as u64 } else { 0 };
+    Ok(is_done)
+}
+
+/// Whether Bloom filters can exclude any chunks for this job.
+pub(crate) fn asks_filters<J: Job>(job: &J) -> bool {
+    job.filter().has_demands() || job.parsed_labels().iter().any(|label| label.text.has_demands())
+}
+
+/// Removes the chunks that Bloom filters exclude from a task. Returns whether anything is left.
+pub(crate) fn leave_out<J: Job>(
+    packs: &Packs,
+    job: &J,
+    work: &mut ScanTask,
+    fetched: Option<&ChunkSource>,
+    local: &mut J::Local,
+) -> bool {
+    let stats = &mut J::scanner(local).stats;
+    stats.chunks += work.chunks().count() as u64;
+    if asks_filters(job) {
+        stats.chunks_skipped += work.leave_out(packs, (job.filter(), job.parsed_labels()), fetched);
+    }
+    !work.parts.is_empty()
+}

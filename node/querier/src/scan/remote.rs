@@ -1,0 +1,222 @@
+//! Runs scan tasks whose packs are in an object store, and combines adjacent ranges of a pack into one
+//! request.
+//!
+//! A request takes longer than scanning the data that it returns. Consecutive tasks of one pack are therefore
+//! batched: one request fetches their Bloom filters, and then the chunks that may match are fetched. A query
+//! with a line limit batches only the filters and fetches chunks task by task, because most prefetched text
+//! would be wasted.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use grapevine_base::runtime::exec::{Exec, Lane};
+
+use super::executor::{Job, Queue, Reading, asks_filters, is_cached, leave_out};
+use super::packs::{ChunkSource, Packs, Wanted};
+use crate::response::error::QueryError;
+use crate::select::PackedChunk;
+use crate::select::scan_task::{Fetched, ScanTask, Unreadable, unreadable};
+
+/// The maximum number of tasks in a batch. Larger batches save filter requests, but leave less for other workers.
+const WORKS_MAX: usize = 64;
+/// The maximum bytes of blocks in one fetch, and so the memory that each worker of a query may hold.
+const BLOCK_BYTES_MAX: u64 = 2 << 20;
+
+/// Runs tasks from the queue until it is empty.
+///
+/// # Errors
+/// An error that ends the query.
+pub(crate) async fn run<J: Job>(
+    exec: &Exec,
+    packs: &Arc<Packs>,
+    job: &Arc<J>,
+    queue: &Arc<Queue>,
+    mut local: J::Local,
+) -> Result<J::Local, QueryError> {
+    loop {
+        let one_by_one = job.reading() == Reading::UntilEnough;
+        let mut batch = match one_by_one {
+            true => queue.next(&**job).into_iter().collect(),
+            false => queue.next_batch(&**job),
+        };
+        if batch.is_empty() {
+            return Ok(local);
+        }
+        if job.uses_caches() {
+            (batch, local) = uncached(exec, job, batch, local).await?;
+        }
+        let Some(first) = batch.first() else { continue };
+        if one_by_one && asks_filters(&**job) {
+            look_ahead(packs, queue, first).await;
+        }
+        leave_out_ruled_out(packs, &**job, &mut batch, &mut local).await;
+        while !batch.is_empty() {
+            let rest = batch.split_off(together(&**job, &batch));
+            let works = std::mem::replace(&mut batch, rest);
+            if works.iter().all(|work| job.is_done_before(work)) {
+                continue;
+            }
+            let fetched = fetch(packs, &**job, &works).await;
+            local = process(exec, packs, job, queue, works, fetched, local).await?;
+        }
+    }
+}
+
+/// Completes the tasks that need no request because their columns or results are cached, and returns the others.
+async fn uncached<J: Job>(
+    exec: &Exec,
+    job: &Arc<J>,
+    batch: Vec<ScanTask>,
+    mut local: J::Local,
+) -> Result<(Vec<ScanTask>, J::Local), QueryError> {
+    let job = job.clone();
+    let sift = move || {
+        let mut rest = Vec::new();
+        for work in batch {
+            if !is_cached(&*job, &work, &mut local)? {
+                rest.push(work);
+            }
+        }
+        Ok((rest, local))
+    };
+    exec.run(Lane::Scan, sift).await
+}
+
+/// Prefetches the Bloom filters of a task and the following tasks in one request. A filter that cannot be fetched is
+/// requested again when its task runs.
+async fn look_ahead(packs: &Packs, queue: &Queue, work: &ScanTask) {
+    let Some(chunk) = work.chunk() else { return };
+    // A worker that waits for the lock then finds the filter in the cache.
+    let _turn = queue.ahead.lock().await;
+    if packs.knows_filter(chunk) {
+        return;
+    }
+    let next = queue.next_of(chunk.pack, WORKS_MAX);
+    let chunks: Vec<&PackedChunk> =
+        [chunk].into_iter().chain(next.iter().filter_map(ScanTask::chunk)).collect();
+    let Ok(filters) = packs.fetch_filters(&chunks).await else { return };
+    keep(packs, chunks, filters);
+}
+
+/// Prefetches the Bloom filters of overlapping chunks. They are in different packs, so the requests run concurrently.
+async fn bring_filters(packs: &Packs, work: &ScanTask) {
+    let fetch = |chunk| async move { (chunk, packs.fetch_filters(&[chunk]).await) };
+    let fetches: Vec<_> = work.chunks().map(fetch).collect();
+    for (chunk, filters) in join_all(fetches).await {
+        keep(packs, vec![chunk], filters.unwrap_or_default());
+    }
+}
+
+fn keep(packs: &Packs, chunks: Vec<&PackedChunk>, filters: Vec<Option<ChunkSource>>) {
+    for (chunk, filter) in chunks.into_iter().zip(filters) {
+        if let Err(error) = packs.filter_from(chunk, || filter) {
+            tracing::debug!(%error, "failed to read a Bloom filter");
+        }
+    }
+}
+
+/// The number of leading tasks to fetch and scan together. It is at least one.
+fn together<J: Job>(job: &J, batch: &[ScanTask]) -> usize {
+    let wants_text = job.reads_text();
+    let mut bytes = 0;
+    let fits = |work: &&ScanTask| {
+        bytes += if wants_text { work.block_bytes() } else { 0 };
+        bytes <= BLOCK_BYTES_MAX
+    };
+    batch.iter().take_while(fits).count().max(1)
+}
+
+/// Removes the chunks that Bloom filters exclude. A filter that cannot be fetched excludes nothing.
+async fn leave_out_ruled_out<J: Job>(
+    packs: &Packs,
+    job: &J,
+    batch: &mut Vec<ScanTask>,
+    local: &mut J::Local,
+) {
+    let wanted = asks_filters(job);
+    if wanted
+        && let [work] = &batch[..]
+        && work.chunk().is_none()
+    {
+        bring_filters(packs, work).await;
+    }
+    let chunks: Vec<&PackedChunk> = batch.iter().filter_map(ScanTask::chunk).collect();
+    let filters = match wanted && chunks.len() == batch.len() {
+        true => packs.fetch_filters(&chunks).await.unwrap_or_else(|why| {
+            tracing::warn!(why, "failed to fetch Bloom filters");
+            Vec::new()
+        }),
+        false => Vec::new(),
+    };
+    let mut filters = filters.into_iter();
+    batch.retain_mut(|work| leave_out(packs, job, work, filters.next().flatten().as_ref(), local));
+}
+
+/// Fetches the data that each task needs and that is not available locally.
+async fn fetch<J: Job>(packs: &Packs, job: &J, works: &[ScanTask]) -> Vec<Result<Fetched, Unreadable>> {
+    let wants_text = |work: &ScanTask| job.reads_text() || !work.is_run();
+    let [first, _, ..] = works else {
+        let mut fetched = Vec::new();
+        for work in works {
+            fetched.push(work.fetch(packs, wants_text(work)).await);
+        }
+        return fetched;
+    };
+    let wanted: Vec<(&PackedChunk, Wanted)> = works
+        .iter()
+        .filter_map(|work| {
+            let (chunk, blocks) = work.chunk_blocks()?;
+            Some((chunk, Wanted { blocks, text: wants_text(work) }))
+        })
+        .collect();
+    if first.chunk().is_some_and(|chunk| !packs.needs_fetch(chunk)) {
+        return works.iter().map(|_| Ok(vec![None])).collect();
+    }
+    match packs.fetch(&wanted).await {
+        Ok(sources) => sources.into_iter().map(|source: ChunkSource| Ok(vec![Some(source)])).collect(),
+        Err(why) => wanted.iter().map(|(chunk, _)| Err(unreadable(chunk, &why))).collect(),
+    }
+}
+
+async fn process<J: Job>(
+    exec: &Exec,
+    packs: &Arc<Packs>,
+    job: &Arc<J>,
+    queue: &Arc<Queue>,
+    works: Vec<ScanTask>,
+    fetched: Vec<Result<Fetched, Unreadable>>,
+    mut local: J::Local,
+) -> Result<J::Local, QueryError> {
+    let (packs, job, queue) = (packs.clone(), job.clone(), queue.clone());
+    let read = move || {
+        for (work, fetched) in works.iter().zip(fetched) {
+            let done = match fetched {
+                Ok(fetched) => job.process(&packs, work, &fetched, &mut local)?,
+                Err(unreadable) => Err(unreadable),
+            };
+            if let Err(unreadable) = done {
+                queue.warn(unreadable);
+            }
+        }
+        Ok(local)
+    };
+    exec.run(Lane::Scan, read).await
+}
+
+impl Queue {
+    /// Takes consecutive tasks of one pack. The batch is empty if no needed task is left.
+    fn next_batch<J: Job>(&self, job: &J) -> Vec<ScanTask> {
+        let mut batch: Vec<ScanTask> = self.next(job).into_iter().collect();
+        let Some(pack) = batch.first().and_then(ScanTask::chunk).map(|chunk| chunk.pack) else {
+            return batch;
+        };
+        let fits = |work: &ScanTask, count: usize| {
+            let is_of_it = work.chunk().is_some_and(|chunk| chunk.pack == pack);
+            is_of_it && count < WORKS_MAX && !job.is_done_before(work)
+        };
+        while let Some(work) = self.next_if(|work| fits(work, batch.len())) {
+            batch.push(work);
+        }
+        batch
+    }
+}

@@ -1,0 +1,343 @@
+//! Selects the local streams that match a selector, and divides them into batches.
+//!
+//! Large selections are read in batches by range of stream ID, which keeps the working set small enough for
+//! the CPU caches.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use grapevine_base::policy::stream_filter::StreamFilter;
+use grapevine_base::runtime::budget;
+use grapevine_base::runtime::exec::{Exec, Lane};
+use grapevine_ingest::deletes::Deletes;
+use grapevine_ingest::deletes::matcher::Deletion;
+use grapevine_ingest::ingester::Ingester;
+use grapevine_logql::ast::{MatchOp, Matcher as AstMatcher};
+use grapevine_logql::reservation::Reservation;
+use grapevine_ruler::recorded::LABEL as RECORDED;
+use grapevine_storage::index::{Day, Index, Matcher, StreamRef};
+use grapevine_storage::scan::{LineFilter, ParsedLabel};
+use grapevine_storage::stream::StreamId;
+
+use super::scan_task::{ScanTask, add_works};
+use super::{PackedChunk, STREAMS_MAX, Scope, Search, SelectionMemory, StreamParts, compile_for};
+use crate::Querier;
+use crate::request::context::with_tenant;
+use crate::response::diagnostics::QueryDiagnostics;
+use crate::response::error::QueryError;
+use crate::scan::Span;
+use crate::scan::executor::FETCH_BYTES;
+use crate::sites::copies::ranges::subtract;
+use crate::sites::labels::FORWARDED_LABEL;
+use crate::sites::view::View;
+use crate::subquery::SubqueryContext;
+
+/// The maximum number of concurrent requests of one query to a remote chunk store, where waiting dominates. More
+/// requests hide higher latency, but each holds chunks in memory. The scan pool limits how many are scanned at once.
+const FETCHES_MAX: usize = 16;
+/// The number of streams of one day in a batch.
+const BATCH_STREAMS: usize = 1024;
+/// The number of batches that are selected concurrently. The rest of the pool is left for other work.
+pub(crate) const BATCHES_AT_ONCE: usize = 2;
+/// The number of days that a batch has room for, even if each day has different streams.
+const BATCH_DAYS: usize = 32;
+/// If one in this many streams is selected, scanning all streams takes about as long as looking up each one.
+const SCANNED_FROM_ONE_IN: usize = 16;
+
+/// Excludes the streams of recording rules unless the selector names their label. They would distort line counts.
+fn without_recorded(selector: &[AstMatcher]) -> Vec<AstMatcher> {
+    let mut selector = selector.to_vec();
+    if !selector.iter().any(|matcher| matcher.name == RECORDED) {
+        selector.push(AstMatcher { name: RECORDED.into(), op: MatchOp::Equal, value: String::new() });
+    }
+    selector
+}
+
+/// Splits a span at midnights, which no chunk crosses. In scan order, the parts cover one day with packs, then two,
+/// four and so on.
+fn stretches(mut days: Vec<Day>, span: Span) -> Vec<Span> {
+    days.retain(|day| (Day::of(span.first)..=Day::of(span.last)).contains(day));
+    if !span.forward {
+        days.reverse();
+    }
+    let (mut parts, mut rest, mut taken) = (Vec::new(), span, 1);
+    while taken < days.len() {
+        let (mut part, (first, last)) = (rest, days[taken - 1].timestamps().into_inner());
+        match span.forward {
+            true => (part.last, rest.first) = (last, last + 1),
+            false => (part.first, rest.last) = (first, first - 1),
+        }
+        parts.push(part);
+        taken = 2 * taken + 1;
+    }
+    parts.push(rest);
+    parts
+}
+
+/// Divides the stream IDs into `count` equal ranges, and at least one.
+fn id_ranges(count: usize) -> impl Iterator<Item = RangeInclusive<StreamId>> {
+    let more = u128::MAX / count.max(1) as u128;
+    let firsts = std::iter::successors(Some(0_u128), move |first| first.checked_add(more)?.checked_add(1));
+    firsts.map(move |first| StreamId(first)..=StreamId(first.saturating_add(more)))
+}
+
+/// A tenant's streams in a range of IDs. Without a range it is all streams, unless there are too many.
+struct Batch {
+    tenant: Arc<str>,
+    ids: Option<RangeInclusive<StreamId>>,
+}
+
+enum SelectedStreams {
+    Works {
+        works: Vec<ScanTask>,
+        streams: usize,
+        memory: Reservation,
+    },
+    /// There are too many streams for one batch.
+    Split(Vec<Batch>),
+}
+
+/// Reads streams during the index scan, if there are many. Creating tasks for a low-volume stream and passing them to
+/// another thread takes several times as long as counting its lines.
+pub(crate) trait InPlace: Send + 'static {
+    /// Receives a stream with all its chunks of one day, sorted by first timestamp. None of its entries is in a head
+    /// or hidden by a delete request. The tenant is not passed. Returns whether it has read the chunks.
+    fn read(&mut self, stream: &StreamRef<'_>, chunks: &[PackedChunk]) -> bool;
+}
+
+/// Reads nothing in place.
+impl InPlace for () {
+    fn read(&mut self, _: &StreamRef<'_>, _: &[PackedChunk]) -> bool {
+        false
+    }
+}
+
+/// The state that all batches of a query share.
+struct BatchSelector {
+    ingester: Arc<Ingester>,
+    index: Arc<Index>,
+    deletes: Arc<Deletes>,
+    piece: SubqueryContext,
+    matchers: Vec<Matcher>,
+    visible: BTreeMap<Arc<str>, StreamFilter>,
+    view: Arc<View>,
+    sought: LineFilter,
+    parsed: Vec<ParsedLabel>,
+}
+
+impl BatchSelector {
+    fn choose(
+        &self,
+        Batch { tenant, ids }: Batch,
+        span: Span,
+        in_place: Option<&mut dyn InPlace>,
+    ) -> Result<SelectedStreams, QueryError> {
+        let BatchSelector { matchers, sought, parsed, piece, .. } = self;
+        let range = span.range();
+        let scope = match ids {
+            Some(ids) => Scope::Ids(ids),
+            // Only this scope uses the skip indexes that cover many chunks.
+            None if sought.can_rule_out() || !parsed.is_empty() => Scope::Few { most: STREAMS_MAX },
+            None => {
+                let most = (self.streams_a_day(span) / SCANNED_FROM_ONE_IN).clamp(BATCH_STREAMS, STREAMS_MAX);
+                Scope::Few { most }
+            }
+        };
+        let deletions = self.deletes.overlapping(&tenant, range);
+        let is_plain =
+            matches!(scope, Scope::Ids(_)) && deletions.is_empty() && self.view.for_hub().is_none();
+        let (mut in_place, mut read) = (in_place.filter(|_| is_plain), Vec::new());
+        let mut shortcut = |stream: &StreamRef<'_>, chunks: &[PackedChunk]| {
+            let is_copy = || stream.labels().iter().any(|(name, _)| *name == FORWARDED_LABEL);
+            let is_read =
+                in_place.as_mut().is_some_and(|in_place| !is_copy() && in_place.read(stream, chunks));
+            read.extend(is_read.then_some(stream.id));
+            is_read
+        };
+        let visible = &self.visible[&tenant];
+        let search =
+            Search { tenant: &tenant, matchers, visible, range, share: &piece.share, sought, parsed, scope };
+        let mut memory = SelectionMemory { reservation: budget::reservation(), exhausted: None };
+        let selection = match search.select(self.ingester.heads(), &self.index, &mut shortcut, &mut memory) {
+            Err(QueryError::TooManyStreams) if matches!(search.scope, Scope::Few { .. }) => {
+                let ranges = id_ranges(self.streams_a_day(span).div_ceil(BATCH_STREAMS));
+                return Ok(SelectedStreams::Split(
+                    ranges.map(|ids| Batch { tenant: tenant.clone(), ids: Some(ids) }).collect(),
+                ));
+            }
+            selected => selected.map_err(|error| memory.exhausted.map_or(error, QueryError::from))?,
+        };
+        read.sort();
+        read.dedup();
+        read.retain(|id| !selection.contains_key(id));
+        let (mut streams, mut works) = (read.len(), Vec::with_capacity(selection.len()));
+        for (id, mut parts) in selection {
+            parts.hide(&deletions);
+            if let Some(id) = self.apply_view(&tenant, id, &mut parts) {
+                streams += 1;
+                add_works(&tenant, (id, parts), span, &mut works);
+            }
+        }
+        Ok(SelectedStreams::Works { streams, works, memory: memory.reservation })
+    }
+
+    /// Gives a stream the labels that the query shows, and hides the lines that a site has counted. Returns the ID of the
+    /// stream in results, or `None` if all its lines are hidden.
+    fn apply_view(&self, tenant: &str, mut id: StreamId, parts: &mut StreamParts) -> Option<StreamId> {
+        let visible = self.view.visible_ranges(tenant, &parts.labels);
+        if let Some(renamed) = self.view.rename(tenant, &parts.labels) {
+            for deletion in &mut parts.deletions {
+                *deletion = Arc::new(deletion.with_stored_labels(&parts.labels));
+            }
+            (id, parts.labels) = renamed;
+        }
+        if let Some(visible) = visible {
+            visible.first()?;
+            parts.packed.retain(|PackedChunk { chunk, .. }| {
+                visible.iter().any(|(first, last)| *first <= chunk.last_ts && chunk.first_ts <= *last)
+            });
+            let hidden = subtract(&[(i64::MIN, i64::MAX)], visible);
+            parts.deletions.extend(hidden.into_iter().map(|range| Arc::new(Deletion::of_range(range))));
+        }
+        if self.piece.asker.tenants.len() > 1 {
+            parts.labels = with_tenant(&parts.labels, tenant);
+        }
+        Some(id)
+    }
+
+    /// Estimates the number of streams, across all tenants, on the busiest day of a span, scaled up for long spans.
+    /// Unreadable days are ignored here, because the search reports them.
+    fn streams_a_day(&self, span: Span) -> usize {
+        let mut days = self.index.days().unwrap_or_default();
+        days.retain(|day| (Day::of(span.first)..=Day::of(span.last)).contains(day));
+        let count = |day: &Day| self.index.day(*day).ok()??.overview().ok().map(|day| day.streams);
+        let most = days.iter().filter_map(count).max().unwrap_or(0) as usize;
+        most * days.len().div_ceil(BATCH_DAYS) + self.ingester.heads().len()
+    }
+}
+
+/// The batches that a query has yet to select.
+pub(crate) struct BatchCursor<'q> {
+    exec: &'q Exec,
+    chooser: Arc<BatchSelector>,
+    batches: VecDeque<Batch>,
+    /// Covers the tasks that were returned last.
+    memory: Reservation,
+}
+
+impl BatchCursor<'_> {
+    /// Returns the scan tasks of the next streams within a span, or `None` if no streams are left.
+    pub(crate) async fn next(
+        &mut self,
+        span: Span,
+        notes: &mut QueryDiagnostics,
+    ) -> Result<Option<Vec<ScanTask>>, QueryError> {
+        self.next_reading(span, notes, &mut Vec::<()>::new()).await
+    }
+
+    /// Like `next`, but omits what `readers` read in place. Each concurrently selected batch uses one reader.
+    pub(crate) async fn next_reading<R: InPlace>(
+        &mut self,
+        span: Span,
+        notes: &mut QueryDiagnostics,
+        readers: &mut Vec<R>,
+    ) -> Result<Option<Vec<ScanTask>>, QueryError> {
+        self.memory = Reservation::default();
+        if self.batches.is_empty() {
+            return Ok(None);
+        }
+        let (mut choosing, mut all) = (Vec::new(), Vec::new());
+        for batch in self.batches.drain(..self.batches.len().min(BATCHES_AT_ONCE)) {
+            let (chooser, mut reader) = (self.chooser.clone(), readers.pop());
+            let choose =
+                move || (chooser.choose(batch, span, reader.as_mut().map(|reader| reader as _)), reader);
+            choosing.push(self.exec.run(Lane::Disk, choose));
+        }
+        for (chosen, reader) in join_all(choosing).await {
+            readers.extend(reader);
+            match chosen? {
+                SelectedStreams::Split(batches) => self.batches.extend(batches),
+                SelectedStreams::Works { works, streams, memory } => {
+                    self.memory.absorb(memory);
+                    notes.stats.streams += streams as u64;
+                    all.extend(works);
+                }
+            }
+        }
+        Ok(Some(all))
+    }
+
+    /// Returns the scan tasks of all streams at once, for at most [`STREAMS_MAX`] streams.
+    pub(crate) async fn all(
+        mut self,
+        span: Span,
+        notes: &mut QueryDiagnostics,
+    ) -> Result<Vec<ScanTask>, QueryError> {
+        let (mut all, before) = (Vec::new(), notes.stats.streams);
+        while let Some(works) = self.next(span, notes).await? {
+            if notes.stats.streams - before > STREAMS_MAX as u64 {
+                return Err(QueryError::TooManyStreams);
+            }
+            let bytes = std::mem::take(&mut self.memory).bytes();
+            budget::hold(bytes)?;
+            all.extend(works);
+        }
+        Ok(all)
+    }
+}
+
+impl Querier {
+    /// Splits a span into parts, so that a query that reaches its limit early skips the index lookups for the rest.
+    pub(crate) async fn stretches(&self, span: Span) -> Result<Vec<Span>, QueryError> {
+        if Day::of(span.first) == Day::of(span.last) {
+            return Ok(vec![span]);
+        }
+        let index = self.index.clone();
+        Ok(stretches(self.env.exec.run(Lane::Disk, move || index.days()).await?, span))
+    }
+
+    /// Starts selecting the streams of all queried tenants that match the selector, and that may contain lines that
+    /// match `sought` and have the `parsed` labels.
+    pub(crate) fn choose(
+        &self,
+        piece: &SubqueryContext,
+        selector: &[AstMatcher],
+        sought: &LineFilter,
+        parsed: &[ParsedLabel],
+    ) -> Result<BatchCursor<'_>, QueryError> {
+        let selector = without_recorded(&self.view.stored_selector(selector));
+        let (asked, matchers) = compile_for(&piece.asker.tenants, &selector)?;
+        let chooser = BatchSelector {
+            ingester: self.ingester.clone(),
+            index: self.index.clone(),
+            deletes: self.deletes.clone(),
+            piece: piece.clone(),
+            matchers,
+            visible: asked.iter().map(|tenant| (tenant.clone(), self.visible(tenant))).collect(),
+            sought: sought.clone(),
+            parsed: parsed.iter().filter(|label| self.view.is_indexed(label)).cloned().collect(),
+            view: self.view.clone(),
+        };
+        let batches = asked.into_iter().map(|tenant| Batch { tenant, ids: None }).collect();
+        Ok(BatchCursor {
+            exec: &self.env.exec,
+            chooser: Arc::new(chooser),
+            batches,
+            memory: Reservation::default(),
+        })
+    }
+
+    /// Creates the initial state of each of a query's workers.
+    pub(crate) fn workers<T>(&self, make: impl Fn() -> T) -> Vec<T> {
+        (0..self.worker_count()).map(|_| make()).collect()
+    }
+
+    /// The number of workers of a query.
+    pub(crate) fn worker_count(&self) -> usize {
+        let fetches = FETCHES_MAX.min(self.env.exec.budget().query_bytes_max() / 4 / FETCH_BYTES);
+        let wanted = if self.packs.is_remote() { fetches } else { 0 };
+        self.env.exec.parallelism().max(wanted)
+    }
+}

@@ -1,0 +1,497 @@
+//! Scan tasks: the data of each stream, divided into units that one thread reads at a time.
+
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+
+use grapevine_base::pushdown::ParsedLabel;
+use grapevine_ingest::deletes::matcher::Deletion;
+use grapevine_storage::index::{BlockRecord, PackId};
+use grapevine_storage::pack::{BlockText, FormatError, SealedBlock};
+use grapevine_storage::scan::LineFilter;
+use grapevine_storage::stream::{Labels, StreamId};
+
+use super::block_runs::{BlockTimes, Unit, units};
+use super::stored_blocks::header_of;
+use super::{PackedChunk, Selection, StreamParts};
+use crate::merge::{MergeBlock, merge_matching, overlap};
+use crate::scan::packs::{ChunkSource, Packs, Wanted, blocks, columns};
+use crate::scan::{Edges, Scanner, Span, StoredLine};
+
+/// Where the blocks of a unit come from.
+#[derive(Clone, Debug)]
+pub enum Source {
+    /// A chunk in a pack.
+    Packed(Arc<PackedChunk>),
+    /// A sealed block of a head.
+    Sealed(SealedBlock),
+    /// An open block of a head.
+    Open(Arc<BlockText>),
+}
+
+/// A part of one stream that one thread scans.
+#[derive(Clone, Debug)]
+pub struct ScanTask {
+    /// The stream.
+    pub stream: Arc<TaskStream>,
+    /// The blocks to read from each source, in order of arrival. A single source is read directly. Several sources
+    /// overlap, and are merged.
+    pub parts: Vec<(Source, Range<usize>)>,
+    /// The earliest timestamp in it.
+    pub first: i64,
+    /// The latest timestamp in it.
+    pub last: i64,
+}
+
+/// The state that the tasks of one stream share.
+#[derive(Clone, Debug)]
+pub struct TaskStream {
+    /// The stream's tenant.
+    pub tenant: Arc<str>,
+    /// Its id.
+    pub id: StreamId,
+    /// Its labels, as the query sees them.
+    pub labels: Labels,
+    /// The delete requests that hide some of its entries.
+    pub deletions: Vec<Arc<Deletion>>,
+}
+
+/// The warning for a task that could not be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unreadable(pub String);
+
+/// The fetched source for each part of a task, or `None` if the part is local or in memory.
+pub type Fetched = Vec<Option<ChunkSource>>;
+
+/// Divides a selection into scan tasks, in ascending time order within each stream.
+pub fn works(tenant: &Arc<str>, selection: Selection, span: Span) -> Vec<ScanTask> {
+    let mut works = Vec::with_capacity(selection.len());
+    selection.into_iter().for_each(|stream| add_works(tenant, stream, span, &mut works));
+    works
+}
+
+/// Adds the scan tasks of one stream.
+pub(super) fn add_works(
+    tenant: &Arc<str>,
+    (id, parts): (StreamId, StreamParts),
+    span: Span,
+    works: &mut Vec<ScanTask>,
+) {
+    let stream =
+        Arc::new(TaskStream { tenant: tenant.clone(), id, labels: parts.labels, deletions: parts.deletions });
+    let mut packed = parts.packed;
+    // Fast path: when there are many streams, most have a single block.
+    let is_alone = packed.len() == 1 && parts.sealed.is_empty() && parts.open.is_empty();
+    if let Some(chunk) = packed.pop_if(|only| is_alone && only.chunk.blocks.len() == 1) {
+        let BlockRecord { first_ts: first, last_ts: last, .. } = chunk.chunk.blocks[0];
+        let parts = vec![(Source::Packed(Arc::new(chunk)), 0..1)];
+        return works.extend(span.overlaps(first, last).then(|| ScanTask {
+            stream: stream.clone(),
+            parts,
+            first,
+            last,
+        }));
+    }
+    // Entries in packs arrived before those in heads.
+    packed.sort_by_key(|chunk| (chunk.record.arrival, chunk.chunk.number));
+    let packed = packed.into_iter().map(|chunk| Source::Packed(Arc::new(chunk)));
+    let sealed = parts.sealed.into_iter().map(Source::Sealed);
+    let open = parts.open.into_iter().map(|block| Source::Open(Arc::new(block)));
+    let sources: Vec<Source> = packed.chain(sealed).chain(open).collect();
+    let mut times = Vec::new();
+    for (number, source) in sources.iter().enumerate() {
+        for (block, (first, last)) in source.times().into_iter().enumerate() {
+            if span.overlaps(first, last) {
+                times.push(BlockTimes { source: number, block, first, last });
+            }
+        }
+    }
+    for timed in units(times) {
+        let parts = match timed.unit {
+            Unit::Run { source, blocks } => vec![(sources[source].clone(), blocks)],
+            Unit::Merge(blocks) => gather(&sources, blocks),
+        };
+        works.push(ScanTask { stream: stream.clone(), parts, first: timed.first, last: timed.last });
+    }
+}
+
+/// Groups blocks into one part for each source, in order of arrival. A source's blocks are sorted by time, so those
+/// in one overlapping group are consecutive.
+fn gather(sources: &[Source], mut blocks: Vec<(usize, usize)>) -> Vec<(Source, Range<usize>)> {
+    blocks.sort_unstable();
+    let runs = blocks.chunk_by(|a, b| a.0 == b.0);
+    runs.map(|run| (sources[run[0].0].clone(), run[0].1..run[run.len() - 1].1 + 1)).collect()
+}
+
+impl Source {
+    /// The first and last timestamp of each block.
+    pub(crate) fn times(&self) -> Vec<(i64, i64)> {
+        match self {
+            Source::Packed(chunk) => chunk.chunk.blocks.iter().map(|b| (b.first_ts, b.last_ts)).collect(),
+            Source::Sealed(block) => vec![(block.header().first, block.header().last)],
+            Source::Open(block) => block.time_range().into_iter().collect(),
+        }
+    }
+}
+
+/// The warning for an unreadable chunk.
+pub(crate) fn unreadable(chunk: &PackedChunk, why: impl std::fmt::Display) -> Unreadable {
+    Unreadable(format!(
+        "failed to read chunk {} of pack `{}`, so its lines are missing: {why}",
+        chunk.chunk.number, chunk.record.object_key
+    ))
+}
+
+fn unmerged(error: FormatError) -> Unreadable {
+    Unreadable(format!("failed to merge overlapping blocks: {error}"))
+}
+
+pub(super) fn with_causes(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        text.push_str(&format!(": {error}"));
+        cause = error.source();
+    }
+    text
+}
+
+impl ScanTask {
+    /// Removes the chunks whose Bloom filters exclude a match, and returns their number. This is safe for merges,
+    /// because a matching line that is in several chunks is excluded from none of them. An unreadable filter excludes
+    /// nothing.
+    pub fn leave_out(
+        &mut self,
+        packs: &Packs,
+        (filter, parsed): (&LineFilter, &[ParsedLabel]),
+        fetched: Option<&ChunkSource>,
+    ) -> u64 {
+        let (before, stream) = (self.parts.len(), &self.stream);
+        self.parts.retain(|(source, _)| {
+            let Source::Packed(chunk) = source else { return true };
+            let local = || packs.local(chunk).map(ChunkSource::File);
+            let found = packs.filter_from(chunk, || fetched.cloned().or_else(local));
+            let found = found.unwrap_or_else(|error| {
+                packs.on_failure(chunk);
+                tracing::warn!(
+                    why = unreadable(chunk, with_causes(&error)).0,
+                    "failed to read a Bloom filter"
+                );
+                None
+            });
+            let Some(found) = found else { return true };
+            // A label may also come from structured metadata, which Bloom filters do not cover.
+            let may_have = |label: &ParsedLabel| {
+                let in_metadata = || packs.any_column(chunk, |column| label.may_be_in_metadata(column));
+                label.may_be_in(&stream.labels, (chunk.pack, chunk.chunk.number), &found, in_metadata)
+            };
+            filter.may_match(&found) && parsed.iter().all(may_have)
+        });
+        (before - self.parts.len()) as u64
+    }
+
+    /// Whether the task has a single chunk whose Bloom filter excludes a match.
+    ///
+    /// # Errors
+    /// The chunk's filter cannot be read.
+    #[deprecated(note = "ask `leave_out`, which takes works of several chunks")]
+    pub fn is_ruled_out(
+        &self,
+        packs: &Packs,
+        filter: &LineFilter,
+        fetched: Option<&ChunkSource>,
+    ) -> Result<bool, Unreadable> {
+        let [(Source::Packed(chunk), _)] = &self.parts[..] else { return Ok(false) };
+        let local = || packs.local(chunk).map(ChunkSource::File);
+        let found = packs.filter_from(chunk, || fetched.cloned().or_else(local));
+        let found = found.map_err(|error| unreadable(chunk, with_causes(&error)))?;
+        Ok(found.is_some_and(|found| !filter.may_match(&found)))
+    }
+
+    /// The chunks that the task reads.
+    pub fn chunks(&self) -> impl Iterator<Item = &PackedChunk> {
+        self.parts.iter().filter_map(|(source, _)| match source {
+            Source::Packed(chunk) => Some(&**chunk),
+            _ => None,
+        })
+    }
+
+    /// Fetches the parts that are not available locally.
+    ///
+    /// # Errors
+    /// The request to the chunk store failed.
+    pub async fn fetch(&self, packs: &Packs, text: bool) -> Result<Fetched, Unreadable> {
+        let mut fetched = Vec::with_capacity(self.parts.len());
+        for (source, blocks) in &self.parts {
+            fetched.push(match source {
+                Source::Packed(chunk) if packs.needs_fetch(chunk) => {
+                    let wanted = Wanted { blocks: blocks.clone(), text };
+                    let fetched = packs.fetch(&[(chunk, wanted)]).await;
+                    fetched.map_err(|why| unreadable(chunk, why))?.pop()
+                }
+                _ => None,
+            });
+        }
+        Ok(fetched)
+    }
+
+    /// Visits the lines of the span that may match the filter in order, without duplicates and deleted entries.
+    ///
+    /// # Errors
+    /// A part cannot be read. The lines before it have been visited.
+    pub fn lines<B>(
+        &self,
+        packs: &Packs,
+        fetched: &Fetched,
+        scanner: &mut Scanner,
+        filter: &LineFilter,
+        span: Span,
+        visit: &mut dyn FnMut(StoredLine<'_>) -> ControlFlow<B>,
+    ) -> Result<ControlFlow<B>, Unreadable> {
+        if !self.has_deletions() {
+            return self.reported(packs, self.stored_lines(packs, fetched, scanner, filter, span, visit));
+        }
+        let labels: Vec<(&str, &str)> = self.stream.labels.iter().collect();
+        let mut deletions: Vec<_> = self.deletions().map(|deletion| deletion.stream(&labels)).collect();
+        let read = self.stored_lines(packs, fetched, scanner, filter, span, &mut |line| match deletions
+            .iter_mut()
+            .any(|deletion| deletion.covers(&line))
+        {
+            true => ControlFlow::Continue(()),
+            false => visit(line),
+        });
+        self.reported(packs, read)
+    }
+
+    /// Reports all packs of the task if a read failed. A failed merge does not say which of them is damaged.
+    pub(super) fn reported<T>(&self, packs: &Packs, read: Result<T, Unreadable>) -> Result<T, Unreadable> {
+        read.inspect_err(|_| self.chunks().for_each(|chunk| packs.on_failure(chunk)))
+    }
+
+    fn deletions(&self) -> impl Iterator<Item = &Arc<Deletion>> {
+        self.stream.deletions.iter().filter(|deletion| deletion.overlaps(self.first, self.last))
+    }
+
+    /// Whether a delete request overlaps the task, so that each line must be checked.
+    pub fn has_deletions(&self) -> bool {
+        self.deletions().next().is_some()
+    }
+
+    fn stored_lines<B>(
+        &self,
+        packs: &Packs,
+        fetched: &Fetched,
+        scanner: &mut Scanner,
+        filter: &LineFilter,
+        span: Span,
+        visit: &mut dyn FnMut(StoredLine<'_>) -> ControlFlow<B>,
+    ) -> Result<ControlFlow<B>, Unreadable> {
+        let damaged = |error| Unreadable(format!("a block in memory is damaged: {error}"));
+        match &self.parts[..] {
+            [(Source::Open(block), _)] => scanner.open_lines(block, filter, span, visit).map_err(damaged),
+            [(Source::Sealed(block), _)] => {
+                self.note_head(scanner, block);
+                scanner.sealed_lines(block, filter, span, visit).map_err(damaged)
+            }
+            [(Source::Packed(chunk), range)] => {
+                let mut blocks = load(packs, chunk, range.clone(), fetched.first())?;
+                if !span.forward {
+                    blocks.reverse();
+                }
+                for block in blocks {
+                    let visited = scanner.sealed_lines(&block, filter, span, visit);
+                    if let ControlFlow::Break(reason) = visited.map_err(|error| unreadable(chunk, error))? {
+                        return Ok(ControlFlow::Break(reason));
+                    }
+                }
+                Ok(ControlFlow::Continue(()))
+            }
+            _ => merge_matching(self.blocks(packs, fetched)?, span, filter, &mut scanner.stats, visit)
+                .map_err(unmerged),
+        }
+    }
+
+    /// The blocks of all its parts.
+    fn blocks(&self, packs: &Packs, fetched: &Fetched) -> Result<Vec<MergeBlock>, Unreadable> {
+        let mut merging = Vec::new();
+        for (n, (source, range)) in self.parts.iter().enumerate() {
+            match source {
+                Source::Open(block) => merging.push(MergeBlock::Open((**block).clone())),
+                Source::Sealed(block) => merging.push(MergeBlock::Sealed(block.clone())),
+                Source::Packed(chunk) => {
+                    let blocks = load(packs, chunk, range.clone(), fetched.get(n))?;
+                    merging.extend(blocks.into_iter().map(MergeBlock::Packed));
+                }
+            }
+        }
+        Ok(merging)
+    }
+
+    fn note_head(&self, scanner: &mut Scanner, block: &SealedBlock) {
+        scanner.stats.head_bytes += u64::from(block.text_bytes());
+        scanner.stats.head_lines += u64::from(block.header().entries);
+    }
+
+    /// The number of entries in its blocks, including duplicates.
+    pub fn entries(&self) -> u64 {
+        let of = |(source, range): &(Source, Range<usize>)| match source {
+            Source::Packed(chunk) => {
+                let blocks = chunk.chunk.blocks.get(range.clone()).unwrap_or_default();
+                blocks.iter().map(|block| u64::from(block.entries)).sum()
+            }
+            Source::Sealed(block) => u64::from(block.header().entries),
+            Source::Open(block) => block.entries() as u64,
+        };
+        self.parts.iter().map(of).sum()
+    }
+
+    /// Whether the entries can be counted without merging or inspecting them. Any other task always needs the text.
+    pub fn is_run(&self) -> bool {
+        self.parts.len() == 1 && !self.has_deletions()
+    }
+
+    /// Counts the entries in each interval, including deleted ones. For a run, it reads only the timestamps.
+    ///
+    /// # Errors
+    /// The columns cannot be read.
+    pub fn count_entries(
+        &self,
+        packs: &Packs,
+        fetched: &Fetched,
+        scanner: &mut Scanner,
+        edges: &Edges<'_>,
+        add: &mut dyn FnMut(usize, u64),
+    ) -> Result<(), Unreadable> {
+        match &self.parts[..] {
+            [(Source::Open(block), _)] => scanner.count_open(block, edges, add),
+            [(Source::Sealed(block), _)] => {
+                scanner.stats.head_lines += u64::from(block.header().entries);
+                let counted = scanner.count_entries(block.header(), block.column_bytes(), edges, add);
+                counted.map_err(|error| Unreadable(format!("a block in memory is damaged: {error}")))?;
+            }
+            [(Source::Packed(chunk), range)] => {
+                let source = || local_or(packs, chunk, fetched.first());
+                let counted =
+                    count_packed((self.stream.id, chunk), range.clone(), source, scanner, edges, add);
+                self.reported(packs, counted)?;
+            }
+            _ => {
+                let blocks = self.reported(packs, self.blocks(packs, fetched))?;
+                self.reported(packs, overlap::count(blocks, scanner, edges, add).map_err(unmerged))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts the lines of a run that match the filter, in each interval.
+    ///
+    /// # Errors
+    /// The blocks cannot be read.
+    pub fn count_matches(
+        &self,
+        packs: &Packs,
+        fetched: &Fetched,
+        scanner: &mut Scanner,
+        filter: &LineFilter,
+        edges: &Edges<'_>,
+        add: &mut dyn FnMut(usize, u64),
+    ) -> Result<(), Unreadable> {
+        let in_memory = |error| Unreadable(format!("a block in memory is damaged: {error}"));
+        match &self.parts[..] {
+            [(Source::Packed(chunk), range)] => {
+                for block in self.reported(packs, load(packs, chunk, range.clone(), fetched.first()))? {
+                    let counted = scanner.count_matches(&block, filter, edges, add);
+                    self.reported(packs, counted.map_err(|error| unreadable(chunk, error)))?;
+                }
+                Ok(())
+            }
+            [(Source::Sealed(block), _)] => {
+                self.note_head(scanner, block);
+                scanner.count_matches(block, filter, edges, add).map_err(in_memory)
+            }
+            _ => unreachable!("open blocks and merges are counted line by line"),
+        }
+    }
+
+    /// Whether matches can be counted block by block.
+    pub fn is_sealed_run(&self) -> bool {
+        matches!(&self.parts[..], [(Source::Packed(_) | Source::Sealed(_), _)]) && !self.has_deletions()
+    }
+
+    /// The chunk, if the task reads exactly one chunk and nothing else.
+    pub fn chunk(&self) -> Option<&PackedChunk> {
+        self.chunk_blocks().map(|(chunk, _)| chunk)
+    }
+
+    /// Like `chunk`, but also returns the range of blocks.
+    pub fn chunk_blocks(&self) -> Option<(&PackedChunk, Range<usize>)> {
+        match &self.parts[..] {
+            [(Source::Packed(chunk), blocks)] => Some((chunk, blocks.clone())),
+            _ => None,
+        }
+    }
+
+    /// The size of its blocks in bytes if the task reads a single chunk, and otherwise 0.
+    pub fn block_bytes(&self) -> u64 {
+        let Some((chunk, blocks)) = self.chunk_blocks() else { return 0 };
+        let entry = chunk.chunk.entry();
+        let ends = entry.block_range(blocks.start).zip(entry.block_range(blocks.end.saturating_sub(1)));
+        ends.map_or(0, |(first, last)| last.end.saturating_sub(first.start))
+    }
+
+    /// The task's pack and offset. Sorting by it puts the tasks that can be fetched together next to each other.
+    pub fn place(&self) -> Option<(PackId, u64)> {
+        let (chunk, blocks) = self.chunk_blocks()?;
+        Some((chunk.pack, chunk.chunk.entry().block_range(blocks.start)?.start))
+    }
+}
+
+/// Counts the entries of a chunk's blocks in each interval. `source` is called only if a block crosses an edge.
+pub(crate) fn count_packed(
+    (stream, chunk): (StreamId, &PackedChunk),
+    range: Range<usize>,
+    source: impl FnOnce() -> Result<ChunkSource, Unreadable>,
+    scanner: &mut Scanner,
+    edges: &Edges<'_>,
+    add: &mut dyn FnMut(usize, u64),
+) -> Result<(), Unreadable> {
+    let of_chunk = chunk.chunk.blocks.get(range.clone()).unwrap_or_default();
+    let is_whole = |block: &BlockRecord| edges.only(block.first_ts, block.last_ts).is_some();
+    if of_chunk.iter().all(is_whole) {
+        for block in of_chunk {
+            scanner.count_whole((block.first_ts, block.last_ts), block.entries, edges, add);
+        }
+        return Ok(());
+    }
+
+    let (entry, columns) =
+        columns(chunk, &source()?).map_err(|error| unreadable(chunk, with_causes(&error)))?;
+    for n in range {
+        let column = entry.column_range(n).and_then(|range| columns.get(range));
+        let (Some(block), Some(column)) = (entry.blocks.get(n), column) else {
+            return Err(unreadable(chunk, "a column is out of bounds"));
+        };
+        let counted = scanner.count_entries(&header_of(block, stream), column, edges, add);
+        counted.map_err(|error| unreadable(chunk, error))?;
+    }
+    Ok(())
+}
+
+pub(crate) fn local_or(
+    packs: &Packs,
+    chunk: &PackedChunk,
+    fetched: Option<&Option<ChunkSource>>,
+) -> Result<ChunkSource, Unreadable> {
+    let fetched = fetched.cloned().flatten();
+    let source = fetched.or_else(|| packs.local(chunk).map(ChunkSource::File));
+    source.ok_or_else(|| unreadable(chunk, "the object does not exist"))
+}
+
+pub(super) fn load(
+    packs: &Packs,
+    chunk: &PackedChunk,
+    range: Range<usize>,
+    fetched: Option<&Option<ChunkSource>>,
+) -> Result<Vec<SealedBlock>, Unreadable> {
+    let source = local_or(packs, chunk, fetched)?;
+    blocks(chunk, &source, range).map_err(|error| unreadable(chunk, with_causes(&error)))
+}

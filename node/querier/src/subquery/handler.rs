@@ -1,0 +1,174 @@
+//! The RPC handler that executes subqueries for other nodes.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use grapevine_base::runtime::budget::{Account, Admission};
+use grapevine_base::runtime::exec::{Exec, Lane};
+use grapevine_cluster::rpc::message::{compressed, decode, encode};
+use grapevine_cluster::rpc::methods;
+use grapevine_gossip::rpc::{Handler, Method, Refusal, RefusalCode, Reply, Request, Served};
+use tokio::time::Instant;
+
+use super::dispatch::{Runner, dispatch};
+use super::wire::{Frame, Message};
+use super::{Subquery, SubqueryContext};
+use crate::Querier;
+use crate::export::page::PageSubquery;
+use crate::export::request::ExportRequest;
+use crate::export::revisions::RevisionSubquery;
+use crate::export::summaries::SummarySubquery;
+use crate::request::memory::naming_the_budget;
+use crate::response::diagnostics::QueryDiagnostics;
+use crate::response::error::QueryError;
+use crate::sites::subquery::SiteSubquery;
+
+/// The round-trip time from which results are compressed. Between sites, bandwidth costs more than CPU. Within a
+/// site, sending a thousand lines uncompressed is faster.
+const FAR: Duration = Duration::from_millis(20);
+
+/// The reply channel of a request, with its deadline and round-trip time.
+struct Responder<'a> {
+    querier: Querier,
+    reply: &'a mut Reply,
+    deadline: Instant,
+    round_trip: Duration,
+}
+
+/// Compresses an item if the round-trip time is high.
+async fn dressed(exec: &Exec, item: Bytes, round_trip: Duration) -> Bytes {
+    if round_trip < FAR { item } else { exec.run(Lane::Scan, move || compressed(item)).await }
+}
+
+/// The handler of a node's query RPC methods.
+#[derive(Debug)]
+pub struct SubqueryHandler {
+    /// A weak reference avoids a cycle: the querier holds the cluster, which holds its handlers.
+    querier: Weak<Querier>,
+}
+
+impl SubqueryHandler {
+    /// The methods that it handles.
+    pub const METHODS: [Method; 4] =
+        [methods::READ_LINES, methods::READ_LEAF, methods::CATALOGUE, methods::TAIL];
+
+    /// The further methods that it handles, which are not part of the public interface.
+    #[doc(hidden)]
+    pub const INTERNAL_METHODS: [Method; 5] = [
+        methods::RESTRICTED,
+        methods::VIEWED,
+        methods::BUCKET_COUNTS,
+        methods::STREAM_RANGES,
+        methods::EXPORT,
+    ];
+
+    /// Creates a handler that uses this querier.
+    pub fn new(querier: &Arc<Querier>) -> Self {
+        SubqueryHandler { querier: Arc::downgrade(querier) }
+    }
+
+    fn querier(&self) -> Result<Arc<Querier>, Refusal> {
+        let going = || Refusal::new(RefusalCode::Unavailable, "the node is shutting down");
+        self.querier.upgrade().ok_or_else(going)
+    }
+
+    async fn answer(&self, request: Request, reply: &mut Reply) -> Result<(), Refusal> {
+        let (querier, request) = self.querier()?.unwrap_request(request)?;
+        if request.method == methods::TAIL {
+            return querier.tell(decode(&request.body)?, reply).await;
+        }
+        let mut responder =
+            Responder { querier, reply, deadline: request.deadline, round_trip: request.round_trip };
+        let timeout = request.deadline.saturating_duration_since(Instant::now());
+        if request.method == methods::EXPORT {
+            let message: Message<ExportRequest> = decode(&request.body)?;
+            let context = message.piece(timeout)?;
+            return match message.question {
+                ExportRequest::Revisions => responder.put(RevisionSubquery, context).await,
+                ExportRequest::Summaries(selection) => {
+                    responder.put(SummarySubquery(selection), context).await
+                }
+                ExportRequest::Page(selection) => responder.put(PageSubquery(selection), context).await,
+            };
+        }
+        dispatch(request.method, &request.body, timeout, &mut responder).await
+    }
+}
+
+impl Runner for Responder<'_> {
+    async fn run<Q: SiteSubquery>(&mut self, subquery: Q, context: SubqueryContext) -> Result<(), Refusal> {
+        self.put(subquery, context).await
+    }
+}
+
+impl Responder<'_> {
+    /// Executes a subquery, and sends the diagnostics followed by the result items.
+    async fn put<Q: Subquery>(&mut self, question: Q, piece: SubqueryContext) -> Result<(), Refusal> {
+        let Responder { querier, reply, deadline, round_trip } = self;
+        // The account covers the result until it is sent.
+        let (found, notes, _account) = match read_within_budget(querier, &question, &piece, *deadline).await {
+            Ok(read) => read,
+            // The node is healthy, but another replica should serve the shard.
+            Err(QueryError::Unlearnt(why)) => return Err(Refusal::new(RefusalCode::Busy, why)),
+            Err(error) if error.is_of_one_node() => {
+                return Err(Refusal::new(RefusalCode::Failed, error.to_string()));
+            }
+            Err(error) => {
+                let failed = Frame::<Q::Item>::Failed { status: error.status(), text: error.to_string() };
+                return Ok(reply.send(encode(&failed)?).await?);
+            }
+        };
+        reply.send(encode(&Frame::<Q::Item>::Notes(notes.into_sent()))?).await?;
+        for item in Q::items(found) {
+            let item = encode(&Frame::Item(item))?;
+            reply.send(dressed(&querier.env.exec, item, *round_trip).await).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Runs a subquery with the priority that its query has on all nodes.
+async fn read_within_budget<Q: Subquery>(
+    querier: &Querier,
+    question: &Q,
+    piece: &SubqueryContext,
+    deadline: Instant,
+) -> Result<(Q::Found, QueryDiagnostics, Arc<Account>), QueryError> {
+    let attempt = || async {
+        let mut notes = QueryDiagnostics::default();
+        let found = querier.read_piece(question, piece, deadline, &mut notes).await;
+        (found, notes)
+    };
+    let admission = Admission { arrived: piece.now, deadline, is_subquery: true };
+    match querier.env.exec.budget().run(admission, attempt).await? {
+        ((Ok(found), notes), account) => Ok((found, notes, account)),
+        ((Err(error), _), account) => {
+            account.on_failure();
+            Err(naming_the_budget(&querier.env, error))
+        }
+    }
+}
+
+impl Handler for SubqueryHandler {
+    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+        Box::pin(self.answer(request, reply))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::{Exec, FAR, decode, dressed, encode};
+
+    #[tokio::test]
+    async fn what_goes_far_is_compressed_and_what_does_not_stays_as_it_is() {
+        let lines = vec!["GET /cart 200 12ms".to_owned(); 1000];
+        let (item, exec) = (encode(&lines).unwrap(), Exec::inline());
+        assert_eq!(dressed(&exec, item.clone(), FAR - Duration::from_millis(1)).await, item);
+        let far = dressed(&exec, item.clone(), FAR).await;
+        assert!(far.len() * 10 < item.len(), "{} of {}", far.len(), item.len());
+        assert_eq!(decode::<Vec<String>>(&far), Ok(lines));
+    }
+}

@@ -1,0 +1,194 @@
+//! Subqueries: the part of a query that one node executes for one shard of the ring.
+//!
+//! Each kind of subquery defines how a node executes it, how its result is split into messages, and how the
+//! results of several shards are merged. A single node executes the same subqueries locally.
+
+pub mod completeness;
+pub(super) mod dispatch;
+pub mod handler;
+mod retry_damaged;
+pub mod selectors;
+pub mod wire;
+
+use std::future::Future;
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+use grapevine_base::runtime::exec::Lane;
+use grapevine_cluster::token_ranges::TokenRangeSet;
+use grapevine_gossip::rpc::Method;
+use grapevine_storage::index::{Day, IndexError, TimeRange};
+use tokio::time::Instant;
+
+use self::completeness::lacks;
+use super::Querier;
+use super::read_repair::Unconfirmed;
+use super::request::context::QueryContext;
+use super::response::diagnostics::QueryDiagnostics;
+use super::response::error::QueryError;
+
+/// The approximate memory size of one result item, in bytes.
+pub const ITEM_BYTES: usize = 1 << 20;
+
+/// The context of a subquery: its tenants, shard and time.
+#[derive(Clone, Debug)]
+pub struct SubqueryContext {
+    /// The tenants and limits.
+    pub asker: Arc<QueryContext>,
+    /// The token ranges to read.
+    pub share: TokenRangeSet,
+    /// The current time for pipeline stages, in nanoseconds. It is the same on all nodes.
+    pub now: i64,
+    /// The data that the replica may be missing.
+    pub unconfirmed: Arc<[Unconfirmed]>,
+}
+
+/// The outcome of adding an item to a result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Taken {
+    /// The item was added, and more may follow.
+    More,
+    /// No further item can change the result.
+    Enough,
+    /// The item does not fit the subquery, for the given reason.
+    Unfit(String),
+}
+
+/// A kind of subquery.
+pub trait Subquery: Clone + Send + Sync + 'static {
+    /// The RPC method that runs it on another node.
+    const METHOD: Method;
+    /// The wire format of the subquery.
+    type Wire: Encode + Decode<()> + Send;
+    /// The result.
+    type Found: Send + 'static;
+    /// The wire format of part of the result.
+    type Item: Encode + Decode<()> + Send + 'static;
+
+    /// Converts the subquery to its wire format.
+    fn wire(&self) -> Self::Wire;
+
+    /// The time range that it reads.
+    fn range(&self) -> TimeRange;
+
+    /// Returns an empty result.
+    fn nothing(&self, asker: &QueryContext) -> Self::Found;
+
+    /// Executes the subquery on the local data.
+    fn read(
+        &self,
+        querier: &Querier,
+        piece: &SubqueryContext,
+        notes: &mut QueryDiagnostics,
+    ) -> impl Future<Output = Result<Self::Found, QueryError>> + Send;
+
+    /// Splits a result into items of about [`ITEM_BYTES`].
+    fn items(found: Self::Found) -> impl Iterator<Item = Self::Item> + Send;
+
+    /// Adds an item of another node's response to a result.
+    ///
+    /// # Errors
+    /// The result exceeds a query limit.
+    fn take(&self, item: Self::Item, into: &mut Self::Found) -> Result<Taken, QueryError>;
+
+    /// Merges the result of another shard.
+    ///
+    /// # Errors
+    /// As [`Self::take`].
+    fn merge(&self, part: Self::Found, into: &mut Self::Found) -> Result<(), QueryError>;
+}
+
+impl Querier {
+    /// Runs read repair for a shard, and then executes a subquery on the local data.
+    pub(crate) async fn read_piece<Q: Subquery>(
+        &self,
+        question: &Q,
+        piece: &SubqueryContext,
+        deadline: Instant,
+        notes: &mut QueryDiagnostics,
+    ) -> Result<Q::Found, QueryError> {
+        let freshness = self.freshness();
+        let why = freshness.unreadable(&piece.share).or_else(|| freshness.behind(&piece.unconfirmed));
+        if let Some(why) = why {
+            return Err(QueryError::Unlearnt(why));
+        }
+        let missing = freshness.catch_up(&piece.share, &piece.unconfirmed, deadline).await;
+        missing.into_iter().for_each(|text| notes.warnings.add(text));
+        self.read_own(question, piece, notes).await
+    }
+
+    /// Executes a subquery on the local data, and adds warnings about stored data that may be missing.
+    pub(crate) async fn read_own<Q: Subquery>(
+        &self,
+        question: &Q,
+        piece: &SubqueryContext,
+        notes: &mut QueryDiagnostics,
+    ) -> Result<Q::Found, QueryError> {
+        let began = self.index.moment();
+        let found = self.read_with_repair(question, piece, notes).await?;
+        self.packs
+            .damage()
+            .wal_warnings(question.range())
+            .into_iter()
+            .for_each(|text| notes.warnings.add(text));
+        if let Some(problem) =
+            self.metrics.problems.find(grapevine_base::telemetry::problems::INCOMPLETE_RESTORE, "")
+        {
+            notes.warnings.add(problem.description);
+        }
+        // Check after the read, so that days that it found corrupt are reported as incomplete.
+        let (index, range) = (self.index.clone(), question.range());
+        let (asker, share) = (piece.asker.clone(), piece.share.clone());
+        let look = move || {
+            let mut missing = lacks(&index, &asker.tenants, range, &share)?;
+            let days = Day::of(range.first)..=Day::of(range.last);
+            missing.extend(index.completed_since(began).iter().filter(|day| days.contains(day)).map(|day| {
+                format!(
+                    "the index of {day} was rebuilt during this query; results may be missing entries of \
+                     that day"
+                )
+            }));
+            Ok::<_, IndexError>(missing)
+        };
+        let missing = self.env.exec.run(Lane::Disk, look).await?;
+        missing.into_iter().for_each(|text| notes.warnings.add(text));
+        Ok(found)
+    }
+}
+
+/// Splits values into batches of about [`ITEM_BYTES`].
+pub fn runs<T, I>(values: I, weight: impl Fn(&T) -> usize) -> impl Iterator<Item = Vec<T>>
+where
+    I: IntoIterator<Item = T>,
+{
+    let mut values = values.into_iter();
+    std::iter::from_fn(move || {
+        let mut run = Vec::new();
+        let mut bytes = 0;
+        while bytes < ITEM_BYTES {
+            let Some(value) = values.next() else { break };
+            bytes += size_of::<T>() + weight(&value);
+            run.push(value);
+        }
+        (!run.is_empty()).then_some(run)
+    })
+}
+
+/// The memory of string pairs, without the list that holds them.
+pub fn pairs_weight(pairs: &[(String, String)]) -> usize {
+    pairs.iter().map(|(name, value)| size_of::<(String, String)>() + name.len() + value.len()).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ITEM_BYTES, runs};
+
+    #[test]
+    fn runs_are_bounded_and_lose_nothing() {
+        let values: Vec<usize> = (0..100).collect();
+        let cut: Vec<Vec<usize>> = runs(values.clone(), |_| ITEM_BYTES / 10).collect();
+        assert!(cut.iter().all(|run| run.len() == 10), "{cut:?}");
+        assert_eq!(cut.concat(), values);
+        assert_eq!(runs(Vec::<usize>::new(), |_| 1).count(), 0);
+    }
+}

@@ -1,0 +1,54 @@
+//! Retries a read that hit a damaged pack, first with that pack read from other nodes, then after its repair.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use grapevine_base::planted::{self, Bug};
+use tokio::time::Instant;
+
+use super::{Subquery, SubqueryContext};
+use crate::Querier;
+use crate::response::diagnostics::QueryDiagnostics;
+use crate::response::error::QueryError;
+
+/// How long a query waits for one round of repairs. In total it waits for at most half of its timeout.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+/// Maximum number of reads. A read with a line limit can hit further damaged packs after the first ones are repaired.
+const READS_MAX: usize = 5;
+
+impl Querier {
+    /// Reads from this node's data. If a pack is not repaired in time, the result has a warning about it.
+    pub(crate) async fn read_with_repair<Q: Subquery>(
+        &self,
+        question: &Q,
+        piece: &SubqueryContext,
+        notes: &mut QueryDiagnostics,
+    ) -> Result<Q::Found, QueryError> {
+        let (damage, deadline) = (self.packs.damage(), Instant::now() + piece.asker.timeout / 2);
+        let (mut reads, mut failed, mut awaited) = (0, BTreeSet::new(), BTreeSet::new());
+        loop {
+            let (failures, mut attempt) = (damage.query_failures(), notes.clone());
+            let found = question.read(self, piece, &mut attempt).await?;
+            reads += 1;
+            // This includes failures of concurrent queries, which cost an unnecessary read at worst.
+            let mut keys = damage.query_failures_since(failures);
+            if planted::is(Bug::HidesDamagedPacks) && !keys.is_empty() {
+                return Ok(found);
+            }
+            let has_failed = !keys.is_empty() && !attempt.warnings.clone().into_texts().is_empty();
+            if has_failed && reads < READS_MAX && Instant::now() < deadline {
+                let known = failed.len();
+                failed.extend(keys.iter().cloned());
+                if failed.len() > known && self.packs.has_fallback() {
+                    continue;
+                }
+                keys.retain(|key| awaited.insert(key.clone()));
+                if damage.wait_for_repair(&keys, deadline.min(Instant::now() + WAIT_MAX)).await {
+                    continue;
+                }
+            }
+            *notes = attempt;
+            return Ok(found);
+        }
+    }
+}

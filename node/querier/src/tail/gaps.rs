@@ -1,0 +1,76 @@
+//! Warnings about gaps in a live tail. An unreachable node may be on the other side of a partition, where it
+//! ingests entries that the tail does not receive.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use grapevine_base::planted::{self, Bug};
+use grapevine_gossip::ring::NodeId;
+
+const LEFT_OUT: &str = "omitted older entries from a node that runs release 0.1.0, because they look like repaired entries; if \
+     any were pushed late, run a query to see them";
+
+/// The nodes and sites that a tail cannot reach, and the warnings that its client has not received yet.
+#[derive(Debug, Default)]
+pub(crate) struct Gaps {
+    unheard: BTreeSet<NodeId>,
+    untold: BTreeMap<NodeId, String>,
+    absent_sites: BTreeSet<String>,
+    /// The latest warning about each site.
+    site_warnings: BTreeMap<String, String>,
+    has_left_out: bool,
+}
+
+impl Gaps {
+    /// Records that there is no subscription to a node.
+    pub(crate) fn on_lost(&mut self, member: &NodeId) {
+        if self.unheard.insert(member.clone()) {
+            let warning = format!(
+                "node `{member}` is unreachable; entries that it ingests during a network partition are \
+                 missing from this tail"
+            );
+            self.untold.insert(member.clone(), warning);
+        }
+    }
+
+    /// The subscription to a node is established.
+    pub(crate) fn on_heard(&mut self, member: &NodeId) {
+        if self.unheard.remove(member) {
+            let warning = format!(
+                "node `{member}` is reachable again; run a query to see any entries that it ingested in the \
+                 meantime"
+            );
+            self.untold.insert(member.clone(), warning);
+        }
+    }
+
+    /// Records that there is no subscription to a site. The client gets the warning if that is new.
+    pub(crate) fn on_site_lost(&mut self, site: &str, warning: String) {
+        if self.absent_sites.insert(site.to_owned()) {
+            self.on_site_warning(site, warning);
+        }
+    }
+
+    /// The subscription to a site is established. The client gets the warning if the site was absent.
+    pub(crate) fn on_site_heard(&mut self, site: &str, warning: String) {
+        if self.absent_sites.remove(site) {
+            self.on_site_warning(site, warning);
+        }
+    }
+
+    pub(crate) fn on_site_warning(&mut self, site: &str, warning: String) {
+        self.site_warnings.insert(site.to_owned(), warning);
+    }
+
+    /// Records that lines without entry IDs were omitted because they were too old to deduplicate.
+    pub(crate) fn on_left_out(&mut self) {
+        self.has_left_out = true;
+    }
+
+    /// Takes the warnings since the last call.
+    pub(crate) fn take_warnings(&mut self) -> Vec<String> {
+        let left_out = std::mem::take(&mut self.has_left_out).then(|| LEFT_OUT.to_owned());
+        let of_sites = std::mem::take(&mut self.site_warnings).into_values();
+        let untold = std::mem::take(&mut self.untold).into_values().chain(left_out).chain(of_sites);
+        untold.filter(|_| !planted::is(Bug::HidesGaps)).collect()
+    }
+}

@@ -1,0 +1,13 @@
+//! The endpoints for operators.
+
+pub(crate) mod backup;
+pub mod capacity;
+pub(crate) mod clock;
+pub(crate) mod damage;
+pub mod delete;
+pub mod doctor;
+pub mod ops;
+pub mod ring;
+pub(crate) mod site;
+pub(crate) mod sites;
+pub mod workers;

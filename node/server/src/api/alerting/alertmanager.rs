@@ -1,0 +1,154 @@
+//! The list endpoints of Alertmanager's API, with its filters: silences and firing alerts.
+
+use std::collections::BTreeSet;
+
+use axum::extract::State;
+use axum::response::Response;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_ruler::evaluate::Alert;
+use grapevine_ruler::message::link;
+use grapevine_ruler::silence::{Matcher, Silence};
+use grapevine_ruler::{Labels, SECOND, rfc3339};
+use serde_json::{Value as Json, json};
+
+use super::alerts::{answer, as_json, one};
+use super::rule_access;
+use crate::api::codec::error::ApiError;
+use crate::api::codec::params::Params;
+use crate::api::codec::request::{Tenants, UrlParams};
+use crate::api::state::RuleService;
+use crate::metadata::rules::Listed;
+use crate::metadata::rules::kept::Name;
+
+/// Clients expect a firing alert to end in the future. This is Alertmanager's default `resolve_timeout`.
+const VALID_FOR: i64 = 300 * SECOND;
+
+type Result<T> = std::result::Result<T, ApiError>;
+
+/// `GET /alertmanager/api/v2/silences`. As in Alertmanager, a silence is listed if it contains every `filter` as one of its
+/// own matchers. Active silences come first, then pending ones, then expired ones.
+pub(crate) async fn silences(
+    State(service): State<RuleService>,
+    tenants: Tenants,
+    UrlParams(params): UrlParams,
+) -> Result<Response> {
+    let (mut silences, now) = (silences_of(&service, one(&tenants)?), service.env.clock.now());
+    let list = move || {
+        let filters = read_filters(params.all("filter"))?;
+        silences.retain(|(_, silence)| filters.iter().all(|filter| silence.matchers.contains(filter)));
+        silences.sort_by_key(|(_, silence)| match now {
+            now if now >= silence.ends_at => (2, silence.ends_at.saturating_neg()),
+            now if now >= silence.starts_at => (0, silence.ends_at),
+            _ => (1, silence.starts_at),
+        });
+        Ok(answer(&silences.iter().map(|(id, silence)| as_json(id, silence, now)).collect()))
+    };
+    service.env.exec.run(Lane::Scan, list).await
+}
+
+/// `GET /alertmanager/api/v2/alerts`. No alert is ever inhibited or unprocessed, so those parameters exclude nothing.
+pub(crate) async fn alerts(
+    State(service): State<RuleService>,
+    tenants: Tenants,
+    UrlParams(params): UrlParams,
+) -> Result<Response> {
+    let (tenant, now) = (one(&tenants)?, service.env.clock.now());
+    let groups = rule_access::groups(&service, tenant, None);
+    let (mut alerts, silences) = (firing_alerts(&service, tenant, &groups), silences_of(&service, tenant));
+    let external_url = service.config.rules.external_url.clone();
+    let list = move || {
+        let (active, silenced) = (flag(&params, "active")?, flag(&params, "silenced")?);
+        flag(&params, "inhibited")?;
+        flag(&params, "unprocessed")?;
+        for filter in read_filters(params.all("filter"))? {
+            let fits = filter.compile();
+            alerts.retain(|(alert, _)| fits(&alert.labels));
+        }
+        if let Some(regex) = params.get("receiver").filter(|regex| !regex.is_empty()) {
+            let text = format!("receiver=~{}", grapevine_logql::quote::quote(regex));
+            for filter in read_filters([text.as_str()].into_iter())? {
+                let fits = filter.compile();
+                let is_wanted = |name: &String| fits(&Labels::from([("receiver".into(), name.clone())]));
+                alerts.retain(|(_, receivers)| receivers.iter().any(is_wanted));
+            }
+        }
+        alerts.sort_by_cached_key(|(alert, _)| alert.fingerprint());
+        let listed = alerts.iter().zip(silenced_by(&alerts, &silences, now));
+        let listed = listed.filter(|(_, ids)| if ids.is_empty() { active } else { silenced });
+        Ok(answer(&listed.map(|(alert, ids)| alert_json(alert, &ids, &external_url, now)).collect()))
+    };
+    service.env.exec.run(Lane::Scan, list).await
+}
+
+/// The firing alerts of these groups, each with the names of its receivers.
+pub(crate) fn firing_alerts(
+    service: &RuleService,
+    tenant: &str,
+    groups: &[Listed],
+) -> Vec<(Alert, Vec<String>)> {
+    let groups: BTreeSet<(&str, &str)> =
+        groups.iter().map(|listed| (listed.namespace.as_str(), listed.group.name.as_str())).collect();
+    let is_listed = |name: &Name| groups.contains(&(name.namespace.as_str(), name.group.as_str()));
+    service.ruler.active_alerts(tenant, is_listed)
+}
+
+/// The silences that the request may access, with their IDs.
+pub(crate) fn silences_of(service: &RuleService, tenant: &str) -> Vec<(String, Silence)> {
+    let own = |(id, silence): (&str, &Silence)| (id.to_owned(), silence.clone());
+    let is_accessible = |(_, silence): &(&str, &Silence)| rule_access::allows_silence(tenant, silence);
+    service.ruler.alerts().look(|facts| facts.silences(tenant).filter(is_accessible).map(own).collect())
+}
+
+fn read_filters<'a>(filters: impl Iterator<Item = &'a str>) -> Result<Vec<Matcher>> {
+    Matcher::read_filters(filters).map_err(|error| ApiError::bad(format!("{error}\n")))
+}
+
+/// A Boolean parameter that defaults to true.
+fn flag(params: &Params, name: &str) -> Result<bool> {
+    match params.get(name).unwrap_or_default().to_ascii_lowercase().as_str() {
+        "" | "true" | "t" | "1" => Ok(true),
+        "false" | "f" | "0" => Ok(false),
+        other => Err(ApiError::bad(format!("invalid value `{other}` for `{name}`; use true or false\n"))),
+    }
+}
+
+/// For each alert, the IDs of the active silences that match it. Each regular expression is compiled once.
+pub(crate) fn silenced_by<'a>(
+    alerts: &[(Alert, Vec<String>)],
+    silences: &'a [(String, Silence)],
+    now: i64,
+) -> Vec<BTreeSet<&'a str>> {
+    let mut ids = vec![BTreeSet::new(); alerts.len()];
+    for (id, silence) in silences {
+        if silence.matchers.is_empty() || !(silence.starts_at..silence.ends_at).contains(&now) {
+            continue;
+        }
+        let matchers: Vec<_> = silence.matchers.iter().map(Matcher::compile).collect();
+        for ((alert, _), ids) in alerts.iter().zip(&mut ids) {
+            if matchers.iter().all(|fits| fits(&alert.labels)) {
+                ids.insert(id.as_str());
+            }
+        }
+    }
+    ids
+}
+
+fn alert_json(
+    (alert, receivers): &(Alert, Vec<String>),
+    silenced_by: &BTreeSet<&str>,
+    external_url: &str,
+    now: i64,
+) -> Json {
+    let state = if silenced_by.is_empty() { "active" } else { "suppressed" };
+    json!({
+        "labels": alert.labels,
+        "annotations": alert.annotations,
+        "fingerprint": format!("{:016x}", alert.fingerprint()),
+        "generatorURL": link(alert, external_url),
+        "startsAt": rfc3339(alert.fired_at.min(now)),
+        "updatedAt": rfc3339(now),
+        "endsAt": rfc3339(now.saturating_add(VALID_FOR)),
+        "receivers": receivers.iter().map(|name| json!({"name": name})).collect::<Json>(),
+        "status": {"state": state, "silencedBy": silenced_by, "inhibitedBy": [], "mutedBy": []},
+    })
+}

@@ -1,0 +1,12 @@
+//! The layers that a request passes before its handler.
+
+pub(crate) mod audit;
+pub mod auth;
+pub mod cross_site;
+pub(crate) mod memory;
+pub(crate) mod misdirected;
+pub(crate) mod policy;
+pub(crate) mod prefix;
+pub(crate) mod progressive;
+pub mod rebinding;
+pub mod starting;

@@ -1,0 +1,159 @@
+//! Middleware that runs each request within its policy, which comes from the user's selectors and from the header
+//! `X-Prom-Label-Policy`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use grapevine_access::principal::{Principal, Privilege};
+use grapevine_access::users::Permission;
+use grapevine_base::config::sections::audit::OTHER_TENANT;
+use grapevine_base::config::sections::server::Tenancy;
+use grapevine_base::policy::stream_filter::StreamFilter;
+use grapevine_base::policy::{self, Policy};
+use grapevine_ingest::tenant::tenants;
+use grapevine_logql::ast::Matcher;
+use grapevine_logql::parse::parse_matchers;
+use grapevine_logql::regex_cost::{self, QUERY_REGEX_BYTES_MAX};
+use percent_encoding::percent_decode_str;
+
+use super::auth::{MayNotRead, is_push, needed};
+use crate::api::codec::error::ApiError;
+use crate::api::codec::header::org_id;
+
+/// The header with which a gateway restricts a request to some of a tenant's streams.
+pub(crate) const LABEL_POLICY: &str = "X-Prom-Label-Policy";
+/// Maximum number of policies in the header. Each stream that a query finds is checked against all of them.
+const HEADER_POLICIES_MAX: usize = 100;
+
+/// For each tenant, the selectors of which a stream must match at least one.
+type HeaderPolicies = BTreeMap<String, Vec<Vec<Matcher>>>;
+
+/// Runs a request within its policy.
+pub(crate) async fn apply(State(tenancy): State<Tenancy>, mut request: Request, next: Next) -> Response {
+    match policy_of(tenancy, &mut request) {
+        Ok(Some(policy)) => policy::within(policy, next.run(request)).await,
+        Ok(None) => next.run(request).await,
+        Err(error) => error.into_response(),
+    }
+}
+
+/// Rejects a restricted request that did not pass [`apply`], as in a router that another program has assembled.
+pub(crate) fn check_applied(parts: &Parts) -> Result<(), ApiError> {
+    let user = parts.extensions.get::<Arc<Principal>>();
+    let is_restricted = parts.headers.contains_key(LABEL_POLICY)
+        || user.is_some_and(|user| user.grants.iter().any(|grant| grant.selectors.is_some()));
+    match is_restricted && policy::current().is_none() {
+        true => Err(ApiError::bad("label policies and selectors are not enforced on this route\n")),
+        false => Ok(()),
+    }
+}
+
+/// The policy of a request, or `None` if the request is not restricted or does not access streams.
+fn policy_of(tenancy: Tenancy, request: &mut Request) -> Result<Option<Policy>, ApiError> {
+    let path = request.uri().path();
+    let Some(needed) = needed(request.method(), path).filter(|needed| *needed != Permission::Admin) else {
+        return Ok(None);
+    };
+    let is_push = is_push(path);
+    let mut from_header = if is_push { HeaderPolicies::new() } else { header_policies(request.headers())? };
+    let user = request.extensions().get::<Arc<Principal>>().cloned();
+    if user.is_none() && from_header.is_empty() {
+        return Ok(None);
+    }
+    // The handler rejects invalid tenants with Loki's error message.
+    let tenants = tenants(tenancy, org_id(request.headers())).unwrap_or_default();
+    if !tenants.is_empty()
+        && !from_header.is_empty()
+        && !tenants.iter().any(|name| from_header.contains_key(name))
+    {
+        return Err(ApiError::bad(format!(
+            "the `{LABEL_POLICY}` header has no policy for tenant `{}`\n",
+            tenants.join("|")
+        )));
+    }
+    let mut policy = Policy::default();
+    policy.user = user.as_ref().map(|user| user.name.clone());
+    // This is no valid tenant name, so only a grant for all tenants covers it.
+    if user.as_ref().is_some_and(|user| user.has_for(Privilege::Audit, OTHER_TENANT)) {
+        policy.allow_audit(OTHER_TENANT.into());
+    }
+    for tenant in tenants {
+        let mut conditions: Vec<Vec<Vec<Matcher>>> = from_header.remove(&tenant).into_iter().collect();
+        if let Some(user) = &user {
+            if conditions.is_empty() && user.has_for(Privilege::Audit, &tenant) {
+                policy.allow_audit(tenant.as_str().into());
+            }
+            conditions.extend(user.selectors(needed.into(), &tenant));
+            // Saving a rule reads streams too.
+            if needed == Permission::Write && !is_push {
+                if user.has_for(Privilege::Read, &tenant) {
+                    conditions.extend(user.selectors(Privilege::Read, &tenant));
+                } else {
+                    request.extensions_mut().insert(MayNotRead);
+                }
+            }
+        }
+        conditions.dedup();
+        let mut filter = StreamFilter::default();
+        for any_of in conditions {
+            filter.narrow(any_of).map_err(|error| ApiError::bad(format!("invalid selector: {error}\n")))?;
+        }
+        policy.allow(tenant.into(), filter);
+    }
+    Ok(Some(policy))
+}
+
+/// Parses all values of the header. Each is a comma-separated list of `TENANT:SELECTOR`, with a URL-escaped selector.
+fn header_policies(headers: &HeaderMap) -> Result<HeaderPolicies, ApiError> {
+    let invalid = |why: &str| ApiError::bad(format!("invalid `{LABEL_POLICY}` header: {why}\n"));
+    let (mut policies, mut count, mut regex_bytes) = (HeaderPolicies::new(), 0_usize, 0_usize);
+    for value in headers.get_all(LABEL_POLICY) {
+        for policy in value.to_str().map_err(|_| invalid("it is not ASCII"))?.split(',') {
+            let parts = policy.trim().split_once(':').filter(|(tenant, _)| !tenant.is_empty());
+            let (tenant, escaped) =
+                parts.ok_or_else(|| invalid("use TENANT:SELECTOR, with a URL-escaped selector"))?;
+            let unescape = |text: &str| -> Result<String, ApiError> {
+                let decoded = percent_decode_str(text).decode_utf8();
+                Ok(decoded.map_err(|_| invalid("the selector is not UTF-8"))?.into_owned())
+            };
+            let text = unescape(escaped)?;
+            count += 1;
+            regex_bytes = regex_bytes.saturating_add(regex_cost::of_query(&text));
+            if count > HEADER_POLICIES_MAX || regex_bytes > QUERY_REGEX_BYTES_MAX {
+                return Err(invalid(&format!(
+                    "it has more than {HEADER_POLICIES_MAX} policies, or its regular expressions are too large"
+                )));
+            }
+            // Some clients escape a space as `+`, and others leave the `+` of a regular expression as it is.
+            let with_spaces = unescape(&escaped.replace('+', " "))?;
+            let selector =
+                parse_matchers(&text).or_else(|error| parse_matchers(&with_spaces).map_err(|_| error));
+            policies
+                .entry(tenant.to_owned())
+                .or_default()
+                .push(selector.map_err(|error| invalid(&error.to_string()))?);
+        }
+    }
+    Ok(policies)
+}
+
+/// Whether the current request may see and change what this selector of a tenant selects.
+pub(crate) fn contains(tenant: &str, selector: &[Matcher]) -> bool {
+    policy::current().is_none_or(|policy| policy.filter(tenant).contains(selector))
+}
+
+/// The error for a delete request, a rule or a silence that is not limited to the streams of the current request.
+pub(crate) fn not_contained(tenant: &str, what: &str) -> ApiError {
+    let filter = policy::current().map(|policy| policy.filter(tenant)).unwrap_or_default();
+    let text =
+        format!("{what} is not limited to the streams that you may access; it must include {filter}\n");
+    ApiError::new(StatusCode::FORBIDDEN, text)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,182 @@
+//! Streams the results of a log query while a hub waits for its sites.
+//!
+//! A client asks for this with `Accept: application/x-ndjson` on `query_range`. Each line of the response is a JSON object:
+//! snapshots with the status `pending`, then the ordinary response body or an error. The middleware wraps all others, so
+//! the query has the same policy, memory account, audit record and metrics as without it.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes, to_bytes};
+use axum::extract::{Request, State};
+use axum::http::{HeaderValue, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use grapevine_querier::response::result::LogLine;
+use grapevine_querier::sites::progress::Progress;
+use serde_json::json;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use super::memory::{json_bytes_of, labels_json_bytes};
+use crate::api::codec::header::text;
+use crate::api::codec::respond::{takes_gzip, write_streams};
+use crate::api::read::query::categorize;
+use crate::api::state::PROGRESS;
+use crate::node::Node;
+
+const NDJSON: &str = "application/x-ndjson";
+/// The shortest time between two snapshots. Each one repeats the lines, so a shorter time costs bandwidth.
+const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(250);
+/// A snapshot has only the first lines that fit this size. Like other small responses, it is encoded on the runtime and
+/// is not charged to the memory budget.
+const SNAPSHOT_BYTES_MAX: usize = 256 << 10;
+
+type Pieces = BoxStream<'static, io::Result<Bytes>>;
+
+/// Middleware that streams a range query, if the client accepts that and the node has sites.
+pub(crate) async fn offer(State(node): State<Arc<Node>>, mut request: Request, next: Next) -> Response {
+    let is_wanted = request.uri().path() == "/loki/api/v1/query_range"
+        && text(request.headers(), header::ACCEPT.as_str()).is_some_and(|kinds| kinds.contains(NDJSON));
+    // Strict mode never returns partial results.
+    if !is_wanted || node.config.server.strict || !node.hub.has_sites() {
+        return next.run(request).await;
+    }
+    let encoding =
+        Encoding { categorize: categorize(request.headers()), gzip: takes_gzip(request.headers()) };
+    request.headers_mut().remove(header::ACCEPT_ENCODING);
+    respond(next.run(request), encoding).await
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Encoding {
+    categorize: bool,
+    gzip: bool,
+}
+
+/// Runs a query, and begins the response at its first event. An error before any snapshot keeps its HTTP status.
+async fn respond(query: impl Future<Output = Response> + Send + 'static, encoding: Encoding) -> Response {
+    let mut query = RunningQuery::start(query, encoding.categorize);
+    let pieces = match query.next().await {
+        Some(Event::Finished(response)) if !response.status().is_success() => return response,
+        first => {
+            let rest = stream::unfold(query, |mut query| async move { Some((query.next().await?, query)) });
+            stream::iter(first).chain(rest).flat_map(Event::into_line).boxed()
+        }
+    };
+    let body = Body::from_stream(if encoding.gzip { compress(pieces) } else { pieces });
+    // The last header stops nginx from buffering the response.
+    let headers = [("content-type", NDJSON), ("cache-control", "no-store"), ("x-accel-buffering", "no")];
+    let mut response = (headers, body).into_response();
+    if encoding.gzip {
+        response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    }
+    response
+}
+
+/// A query in its own task, so that it ends and releases its memory even if the client stops reading. Dropping this
+/// cancels the query.
+struct RunningQuery {
+    task: JoinSet<Response>,
+    progress: watch::Receiver<Progress>,
+    next_snapshot: Instant,
+    categorize: bool,
+}
+
+enum Event {
+    Snapshot(Vec<u8>),
+    Finished(Response),
+}
+
+impl RunningQuery {
+    fn start(query: impl Future<Output = Response> + Send + 'static, categorize: bool) -> Self {
+        let (sender, progress) = watch::channel(Progress::default());
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let response = PROGRESS.scope(sender.clone(), query).await;
+            // The channel would keep the lines for as long as the connection is open.
+            sender.send_replace(Progress::default());
+            response
+        });
+        RunningQuery { task, progress, next_snapshot: Instant::now(), categorize }
+    }
+
+    /// Waits for the next event. There are none after [`Event::Finished`].
+    async fn next(&mut self) -> Option<Event> {
+        loop {
+            let changed = async {
+                sleep_until(self.next_snapshot).await;
+                self.progress.changed().await
+            };
+            tokio::select! {
+                biased;
+                response = self.task.join_next() => return response?.ok().map(Event::Finished),
+                Ok(()) = changed => {}
+            }
+            let progress = self.progress.borrow_and_update();
+            if !progress.pending.is_empty() {
+                self.next_snapshot = Instant::now() + SNAPSHOT_INTERVAL;
+                return Some(Event::Snapshot(snapshot(&progress, self.categorize)));
+            }
+        }
+    }
+}
+
+impl Event {
+    fn into_line(self) -> Pieces {
+        let piece = |bytes: Vec<u8>| -> Pieces { stream::iter([Ok(Bytes::from(bytes))]).boxed() };
+        let object = match self {
+            Event::Snapshot(snapshot) => piece(snapshot),
+            Event::Finished(response) if response.status().is_success() => {
+                response.into_body().into_data_stream().map_err(io::Error::other).boxed()
+            }
+            Event::Finished(response) => stream::once(error_object(response)).boxed(),
+        };
+        object.chain(piece(vec![b'\n'])).boxed()
+    }
+}
+
+fn snapshot(progress: &Progress, categorize: bool) -> Vec<u8> {
+    let mut bytes = 0;
+    let fits = |line: &&LogLine| {
+        bytes += json_bytes_of(&line.line) + labels_json_bytes(line.labels.merged().into_iter());
+        bytes <= SNAPSHOT_BYTES_MAX
+    };
+    let count = progress.lines.iter().take_while(fits).count();
+    let pending: serde_json::Value = progress.pending.iter().map(|name| &**name).collect();
+    let start =
+        format!(r#"{{"status":"pending","pending":{pending},"data":{{"resultType":"streams","result":"#);
+    let mut out = start.into_bytes();
+    write_streams(&mut out, &progress.lines[..count], categorize);
+    out.extend_from_slice(b"}}");
+    out
+}
+
+async fn error_object(response: Response) -> io::Result<Bytes> {
+    let code = response.status().as_u16();
+    let message = to_bytes(response.into_body(), usize::MAX).await.map_err(io::Error::other)?;
+    let message = String::from_utf8_lossy(&message);
+    Ok(json!({"status": "error", "code": code, "error": message.trim_end()}).to_string().into())
+}
+
+/// Compresses pieces into one gzip stream, in which each piece can be decoded as soon as it arrives.
+fn compress(pieces: Pieces) -> Pieces {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    let encode = move |piece: Option<io::Result<Bytes>>| -> io::Result<Bytes> {
+        match piece {
+            Some(piece) => encoder.write_all(&piece?).and_then(|()| encoder.flush())?,
+            None => encoder.try_finish()?,
+        }
+        Ok(std::mem::take(encoder.get_mut()).into())
+    };
+    pieces.map(Some).chain(stream::iter([None])).map(encode).boxed()
+}
+
+#[cfg(test)]
+mod tests;

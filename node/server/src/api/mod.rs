@@ -1,0 +1,17 @@
+//! Loki's HTTP API.
+
+pub mod admin;
+pub mod alerting;
+pub mod codec;
+#[cfg(test)]
+mod edge_cases;
+mod login;
+pub mod middleware;
+pub mod read;
+#[cfg(test)]
+mod reference;
+pub mod server;
+pub mod state;
+pub mod transport;
+pub mod ui;
+pub mod write;

@@ -1,0 +1,14 @@
+//! The endpoints that query logs, and their limits.
+
+pub mod cursor;
+pub mod detected;
+pub mod estimate;
+pub mod guard;
+pub mod legacy;
+pub mod partial;
+pub mod patterns;
+pub mod published;
+pub mod query;
+pub mod strict;
+pub mod tail;
+pub mod volume;

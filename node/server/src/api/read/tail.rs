@@ -1,0 +1,402 @@
+//! Live tail: sends new entries over a WebSocket in Loki's frame format.
+//!
+//! This is the IO loop around [`Tailer`]. A slow client delays only itself, and the entries that it misses are listed in
+//! `dropped_entries`. Possible losses that cannot be listed are reported in `warnings`, in a frame without entries.
+
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::extract::ws::rejection::WebSocketUpgradeRejection;
+use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use grapevine_ingest::ingester::subscribers::Missed;
+use grapevine_logql::ast::{Expr, LogExpr};
+use grapevine_logql::pipeline::Options;
+use grapevine_querier::request::memory::compiled_bytes;
+use grapevine_querier::response::result::{LogLine, Value};
+use grapevine_querier::tail::cluster::{TailEvent, TailSubscription};
+use grapevine_querier::tail::local::Tailer;
+use grapevine_querier::{LogQuery, Querier};
+use serde_json::{Value as Json, json};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
+
+use super::guard::{self, strictest};
+use super::legacy;
+use super::query::{asker, categorize};
+use crate::api::codec::error::ApiError;
+use crate::api::codec::params::Params;
+use crate::api::codec::request::Tenants;
+use crate::api::codec::respond::{runs, write_runs};
+use crate::api::codec::time::go_error;
+use crate::api::state::QueryService;
+
+/// Maximum number of seconds that lines may be delayed to put them in order.
+const DELAY_MAX: i64 = 5;
+/// Maximum duration of a live tail. Clients then reconnect.
+const TAIL_MAX: Duration = Duration::from_secs(3600);
+/// How long lines are buffered if the client requests no delay. Pushes that arrive together are then sent in timestamp
+/// order, as in Loki, which polls twice a second.
+const GATHER: Duration = Duration::from_millis(200);
+/// How often an idle connection is pinged.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// The timeout for sending one frame. A slower client is disconnected.
+const SEND_MAX: Duration = Duration::from_secs(10);
+/// Maximum number of lines per frame.
+const FRAME_LINES_MAX: usize = 1000;
+/// The close code for a server error (RFC 6455 §7.4.1).
+const INTERNAL_ERROR: u16 = 1011;
+
+/// The format of the frames.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Shape {
+    /// The format of Loki's API.
+    V1,
+    /// The same format, with labels grouped by category.
+    Categorized,
+    /// The format of `/api/prom/tail`.
+    Legacy,
+}
+
+/// The parsed tail request.
+#[derive(Debug)]
+struct Asked {
+    expr: Expr,
+    start: i64,
+    limit: u32,
+    delay: Duration,
+    shape: Shape,
+}
+
+fn asked(params: &Params, now: i64, shape: Shape) -> Result<Asked, ApiError> {
+    let query = if shape == Shape::Legacy { legacy::with_regexp(params) } else { params.query() };
+    let expr = Querier::parse(&query)?;
+    let limit = params.limit()?;
+    let start = params.bounds(now)?.start;
+    let delay = match params.get("delay_for") {
+        None => 0,
+        Some(text) => {
+            text.parse::<i64>().map_err(|error| ApiError::bad(go_error("strconv.Atoi", text, &error)))?
+        }
+    };
+    match u64::try_from(delay) {
+        Ok(seconds) if delay <= DELAY_MAX => {
+            Ok(Asked { expr, start, limit, delay: Duration::from_secs(seconds), shape })
+        }
+        _ => Err(ApiError::bad(format!("delay_for can't be greater than {DELAY_MAX}"))),
+    }
+}
+
+/// `GET /loki/api/v1/tail`
+pub async fn tail(
+    State(service): State<QueryService>,
+    tenants: Tenants,
+    headers: HeaderMap,
+    upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let shape = if categorize(&headers) { Shape::Categorized } else { Shape::V1 };
+    begin(service, tenants, upgrade, &params, shape)
+}
+
+/// `GET /api/prom/tail`
+pub async fn tail_legacy(
+    State(service): State<QueryService>,
+    tenants: Tenants,
+    upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
+    params: Params,
+) -> Result<Response, ApiError> {
+    begin(service, tenants, upgrade, &params, Shape::Legacy)
+}
+
+fn begin(
+    service: QueryService,
+    tenants: Tenants,
+    upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
+    params: &Params,
+    shape: Shape,
+) -> Result<Response, ApiError> {
+    let asked = asked(params, service.env.clock.now(), shape)?;
+    if tenants.0.len() > 1 {
+        return Err(ApiError::bad("multiple org IDs present"));
+    }
+    // The response of Loki's WebSocket library to a plain HTTP request.
+    let upgrade = upgrade.map_err(|_| ApiError::new(StatusCode::BAD_REQUEST, "Bad Request\n"))?;
+    Ok(upgrade.on_upgrade(move |socket| run(service, tenants, asked, socket)).into_response())
+}
+
+async fn run(service: QueryService, tenants: Tenants, asked: Asked, mut socket: WebSocket) {
+    let ended = match prepare(&service, &tenants, &asked).await {
+        Ok(tail) => follow(&service, &tenants, &asked, tail, &mut socket).await,
+        Err(reason) => Err(Ended::Said(reason)),
+    };
+    if let Err(Ended::Said(reason)) = ended {
+        let close = CloseFrame { code: INTERNAL_ERROR, reason: reason.into() };
+        // The client may already have disconnected.
+        let _ = timeout(SEND_MAX, socket.send(Message::Close(Some(close)))).await;
+    }
+}
+
+/// Why a tail ended.
+enum Ended {
+    /// The client is sent this reason.
+    Said(String),
+    /// The client disconnected or stopped reading.
+    Gone,
+}
+
+struct Tail {
+    log: LogExpr,
+    tailer: Tailer,
+    following: TailSubscription,
+}
+
+/// Validates the request, in the same order as Loki, and subscribes.
+async fn prepare(service: &QueryService, tenants: &Tenants, asked: &Asked) -> Result<Tail, String> {
+    let tenant = tenants.0.first().ok_or("no org id")?;
+    let limits = service.limits.of(tenant);
+    let Expr::Log(log) = &asked.expr else { return Err("only log selector is supported".into()) };
+    guard::check_query(&strictest(service, tenants), &asked.expr).map_err(|error| error.message)?;
+    // A tail keeps its pipeline for as long as it is open, outside any account.
+    if compiled_bytes(&log.to_string()) > service.env.exec.budget().cache_bytes() {
+        return Err(
+            "the query is too large for a tail on this node; use fewer or smaller regular expressions".into(),
+        );
+    }
+    let options = Options { levels: limits.level_sources(), now: service.env.clock.now() };
+    let tailer = Tailer::new(log, options.clone(), asked.delay).map_err(|error| error.to_string())?;
+    let most = limits.max_concurrent_tail_requests;
+    let followed = service.querier.follow(tenant, log, options, most).await;
+    let following = followed.map_err(|error| error.to_string())?.map_err(|many| {
+        let count = many.count;
+        format!(
+            "rpc error: code = Code(400) desc = max concurrent tail requests limit exceeded, \
+             count > limit ({count} > {most})"
+        )
+    })?;
+    Ok(Tail { log: log.clone(), tailer, following })
+}
+
+/// Returns the historical lines, oldest first, and any warnings about partial results.
+async fn past(
+    service: &QueryService,
+    tenants: &Tenants,
+    asked: &Asked,
+    log: LogExpr,
+) -> Result<(Vec<LogLine>, Vec<String>), Ended> {
+    let now = service.env.clock.now();
+    let bounds = crate::api::codec::params::Bounds { start: asked.start, end: i64::MAX };
+    let start = guard::look_back(&strictest(service, tenants), bounds, now).start;
+    let limit = asked.limit as usize;
+    let query = LogQuery { log, start, end: i64::MAX, limit, forward: false, interval: 0 };
+    let answer = service.querier.lines(&asker(service, tenants), query).await;
+    let answer = answer.map_err(|error| Ended::Said(error.to_string()))?;
+    match answer.value {
+        Value::Lines(mut lines) => {
+            lines.reverse();
+            Ok((lines, answer.warnings))
+        }
+        Value::Numbers(_) => Ok(Default::default()),
+    }
+}
+
+async fn follow(
+    service: &QueryService,
+    tenants: &Tenants,
+    asked: &Asked,
+    tail: Tail,
+    socket: &mut WebSocket,
+) -> Result<(), Ended> {
+    let Tail { log, mut tailer, mut following } = tail;
+    let began = Instant::now();
+    let (lines, warnings) = past(service, tenants, asked, log).await?;
+    tailer.note_past(&lines);
+    send_lines(socket, asked.shape, &lines, &[]).await?;
+    warn(socket, warnings).await?;
+    let mut ping = interval(PING_INTERVAL);
+    ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut missed_elsewhere = Vec::new();
+    let gather = if asked.delay.is_zero() { GATHER } else { Duration::ZERO };
+    loop {
+        let due = began + tailer.next_due().map_or(TAIL_MAX, |first| first + gather);
+        tokio::select! {
+            heard = following.next() => match heard {
+                Some(TailEvent::Push(batch)) => tailer.take(&batch, began.elapsed()),
+                Some(TailEvent::Lines(lines, missed)) => {
+                    tailer.take_lines(lines, began.elapsed());
+                    missed_elsewhere = missed;
+                }
+                None => return Err(Ended::Said("the node is shutting down".into())),
+            },
+            () = sleep_until(due) => {}
+            _ = ping.tick() => send(socket, Message::Ping(Default::default())).await?,
+            message = socket.recv() => match message {
+                Some(Ok(Message::Close(_)) | Err(_)) | None => return Err(Ended::Gone),
+                Some(Ok(_)) => {}
+            },
+        }
+        if began.elapsed() >= TAIL_MAX {
+            return Err(Ended::Said("reached tail max duration limit".into()));
+        }
+        let (mut missed, untold) = following.take_missed();
+        missed.append(&mut missed_elsewhere);
+        missed.extend(tailer.take_missed());
+        let mut warnings = following.take_warnings();
+        if untold > 0 {
+            warnings.push(format!(
+                "{untold} more lines were dropped than are listed; read faster, or narrow the query"
+            ));
+            tracing::warn!(
+                untold,
+                "a slow tail client missed more lines than can be listed in dropped_entries"
+            );
+        }
+        let now = began.elapsed();
+        let is_due = tailer.next_due().is_some_and(|first| first + gather <= now);
+        let lines = if is_due { tailer.due(now) } else { Vec::new() };
+        send_lines(socket, asked.shape, &lines, &missed).await?;
+        warn(socket, warnings).await?;
+    }
+}
+
+async fn warn(socket: &mut WebSocket, warnings: Vec<String>) -> Result<(), Ended> {
+    if warnings.is_empty() {
+        return Ok(());
+    }
+    send(socket, Message::Text(json!({"streams": [], "warnings": warnings}).to_string().into())).await
+}
+
+async fn send(socket: &mut WebSocket, message: Message) -> Result<(), Ended> {
+    match timeout(SEND_MAX, socket.send(message)).await {
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(_)) | Err(_) => Err(Ended::Gone),
+    }
+}
+
+async fn send_lines(
+    socket: &mut WebSocket,
+    shape: Shape,
+    lines: &[LogLine],
+    missed: &[Missed],
+) -> Result<(), Ended> {
+    let mut missed = missed;
+    let mut parts = lines.chunks(FRAME_LINES_MAX).peekable();
+    while parts.peek().is_some() || !missed.is_empty() {
+        let text = frame(shape, parts.next().unwrap_or_default(), missed);
+        missed = &[];
+        send(socket, Message::Text(text.into())).await?;
+    }
+    Ok(())
+}
+
+fn frame(shape: Shape, lines: &[LogLine], missed: &[Missed]) -> String {
+    let dropped: Vec<Json> = missed.iter().map(|missed| dropped(shape, missed)).collect();
+    if shape == Shape::Legacy {
+        let dropped = if dropped.is_empty() { Json::Null } else { Json::Array(dropped) };
+        let streams: Vec<Json> = runs(lines).flat_map(legacy::streams).collect();
+        return json!({"streams": streams, "dropped_entries": dropped}).to_string();
+    }
+    let mut out = br#"{"streams":"#.to_vec();
+    write_runs(&mut out, lines, shape == Shape::Categorized);
+    if shape == Shape::Categorized {
+        out.extend_from_slice(br#","encodingFlags":["categorize-labels"]"#);
+    }
+    if !dropped.is_empty() {
+        out.extend_from_slice(br#","dropped_entries":"#);
+        out.extend_from_slice(Json::Array(dropped).to_string().as_bytes());
+    }
+    out.push(b'}');
+    String::from_utf8(out).expect("JSON is written from texts alone")
+}
+
+fn dropped(shape: Shape, missed: &Missed) -> Json {
+    let pairs: Vec<(&str, &str)> = missed.labels.iter().collect();
+    match shape {
+        Shape::Legacy => json!({
+            "labels": legacy::selector(&pairs), "timestamp": legacy::time(missed.timestamp),
+        }),
+        Shape::V1 | Shape::Categorized => {
+            let labels: serde_json::Map<String, Json> =
+                pairs.into_iter().map(|(name, value)| (name.to_owned(), value.into())).collect();
+            json!({"labels": labels, "timestamp": missed.timestamp.to_string()})
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use grapevine_ingest::ingester::subscribers::Missed;
+    use grapevine_querier::response::result::{LineLabels, LogLine};
+    use grapevine_storage::stream::Labels;
+    use serde_json::{Value as Json, json};
+
+    use super::{Shape, asked, frame};
+    use crate::api::codec::params::Params;
+
+    fn params(pairs: &[(&str, &str)]) -> Params {
+        Params(pairs.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect())
+    }
+
+    #[test]
+    fn a_delay_has_five_seconds_at_most() {
+        let ask = |delay: &str| {
+            let params = params(&[("query", "{a=\"b\"}"), ("delay_for", delay)]);
+            asked(&params, 0, Shape::V1).map(|asked| asked.delay.as_secs()).map_err(|error| error.message)
+        };
+        assert_eq!(ask("5"), Ok(5));
+        assert_eq!(ask("6"), Err("delay_for can't be greater than 5".into()));
+        assert_eq!(ask("-1"), Err("delay_for can't be greater than 5".into()));
+        assert_eq!(ask("x"), Err("strconv.Atoi: parsing \"x\": invalid syntax".into()));
+    }
+
+    fn read(shape: Shape, lines: &[LogLine], missed: &[Missed]) -> Json {
+        serde_json::from_str(&frame(shape, lines, missed)).unwrap()
+    }
+
+    #[test]
+    fn frames_have_lokis_shapes() {
+        let pairs = |name: &str| vec![(name.to_owned(), "1".to_owned())];
+        let labels = LineLabels { stream: pairs("app"), metadata: pairs("id"), parsed: Vec::new() };
+        let line = LogLine { timestamp: 7, line: b"x".to_vec(), labels: Arc::new(labels) };
+        let lines = std::slice::from_ref(&line);
+        let v1 = json!({"streams": [{"stream": {"app": "1", "id": "1"}, "values": [["7", "x"]]}]});
+        assert_eq!(read(Shape::V1, lines, &[]), v1);
+        let sm = json!({"structuredMetadata": {"id": "1"}});
+        let apart = json!({"streams": [{"stream": {"app": "1"}, "values": [["7", "x", sm]]}],
+            "encodingFlags": ["categorize-labels"]});
+        assert_eq!(read(Shape::Categorized, lines, &[]), apart);
+        let entry = json!({"ts": "1970-01-01T00:00:00.000000007Z", "line": "x"});
+        let legacy = json!({"streams": [{"labels": r#"{app="1", id="1"}"#, "entries": [entry]}], "dropped_entries": null});
+        assert_eq!(read(Shape::Legacy, lines, &[]), legacy);
+    }
+
+    #[test]
+    fn lines_of_a_frame_stay_in_their_order() {
+        let line = |app: &str, timestamp| {
+            let stream = vec![("app".to_owned(), app.to_owned())];
+            let labels = Arc::new(LineLabels { stream, ..LineLabels::default() });
+            LogLine { timestamp, line: b"x".to_vec(), labels }
+        };
+        let lines = [line("b", 1), line("b", 2), line("a", 3), line("b", 4)];
+        for (shape, labels) in
+            [(Shape::V1, "stream"), (Shape::Categorized, "stream"), (Shape::Legacy, "labels")]
+        {
+            let frame = read(shape, &lines, &[]);
+            let shown = |stream: &Json| {
+                let lines = stream.get("values").or(stream.get("entries")).unwrap().as_array().unwrap().len();
+                (stream[labels].to_string().contains('b'), lines)
+            };
+            let streams: Vec<_> = frame["streams"].as_array().unwrap().iter().map(shown).collect();
+            assert_eq!(streams, [(true, 2), (false, 1), (true, 1)], "{shape:?}");
+        }
+    }
+
+    #[test]
+    fn what_was_missed_is_listed() {
+        let missed = Missed { labels: Labels::new([("app", "1")]), timestamp: 7 };
+        let expected = json!([{"labels": {"app": "1"}, "timestamp": "7"}]);
+        assert_eq!(read(Shape::V1, &[], &[missed])["dropped_entries"], expected);
+    }
+}

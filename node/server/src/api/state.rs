@@ -1,0 +1,189 @@
+//! The state of the handlers. Each handler extracts the components that it uses as `State<…>`.
+
+use std::sync::Arc;
+
+use axum::extract::FromRef;
+use grapevine_base::config::Config;
+use grapevine_base::config::limits::TenantLimits;
+use grapevine_base::config::sections::server::{HasTenancy, Tenancy};
+use grapevine_base::policy;
+use grapevine_base::runtime::env::Env;
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::workers::Workers;
+use grapevine_cluster::Cluster;
+use grapevine_cluster::capacity::Grows;
+use grapevine_cluster::doctor::Doctor;
+use grapevine_cluster::reporting::status::Holds;
+use grapevine_ingest::ingester::Ingester;
+use grapevine_querier::Querier;
+use grapevine_querier::sites::progress::Progress;
+use grapevine_storage::index::Index;
+use tokio::sync::watch;
+
+use crate::metadata::dashboards::Dashboards;
+use crate::metadata::rules::Rules;
+use crate::metadata::searches::Searches;
+use crate::node::Node;
+use crate::replication::Replication;
+use crate::ruler::Ruler;
+
+tokio::task_local! {
+    /// Receives the intermediate results of a request whose response is streamed.
+    pub(super) static PROGRESS: watch::Sender<Progress>;
+}
+
+/// The node behind the routes. A custom router that mounts these handlers must use this as its state.
+#[derive(Clone, Debug)]
+pub struct ApiState(pub Arc<Node>);
+
+impl FromRef<ApiState> for Arc<Node> {
+    fn from_ref(state: &ApiState) -> Self {
+        state.0.clone()
+    }
+}
+
+impl FromRef<ApiState> for Arc<dyn Holds> {
+    fn from_ref(state: &ApiState) -> Self {
+        state.0.clone()
+    }
+}
+
+impl FromRef<ApiState> for Arc<dyn Grows> {
+    fn from_ref(state: &ApiState) -> Self {
+        state.0.clone()
+    }
+}
+
+impl FromRef<ApiState> for Doctor {
+    fn from_ref(ApiState(node): &ApiState) -> Self {
+        node.doctor()
+    }
+}
+
+/// The components that the query handlers use.
+#[derive(Clone, Debug)]
+pub struct QueryService {
+    /// The clock, and threads for encoding large responses.
+    pub env: Env,
+    /// The per-tenant limits.
+    pub limits: Arc<TenantLimits>,
+    /// Runs queries, on the streams that the request may read.
+    pub querier: Arc<Querier>,
+    /// Whether extensions to Loki's API are rejected.
+    pub strict: bool,
+}
+
+impl From<&Node> for QueryService {
+    fn from(node: &Node) -> Self {
+        let querier = match policy::current() {
+            Some(policy) => Arc::new(node.querier.restricted(policy)),
+            None => node.querier.clone(),
+        };
+        let reporting = PROGRESS.try_with(|progress| Arc::new(querier.with_progress(progress.clone())));
+        QueryService {
+            env: node.env.clone(),
+            limits: node.limits.clone(),
+            querier: reporting.unwrap_or(querier),
+            strict: node.config.server.strict,
+        }
+    }
+}
+
+impl From<&Arc<Node>> for QueryService {
+    fn from(node: &Arc<Node>) -> Self {
+        QueryService::from(&**node)
+    }
+}
+
+impl From<&QueryService> for QueryService {
+    fn from(service: &QueryService) -> Self {
+        service.clone()
+    }
+}
+
+impl FromRef<Arc<Node>> for QueryService {
+    fn from_ref(node: &Arc<Node>) -> Self {
+        node.into()
+    }
+}
+
+/// The components that the rule and alert handlers use.
+#[derive(Clone, Debug)]
+pub struct RuleService {
+    /// The node's configuration, which includes the alerting settings.
+    pub config: Arc<Config>,
+    /// The clock and the executor.
+    pub env: Env,
+    /// Notifies the other nodes. `None` on a standalone node.
+    pub replication: Option<Arc<Replication>>,
+    /// Evaluates rules.
+    pub ruler: Arc<Ruler>,
+    /// Stores rule groups.
+    pub rules: Arc<Rules>,
+}
+
+impl FromRef<ApiState> for RuleService {
+    fn from_ref(ApiState(node): &ApiState) -> Self {
+        RuleService {
+            config: node.in_effect(),
+            env: node.env.clone(),
+            replication: node.replication.clone(),
+            ruler: node.ruler.clone(),
+            rules: node.rules.clone(),
+        }
+    }
+}
+
+impl FromRef<ApiState> for Arc<Config> {
+    fn from_ref(ApiState(node): &ApiState) -> Self {
+        node.in_effect()
+    }
+}
+
+impl HasTenancy for Node {
+    fn tenancy(&self) -> Tenancy {
+        self.config.server.tenancy
+    }
+}
+
+/// Makes components that are derived from the node alone available to a router whose state is the node itself.
+macro_rules! of_the_node {
+    ($($part:ty,)+) => {
+        $(impl FromRef<ApiState> for $part {
+            fn from_ref(state: &ApiState) -> Self {
+                <$part>::from_ref(&state.0)
+            }
+        })+
+    };
+}
+
+of_the_node! {
+    super::admin::delete::Service,
+    super::write::ingest::Service,
+    QueryService,
+    Tenancy,
+}
+
+macro_rules! parts {
+    ($($part:ty => $field:ident,)+) => {
+        $(impl FromRef<ApiState> for $part {
+            fn from_ref(state: &ApiState) -> Self {
+                state.0.$field.clone()
+            }
+        })+
+    };
+}
+
+parts! {
+    Arc<Dashboards> => dashboards,
+    Arc<Index> => index,
+    Arc<Ingester> => ingester,
+    Arc<Metrics> => metrics,
+    Arc<Rules> => rules,
+    Arc<Searches> => searches,
+    Arc<TenantLimits> => limits,
+    Arc<Workers> => workers,
+    Env => env,
+    Option<Arc<Cluster>> => cluster,
+    Option<Arc<Replication>> => replication,
+}

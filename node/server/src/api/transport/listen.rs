@@ -1,0 +1,285 @@
+//! The connection loop, with a timeout for request headers and a graceful shutdown.
+//!
+//! axum's own loop has no header timeout, so slow clients could use up all file descriptors (a Slowloris attack).
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use axum::middleware::from_fn;
+use axum::serve::Listener;
+use axum::{Extension, Router};
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tower::Layer;
+
+use super::http2;
+use super::target::Targets;
+use crate::api::middleware::misdirected;
+use crate::api::write::grpc;
+
+/// The timeout for request headers and for idle connections. Clients with persistent connections push every one or two
+/// minutes, and closing a connection at that moment would make a push fail.
+const HEADERS_MAX: Duration = Duration::from_secs(150);
+
+/// The size of the first read from a connection.
+const START_BYTES: usize = 8 << 10;
+
+/// The shutdown signal for long-running requests. Each request has it among its extensions.
+#[derive(Clone, Debug)]
+pub struct Stopping(watch::Receiver<bool>);
+
+impl Stopping {
+    /// Waits until the node shuts down. Without a shutdown signal, it never returns.
+    pub async fn wait(stopping: Option<Stopping>) {
+        match stopping {
+            // If the sender was dropped, the server has stopped too.
+            Some(Stopping(mut stopped)) => drop(stopped.wait_for(|stopped| *stopped).await),
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// The client's address. Each request has it among its extensions.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Peer(pub(crate) IpAddr);
+
+/// Serves routes until `stop` completes, then finishes the requests in flight.
+pub async fn serve<L: Listener<Addr = SocketAddr>>(
+    routes: Router,
+    listener: L,
+    stop: impl Future<Output = ()> + Send + 'static,
+) {
+    serve_within(routes, listener, HEADERS_MAX, stop).await;
+}
+
+async fn serve_within<L: Listener<Addr = SocketAddr>>(
+    routes: Router,
+    mut listener: L,
+    headers_max: Duration,
+    stop: impl Future<Output = ()> + Send + 'static,
+) {
+    // Each connection holds a receiver. Shutdown sends the signal and waits until all receivers are dropped.
+    let (stopping, stopped) = watch::channel(false);
+    let routes = routes.layer(from_fn(grpc::translate));
+    tokio::pin!(stop);
+    loop {
+        tokio::select! {
+            (io, address) = listener.accept() => {
+                let peer = Peer(address.ip().to_canonical());
+                tokio::spawn(connection(routes.clone(), io, peer, headers_max, stopped.clone()));
+            }
+            () = &mut stop => break,
+        }
+    }
+    drop((listener, stopped));
+    let _ = stopping.send(true); // This fails only if there are no connections.
+    stopping.closed().await;
+}
+
+async fn connection<I>(
+    routes: Router,
+    mut io: I,
+    peer: Peer,
+    headers_max: Duration,
+    stopped: watch::Receiver<bool>,
+) where
+    I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let stopping = Stopping(stopped);
+    let stop = || Stopping::wait(Some(stopping.clone()));
+    let start = tokio::select! {
+        // A request that has already arrived is served.
+        biased;
+        start = timeout(headers_max, read_start(&mut io)) => start,
+        () = stop() => return,
+    };
+    let Ok(Ok(start)) = start else { return };
+    if let Some(protocol) = misdirected::other_protocol(&start) {
+        return misdirected::reject(io, peer.0, protocol).await;
+    }
+    let routes = Extension(stopping.clone()).layer(Extension(peer).layer(routes));
+    let ended = if start.starts_with(http2::PREFACE) {
+        http2::serve(Router::new().fallback_service(routes), Targets::unchanged(io, start), stop()).await
+    } else {
+        let mut http = http1::Builder::new();
+        http.timer(TokioTimer::new()).header_read_timeout(headers_max);
+        // Some GELF libraries close the connection without waiting for the response, which would cancel the request.
+        http.half_close(start.starts_with(b"POST /gelf"));
+        let io = TokioIo::new(Targets::resumed(io, start));
+        let connection = http.serve_connection(io, TowerToHyperService::new(routes)).with_upgrades();
+        tokio::pin!(connection);
+        tokio::select! {
+            biased;
+            ended = connection.as_mut() => ended,
+            () = stop() => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+        }
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%error, "a connection closed unexpectedly");
+    }
+}
+
+/// Reads the first bytes of a connection, until they show whether it uses HTTP/2.
+async fn read_start(io: &mut (impl AsyncRead + Unpin)) -> std::io::Result<Vec<u8>> {
+    let mut start = Vec::with_capacity(START_BYTES);
+    while start.len() < http2::PREFACE.len() && http2::PREFACE.starts_with(&start) {
+        if io.read_buf(&mut start).await? == 0 {
+            break;
+        }
+    }
+    Ok(start)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use axum::Router;
+    use axum::routing::get;
+    use axum::serve::Listener;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+    use tokio::sync::{Notify, mpsc, oneshot};
+    use tokio::task::JoinHandle;
+
+    use super::{HEADERS_MAX, serve_within};
+
+    const SOON: Duration = Duration::from_millis(50);
+
+    struct Pipes(mpsc::Receiver<DuplexStream>);
+
+    impl Listener for Pipes {
+        type Io = DuplexStream;
+        type Addr = SocketAddr;
+
+        async fn accept(&mut self) -> (DuplexStream, SocketAddr) {
+            match self.0.recv().await {
+                Some(pipe) => (pipe, ([127, 0, 0, 1], 1).into()),
+                None => std::future::pending().await,
+            }
+        }
+
+        fn local_addr(&self) -> std::io::Result<SocketAddr> {
+            Ok(([127, 0, 0, 1], 1).into())
+        }
+    }
+
+    struct Served {
+        connect: mpsc::Sender<DuplexStream>,
+        /// Notified when `/slow` is requested.
+        asked: Arc<Notify>,
+        /// Lets `/slow` respond.
+        go_on: Arc<Notify>,
+        stop: oneshot::Sender<()>,
+        serving: JoinHandle<()>,
+    }
+
+    fn served(headers_max: Duration) -> Served {
+        let (asked, go_on) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+        let (told, wait) = (asked.clone(), go_on.clone());
+        let slow = || async move {
+            told.notify_one();
+            wait.notified().await;
+            "done"
+        };
+        let routes = Router::new().route("/", get(|| async { "here" })).route("/slow", get(slow));
+        let ((connect, pipes), (stop, stopped)) = (mpsc::channel(1), oneshot::channel());
+        let stopped = async { drop(stopped.await) };
+        let serving = tokio::spawn(serve_within(routes, Pipes(pipes), headers_max, stopped));
+        Served { connect, asked, go_on, stop, serving }
+    }
+
+    impl Served {
+        async fn ask(&self, path: &str) -> DuplexStream {
+            let (mut ours, theirs) = duplex(4096);
+            self.connect.send(theirs).await.unwrap();
+            ours.write_all(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).await.unwrap();
+            ours
+        }
+    }
+
+    /// Reads until the other side closes the connection.
+    async fn answer(pipe: &mut DuplexStream) -> String {
+        let mut text = String::new();
+        pipe.read_to_string(&mut text).await.unwrap();
+        text
+    }
+
+    #[tokio::test]
+    async fn a_client_that_sends_its_headers_byte_by_byte_is_cut_off() {
+        let served = served(SOON);
+        let (mut ours, theirs) = duplex(16);
+        served.connect.send(theirs).await.unwrap();
+        // This request never completes.
+        while ours.write_all(b"G").await.is_ok() {
+            tokio::task::yield_now().await;
+            tokio::time::sleep(SOON / 50).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn an_answer_may_take_longer_than_headers_and_an_idle_connection_is_closed() {
+        let served = served(SOON);
+        let mut slow = served.ask("/slow").await;
+        served.asked.notified().await;
+        tokio::time::sleep(SOON * 3).await;
+        served.go_on.notify_one();
+        assert!(answer(&mut slow).await.ends_with("done"));
+    }
+
+    #[tokio::test]
+    async fn a_client_of_another_protocol_gets_an_explanation_and_a_silent_one_is_cut_off() {
+        let served = served(SOON);
+        for (start, expected) in [(&b"\x16\x03\x01"[..], "does not use TLS\n"), (b"PRI * HT", ""), (b"", "")]
+        {
+            let (mut ours, theirs) = duplex(4096);
+            ours.write_all(start).await.unwrap();
+            served.connect.send(theirs).await.unwrap();
+            let text = answer(&mut ours).await;
+            assert!(text.ends_with(expected) && text.is_empty() == expected.is_empty(), "{text}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn shutdown_waits_for_http2_requests_but_not_for_an_idle_client() {
+        let served = served(HEADERS_MAX);
+        let ((mut idle, of_idle), (busy, of_busy)) = (duplex(4096), duplex(4096));
+        idle.write_all(super::http2::PREFACE).await.unwrap();
+        served.connect.send(of_idle).await.unwrap();
+        served.connect.send(of_busy).await.unwrap();
+        let handshake = hyper::client::conn::http2::handshake(
+            hyper_util::rt::TokioExecutor::new(),
+            super::TokioIo::new(busy),
+        );
+        let (mut client, connection) = handshake.await.unwrap();
+        tokio::spawn(connection);
+        let response = client.send_request(hyper::Request::get("http://x/slow").body(String::new()).unwrap());
+        served.asked.notified().await;
+        served.stop.send(()).unwrap();
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        served.go_on.notify_one();
+        assert_eq!(response.await.unwrap().status(), 200);
+        tokio::time::timeout(Duration::from_secs(20), served.serving).await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn who_stops_finishes_what_is_under_way_and_closes_what_is_idle() {
+        let served = served(HEADERS_MAX);
+        let (mut idle, mut slow) = (served.ask("/").await, served.ask("/slow").await);
+        served.asked.notified().await;
+        served.stop.send(()).unwrap();
+        assert!(answer(&mut idle).await.ends_with("here"));
+        assert!(!served.serving.is_finished(), "one is under way");
+        served.go_on.notify_one();
+        assert!(answer(&mut slow).await.ends_with("done"));
+        served.serving.await.unwrap();
+    }
+}

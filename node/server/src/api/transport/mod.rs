@@ -1,0 +1,6 @@
+//! Accepts and serves HTTP connections.
+
+pub(crate) mod http2;
+pub mod listen;
+pub(crate) mod target;
+pub mod tls;

@@ -1,0 +1,5 @@
+//! The web UI, and the endpoints for what users save in it.
+
+pub(crate) mod dashboards;
+pub mod page;
+pub mod searches;

@@ -1,0 +1,143 @@
+//! The push endpoints.
+
+use std::sync::Arc;
+
+use axum::body::{Body, Bytes};
+use axum::extract::{FromRef, Request, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use grapevine_base::config::sections::server::Tenancy;
+use grapevine_base::disk::{DiskGate, Gate};
+use grapevine_ingest::push::body::content::PACKED_BYTES_MAX;
+use grapevine_ingest::push::error::{ErrorCode, ErrorShape, PushError};
+use grapevine_ingest::push::formats::otlp::OtlpFormat;
+use grapevine_ingest::push::request::Endpoint;
+use grapevine_ingest::tenant::tenant;
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::api::codec::body::read_body;
+use crate::api::codec::header::{org_id, text};
+use crate::distributor::{Distributor, PushHeaders};
+use crate::node::Node;
+
+/// The assumed size of a body without `Content-Length`.
+const UNDECLARED_BYTES: usize = 4 << 20;
+
+/// `POST /loki/api/v1/push`. The response advertises stronger compression to clients that support it (RFC 7694).
+pub async fn push(State(service): State<Service>, request: Request) -> Response {
+    let answer = take(&service, Endpoint::Loki, ErrorShape::Text, request).await;
+    ([(header::ACCEPT_ENCODING, "gzip, snappy")], answer).into_response()
+}
+
+/// `POST /api/prom/push`
+pub async fn push_prom(State(service): State<Service>, request: Request) -> Response {
+    take(&service, Endpoint::Prom, ErrorShape::Text, request).await
+}
+
+/// `POST /otlp/v1/logs`
+pub async fn otlp(State(service): State<Service>, request: Request) -> Response {
+    take(&service, Endpoint::Otlp, ErrorShape::OtlpStatus, request).await
+}
+
+/// The components that the push handlers use.
+#[derive(Clone, Debug)]
+pub struct Service {
+    pub(crate) distributor: Arc<Distributor>,
+    disk: Arc<DiskGate>,
+    pub(crate) tenancy: Tenancy,
+}
+
+impl FromRef<Arc<Node>> for Service {
+    fn from_ref(node: &Arc<Node>) -> Self {
+        Service {
+            distributor: node.distributor.clone(),
+            disk: node.disk.clone(),
+            tenancy: node.config.server.tenancy,
+        }
+    }
+}
+
+async fn take(service: &Service, endpoint: Endpoint, shape: ErrorShape, request: Request) -> Response {
+    let owner = match tenant(service.tenancy, org_id(request.headers())) {
+        Ok(owner) => owner,
+        // Loki's auth middleware reports a missing tenant in plain text. The endpoint itself reports an invalid name.
+        Err(error) if error.code == ErrorCode::Unauthenticated => {
+            return refuse(service, &error, ErrorShape::Text);
+        }
+        Err(error) => return refuse(service, &error, shape),
+    };
+    let is_json =
+        OtlpFormat::of(text(request.headers(), header::CONTENT_TYPE.as_str())) == Ok(OtlpFormat::Json);
+    match taken(service, endpoint, owner, request).await {
+        Ok(()) => StatusCode::NO_CONTENT.into_response(),
+        // An OTLP response uses the same encoding as the request.
+        Err(error) if endpoint == Endpoint::Otlp && is_json => match error.code {
+            ErrorCode::Partial(refused) => {
+                let body = serde_json::to_vec(&error.partial_success(refused)).unwrap_or_default();
+                ([(header::CONTENT_TYPE, "application/json")], body).into_response()
+            }
+            _ => refuse(service, &error, shape),
+        },
+        Err(error) => refuse(service, &error, shape),
+    }
+}
+
+async fn taken(
+    service: &Service,
+    endpoint: Endpoint,
+    owner: String,
+    request: Request,
+) -> Result<(), PushError> {
+    let headers = headers_of(request.headers());
+    let key = text(request.headers(), "Idempotency-Key").map(str::to_owned);
+    let (body, _room) = admit_body(service, request).await?;
+    match key {
+        Some(key) => service.distributor.push_once(key, endpoint, owner, headers, body).await,
+        None => service.distributor.push(endpoint, owner, headers, body).await,
+    }
+}
+
+/// Waits for memory for the body of a push, and reads it. Hold the permit for as long as the body.
+pub(crate) async fn admit_body(
+    service: &Service,
+    request: Request,
+) -> Result<(Bytes, OwnedSemaphorePermit), PushError> {
+    let declared =
+        text(request.headers(), header::CONTENT_LENGTH.as_str()).and_then(|text| text.parse().ok());
+    let most = PACKED_BYTES_MAX.min(service.distributor.push_bytes_max());
+    let expected = declared.unwrap_or(UNDECLARED_BYTES).min(most);
+    let room = service.distributor.admit_body(expected).await;
+    let body = read_body(request, most).await.map_err(|error| {
+        let code = match error.status {
+            StatusCode::PAYLOAD_TOO_LARGE => ErrorCode::TooLarge,
+            StatusCode::REQUEST_TIMEOUT => ErrorCode::TooSlow,
+            _ => ErrorCode::Invalid,
+        };
+        PushError::new(code, error.message)
+    })?;
+    Ok((body, room))
+}
+
+fn headers_of(headers: &HeaderMap) -> PushHeaders {
+    let header = |name: &str| text(headers, name).map(str::to_owned);
+    PushHeaders {
+        content_type: header("Content-Type"),
+        content_encoding: header("Content-Encoding"),
+        backfill_shard: header("X-Loki-Backfill-Shard"),
+    }
+}
+
+/// The response to a rejected push.
+pub(crate) fn refuse(service: &Service, error: &PushError, shape: ErrorShape) -> Response {
+    let answer = error.response(shape);
+    let mut response = Response::builder().status(answer.status);
+    if !answer.content_type.is_empty() {
+        response = response.header(header::CONTENT_TYPE, answer.content_type);
+    }
+    if error.code.is_retryable() {
+        let wait = service.disk.closed().map_or(1, |(_, seconds)| seconds);
+        response = response.header(header::RETRY_AFTER, wait);
+    }
+    let built = response.body(Body::from(answer.body));
+    built.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
+}

@@ -1,0 +1,25 @@
+//! JSON lines and lines of text. The responses are those of a Loki push.
+
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use grapevine_ingest::push::error::ErrorShape;
+use grapevine_ingest::push::formats::records;
+use grapevine_ingest::push::formats::records::options::Protocol;
+
+use super::receive::{Counters, receive, retry_error};
+use crate::api::write::ingest::{Service, refuse};
+
+/// `POST /ingest/jsonl`
+pub(super) async fn push(
+    State(service): State<Service>,
+    Extension(counters): Extension<Counters>,
+    request: Request,
+) -> Response {
+    let receipt = receive(&service, &counters, Protocol::JsonLines, request, records::decode).await;
+    match receipt.and_then(|receipt| retry_error(&receipt).map_or(receipt.into_result(), Err)) {
+        Ok(()) => StatusCode::NO_CONTENT.into_response(),
+        Err(error) => refuse(&service, &error, ErrorShape::Text),
+    }
+}

@@ -1,0 +1,65 @@
+//! Passes the records of a request to the distributor, in the same way for all of these protocols.
+
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::extract::Request;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use grapevine_agent::clock::Stamps;
+use grapevine_ingest::push::batch::PushBatch;
+use grapevine_ingest::push::error::{ErrorCode, PushError};
+use grapevine_ingest::push::formats::records;
+use grapevine_ingest::push::formats::records::options::{Options, Protocol};
+use grapevine_ingest::push::receipt::{Receipt, Verdict};
+use grapevine_ingest::push::request::Context;
+use grapevine_ingest::tenant::tenant;
+
+use crate::api::codec::header::{org_id, text};
+use crate::api::write::ingest::{Service, admit_body};
+
+/// The counters that all requests to these routes share.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Counters {
+    /// The timestamps of records that have none.
+    arrivals: Arc<Stamps>,
+    /// The acknowledgement IDs of Splunk HEC.
+    pub(super) ack_ids: Arc<Stamps>,
+}
+
+/// Reads the body of a request, and ingests the batch that `decode` builds from its text.
+pub(super) async fn receive<T: Send + 'static>(
+    service: &Service,
+    counters: &Counters,
+    protocol: Protocol,
+    request: Request,
+    decode: impl FnOnce(&Bytes, &Options, &Context<'_>) -> Result<(PushBatch, T), PushError> + Send + 'static,
+) -> Result<Receipt<T>, PushError> {
+    let owner = tenant(service.tenancy, org_id(request.headers()))?;
+    let query = request.uri().query().unwrap_or_default().as_bytes();
+    let parameters: Vec<(String, String)> = url::form_urlencoded::parse(query).into_owned().collect();
+    let options = Options::new(protocol, &parameters, counters.arrivals.clone())?;
+    let [encoding, content_type] = [header::CONTENT_ENCODING, header::CONTENT_TYPE]
+        .map(|name| text(request.headers(), name.as_str()).map(str::to_owned));
+    let (body, _room) = admit_body(service, request).await?;
+    let decode = move |context: &Context<'_>| {
+        decode(&records::body::text(&body, encoding.as_deref(), content_type.as_deref())?, &options, context)
+    };
+    service.distributor.take_records(owner, decode).await
+}
+
+/// The error that makes a sender repeat its request, if some records exceeded a rate limit. It takes precedence over the
+/// error for invalid records, after which the sender would drop the request.
+pub(super) fn retry_error<T>(receipt: &Receipt<T>) -> Option<PushError> {
+    receipt.verdicts.contains(&Verdict::RateLimited).then(|| match &receipt.error {
+        Some(error) if error.code == ErrorCode::RateLimited => error.clone(),
+        _ => PushError::new(
+            ErrorCode::RateLimited,
+            "a stream exceeded limits.per_stream_rate_limit; retry later",
+        ),
+    })
+}
+
+pub(super) fn json_response(status: StatusCode, body: impl ToString) -> Response {
+    (status, [(header::CONTENT_TYPE, "application/json")], body.to_string()).into_response()
+}

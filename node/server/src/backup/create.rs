@@ -1,0 +1,542 @@
+//! Takes a snapshot: flushes the node, copies the state files and the new packs, and writes the manifest.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Result;
+use bytes::Bytes;
+use grapevine_base::planted::{self, Bug};
+use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_storage::chunk_store::ChunkStore;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::catalog::{Catalog, Entry, snapshots};
+use super::copy::{Fault, Origin, ReadFailures, Writer, check};
+use super::history::before_loss;
+use super::legacy::{self, List};
+use super::manifest::{
+    DAMAGED, Manifest, PACKS, Pack, STATE, Snapshot, is_content, pack_object, state_object,
+};
+use super::prune::{await_deletions, prune, read_keys};
+use super::source::{
+    ClusterInfo, Inventory, RunningNode, has_indexed_days, has_unflushed_lines, is_data_dir, spooled_packs,
+    wal_losses,
+};
+use super::state::{self, FILE_NAMES};
+use super::status::{RESTORE_MARKER, SECOND, Status};
+
+/// How often the chunk store is listed at most. Packs are compacted while they are copied.
+const PASSES_MAX: usize = 10;
+/// The most entries of `missing` that a manifest records.
+const RECORDED_MAX: usize = 100;
+
+/// How to take a snapshot.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct BackupOptions {
+    /// The name of the host. A node that is not in a cluster is named after it.
+    pub host: String,
+    /// The path of the data directory, which distinguishes nodes on one host. It may be empty.
+    pub data_dir: String,
+    /// How long a snapshot is kept after the next one was taken.
+    pub keep: Duration,
+    /// Confirms that the node is meant to have much less data than before, so that the earlier snapshots may expire.
+    pub allow_smaller: bool,
+    /// The node's cluster.
+    pub cluster: Option<ClusterInfo>,
+}
+
+impl BackupOptions {
+    /// The options for a node on `host`.
+    pub fn new(host: &str, keep: Duration) -> Self {
+        BackupOptions {
+            host: host.to_owned(),
+            data_dir: String::new(),
+            keep,
+            allow_smaller: false,
+            cluster: None,
+        }
+    }
+}
+
+/// The result of a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BackupReport {
+    /// The name of the new snapshot, as in `web-1/7`.
+    pub snapshot: String,
+    /// The node's name in the backup.
+    pub node: String,
+    /// The number of the new snapshot.
+    pub number: u64,
+    /// Its time, in seconds since 1970.
+    pub time: i64,
+    /// The number of its packs.
+    pub packs: usize,
+    /// The number of lines in them.
+    pub lines: u64,
+    /// The number of packs that this run copied.
+    pub copied: usize,
+    /// The number of snapshots that this run deleted.
+    pub expired: usize,
+    /// What the node has and the snapshot does not.
+    pub missing: Vec<String>,
+    /// What the operator should know, although it does not make the snapshot incomplete.
+    pub warnings: Vec<String>,
+    /// Set if the snapshot is much smaller than an earlier one.
+    pub shrinkage: Option<String>,
+    /// Why expired snapshots could not be deleted.
+    pub prune_error: Option<String>,
+}
+
+impl BackupReport {
+    /// Whether the snapshot holds everything that the node had when the run began.
+    pub fn is_complete(&self) -> bool {
+        self.missing.is_empty()
+    }
+}
+
+impl Status {
+    /// The status that a run leaves.
+    #[doc(hidden)]
+    pub fn of_run(outcome: &Result<BackupReport>, place: &str) -> Self {
+        let place = place.to_owned();
+        match outcome {
+            Err(error) => Status { failure: Some(format!("{error:#}")), place, ..Status::default() },
+            Ok(report) => Status {
+                snapshot: Some((report.node.clone(), report.time)),
+                last_success: report.is_complete().then_some(report.time),
+                failure: report
+                    .missing
+                    .iter()
+                    .chain(&report.prune_error)
+                    .chain(&report.shrinkage)
+                    .next()
+                    .cloned(),
+                place,
+            },
+        }
+    }
+}
+
+/// Takes a snapshot of the node in `env.data_dir`, whose packs are in `store`. `node` is `None` if it cannot be reached.
+/// Nothing is written to the data directory.
+///
+/// # Errors
+/// One of the stores is unavailable, or the backup cannot be written. Earlier snapshots are unaffected.
+pub async fn back_up(
+    env: &Env,
+    store: &ChunkStore,
+    place: &ChunkStore,
+    options: &BackupOptions,
+    node: Option<&dyn RunningNode>,
+) -> Result<BackupReport> {
+    let time = env.clock.now() / SECOND;
+    let mut report = BackupReport { time, ..BackupReport::default() };
+    let is_in_sync = flush(env, node, options, &mut report).await?;
+    report.missing.extend(wal_losses(env).await);
+    let catalog = Catalog::read(place).await?;
+    let name = choose_name(env, &catalog, options).await;
+    let writer = Writer::new(env, place, &name).await;
+    let mut run = Run {
+        env,
+        store,
+        place,
+        writer,
+        stored: stored_objects(place).await?,
+        suspect: read_keys(place, DAMAGED).await?.unwrap_or_default(),
+        catalog,
+        report,
+        secured: BTreeMap::new(),
+        faults: BTreeMap::new(),
+        failures: ReadFailures::default(),
+    };
+    let host = key_part(&options.host);
+    run.import_lists(&name, &host).await?;
+    let mut snapshot = Snapshot {
+        number: run.catalog.next_number(&name),
+        node: name,
+        time,
+        confirmed_time: grapevine_base::clock::stored_time(env).await,
+        host,
+        data_dir: options.data_dir.clone(),
+        cluster: options.cluster.clone().map(|cluster| ClusterInfo { is_in_sync, ..cluster }),
+        may_be_smaller: options.allow_smaller,
+        ..Snapshot::default()
+    };
+    let state = run.copy_state(&mut snapshot).await?;
+    let packs = Box::pin(run.copy_packs(node)).await?;
+    let manifest = Box::pin(run.commit(Manifest { snapshot, packs, ..Manifest::default() }, &state)).await?;
+    run.write_legacy_files(&manifest, state).await?;
+
+    let Run { writer, catalog, mut report, .. } = run;
+    let Manifest { snapshot, packs, .. } = manifest;
+    let mut history = snapshots(catalog.of(&snapshot.node));
+    history.push(&snapshot);
+    report.shrinkage = before_loss(&history).first().map(|position| {
+        format!(
+            "the node has {} lines, but snapshot {} has {}; that snapshot is kept until the lines are restored, or until a \
+             backup is run with --allow-smaller",
+            snapshot.lines,
+            history[*position].id(),
+            history[*position].lines
+        )
+    });
+    drop(catalog);
+    match Box::pin(prune(place, &writer, &snapshot.node, options.keep)).await {
+        Ok(expired) => report.expired = expired,
+        Err(error) => report.prune_error = Some(format!("failed to delete expired snapshots: {error:#}")),
+    }
+    if snapshot.cluster.as_ref().is_some_and(ClusterInfo::needs_other_nodes) {
+        let warning =
+            "this node stores only part of the cluster's streams; back up every node to the same location";
+        report.warnings.push(warning.to_owned());
+    }
+    let may_lag =
+        |cluster: &ClusterInfo| !cluster.is_store_shared && !cluster.is_in_sync && !cluster.others.is_empty();
+    // This is not in the manifest, since the snapshots of other nodes can complete this one.
+    if snapshot.cluster.as_ref().is_some_and(may_lag) && report.is_complete() {
+        let problem = "this node may not have the latest packs of the other nodes";
+        match node {
+            Some(_) => report.missing.push(format!("{problem}; run the backup again")),
+            None => report.warnings.push(format!("{problem}; back up every node to the same location")),
+        }
+    }
+    let (id, number, lines) = (snapshot.id(), snapshot.number, snapshot.lines);
+    Ok(BackupReport { snapshot: id, node: snapshot.node, number, lines, packs: packs.len(), ..report })
+}
+
+/// Flushes the node, and records the lines that remain outside packs. Returns whether it has the packs of its peers.
+async fn flush(
+    env: &Env,
+    node: Option<&dyn RunningNode>,
+    options: &BackupOptions,
+    report: &mut BackupReport,
+) -> Result<bool> {
+    let marker = env.data_dir.join(RESTORE_MARKER);
+    if env.exec.run(Lane::Disk, move || marker.exists()).await {
+        report
+            .missing
+            .push("a restore of this node did not finish, so it may not have all of its packs".to_owned());
+    }
+    let cause = match node {
+        Some(node) => match node.flush().await {
+            Ok(is_in_sync) => return Ok(is_in_sync),
+            Err(error) => format!("the flush failed: {error:#}"),
+        },
+        None => "the node could not be reached".to_owned(),
+    };
+    // In a cluster the unflushed lines may be on another node.
+    if node.is_some() && options.cluster.is_some() || has_unflushed_lines(env).await.unwrap_or(true) {
+        report
+            .missing
+            .push(format!("lines that are only in the write-ahead log were not backed up, because {cause}"));
+    } else if node.is_some() {
+        report.warnings.push(cause);
+    }
+    Ok(false)
+}
+
+/// The node's name in the backup. It stays the same when the host is renamed, but two nodes never share one: the latest
+/// snapshot of the one would hide that of the other.
+async fn choose_name(env: &Env, catalog: &Catalog, options: &BackupOptions) -> String {
+    let (dir, host) = (env.data_dir.clone(), key_part(&options.host));
+    let remembered = env.exec.run(Lane::Disk, move || Status::read(&dir).snapshot).await;
+    let member = options.cluster.as_ref().map(|cluster| &cluster.name);
+    let name = key_part(remembered.as_ref().map(|(name, _)| name).or(member).unwrap_or(&host));
+    let Some(Entry { snapshot: latest, .. }) = catalog.of(&name).last() else { return name };
+    let its_dir = PathBuf::from(&latest.data_dir);
+    let is_ours = match (member, &latest.cluster) {
+        (Some(member), Some(cluster)) => *member == cluster.name,
+        _ if latest.is_imported || remembered.is_some_and(|(_, time)| latest.time <= time) => true,
+        _ if latest.host != host => false,
+        _ => {
+            latest.data_dir == options.data_dir
+                || !env.exec.run(Lane::Disk, move || is_data_dir(&its_dir)).await
+        }
+    };
+    match (is_ours, member) {
+        (true, _) => name,
+        (false, Some(member)) => key_part(member),
+        (false, None) => format!("{host}-{:06x}", xxh3_64(options.data_dir.as_bytes()) & 0xff_ffff),
+    }
+}
+
+/// A name as it appears in keys.
+pub(super) fn key_part(name: &str) -> String {
+    let safe = |c: char| if c.is_ascii_alphanumeric() || "-._".contains(c) { c } else { '_' };
+    if name.bytes().all(|byte| byte == b'.') { "node".to_owned() } else { name.chars().map(safe).collect() }
+}
+
+/// The sizes of the packs and state objects in a backup.
+async fn stored_objects(place: &ChunkStore) -> Result<BTreeMap<String, u64>> {
+    let objects = place.list(PACKS).await?.into_iter().chain(place.list(STATE).await?);
+    Ok(objects.filter(|object| is_content(&object.key)).map(|object| (object.key, object.bytes)).collect())
+}
+
+/// The contents of the state files, by name.
+type StateFiles = BTreeMap<&'static str, Bytes>;
+
+/// One run of a backup.
+struct Run<'a> {
+    env: &'a Env,
+    store: &'a ChunkStore,
+    place: &'a ChunkStore,
+    writer: Writer<'a>,
+    catalog: Catalog,
+    /// The sizes of the objects that the backup held when it was last listed.
+    stored: BTreeMap<String, u64>,
+    /// The packs whose copies a verification found damaged.
+    suspect: BTreeSet<String>,
+    report: BackupReport,
+    /// The packs of which the backup has a good copy.
+    secured: BTreeMap<String, Pack>,
+    /// Why the others could not be copied.
+    faults: BTreeMap<String, Fault>,
+    failures: ReadFailures,
+}
+
+impl Run<'_> {
+    /// Converts the lists that an older release wrote for this node into snapshots, before they are overwritten.
+    async fn import_lists(&mut self, name: &str, host: &str) -> Result<()> {
+        let owners = BTreeSet::from([name, host]);
+        let lists = owners.iter().filter_map(|owner| self.catalog.of(owner).last());
+        let lists: Vec<Entry> = lists.filter(|entry| entry.name.is_none()).cloned().collect();
+        let mut number = self.catalog.next_number(name);
+        if self.catalog.of(name).last().is_some_and(|entry| entry.name.is_none()) {
+            // The list keeps the number under which it was shown.
+            number -= 1;
+        }
+        for entry in &lists {
+            let mut manifest = entry.manifest(self.place).await?;
+            (manifest.snapshot.node, manifest.snapshot.number) = (name.to_owned(), number);
+            for (file, key) in std::mem::take(&mut manifest.snapshot.state) {
+                match state::read_object(self.place, &key, &file).await {
+                    Ok(content) => {
+                        let key = state_object(&content);
+                        self.writer.put(&key, content).await?;
+                        manifest.snapshot.state.insert(file, key);
+                    }
+                    Err(error) => manifest.snapshot.missing.push(format!("{error:#}")),
+                }
+            }
+            self.write_manifest(&manifest).await?;
+            let owner = &entry.snapshot.node;
+            let mut list = legacy::read(self.place, owner).await?.unwrap_or_default();
+            list.snapshot = Some(number);
+            self.write_list(name, &list).await?;
+            if owner != name {
+                self.write_list(owner, &List { snapshot: Some(0), ..List::default() }).await?;
+            }
+            number = number.saturating_add(1);
+        }
+        if !lists.is_empty() {
+            self.catalog = Catalog::read(self.place).await?;
+        }
+        Ok(())
+    }
+
+    async fn copy_state(&mut self, snapshot: &mut Snapshot) -> Result<StateFiles> {
+        let mut files = StateFiles::new();
+        for name in FILE_NAMES {
+            let key = match state::read_from_node(self.env, name).await {
+                Ok(None) => None,
+                Ok(Some(content)) => {
+                    let key = state_object(&content);
+                    if state::read_object(self.place, &key, name).await.is_err() {
+                        self.writer.put(&key, content.clone()).await?;
+                    }
+                    files.insert(name, content);
+                    Some(key)
+                }
+                Err(error) => {
+                    self.report.missing.push(format!("changes to `{name}` were not backed up: {error:#}"));
+                    let previous = self.catalog.of(&snapshot.node).last();
+                    previous.and_then(|entry| entry.snapshot.state.get(name).cloned())
+                }
+            };
+            snapshot.state.extend(key.map(|key| (name.to_owned(), key)));
+        }
+        Ok(files)
+    }
+
+    /// Copies packs until the backup holds all that the node had at one moment, and returns those.
+    async fn copy_packs(&mut self, node: Option<&dyn RunningNode>) -> Result<BTreeMap<String, Pack>> {
+        let (mut pass, mut absent_before) = (0, BTreeSet::new());
+        loop {
+            pass += 1;
+            // A pack moves from the index to the spool and on to the store, so it is seen at least once in this order.
+            let inventory = match node {
+                Some(node) => Some(node.inventory().await),
+                None => None,
+            };
+            let (Inventory { packs: indexed, lost, replaced }, inventory_error) = match inventory {
+                Some(Ok(inventory)) => (inventory, None),
+                Some(Err(error)) => (Inventory::default(), Some(error)),
+                None => (Inventory::default(), None),
+            };
+            let spooled = spooled_packs(self.env).await?;
+            let listed = self
+                .store
+                .list("")
+                .await?
+                .into_iter()
+                .filter(|object| PackName::parse(&object.key).is_some());
+            let listed: BTreeMap<String, u64> = listed.map(|object| (object.key, object.bytes)).collect();
+            let all: BTreeSet<&String> =
+                listed.keys().chain(spooled.keys()).chain(&indexed).chain(&lost).collect();
+            // A compacted pack is only needed if its successor cannot be copied.
+            let (compacted, current): (Vec<_>, Vec<_>) =
+                all.into_iter().partition(|key| replaced.contains_key(*key));
+            let (copied_before, mut packs, mut absent) =
+                (self.report.copied, BTreeMap::new(), BTreeSet::new());
+            for key in current.into_iter().chain(compacted) {
+                if replaced.get(key).is_some_and(|successor| packs.contains_key(successor)) {
+                    continue;
+                }
+                match self.secure(key, spooled.get(key).map(PathBuf::as_path)).await? {
+                    Some(pack) => drop(packs.insert(key.clone(), pack)),
+                    None => drop(absent.insert(key.clone())),
+                }
+            }
+            // Without an index to compare with, only a listing that finds nothing new proves that no pack was missed.
+            let is_proven = !indexed.is_empty() || self.report.copied == copied_before;
+            let is_settled = is_proven && absent.is_subset(&absent_before);
+            if !is_settled && pass < PASSES_MAX {
+                absent_before = absent;
+                continue;
+            }
+
+            if !is_proven {
+                self.report
+                    .missing
+                    .push("the chunk store kept changing, so packs may have been missed".to_owned());
+            }
+            let is_compared = node.is_some() && inventory_error.is_none();
+            if !is_compared && packs.is_empty() && absent.is_empty() && has_indexed_days(self.env).await {
+                let text = "the node has an index, but the chunk store has no packs; check --chunk-store and the mounts";
+                self.report.missing.push(text.to_owned());
+            }
+            if let Some(error) = inventory_error {
+                self.report
+                    .warnings
+                    .push(format!("the packs were not compared with the node's index: {error:#}"));
+            }
+            for key in &absent {
+                let fault = self.faults.get(key).unwrap_or(&Fault::Missing);
+                let text = format!("pack `{key}` {fault} on the node, and the backup has no good copy");
+                let is_lost = lost.contains(key) && *fault == Fault::Missing;
+                if is_lost { &mut self.report.warnings } else { &mut self.report.missing }.push(text);
+            }
+            for (key, pack) in packs.iter().filter(|(key, _)| !spooled.contains_key(*key)) {
+                if listed.get(key).is_none_or(|bytes| *bytes != pack.bytes) {
+                    let text = format!(
+                        "pack `{key}` is missing or damaged on the node; the snapshot uses an earlier copy"
+                    );
+                    self.report.warnings.push(text);
+                }
+            }
+            if planted::is(Bug::SkipsPackInBackup) {
+                packs.pop_last();
+            }
+            return Ok(packs);
+        }
+    }
+
+    /// Makes sure that the backup has a good copy of a pack.
+    async fn secure(&mut self, key: &str, spooled: Option<&Path>) -> Result<Option<Pack>> {
+        if let Some(pack) = self.secured.get(key) {
+            return Ok(Some(*pack));
+        }
+        let (object, known) = (pack_object(key), self.catalog.packs.get(key).copied());
+        let (stored, in_backup) = (self.stored.get(&object).copied(), Origin::Object(self.place, &object));
+        let mut pack = known.filter(|pack| Some(pack.bytes) == stored);
+        if pack.is_some() && self.suspect.contains(key) && check(self.env, in_backup, key).await.is_err() {
+            pack = None;
+        }
+        let lines = known.map(|pack| pack.lines);
+        for origin in spooled.map(Origin::File).into_iter().chain([Origin::Object(self.store, key)]) {
+            if pack.is_some() {
+                break;
+            }
+            let copied = self.writer.copy_pack(origin, key, &object, lines).await?;
+            self.failures.record(copied.as_ref().err())?;
+            match copied {
+                Ok(copied) => (pack, self.report.copied) = (Some(copied), self.report.copied + 1),
+                Err(fault) => drop(self.faults.insert(key.to_owned(), fault)),
+            }
+        }
+        // An interrupted run may have left a good copy that no manifest names.
+        if pack.is_none() && stored.is_some() {
+            let bytes = check(self.env, in_backup, key).await.ok();
+            pack = bytes.map(|bytes| Pack { bytes, lines: lines.unwrap_or(0) });
+        }
+        self.secured.extend(pack.map(|pack| (key.to_owned(), pack)));
+        Ok(pack)
+    }
+
+    /// Writes the manifest, and then copies again whatever another node has deleted in the meantime.
+    async fn commit(&mut self, mut manifest: Manifest, state: &StateFiles) -> Result<Manifest> {
+        let own: BTreeSet<String> = manifest.objects().collect();
+        let is_orphan = |object: &&String| !own.contains(*object) && !self.catalog.needs(object);
+        manifest.orphans = self.stored.keys().filter(is_orphan).cloned().collect();
+        self.finish(&mut manifest).await?;
+
+        await_deletions(self.place, &manifest).await?;
+        self.stored = stored_objects(self.place).await?;
+        for content in state.values().filter(|content| !self.stored.contains_key(&state_object(content))) {
+            self.writer.put(&state_object(content), content.clone()).await?;
+        }
+        let is_deleted = |key: &&String| !self.stored.contains_key(&pack_object(key));
+        let deleted: Vec<String> = manifest.packs.keys().filter(is_deleted).cloned().collect();
+        let missing_before = self.report.missing.len();
+        for key in deleted {
+            self.secured.remove(&key);
+            if self.secure(&key, None).await?.is_none() {
+                manifest.packs.remove(&key);
+                self.report.missing.push(format!("pack `{key}` was deleted from the backup during this run"));
+            }
+        }
+        if self.report.missing.len() > missing_before {
+            manifest.snapshot.number = manifest.snapshot.number.saturating_add(1);
+            self.finish(&mut manifest).await?;
+        }
+        Ok(manifest)
+    }
+
+    async fn finish(&self, manifest: &mut Manifest) -> Result<()> {
+        let (missing, snapshot) = (&self.report.missing, &mut manifest.snapshot);
+        snapshot.lines = manifest.packs.values().fold(0, |sum: u64, pack| sum.saturating_add(pack.lines));
+        snapshot.missing = missing.iter().take(RECORDED_MAX).cloned().collect();
+        if let Some(more @ 1..) = missing.len().checked_sub(RECORDED_MAX) {
+            snapshot.missing.push(format!("{more} more packs were not backed up"));
+        }
+        self.write_manifest(manifest).await
+    }
+
+    async fn write_manifest(&self, manifest: &Manifest) -> Result<()> {
+        let (name, bytes) = manifest.encode();
+        let bytes = Bytes::from(bytes);
+        for key in name.keys() {
+            self.writer.put(&key, bytes.clone()).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_legacy_files(&self, manifest: &Manifest, state: StateFiles) -> Result<()> {
+        let Snapshot { node, host, .. } = &manifest.snapshot;
+        for (name, content) in state {
+            self.writer.put(&legacy::file_key(host, name), content).await?;
+        }
+        let mut list = legacy::read(self.place, node).await?.unwrap_or_default();
+        list.update(manifest);
+        self.write_list(node, &list).await
+    }
+
+    async fn write_list(&self, node: &str, list: &List) -> Result<()> {
+        self.writer.put(&legacy::list_key(node), serde_json::to_vec(list)?.into()).await
+    }
+}

@@ -1,0 +1,37 @@
+//! Backups: snapshots of a node's packs and state in a directory or a bucket, and restoring them.
+//!
+//! ```text
+//! packs/<key>                                a pack, under its key in the chunk store, which ends in its hash
+//! state/<hash>                               the content of a state file, such as rules.json
+//! snapshots/<node>/<number>-<hash>.json      a snapshot's manifest; `.copy` is its second copy
+//! pruning/<node>                             the objects that a node is about to delete
+//! damaged.json                               the packs that the last verification could not repair
+//! lists/<node>.json, files/<host>/<name>     the latest snapshot in the format of releases without snapshots
+//! ```
+//!
+//! Every hash is the XXH3-128 of the object's bytes. Snapshots share objects, also between nodes, and a manifest is written
+//! after the objects that it names, so an interrupted run leaves no partial snapshot.
+
+mod catalog;
+mod copy;
+mod create;
+mod history;
+mod legacy;
+mod manifest;
+mod merge;
+mod plan;
+mod prune;
+pub mod restore;
+pub mod source;
+mod state;
+pub mod status;
+#[cfg(test)]
+mod tests;
+pub mod verify;
+
+pub use self::catalog::{ListedSnapshot, list};
+pub use self::create::{BackupOptions, BackupReport, back_up};
+pub use self::plan::{At, RestoreOptions, RestorePlan, plan_restore};
+pub use self::restore::{RestoreReport, restore};
+pub use self::source::{ClusterInfo, Inventory, RunningNode};
+pub use self::verify::{VerifyReport, verify};

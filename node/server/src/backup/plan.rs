@@ -1,0 +1,242 @@
+//! Chooses what a restore brings back. Nothing is written, so the node may still be running.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Result, bail, ensure};
+use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_cluster::node_state;
+use grapevine_storage::chunk_store::ChunkStore;
+use grapevine_storage::index::Day;
+
+use super::catalog::{Catalog, Entry, snapshots};
+use super::history::before_loss;
+use super::manifest::{PACKS, Snapshot, pack_key};
+
+/// A node's snapshot does not count toward the coverage of a cluster if it is this much older than the newest one.
+const COVERAGE_SECONDS: i64 = 2 * 86_400;
+
+/// Which snapshots to restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum At {
+    /// The latest snapshot of every node.
+    #[default]
+    Latest,
+    /// The last snapshot of every node up to this time, in seconds since 1970.
+    Time(i64),
+    /// One snapshot.
+    Snapshot {
+        /// The node's name, which may be left out if the backup holds only one node.
+        node: Option<String>,
+        /// The snapshot's number.
+        number: u64,
+    },
+    /// Every pack in the backup, with the state of the latest snapshots and of those before a suspected loss.
+    All,
+}
+
+/// What to restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RestoreOptions {
+    /// Which snapshots.
+    pub at: At,
+    /// The node or host whose rules, silences and searches are restored. By default those of all nodes are merged.
+    pub node: Option<String>,
+}
+
+/// What a restore will bring back.
+#[derive(Clone, Debug, Default)]
+pub struct RestorePlan {
+    /// The names of the chosen snapshots.
+    pub snapshots: Vec<String>,
+    /// One description for each chosen snapshot that is much smaller than an earlier one.
+    pub shrinkage: Vec<String>,
+    pub(super) chosen: Vec<Snapshot>,
+    /// The snapshots among them whose rules, silences and searches are wanted.
+    pub(super) state_of: BTreeSet<String>,
+    /// The packs, with the number of their lines where it is known.
+    pub(super) packs: BTreeMap<String, Option<u64>>,
+    /// What the chosen snapshots do not hold.
+    pub(super) missing: Vec<String>,
+    pub(super) warnings: Vec<String>,
+    /// The tenants and days of which only earlier snapshots have packs.
+    pub(super) earlier_days: BTreeSet<(String, Day)>,
+    /// The name and the latest time of the snapshots that the restored node continues.
+    pub(super) continues: Option<(String, i64)>,
+}
+
+/// Reads a backup and chooses the snapshots.
+///
+/// # Errors
+/// The backup cannot be read, or holds no such snapshot.
+pub async fn plan_restore(env: &Env, place: &ChunkStore, options: &RestoreOptions) -> Result<RestorePlan> {
+    let catalog = Catalog::read(place).await?;
+    let mut plan = RestorePlan::default();
+    if options.at == At::All {
+        let objects = place.list(PACKS).await?;
+        plan.packs
+            .extend(objects.iter().filter_map(|object| Some((pack_key(&object.key)?.to_owned(), None))));
+        plan.packs.extend(catalog.packs.iter().map(|(key, pack)| (key.clone(), Some(pack.lines))));
+    }
+    ensure!(!catalog.is_empty() || !plan.packs.is_empty(), "it contains no snapshots");
+    if let At::Snapshot { node: None, number } = &options.at
+        && let [first, _, ..] = Vec::from_iter(catalog.nodes.keys())[..]
+    {
+        bail!("it contains snapshots of several nodes; select one, as in --at {first}/{number}");
+    }
+    for (node, entries) in &catalog.nodes {
+        let Some(position) = choose(node, entries, &options.at) else {
+            if matches!(options.at, At::Time(_)) {
+                plan.warnings
+                    .push(format!("node `{node}` has no snapshot up to that time, and was left out"));
+            }
+            continue;
+        };
+        Box::pin(plan.add(place, &entries[..=position], &options.at)).await?;
+    }
+    for unusable in &catalog.unusable {
+        let chosen =
+            plan.chosen.iter().filter(|snapshot| snapshot.node == unusable.node && !snapshot.is_imported);
+        let is_newer = chosen.map(|snapshot| snapshot.number).max() <= Some(unusable.number);
+        match &options.at {
+            At::Latest | At::All if is_newer => plan.missing.push(unusable.to_string()),
+            At::Time(_) if is_newer => plan.warnings.push(unusable.to_string()),
+            _ => {}
+        }
+    }
+    if plan.chosen.is_empty() && plan.packs.is_empty() {
+        bail!(
+            "it contains no usable snapshot that matches; `grapevine backup list` shows the snapshots, \
+             and --all restores every pack"
+        );
+    }
+
+    let is_wanted = |snapshot: &&Snapshot| {
+        options.node.as_ref().is_none_or(|name| [&snapshot.node, &snapshot.host].contains(&name))
+    };
+    plan.state_of = plan.chosen.iter().filter(is_wanted).map(Snapshot::id).collect();
+    if let Some(name) = options.node.as_ref().filter(|_| plan.state_of.is_empty()) {
+        bail!("--node {name} matches none of the snapshots {}", plan.snapshots.join(", "));
+    }
+    plan.snapshots = plan.chosen.iter().map(Snapshot::id).collect();
+    if let [first, ..] = &plan.chosen[..]
+        && plan.chosen.iter().all(|snapshot| snapshot.node == first.node && snapshot.cluster.is_none())
+    {
+        plan.continues =
+            catalog.of(&first.node).last().map(|entry| (first.node.clone(), entry.snapshot.time));
+    }
+    // A node that is still in its cluster only needs its own part.
+    let dir = env.data_dir.clone();
+    if !env.exec.run(Lane::Disk, move || node_state::key(&dir).is_ok_and(|key| key.is_some())).await {
+        plan.missing.extend(uncovered(&plan.chosen));
+    }
+    Ok(plan)
+}
+
+/// The position of the snapshot of one node that is to be restored.
+fn choose(node: &str, entries: &[Entry], at: &At) -> Option<usize> {
+    let all = entries.iter().map(|entry| &entry.snapshot).enumerate();
+    let chosen = match at {
+        At::Latest | At::All => all.max_by_key(|(position, _)| *position),
+        At::Time(time) => {
+            all.filter(|(_, snapshot)| snapshot.time <= *time).max_by_key(|(_, snapshot)| snapshot.time)
+        }
+        At::Snapshot { node: wanted, number } => all
+            .filter(|(_, snapshot)| {
+                snapshot.number == *number && wanted.as_ref().is_none_or(|wanted| wanted == node)
+            })
+            .max_by_key(|(position, _)| *position),
+    };
+    chosen.map(|(position, _)| position)
+}
+
+impl RestorePlan {
+    /// Adds the last of a node's snapshots, and those that concurrent runs wrote under the same number.
+    async fn add(&mut self, place: &ChunkStore, history: &[Entry], at: &At) -> Result<()> {
+        let Some(last) = history.last() else { return Ok(()) };
+        let mut entries: Vec<&Entry> =
+            history.iter().filter(|entry| entry.snapshot.number == last.snapshot.number).collect();
+        let larger = before_loss(&snapshots(history));
+        if *at == At::All {
+            entries.extend(larger.iter().map(|position| &history[*position]));
+        } else {
+            self.shrinkage.extend(larger.first().map(|position| {
+                let (small, large) = (&last.snapshot, &history[*position].snapshot);
+                format!(
+                    "snapshot {} has {} lines, but the earlier snapshot {} has {}; restore that one with --at {}, or \
+                     everything in the backup with --all",
+                    small.id(),
+                    small.lines,
+                    large.id(),
+                    large.lines,
+                    large.id()
+                )
+            }));
+            for (tenant, days) in history.iter().flat_map(|entry| &entry.days) {
+                let is_chosen = |day: &&Day| last.days.get(tenant).is_some_and(|chosen| chosen.contains(day));
+                self.earlier_days
+                    .extend(days.iter().filter(|day| !is_chosen(day)).map(|day| (tenant.clone(), *day)));
+            }
+        }
+        for entry in entries {
+            let manifest = entry.manifest(place).await?;
+            self.packs.extend(manifest.packs.into_iter().map(|(key, pack)| (key, Some(pack.lines))));
+            let id = manifest.snapshot.id();
+            self.missing.extend(
+                manifest.snapshot.missing.iter().map(|text| format!("snapshot {id} is incomplete: {text}")),
+            );
+            self.snapshots.push(id);
+            self.chosen.push(manifest.snapshot);
+        }
+        Ok(())
+    }
+}
+
+/// Says which nodes are missing if the snapshots do not cover every stream of a cluster whose nodes have their own packs.
+fn uncovered(chosen: &[Snapshot]) -> Option<String> {
+    let members = || chosen.iter().filter_map(|snapshot| Some((snapshot.time, snapshot.cluster.as_ref()?)));
+    let (newest, cluster) =
+        members().max_by_key(|(time, _)| *time).filter(|(_, cluster)| !cluster.is_store_shared)?;
+    let recent = || members().filter(|(time, _)| newest.saturating_sub(*time) <= COVERAGE_SECONDS);
+    let absent = cluster.others.iter().filter(|name| !recent().any(|(_, member)| member.name == **name));
+    let absent: Vec<&str> = absent.map(String::as_str).collect();
+    // A node that was not in sync only has the streams of which it is the primary.
+    let unreliable = absent.len() + recent().filter(|(_, member)| !member.is_in_sync).count();
+    let replicas = cluster.replication_factor.min(cluster.others.len() + 1);
+    (!absent.is_empty() && unreliable >= replicas).then(|| {
+        format!(
+            "the cluster's nodes {} have no recent snapshot here, so their streams may be missing",
+            absent.join(", ")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Snapshot, uncovered};
+    use crate::backup::ClusterInfo;
+
+    /// The snapshots of the first `count` of `nodes` nodes, with three replicas.
+    fn cluster(nodes: usize, count: usize, is_in_sync: bool, is_store_shared: bool) -> Vec<Snapshot> {
+        let snapshot = |own: usize| {
+            let others = (0..nodes).filter(|other| *other != own).map(|other| format!("n{other}")).collect();
+            let name = format!("n{own}");
+            let cluster = ClusterInfo { name, others, replication_factor: 3, is_store_shared, is_in_sync };
+            Snapshot { cluster: Some(cluster), ..Snapshot::default() }
+        };
+        (0..count).map(snapshot).collect()
+    }
+
+    #[test]
+    fn a_cluster_is_covered_if_every_stream_has_a_replica_with_a_snapshot() {
+        assert_eq!(uncovered(&cluster(3, 1, true, false)), None);
+        assert_eq!(uncovered(&cluster(5, 3, true, false)), None);
+        assert_eq!(uncovered(&cluster(5, 1, false, true)), None);
+        assert_eq!(uncovered(&cluster(3, 3, false, false)), None);
+        assert!(uncovered(&cluster(5, 2, true, false)).unwrap().contains("n2, n3, n4"));
+        assert!(uncovered(&cluster(3, 1, false, false)).is_some());
+        let mut outdated = cluster(5, 5, true, false);
+        outdated[0].time = 10 * 86_400;
+        assert!(uncovered(&outdated).unwrap().contains("n1, n2, n3, n4"));
+    }
+}

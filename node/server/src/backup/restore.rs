@@ -1,0 +1,228 @@
+//! Restores the state files and packs of a plan into a stopped node, and indexes the packs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use grapevine_base::config::Config;
+use grapevine_base::config::limits::retention::Retention;
+use grapevine_base::disk::DiskGate;
+use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::workers::Workers;
+use grapevine_ingest::deletes::Deletes;
+use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_ingest::ingester::packs::spool::Spool;
+use grapevine_ingest::tenant::AUDIT_TENANT;
+use grapevine_storage::chunk_store::ChunkStore;
+use grapevine_storage::durable;
+use grapevine_storage::index::{Day, Index, IndexError, IndexOptions, PackId};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::copy::{Fault, Origin, ReadFailures, Writer, check};
+use super::manifest::pack_object;
+use super::merge::{MergeReport, merge_state};
+use super::plan::RestorePlan;
+use super::status::{RESTORE_MARKER, Status};
+use crate::compactor::Compactor;
+use crate::compactor::ownership::Everything;
+use crate::compactor::storage::Storage;
+
+/// The result of a restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RestoreReport {
+    /// The number of packs in the plan.
+    pub packs: usize,
+    /// The number of packs that were copied because the node did not have them.
+    pub copied: usize,
+    /// The number of packs that were copied because the node's were damaged.
+    pub replaced: usize,
+    /// The lines in the packs of the plan that the node has now.
+    pub lines: u64,
+    /// One line for each kind of state that was restored, as in `rule groups: 2`.
+    pub state: Vec<String>,
+    /// What could not be restored.
+    pub missing: Vec<String>,
+    /// What the operator should know, although it does not make the restore incomplete.
+    pub warnings: Vec<String>,
+}
+
+impl RestoreReport {
+    /// Whether the node has everything that it had when the snapshots were taken.
+    pub fn is_complete(&self) -> bool {
+        self.missing.is_empty()
+    }
+}
+
+/// Restores into `env.data_dir` and `store`. The node must be stopped. Its intact packs are kept, so an interrupted restore
+/// can be run again; until then, the node warns in every query that lines may be missing.
+///
+/// # Errors
+/// One of the stores is unavailable, or the node's disk cannot be written.
+pub async fn restore(
+    env: &Env,
+    config: &Config,
+    store: &ChunkStore,
+    place: &ChunkStore,
+    plan: RestorePlan,
+) -> Result<RestoreReport> {
+    let (dir, marker) = (env.data_dir.clone(), env.data_dir.join(RESTORE_MARKER));
+    let begin = {
+        let (dir, marker) = (dir.clone(), marker.clone());
+        move || {
+            durable::create_dir_all(&dir)?;
+            std::fs::File::create(marker)?.sync_all()?;
+            durable::sync_dir(&dir)
+        }
+    };
+    env.exec.run(Lane::Disk, begin).await.with_context(|| format!("create `{}`", marker.display()))?;
+
+    if let Some(confirmed) = plan.chosen.iter().filter_map(|snapshot| snapshot.confirmed_time).max() {
+        grapevine_base::clock::restore_time(env, confirmed).await.context("restore the confirmed time")?;
+    }
+
+    let mut days: BTreeMap<&str, BTreeSet<Day>> = BTreeMap::new();
+    for name in plan.packs.keys().filter_map(|key| PackName::parse(key)) {
+        days.entry(name.tenant).or_default().insert(name.day);
+    }
+    // Delete requests come first, so that no restored line is visible without them.
+    let MergeReport { restored, missing, warnings } = Box::pin(merge_state(env, place, &plan, &days)).await?;
+    let mut report = RestoreReport {
+        packs: plan.packs.len(),
+        state: restored,
+        missing: [plan.missing.clone(), missing].concat(),
+        warnings: [plan.warnings.clone(), warnings].concat(),
+        ..RestoreReport::default()
+    };
+    let lost = Box::pin(restore_packs(env, store, place, &plan, &mut report)).await?;
+    let retention = Arc::new(Retention::new(&config.tenant_limits())?);
+    warn_about_days(env, &retention, &plan, &days, &mut report);
+    let days = days.into_values().flatten().collect();
+    Box::pin(index_packs(env, config, store, retention, days, lost, &mut report)).await?;
+
+    let finish = move || {
+        if let Some(snapshot) = plan.continues {
+            Status { snapshot: Some(snapshot), ..Status::read(&dir) }.write(&dir)?;
+        }
+        std::fs::remove_file(marker)?;
+        durable::sync_dir(&dir)
+    };
+    env.exec.run(Lane::Disk, finish).await.context("finish the restore")?;
+    Ok(report)
+}
+
+/// Copies the packs that are missing or damaged on the node. Returns the keys of those that remain so.
+async fn restore_packs(
+    env: &Env,
+    store: &ChunkStore,
+    place: &ChunkStore,
+    plan: &RestorePlan,
+    report: &mut RestoreReport,
+) -> Result<Vec<String>> {
+    let name = format!("restore-{:x}", xxh3_64(plan.snapshots.concat().as_bytes()));
+    let writer = Writer::new(env, store, &name).await;
+    let own: BTreeSet<String> = store.list("").await?.into_iter().map(|object| object.key).collect();
+    let (mut lost, mut failures) = (Vec::new(), ReadFailures::default());
+    for (key, lines) in &plan.packs {
+        let is_present = own.contains(key);
+        if is_present && check(env, Origin::Object(store, key), key).await.is_ok() {
+            report.lines = report.lines.saturating_add(lines.unwrap_or(0));
+            continue;
+        }
+        let copied = writer.copy_pack(Origin::Object(place, &pack_object(key)), key, key, *lines).await?;
+        failures.record(copied.as_ref().err())?;
+        match copied {
+            Ok(pack) => {
+                report.lines = report.lines.saturating_add(pack.lines);
+                *if is_present { &mut report.replaced } else { &mut report.copied } += 1;
+            }
+            Err(fault) => {
+                let lines = lines.map_or_else(String::new, |lines| format!(" with {lines} lines"));
+                let preposition = if matches!(fault, Fault::Damaged) { "in" } else { "from" };
+                report.missing.push(format!("pack `{key}`{lines} {fault} {preposition} the backup"));
+                lost.push(key.clone());
+            }
+        }
+    }
+    Ok(lost)
+}
+
+/// Warns about restored days that retention will delete, and about days that only earlier snapshots have.
+fn warn_about_days(
+    env: &Env,
+    retention: &Retention,
+    plan: &RestorePlan,
+    days: &BTreeMap<&str, BTreeSet<Day>>,
+    report: &mut RestoreReport,
+) {
+    let is_past = |tenant: &str, day: Day| retention.is_day_expired(tenant, day, env.clock.now());
+    if let Some(last) = days.get(AUDIT_TENANT).into_iter().flatten().rfind(|day| is_past(AUDIT_TENANT, **day))
+    {
+        report.warnings.push(format!(
+            "the audit records up to {last} are past their retention period, so the node will delete them; to keep \
+             them, raise `audit.retention_period` and restore again"
+        ));
+    }
+    let is_expired = |tenant: &str, day: Day| tenant != AUDIT_TENANT && is_past(tenant, day);
+    let restored = days.iter().flat_map(|(tenant, days)| days.iter().map(move |day| (*tenant, *day)));
+    let expired: BTreeSet<Day> =
+        restored.filter(|(tenant, day)| is_expired(tenant, *day)).map(|(_, day)| day).collect();
+    if let (Some(first), Some(last)) = (expired.first(), expired.last()) {
+        report.warnings.push(format!(
+            "the days from {first} to {last} are past the retention period, so the node will delete them; to keep them, \
+             raise `limits.retention_period` and restore again"
+        ));
+    }
+    let is_left_out = |(tenant, day): &&(String, Day)| {
+        !is_expired(tenant, *day) && !days.get(tenant.as_str()).is_some_and(|days| days.contains(day))
+    };
+    let left_out: BTreeSet<Day> = plan.earlier_days.iter().filter(is_left_out).map(|(_, day)| *day).collect();
+    if let (Some(first), Some(last)) = (left_out.first(), left_out.last()) {
+        report.warnings.push(format!(
+            "only earlier snapshots have packs for {} days from {first} to {last}; --all restores those too",
+            left_out.len()
+        ));
+    }
+}
+
+/// Rebuilds the index of the restored days, and records the lost packs there so that queries warn about them.
+async fn index_packs(
+    env: &Env,
+    config: &Config,
+    store: &ChunkStore,
+    retention: Arc<Retention>,
+    days: BTreeSet<Day>,
+    lost: Vec<String>,
+    report: &mut RestoreReport,
+) -> Result<()> {
+    let dir = env.data_dir.clone();
+    let open = move || {
+        anyhow::Ok((
+            Index::open(&dir.join("index"), IndexOptions::default())?,
+            Spool::open(&dir.join("spool"))?,
+        ))
+    };
+    let (index, spool) = env.exec.run(Lane::Disk, open).await?;
+    let (index, metrics) = (Arc::new(index), Metrics::new());
+    let deletes =
+        Deletes::open(env.clone(), Arc::new(config.tenant_limits()), retention.clone(), None).await?;
+    let storage = Storage::new(env.clone(), index.clone(), store.clone(), spool, Arc::new(Everything));
+    let (disk, workers) = (Arc::new(DiskGate::default()), Workers::new(metrics.clone()));
+    let keeper = Compactor::over(storage, config, retention, Arc::new(deletes), disk, &workers, metrics);
+    for day in days {
+        // The old index would ignore a restored pack that it remembers as expired or compacted.
+        let unreadable = keeper.rebuild_day(day).await?.unreadable.into_iter();
+        let unreadable = unreadable.filter(|(key, _)| lost.binary_search(key).is_err());
+        report.missing.extend(unreadable.map(|(key, why)| format!("pack `{key}` cannot be indexed: {why}")));
+    }
+    let record = move || {
+        for key in &lost {
+            let Some(name) = PackName::parse(key) else { continue };
+            index.day_or_create(name.day)?.note_lost(PackId(name.content_hash), key)?;
+        }
+        Ok::<_, IndexError>(())
+    };
+    Ok(env.exec.run(Lane::Disk, record).await?)
+}

@@ -1,0 +1,236 @@
+//! What a node remembers of its backups and restores, and the problems that it reports about them.
+//!
+//! The status file is overwritten in place and never grows, so it can be updated on a full disk.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::telemetry::problems::{INCOMPLETE_RESTORE, Problem};
+use grapevine_storage::durable;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Nanoseconds in a second. Times in a backup are whole seconds since 1970.
+pub(super) const SECOND: i64 = 1_000_000_000;
+const STATUS_FILE: &str = "backup.status";
+/// The size of the status file: a hexadecimal checksum, JSON and padding.
+const STATUS_BYTES: usize = 4096;
+const CHECKSUM_DIGITS: usize = 16;
+/// The longest text in the status file, chosen so that all of them fit even if every byte is escaped.
+const TEXT_BYTES_MAX: usize = 640;
+/// Exists from the beginning of a restore until its end.
+pub(super) const RESTORE_MARKER: &str = "restore.incomplete";
+/// Holds eight random bytes that identify the last restore of a hub. Its sites then check which of their lines it has lost.
+pub(crate) const RESTORE_ID_FILE: &str = "restore.id";
+const STALE_BACKUP: &str = "stale_backup";
+const FAILED_BACKUP: &str = "failed_backup";
+/// How often a node rereads the status file.
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The result of the backups of a node so far. A single run is described by the same type.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// The node's name in the backup and the time of the latest snapshot that it made or restored.
+    pub snapshot: Option<(String, i64)>,
+    /// The time of the latest complete snapshot, in seconds since 1970.
+    pub(crate) last_success: Option<i64>,
+    /// What went wrong in the latest run.
+    pub(crate) failure: Option<String>,
+    /// Where the latest run wrote to.
+    pub place: String,
+}
+
+impl Status {
+    /// Returns an empty status if there is no file, and a failure if it is damaged.
+    pub fn read(data_dir: &Path) -> Self {
+        match durable::read(&data_dir.join(STATUS_FILE), STATUS_BYTES as u64) {
+            Ok(None) => Status::default(),
+            // Creating the file on a full disk leaves it empty.
+            Ok(Some(bytes)) if bytes.is_empty() => Status::default(),
+            read => read.ok().flatten().and_then(|bytes| Self::decode(&bytes)).unwrap_or_else(|| Status {
+                failure: Some(format!("its result is unknown, because `{STATUS_FILE}` is damaged")),
+                ..Status::default()
+            }),
+        }
+    }
+
+    pub fn write(&self, data_dir: &Path) -> io::Result<()> {
+        let file =
+            File::options().write(true).create(true).truncate(false).open(data_dir.join(STATUS_FILE))?;
+        file.write_all_at(&self.encode(), 0)?;
+        file.sync_all()
+    }
+
+    /// The status after one more run.
+    pub fn after(&self, run: Status) -> Self {
+        let shorten = |text: String| {
+            let printable: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
+            let end =
+                (0..=TEXT_BYTES_MAX.min(printable.len())).rev().find(|end| printable.is_char_boundary(*end));
+            printable[..end.unwrap_or(0)].to_owned()
+        };
+        Status {
+            snapshot: run
+                .snapshot
+                .or_else(|| self.snapshot.clone())
+                .map(|(name, time)| (shorten(name), time)),
+            last_success: run.last_success.or(self.last_success),
+            failure: run.failure.map(shorten),
+            place: shorten(run.place),
+        }
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mut json = serde_json::to_vec(self).unwrap_or_default();
+        json.resize(STATUS_BYTES - CHECKSUM_DIGITS, b' ');
+        [format!("{:016x}", xxh3_64(&json)).into_bytes(), json].concat()
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (checksum, json) = bytes.split_at_checked(CHECKSUM_DIGITS)?;
+        (checksum == format!("{:016x}", xxh3_64(json)).as_bytes())
+            .then(|| serde_json::from_slice(json).ok())?
+    }
+}
+
+/// Reports a stale or failed backup and an incomplete restore.
+#[derive(Debug)]
+pub(crate) struct BackupMonitor {
+    env: Env,
+    metrics: Arc<Metrics>,
+    state: Mutex<State>,
+    /// Keeps a check from reading the file while it is overwritten.
+    file: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug)]
+struct State {
+    /// It is newer than the file if the file could not be written.
+    status: Status,
+    last_read: Status,
+    /// Since when this process has known of the last success. A clock that was set back does not hide that age.
+    known_since: Instant,
+}
+
+impl State {
+    fn set(&mut self, status: Status) {
+        if status.last_success != self.status.last_success {
+            self.known_since = Instant::now();
+        }
+        self.status = status;
+    }
+}
+
+impl BackupMonitor {
+    pub(crate) fn new(env: Env, metrics: Arc<Metrics>) -> Self {
+        let state =
+            State { status: Status::default(), last_read: Status::default(), known_since: Instant::now() };
+        BackupMonitor { env, metrics, state: Mutex::new(state), file: tokio::sync::Mutex::default() }
+    }
+
+    /// Records the result of a run.
+    pub(crate) async fn record(&self, run: Status, age_max: Duration) {
+        self.check(age_max).await;
+        {
+            let _file = self.file.lock().await;
+            let (status, dir) = (lock(&self.state).status.after(run), self.env.data_dir.clone());
+            lock(&self.state).set(status.clone());
+            if let Err(error) = self.env.exec.run(Lane::Disk, move || status.write(&dir)).await {
+                tracing::warn!(%error, "failed to write the backup status; keeping it in memory");
+            }
+        }
+        self.check(age_max).await;
+    }
+
+    /// Rereads the files, which a command may have changed, and updates the problems and the metric.
+    pub(crate) async fn check(&self, age_max: Duration) {
+        let (_file, dir) = (self.file.lock().await, self.env.data_dir.clone());
+        let read = move || (Status::read(&dir), dir.join(RESTORE_MARKER).exists());
+        let (read, is_half_restored) = self.env.exec.run(Lane::Disk, read).await;
+        let (status, known_for) = {
+            let mut state = lock(&self.state);
+            if read != state.last_read {
+                state.last_read = read.clone();
+                state.set(read);
+            }
+            (state.status.clone(), state.known_since.elapsed())
+        };
+        self.metrics.backup_last_success.set(status.last_success.unwrap_or(0));
+
+        let place = if status.place.is_empty() { "PLACE" } else { &status.place };
+        let quote = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
+        let dir = std::path::absolute(&self.env.data_dir).unwrap_or_default().display().to_string();
+        let fix = format!("grapevine backup --data-dir {} {}", quote(&dir), quote(place));
+        let problem = |description| (!age_max.is_zero()).then(|| Problem { description, fix: fix.clone() });
+        let age = status.last_success.map(|time| {
+            let seconds = (self.env.clock.now() / SECOND).saturating_sub(time);
+            Duration::from_secs(u64::try_from(seconds).unwrap_or(0)).max(known_for)
+        });
+        let stale = age.filter(|age| *age > age_max).map(|age| {
+            let hours = age.as_secs() / 3600;
+            format!(
+                "the last complete backup is {hours} hours old, which exceeds `housekeeping.backup_age_max`"
+            )
+        });
+        self.show(STALE_BACKUP, stale.and_then(problem));
+        let failed =
+            status.failure.as_ref().map(|failure| format!("the last backup needs attention: {failure}"));
+        self.show(FAILED_BACKUP, failed.and_then(problem));
+        let half_restored = is_half_restored.then(|| Problem {
+            description: "a restore of this node did not finish: lines may be missing".to_owned(),
+            fix: format!(
+                "grapevine restore PLACE  # or accept the loss: rm {}/{RESTORE_MARKER}",
+                quote(&dir)
+            ),
+        });
+        self.show(INCOMPLETE_RESTORE, half_restored);
+    }
+
+    fn show(&self, kind: &'static str, problem: Option<Problem>) {
+        let problems = &self.metrics.problems;
+        match problem {
+            Some(problem) => {
+                let description = problem.description.clone();
+                if problems.report(kind, "", problem) {
+                    tracing::warn!("{description}");
+                }
+            }
+            // Clearing creates the metric's series, which a node without backups does not need.
+            None if problems.find(kind, "").is_some() => drop(problems.clear(kind, "")),
+            None => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::{prop_assert_eq, proptest};
+
+    use super::{STATUS_BYTES, Status};
+
+    proptest! {
+        #[test]
+        fn any_status_fits_the_file_and_a_flipped_bit_is_detected(
+            text in "[\"\\\\\u{1}ä]{0,900}",
+            time: i64,
+            bit in 0..8 * STATUS_BYTES,
+        ) {
+            let snapshot = Some((text.clone(), time));
+            let run = Status { snapshot, last_success: Some(time), failure: Some(text.clone()), place: text };
+            let status = Status::default().after(run);
+            let mut bytes = status.encode();
+            prop_assert_eq!((bytes.len(), Status::decode(&bytes)), (STATUS_BYTES, Some(status)));
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            prop_assert_eq!(Status::decode(&bytes), None);
+        }
+    }
+}

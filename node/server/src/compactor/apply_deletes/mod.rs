@@ -1,0 +1,355 @@
+//! Processes delete requests by rewriting the affected packs without the deleted entries.
+//!
+//! Processing starts when the request can no longer be cancelled. Heads with matching entries are flushed
+//! first. Then every pack of the affected days is scanned, and a pack with matching entries is replaced as in
+//! a compaction: the new pack is durable before one transaction swaps it in, and the old object is deleted
+//! after a grace period. A request is complete when no pack or head contains a matching entry and the
+//! replaced objects are deleted, so that even an index rebuild cannot bring an entry back. Processing can
+//! restart at any point; the state in memory only avoids repeated scans.
+//!
+//! In a cluster, each node rewrites the packs of which it is the primary, and waits for the other nodes to
+//! rewrite theirs. Packs that appear later are scanned for as long as the request is due.
+
+pub mod progress;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use anyhow::Context;
+use grapevine_base::disk::{DiskGate, Watermark};
+use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::workers::worker::Worker;
+use grapevine_ingest::deletes::matcher::{Deletion, Eraser};
+use grapevine_ingest::deletes::{DeleteError, DeleteRequest, Deletes};
+use grapevine_ingest::ingester::Ingester;
+use grapevine_ingest::ingester::packs::group_bloom;
+use grapevine_ingest::ingester::packs::records::object_key;
+use grapevine_storage::index::{Day, DayIndex, IndexError, NewPack, PackId, PackRecord, PackState};
+use grapevine_storage::pack::{Level, PackReader, matches_any_entry};
+use grapevine_storage::stream::StreamId;
+
+pub use self::progress::Progress;
+use super::compaction::{Unmergeable, is_passing};
+use super::storage::Storage;
+
+/// The maximum number of a tenant's requests that are processed together, so that a pack is rewritten once for all of
+/// them. It corresponds to Loki's `delete_batch_size`.
+const REQUESTS_AT_ONCE: usize = 70;
+/// The maximum number of packs to scan in one round. It limits how long other maintenance waits.
+const PACKS_A_ROUND: usize = 32;
+
+/// The compiled requests of one tenant.
+struct Batch {
+    tenant: String,
+    requests: Vec<DeleteRequest>,
+    deletions: Vec<Arc<Deletion>>,
+}
+
+/// The findings of one round for one request.
+#[derive(Clone, Debug, Default)]
+struct Round {
+    packs: usize,
+    clean: usize,
+    is_pending: bool,
+    given_up: Vec<i64>,
+}
+
+/// The index state of a day.
+struct DayPacks {
+    is_incomplete: bool,
+    packs: Vec<(PackId, PackRecord)>,
+}
+
+impl Batch {
+    fn new(tenant: String, mut requests: Vec<DeleteRequest>, deletes: &Deletes) -> anyhow::Result<Self> {
+        requests.truncate(REQUESTS_AT_ONCE);
+        let compile =
+            |request: &DeleteRequest| deletes.compile(request).map(Arc::new).map_err(anyhow::Error::msg);
+        let deletions = requests.iter().map(compile).collect::<anyhow::Result<_>>()?;
+        Ok(Batch { tenant, requests, deletions })
+    }
+
+    /// The requests that overlap an inclusive time range.
+    fn overlapping(&self, first: i64, last: i64) -> impl Iterator<Item = usize> + '_ {
+        (0..self.deletions.len()).filter(move |n| self.deletions[*n].overlaps(first, last))
+    }
+
+    fn overlaps_day(&self, day: Day) -> bool {
+        let times = day.timestamps();
+        self.overlapping(*times.start(), *times.end()).next().is_some()
+    }
+
+    /// The requests that may match entries in heads.
+    fn in_heads(&self, ingester: &Ingester) -> BTreeSet<usize> {
+        let heads = ingester.heads().of_tenant(&self.tenant, Day(i32::MIN), Day(i32::MAX));
+        let concerned = heads.iter().flat_map(|head| {
+            let (first, last) = head.time_range().unwrap_or((i64::MAX, i64::MIN));
+            self.overlapping(first, last).filter(|n| self.deletions[*n].selects(&head.labels))
+        });
+        concerned.collect()
+    }
+}
+
+/// Processes delete requests.
+#[derive(Debug)]
+pub(crate) struct Deleter {
+    pub(crate) storage: Arc<Storage>,
+    pub(crate) deletes: Arc<Deletes>,
+    /// How full the disk is.
+    pub(crate) disk: Arc<DiskGate>,
+    pub(crate) unmergeable: Arc<Unmergeable>,
+    /// The progress of each request, by tenant and ID.
+    pub(crate) erasing: Mutex<BTreeMap<(String, String), Progress>>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) worker: Arc<Worker>,
+}
+
+impl Deleter {
+    /// Runs one round over the requests that are due.
+    pub(crate) async fn erase(&self, ingester: &Ingester) -> anyhow::Result<()> {
+        if self.disk.watermark() >= Watermark::ReadOnly {
+            return Ok(());
+        }
+        let mut by_tenant: BTreeMap<String, Vec<DeleteRequest>> = BTreeMap::new();
+        for request in self.deletes.due() {
+            by_tenant.entry(request.tenant.clone()).or_default().push(request);
+        }
+        let is_due = |(tenant, id): &(String, String)| {
+            by_tenant.get(tenant).is_some_and(|requests| requests.iter().any(|request| request.id == *id))
+        };
+        lock(&self.erasing).retain(|name, _| is_due(name));
+        let mut outcome = Ok(());
+        let mut budget = PACKS_A_ROUND;
+        for (tenant, requests) in by_tenant {
+            let batch = Batch::new(tenant, requests, &self.deletes)?;
+            let erased = self.erase_batch(batch, ingester, &mut budget).await;
+            outcome = outcome.and(erased);
+        }
+        outcome
+    }
+
+    async fn erase_batch(&self, batch: Batch, ingester: &Ingester, budget: &mut usize) -> anyhow::Result<()> {
+        let mut rounds = vec![Round::default(); batch.requests.len()];
+        if !batch.in_heads(ingester).is_empty() {
+            // Flush all heads, so that the text is removed from the WAL too.
+            ingester.flush_all().await.context("failed to flush the entries to be deleted")?;
+            // Entries whose primary is another node stay in the heads until that node announces their pack.
+            batch.in_heads(ingester).into_iter().for_each(|n| rounds[n].is_pending = true);
+        }
+        let mut outcome = Ok(());
+        for day in self.storage.days().await?.into_iter().filter(|day| batch.overlaps_day(*day)) {
+            outcome = outcome.and(self.erase_day(day, &batch, &mut rounds, budget).await);
+        }
+        for (request, round) in batch.requests.iter().zip(rounds) {
+            if self.deletes.is_done_here(request) {
+                continue;
+            }
+            self.deletes.note_progress(request, round.clean, round.packs);
+            if self.is_done(request, &round) {
+                match self.deletes.mark_processed(&request.tenant, &request.id).await {
+                    // The request was cancelled by force at the last moment.
+                    Err(DeleteError::Unknown) => continue,
+                    marked => marked?,
+                }
+                self.metrics.deletes_processed.inc();
+                tracing::info!(tenant = request.tenant, id = request.id, "processed a delete request");
+            }
+        }
+        outcome
+    }
+
+    fn is_done(&self, request: &DeleteRequest, round: &Round) -> bool {
+        let now = self.storage.env.clock.now();
+        let mut erasing = lock(&self.erasing);
+        let progress = erasing.entry((request.tenant.clone(), request.id.clone())).or_default();
+        progress.is_done(round.is_pending, &round.given_up, now)
+    }
+
+    async fn erase_day(
+        &self,
+        day: Day,
+        batch: &Batch,
+        rounds: &mut [Round],
+        budget: &mut usize,
+    ) -> anyhow::Result<()> {
+        let Some(index) = self.storage.open(day).await? else { return Ok(()) };
+        let (of_day, tenant) = (index.clone(), batch.tenant.clone());
+        let look = move || {
+            // Record this first, so that no pack from before the deletion is mistaken for its result.
+            of_day.note_erased(&tenant)?;
+            day_packs(&of_day, &tenant)
+        };
+        let known = self.storage.env.exec.run(Lane::Disk, look).await?;
+        let (mut outcome, total) = (Ok(()), known.packs.len() as u64);
+        for (done, (id, record)) in (0..).zip(known.packs) {
+            self.worker.progress(done, total);
+            let concerned: Vec<usize> = batch.overlapping(record.first_ts, record.last_ts).collect();
+            let erased = self.erase_pack_once(day, id, record, batch, &concerned, budget).await;
+            for n in concerned {
+                rounds[n].packs += 1;
+                match erased {
+                    Ok(true) => rounds[n].clean += 1,
+                    _ => rounds[n].is_pending = true,
+                }
+            }
+            outcome = outcome.and(erased.map(drop));
+        }
+        // Do this last, so that the list includes the packs that were just replaced.
+        let tenant = batch.tenant.clone();
+        let given_up = self.storage.env.exec.run(Lane::Disk, move || given_up(&index, &tenant)).await?;
+        let times = day.timestamps();
+        for n in batch.overlapping(*times.start(), *times.end()) {
+            rounds[n].is_pending |= known.is_incomplete;
+            rounds[n].given_up.extend(&given_up);
+        }
+        outcome
+    }
+
+    /// Processes a pack unless that was already done. Returns whether the pack, or its replacement, has no matching
+    /// entries.
+    async fn erase_pack_once(
+        &self,
+        day: Day,
+        id: PackId,
+        record: PackRecord,
+        batch: &Batch,
+        concerned: &[usize],
+        budget: &mut usize,
+    ) -> anyhow::Result<bool> {
+        let left: Vec<usize> = concerned.iter().copied().filter(|n| !self.is_clean(batch, *n, id)).collect();
+        if left.is_empty() {
+            return Ok(true);
+        }
+        let is_primary = self.storage.ownership.tends(&record.object_key);
+        if !is_primary && left.iter().any(|n| self.is_left_to_others(batch, *n, id)) {
+            self.storage.ownership.on_awaited(day);
+            return Ok(false);
+        }
+        // A spooled pack is processed after its upload, and an unreadable one after the next reconciliation.
+        let waits = record.state != PackState::Shipped || lock(&self.unmergeable).contains(&id);
+        if *budget == 0 || waits {
+            return Ok(false);
+        }
+        *budget -= 1;
+        let mut copies = Vec::new();
+        let looked = match is_primary {
+            true => {
+                let deletions = left.iter().map(|n| batch.deletions[*n].clone()).collect();
+                self.erase_pack(day, id, record, deletions, &mut copies).await
+            }
+            false => self.look_for_others(id, record, batch, &left, &mut copies).await,
+        };
+        self.storage.remove_copies(copies).await?;
+        let looked = looked.inspect_err(|error| {
+            if !is_passing(error) {
+                lock(&self.unmergeable).push(id);
+            }
+        });
+        let clean = looked.with_context(|| format!("failed to delete lines of {day} from pack {id}"))?;
+        if !is_primary {
+            return Ok(left.iter().all(|n| self.is_clean(batch, *n, id)));
+        }
+        for n in left {
+            lock(&self.erasing).entry(batch.requests[n].name()).or_default().clean.extend(clean);
+        }
+        Ok(true)
+    }
+
+    fn is_clean(&self, batch: &Batch, n: usize, pack: PackId) -> bool {
+        let erasing = lock(&self.erasing);
+        erasing.get(&batch.requests[n].name()).is_some_and(|progress| progress.clean.contains(&pack))
+    }
+
+    fn is_left_to_others(&self, batch: &Batch, n: usize, pack: PackId) -> bool {
+        let erasing = lock(&self.erasing);
+        erasing.get(&batch.requests[n].name()).is_some_and(|progress| progress.of_others.contains(&pack))
+    }
+
+    /// Determines and caches which requests match a pack whose primary is another node.
+    async fn look_for_others(
+        &self,
+        id: PackId,
+        record: PackRecord,
+        batch: &Batch,
+        concerned: &[usize],
+        copies: &mut Vec<PathBuf>,
+    ) -> anyhow::Result<Option<PackId>> {
+        let path = self.storage.local_copy(&record, copies).await?;
+        let deletions: Vec<Arc<Deletion>> = concerned.iter().map(|n| batch.deletions[*n].clone()).collect();
+        let work = move || {
+            let pack = PackReader::open(File::open(&path)?)?;
+            let live = pack.directory()?.streams.into_iter().map(|stream| stream.id).collect();
+            let held = deletions.chunks(1).map(|one| matches_any_entry(&pack, &mut Eraser::new(one, &live)));
+            Ok::<_, anyhow::Error>(held.collect::<Result<Vec<bool>, _>>()?)
+        };
+        let held = self.storage.env.exec.run(Lane::Seal, work).await?;
+        for (n, is_held) in concerned.iter().zip(held) {
+            let mut erasing = lock(&self.erasing);
+            let progress = erasing.entry(batch.requests[*n].name()).or_default();
+            if is_held { &mut progress.of_others } else { &mut progress.clean }.insert(id);
+        }
+        Ok(None)
+    }
+
+    /// Removes the matching entries from a pack. Returns the resulting pack, if any.
+    async fn erase_pack(
+        &self,
+        day: Day,
+        id: PackId,
+        record: PackRecord,
+        deletions: Vec<Arc<Deletion>>,
+        copies: &mut Vec<PathBuf>,
+    ) -> anyhow::Result<Option<PackId>> {
+        let Some(index) = self.storage.open(day).await? else { return Ok(None) };
+        let path = self.storage.local_copy(&record, copies).await?;
+        let (spool, now) = (self.storage.spool.clone(), self.storage.env.clock.now());
+        let sees_all = self.storage.ownership.sees_all();
+        let work = move || {
+            let live = index.read(|snapshot| snapshot.places(id))?;
+            let mut live: BTreeSet<StreamId> = live.into_iter().map(|(stream, _)| stream).collect();
+            let pack = PackReader::open(File::open(&path)?)?;
+            if !sees_all {
+                live.extend(pack.directory()?.streams.into_iter().map(|stream| stream.id));
+            }
+            let mut eraser = Eraser::new(&deletions, &live);
+            let holds_any = matches_any_entry(&pack, &mut eraser)?;
+            let written = match holds_any {
+                true => spool.sift(&record.tenant, day, &pack, &mut eraser, Level::default())?,
+                false => None,
+            };
+            let Some(summary) = written else {
+                if holds_any {
+                    index.remove_packs(&[id], now)?;
+                }
+                return Ok::<_, anyhow::Error>((!holds_any).then_some((id, false)));
+            };
+            let key = object_key(&record.tenant, day, &summary);
+            let pack = NewPack::of_summary(&record.tenant, &key, PackState::Spooled, &summary, Vec::new());
+            index.put_pack(&[id], &pack, &group_bloom::filters(&spool, &key, &summary), now)?;
+            Ok(Some((pack.id, true)))
+        };
+        let left = self.storage.env.exec.run(Lane::Seal, work).await?;
+        if left.is_none_or(|(_, is_new)| is_new) {
+            self.metrics.packs_erased.inc();
+        }
+        if let Some((by, true)) = left {
+            self.storage.ownership.on_replaced(day, by);
+        }
+        Ok(left.map(|(id, _)| id))
+    }
+}
+
+fn day_packs(index: &DayIndex, tenant: &str) -> Result<DayPacks, IndexError> {
+    let packs = index.read(|snapshot| snapshot.packs())?;
+    let packs = packs.into_iter().filter(|(_, record)| record.tenant == tenant).collect();
+    Ok(DayPacks { is_incomplete: index.is_incomplete()?, packs })
+}
+
+/// The times at which a tenant's remaining objects were marked for deletion.
+fn given_up(index: &DayIndex, tenant: &str) -> Result<Vec<i64>, IndexError> {
+    let own = |(key, when): (String, i64)| (key.split('/').next() == Some(tenant)).then_some(when);
+    Ok(index.given_up()?.into_iter().filter_map(own).collect())
+}

@@ -1,0 +1,532 @@
+//! Rebuilds the index from the packs in the spool and the chunk store.
+//!
+//! Reconciling a day adds every stored pack that is not in the index. It removes nothing, so packs that are
+//! flushed meanwhile are kept. The spool is listed before the chunk store, so a pack that is being uploaded
+//! appears in at least one listing. Packs with a tombstone are not added.
+//!
+//! An unknown pack is indexed rather than deleted, because it may be the only copy of its entries. Missing
+//! packs and invalid objects are handled separately.
+//!
+//! A damaged index keeps its tombstones, so a rebuild indexes neither packs with deleted lines nor compacted
+//! ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::Context;
+use futures_util::future::join_all;
+use grapevine_base::config::limits::retention::Retention;
+use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::telemetry::problems::Problem;
+use grapevine_base::workers::worker::Worker;
+use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_ingest::ingester::packs::spool::Spool;
+use grapevine_storage::index::{
+    Day, DayCatalog, DayIndex, Index, IndexError, NewPack, PackId, PackState, holds,
+};
+use grapevine_storage::pack::{PackError, PackSummary};
+use grapevine_storage::stream::StreamId;
+
+use super::foreign::Foreign;
+use super::pack_footer::tail_bytes;
+use crate::catalog::decision::{Action, Observation, decide};
+use crate::catalog::tombstones::Tombstones;
+use crate::compactor::storage::{Storage, fingerprint};
+
+/// Maximum number of pack footers that are read concurrently.
+const READS_MAX: usize = 8;
+/// How long an index rebuild may delay startup.
+const PREPARE_MAX: Duration = Duration::from_secs(60);
+/// The kind of problem for what a rebuild could not recover.
+const INDEX_STATE_LOST: &str = "index_state_lost";
+
+/// What reconciling a day found.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReconcileReport {
+    /// Packs that were added to the index.
+    pub added: Vec<String>,
+    /// Objects that are named like a pack but cannot be read as one, each with the reason.
+    pub unreadable: Vec<(String, String)>,
+    /// Uploaded packs that contain streams of this node and are no longer in the chunk store.
+    pub missing: Vec<String>,
+    /// Replaced packs that are still in the chunk store, with their sizes.
+    pub replaced: Vec<(String, u64)>,
+}
+
+/// A pack in the chunk store or the spool.
+#[derive(Clone, Debug, Hash)]
+struct Stored {
+    key: String,
+    /// The size in the chunk store, or `None` for a pack in the spool.
+    bytes: Option<u64>,
+}
+
+/// The differences between the stored packs of a day and its index.
+#[derive(Default)]
+struct Compared {
+    /// Stored packs that must be indexed.
+    unknown: Vec<Stored>,
+    /// Uploaded packs that are not in the chunk store.
+    missing: Vec<String>,
+    /// Replaced packs that are still in the chunk store, with their sizes.
+    replaced: Vec<(String, u64)>,
+}
+
+/// Rebuilds the index from the stored packs.
+#[derive(Debug)]
+pub(crate) struct Rebuilder {
+    pub(crate) storage: Arc<Storage>,
+    pub(crate) retention: Arc<Retention>,
+    /// Days whose index stays incomplete, with the keys of the packs that cannot be read.
+    pub(crate) partial: Mutex<BTreeMap<Day, BTreeSet<String>>>,
+    /// Packs that contain none of this node's streams.
+    pub(crate) foreign: Mutex<Foreign>,
+    /// The worker that rebuilds the days whose index was lost.
+    pub(crate) worker: Arc<Worker>,
+    /// The worker whose rate limit applies to reading packs.
+    pub(crate) reconciling: Arc<Worker>,
+    /// Days with an open problem of the kind [`INDEX_STATE_LOST`].
+    pub(crate) reported: Mutex<BTreeSet<Day>>,
+    pub(crate) metrics: Arc<Metrics>,
+}
+
+impl Rebuilder {
+    /// Rebuilds the days whose index was found corrupt or is incomplete, and closes idle days.
+    pub(crate) async fn mend(&self) -> anyhow::Result<()> {
+        let index = self.storage.index.clone();
+        let look = move || {
+            index.tick();
+            let days = index.days()?;
+            let is_incomplete = |day| index.day(day)?.map_or(Ok(false), |day| day.is_incomplete());
+            let states: Vec<_> = days.iter().map(|day| is_incomplete(*day)).collect();
+            Ok::<_, IndexError>((days, states))
+        };
+        let (days, states) = self.storage.env.exec.run(Lane::Disk, look).await?;
+        self.storage.caches.retain(&days);
+        self.report_damage(&days);
+        // Until the node knows its token ranges it indexes nothing, and its queries warn.
+        if !self.storage.ownership.is_settled() {
+            return Ok(());
+        }
+        // One day that cannot be opened does not hold up the others.
+        let mut outcome = Ok(());
+        for (day, is_incomplete) in days.into_iter().zip(states) {
+            match is_incomplete {
+                // Unreadable packs are retried at the next reconciliation.
+                Ok(true) if !lock(&self.partial).contains_key(&day) => {
+                    let found = self.reconcile_day(day).await?;
+                    let (packs, unreadable) = (found.added.len(), found.unreadable.len());
+                    tracing::info!(%day, packs, unreadable, "rebuilt the index of a day");
+                    self.worker.progress(1, 1);
+                }
+                Ok(_) => {}
+                Err(error) => outcome = outcome.and(Err(error)),
+            }
+        }
+        Ok(outcome?)
+    }
+
+    /// Counts the days that were set aside, and reports those whose tombstones are lost. `days` are all days, sorted.
+    fn report_damage(&self, days: &[Day]) {
+        for aside in self.storage.index.take_set_aside() {
+            tracing::warn!(day = %aside.day, reason = aside.reason, "rebuilding the index of a day from its packs");
+            self.metrics.index_days_damaged.inc();
+            lock(&self.partial).remove(&aside.day);
+        }
+        for day in self.storage.index.days_without_tombstones() {
+            let what = "its tombstones were unreadable too, so deleted lines reappear if their old packs are still stored";
+            self.report(day, what);
+        }
+        lock(&self.partial).retain(|day, _| days.binary_search(day).is_ok());
+        lock(&self.reported).retain(|day| {
+            let exists = days.binary_search(day).is_ok();
+            if !exists {
+                self.metrics.problems.clear(INDEX_STATE_LOST, &day.to_string());
+            }
+            exists
+        });
+    }
+
+    fn report(&self, day: Day, what: &str) {
+        if lock(&self.reported).insert(day) {
+            tracing::warn!(%day, "failed to fully rebuild the index of a day: {what}");
+            let description = format!(
+                "the index of {day} was rebuilt, but {what}; check that day, then restart the node to clear this problem"
+            );
+            let problem = Problem { description, fix: "systemctl restart grapevine".to_owned() };
+            self.metrics.problems.report(INDEX_STATE_LOST, &day.to_string(), problem);
+        }
+    }
+
+    /// See [`crate::compactor::Compactor::prepare`].
+    pub(crate) async fn prepare(&self) {
+        let rebuild = async {
+            self.mend().await?;
+            let missing = self.note_missing_days().await?;
+            if !self.storage.ownership.is_settled() {
+                // The node does not know which streams to index until it has joined the ring.
+                return Ok(());
+            }
+            for day in missing {
+                let found = self.reconcile_day(day).await?;
+                tracing::warn!(%day, packs = found.added.len(), "a day was missing from the index; it was rebuilt from its packs");
+            }
+            Ok::<_, anyhow::Error>(())
+        };
+        match tokio::time::timeout(PREPARE_MAX, rebuild).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => {
+                tracing::info!(error = format!("{error:#}"), "failed to scan the stored packs; retrying")
+            }
+            Err(_) => {
+                tracing::info!("the scan of the stored packs is taking long; continuing in the background")
+            }
+        }
+    }
+
+    /// Marks all stored days that are missing from the index as incomplete, before the first of them is
+    /// scanned.
+    pub(crate) async fn note_missing_days(&self) -> anyhow::Result<Vec<Day>> {
+        let known: BTreeSet<Day> = self.storage.days().await?.into_iter().collect();
+        // An index that has some days has scanned the chunk store before.
+        self.storage.index.set_unsure(known.is_empty());
+        let stored = self.stored_days().await?;
+        let missing: Vec<Day> = stored.difference(&known).copied().collect();
+        let (index, days) = (self.storage.index.clone(), missing.clone());
+        let mark =
+            move || days.into_iter().try_for_each(|day| index.day_or_create(day)?.set_incomplete(true));
+        self.storage.env.exec.run(Lane::Disk, mark).await?;
+        self.storage.index.set_unsure(false);
+        Ok(missing)
+    }
+
+    /// Indexes the stored packs of a day that are missing from the index, and logs it.
+    pub(crate) async fn take_in(&self, day: Day) -> anyhow::Result<ReconcileReport> {
+        let found = self.storage.alone(self.reconcile_day(day)).await?;
+        if !found.added.is_empty() {
+            tracing::warn!(%day, packs = found.added.len(), "added packs that were missing from the index");
+        }
+        Ok(found)
+    }
+
+    /// All days that have stored packs or an index, oldest first.
+    pub(crate) async fn stored_days(&self) -> anyhow::Result<BTreeSet<Day>> {
+        let mut days: BTreeSet<Day> = self.storage.days().await?.into_iter().collect();
+        let spooled = self.spooled().await?;
+        days.extend(spooled.iter().filter_map(|key| PackName::parse(key)).map(|name| name.day));
+        for tenant in self.storage.store.folders("").await? {
+            let folders = self.storage.store.folders(&tenant).await?;
+            days.extend(folders.iter().filter_map(|folder| folder.rsplit('/').next()?.parse::<Day>().ok()));
+        }
+        Ok(days)
+    }
+
+    /// See [`crate::compactor::Compactor::rebuild_day`].
+    pub(crate) async fn rebuild_day(&self, day: Day) -> anyhow::Result<ReconcileReport> {
+        let index = self.storage.index.clone();
+        self.storage
+            .env
+            .exec
+            .run(Lane::Disk, move || {
+                index.drop_day(day)?;
+                index.day_or_create(day)?.set_incomplete(true)
+            })
+            .await?;
+        self.reconcile_day(day).await
+    }
+
+    /// Indexes every stored pack of a day that is not in the index. After an error, the packs added so far remain
+    /// indexed.
+    pub(crate) async fn reconcile_day(&self, day: Day) -> anyhow::Result<ReconcileReport> {
+        let index = self.storage.open(day).await?;
+        let Compared { unknown, missing, replaced } = self.compared_if_changed(day, index.as_deref()).await?;
+        let mut found = ReconcileReport { missing, replaced, ..ReconcileReport::default() };
+        let mut unknown = unknown.into_iter();
+        loop {
+            // Read in batches instead of from a buffered stream. Reads that are not polled while a pack is being added
+            // would hold the disk lane's permits, which adding needs too.
+            let batch: Vec<_> = unknown.by_ref().take(READS_MAX).collect();
+            if batch.is_empty() {
+                break;
+            }
+            let summaries = join_all(batch.iter().map(|stored| self.summary(stored))).await;
+            let read = summaries.iter().flatten().map(tail_bytes).sum();
+            self.reconciling.spend(read).await;
+            for (stored, summary) in batch.into_iter().zip(summaries) {
+                match summary? {
+                    Ok(summary) => match self.add(day, &stored, summary).await {
+                        Ok(true) => found.added.push(stored.key),
+                        Ok(false) => {}
+                        Err(error) if error.downcast_ref().is_some_and(is_of_the_pack) => {
+                            found.unreadable.push((stored.key, format!("{error:#}")));
+                        }
+                        // The whole day is retried soon. Otherwise the pack would count as damaged until the
+                        // next full scan.
+                        Err(error) => {
+                            return Err(error.context(format!("failed to index the pack `{}`", stored.key)));
+                        }
+                    },
+                    Err(damage) => found.unreadable.push((stored.key, damage.to_string())),
+                }
+            }
+        }
+        if !found.added.is_empty() {
+            // Other nodes may have tombstones for the added packs.
+            self.storage.ownership.on_awaited(day);
+        }
+        for (key, why) in &found.unreadable {
+            tracing::error!(key, why, "a pack cannot be indexed; run `grapevine pack verify` for details");
+        }
+        found.added.sort_unstable();
+        found.unreadable.sort_unstable();
+        // The day stays incomplete, and queries keep warning, while any pack is unreadable.
+        if found.unreadable.is_empty() {
+            lock(&self.partial).remove(&day);
+            self.set_complete(index).await?;
+        } else if self.is_incomplete(index).await? {
+            lock(&self.partial).insert(day, found.unreadable.iter().map(|(key, _)| key.clone()).collect());
+            found.unreadable.iter().for_each(|(key, _)| self.storage.damage.suspect(key));
+        }
+        Ok(found)
+    }
+
+    async fn is_incomplete(&self, index: Option<Arc<DayIndex>>) -> Result<bool, IndexError> {
+        let look = move || index.map_or(Ok(true), |index| index.is_incomplete());
+        match self.storage.env.exec.run(Lane::Disk, look).await {
+            Err(IndexError::Closed) => Ok(false),
+            is_incomplete => is_incomplete,
+        }
+    }
+
+    /// The keys of the packs that kept the last rebuild of a day from completing.
+    pub(crate) fn unindexable(&self, day: Day) -> BTreeSet<String> {
+        lock(&self.partial).get(&day).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn is_unindexable(&self, day: Day, key: &str) -> bool {
+        lock(&self.partial).get(&day).is_some_and(|keys| keys.contains(key))
+    }
+
+    /// Rebuilds a day again if this pack kept its last rebuild from completing.
+    pub(crate) fn retry(&self, key: &str) {
+        if let Some(name) = PackName::parse(key).filter(|name| self.is_unindexable(name.day, key)) {
+            lock(&self.partial).remove(&name.day);
+            self.worker.wake();
+        }
+    }
+
+    /// `index` is the day as it was before the store was listed. If it has been replaced since, the new one stays incomplete.
+    async fn set_complete(&self, index: Option<Arc<DayIndex>>) -> anyhow::Result<()> {
+        let Some(index) = index else { return Ok(()) };
+        let set = move || if index.is_incomplete()? { index.set_incomplete(false) } else { Ok(()) };
+        match self.storage.env.exec.run(Lane::Disk, set).await {
+            Err(IndexError::Closed) => Ok(()),
+            set => Ok(set?),
+        }
+    }
+
+    /// Like [`Self::compared`], but does not open a day that matched the store last time if neither has changed.
+    async fn compared_if_changed(&self, day: Day, index: Option<&DayIndex>) -> anyhow::Result<Compared> {
+        let cache = &self.storage.caches.reconciled;
+        let (version, reach) = (index.map(|index| cache.version(index)), self.storage.ownership.reach());
+        if let Some(listing) = version.and_then(|version| cache.get(version))
+            && listing == fingerprint((fingerprint(self.stored(day).await?), &reach))
+        {
+            return Ok(Compared::default());
+        }
+        let (compared, listing) = self.compared(day).await?;
+        let matches =
+            compared.unknown.is_empty() && compared.missing.is_empty() && compared.replaced.is_empty();
+        if let Some(version) = version.filter(|_| matches) {
+            cache.put(version, fingerprint((listing, &reach)));
+        }
+        Ok(compared)
+    }
+
+    /// The packs of a day in the spool and in the chunk store.
+    async fn stored(&self, day: Day) -> anyhow::Result<Vec<Stored>> {
+        let of_day = |key: &str| PackName::parse(key).is_some_and(|name| name.day == day);
+        let spooled = self.spooled().await?.into_iter().filter(|key| of_day(key));
+        let mut stored: Vec<Stored> = spooled.map(|key| Stored { key, bytes: None }).collect();
+        for tenant in self.storage.store.folders("").await? {
+            let listed = self.storage.store.list(&format!("{tenant}/{day}")).await?;
+            let packs = listed.into_iter().filter(|object| of_day(&object.key));
+            stored.extend(packs.map(|object| Stored { key: object.key, bytes: Some(object.bytes) }));
+        }
+        Ok(stored)
+    }
+
+    /// Compares the stored packs of a day with its index. Also returns the fingerprint of the listing.
+    async fn compared(&self, day: Day) -> anyhow::Result<(Compared, u64)> {
+        let shipped_before = self.shipped(day).await?;
+        let stored = self.stored(day).await?;
+        let listing = fingerprint(&stored);
+        let index = self.storage.index.clone();
+        let look = move || {
+            let is_rebuilding = index.day(day)?.map_or(Ok(true), |day| day.is_incomplete())?;
+            Ok::<_, IndexError>((catalog_of(&index, day)?, is_rebuilding))
+        };
+        let (mut catalog, is_rebuilding) = self.storage.env.exec.run(Lane::Disk, look).await?;
+        if is_rebuilding {
+            for (id, key) in self.last_copies(day, &stored).await? {
+                catalog.mark_last_copy(id, key);
+            }
+        }
+        let there = stored.iter().filter(|stored| stored.bytes.is_some());
+        let there: BTreeSet<&str> = there.map(|stored| stored.key.as_str()).collect();
+        // A pack that was uploaded or removed during the listing is not missing.
+        let mut missing = self.shipped(day).await?;
+        missing.retain(|key| shipped_before.contains(key) && !there.contains(key.as_str()));
+        let mut compared = Compared { missing: missing.into_iter().collect(), ..Compared::default() };
+        let (reach, foreign) = (self.storage.ownership.reach(), lock(&self.foreign));
+        for stored in stored {
+            let Some(id) = PackName::parse(&stored.key).map(|name| PackId(name.content_hash)) else {
+                continue;
+            };
+            let observation = match stored.bytes {
+                Some(_) => Observation::InStore,
+                None => Observation::InSpool { is_rebuilding },
+            };
+            match decide(catalog.status(id, &stored.key), observation) {
+                Action::Index if !foreign.is_known(&reach, id.0) => compared.unknown.push(stored),
+                Action::OfferAsSource => {
+                    compared.replaced.extend(stored.bytes.map(|bytes| (stored.key, bytes)))
+                }
+                _ => {}
+            }
+        }
+        Ok((compared, listing))
+    }
+
+    /// The stored packs that a rebuild must index in spite of their tombstones: the pack that replaced them is
+    /// missing, and they hold no deleted lines.
+    async fn last_copies(&self, day: Day, stored: &[Stored]) -> anyhow::Result<Vec<(PackId, String)>> {
+        let Some(index) = self.storage.open(day).await? else { return Ok(Vec::new()) };
+        let keys: Vec<String> = stored.iter().map(|stored| stored.key.clone()).collect();
+        let look = move || {
+            let id = |key: &String| PackName::parse(key).map(|name| PackId(name.content_hash));
+            let mut present: BTreeSet<PackId> = keys.iter().filter_map(id).collect();
+            present.extend(index.read(|snapshot| snapshot.packs())?.into_iter().map(|(id, _)| id));
+            present.extend(index.lost()?.into_iter().map(|(id, _)| id));
+            let tombstones = Tombstones::new(index.gone()?, &present);
+            let mut last = Vec::new();
+            for key in &keys {
+                if let Some(name) = PackName::parse(key)
+                    && tombstones.is_last_copy(PackId(name.content_hash))
+                    && !index.was_erased(name.tenant)?
+                {
+                    last.push((PackId(name.content_hash), key.clone()));
+                }
+            }
+            Ok::<_, IndexError>((last, tombstones.missing_successors()))
+        };
+        let (last, missing) = self.storage.env.exec.run(Lane::Disk, look).await?;
+        // A node of a cluster need not store a successor, and learns of lost ones from the others.
+        if missing > 0 && self.storage.ownership.sees_all() {
+            self.report(day, &format!("{missing} compacted packs are missing from the chunk store"));
+        }
+        Ok(last)
+    }
+
+    /// The keys of a day's packs that the index records as uploaded and that contain streams of this node. Packs whose
+    /// streams have moved to other nodes are left out, because this node is not notified when they are replaced.
+    async fn shipped(&self, day: Day) -> anyhow::Result<BTreeSet<String>> {
+        let Some(index) = self.storage.open(day).await? else { return Ok(BTreeSet::new()) };
+        let reach = self.storage.ownership.reach();
+        let is_ours = move |stream: StreamId| reach.as_ref().is_none_or(|arcs| holds(arcs, stream.token()));
+        let look = move || {
+            index.read(|snapshot| {
+                let mut keys = BTreeSet::new();
+                for (id, record) in snapshot.packs()? {
+                    let mut places = snapshot.places(id)?.into_iter();
+                    if record.state == PackState::Shipped && places.any(|(stream, _)| is_ours(stream)) {
+                        keys.insert(record.object_key);
+                    }
+                }
+                Ok(keys)
+            })
+        };
+        Ok(self.storage.env.exec.run(Lane::Disk, look).await?)
+    }
+
+    /// Returns why an unindexed object is not a valid pack, or `None` if it is valid.
+    pub(crate) async fn damage_of(&self, object_key: &str, bytes: u64) -> anyhow::Result<Option<String>> {
+        if PackName::parse(object_key).is_none() {
+            return Ok(Some("invalid pack name".to_owned()));
+        }
+        let stored = Stored { key: object_key.to_owned(), bytes: Some(bytes) };
+        Ok(self.summary(&stored).await?.err().map(|damage| damage.to_string()))
+    }
+
+    async fn summary(&self, stored: &Stored) -> anyhow::Result<Result<PackSummary, PackError>> {
+        self.storage.tails().summary(&stored.key, stored.bytes).await
+    }
+
+    /// Indexes this node's streams in a pack. Returns false if the pack was skipped because it has none.
+    async fn add(&self, day: Day, stored: &Stored, summary: PackSummary) -> anyhow::Result<bool> {
+        let name = PackName::parse(&stored.key).context("invalid pack name")?;
+        let state = if stored.bytes.is_none() { PackState::Spooled } else { PackState::Shipped };
+        let mut pack = NewPack::of_summary(name.tenant, &stored.key, state, &summary, Vec::new());
+        let now = self.storage.env.clock.now();
+        pack.streams.retain(|stream| !self.retention.is_expired(name.tenant, &stream.labels, day, now));
+        if self.storage.ownership.is_settled() {
+            let reach = self.storage.ownership.reach();
+            reach.clone().into_iter().for_each(|arcs| pack.keep_within(arcs));
+            // A pack that contains only other nodes' streams is not indexed.
+            if pack.streams.is_empty() && !self.storage.ownership.sees_all() {
+                lock(&self.foreign).note(reach, name.content_hash);
+                return Ok(false);
+            }
+        }
+        let index = self.storage.index.clone();
+        self.storage.env.exec.run(Lane::Disk, move || index.day_or_create(day)?.add_pack(&pack)).await?;
+        Ok(true)
+    }
+
+    /// The keys of the packs in the spool.
+    async fn spooled(&self) -> anyhow::Result<Vec<String>> {
+        let spool = self.storage.spool.clone();
+        Ok(self.storage.env.exec.run(Lane::Disk, move || spool.keys()).await?)
+    }
+}
+
+/// Whether an indexing error was caused by the pack's contents, and not by a failure of the index.
+pub(crate) fn is_of_the_pack(error: &IndexError) -> bool {
+    matches!(error, IndexError::Invalid { .. } | IndexError::TooLarge { .. })
+}
+
+/// Cleans up the spool at startup, before the first flush. Days that have spooled packs but no index are marked for a
+/// rebuild. Packs of a flush that a crash interrupted are removed, because the WAL still has their entries.
+///
+/// # Errors
+/// The spool or the index cannot be read.
+pub fn settle_spool(index: &Index, spool: &Spool) -> anyhow::Result<()> {
+    let existing: BTreeSet<Day> = index.days()?.into_iter().collect();
+    for key in spool.keys()? {
+        let Some(name) = PackName::parse(&key) else { continue };
+        let day = index.day_or_create(name.day)?;
+        if !existing.contains(&name.day) {
+            day.set_incomplete(true)?;
+            continue;
+        }
+        if day.is_incomplete()? {
+            continue;
+        }
+        let status = catalog_of(index, name.day)?.status(PackId(name.content_hash), &key);
+        if decide(status, Observation::InSpoolAtStartup) == Action::Discard {
+            tracing::info!(
+                key,
+                "removing a pack that was never indexed; its entries are still in the write-ahead log"
+            );
+            spool.remove(&key)?;
+        }
+    }
+    Ok(())
+}
+
+/// The catalog of a day, which is empty if the day has no index.
+fn catalog_of(index: &Index, day: Day) -> Result<DayCatalog, IndexError> {
+    index.day(day)?.map_or_else(|| Ok(DayCatalog::default()), |day| day.catalog())
+}

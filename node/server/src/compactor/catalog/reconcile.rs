@@ -1,0 +1,101 @@
+//! Reconciles the index with the chunk store and the spool: indexes stored packs that the index does not
+//! contain, and starts the recovery of indexed packs that are no longer stored.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::Context;
+use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::workers::worker::Worker;
+
+use super::rebuild::Rebuilder;
+use super::recover::Restorer;
+use super::rescan_schedule::RescanSchedule;
+use crate::compactor::compaction::Unmergeable;
+use crate::compactor::storage::Storage;
+
+/// How often to check whether this node has joined the ring or finished pack sync.
+const SETTLE_LOOK: Duration = Duration::from_secs(1);
+/// How long a round waits for either condition before it fails.
+const SETTLE_MAX: Duration = Duration::from_secs(120);
+
+/// Finds and repairs differences between the index and the chunk store.
+#[derive(Debug)]
+pub(crate) struct Reconciler {
+    pub(crate) storage: Arc<Storage>,
+    /// Indexes stored packs that are not in the index.
+    pub(crate) rebuilder: Arc<Rebuilder>,
+    /// Rebuilds missing packs from their source packs.
+    pub(crate) restorer: Restorer,
+    pub(crate) unmergeable: Arc<Unmergeable>,
+    /// Days with packs that are missing from the chunk store.
+    pub(crate) lacking: Mutex<RescanSchedule>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) reconciling: Arc<Worker>,
+    /// The worker that checks whether missing packs have been restored.
+    pub(crate) missing: Arc<Worker>,
+}
+
+impl Reconciler {
+    /// Scans the chunk store and the spool for packs that are not indexed. Then handles the indexed packs that are missing,
+    /// once pack sync has shown that no other node replaced them.
+    pub(crate) async fn reconcile(&self) -> anyhow::Result<()> {
+        until(
+            || self.storage.ownership.is_settled(),
+            "has not joined the ring yet, or has not seen the other nodes",
+        )
+        .await?;
+        lock(&self.unmergeable).clear();
+        if self.storage.index.is_unsure() {
+            self.rebuilder.note_missing_days().await?;
+        }
+        let (searches, days) = (self.storage.index.searches_wanted(), self.rebuilder.stored_days().await?);
+        let (total, mut orphans, mut lacking) = (days.len() as u64, 0, Vec::new());
+        for (done, day) in (0..).zip(days) {
+            self.reconciling.progress(done, total);
+            if self.reconciling.is_paused() {
+                return Ok(());
+            }
+            let found = self.rebuilder.take_in(day).await?;
+            orphans += self.tend_orphans(day, found.unreadable).await?;
+            if !found.missing.is_empty() || lock(&self.lacking).is_of(day) {
+                lacking.push(day);
+            }
+        }
+        self.metrics.orphans.set(orphans as i64);
+        self.reconciling.progress(total, total);
+        let index = self.storage.index.clone();
+        self.storage.env.exec.run(Lane::Disk, move || index.finish_search(searches)).await?;
+        if !lacking.is_empty() {
+            self.until_informed().await?;
+        }
+        for day in lacking {
+            let found = self.look_through(day).await?;
+            // Ask again, because a node with a copy may have returned.
+            self.storage.ownership.on_missing(found.missing.into_iter().collect());
+        }
+        self.publish_missing(&lock(&self.lacking));
+        Ok(())
+    }
+
+    /// Waits until this node knows which packs other nodes have replaced. Until then, it would report them as missing.
+    ///
+    /// # Errors
+    /// The wait exceeds [`SETTLE_MAX`].
+    pub(crate) async fn until_informed(&self) -> anyhow::Result<()> {
+        until(|| self.storage.ownership.is_informed(), "has not finished pack sync with the other nodes")
+            .await
+    }
+}
+
+/// Waits until a condition is true. On a timeout, `instead` describes the node's state in the error.
+async fn until(holds: impl Fn() -> bool, instead: &str) -> anyhow::Result<()> {
+    let wait = async {
+        while !holds() {
+            tokio::time::sleep(SETTLE_LOOK).await;
+        }
+    };
+    let why = || format!("this node {instead}; `grapevine ring` shows the state of each node");
+    tokio::time::timeout(SETTLE_MAX, wait).await.with_context(why)
+}

@@ -1,0 +1,100 @@
+//! Keeps the column cache within its share of the disk, and deletes the columns of packs that no longer exist.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use grapevine_base::config::sections::server::Disk;
+use grapevine_base::disk::{Usage, cache_allowance};
+use grapevine_base::runtime::exec::Lane;
+use grapevine_querier::columns::cache::ColumnCache;
+use grapevine_storage::columns::StoredColumn;
+use grapevine_storage::index::{DayIndex, IndexError, PackId};
+
+use super::storage::{DayCache, Storage};
+
+/// Eviction leaves this percentage of the allowance free, so that queries can always add new columns.
+const FREE_PERCENT: u64 = 20;
+
+/// Evicts columns.
+#[derive(Debug)]
+pub(crate) struct ColumnEviction {
+    storage: Arc<Storage>,
+    cache: Arc<ColumnCache>,
+    /// The packs of the days that have columns.
+    packs: DayCache<Arc<BTreeSet<PackId>>>,
+}
+
+impl ColumnEviction {
+    /// Gives the cache its first room, as if it were empty. The first round corrects that.
+    pub(crate) fn new(storage: Arc<Storage>, cache: Arc<ColumnCache>, disk: &Disk) -> Self {
+        let usage = Usage::of(&storage.env.exec, &storage.env.data_dir, 0).unwrap_or_default();
+        cache.set_room(cache_allowance(disk, usage, 0, disk.columns_percent) / 100 * FREE_PERCENT);
+        ColumnEviction { storage, cache, packs: DayCache::default() }
+    }
+
+    /// Runs one round.
+    pub(crate) async fn evict(self: &Arc<Self>, disk: &Disk) -> anyhow::Result<()> {
+        let (this, disk) = (self.clone(), disk.clone());
+        self.storage.env.exec.run(Lane::Disk, move || this.evict_now(&disk)).await
+    }
+
+    fn evict_now(&self, disk: &Disk) -> anyhow::Result<()> {
+        let (index, env, mut kept) = (&self.storage.index, &self.storage.env, Vec::new());
+        let days = index.days()?;
+        self.packs.retain(&days);
+        for day in days {
+            let Some(day) = index.day(day)? else { continue };
+            match self.remove_orphans(&day) {
+                // The day is being deleted or rebuilt.
+                Err(error)
+                    if matches!(
+                        error.downcast_ref(),
+                        Some(IndexError::Closed | IndexError::Corrupt { .. })
+                    ) => {}
+                files => kept.extend(files?),
+            }
+        }
+        let mut used: u64 = kept.iter().map(|file| file.bytes).sum();
+        let allowance =
+            cache_allowance(disk, Usage::of(&env.exec, &env.data_dir, 0)?, used, disk.columns_percent);
+        kept.sort_by_key(|file| file.modified);
+        for file in &kept {
+            if used <= allowance - allowance / 100 * FREE_PERCENT {
+                break;
+            }
+            remove(file)?;
+            used -= file.bytes;
+        }
+        self.cache.set_room(allowance.saturating_sub(used));
+        Ok(())
+    }
+
+    /// Deletes the columns of packs that are not in a day's index, and returns the others.
+    fn remove_orphans(&self, day: &DayIndex) -> anyhow::Result<Vec<StoredColumn>> {
+        // The files are listed first, so that the pack of each is already in the index when that is read.
+        let files = day.columns().list();
+        if files.is_empty() {
+            return Ok(files);
+        }
+        let version = self.packs.version(day);
+        let packs = match self.packs.get(version) {
+            Some(packs) => packs,
+            None => Arc::new(day.read(|snapshot| snapshot.packs())?.into_iter().map(|(id, _)| id).collect()),
+        };
+        self.packs.put(version, packs.clone());
+        let (kept, orphans): (Vec<_>, Vec<_>) =
+            files.into_iter().partition(|file| file.pack.is_some_and(|pack| packs.contains(&pack)));
+        orphans.iter().try_for_each(remove)?;
+        Ok(kept)
+    }
+}
+
+fn remove(file: &StoredColumn) -> anyhow::Result<()> {
+    match std::fs::remove_file(&file.path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(anyhow::Error::new(error).context(format!("failed to delete `{}`", file.path.display())))
+        }
+        _ => Ok(()),
+    }
+}

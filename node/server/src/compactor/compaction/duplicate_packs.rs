@@ -1,0 +1,181 @@
+//! Finds duplicate packs: packs that contain the same pushes.
+//!
+//! Duplicates arise when two nodes both act as a stream's primary, for example on both sides of a partition,
+//! or when a primary fails before it announces its pack. Queries deduplicate the entries, but they take twice
+//! the space, and normal compaction waits until a day has many small packs. Duplicate packs are therefore
+//! compacted immediately by the stream's primary, which has indexed both, whichever nodes are the packs'
+//! primaries. Two nodes that index different streams may both compact them; the results are duplicates again
+//! and are compacted in turn.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_storage::index::{Cover, Day, DayIndex, IndexError, KnownCover, PackId, PackState};
+use grapevine_storage::push_id::PushSet;
+use grapevine_storage::stream::StreamId;
+
+use super::{Batch, Candidate, MERGED_BYTES_MAX, PackCompaction, runs};
+
+/// Pairs of packs that contain the same pushes, each with the first stream in which they do.
+type Pairs = BTreeMap<[PackId; 2], StreamId>;
+/// The replacements of packs that no longer exist.
+type Gone = BTreeMap<PackId, Vec<PackId>>;
+
+impl PackCompaction {
+    /// Finds the duplicate packs of a day that this node must compact.
+    pub(crate) async fn doubled(
+        &self,
+        index: &Arc<DayIndex>,
+        day: Day,
+        packs: &[Candidate],
+    ) -> anyhow::Result<Vec<Batch>> {
+        let live: BTreeSet<PackId> = packs.iter().map(|pack| pack.id).collect();
+        if lock(&self.single).get(&day) == Some(&live) {
+            return Ok(Vec::new());
+        }
+        let (of_day, wanted) = (index.clone(), live.clone());
+        let pairs = self.storage.env.exec.run(Lane::Disk, move || doubled_pairs(&of_day, &wanted)).await?;
+        if pairs.is_empty() {
+            // Rescan only when the set of packs changes, because a scan reads all covers.
+            lock(&self.single).insert(day, live);
+        }
+        let ours = pairs.into_iter().filter(|(_, stream)| self.storage.ownership.packs(*stream));
+        Ok(batches(packs, ours.map(|(pair, _)| pair)))
+    }
+}
+
+/// The combined covers of several packs and the time of the latest one, for the pack that replaces them.
+pub(crate) fn covers_of(index: &DayIndex, packs: &[PackId]) -> Result<(i64, Vec<Cover>), IndexError> {
+    let (mut latest, mut all) = (0, BTreeMap::<StreamId, PushSet>::new());
+    index.read(|snapshot| {
+        for id in packs {
+            for KnownCover { at, cover, .. } in snapshot.covers(Some(*id))? {
+                latest = latest.max(at);
+                all.entry(cover.stream).or_default().merge(&cover.pushes);
+            }
+        }
+        Ok(())
+    })?;
+    Ok((latest, all.into_iter().map(|(stream, pushes)| Cover { stream, pushes }).collect()))
+}
+
+fn doubled_pairs(index: &DayIndex, live: &BTreeSet<PackId>) -> Result<Pairs, IndexError> {
+    let mut gone = Gone::new();
+    for (id, by) in index.gone()? {
+        gone.entry(id).or_default().extend(by);
+    }
+    Ok(pairs(index.read(|snapshot| snapshot.covers(None))?, &gone, live))
+}
+
+/// Finds the duplicate pairs among the live packs.
+fn pairs(covers: Vec<KnownCover>, gone: &Gone, live: &BTreeSet<PackId>) -> Pairs {
+    let mut by_stream: BTreeMap<StreamId, BTreeMap<PackId, PushSet>> = BTreeMap::new();
+    for KnownCover { pack, cover, .. } in covers {
+        for pack in successors(pack, gone, live) {
+            let packs = by_stream.entry(cover.stream).or_default();
+            packs.entry(pack).or_default().merge(&cover.pushes);
+        }
+    }
+    let mut pairs = Pairs::new();
+    for (stream, packs) in by_stream {
+        let mut before: Vec<(PackId, PushSet)> = Vec::with_capacity(packs.len());
+        for (pack, pushes) in packs {
+            for (other, _) in before.iter().filter(|(_, others)| others.intersects(&pushes)) {
+                pairs.entry([*other, pack]).or_insert(stream);
+            }
+            before.push((pack, pushes));
+        }
+    }
+    pairs
+}
+
+/// The live packs that now hold the entries of a pack.
+fn successors(pack: PackId, gone: &Gone, live: &BTreeSet<PackId>) -> BTreeSet<PackId> {
+    // Replacements that different nodes announce may form a cycle.
+    let (mut seen, mut next) = (BTreeSet::new(), vec![pack]);
+    while let Some(at) = next.pop() {
+        if seen.insert(at) && !live.contains(&at) {
+            next.extend(gone.get(&at).into_iter().flatten());
+        }
+    }
+    seen.retain(|id| live.contains(id));
+    seen
+}
+
+/// Groups the uploaded packs that are connected by duplicate pairs into batches.
+fn batches(packs: &[Candidate], pairs: impl Iterator<Item = [PackId; 2]>) -> Vec<Batch> {
+    let mut groups: Vec<BTreeSet<PackId>> = Vec::new();
+    for pair in pairs {
+        let (joined, apart): (Vec<_>, Vec<_>) =
+            groups.into_iter().partition(|group| pair.iter().any(|pack| group.contains(pack)));
+        groups = apart;
+        groups.push(joined.into_iter().flatten().chain(pair).collect());
+    }
+    let is_ready = |pack: &&Candidate| pack.record.state == PackState::Shipped;
+    let of =
+        |group: BTreeSet<PackId>| packs.iter().filter(is_ready).filter(move |pack| group.contains(&pack.id));
+    groups.into_iter().flat_map(|group| runs(of(group).cloned().collect(), MERGED_BYTES_MAX)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use grapevine_storage::index::{Cover, KnownCover, PackId, PackState};
+    use grapevine_storage::push_id::PushId;
+    use grapevine_storage::stream::StreamId;
+
+    use super::{Gone, batches, pairs};
+    use crate::compactor::compaction::tests::pack;
+
+    /// Takes covers as (pack, stream, pushes) and replacements as (old, new). Packs numbered 10 and above are gone.
+    fn check(covers: &[(u128, u128, &[u64])], gone: &[(u128, u128)], expected: &[([u128; 2], u128)]) {
+        let known = |(pack, stream, pushes): &(u128, u128, &[u64])| KnownCover {
+            pack: PackId(*pack),
+            at: 0,
+            tenant: "t".into(),
+            cover: Cover {
+                stream: StreamId(*stream),
+                pushes: pushes.iter().map(|sequence| PushId { origin: 1, sequence: *sequence }).collect(),
+            },
+        };
+        let mut successors = Gone::new();
+        gone.iter().for_each(|(id, by)| successors.entry(PackId(*id)).or_default().push(PackId(*by)));
+        let live = (0..10).map(PackId).collect::<BTreeSet<_>>();
+        let found = pairs(covers.iter().map(known).collect(), &successors, &live).into_iter();
+        let found: Vec<_> = found.map(|(pair, stream)| (pair.map(|id| id.0), stream.0)).collect();
+        assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn packs_that_cover_the_same_push_of_a_stream_are_a_pair_by_the_first_such_stream() {
+        check(&[(1, 1, &[1, 2]), (2, 1, &[3]), (3, 2, &[1, 2])], &[], &[]);
+        check(&[(1, 7, &[1, 2]), (2, 7, &[2, 3]), (1, 8, &[9]), (2, 8, &[9])], &[], &[([1, 2], 7)]);
+        let all_three: &[_] = &[([1, 2], 1), ([1, 3], 1), ([2, 3], 1)];
+        check(&[(1, 1, &[5]), (2, 1, &[5]), (3, 1, &[4, 5])], &[], all_three);
+    }
+
+    #[test]
+    fn what_a_pack_covered_that_is_gone_counts_for_what_took_its_place() {
+        check(&[(10, 1, &[1]), (2, 1, &[1])], &[(10, 11), (11, 3)], &[([2, 3], 1)]);
+        // Two packs replaced the same pack, and neither has covers of its own.
+        check(&[(10, 1, &[1])], &[(10, 2), (10, 3)], &[([2, 3], 1)]);
+        // A pack paired with itself, a pack without a replacement, and a cycle.
+        check(&[(10, 1, &[1]), (2, 1, &[1])], &[(10, 2)], &[]);
+        check(&[(10, 1, &[1]), (2, 1, &[1])], &[], &[]);
+        check(&[(10, 1, &[1]), (2, 1, &[1])], &[(10, 11), (11, 10)], &[]);
+    }
+
+    #[test]
+    fn packs_that_hang_together_are_merged_at_once_when_they_are_in_the_store() {
+        let mut packs: Vec<_> = (1..=6).map(|id| pack(id, "t", 1)).collect();
+        let ids = |packs: &[_], pairs: &[[u128; 2]]| {
+            let found = batches(packs, pairs.iter().map(|pair| pair.map(PackId))).into_iter();
+            found.map(|batch| batch.iter().map(|pack| pack.id.0).collect()).collect::<Vec<Vec<_>>>()
+        };
+        assert_eq!(ids(&packs, &[[1, 4], [2, 3], [3, 4], [5, 6]]), [vec![1, 2, 3, 4], vec![5, 6]]);
+        packs[4].record.state = PackState::Spooled;
+        assert_eq!(ids(&packs, &[[1, 4], [5, 6]]), [[1, 4]]);
+    }
+}

@@ -1,0 +1,451 @@
+//! Compaction: merges the small packs of one tenant and day, and rewrites packs in which more than half of
+//! the text has expired.
+//!
+//! The new pack is durable in the spool before one index transaction replaces the source packs with it, so a
+//! query sees each entry exactly once. The source objects are deleted later. Chunks that overlap in time are
+//! deduplicated.
+
+mod duplicate_packs;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use anyhow::Context;
+use grapevine_base::config::limits::retention::Retention;
+use grapevine_base::disk::{DiskGate, Watermark};
+use grapevine_base::runtime::budget::Background;
+use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::workers::worker::Worker;
+use grapevine_ingest::ingester::packs::group_bloom;
+use grapevine_ingest::ingester::packs::records::object_key;
+use grapevine_ingest::ingester::packs::spool::SpoolError;
+use grapevine_storage::chunk_store::StoreError;
+use grapevine_storage::index::{Day, DayIndex, IndexError, NewPack, PackId, PackRecord, PackState};
+use grapevine_storage::pack::merge::MergeError;
+use grapevine_storage::pack::writer::WriteError;
+use grapevine_storage::pack::{Level, PackReader};
+use grapevine_storage::skip_index::GroupBloomFilter;
+use grapevine_storage::stream::StreamId;
+
+use super::catalog::rebuild::is_of_the_pack;
+use super::retention::expiry_check::ExpiryCache;
+use super::storage::{DamagedInput, Storage, fingerprint};
+
+/// Packs below this size count as small: the requests to read one cost more than its bytes.
+const SMALL_BYTES: u64 = 64 << 20;
+/// The maximum input of one compaction, in bytes.
+pub(crate) const MERGED_BYTES_MAX: u64 = 256 << 20;
+/// The maximum input in chunks. One transaction replaces them all, with a few kilobytes of memory for each.
+const MERGED_CHUNKS_MAX: u32 = 64 << 10;
+/// The memory that a compaction takes for each chunk, and for its buffers.
+const CHUNK_MEMORY_BYTES: usize = 3 << 10;
+const BUFFER_BYTES: usize = 4 << 20;
+/// The two byte limits while a day is still written to. The compacted packs stay small, so they are compacted again,
+/// at a higher compression level, once the day is over.
+const HOT_SMALL_BYTES: u64 = SMALL_BYTES / 4;
+const HOT_MERGED_BYTES_MAX: u64 = SMALL_BYTES - HOT_SMALL_BYTES;
+/// The number of small packs that triggers compaction of a day that is still written to.
+const SMALL_PACKS_MIN: usize = 8;
+/// How long after its end a day still counts as being written to. Heads are flushed by age within this time.
+const SETTLED_AFTER_NS: i64 = 3 * 3_600_000_000_000;
+/// The compression level for a day that is over. It saves 4% over the ingest level, for a one-time cost of twice the
+/// CPU.
+const COLD_LEVEL: u8 = 8;
+
+/// A pack that is considered for compaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    /// The pack.
+    pub id: PackId,
+    /// Its index record.
+    pub record: PackRecord,
+    /// Its streams that have not expired.
+    pub streams: BTreeSet<StreamId>,
+    /// The compressed bytes of its unexpired text, or an upper bound if that is unknown.
+    pub live_bytes: u64,
+}
+
+/// The packs of one compaction, in order of arrival.
+pub type Batch = Vec<Candidate>;
+
+/// Decides which packs of one day to compact or rewrite.
+pub fn plan(packs: Vec<Candidate>, day_is_over: bool) -> Vec<Batch> {
+    let shipped = packs.into_iter().filter(|pack| pack.record.state == PackState::Shipped);
+    let mut by_tenant: BTreeMap<String, Vec<Candidate>> = BTreeMap::new();
+    let mut batches = Vec::new();
+    for pack in shipped {
+        if is_mostly_expired(&pack) {
+            batches.push(vec![pack]);
+        } else if pack.record.bytes < if day_is_over { SMALL_BYTES } else { HOT_SMALL_BYTES } {
+            by_tenant.entry(pack.record.tenant.clone()).or_default().push(pack);
+        }
+    }
+    for mut small in by_tenant.into_values() {
+        if !day_is_over {
+            small = without_the_large(small);
+        }
+        if small.len() >= if day_is_over { 2 } else { SMALL_PACKS_MIN } {
+            batches.extend(runs(small, if day_is_over { MERGED_BYTES_MAX } else { HOT_MERGED_BYTES_MAX }));
+        }
+    }
+    batches
+}
+
+/// Whether a day is unlikely to receive more entries.
+fn is_over(day: Day, now: i64) -> bool {
+    day.timestamps().end().saturating_add(SETTLED_AFTER_NS) < now
+}
+
+fn is_mostly_expired(pack: &Candidate) -> bool {
+    pack.live_bytes.saturating_mul(2) < pack.record.footer().columns_start
+}
+
+/// Excludes packs that are larger than all smaller ones together. Otherwise each entry would be rewritten in every
+/// compaction, instead of once each time its pack doubles in size.
+fn without_the_large(mut packs: Vec<Candidate>) -> Vec<Candidate> {
+    packs.sort_by_key(|pack| pack.record.bytes);
+    let mut sum: u64 = packs.iter().map(|pack| pack.record.bytes).sum();
+    while let Some(largest) = packs.last()
+        && largest.record.bytes * 2 > sum
+    {
+        sum -= largest.record.bytes;
+        packs.pop();
+    }
+    packs
+}
+
+/// Splits packs, in order of arrival, into runs of at most `bytes_max`. A run of one pack is not compacted.
+pub(crate) fn runs(packs: Vec<Candidate>, bytes_max: u64) -> Vec<Batch> {
+    runs_within(packs, bytes_max, MERGED_CHUNKS_MAX)
+}
+
+/// Splits the batches that have more chunks than a compaction has memory for.
+fn within_memory(batches: Vec<Batch>, bytes: usize) -> Vec<Batch> {
+    let chunks_max = u32::try_from(bytes / CHUNK_MEMORY_BYTES).unwrap_or(u32::MAX);
+    let split = |batch: Batch| {
+        if batch.len() == 1 { vec![batch] } else { runs_within(batch, u64::MAX - 1, chunks_max) }
+    };
+    batches.into_iter().flat_map(split).collect()
+}
+
+fn runs_within(mut packs: Vec<Candidate>, bytes_max: u64, chunks_max: u32) -> Vec<Batch> {
+    packs.sort_by_key(|pack| (pack.record.arrival, pack.record.first_ts, pack.id));
+    let mut runs: Vec<Batch> = Vec::new();
+    let (mut bytes, mut chunks) = (u64::MAX, 0_u32);
+    for pack in packs {
+        (bytes, chunks) =
+            (bytes.saturating_add(pack.record.bytes), chunks.saturating_add(pack.record.chunks));
+        if bytes > bytes_max || chunks > chunks_max {
+            (bytes, chunks) = (pack.record.bytes, pack.record.chunks);
+            runs.push(Vec::new());
+        }
+        runs.last_mut().expect("the first pack starts a run").push(pack);
+    }
+    runs.retain(|run| run.len() > 1);
+    runs
+}
+
+/// A compacted pack, with the records that the index needs.
+#[derive(Debug)]
+pub(crate) struct Merged {
+    pub(crate) old: Vec<PackId>,
+    pub(crate) pack: NewPack,
+    pub(crate) shared: Vec<GroupBloomFilter>,
+}
+
+/// Compacts packs.
+#[derive(Debug)]
+pub(crate) struct PackCompaction {
+    pub(crate) storage: Arc<Storage>,
+    pub(crate) retention: Arc<Retention>,
+    /// How full the disk is.
+    pub(crate) disk: Arc<DiskGate>,
+    /// The expiry results for packs that also contain other nodes' streams.
+    pub(crate) judged: Arc<ExpiryCache>,
+    pub(crate) unmergeable: Arc<Unmergeable>,
+    /// Each day's packs at the last check that found no duplicates.
+    pub(crate) single: Mutex<BTreeMap<Day, BTreeSet<PackId>>>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) worker: Arc<Worker>,
+}
+
+/// Packs that a compaction or a deletion could not read. They are retried after the next reconciliation, not
+/// every minute.
+pub(crate) type Unmergeable = Mutex<Vec<PackId>>;
+
+impl PackCompaction {
+    /// Runs one round over all days. Other workers can run between two batches, so each batch is planned
+    /// again.
+    pub(crate) async fn compact(&self) -> anyhow::Result<()> {
+        let (worker, mut outcome) = (&self.worker, Ok(()));
+        let mut done = 0;
+        let days = self.storage.days().await?;
+        lock(&self.single).retain(|day, _| days.contains(day));
+        for day in days {
+            loop {
+                // A compaction writes as much as it reads, and frees space only when the old packs are deleted.
+                if worker.is_paused() || self.disk.watermark() >= Watermark::ReadOnly {
+                    return outcome;
+                }
+                let turn = self.storage.turn.lock().await;
+                let mut batches = self.batches(day).await?;
+                worker.progress(done, done + batches.len() as u64);
+                if batches.is_empty() {
+                    break;
+                }
+                let batch = batches.swap_remove(0);
+                let bytes = batch.iter().map(|pack| pack.record.bytes).sum();
+                let ids: Vec<PackId> = batch.iter().map(|pack| pack.id).collect();
+                let merged = self.merge(day, batch).await;
+                drop(turn);
+                match merged {
+                    // The next round retries.
+                    Err(error) if is_passing(&error) => return Err(error),
+                    Err(error) => {
+                        let damaged = error.downcast_ref::<DamagedInput>().map(|damaged| vec![damaged.id]);
+                        lock(&self.unmergeable).extend(damaged.unwrap_or(ids));
+                        outcome = outcome.and(Err(error));
+                    }
+                    Ok(()) => {}
+                }
+                done += 1;
+                worker.progress(done, done + batches.len() as u64);
+                worker.spend(bytes).await;
+            }
+        }
+        outcome
+    }
+
+    async fn batches(&self, day: Day) -> anyhow::Result<Vec<Batch>> {
+        let Some(index) = self.storage.open(day).await? else { return Ok(Vec::new()) };
+        let (cache, is_over) = (&self.storage.caches.compacted, is_over(day, self.storage.env.clock.now()));
+        let inputs =
+            |owners| fingerprint((owners, is_over, self.judged.fingerprint(day), &*lock(&self.unmergeable)));
+        let (version, inputs) = (cache.version(&index), self.storage.ownership.version().map(inputs));
+        if inputs.is_some() && cache.get(version) == inputs {
+            return Ok(Vec::new());
+        }
+        let batches = self.plan_day(index, day).await?;
+        if let Some(inputs) = inputs.filter(|_| batches.is_empty()) {
+            cache.put(version, inputs);
+        }
+        Ok(batches)
+    }
+
+    async fn plan_day(&self, index: Arc<DayIndex>, day: Day) -> anyhow::Result<Vec<Batch>> {
+        let sees_all = self.storage.ownership.sees_all();
+        let of_day = index.clone();
+        let mut packs = self.storage.env.exec.run(Lane::Disk, move || candidates(&of_day, sees_all)).await?;
+        let known = lock(&self.unmergeable).clone();
+        packs.retain(|pack| !known.contains(&pack.id));
+        if !sees_all {
+            // Each node learned of the packs in its own order, but the same packs must produce the same result on
+            // every node. Otherwise two packs with the same entries would each replace the other.
+            packs.iter_mut().for_each(|pack| pack.record.arrival = 0);
+        }
+        let doubled = self.doubled(&index, day, &packs).await?;
+        if !doubled.is_empty() {
+            return Ok(doubled);
+        }
+        packs.retain(|pack| self.storage.ownership.tends(&pack.record.object_key));
+        if !sees_all {
+            packs.iter_mut().for_each(|pack| pack.live_bytes = self.judged.live_bytes(day, pack.id));
+            // The contents of packs with only other nodes' streams are unknown until their expiry has been checked.
+            packs.retain(|pack| !pack.streams.is_empty() || (1..u64::MAX).contains(&pack.live_bytes));
+        }
+        let batches = plan(packs, is_over(day, self.storage.env.clock.now()));
+        Ok(within_memory(batches, self.storage.env.exec.budget().background_bytes()))
+    }
+
+    async fn merge(&self, day: Day, batch: Batch) -> anyhow::Result<()> {
+        let (count, now) = (batch.len() as u64, self.storage.env.clock.now());
+        self.merge_into(day, batch, move |index, Merged { old, pack, shared }| {
+            index.put_pack(old, pack, shared, now)?;
+            Ok(true)
+        })
+        .await?;
+        self.metrics.packs_merged.inc_by(count);
+        Ok(())
+    }
+
+    /// Compacts a batch into one durable pack in the spool, and announces it if `commit` reports that it was indexed.
+    pub(crate) async fn merge_into(
+        &self,
+        day: Day,
+        batch: Batch,
+        commit: impl FnOnce(&DayIndex, &Merged) -> anyhow::Result<bool> + Send + 'static,
+    ) -> anyhow::Result<()> {
+        let chunks: usize = batch.iter().map(|pack| pack.record.chunks as usize).sum();
+        let bytes = BUFFER_BYTES + chunks * CHUNK_MEMORY_BYTES;
+        let _memory = self.storage.env.exec.budget().reserve(Background::Compaction, bytes);
+        let mut copies = Vec::new();
+        let merged = self.merge_copies(day, batch, commit, &mut copies).await;
+        let removed = self.storage.remove_copies(copies).await;
+        merged.and(removed).with_context(|| format!("failed to compact packs of {day}"))
+    }
+
+    /// Runs the compaction. Every file that must be removed afterwards is added to `copies`, even on failure.
+    async fn merge_copies(
+        &self,
+        day: Day,
+        batch: Batch,
+        commit: impl FnOnce(&DayIndex, &Merged) -> anyhow::Result<bool> + Send + 'static,
+        copies: &mut Vec<PathBuf>,
+    ) -> anyhow::Result<()> {
+        let Some(index) = self.storage.open(day).await? else { return Ok(()) };
+        let mut paths = Vec::with_capacity(batch.len());
+        for pack in &batch {
+            paths.push(self.storage.local_copy(&pack.record, copies).await?);
+        }
+        let (spool, now) = (self.storage.spool.clone(), self.storage.env.clock.now());
+        let (retention, sees_all) = (self.retention.clone(), self.storage.ownership.sees_all());
+        // Recompression is slow, so keep it off the small pool that pushes wait for.
+        let (level, lane) = match Level::new(COLD_LEVEL).filter(|_| is_over(day, now)) {
+            Some(level) => (level, Lane::Disk),
+            None => (Level::default(), Lane::Seal),
+        };
+        let work = move || {
+            let files = paths.iter().map(|path| Ok(PackReader::open(File::open(path)?)?));
+            let readers = files.collect::<anyhow::Result<Vec<_>>>()?;
+            // A stream that is hidden in any of the packs has expired for the whole day.
+            let mut keep: BTreeSet<StreamId> = batch.iter().flat_map(|pack| &pack.streams).copied().collect();
+            let tenant = &batch[0].record.tenant;
+            if !sees_all {
+                for reader in &readers {
+                    let streams = reader.directory()?.streams.into_iter();
+                    let live = streams.filter(|s| !retention.is_expired(tenant, &s.labels, day, now));
+                    keep.extend(live.map(|stream| stream.id));
+                }
+            }
+            let summary = spool.merge(tenant, day, &readers, |id| keep.contains(&id), level)?;
+            let key = object_key(tenant, day, &summary);
+            let shared = group_bloom::filters(&spool, &key, &summary);
+            let mut pack = NewPack::of_summary(tenant, &key, PackState::Spooled, &summary, Vec::new());
+            let old: Vec<PackId> = batch.iter().map(|pack| pack.id).collect();
+            pack.covers = duplicate_packs::covers_of(&index, &old)?;
+            let id = pack.id;
+            Ok::<_, anyhow::Error>(commit(&index, &Merged { old, pack, shared })?.then_some(id))
+        };
+        if let Some(by) = self.storage.env.exec.run(lane, work).await? {
+            self.storage.ownership.on_replaced(day, by);
+        }
+        Ok(())
+    }
+}
+
+/// Whether an error is transient: caused by the chunk store, the local disk or the index rather than by a pack's
+/// contents.
+pub(crate) fn is_passing(error: &anyhow::Error) -> bool {
+    let of_store = |error: &StoreError| error.kind.is_retryable();
+    let of_spool = |error: &SpoolError| {
+        use SpoolError::{Damaged, Io, Merge, Write};
+        match error {
+            Io { .. } | Write(WriteError::Write(_)) | Merge(MergeError::Write(WriteError::Write(_))) => true,
+            Write(_) | Merge(_) | Damaged(_) => false,
+        }
+    };
+    let of_index = |error: &IndexError| !is_of_the_pack(error);
+    error.chain().any(|cause| {
+        cause.downcast_ref().is_some_and(of_store)
+            || cause.downcast_ref().is_some_and(of_spool)
+            || cause.downcast_ref().is_some_and(of_index)
+    })
+}
+
+/// Lists the candidates of a day. Packs without a visible stream are skipped, unless they may hold other nodes'
+/// streams.
+fn candidates(day: &DayIndex, sees_all: bool) -> Result<Vec<Candidate>, IndexError> {
+    day.read(|snapshot| {
+        let mut packs = Vec::new();
+        for (id, record) in snapshot.packs()? {
+            let places = snapshot.places(id)?;
+            let live_bytes = match sees_all && places.len() < record.chunks as usize {
+                true => snapshot.contents(id)?.iter().map(|(_, bytes)| bytes).sum(),
+                false => record.footer().columns_start,
+            };
+            let streams: BTreeSet<StreamId> = places.into_iter().map(|(stream, _)| stream).collect();
+            if !streams.is_empty() || !sees_all {
+                packs.push(Candidate { id, record, streams, live_bytes });
+            }
+        }
+        Ok(packs)
+    })
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::collections::BTreeSet;
+
+    use grapevine_storage::index::{Extent, PackId, PackRecord, PackState};
+
+    use super::{Candidate, plan};
+
+    const MIB: u64 = 1 << 20;
+
+    pub(in crate::compactor) fn pack(id: u128, tenant: &str, mib: u64) -> Candidate {
+        let bytes = mib * MIB;
+        let record = PackRecord {
+            tenant: tenant.to_owned(),
+            object_key: String::new(),
+            bytes,
+            state: PackState::Shipped,
+            areas: [Extent { offset: bytes, length: 0 }; 3],
+            chunks: 1,
+            entries: 1,
+            text_bytes: 1,
+            first_ts: id as i64,
+            last_ts: id as i64,
+            arrival: id as u64,
+        };
+        Candidate { id: PackId(id), record, streams: BTreeSet::new(), live_bytes: bytes }
+    }
+
+    fn check(packs: Vec<Candidate>, day_is_over: bool, expected: &[&[u128]]) {
+        let planned = plan(packs, day_is_over);
+        let ids: Vec<Vec<u128>> =
+            planned.iter().map(|batch| batch.iter().map(|p| p.id.0).collect()).collect();
+        assert_eq!(ids, expected);
+    }
+
+    #[test]
+    fn a_day_that_is_over_is_merged_tenant_by_tenant_in_order_of_arrival() {
+        check(vec![pack(2, "a", 1), pack(3, "b", 1), pack(1, "a", 5), pack(4, "b", 70)], true, &[&[1, 2]]);
+        check((1..=6).map(|id| pack(id, "a", 60)).collect(), true, &[&[1, 2, 3, 4], &[5, 6]]);
+        check(vec![pack(1, "a", 1)], true, &[]);
+    }
+
+    #[test]
+    fn a_day_that_is_written_to_waits_for_enough_packs_and_spares_the_large_one() {
+        check((1..=7).map(|id| pack(id, "a", 1)).collect(), false, &[]);
+        let packs = |large| (1..=8).map(|id| pack(id, "a", 1)).chain([pack(9, "a", large)]).collect();
+        check(packs(1), false, &[&[1, 2, 3, 4, 5, 6, 7, 8, 9]]);
+        check(packs(12), false, &[&[1, 2, 3, 4, 5, 6, 7, 8]]);
+    }
+
+    #[test]
+    fn packs_of_many_streams_are_merged_few_at_a_time() {
+        let of_many = |id| {
+            let pack = pack(id, "a", 1);
+            Candidate { record: PackRecord { chunks: 30_000, ..pack.record }, ..pack }
+        };
+        check((1..=5).map(of_many).collect(), true, &[&[1, 2], &[3, 4]]);
+    }
+
+    #[test]
+    fn what_is_merged_while_a_day_is_written_stays_small_enough_to_be_packed_harder_later() {
+        check((1..=8).map(|id| pack(id, "a", 32)).collect(), false, &[]);
+        check((1..=8).map(|id| pack(id, "a", 12)).collect(), false, &[&[1, 2, 3, 4], &[5, 6, 7, 8]]);
+    }
+
+    #[test]
+    fn what_has_mostly_expired_is_rewritten_and_what_is_not_shipped_waits() {
+        let mostly = Candidate { live_bytes: 40 * MIB, ..pack(1, "a", 100) };
+        let half = Candidate { live_bytes: 50 * MIB, ..pack(2, "a", 100) };
+        check(vec![mostly.clone(), half], false, &[&[1]]);
+        let record = PackRecord { state: PackState::Spooled, ..mostly.record.clone() };
+        check(vec![Candidate { record, ..mostly }], true, &[]);
+    }
+}

@@ -1,0 +1,243 @@
+//! Enforces the disk watermarks. One worker measures disk usage and decides whether pushes are accepted.
+//! Another evicts the oldest day while usage is above the limit, and measures again after each day.
+//!
+//! Eviction spares the audit trail while it is small. Otherwise anybody who can push could erase it by filling the disk.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use grapevine_base::config::latest::Latest;
+use grapevine_base::config::sections::server::Disk;
+use grapevine_base::disk::{DiskGate, Usage, Watermark, watermark};
+use grapevine_base::runtime::exec::Lane;
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::telemetry::problems::{DATA_DIR_LOST, Problem};
+use grapevine_base::workers::worker::Worker;
+use grapevine_ingest::tenant::AUDIT_TENANT;
+use grapevine_storage::index::{Day, Index, IndexError};
+
+use super::retention::Expiry;
+use super::storage::Storage;
+
+/// Days that hold only audit records are evicted when they make up more than this share of all packs. A higher value
+/// evicts more logs in favor of old audit records.
+const AUDIT_PERCENT_MAX: u64 = 10;
+
+/// Keeps the disk from filling up.
+#[derive(Debug)]
+pub(crate) struct DiskSpace {
+    pub(crate) storage: Arc<Storage>,
+    pub(crate) limits: Latest<Disk>,
+    /// The gate that tells the write path whether the disk has room.
+    pub(crate) disk: Arc<DiskGate>,
+    /// Drops the evicted days.
+    pub(crate) expiry: Arc<Expiry>,
+    pub(crate) metrics: Arc<Metrics>,
+    /// The worker that evicts days.
+    pub(crate) relief: Arc<Worker>,
+    /// The WAL directory as it was at the first check. While it is open, no other directory can get its inode number.
+    pub(crate) wal_dir: Arc<OnceLock<File>>,
+}
+
+impl DiskSpace {
+    /// Measures disk usage once and updates the watermark.
+    pub(crate) async fn watch_disk(&self) -> anyhow::Result<()> {
+        self.check_data_dir().await?;
+        let (dir, spool) = (self.storage.env.data_dir.clone(), self.metrics.spool_bytes.get().max(0) as u64);
+        let exec = self.storage.env.exec.clone();
+        let usage = self.storage.env.exec.run(Lane::Disk, move || Usage::of(&exec, &dir, spool)).await?;
+        let watermark = watermark(&self.limits, usage);
+        self.metrics.disk_used.set(usage.ratio());
+        self.metrics.disk_watermark.set(watermark as i64);
+        let told = told(watermark, usage, &self.limits);
+        match (self.disk.watermark(), watermark) {
+            (before, now) if before == now => {}
+            (_, Watermark::Free) => tracing::info!("{told}"),
+            _ => tracing::warn!("{told}"),
+        }
+        self.disk.set(watermark, told);
+        Ok(())
+    }
+
+    /// Rejects pushes while the WAL directory is missing or replaced. Writes to its open files would still succeed, but the
+    /// next start would not find them.
+    async fn check_data_dir(&self) -> anyhow::Result<()> {
+        let env = &self.storage.env;
+        if env.exec.disk_bytes().is_some() {
+            return Ok(());
+        }
+        let (path, first) = (env.data_dir.join("wal"), self.wal_dir.clone());
+        let Err(error) = env.exec.run(Lane::Disk, move || check_unchanged(&path, &first)).await else {
+            self.metrics.problems.clear(DATA_DIR_LOST, "");
+            return Ok(());
+        };
+        let description = format!(
+            "the data directory `{}` was unmounted, moved or deleted ({error}), so pushes are rejected",
+            env.data_dir.display()
+        );
+        let fix = "systemctl restart grapevine # after the disk is back".to_owned();
+        self.metrics.problems.report(DATA_DIR_LOST, "", Problem { description: description.clone(), fix });
+        self.disk.set(Watermark::ReadOnly, description.clone());
+        anyhow::bail!(description)
+    }
+
+    /// Evicts the oldest day if the last measurement found the disk too full.
+    pub(crate) async fn relieve(&self) -> anyhow::Result<()> {
+        let (watermark, limits) = (self.disk.watermark(), &self.limits);
+        // Evicting packs from a remote store frees no local space.
+        let is_local = self.storage.store.is_directory();
+        let is_full = limits.retention_percent > 0 && watermark >= Watermark::Retention;
+        let is_lost = self.metrics.problems.find(DATA_DIR_LOST, "").is_some();
+        if is_lost || !is_local || !is_full && limits.size_max.0 == 0 {
+            return Ok(());
+        }
+        let index = self.storage.index.clone();
+        let days = self.storage.env.exec.run(Lane::Disk, move || contents(&index)).await?;
+        let today = Day::of(self.storage.env.clock.now());
+        if let Some(&DayContents { day, has_audit, has_logs, .. }) =
+            next_eviction(&days, is_full, limits.size_max.0, today)
+        {
+            tracing::warn!(%day, ?watermark, "disk usage is above the limit; evicting the oldest day before its retention ends");
+            self.expiry.drop_day(day, |tenant| tenant != AUDIT_TENANT || has_audit && !has_logs).await?;
+            if has_audit && has_logs {
+                self.expiry.rebuilder.rebuild_day(day).await?;
+            }
+            self.relief.progress(1, 1);
+            // Measure again, so that the next day is evicted only if the disk is still too full.
+            self.watch_disk().await?;
+        }
+        Ok(())
+    }
+}
+
+/// Fails if `path` no longer leads to the directory that it led to at first.
+fn check_unchanged(path: &Path, first: &OnceLock<File>) -> io::Result<()> {
+    let Some(first) = first.get() else {
+        // The directory does not exist before the first start of the ingester.
+        File::open(path).into_iter().for_each(|dir| drop(first.set(dir)));
+        return Ok(());
+    };
+    let (then, now) = (first.metadata()?, std::fs::metadata(path)?);
+    match (then.dev(), then.ino()) == (now.dev(), now.ino()) {
+        true => Ok(()),
+        false => Err(io::Error::other("`wal` is no longer the same directory")),
+    }
+}
+
+/// Describes the effect of a watermark and when it ends, for the node's log and for rejected pushes.
+fn told(watermark: Watermark, usage: Usage, disk: &Disk) -> String {
+    let percent = (usage.ratio() * 100.0) as u64;
+    let until = |limit: u8| format!("until it is less than {limit}% full");
+    let full = format!("the disk is {percent}% full");
+    match watermark {
+        Watermark::Free => format!("{full}: no data is evicted and no pushes are rejected"),
+        Watermark::Retention => {
+            format!("{full}: the oldest days are evicted {}", until(disk.retention_percent))
+        }
+        Watermark::Refuse if percent < u64::from(disk.refuse_percent) => format!(
+            "{} MB of packs are waiting for upload to the chunk store: pushes are rejected until they are \
+             uploaded",
+            usage.spool / 1_000_000
+        ),
+        Watermark::Refuse => format!("{full}: pushes are rejected {}", until(disk.refuse_percent)),
+        Watermark::ReadOnly => {
+            format!("{full}: pushes are rejected and compaction is paused {}", until(disk.read_only_percent))
+        }
+    }
+}
+
+/// Bytes of the packs of each day, oldest first.
+///
+/// # Errors
+/// The index cannot be read.
+pub fn sizes(index: &Index) -> Result<Vec<(Day, u64)>, IndexError> {
+    let mut sizes = Vec::new();
+    for day in index.days()? {
+        let Some(open) = index.day(day)? else { continue };
+        sizes.push((day, open.overview()?.pack_bytes));
+    }
+    Ok(sizes)
+}
+
+/// What the packs of a day hold.
+#[derive(Clone, Copy, Debug)]
+struct DayContents {
+    day: Day,
+    bytes: u64,
+    has_audit: bool,
+    has_logs: bool,
+}
+
+fn contents(index: &Index) -> Result<Vec<DayContents>, IndexError> {
+    let mut days = Vec::new();
+    for day in index.days()? {
+        let Some(open) = index.day(day)? else { continue };
+        let overview = open.overview()?;
+        let has_audit = overview.tenants.iter().any(|tenant| &**tenant == AUDIT_TENANT);
+        let has_logs = overview.tenants.len() > usize::from(has_audit);
+        days.push(DayContents { day, bytes: overview.pack_bytes, has_audit, has_logs });
+    }
+    Ok(days)
+}
+
+/// Like [`day_to_give_up`], but passes over the days that hold only audit records while those are small.
+fn next_eviction(days: &[DayContents], is_full: bool, size_max: u64, today: Day) -> Option<&DayContents> {
+    let is_audit_only = |day: &DayContents| day.has_audit && !day.has_logs;
+    let total: u64 = days.iter().map(|day| day.bytes).sum();
+    let audit: u64 = days.iter().filter(|day| is_audit_only(day)).map(|day| day.bytes).sum();
+    let spares_audit = audit * 100 <= total * AUDIT_PERCENT_MAX;
+    let candidates = days.iter().filter(|day| !(spares_audit && is_audit_only(day)));
+    let sizes: Vec<(Day, u64)> = candidates.map(|day| (day.day, day.bytes)).collect();
+    let chosen = day_to_give_up(&sizes, is_full || size_max > 0 && total > size_max, 0, today)?;
+    days.iter().find(|day| day.day == chosen)
+}
+
+/// Selects the oldest day for eviction if the disk is too full or the packs exceed `size_max`. It never selects today
+/// or a later day, whose entries were only just acknowledged. Pushes are rejected instead.
+pub fn day_to_give_up(days: &[(Day, u64)], is_full: bool, size_max: u64, today: Day) -> Option<Day> {
+    let total: u64 = days.iter().map(|(_, bytes)| bytes).sum();
+    let too_much = is_full || size_max > 0 && total > size_max;
+    let oldest = days.iter().map(|(day, _)| *day).min().filter(|day| *day < today);
+    oldest.filter(|_| too_much)
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_base::config::sections::server::Disk;
+    use grapevine_base::disk::{Usage, Watermark};
+    use grapevine_storage::index::Day;
+
+    use super::{day_to_give_up, told};
+
+    #[test]
+    fn a_full_disk_is_told_with_what_follows_and_how_it_ends() {
+        let disk = Disk { retention_percent: 80, ..Disk::default() };
+        let at = |watermark, used, spool| told(watermark, Usage { used, total: 100, spool }, &disk);
+        let refused = "the disk is 93% full: pushes are rejected until it is less than 92% full";
+        assert_eq!(at(Watermark::Refuse, 93, 0), refused);
+        assert!(at(Watermark::Refuse, 10, 17_000_000_000).starts_with("17000 MB of packs are waiting"));
+        assert!(at(Watermark::ReadOnly, 98, 0).ends_with("until it is less than 97% full"));
+        assert!(
+            at(Watermark::Retention, 81, 0).contains("the oldest days are evicted until it is less than 80%")
+        );
+    }
+
+    #[test]
+    fn the_oldest_day_goes_when_the_disk_or_the_limit_asks_and_today_never() {
+        let days = [(Day(5), 10), (Day(6), 20), (Day(9), 30)];
+        for (is_full, size_max, expected) in [
+            (false, 0, None),
+            (false, 60, None),
+            (false, 59, Some(Day(5))),
+            (true, 0, Some(Day(5))),
+            (true, 1000, Some(Day(5))),
+        ] {
+            assert_eq!(day_to_give_up(&days, is_full, size_max, Day(9)), expected, "{is_full} {size_max}");
+        }
+        assert_eq!(day_to_give_up(&days[2..], true, 1, Day(9)), None);
+        assert_eq!(day_to_give_up(&[], true, 1, Day(9)), None);
+    }
+}

@@ -1,0 +1,439 @@
+//! Background maintenance of packs and the index: compaction, retention and repair.
+//!
+//! ```text
+//! disk eviction    evicts the oldest days when the disk is too full
+//! retention        removes expired data, and deletes packs that are marked for deletion
+//! compaction       merges small packs and duplicate packs
+//! search indexes   builds the sidecars that speed up selective queries
+//! deletes          processes delete requests
+//! index rebuild    rebuilds the index of a day from its packs
+//! reconciliation   compares the chunk store with the index, and recovers missing packs
+//! scrub            periodically verifies the index, sidecars and packs
+//! heal             repairs damaged packs from replicas
+//! ```
+//!
+//! Each job is a worker with its own schedule, so a long compaction does not delay the disk check. Workers
+//! that modify days take turns, so that no two modify the same day at once. Flushes and uploads run
+//! independently. The decisions are made by pure functions of the index records and the time; the workers do
+//! the I/O.
+
+pub mod apply_deletes;
+pub mod catalog;
+pub mod clock_check;
+mod column_eviction;
+pub mod compaction;
+pub mod disk_eviction;
+pub mod ownership;
+mod repair;
+pub mod retention;
+mod scrub;
+mod search_index;
+pub mod storage;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::OptionFuture;
+use grapevine_base::clock::GuardedClock;
+use grapevine_base::config::Config;
+use grapevine_base::config::latest::TooOften;
+use grapevine_base::config::limits::retention::Retention;
+use grapevine_base::disk::DiskGate;
+use grapevine_base::runtime::exec::lock;
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::workers::Workers;
+use grapevine_base::workers::worker::{Rhythm, Worker};
+use grapevine_cluster::Cluster;
+use grapevine_ingest::deletes::Deletes;
+use grapevine_ingest::ingester::Ingester;
+pub use grapevine_ingest::ingester::packs::pack_name;
+use grapevine_querier::columns::cache::ColumnCache;
+use grapevine_storage::index::Day;
+
+use self::apply_deletes::Deleter;
+use self::catalog::rebuild::{Rebuilder, ReconcileReport};
+use self::catalog::reconcile::Reconciler;
+use self::catalog::recover::Restorer;
+use self::clock_check::ClockCheck;
+use self::column_eviction::ColumnEviction;
+use self::compaction::{PackCompaction, Unmergeable};
+use self::disk_eviction::DiskSpace;
+use self::repair::Repairer;
+use self::retention::Expiry;
+use self::retention::expiry_check::ExpiryCache;
+use self::scrub::Scrubber;
+use self::search_index::{SearchIndexer, Unsliceable};
+use self::storage::Storage;
+
+/// How often disk usage is measured. A fast writer fills about 100 MB in this time.
+const DISK_INTERVAL: Duration = Duration::from_secs(5);
+/// How often to check for days whose index is lost and that no query has noticed, at one `stat` for each day. The
+/// index also closes idle days on this tick.
+const MEND_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval of retention, compaction, delete requests and the rescan of days with missing packs.
+const TIDY_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the scrub checks whether a pass is due.
+const SCRUB_INTERVAL: Duration = Duration::from_secs(20);
+/// How often the chunk store is scanned for packs that are not indexed, with one listing for each day. A failed scan
+/// is retried soon, because the store's contents are unknown until then.
+const RECONCILE: Rhythm =
+    Rhythm { every: Duration::from_secs(6 * 3600), after_failure: Duration::from_secs(60) };
+
+/// Schedules the maintenance jobs. It is used by the node and by the commands that repair a stopped node.
+#[derive(Debug)]
+pub struct Compactor {
+    storage: Arc<Storage>,
+    disk_space: DiskSpace,
+    expiry: Arc<Expiry>,
+    merger: Arc<PackCompaction>,
+    deleter: Deleter,
+    slicer: SearchIndexer,
+    scrubber: Scrubber,
+    healer: Repairer,
+    rebuilder: Arc<Rebuilder>,
+    reconciler: Reconciler,
+    background: Background,
+    /// `None` in commands that work on a stopped node.
+    clock_check: Option<ClockCheck>,
+    column_eviction: Option<Arc<ColumnEviction>>,
+}
+
+/// The worker of each job.
+#[derive(Debug)]
+struct Background {
+    disk: Arc<Worker>,
+    relief: Arc<Worker>,
+    mend: Arc<Worker>,
+    retention: Arc<Worker>,
+    delete: Arc<Worker>,
+    merge: Arc<Worker>,
+    slice: Arc<Worker>,
+    reconcile: Arc<Worker>,
+    missing: Arc<Worker>,
+    scrub: Arc<Worker>,
+    heal: Arc<Worker>,
+}
+
+impl Background {
+    fn among(workers: &Workers) -> Self {
+        Background {
+            disk: workers.add("disk", "measures disk usage"),
+            relief: workers.add("relief", "evicts the oldest day when disk usage is above the limit"),
+            mend: workers.add("mend", "rebuilds the index of days whose index is missing or damaged"),
+            retention: workers
+                .add("retention", "applies retention and deletes packs that are marked for deletion"),
+            delete: workers.add("delete", "processes delete requests"),
+            merge: workers.add("merge", "compacts small packs into larger ones"),
+            slice: workers.add("slice", "builds search indexes (sidecars) for packs"),
+            reconcile: workers.add("reconcile", "scans the chunk store for packs that are not in the index"),
+            missing: workers.add("missing", "checks whether missing packs are back in the chunk store"),
+            scrub: workers.add("scrub", "verifies the index, sidecars and packs"),
+            heal: workers.add("heal", "repairs damaged packs from replicas"),
+        }
+    }
+}
+
+impl Compactor {
+    /// Creates the compactor for a node's packs. `config` has the disk limits and the compaction rate, and `disk`
+    /// tells the write path whether the disk has room.
+    pub fn over(
+        storage: Storage,
+        config: &Config,
+        retention: Arc<Retention>,
+        deletes: Arc<Deletes>,
+        disk: Arc<DiskGate>,
+        workers: &Workers,
+        metrics: Arc<Metrics>,
+    ) -> Self {
+        let (storage, background) = (Arc::new(storage), Background::among(workers));
+        background.merge.set_rate(Some(config.housekeeping.merge_rate_max.0));
+        background.slice.set_rate(Some(config.housekeeping.merge_rate_max.0));
+        background.scrub.set_rate(Some(config.housekeeping.scrub_rate_max.0));
+        if !storage.ownership.sees_all() {
+            background.heal.set_rate(Some(config.cluster.transfer_rate_max.0));
+            // On a joining node, this worker transfers most of the bootstrap data.
+            background.reconcile.set_rate(Some(config.cluster.transfer_rate_max.0));
+        }
+        let (judged, unmergeable) = (Arc::new(ExpiryCache::default()), Arc::new(Unmergeable::default()));
+        let rebuilder = Arc::new(Rebuilder {
+            storage: storage.clone(),
+            retention: retention.clone(),
+            partial: Default::default(),
+            foreign: Default::default(),
+            worker: background.mend.clone(),
+            reported: Default::default(),
+            metrics: metrics.clone(),
+            reconciling: background.reconcile.clone(),
+        });
+        let expiry = Arc::new(Expiry {
+            rebuilder: rebuilder.clone(),
+            storage: storage.clone(),
+            retention: retention.clone(),
+            delete_after: config.housekeeping.delete_after.into(),
+            unconfirmed_since: Default::default(),
+            judged: judged.clone(),
+            metrics: metrics.clone(),
+            worker: background.retention.clone(),
+        });
+        let merger = Arc::new(PackCompaction {
+            storage: storage.clone(),
+            retention: retention.clone(),
+            disk: disk.clone(),
+            judged,
+            unmergeable: unmergeable.clone(),
+            single: Default::default(),
+            metrics: metrics.clone(),
+            worker: background.merge.clone(),
+        });
+        let restorer = Restorer {
+            storage: storage.clone(),
+            retention,
+            deletes: deletes.clone(),
+            merger: merger.clone(),
+        };
+        let unsliceable = Arc::new(Unsliceable::default());
+        Compactor {
+            scrubber: Scrubber {
+                storage: storage.clone(),
+                rebuilder: rebuilder.clone(),
+                settings: config.housekeeping.clone().into(),
+                state: Default::default(),
+                metrics: metrics.clone(),
+                worker: background.scrub.clone(),
+                slicer: background.slice.clone(),
+            },
+            healer: Repairer {
+                storage: storage.clone(),
+                rebuilder: rebuilder.clone(),
+                unmergeable: unmergeable.clone(),
+                unsliceable: unsliceable.clone(),
+                versions: Default::default(),
+                membership: Default::default(),
+                metrics: metrics.clone(),
+                worker: background.heal.clone(),
+            },
+            disk_space: DiskSpace {
+                storage: storage.clone(),
+                limits: config.disk.clone().into(),
+                disk: disk.clone(),
+                expiry: expiry.clone(),
+                metrics: metrics.clone(),
+                relief: background.relief.clone(),
+                wal_dir: Default::default(),
+            },
+            deleter: Deleter {
+                storage: storage.clone(),
+                deletes,
+                disk,
+                unmergeable: unmergeable.clone(),
+                erasing: Default::default(),
+                metrics: metrics.clone(),
+                worker: background.delete.clone(),
+            },
+            slicer: SearchIndexer {
+                storage: storage.clone(),
+                unreadable: unsliceable,
+                worker: background.slice.clone(),
+            },
+            reconciler: Reconciler {
+                storage: storage.clone(),
+                rebuilder: rebuilder.clone(),
+                restorer,
+                unmergeable,
+                lacking: Default::default(),
+                metrics,
+                reconciling: background.reconcile.clone(),
+                missing: background.missing.clone(),
+            },
+            storage,
+            expiry,
+            merger,
+            rebuilder,
+            background,
+            clock_check: None,
+            column_eviction: None,
+        }
+    }
+
+    /// Manages the disk space of a column cache.
+    pub(crate) fn evicting(self, cache: Arc<ColumnCache>, config: &Config) -> Self {
+        let eviction = ColumnEviction::new(self.storage.clone(), cache, &config.disk);
+        Compactor { column_eviction: Some(Arc::new(eviction)), ..self }
+    }
+
+    /// Also advances the confirmed time of `clock`.
+    pub(crate) fn checking(
+        self,
+        clock: Arc<GuardedClock>,
+        cluster: Option<Arc<Cluster>>,
+        config: &Config,
+    ) -> Self {
+        let clock_check = ClockCheck {
+            clock,
+            cluster,
+            rebuilder: self.rebuilder.clone(),
+            retention: self.expiry.retention.clone(),
+            delay_max: config.housekeeping.clock_jump_delay.into(),
+            metrics: self.expiry.metrics.clone(),
+            saved_at: Default::default(),
+        };
+        Compactor { clock_check: Some(clock_check), ..self }
+    }
+
+    /// The task that advances the confirmed time.
+    pub(crate) fn clock_check(&self) -> Option<&ClockCheck> {
+        self.clock_check.as_ref()
+    }
+
+    /// Applies a new configuration, and replaces the retention rules for all components that share them.
+    ///
+    /// # Errors
+    /// The configuration was reloaded too often.
+    pub fn reload(&self, old: &Config, new: &Config, retention: &Retention) -> Result<(), TooOften> {
+        self.expiry.reload(retention, new.housekeeping.delete_after)?;
+        let delay = new.housekeeping.clock_jump_delay;
+        self.clock_check.iter().try_for_each(|check| check.delay_max.replace(delay))?;
+        let rate = new.housekeeping.merge_rate_max;
+        // Keep a rate that an operator has set at run time, unless the setting has changed.
+        if rate != old.housekeeping.merge_rate_max {
+            self.background.merge.set_rate(Some(rate.0));
+            self.background.slice.set_rate(Some(rate.0));
+        }
+        if new.housekeeping.scrub_rate_max != old.housekeeping.scrub_rate_max {
+            self.background.scrub.set_rate(Some(new.housekeeping.scrub_rate_max.0));
+        }
+        *lock(&self.scrubber.settings) = new.housekeeping.clone();
+        self.disk_space.limits.replace(new.disk.clone())
+    }
+
+    /// Runs the workers alongside the ingester until the future is dropped.
+    pub async fn run(&self, ingester: &Ingester) {
+        let (background, storage) = (&self.background, &self.storage);
+        tokio::join!(
+            OptionFuture::from(self.clock_check.as_ref().map(ClockCheck::run)),
+            background.disk.keep(Rhythm::every(DISK_INTERVAL), || self.disk_space.watch_disk()),
+            background.relief.keep(Rhythm::every(DISK_INTERVAL), || storage.alone(self.relieve())),
+            background.mend.keep(Rhythm::every(MEND_INTERVAL), || storage.alone(self.mend())),
+            background.retention.keep(Rhythm::every(TIDY_INTERVAL), || storage.alone(self.expire())),
+            background.delete.keep(Rhythm::every(TIDY_INTERVAL), || async {
+                let erased = storage.alone(self.erase(ingester)).await;
+                ingester.wake_shipper();
+                erased
+            }),
+            background.merge.keep(Rhythm::every(TIDY_INTERVAL), || async {
+                let merged = self.compact().await;
+                ingester.wake_shipper();
+                merged
+            }),
+            background.slice.keep(Rhythm::every(TIDY_INTERVAL), || self.slice(self.slicer.least())),
+            background
+                .scrub
+                .keep(Rhythm::every(SCRUB_INTERVAL), || self.scrub(background.scrub.is_requested())),
+            background.reconcile.keep(RECONCILE, || async {
+                let reconciled = self.reconcile().await;
+                ingester.wake_shipper();
+                reconciled
+            }),
+            background.missing.keep(Rhythm::every(TIDY_INTERVAL), || async {
+                let looked = self.look_again().await;
+                ingester.wake_shipper();
+                looked
+            }),
+        );
+    }
+
+    /// Repairs damaged packs until the future is dropped. Queries wait for repairs from this call on.
+    pub(crate) fn heal(self: Arc<Self>, ingester: Arc<Ingester>) -> impl Future<Output = ()> {
+        self.storage.damage.attach(self.background.heal.clone());
+        async move { Box::pin(self.healer.run(&ingester)).await }
+    }
+
+    pub(crate) async fn scrub(&self, is_requested: bool) -> anyhow::Result<()> {
+        Box::pin(self.scrubber.round(is_requested)).await
+    }
+
+    /// At startup, before requests are served, rebuilds the days whose index is corrupt or missing. After a
+    /// time limit the rebuild continues in the background and queries warn, so that a chunk store that has
+    /// not been scanned yet is never mistaken for an empty one.
+    pub async fn prepare(&self) {
+        // Before the first push, so that a new node is still empty when it looks for evidence of the time.
+        let check = OptionFuture::from(self.clock_check.as_ref().map(ClockCheck::check_at_start));
+        tokio::join!(check, self.rebuilder.prepare());
+    }
+
+    /// Runs one round of compaction over all days. Other workers can run between two batches, so each batch
+    /// is planned again.
+    ///
+    /// # Errors
+    /// A pack cannot be read or written; the others were compacted.
+    pub async fn compact(&self) -> anyhow::Result<()> {
+        self.merger.compact().await
+    }
+
+    /// Every day that has stored or indexed data, oldest first.
+    ///
+    /// # Errors
+    /// The spool, the index or the chunk store cannot be listed.
+    pub async fn stored_days(&self) -> anyhow::Result<BTreeSet<Day>> {
+        self.rebuilder.stored_days().await
+    }
+
+    /// Discards the index of a day and rebuilds it. The next start then replays the whole WAL, and duplicate
+    /// entries are removed when they are read.
+    ///
+    /// # Errors
+    /// As [`Self::reconcile_day`]; the day then stays marked as incomplete.
+    pub async fn rebuild_day(&self, day: Day) -> anyhow::Result<ReconcileReport> {
+        self.rebuilder.rebuild_day(day).await
+    }
+
+    /// Indexes every stored pack of a day that is missing from the index.
+    ///
+    /// # Errors
+    /// The chunk store, the spool or the index failed. The packs that were already added remain.
+    pub async fn reconcile_day(&self, day: Day) -> anyhow::Result<ReconcileReport> {
+        self.rebuilder.reconcile_day(day).await
+    }
+
+    /// Returns why an unindexed object is not a valid pack, or `None` if it is valid.
+    ///
+    /// # Errors
+    /// The chunk store is unavailable.
+    pub async fn damage_of(&self, object_key: &str, bytes: u64) -> anyhow::Result<Option<String>> {
+        self.rebuilder.damage_of(object_key, bytes).await
+    }
+
+    pub(crate) async fn slice(&self, filter_bytes_min: u64) -> anyhow::Result<()> {
+        let disk = &self.disk_space.limits;
+        let evicted =
+            OptionFuture::from(self.column_eviction.as_ref().map(|columns| columns.evict(disk))).await;
+        self.slicer.slice(disk, filter_bytes_min).await.and(evicted.unwrap_or(Ok(())))
+    }
+
+    pub(crate) async fn relieve(&self) -> anyhow::Result<()> {
+        self.disk_space.relieve().await
+    }
+
+    async fn mend(&self) -> anyhow::Result<()> {
+        self.rebuilder.mend().await
+    }
+
+    pub(crate) async fn expire(&self) -> anyhow::Result<()> {
+        self.expiry.expire().await
+    }
+
+    pub(crate) async fn erase(&self, ingester: &Ingester) -> anyhow::Result<()> {
+        self.deleter.erase(ingester).await
+    }
+
+    pub(crate) async fn reconcile(&self) -> anyhow::Result<()> {
+        self.reconciler.reconcile().await
+    }
+
+    pub(crate) async fn look_again(&self) -> anyhow::Result<()> {
+        self.reconciler.look_again().await
+    }
+}

@@ -1,0 +1,233 @@
+//! Applies retention: deletes expired days, marks packs for deletion whose streams have all expired, and
+//! hides expired streams in other packs. Objects that are marked for deletion are deleted after a grace
+//! period, which lets running queries finish.
+
+pub(super) mod expiry_check;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use grapevine_base::clock::confirmation::NEGLIGIBLE;
+use grapevine_base::clock::nanos;
+use grapevine_base::config::latest::{Latest, TooOften};
+use grapevine_base::config::limits::retention::Retention;
+use grapevine_base::config::units::Period;
+use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::workers::worker::Worker;
+use grapevine_ingest::tenant::AUDIT_TENANT;
+use grapevine_storage::index::{Among, Day, DayIndex, IndexError, PackId, StreamRecord, TimeRange};
+use grapevine_storage::stream::StreamId;
+use tokio::time::Instant;
+
+use self::expiry_check::ExpiryCache;
+use super::catalog::rebuild::Rebuilder;
+use super::storage::{Storage, fingerprint};
+
+/// Removes expired data, and deletes the objects that are marked for deletion.
+#[derive(Debug)]
+pub(crate) struct Expiry {
+    pub(crate) storage: Arc<Storage>,
+    pub(crate) retention: Arc<Retention>,
+    /// Indexes the audit records of a dropped day again.
+    pub(crate) rebuilder: Arc<Rebuilder>,
+    /// The grace period between marking an object for deletion and deleting it.
+    pub(crate) delete_after: Latest<Period>,
+    /// Since when the wall clock has been ahead of the confirmed time.
+    pub(crate) unconfirmed_since: Mutex<Option<Instant>>,
+    /// The expiry results for packs that also contain other nodes' streams.
+    pub(crate) judged: Arc<ExpiryCache>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) worker: Arc<Worker>,
+}
+
+impl Expiry {
+    /// Applies new retention rules and a new grace period for deletions, and checks all packs again.
+    pub(crate) fn reload(&self, retention: &Retention, delete_after: Period) -> Result<(), TooOften> {
+        self.retention.replace(retention)?;
+        self.judged.forget();
+        self.storage.caches.expired.clear();
+        self.delete_after.replace(delete_after)
+    }
+
+    /// Runs one round of retention over all days.
+    pub(crate) async fn expire(&self) -> anyhow::Result<()> {
+        let days = self.storage.days().await?;
+        let total = days.len() as u64;
+        for (done, day) in (0..).zip(days) {
+            self.worker.progress(done, total);
+            if self.worker.is_paused() {
+                return Ok(());
+            }
+            self.expire_day(day).await?;
+            self.delete_given_up(day).await?;
+        }
+        self.worker.progress(total, total);
+        Ok(())
+    }
+
+    async fn expire_day(&self, day: Day) -> anyhow::Result<()> {
+        let now = self.storage.env.clock.now();
+        let Some(index) = self.storage.open(day).await? else { return Ok(()) };
+        let version = self.storage.caches.expired.version(&index);
+        let tenants = {
+            let index = index.clone();
+            self.storage.env.exec.run(Lane::Disk, move || tenants(&index)).await?
+        };
+        let is_expired = |tenant: &str| self.retention.is_day_expired(tenant, day, now);
+        // Audit records usually outlive the logs. They get a new, small index, because an index file never shrinks.
+        let keeps_audit = tenants.contains(AUDIT_TENANT) && !is_expired(AUDIT_TENANT);
+        let expired = tenants.iter().filter(|tenant| is_expired(tenant)).count();
+        if expired > 0 && expired + usize::from(keeps_audit) == tenants.len() {
+            tracing::info!(%day, "deleting a day that is past the retention period of every tenant");
+            // A tenant that is not in the index yet may have a longer retention period.
+            self.drop_day(day, is_expired).await?;
+            if keeps_audit {
+                self.rebuilder.rebuild_day(day).await?;
+            }
+            return Ok(());
+        }
+        let passed: Vec<_> =
+            tenants.iter().map(|tenant| self.retention.periods_passed(tenant, day, now)).collect();
+        let inputs = |owners| fingerprint((owners, passed, self.judged.fingerprint(day)));
+        let inputs = self.storage.ownership.version().map(inputs);
+        if inputs.is_some() && self.storage.caches.expired.get(version) == inputs {
+            return Ok(());
+        }
+        self.expire_streams(index, tenants, now).await?;
+        inputs.into_iter().for_each(|inputs| self.storage.caches.expired.put(version, inputs));
+        Ok(())
+    }
+
+    /// Hides the expired streams of a day, and marks the packs that have no other streams for deletion.
+    async fn expire_streams(
+        &self,
+        index: Arc<DayIndex>,
+        tenants: BTreeSet<String>,
+        now: i64,
+    ) -> anyhow::Result<()> {
+        let day = index.day();
+        for tenant in tenants.into_iter().filter(|tenant| self.retention.is_limited(tenant)) {
+            let expired = self.expired_streams(index.clone(), tenant.clone(), now).await?;
+            if !expired.is_empty() {
+                tracing::info!(%day, tenant, streams = expired.len(), "removing streams that are past their retention period");
+                let index = index.clone();
+                self.storage.env.exec.run(Lane::Disk, move || index.hide_streams(&tenant, &expired)).await?;
+            }
+        }
+        if !self.storage.ownership.sees_all() {
+            return self.judge_packs(&index, day, now).await;
+        }
+        self.storage.env.exec.run(Lane::Disk, move || remove_empty(&index, now)).await?;
+        Ok(())
+    }
+
+    async fn expired_streams(
+        &self,
+        index: Arc<DayIndex>,
+        tenant: String,
+        now: i64,
+    ) -> Result<Vec<StreamId>, IndexError> {
+        let (retention, day, mut expired) = (self.retention.clone(), index.day(), Vec::new());
+        let look = move || {
+            index.read(|snapshot| {
+                snapshot.scan(&tenant, &[], TimeRange::ALL, &Among::Range(StreamId::ALL), &mut |stream| {
+                    let StreamRecord { id, labels, .. } = stream.into_record();
+                    expired.extend(retention.is_expired(&tenant, &labels, day, now).then_some(id));
+                    Ok(())
+                })
+            })?;
+            Ok(expired)
+        };
+        self.storage.env.exec.run(Lane::Disk, look).await
+    }
+
+    /// Drops a day: first its index, so that no query looks for the data, and then the packs of the tenants that `of`
+    /// selects. A crash between the two steps restores the day until retention drops it again.
+    pub(crate) async fn drop_day(&self, day: Day, of: impl Fn(&str) -> bool) -> anyhow::Result<()> {
+        let (index, spool) = (self.storage.index.clone(), self.storage.spool.clone());
+        let spooled = self.storage.env.exec.run(Lane::Disk, move || {
+            index.drop_day(day)?;
+            Ok::<_, anyhow::Error>(spool.keys()?)
+        });
+        let is_doomed = |key: &String| {
+            let mut parts = key.split('/');
+            parts.next().is_some_and(&of) && parts.next() == Some(&day.to_string())
+        };
+        let doomed: Vec<String> = spooled.await?.into_iter().filter(is_doomed).collect();
+        let spool = self.storage.spool.clone();
+        let remove = move || doomed.iter().try_for_each(|key| spool.remove(key));
+        self.storage.env.exec.run(Lane::Disk, remove).await?;
+        self.metrics.days_dropped.inc();
+        for tenant in self.storage.store.folders("").await?.iter().filter(|tenant| of(tenant)) {
+            for object in self.storage.store.list(&format!("{tenant}/{day}")).await? {
+                self.storage.store.delete(&object.key).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// For how much uptime (ns) the wall clock has been ahead of the confirmed time, if it is.
+    fn unconfirmed_for(&self, now: i64) -> Option<i64> {
+        let is_ahead = now.saturating_sub(self.storage.env.clock.confirmed()) > NEGLIGIBLE;
+        let mut since = lock(&self.unconfirmed_since);
+        *since = is_ahead.then(|| since.unwrap_or_else(Instant::now));
+        since.map(|since| nanos(since.elapsed()))
+    }
+
+    /// Deletes the objects whose grace period has passed.
+    async fn delete_given_up(&self, day: Day) -> anyhow::Result<()> {
+        let Some(index) = self.storage.open(day).await? else { return Ok(()) };
+        let given_up = {
+            let index = index.clone();
+            self.storage.env.exec.run(Lane::Disk, move || index.given_up()).await?
+        };
+        // A pack's primary deletes it, but the primary may know only of the replacement and not of the pack itself.
+        // The other nodes therefore delete it later. A missing object counts as deleted.
+        let (now, after) = (self.storage.env.clock.now(), self.delete_after.nanos());
+        let patience =
+            |key: &str| if self.storage.ownership.deletes(key) { after } else { after.saturating_mul(2) };
+        // The clock may have jumped over the wait, so uptime must show that it has passed.
+        let waited = self.unconfirmed_for(now).unwrap_or(i64::MAX);
+        let is_due = |key: &str, when: i64| now.saturating_sub(when).min(waited) >= patience(key);
+        let due = given_up.into_iter().filter(|(key, when)| is_due(key, *when));
+        let due: Vec<String> = due.map(|(key, _)| key).collect();
+        for key in &due {
+            tracing::debug!(key, "deleting an object that is no longer needed");
+            self.storage.store.delete(key).await?;
+        }
+        if due.is_empty() {
+            return Ok(());
+        }
+        let spool = self.storage.spool.clone();
+        self.storage
+            .env
+            .exec
+            .run(Lane::Disk, move || {
+                due.iter().try_for_each(|key| spool.remove(key))?;
+                Ok::<_, anyhow::Error>(index.forget_given_up(&due)?)
+            })
+            .await
+    }
+}
+
+fn tenants(day: &DayIndex) -> Result<BTreeSet<String>, IndexError> {
+    Ok(day.overview()?.tenants.iter().map(|tenant| tenant.to_string()).collect())
+}
+
+/// Removes the packs all of whose streams are hidden.
+fn remove_empty(day: &DayIndex, now: i64) -> Result<usize, IndexError> {
+    let empty: Vec<PackId> = day.read(|snapshot| {
+        let mut empty = Vec::new();
+        for (id, _) in snapshot.packs()? {
+            if !snapshot.has_contents(id)? {
+                empty.push(id);
+            }
+        }
+        Ok(empty)
+    })?;
+    match empty.is_empty() {
+        true => Ok(0),
+        false => day.remove_packs(&empty, now),
+    }
+}

@@ -1,0 +1,211 @@
+//! Maintains the search indexes (sidecars) of the newest packs, within the disk space that is allowed for
+//! them. With sidecars, a selective query reads a thousandth of the Bloom filter data, none of it from the
+//! chunk store, and few chunks that contain no match.
+
+mod sidecar;
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use grapevine_base::config::sections::server::Disk;
+use grapevine_base::disk::{Usage, cache_allowance};
+use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::workers::worker::Worker;
+use grapevine_storage::index::{IndexError, PackId, PackRecord, PackState};
+use grapevine_storage::pack::PackSummary;
+use grapevine_storage::skip_index::SidecarKind;
+
+use self::sidecar::{Unwritten, Wanted};
+use super::compaction::is_passing;
+use super::storage::Storage;
+
+/// The total bytes of Bloom filters below which no bit-sliced filters are built, because queries cache them all. That
+/// is about 1.2 GB of text. It does not apply to a bucket, where a query cannot otherwise tell which chunks have
+/// structured metadata.
+const FILTER_BYTES_MIN: u64 = 16 << 20;
+/// A pack with fewer chunks is searched just as fast without bit-sliced filters.
+const CHUNKS_MIN: u32 = 16;
+/// A pack with less text is searched just as fast without an inverted index.
+const TEXT_BYTES_MIN: u64 = 1 << 20;
+/// A pack with little text still gets a metadata value index if its columns are this large.
+const COLUMN_BYTES_MIN: u64 = 128 << 10;
+
+/// Packs that are damaged or missing. They get no sidecars until they are repaired.
+pub(crate) type Unsliceable = Mutex<BTreeSet<PackId>>;
+
+/// Builds and deletes sidecars.
+#[derive(Debug)]
+pub(crate) struct SearchIndexer {
+    pub(crate) storage: Arc<Storage>,
+    pub(crate) unreadable: Arc<Unsliceable>,
+    pub(crate) worker: Arc<Worker>,
+}
+
+/// A sidecar that exists or would be useful.
+struct Candidate {
+    wanted: Wanted,
+    /// Its size in bytes, if it exists.
+    kept: Option<u64>,
+}
+
+impl Candidate {
+    /// Its actual or estimated size in bytes.
+    fn bytes(&self) -> u64 {
+        let Wanted { kind, record, .. } = &self.wanted;
+        self.kept.unwrap_or(match kind {
+            // Each filter grows by a kilobyte. When there are thousands of low-volume streams, none has its own
+            // filter.
+            SidecarKind::Sliced => {
+                record.footer().filters_bytes + (16 + u64::from(record.chunks.min(4096))) * 1024
+            }
+            // It is usually a fifth of this. An underestimate would make the sidecar be deleted and rebuilt
+            // repeatedly.
+            SidecarKind::Inverted => record.bytes / 3,
+            // It is usually only a few bytes.
+            SidecarKind::Names => 4096 + record.footer().columns_bytes / 16,
+            SidecarKind::Escapes => 4096,
+            // With random IDs it is about a seventh of this. Short numbers compress better than their hashes.
+            SidecarKind::Values => 4096 + record.footer().columns_bytes,
+        })
+    }
+}
+
+fn is_worth(kind: SidecarKind, record: &PackRecord) -> bool {
+    match kind {
+        SidecarKind::Sliced => record.chunks >= CHUNKS_MIN,
+        SidecarKind::Inverted | SidecarKind::Escapes => record.text_bytes >= TEXT_BYTES_MIN,
+        SidecarKind::Names => {
+            is_worth(SidecarKind::Sliced, record) || is_worth(SidecarKind::Inverted, record)
+        }
+        SidecarKind::Values => {
+            is_worth(SidecarKind::Names, record) || record.footer().columns_bytes >= COLUMN_BYTES_MIN
+        }
+    }
+}
+
+/// The bytes that sidecars may use, given that they currently use `own`.
+fn budget(disk: &Disk, usage: Usage, own: u64) -> u64 {
+    cache_allowance(disk, usage, own, disk.sliced_filters_percent)
+}
+
+impl SearchIndexer {
+    /// The total bytes of Bloom filters below which no bit-sliced filters are built.
+    pub(crate) fn least(&self) -> u64 {
+        if self.storage.store.is_directory() { FILTER_BYTES_MIN } else { 0 }
+    }
+
+    /// Runs one round over all days. No bit-sliced filters are built while all Bloom filters total less than `least`
+    /// bytes.
+    pub(crate) async fn slice(&self, disk: &Disk, least: u64) -> anyhow::Result<()> {
+        let (env, storage, disk) = (self.storage.env.clone(), self.storage.clone(), disk.clone());
+        let plan =
+            move || make_room(candidates(&storage)?, &disk, Usage::of(&env.exec, &env.data_dir, 0)?, least);
+        let mut wanted = self.storage.env.exec.run(Lane::Disk, plan).await?;
+        wanted.retain(|wanted| !lock(&self.unreadable).contains(&wanted.pack));
+        let (total, mut known) = (wanted.len() as u64, None);
+        for (done, wanted) in (1..).zip(wanted).take_while(|_| !self.worker.is_paused()) {
+            let (pack, kind, key) = (wanted.pack, wanted.kind.name(), wanted.record.object_key.clone());
+            match self.make(wanted, &mut known).await {
+                Ok(()) => {}
+                Err(error) if is_passing(&error) || error.is::<Unwritten>() => return Err(error),
+                Err(error) => {
+                    tracing::info!(%pack, kind, "failed to build a sidecar: {error:#}");
+                    lock(&self.unreadable).insert(pack);
+                    self.storage.damage.suspect(&key);
+                }
+            }
+            self.worker.progress(done, total);
+        }
+        Ok(())
+    }
+
+    /// Builds one sidecar. `known` caches the last pack's summary, because the sidecars of a pack are built
+    /// consecutively.
+    async fn make(
+        &self,
+        wanted: Wanted,
+        known: &mut Option<(PackId, Arc<PackSummary>)>,
+    ) -> anyhow::Result<()> {
+        let summary = match known.take().filter(|(pack, _)| *pack == wanted.pack) {
+            Some((_, summary)) => summary,
+            None => wanted.summary(&self.storage).await?,
+        };
+        *known = Some((wanted.pack, summary.clone()));
+        wanted.make(&self.storage, &self.worker, summary).await
+    }
+}
+
+/// Lists the candidates, newest first, and deletes the sidecars of packs that no longer exist.
+fn candidates(storage: &Storage) -> anyhow::Result<Vec<Candidate>> {
+    let (index, cache, mut all) = (&storage.index, &storage.caches.large_packs, Vec::new());
+    for day in index.days()? {
+        let Some(day) = index.day(day)? else { continue };
+        let version = cache.version(&day);
+        let read = || {
+            let packs = day.read(|snapshot| snapshot.packs())?;
+            let large = packs
+                .iter()
+                .filter(|(_, record)| SidecarKind::ALL.iter().any(|kind| is_worth(*kind, record)));
+            let large = Arc::new(large.cloned().collect::<Vec<_>>());
+            cache.put(version, large.clone());
+            Ok::<_, IndexError>(large)
+        };
+        let packs = match cache.get(version).map_or_else(read, Ok) {
+            // The day is being deleted or rebuilt.
+            Err(IndexError::Closed | IndexError::Corrupt { .. }) => continue,
+            packs => packs?,
+        };
+        for &kind in SidecarKind::ALL {
+            let directory = day.sidecars().of_kind(kind);
+            let mut kept = directory.list();
+            for (pack, record) in packs.iter() {
+                if record.state == PackState::Shipped && is_worth(kind, record) {
+                    let wanted = Wanted { kind, pack: *pack, record: record.clone(), day: day.clone() };
+                    all.push(Candidate { wanted, kept: kept.remove(pack) });
+                }
+            }
+            kept.into_keys().try_for_each(|pack| directory.remove(pack))?;
+        }
+    }
+    all.sort_by_key(|Candidate { wanted, .. }| (Reverse(wanted.record.last_ts), wanted.pack));
+    Ok(all)
+}
+
+/// Deletes the sidecars that exceed the budget, and returns those to build. The two thresholds differ by a tenth of
+/// the budget, so that no sidecar is repeatedly built and deleted.
+fn make_room(all: Vec<Candidate>, disk: &Disk, usage: Usage, least: u64) -> anyhow::Result<Vec<Wanted>> {
+    let budget = budget(disk, usage, all.iter().filter_map(|candidate| candidate.kept).sum());
+    let sliced =
+        all.iter().map(|candidate| &candidate.wanted).filter(|wanted| wanted.kind == SidecarKind::Sliced);
+    let slices = sliced.map(|wanted| wanted.record.footer().filters_bytes).sum::<u64>() >= least;
+    let (mut to_make, mut bytes) = (Vec::new(), 0);
+    for candidate in all {
+        bytes += candidate.bytes();
+        let Candidate { wanted, kept } = candidate;
+        match kept {
+            Some(_) if bytes > budget => wanted.directory().remove(wanted.pack)?,
+            None if (slices || wanted.kind != SidecarKind::Sliced) && bytes <= budget / 10 * 9 => {
+                to_make.push(wanted)
+            }
+            _ => {}
+        }
+    }
+    Ok(to_make)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Disk, Usage, budget};
+
+    #[test]
+    fn sidecars_shrink_before_a_day_is_deleted_or_a_push_is_rejected() {
+        let disk = Disk { refuse_percent: 90, ..Disk::default() };
+        let of = |disk: &Disk, used, own| budget(disk, Usage { used, total: 1000, spool: 0 }, own);
+        assert_eq!(
+            [of(&disk, 0, 0), of(&disk, 760, 0), of(&disk, 830, 100), of(&disk, 950, 100)],
+            [100, 40, 70, 0]
+        );
+        assert_eq!(of(&Disk { retention_percent: 50, ..disk }, 390, 0), 10);
+    }
+}

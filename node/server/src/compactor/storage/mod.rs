@@ -1,0 +1,194 @@
+//! The maintenance workers' access to a node's packs: the index, the spool, the chunk store and pack
+//! ownership.
+
+mod unchanged;
+
+use std::fs::File;
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::Context;
+use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_ingest::ingester::damage::Damage;
+use grapevine_ingest::ingester::damage::replicas::Replicas;
+use grapevine_ingest::ingester::damage::verify::{Condition, verify_file};
+use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_ingest::ingester::packs::spool::{Spool, SpoolError};
+use grapevine_storage::chunk_store::{ChunkStore, ErrorKind as StoreErrorKind, StoreError};
+use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId, PackRecord};
+
+pub(crate) use self::unchanged::{DayCache, fingerprint};
+use super::catalog::pack_footer::FooterReader;
+use super::ownership::Ownership;
+
+/// The bytes that are fetched at a time from a remote chunk store.
+const FETCH_BYTES: u64 = 8 << 20;
+
+/// A pack failed its verification, so it must not be rewritten.
+#[derive(Debug, thiserror::Error)]
+#[error("the pack {id} cannot be used: {reason}")]
+pub(crate) struct DamagedInput {
+    pub(crate) id: PackId,
+    reason: String,
+}
+
+/// The storage that all maintenance workers operate on.
+#[derive(Debug)]
+pub struct Storage {
+    #[doc(hidden)]
+    pub env: Env,
+    #[doc(hidden)]
+    pub index: Arc<Index>,
+    #[doc(hidden)]
+    pub store: ChunkStore,
+    #[doc(hidden)]
+    pub spool: Spool,
+    #[doc(hidden)]
+    pub ownership: Arc<dyn Ownership>,
+    /// Where damaged packs are reported.
+    pub(crate) damage: Arc<Damage>,
+    /// Where intact copies come from; `None` on a single node.
+    pub(crate) replicas: Option<Arc<dyn Replicas>>,
+    /// Held by the worker that is modifying a day.
+    pub(crate) turn: tokio::sync::Mutex<()>,
+    pub(crate) caches: DayCaches,
+}
+
+/// What the workers remember about days that have not changed.
+#[derive(Debug, Default)]
+pub(crate) struct DayCaches {
+    /// The fingerprint of the inputs with which retention was last applied.
+    pub(crate) expired: DayCache<u64>,
+    /// The fingerprint of the inputs with which there was nothing to compact.
+    pub(crate) compacted: DayCache<u64>,
+    /// The fingerprint of the stored packs when the index last matched them.
+    pub(crate) reconciled: DayCache<u64>,
+    /// The packs that are large enough for a sidecar.
+    pub(crate) large_packs: DayCache<Arc<Vec<(PackId, PackRecord)>>>,
+}
+
+impl DayCaches {
+    /// Frees what is remembered of all days but these, which are sorted.
+    pub(crate) fn retain(&self, days: &[Day]) {
+        [&self.expired, &self.compacted, &self.reconciled].iter().for_each(|cache| cache.retain(days));
+        self.large_packs.retain(days);
+    }
+}
+
+impl Storage {
+    /// `store` is where packs are uploaded, and `spool` is where they wait. `ownership` decides which ones this node
+    /// maintains.
+    pub fn new(
+        env: Env,
+        index: Arc<Index>,
+        store: ChunkStore,
+        spool: Spool,
+        ownership: Arc<dyn Ownership>,
+    ) -> Self {
+        Storage {
+            env,
+            index,
+            store,
+            spool,
+            ownership,
+            turn: tokio::sync::Mutex::default(),
+            caches: DayCaches::default(),
+            damage: Arc::default(),
+            replicas: None,
+        }
+    }
+
+    /// Reports damage to a node's registry, and repairs it from `replicas`.
+    pub(crate) fn with_damage(self, damage: Arc<Damage>, replicas: Option<Arc<dyn Replicas>>) -> Self {
+        Storage { damage, replicas, ..self }
+    }
+
+    /// Runs `work` with exclusive access to modify days.
+    pub(crate) async fn alone<T>(&self, work: impl Future<Output = T>) -> T {
+        let _turn = self.turn.lock().await;
+        work.await
+    }
+
+    /// The days of the index, oldest first.
+    pub(crate) async fn days(&self) -> anyhow::Result<Vec<Day>> {
+        let index = self.index.clone();
+        Ok(self.env.exec.run(Lane::Disk, move || index.days()).await?)
+    }
+
+    /// Opens the index of a day, if it has one.
+    pub(crate) async fn open(&self, day: Day) -> Result<Option<Arc<DayIndex>>, IndexError> {
+        let index = self.index.clone();
+        self.env.exec.run(Lane::Disk, move || Index::day(&index, day)).await
+    }
+
+    /// Returns a reader for pack footers and directories.
+    pub(crate) fn tails(&self) -> FooterReader {
+        FooterReader { exec: self.env.exec.clone(), spool: self.spool.clone(), store: self.store.clone() }
+    }
+
+    /// A verified pack as a file. If that is a temporary copy, it is added to `copies`, for the caller to remove.
+    ///
+    /// A rewrite copies blocks without decompressing them. Without the verification, damage would get a new and valid
+    /// content hash, and the result would replace the intact copies on other nodes.
+    pub(crate) async fn local_copy(
+        &self,
+        record: &PackRecord,
+        copies: &mut Vec<PathBuf>,
+    ) -> anyhow::Result<PathBuf> {
+        let key = &record.object_key;
+        let id = PackId(PackName::parse(key).context("invalid pack name")?.content_hash);
+        let is_of_object =
+            |error: &StoreError| matches!(error.kind, StoreErrorKind::NotFound | StoreErrorKind::Invalid);
+        let reason = match self.unverified_copy(record, copies).await {
+            Ok(path) => match verify_file(&self.env.exec, path.clone(), id.0, None).await {
+                Condition::Intact => return Ok(path),
+                condition => condition.reason(),
+            },
+            Err(error) if error.downcast_ref().is_some_and(is_of_object) => format!("{error:#}"),
+            Err(error) => return Err(error),
+        };
+        self.damage.suspect(key);
+        Err(DamagedInput { id, reason }.into())
+    }
+
+    async fn unverified_copy(
+        &self,
+        record: &PackRecord,
+        copies: &mut Vec<PathBuf>,
+    ) -> anyhow::Result<PathBuf> {
+        if let Some(path) = self.store.local_path(&record.object_key) {
+            return Ok(path);
+        }
+        let path = self.spool.temporary();
+        copies.push(path.clone());
+        let mut at = 0;
+        while at < record.bytes {
+            let range = at..record.bytes.min(at + FETCH_BYTES);
+            let bytes = self.store.get_range(&record.object_key, range).await?;
+            at += bytes.len() as u64;
+            let target = path.clone();
+            let append = move || {
+                let file = File::options().create(true).append(true).open(&target);
+                let failed = |source| SpoolError::Io { action: "copy a pack to", path: target, source };
+                file.and_then(|mut file| file.write_all(&bytes)).map_err(failed)
+            };
+            self.env.exec.run(Lane::Disk, append).await?;
+        }
+        Ok(path)
+    }
+
+    /// Removes the temporary copies that [`Self::local_copy`] created.
+    pub(crate) async fn remove_copies(&self, copies: Vec<PathBuf>) -> anyhow::Result<()> {
+        let remove = move || copies.iter().try_for_each(|path| remove(path));
+        self.env.exec.run(Lane::Disk, remove).await.context("failed to remove temporary copies of packs")
+    }
+}
+
+fn remove(path: &Path) -> std::io::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}

@@ -1,0 +1,515 @@
+//! The distributor decodes a push, validates it, applies the limits and forwards it to its replicas.
+//!
+//! A standalone node passes it to its own ingester, and a cluster node passes it to `replication`.
+
+pub(crate) mod forwarded;
+mod with_pipeline;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use bytes::Bytes;
+use grapevine_agent::loss::Warnings;
+use grapevine_base::config::limits::retention::Retention;
+use grapevine_base::config::limits::{Limits, RateStrategy, TenantLimits};
+pub use grapevine_base::disk::Gate;
+use grapevine_base::policy;
+use grapevine_base::policy::stream_filter::StreamFilter;
+use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_base::telemetry::metrics::{Discard, Metrics, Tenant};
+use grapevine_ingest::ingester::Ingester;
+use grapevine_ingest::ingester::log::AppendError;
+use grapevine_ingest::pipeline::PipelineFile;
+use grapevine_ingest::push::batch::{PushBatch, PushStream};
+use grapevine_ingest::push::body::size_limit;
+use grapevine_ingest::push::checks::admit::{
+    admit, admit_streams, drop_expired, drop_forbidden, drop_labeled, drop_late,
+};
+use grapevine_ingest::push::checks::idempotency::{Name, Stored};
+use grapevine_ingest::push::checks::rate_limit::RateLimiter;
+use grapevine_ingest::push::checks::rejection::Ignored;
+use grapevine_ingest::push::checks::validate::{Outcome, validate};
+use grapevine_ingest::push::error::{ErrorCode, PushError};
+use grapevine_ingest::push::formats::lines::{self, StreamLines};
+use grapevine_ingest::push::labeling::stream_cache::{Naming, StreamCache};
+use grapevine_ingest::push::receipt::{Receipt, Tracker, Verdict};
+use grapevine_ingest::push::request::{Context, Endpoint, Headers, decode};
+use grapevine_ingest::tenant::{AUDIT_LABEL, AUDIT_TENANT, check_name};
+use grapevine_storage::stream::StreamId;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::metadata::rules::late::{LateLines, Spans};
+use crate::replication::Replication;
+
+/// The maximum number of errors about late entries or rate-limited streams in one response.
+const IGNORED_SHOWN_MAX: usize = 10;
+/// A push of this size is accepted whatever the memory budget is: clients send batches of a few MB by default.
+const PUSH_BYTES_MIN: usize = 8 << 20;
+
+/// Accepts pushes.
+#[derive(Debug)]
+pub struct Distributor {
+    env: Env,
+    limits: Arc<TenantLimits>,
+    ingester: Arc<Ingester>,
+    replication: Option<Arc<Replication>>,
+    metrics: Arc<Metrics>,
+    cache: Arc<StreamCache>,
+    rates: Mutex<Rates>,
+    retention: Arc<Retention>,
+    disk: Arc<dyn Gate>,
+    in_flight: InFlight,
+    /// Limits the pushes that are being decoded, or are decoded and wait for room in `in_flight`.
+    decoding: Semaphore,
+    late: OnceLock<Arc<LateLines>>,
+    stored: Stored,
+    /// `cluster.write_acks`, if a strict quorum requires more than the one copy that a node without a cluster can store.
+    unreachable_quorum: OnceLock<usize>,
+    /// Whether streams with the label of the audit trail are rejected.
+    is_audit_label_reserved: AtomicBool,
+    pipeline: Option<PipelineFile>,
+    /// Logs the lines that the pipeline could not process as intended.
+    warnings: Warnings,
+}
+
+/// The memory for pushes in flight, with one permit for each KiB. Request bodies and decoded pushes that wait for the
+/// WAL have separate limits, because a body that waits to be decoded must not block a decoded push.
+#[derive(Debug)]
+struct InFlight {
+    bodies: Arc<Semaphore>,
+    decoded: Arc<Semaphore>,
+    kib: u32,
+}
+
+impl InFlight {
+    fn new(bytes: u64) -> Self {
+        let most = u32::try_from(Semaphore::MAX_PERMITS).unwrap_or(u32::MAX);
+        let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).min(most);
+        let room = || Arc::new(Semaphore::new(kib as usize));
+        InFlight { bodies: room(), decoded: room(), kib }
+    }
+
+    /// Waits for memory. A request larger than the whole limit takes all of it.
+    async fn enter(&self, room: &Arc<Semaphore>, bytes: usize) -> OwnedSemaphorePermit {
+        let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).min(self.kib);
+        room.clone().acquire_many_owned(kib).await.expect("the semaphores are never closed")
+    }
+}
+
+#[derive(Debug, Default)]
+struct Rates {
+    tenants: RateLimiter<String>,
+    streams: RateLimiter<StreamId>,
+}
+
+/// The headers of a push, as owned values so that decoding can run off the runtime.
+#[derive(Clone, Debug, Default)]
+pub struct PushHeaders {
+    /// `Content-Type`.
+    pub content_type: Option<String>,
+    /// `Content-Encoding`.
+    pub content_encoding: Option<String>,
+    /// `X-Loki-Backfill-Shard`.
+    pub backfill_shard: Option<String>,
+}
+
+/// A push that was decoded.
+struct Decoded {
+    batch: PushBatch,
+    outcome: Outcome,
+    ignored: Vec<Ignored>,
+    late: Spans,
+}
+
+impl Distributor {
+    /// Creates a distributor for the local ingester and, in a cluster, those of the other nodes.
+    #[expect(clippy::too_many_arguments, reason = "each is a part of the node")]
+    pub fn new(
+        env: Env,
+        limits: Arc<TenantLimits>,
+        ingester: Arc<Ingester>,
+        replication: Option<Arc<Replication>>,
+        metrics: Arc<Metrics>,
+        retention: Arc<Retention>,
+        disk: Arc<dyn Gate>,
+        in_flight_bytes: u64,
+    ) -> Self {
+        let (cache, rates, in_flight) = (Arc::default(), Mutex::default(), InFlight::new(in_flight_bytes));
+        let late = OnceLock::new();
+        Distributor {
+            decoding: Semaphore::new(2 * env.exec.parallelism()),
+            env,
+            limits,
+            ingester,
+            replication,
+            metrics,
+            cache,
+            rates,
+            retention,
+            disk,
+            in_flight,
+            late,
+            stored: Stored::default(),
+            unreachable_quorum: OnceLock::new(),
+            is_audit_label_reserved: AtomicBool::new(false),
+            pipeline: None,
+            warnings: Warnings::default(),
+        }
+    }
+
+    /// Sets the ingest pipeline.
+    pub(crate) fn with_pipeline(self, pipeline: Option<PipelineFile>) -> Self {
+        Distributor { pipeline, ..self }
+    }
+
+    /// The ingest pipeline, if one is configured.
+    #[doc(hidden)]
+    pub fn pipeline(&self) -> Option<&PipelineFile> {
+        self.pipeline.as_ref()
+    }
+
+    /// From now on, records in `late` the streams that receive late entries, once those are durable.
+    ///
+    /// # Panics
+    /// If it was already called.
+    pub fn note_late_lines(&self, late: Arc<LateLines>) {
+        assert!(self.late.set(late).is_ok(), "late lines are noted in one place");
+    }
+
+    /// Applies `cluster.strict_quorum` to a node without a cluster: if it requires several copies, all pushes are rejected.
+    pub(crate) fn apply_strict_quorum(&self, cluster: &grapevine_base::config::sections::cluster::Cluster) {
+        if cluster.strict_quorum && cluster.write_acks > 1 && self.replication.is_none() {
+            tracing::warn!(
+                "cluster.strict_quorum is set, but this node belongs to no cluster; rejecting all pushes"
+            );
+            self.unreachable_quorum.get_or_init(|| cluster.write_acks);
+        }
+    }
+
+    /// The largest push that the memory budget allows, compressed or not.
+    pub(crate) fn push_bytes_max(&self) -> usize {
+        self.env.exec.budget().buffer_bytes().max(PUSH_BYTES_MIN)
+    }
+
+    /// Waits for memory for a body of this size. Hold the permit for as long as the body.
+    pub async fn admit_body(&self, bytes: usize) -> OwnedSemaphorePermit {
+        self.in_flight.enter(&self.in_flight.bodies, bytes).await
+    }
+
+    /// Ingests an HTTP push. It returns once the accepted entries are durable.
+    ///
+    /// # Errors
+    /// Some or all entries were rejected. The rest may have been stored.
+    pub async fn push(
+        self: &Arc<Self>,
+        endpoint: Endpoint,
+        tenant: String,
+        headers: PushHeaders,
+        body: Bytes,
+    ) -> Result<(), PushError> {
+        let decode = move |context: &Context<'_>| {
+            let headers = Headers {
+                content_type: headers.content_type.as_deref(),
+                content_encoding: headers.content_encoding.as_deref(),
+                backfill_shard: headers.backfill_shard.as_deref(),
+            };
+            Ok((decode(endpoint, headers, &body, context)?, ()))
+        };
+        self.enter(tenant, self.pipeline(), Tracker::off(), decode).await?.into_result()
+    }
+
+    /// Like `push`, with an idempotency key. A push that was recently stored in full is not stored again.
+    ///
+    /// # Errors
+    /// As [`Self::push`].
+    pub async fn push_once(
+        self: &Arc<Self>,
+        key: String,
+        endpoint: Endpoint,
+        tenant: String,
+        headers: PushHeaders,
+        body: Bytes,
+    ) -> Result<(), PushError> {
+        let (whose, all) = (tenant.clone(), body.clone());
+        let name = self.env.exec.run(Lane::Decode, move || Name::new(&whose, &key, &all)).await;
+        if !self.stored.has(name) {
+            self.push(endpoint, tenant, headers, body).await?;
+            self.stored.note(name);
+        }
+        Ok(())
+    }
+
+    /// Ingests lines that are already decoded, for all inputs other than HTTP. Limits, replication and errors are the
+    /// same as for a push. It returns once the accepted entries are durable.
+    ///
+    /// # Errors
+    /// The tenant name is invalid; otherwise as [`Self::push`]. If the error code is retryable, the same lines may be
+    /// sent again.
+    pub async fn take(self: &Arc<Self>, tenant: String, streams: Vec<StreamLines>) -> Result<(), PushError> {
+        self.take_lines(tenant, self.pipeline(), streams).await
+    }
+
+    /// Like `take`, for the samples of recording rules, which do not pass the ingest pipeline.
+    pub(crate) async fn take_recorded(
+        self: &Arc<Self>,
+        tenant: String,
+        streams: Vec<StreamLines>,
+    ) -> Result<(), PushError> {
+        self.take_lines(tenant, None, streams).await
+    }
+
+    async fn take_lines(
+        self: &Arc<Self>,
+        tenant: String,
+        pipeline: Option<&PipelineFile>,
+        streams: Vec<StreamLines>,
+    ) -> Result<(), PushError> {
+        check_name(&tenant)?;
+        let decode =
+            move |context: &Context<'_>| Ok((lines::batch(&streams, context.naming(), context.cache)?, ()));
+        self.enter(tenant, pipeline, Tracker::off(), decode).await?.into_result()
+    }
+
+    /// Ingests the batch that `decode` builds off the runtime, and reports what happened to each of its entries. The
+    /// second value of `decode` is passed on in the receipt.
+    ///
+    /// # Errors
+    /// The whole batch was rejected.
+    pub(crate) async fn take_records<T: Send + 'static>(
+        self: &Arc<Self>,
+        tenant: String,
+        decode: impl FnOnce(&Context<'_>) -> Result<(PushBatch, T), PushError> + Send + 'static,
+    ) -> Result<Receipt<T>, PushError> {
+        self.enter(tenant, self.pipeline(), Tracker::on(), decode).await
+    }
+
+    /// From now on, rejects pushed streams that have the label of the audit trail.
+    pub(crate) fn reserve_audit_label(&self) {
+        self.is_audit_label_reserved.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the label is reserved, which it is if the node has an audit trail.
+    pub(crate) fn reserves_audit_label(&self) -> bool {
+        self.is_audit_label_reserved.load(Ordering::Relaxed)
+    }
+
+    /// Stores audit records. No limit applies to them, and they do not wait behind pushes for memory.
+    pub(crate) async fn store_audit_records(&self, streams: Vec<StreamLines>) -> Result<(), PushError> {
+        self.check_writable()?;
+        let cache = self.cache.clone();
+        let naming = Naming { tenant: AUDIT_TENANT, service_name_sources: &[] };
+        let batch = self.env.exec.run(Lane::Decode, move || lines::batch(&streams, naming, &cache)).await?;
+        self.forward(AUDIT_TENANT, batch).await
+    }
+
+    fn check_writable(&self) -> Result<(), PushError> {
+        if let Some((why, _)) = self.disk.closed() {
+            return Err(PushError::new(ErrorCode::RateLimited, why));
+        }
+        match self.unreachable_quorum.get() {
+            Some(required) => Err(crate::replication::write::coordinator::no_quorum(1, *required)),
+            None => Ok(()),
+        }
+    }
+
+    /// Makes a batch durable on its replicas.
+    async fn forward(&self, tenant: &str, batch: PushBatch) -> Result<(), PushError> {
+        match &self.replication {
+            Some(replication) => replication.push(tenant.into(), batch).await?,
+            None => {
+                self.ingester.push(tenant.into(), None, batch).await.map_err(|error| refusal(&error))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Decodes a push, applies the limits and forwards it.
+    async fn enter<T: Send + 'static>(
+        self: &Arc<Self>,
+        tenant: String,
+        pipeline: Option<&PipelineFile>,
+        mut tracker: Tracker,
+        decode: impl FnOnce(&Context<'_>) -> Result<(PushBatch, T), PushError> + Send + 'static,
+    ) -> Result<Receipt<T>, PushError> {
+        if tenant == AUDIT_TENANT {
+            check_name(&tenant)?;
+        }
+        self.check_writable()?;
+        let writable = policy::current().map(|policy| policy.filter(&tenant)).unwrap_or_default();
+        if let Some(pipeline) = pipeline {
+            return Box::pin(self.enter_pipeline(pipeline.current(), tenant, writable, tracker, decode))
+                .await;
+        }
+        let this = self.clone();
+        let owner = tenant.clone();
+        let decode = move || {
+            size_limit::within(this.push_bytes_max(), || {
+                let (limits, now) = (this.limits.of(&owner), this.env.clock.now());
+                let context = Context { tenant: &owner, limits, cache: &this.cache, now };
+                let (batch, decoded) = decode(&context)?;
+                let admitted = this.admit(&context, &writable, batch, &mut tracker)?;
+                Ok::<_, PushError>((admitted, tracker.finish(), decoded))
+            })
+        };
+        let turn = self.decoding.acquire().await;
+        let (Decoded { batch, outcome, ignored, late }, verdicts, decoded) =
+            self.env.exec.run(Lane::Decode, decode).await?;
+        let stores_some = !batch.is_empty();
+        if stores_some {
+            let _room = self.in_flight.enter(&self.in_flight.decoded, batch.memory()).await;
+            drop(turn);
+            self.forward(&tenant, batch).await?;
+            if let Some(known) = self.late.get() {
+                known.note(&tenant, late);
+            }
+        }
+        self.count(&tenant, &outcome);
+        let refused = outcome.discarded.values().map(|discarded| discarded.entries).sum();
+        let error = told(&outcome, &ignored).map(|error| match error.code {
+            ErrorCode::Invalid if stores_some => PushError { code: ErrorCode::Partial(refused), ..error },
+            _ => error,
+        });
+        Ok(Receipt { decoded, verdicts, error })
+    }
+
+    fn admit(
+        &self,
+        context: &Context<'_>,
+        writable: &StreamFilter,
+        mut batch: PushBatch,
+        tracker: &mut Tracker,
+    ) -> Result<Decoded, PushError> {
+        let Context { tenant, limits, now, .. } = *context;
+        tracker.start(&batch);
+        let mut outcome = validate(&mut batch, tenant, limits, now)?;
+        if self.reserves_audit_label() {
+            drop_labeled(&mut batch, &mut outcome, AUDIT_LABEL);
+        }
+        if let Err(error) = drop_forbidden(&mut batch, &mut outcome, writable) {
+            self.count(tenant, &outcome);
+            return Err(error);
+        }
+        let mut rates = self.rates.lock().expect("a panic with the rates locked ends the process");
+        if let Err(error) = admit(&outcome, &mut rates.tenants, tenant, limits, self.sharers(limits), now) {
+            self.discard(tenant, "rate_limited", outcome.lines, outcome.line_bytes);
+            return Err(error);
+        }
+        tracker.mark_removed(&batch, Verdict::Invalid);
+        let mut ignored = admit_streams(&mut batch, &mut rates.streams, tenant, limits, now);
+        drop(rates);
+        tracker.mark_removed(&batch, Verdict::RateLimited);
+        let heads = self.ingester.heads();
+        ignored.extend(drop_late(&mut batch, tenant, limits, |stream| heads.newest(tenant, stream)));
+        if self.retention.is_limited(tenant) {
+            let oldest = |stream: &PushStream| self.retention.oldest_kept(tenant, stream.labels(), now);
+            ignored.extend(drop_expired(&mut batch, tenant, oldest));
+        }
+        let most = limits.max_global_streams_per_user;
+        if most > 0 {
+            heads.admit_streams(&batch, tenant, most)?;
+        }
+        let late = self.late.get().map(|late| late.find(tenant, &batch, now)).unwrap_or_default();
+        tracker.mark_removed(&batch, Verdict::Invalid);
+        Ok(Decoded { batch, outcome, ignored, late })
+    }
+
+    /// The number of nodes that share a tenant's rate limit.
+    fn sharers(&self, limits: &Limits) -> usize {
+        match (limits.ingestion_rate_strategy, &self.replication) {
+            (RateStrategy::Global, Some(replication)) => replication.living(),
+            _ => 1,
+        }
+    }
+
+    fn count(&self, tenant: &str, outcome: &Outcome) {
+        let label = Tenant { tenant: tenant.to_owned() };
+        self.metrics.received_lines.get_or_create(&label).inc_by(outcome.lines);
+        self.metrics.received_bytes.get_or_create(&label).inc_by(outcome.line_bytes);
+        self.metrics.received_metadata_bytes.get_or_create(&label).inc_by(outcome.metadata_bytes);
+        for (reason, discarded) in &outcome.discarded {
+            self.discard(tenant, reason.as_str(), discarded.entries, discarded.bytes);
+        }
+    }
+
+    fn discard(&self, tenant: &str, reason: &'static str, lines: u64, bytes: u64) {
+        let label = Discard { reason, tenant: tenant.to_owned() };
+        self.metrics.discarded_lines.get_or_create(&label).inc_by(lines);
+        self.metrics.discarded_bytes.get_or_create(&label).inc_by(bytes);
+        if self.metrics.discard_log.allow() {
+            tracing::warn!(tenant, reason, lines, bytes, "rejected lines (logged at most once per second)");
+        }
+    }
+}
+
+/// The error for a partially stored push. Validation errors take precedence over others.
+fn told(outcome: &Outcome, ignored: &[Ignored]) -> Option<PushError> {
+    if let Some(error) = outcome.complaints.error() {
+        return Some(error);
+    }
+    let first = ignored.first()?.error();
+    let texts: Vec<String> = ignored.iter().take(IGNORED_SHOWN_MAX).map(ToString::to_string).collect();
+    Some(PushError::new(first.code, texts.join("\n")))
+}
+
+fn refusal(error: &AppendError) -> PushError {
+    let code = match error {
+        AppendError::DiskFull(_) => ErrorCode::RateLimited,
+        AppendError::Log(_) | AppendError::Closed => ErrorCode::Unavailable,
+    };
+    PushError::new(code, error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_ingest::push::error::ErrorCode;
+    use grapevine_ingest::push::formats::lines::{Line, StreamLines};
+
+    use crate::testbed::{SECOND, Testbed};
+
+    const NOW: i64 = 1_700_000_000 * SECOND;
+
+    fn stream(labels: &[(&str, &str)], lines: &[(i64, &str)]) -> StreamLines {
+        let owned = |pairs: &[(&str, &str)]| {
+            pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+        };
+        let line = |(at, text): &(i64, &str)| Line {
+            timestamp: NOW + at,
+            text: text.as_bytes().to_vec(),
+            metadata: owned(&[("from", "here")]),
+        };
+        StreamLines { labels: owned(labels), lines: lines.iter().map(line).collect() }
+    }
+
+    #[tokio::test]
+    async fn lines_that_do_not_come_over_http_are_held_to_the_same_limits_and_are_found() {
+        let bed = Testbed::new(NOW, &[("limits.max_line_size", "8")]).await;
+        let take = async |streams| bed.node.distributor.take("fake".into(), streams).await;
+        let quoted = stream(&[("unit", "a \"b\" \\ c"), ("app", "x")], &[(-2, "one"), (-1, "two")]);
+        take(vec![quoted, stream(&[("app", "y")], &[(-3, "zero")])]).await.unwrap();
+        assert_eq!(bed.lines(r#"{app=~"x|y"} | from="here""#, NOW - 9, NOW).await, ["zero", "one", "two"]);
+        assert_eq!(bed.lines(r#"{unit="a \"b\" \\ c", service_name="x"}"#, NOW - 9, NOW).await.len(), 2);
+
+        let error =
+            take(vec![stream(&[("app", "z")], &[(-2, "much too long"), (-1, "short")])]).await.unwrap_err();
+        assert_eq!(error.code, ErrorCode::Partial(1), "{error}");
+        assert_eq!(bed.lines(r#"{app="z"}"#, NOW - 9, NOW).await, ["short"], "the rest is kept");
+        let other = bed.node.distributor.take("a/b".into(), Vec::new()).await;
+        assert_eq!(other.unwrap_err().code, ErrorCode::Invalid);
+    }
+
+    #[tokio::test]
+    async fn a_named_push_that_was_stored_is_not_stored_again() {
+        let bed = Testbed::new(NOW, &[("limits.max_line_size", "8")]).await;
+        let headers = [("Content-Type", "application/json"), ("Idempotency-Key", "same")];
+        for (line, expected) in
+            [("one", 204), ("one", 204), ("another", 204), ("much too long", 400), ("much too long", 400)]
+        {
+            let body = format!(r#"{{"streams":[{{"stream":{{"a":"b"}},"values":[["{NOW}","{line}"]]}}]}}"#);
+            let (status, text) = bed.call_text("POST", "/loki/api/v1/push", &headers, &body).await;
+            assert_eq!(status.as_u16(), expected, "{text}");
+        }
+        let (_, head) = bed.node.ingester.heads().all().pop().unwrap();
+        assert_eq!(head.size().open_bytes, "one\nanother\n".len() as u64);
+    }
+}

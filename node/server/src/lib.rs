@@ -1,0 +1,21 @@
+//! A whole node: replication, the compactor, the ruler, sites, backups and the HTTP API.
+//!
+//! This crate is internal and has no stable API. Programs use the crate `grapevine`.
+
+pub mod api;
+pub(crate) mod audit;
+pub mod backup;
+pub mod catalog;
+pub mod compactor;
+pub mod compat;
+pub mod distributor;
+pub mod listeners;
+pub mod metadata;
+pub mod node;
+pub mod replication;
+pub mod ruler;
+pub mod sites;
+#[cfg(test)]
+pub(crate) mod testbed;
+#[cfg(test)]
+mod tests;

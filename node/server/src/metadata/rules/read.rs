@@ -1,0 +1,354 @@
+//! Parses rule groups from YAML as Loki does: any scalar is accepted as a string, and unknown fields are ignored.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use grapevine_base::config::suggest::nearest;
+use grapevine_logql::quantity::parse_prometheus_duration;
+use grapevine_ruler::group::{Group, Rule};
+
+use super::yaml::{self, Allowance, Node, YamlError};
+
+/// Why a text is not a valid rule group or rule file.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadError {
+    /// The YAML is invalid or exceeds a limit.
+    #[error(transparent)]
+    Yaml(#[from] YamlError),
+    /// A field has the wrong type or an invalid value.
+    #[error("invalid value for `{0}`")]
+    Field(&'static str),
+    /// A file that has no groups.
+    #[error("the file has no `groups:`; add `groups:` at the top level, with each group as a list item")]
+    NoGroups,
+    /// Two groups of a file have the same name.
+    #[error("the file has two groups named `{0}`")]
+    Twice(String),
+}
+
+type Result<T> = std::result::Result<T, ReadError>;
+
+/// Parses a group without validating its rules.
+///
+/// # Errors
+/// The text is not a rule group.
+pub fn group(text: &str) -> Result<Group> {
+    group_of(&yaml::read(text)?)
+}
+
+/// Parses the groups in all documents of a rule file, without validating their rules. The groups may also be in a
+/// Kubernetes manifest: `PrometheusRule`, `AlertingRule`, `RecordingRule`, or a `ConfigMap` of rule files.
+///
+/// # Errors
+/// The text is not a rule file.
+pub fn file(text: &str) -> Result<Vec<Group>> {
+    let (mut groups, mut names) = (Vec::new(), BTreeSet::new());
+    for node in group_nodes(text)? {
+        let group = group_of(&node)?;
+        if !names.insert(group.name.clone()) {
+            return Err(ReadError::Twice(group.name));
+        }
+        groups.push(group);
+    }
+    Ok(groups)
+}
+
+/// Warnings about the unknown fields of a rule file, with suggestions. Loki rejects such a file.
+pub fn strangers(text: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    for group in group_nodes(text).unwrap_or_default() {
+        let Node::Map(pairs) = &group else { continue };
+        let name = name_among(pairs, &["name"]);
+        strange(pairs, &GROUP_FIELDS, &format!("group `{name}`"), &mut found);
+        for (_, rules) in pairs.iter().filter(|(name, _)| name == "rules") {
+            let Node::List(rules) = rules else { continue };
+            for rule in rules {
+                let Node::Map(pairs) = rule else { continue };
+                let name = name_among(pairs, &["alert", "record"]);
+                strange(pairs, &RULE_FIELDS, &format!("rule `{name}`"), &mut found);
+            }
+        }
+    }
+    found
+}
+
+/// The most unknown fields that are reported for one file.
+const STRANGERS_MAX: usize = 1000;
+/// Longer names are shortened in those reports.
+const NAME_CHARACTERS_MAX: usize = 200;
+
+/// The fields of a group. The last two belong to other rulers, and can safely be ignored.
+const GROUP_FIELDS: [&str; 8] = [
+    "name",
+    "interval",
+    "query_offset",
+    "limit",
+    "labels",
+    "rules",
+    "partial_response_strategy",
+    "align_evaluation_time_on_interval",
+];
+const RULE_FIELDS: [&str; 7] = ["record", "alert", "expr", "for", "keep_firing_for", "labels", "annotations"];
+
+fn name_among<'n>(pairs: &'n [(String, Node)], names: &[&str]) -> &'n str {
+    let named = pairs.iter().find_map(|(name, node)| match node {
+        Node::Scalar { text, .. } if names.contains(&name.as_str()) => Some(text.as_str()),
+        _ => None,
+    });
+    shortened(named.unwrap_or_default())
+}
+
+/// The start of a name, for a message.
+fn shortened(name: &str) -> &str {
+    name.char_indices().nth(NAME_CHARACTERS_MAX).map_or(name, |(end, _)| &name[..end])
+}
+
+fn strange(pairs: &[(String, Node)], known: &[&str], place: &str, found: &mut Vec<String>) {
+    let room = STRANGERS_MAX.saturating_sub(found.len());
+    for (name, _) in pairs.iter().filter(|(name, _)| !known.contains(&name.as_str())).take(room) {
+        let name = shortened(name);
+        let meant = match name {
+            // Mimir's old name for it.
+            "evaluation_delay" => Some("query_offset"),
+            _ => nearest(name, known.iter().copied()),
+        };
+        let mend = meant.map_or_else(|| "remove it".to_owned(), |meant| format!("did you mean `{meant}`?"));
+        found.push(format!("{place}: unknown field `{name}`; {mend}"));
+    }
+}
+
+fn group_nodes(text: &str) -> Result<Vec<Node>> {
+    let mut allowance = Allowance::for_file(text);
+    let documents =
+        yaml::read_all_within(text, &mut allowance)?.into_iter().filter(|document| *document != Node::Null);
+    let (mut groups, mut is_empty) = (Vec::new(), true);
+    for document in documents {
+        collect(document, MANIFESTS_DEEP, &mut groups, &mut allowance)?;
+        is_empty = false;
+    }
+    if is_empty { Err(ReadError::NoGroups) } else { Ok(groups) }
+}
+
+/// The maximum nesting of manifests around the groups: a list of config maps of files.
+const MANIFESTS_DEEP: usize = 3;
+
+fn collect(node: Node, deep: usize, groups: &mut Vec<Node>, allowance: &mut Allowance) -> Result<()> {
+    let Node::Map(pairs) = node else { return Err(ReadError::NoGroups) };
+    let kind = name_among(&pairs, &["kind"]).to_owned();
+    for (name, node) in pairs {
+        match (name.as_str(), node) {
+            ("groups", Node::List(items)) => {
+                groups.extend(items);
+                return Ok(());
+            }
+            ("groups", Node::Null) => return Ok(()),
+            ("spec", node @ Node::Map(_)) if deep > 0 => return collect(node, deep - 1, groups, allowance),
+            ("items", Node::List(items)) if deep > 0 && kind == "List" => {
+                return items.into_iter().try_for_each(|item| collect(item, deep - 1, groups, allowance));
+            }
+            ("data", Node::Map(files)) if deep > 0 && kind == "ConfigMap" => {
+                let before = groups.len();
+                for (_, file) in files {
+                    let Node::Scalar { text, .. } = file else { continue };
+                    let documents = match yaml::read_all_within(&text, allowance) {
+                        Err(_) if !text.contains("groups:") => continue,
+                        documents => documents?,
+                    };
+                    for document in documents {
+                        match collect(document, deep - 1, groups, allowance) {
+                            // A config map may also contain other files.
+                            Err(ReadError::NoGroups) => {}
+                            collected => collected?,
+                        }
+                    }
+                }
+                return if groups.len() > before { Ok(()) } else { Err(ReadError::NoGroups) };
+            }
+            _ => {}
+        }
+    }
+    Err(ReadError::NoGroups)
+}
+
+fn group_of(node: &Node) -> Result<Group> {
+    let mut group = Group::default();
+    for (name, node) in fields("group", node)? {
+        match name.as_str() {
+            "name" => group.name = text_of("name", node)?,
+            "interval" => group.interval = duration("interval", node)?,
+            "query_offset" if *node == Node::Null => {}
+            "query_offset" => group.query_offset = Some(duration("query_offset", node)?),
+            "limit" => group.limit = whole_number("limit", node)?,
+            "labels" => group.labels = texts("labels", node)?,
+            "rules" => group.rules = rules(node)?,
+            _ => {}
+        }
+    }
+    Ok(group)
+}
+
+fn rules(node: &Node) -> Result<Vec<Rule>> {
+    match node {
+        Node::Null => Ok(Vec::new()),
+        Node::List(items) => items.iter().map(rule).collect(),
+        Node::Scalar { .. } | Node::Map(_) => Err(ReadError::Field("rules")),
+    }
+}
+
+fn rule(node: &Node) -> Result<Rule> {
+    let mut rule = Rule::default();
+    for (name, node) in fields("rules", node)? {
+        match name.as_str() {
+            "record" => rule.record = text_of("record", node)?,
+            "alert" => rule.alert = text_of("alert", node)?,
+            "expr" => rule.expr = text_of("expr", node)?,
+            "for" => rule.hold = duration("for", node)?,
+            "keep_firing_for" => rule.keep_firing = duration("keep_firing_for", node)?,
+            "labels" => rule.labels = texts("labels", node)?,
+            "annotations" => rule.annotations = texts("annotations", node)?,
+            _ => {}
+        }
+    }
+    Ok(rule)
+}
+
+fn fields<'n>(what: &'static str, node: &'n Node) -> Result<&'n [(String, Node)]> {
+    match node {
+        Node::Null => Ok(&[]),
+        Node::Map(pairs) => Ok(pairs),
+        Node::Scalar { .. } | Node::List(_) => Err(ReadError::Field(what)),
+    }
+}
+
+fn text_of(what: &'static str, node: &Node) -> Result<String> {
+    match node {
+        Node::Null => Ok(String::new()),
+        Node::Scalar { text, .. } => Ok(text.clone()),
+        Node::List(_) | Node::Map(_) => Err(ReadError::Field(what)),
+    }
+}
+
+fn texts(what: &'static str, node: &Node) -> Result<BTreeMap<String, String>> {
+    fields(what, node)?.iter().map(|(name, node)| Ok((name.clone(), text_of(what, node)?))).collect()
+}
+
+fn duration(what: &'static str, node: &Node) -> Result<i64> {
+    match node {
+        Node::Null => Ok(0),
+        Node::Scalar { text, .. } => parse_prometheus_duration(text).map_err(|_| ReadError::Field(what)),
+        Node::List(_) | Node::Map(_) => Err(ReadError::Field(what)),
+    }
+}
+
+fn whole_number(what: &'static str, node: &Node) -> Result<i64> {
+    match node {
+        Node::Null => Ok(0),
+        Node::Scalar { text, plain: true } => text.parse().map_err(|_| ReadError::Field(what)),
+        _ => Err(ReadError::Field(what)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{file, group, strangers};
+
+    #[test]
+    fn a_file_has_groups_of_different_names() {
+        let groups = file("groups:\n- name: a\n  rules: [{alert: b}]\n- name: c\n").unwrap();
+        assert_eq!(groups.iter().map(|group| group.name.as_str()).collect::<Vec<_>>(), ["a", "c"]);
+        for (text, expected) in [
+            ("name: a\nrules: []", "no `groups:`"),
+            ("", "no `groups:`"),
+            ("groups: []\n---\nother: 1", "no `groups:`"),
+            ("groups: {a: b}", "no `groups:`"),
+            ("groups: [{name: a}, {name: a}]", "two groups named `a`"),
+        ] {
+            let error = file(text).unwrap_err().to_string();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn groups_are_found_where_others_put_them() {
+        let names = |text: &str| {
+            let groups = file(text).unwrap();
+            groups.into_iter().map(|group| group.name).collect::<Vec<_>>().join(" ")
+        };
+        for (text, expected) in [
+            ("groups:\n", ""),
+            ("namespace: n\ngroups: [{name: a}]\n---\nnamespace: m\ngroups: [{name: b}]\n---\n", "a b"),
+            ("apiVersion: monitoring.coreos.com/v1\nkind: PrometheusRule\nspec: {groups: [{name: a}]}", "a"),
+            ("kind: ConfigMap\ndata:\n  a.yml: |\n    groups:\n    - name: a\n  readme: text\n", "a"),
+            ("kind: List\nitems:\n- kind: AlertingRule\n  spec: {tenantID: t, groups: [{name: a}]}", "a"),
+        ] {
+            assert_eq!(names(text), expected, "{text}");
+        }
+        for text in ["kind: ConfigMap\ndata: {a: b}", "spec: {spec: {spec: {spec: {groups: []}}}}"] {
+            file(text).unwrap_err();
+        }
+    }
+
+    #[test]
+    fn fields_that_mean_nothing_are_named() {
+        let text = "groups:\n- name: a\n  evaluation_delay: 1m\n  intervall: 1m\n  rules:\n\
+                    \x20 - {alert: B, expr: c, label: {d: e}, severity: high}\n";
+        let found = strangers(text);
+        assert_eq!(found.len(), 4, "{found:?}");
+        assert!(
+            found[0].contains("did you mean `query_offset`?")
+                && found[1].contains("did you mean `interval`?")
+        );
+        assert!(found[2].starts_with("rule `B`: unknown field `label`; did you mean `labels`?"), "{found:?}");
+        assert!(found[3].ends_with("remove it"), "{found:?}");
+    }
+
+    #[test]
+    fn any_scalar_is_a_text_and_unknown_fields_are_passed_over() {
+        let text = "name: 5\nsource: x\nlimit: 3\ninterval: 1h30m\nlabels: {a: true, b: ~}\nrules:\n\
+                    - {alert: 1.5, expr: yes, for: 0, more: [1]}\n-\n";
+        let group = group(text).unwrap();
+        assert_eq!((group.name.as_str(), group.limit, group.interval), ("5", 3, 5_400_000_000_000));
+        assert_eq!((group.labels["a"].as_str(), group.labels["b"].as_str()), ("true", ""));
+        assert_eq!((group.rules[0].alert.as_str(), group.rules[0].expr.as_str()), ("1.5", "yes"));
+        assert_eq!(group.rules[1], Default::default());
+    }
+
+    #[test]
+    fn what_is_of_another_kind_is_refused() {
+        for text in [
+            "text",
+            "[1]",
+            "name: [a]",
+            "name: {a: b}",
+            "interval: 60",
+            "interval: ''",
+            "interval: 1x",
+            "interval: 30m1h",
+            "limit: '3'",
+            "limit: 1.5",
+            "limit: many",
+            "labels: [a]",
+            "labels: {a: {b: c}}",
+            "rules: {a: b}",
+            "rules: one",
+            "rules: [one]",
+            "rules: [{expr: {}}]",
+            "rules: [{for: [1m]}]",
+            "name: a\nname: b",
+            "name: 'a",
+        ] {
+            assert!(group(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_files_of_a_config_map_share_one_limit() {
+        let aliases = vec!["*a"; 1000].join(",");
+        let one = |n: usize| {
+            format!("  f{n}: '{{x: &a {}, groups: [{{name: g{n}, y: [{aliases}]}}]}}'\n", "x".repeat(5000))
+        };
+        let map = |count| format!("kind: ConfigMap\ndata:\n{}", (0..count).map(one).collect::<String>());
+        assert_eq!(file(&map(2)).unwrap().len(), 2);
+        let error = file(&map(10)).unwrap_err().to_string();
+        assert!(error.contains("too large"), "{error}");
+    }
+}

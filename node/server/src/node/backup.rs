@@ -1,0 +1,83 @@
+//! Provides the data of a running node to a backup.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use futures_util::future::BoxFuture;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_cluster::token_ranges::TokenRangeSet;
+use grapevine_storage::chunk_store::ChunkStore;
+use tokio::time::{Instant, sleep};
+
+use super::Node;
+use crate::backup::source::await_announcements;
+use crate::backup::status::{CHECK_INTERVAL, Status};
+use crate::backup::{BackupOptions, BackupReport, ClusterInfo, Inventory, RunningNode, back_up};
+
+/// How long a backup waits for a node that has just started to catch up with its cluster.
+const ACTIVE_WAIT: Duration = Duration::from_secs(60);
+
+impl Node {
+    /// Takes a snapshot of this node, as `grapevine backup` does from outside.
+    ///
+    /// # Errors
+    /// As [`back_up`].
+    pub async fn back_up(&self, place: &ChunkStore, options: &BackupOptions) -> Result<BackupReport> {
+        let mut options = options.clone();
+        options.cluster = self.cluster_info();
+        let outcome = Box::pin(back_up(&self.env, &self.store, place, &options, Some(self))).await;
+        self.record_backup(Status::of_run(&outcome, "")).await;
+        outcome
+    }
+
+    pub(crate) fn cluster_info(&self) -> Option<ClusterInfo> {
+        self.cluster.as_ref().map(|cluster| ClusterInfo::of(cluster, &self.config))
+    }
+
+    pub(crate) async fn record_backup(&self, run: Status) {
+        self.backups.record(run, self.in_effect().housekeeping.backup_age_max.0).await;
+    }
+
+    /// Updates the problems about backups and restores.
+    pub(crate) async fn check_backups(&self) {
+        self.backups.check(self.in_effect().housekeeping.backup_age_max.0).await;
+    }
+
+    pub(super) async fn watch_backups(&self) {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            self.check_backups().await;
+        }
+    }
+}
+
+impl RunningNode for Node {
+    fn flush(&self) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(async {
+            let (Some(replication), Some(cluster)) = (&self.replication, &self.cluster) else {
+                return self.ingester.flush_all().await.map(|()| true);
+            };
+            let is_store_shared = !self.config.server.chunk_store.is_empty();
+            // A node that has just started is still fetching the packs that it missed.
+            let is_active = || replication.placement().is_active(cluster.me());
+            let deadline = Instant::now() + ACTIVE_WAIT;
+            while !is_store_shared && !is_active() && Instant::now() < deadline {
+                sleep(Duration::from_millis(100)).await;
+            }
+            replication.flush_everywhere().await?;
+            anyhow::ensure!(!replication.placement().is_cut_off(), "the node is cut off from its cluster");
+            if is_store_shared || !is_active() {
+                return Ok(is_store_shared);
+            }
+            // Nodes of release 0.1.1 and earlier do not confirm their announcements.
+            Ok(await_announcements(cluster).await || Box::pin(replication.fetch_all_packs()).await.is_ok())
+        })
+    }
+
+    fn inventory(&self) -> BoxFuture<'_, Result<Inventory>> {
+        let share =
+            self.replication.as_ref().map_or_else(TokenRangeSet::all, |own| own.placement().kept().clone());
+        let index = self.index.clone();
+        Box::pin(self.env.exec.run(Lane::Disk, move || Ok(Inventory::of(&index, &share)?)))
+    }
+}

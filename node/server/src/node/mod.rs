@@ -1,0 +1,521 @@
+//! Assembles all components into a node that is ready to serve requests.
+
+mod backup;
+mod load;
+mod memory;
+mod reload;
+mod running;
+
+use std::sync::{Arc, RwLock};
+use std::time::Duration;
+
+use grapevine_access::Access;
+use grapevine_access::oidc::Oidc;
+use grapevine_base::clock::GuardedClock;
+use grapevine_base::config::limits::TenantLimits;
+use grapevine_base::config::limits::retention::Retention;
+use grapevine_base::config::sections::server::{ChunkStore as StoreConfig, Head, Tenancy};
+use grapevine_base::config::{Config, ConfigError};
+use grapevine_base::disk::DiskGate;
+use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::workers::Workers;
+use grapevine_cluster::Cluster;
+use grapevine_cluster::capacity::{Grows, Teller};
+use grapevine_cluster::doctor::Doctor;
+use grapevine_cluster::doctor::checkup::Checkup;
+use grapevine_cluster::failures::liveness::LivenessHandler;
+use grapevine_cluster::invitation::InvitationHandler;
+use grapevine_cluster::reporting::status::StatusHandler;
+use grapevine_cluster::rotation::StepHandler;
+use grapevine_cluster::rpc::methods;
+use grapevine_ingest::deletes::Deletes;
+use grapevine_ingest::ingester::damage::Damage;
+use grapevine_ingest::ingester::damage::replicas::Replicas;
+use grapevine_ingest::ingester::duty::{Alone, Duty};
+use grapevine_ingest::ingester::packs::spool::Spool;
+use grapevine_ingest::ingester::packs::upload::{Places, Uploader};
+use grapevine_ingest::ingester::policy::FlushLimits;
+use grapevine_ingest::ingester::{Ingester, IngesterOptions, Loops};
+use grapevine_ingest::pipeline::PipelineFile;
+use grapevine_querier::Querier;
+use grapevine_querier::scan::packs::Packs;
+use grapevine_querier::subquery::handler::SubqueryHandler;
+use grapevine_storage::chunk_store::{BackoffPolicy, ChunkStore, S3Options, StoreLocation, StoreOptions};
+use grapevine_storage::index::{Index, IndexOptions};
+use grapevine_storage::pack::Level;
+
+pub use self::running::{Rounds, begin, run};
+use crate::audit::Trail;
+use crate::backup::source::AnnouncedHandler;
+use crate::backup::status::BackupMonitor;
+use crate::compactor::Compactor;
+use crate::compactor::catalog::rebuild;
+use crate::compactor::clock_check::ClockHandler;
+use crate::compactor::ownership::{Everything, Ownership};
+use crate::compactor::storage::Storage;
+use crate::distributor::Distributor;
+use crate::listeners::syslog::intake::{Intake, NodeParts};
+use crate::metadata::dashboards::Dashboards;
+use crate::metadata::rules::Rules;
+use crate::metadata::rules::alerts::KnownAlerts;
+use crate::metadata::searches::Searches;
+use crate::replication::background::Background;
+use crate::replication::duty::OwnersDuty;
+use crate::replication::pack_owners::PackOwners;
+use crate::replication::pack_sync::pending::Pending;
+use crate::replication::read_repair::ClusterReadRepair;
+use crate::replication::recovery::Recovery;
+use crate::replication::{self, Placements, Replication};
+use crate::ruler::status::RulerStatusHandler;
+use crate::ruler::{self, Ruler};
+use crate::sites::forward::Receiver;
+use crate::sites::hub::{self, Hub};
+use crate::sites::queries::HubQueries;
+use crate::sites::settings::Settings as SiteSettings;
+use crate::sites::uplink::Uplink;
+
+/// A node. All its requests share it.
+#[derive(Debug)]
+pub struct Node {
+    /// The environment.
+    pub env: Env,
+    /// The configuration at startup. [`Node::in_effect`] returns the current one.
+    pub config: Config,
+    in_effect: RwLock<Arc<Config>>,
+    backups: BackupMonitor,
+    /// The clock of `env`.
+    clock: Arc<GuardedClock>,
+    /// The limits of its tenants.
+    pub limits: Arc<TenantLimits>,
+    /// The metrics.
+    pub metrics: Arc<Metrics>,
+    /// The cluster membership, or `None` on a standalone node.
+    pub cluster: Option<Arc<Cluster>>,
+    /// Replication, or `None` on a standalone node.
+    pub replication: Option<Arc<Replication>>,
+    /// Its index.
+    pub index: Arc<Index>,
+    /// The chunk store.
+    pub store: ChunkStore,
+    /// Ingests entries.
+    pub ingester: Arc<Ingester>,
+    /// Accepts pushes.
+    pub distributor: Arc<Distributor>,
+    /// The delete requests.
+    pub deletes: Arc<Deletes>,
+    /// The rule groups.
+    pub rules: Arc<Rules>,
+    /// The saved searches.
+    pub searches: Arc<Searches>,
+    /// The dashboards.
+    pub(crate) dashboards: Arc<Dashboards>,
+    /// Evaluates the rules and sends notifications. The caller runs it beside the other loops.
+    pub ruler: Arc<Ruler>,
+    /// Executes queries.
+    pub querier: Arc<Querier>,
+    /// The sites that connect to this node.
+    #[doc(hidden)]
+    pub hub: Arc<Hub>,
+    /// HTTP access control. With `None`, everyone has access.
+    pub access: Option<Arc<Access>>,
+    /// The audit trail, if there is access control.
+    pub(crate) audit: Option<Arc<Trail>>,
+    /// The link to the hub, if this node is part of a site.
+    pub(crate) uplink: Arc<Uplink>,
+    /// How full its disk is.
+    pub disk: Arc<DiskGate>,
+    /// The compactor. The caller runs it beside the loops.
+    pub housekeeper: Arc<Compactor>,
+    /// The background workers.
+    pub workers: Arc<Workers>,
+    /// The damaged data that it has found.
+    pub(crate) damage: Arc<Damage>,
+}
+
+impl Node {
+    /// The parts that adapt the lines of syslog and similar senders to the limits.
+    #[doc(hidden)]
+    pub fn intake_parts(&self) -> NodeParts {
+        NodeParts {
+            limits: self.limits.clone(),
+            metrics: self.metrics.clone(),
+            ingester: self.ingester.clone(),
+        }
+    }
+
+    /// Stores the lines of such senders for one tenant.
+    #[doc(hidden)]
+    pub fn intake(&self, tenant: String) -> Intake {
+        Intake::new(self.distributor.clone(), self.env.clock.clone(), Some(self.intake_parts()), tenant)
+    }
+
+    /// Opens the node's components and replays its WAL. The caller must run the [`Loops`].
+    ///
+    /// # Errors
+    /// A directory cannot be used. Damage is not an error.
+    pub async fn open(mut env: Env, config: Config, store: ChunkStore) -> anyhow::Result<(Arc<Self>, Loops)> {
+        let clock = GuardedClock::install(&mut env).await;
+        let metrics = Metrics::new();
+        let env = memory::with_budget(env, &config, &metrics);
+        let head = memory::head_sizes(&config.head, env.exec.budget());
+        let (workers, disk) = (Workers::new(metrics.clone()), Arc::new(DiskGate::default()));
+        let limits = Arc::new(config.tenant_limits());
+        metrics.show_limits(&limits);
+        let site = SiteSettings::new(&config)?;
+        let pipeline = open_pipeline(&env, &config).await?;
+        // Open the cluster first, so that its errors are reported before a long WAL replay.
+        let cluster = Cluster::open(&env, &config).await?;
+        let (index, spool) = open_index_and_spool(&env).await?;
+        let announcing = Arc::new(Pending::default());
+        let placements = cluster.clone().map(|cluster| Arc::new(Placements::new(cluster)));
+        let duty = duty(placements.as_ref(), &announcing);
+        let damage = Damage::open(env.clone(), metrics.clone()).await;
+        let shipper = Uploader::new(
+            env.exec.clone(),
+            Places { index: index.clone(), spool: spool.clone(), store: store.clone() },
+            disk.clone(),
+            workers.add("ship", "uploads packs from the spool to the chunk store"),
+            metrics.clone(),
+            duty.clone(),
+        );
+        let (ingester, loops) = Ingester::open(
+            env.clone(),
+            ingester_options(&config, &head, cluster.as_deref()),
+            index.clone(),
+            spool.clone(),
+            shipper.with_damage(damage.clone()),
+            metrics.clone(),
+            duty,
+        )
+        .await?;
+        damage.add_wal_losses(&ingester.wal_losses().await).await;
+        let me = cluster.as_ref().map(|cluster| cluster.me().as_str());
+        let retention = Arc::new(Retention::new(&limits)?.confirmed_by(env.clock.clone()));
+        let deletes = Deletes::open(env.clone(), limits.clone(), retention.clone(), me).await?;
+        let deletes = Arc::new(deletes);
+        // A standalone node has no other nodes that could have processed requests earlier.
+        if cluster.is_some() && is_empty(&env, &config, &index, &ingester, &store).await? {
+            deletes.begin_empty();
+        }
+        let rules = Arc::new(Rules::open(env.clone(), limits.clone()).await?);
+        let searches = Arc::new(Searches::open(env.clone()).await?);
+        let dashboards = Arc::new(Dashboards::open(env.clone()).await?);
+        let alerts = Arc::new(KnownAlerts::open(env.clone()).await);
+        let replication = cluster.clone().zip(placements.clone()).map(|(cluster, placements)| {
+            let parts = replication::Parts {
+                env: env.clone(),
+                cluster,
+                ingester: ingester.clone(),
+                index: index.clone(),
+                spool: spool.clone(),
+                store: store.clone(),
+                disk: disk.clone(),
+                deletes: deletes.clone(),
+                rules: rules.clone(),
+                searches: searches.clone(),
+                alerts: alerts.clone(),
+                metrics: metrics.clone(),
+                background: Background::among(&workers, config.cluster.transfer_rate_max.0),
+            };
+            Replication::open(parts, placements, announcing.clone())
+        });
+        let distributor = Distributor::new(
+            env.clone(),
+            limits.clone(),
+            ingester.clone(),
+            replication.clone(),
+            metrics.clone(),
+            retention.clone(),
+            disk.clone(),
+            head.inflight_size_max.0,
+        );
+        let distributor = Arc::new(distributor.with_pipeline(pipeline));
+        distributor.apply_strict_quorum(&config.cluster);
+        let replicas = cluster.clone().zip(placements.clone()).map(|(cluster, placements)| {
+            let (exec, spool, metrics) = (env.exec.clone(), spool.clone(), metrics.clone());
+            let (shared_store, failed) = (!config.server.chunk_store.is_empty(), Default::default());
+            Arc::new(Recovery { exec, cluster, placements, spool, metrics, shared_store, failed })
+                as Arc<dyn Replicas>
+        });
+        let packs = Arc::new(
+            Packs::new(store.clone(), spool.clone())
+                .with_filter_cache(env.exec.budget().cache_bytes())
+                .with_damage(damage.clone(), replicas.clone(), env.exec.clone()),
+        );
+        let querier = Querier::new(
+            env.clone(),
+            ingester.clone(),
+            index.clone(),
+            packs,
+            deletes.clone(),
+            metrics.clone(),
+        );
+        let querier = Arc::new(querier.with_result_cache(config.memory.result_cache_size.0 as usize));
+        let hub = hub::Parts {
+            env: env.clone(),
+            cluster: cluster.clone(),
+            replication: replication.clone(),
+            metrics: metrics.clone(),
+            receiver: Receiver::new(env.clone(), distributor.clone(), querier.clone(), limits.clone()),
+        };
+        let hub = Box::pin(Hub::open(hub, &config)).await?;
+        querier.federate(hub.links());
+        let ruler = Ruler::open(ruler::Parts {
+            env: env.clone(),
+            config: config.rules.clone().into(),
+            has_tenants: config.server.tenancy == Tenancy::Header,
+            limits: limits.clone(),
+            querier: querier.clone(),
+            distributor: distributor.clone(),
+            rules: rules.clone(),
+            alerts,
+            placements: placements.clone(),
+            replication: replication.clone(),
+            metrics: metrics.clone(),
+        })
+        .await?;
+        ruler.note_replayed(&ingester);
+        let ownership = ownership(placements.as_ref(), &announcing, &config);
+        let housekeeper = Compactor::over(
+            Storage::new(env.clone(), index.clone(), store.clone(), spool, ownership)
+                .with_damage(damage.clone(), replicas),
+            &config,
+            retention,
+            deletes.clone(),
+            disk.clone(),
+            &workers,
+            metrics.clone(),
+        );
+        let housekeeper = housekeeper.evicting(querier.column_cache(), &config);
+        let housekeeper = Arc::new(housekeeper.checking(clock.clone(), cluster.clone(), &config));
+        let access = open_access(&env, &config, &metrics).await?;
+        let audit = access.is_some().then(|| {
+            let name = cluster.as_ref().map(|cluster| cluster.me().as_str().to_owned());
+            Arc::new(Trail::new(env.clock.clone(), distributor.clone(), metrics.clone(), name))
+        });
+        let queries = HubQueries { querier: querier.clone(), limits: limits.clone(), audit: audit.clone() };
+        let uplink =
+            Box::pin(Uplink::open(&env, site, queries, &metrics, cluster.clone(), replication.clone()))
+                .await?;
+        let node = Arc::new(Node {
+            uplink,
+            access,
+            audit,
+            backups: BackupMonitor::new(env.clone(), metrics.clone()),
+            housekeeper,
+            env,
+            clock,
+            in_effect: RwLock::new(Arc::new(config.clone())),
+            config,
+            limits,
+            metrics,
+            cluster,
+            replication,
+            index,
+            store,
+            ingester,
+            distributor,
+            deletes,
+            rules,
+            searches,
+            dashboards,
+            ruler,
+            querier,
+            hub,
+            disk,
+            workers,
+            damage,
+        });
+        node.check_backups().await;
+        if let Some(cluster) = &node.cluster {
+            cluster.methods().register(&[methods::ANNOUNCED], Arc::new(AnnouncedHandler(announcing)));
+        }
+        node.take_part();
+        Ok((node, loops))
+    }
+
+    /// Returns the host diagnostics.
+    pub fn doctor(&self) -> Doctor {
+        Doctor { env: self.env.clone(), config: self.in_effect(), store: self.store.clone() }
+    }
+
+    /// Collects the problems of this node.
+    pub(crate) fn checkup(&self) -> Checkup {
+        Checkup { metrics: self.metrics.clone(), workers: self.workers.clone() }
+    }
+
+    /// Registers the RPC handlers and starts taking part in the cluster.
+    fn take_part(self: &Arc<Self>) {
+        let Some(cluster) = &self.cluster else { return };
+        cluster.methods().register(&[methods::STATUS], Arc::new(StatusHandler(Arc::downgrade(self))));
+        let subqueries = Arc::new(SubqueryHandler::new(&self.querier));
+        cluster.methods().register(&SubqueryHandler::METHODS, subqueries.clone());
+        cluster.methods().register(&SubqueryHandler::INTERNAL_METHODS, subqueries);
+        cluster.methods().register(&[methods::KEY], Arc::new(InvitationHandler(Arc::downgrade(cluster))));
+        cluster.methods().register(&[methods::ROTATE_KEY], Arc::new(StepHandler(Arc::downgrade(cluster))));
+        let grows: Arc<dyn Grows> = self.clone();
+        cluster.methods().register(&[methods::GROWTH], Arc::new(Teller(Arc::downgrade(&grows))));
+        cluster.methods().register(&[methods::FACTS], Arc::new(self.doctor()));
+        cluster.methods().register(&[methods::PROBLEMS], Arc::new(self.checkup()));
+        cluster
+            .methods()
+            .register(&[methods::RULER_STATUS], Arc::new(RulerStatusHandler(self.ruler.clone())));
+        cluster.methods().register(&[methods::CLOCK], Arc::new(ClockHandler(self.clock.clone())));
+        cluster.methods().register(&[methods::ALIVE], Arc::new(LivenessHandler(cluster.pulse().clone())));
+        if let Some(replication) = &self.replication {
+            let oidc = self.access.as_deref().and_then(Access::oidc);
+            replication.share_sessions(oidc.map(|oidc| oidc.sessions.clone()));
+            replication.share(self.dashboards.clone());
+            self.querier.join(cluster.clone(), Arc::new(ClusterReadRepair(replication.clone())));
+            cluster.start();
+            cluster.run_beside(self.checkup().watch_forgotten(Arc::downgrade(cluster)));
+            cluster.run_beside(replication.clone().run());
+        }
+    }
+}
+
+/// Opens the index and the spool, and reconciles the two.
+async fn open_index_and_spool(env: &Env) -> anyhow::Result<(Arc<Index>, Spool)> {
+    let [index_dir, spool_dir] = ["index", "spool"].map(|name| env.data_dir.join(name));
+    // The simulator treats every file that a node writes as part of its disk.
+    let has_memory_files = !env.exec.is_inline();
+    let open = move || {
+        let index = Index::open(&index_dir, IndexOptions::default())?.with_locks_in_memory(has_memory_files);
+        let index = Arc::new(index.with_checksums_skipped(grapevine_base::planted::is(
+            grapevine_base::planted::Bug::SkipsIndexChecksum,
+        )));
+        let spool = Spool::open(&spool_dir)?;
+        rebuild::settle_spool(&index, &spool)?;
+        Ok((index, spool))
+    };
+    env.exec.run(Lane::Disk, open).await
+}
+
+/// Loads the ingest pipeline. Returns `None` if none is configured.
+async fn open_pipeline(env: &Env, config: &Config) -> anyhow::Result<Option<PipelineFile>> {
+    if config.ingest.pipeline_file.as_os_str().is_empty() {
+        return Ok(None);
+    }
+    let config = config.clone();
+    env.exec.run(Lane::Disk, move || PipelineFile::configured(&config)).await
+}
+
+/// Loads the HTTP access control. Returns `None` if no users file is configured.
+async fn open_access(
+    env: &Env,
+    config: &Config,
+    metrics: &Arc<Metrics>,
+) -> anyhow::Result<Option<Arc<Access>>> {
+    if config.http.users.as_os_str().is_empty() {
+        // No file is read, but a login method without a users file is an error.
+        return Ok(Access::configured(config, metrics)?.map(Arc::new));
+    }
+    let (settings, metrics) = (config.clone(), metrics.clone());
+    let access = env.exec.run(Lane::Disk, move || Access::configured(&settings, &metrics)).await?;
+    let oidc = Box::pin(Oidc::open(env, &config.oidc)).await?;
+    Ok(access.map(|access| Arc::new(access.with_oidc(oidc))))
+}
+
+/// Decides which streams the node flushes: all on a standalone node, and otherwise those of which it is the primary.
+fn duty(placements: Option<&Arc<Placements>>, announcing: &Arc<Pending>) -> Arc<dyn Duty> {
+    match placements.cloned() {
+        None => Arc::new(Alone),
+        Some(placement) => Arc::new(OwnersDuty { placement, announcing: announcing.clone() }),
+    }
+}
+
+/// Whether the node had no data in heads or packs before this start. A shared chunk store does not count, because
+/// other nodes maintain it.
+async fn is_empty(
+    env: &Env,
+    config: &Config,
+    index: &Arc<Index>,
+    ingester: &Ingester,
+    store: &ChunkStore,
+) -> anyhow::Result<bool> {
+    let index = index.clone();
+    let days = env.exec.run(Lane::Disk, move || index.days()).await?;
+    if !ingester.heads().is_empty() || !days.is_empty() {
+        return Ok(false);
+    }
+    Ok(!config.server.chunk_store.is_empty() || store.folders("").await?.is_empty())
+}
+
+/// Decides which packs the node compacts, rewrites and deletes. A configured chunk store is assumed to be shared.
+fn ownership(
+    placements: Option<&Arc<Placements>>,
+    announcing: &Arc<Pending>,
+    config: &Config,
+) -> Arc<dyn Ownership> {
+    let (announcing, shared_store) = (announcing.clone(), !config.server.chunk_store.is_empty());
+    match placements.cloned() {
+        None => Arc::new(Everything),
+        Some(placement) => Arc::new(PackOwners { placement, announcing, shared_store }),
+    }
+}
+
+/// Builds the ingester options. A cluster node flushes sooner, because the other replicas hold its pushes until then,
+/// and each holds the streams of as many nodes as there are replicas.
+fn ingester_options(config: &Config, head: &Head, cluster: Option<&Cluster>) -> IngesterOptions {
+    let share = cluster.map_or(1, |cluster| cluster.replication_factor() as u64);
+    let flush = FlushLimits {
+        sealed_bytes_max: head.sealed_size_max.0 / share,
+        open_bytes_max: head.open_size_max.0,
+        wal_bytes_max: config.wal.size_max.0,
+        age_max: head.age_max.0,
+        kept_bytes_max: head.open_size_max.0 * 2,
+    };
+    IngesterOptions { flush, segment_bytes: config.wal.segment_size.0, level: Level::default() }
+}
+
+/// How long the chunk store may take to respond to a request, or stall while it transfers an object.
+const STORE_ATTEMPT: Duration = Duration::from_secs(30);
+/// How long a failed request is retried. It is well below `query_timeout`, so that a query can return a partial
+/// result with a warning. The uploader has its own retries.
+const STORE_GIVE_UP_AFTER: Duration = Duration::from_secs(5);
+
+/// Opens the configured chunk store. `variable` reads environment variables.
+///
+/// # Errors
+/// The address is invalid, or the directory cannot be created.
+pub fn open_store(
+    config: &Config,
+    seed: u64,
+    variable: impl Fn(&str) -> Option<String>,
+) -> anyhow::Result<ChunkStore> {
+    let location = location(config, variable)?;
+    let backoff = BackoffPolicy { give_up_after: STORE_GIVE_UP_AFTER, ..BackoffPolicy::default() };
+    let options = StoreOptions { attempt_timeout: STORE_ATTEMPT, backoff, seed };
+    Ok(ChunkStore::open(&location, options)?)
+}
+
+fn location(
+    config: &Config,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Result<StoreLocation, ConfigError> {
+    let s3 = &config.s3;
+    let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    Ok(match config.chunk_store()? {
+        StoreConfig::Directory(path) => StoreLocation::Directory(path),
+        StoreConfig::S3 { bucket, prefix } => StoreLocation::S3(
+            S3Options {
+                bucket,
+                prefix,
+                endpoint: given(&s3.endpoint),
+                region: given(&s3.region),
+                access_key_id: given(&s3.access_key_id),
+                secret_access_key: given(s3.secret_access_key.reveal()),
+                session_token: given(s3.session_token.reveal()),
+                path_style: !s3.virtual_hosted_style,
+                allow_http: s3.allow_http,
+                checksums: s3.checksums,
+                role: Vec::new(),
+            }
+            .or_from_env(&variable)
+            .or_from_profile(&variable, |path| std::fs::read_to_string(path).ok())
+            .map_err(|error| ConfigError::Value(error.to_string()))?,
+        ),
+    })
+}

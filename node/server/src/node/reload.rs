@@ -1,0 +1,84 @@
+//! Applies a reloaded configuration to the running node, for the settings that can change without a restart.
+
+use std::sync::{Arc, PoisonError};
+
+use grapevine_base::config::Config;
+use grapevine_base::config::limits::retention::Retention;
+use grapevine_base::config::reload::Change;
+
+use super::Node;
+use crate::sites::settings::Settings;
+
+impl Node {
+    /// The current configuration.
+    pub fn in_effect(&self) -> Arc<Config> {
+        self.in_effect.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Applies a new configuration. Returns which settings were applied, and which require a restart.
+    ///
+    /// # Errors
+    /// The configuration is invalid. The current one then stays in effect.
+    pub fn reload(&self, new: &Config) -> anyhow::Result<Change> {
+        let mut in_effect = self.in_effect.write().unwrap_or_else(PoisonError::into_inner);
+        let change = in_effect.changed_to(new);
+        if change.taken.is_empty() {
+            return Ok(change);
+        }
+        let limits = change.config.tenant_limits();
+        let retention = Retention::new(&limits)?;
+        let site = Settings::new(&change.config)?;
+        self.limits.replace(&limits)?;
+        self.housekeeper.reload(&in_effect, &change.config, &retention)?;
+        self.ruler.take_over(change.config.rules.clone())?;
+        self.uplink.reload(site);
+        self.metrics.show_limits(&limits);
+        *in_effect = Arc::new(change.config.clone());
+        Ok(change)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_base::config::Config;
+    use serde_json::json;
+
+    use crate::testbed::{SECOND, Testbed};
+
+    const NOW: i64 = 1_700_000_000 * SECOND;
+    const DAY: i64 = 86_400 * SECOND;
+
+    #[tokio::test]
+    async fn limits_retention_and_disk_hold_at_once_and_a_broken_configuration_changes_nothing() {
+        let bed = Testbed::new(NOW, &[]).await;
+        let old = (*bed.node.in_effect()).clone();
+        let mut new = old.clone();
+        new.limits = Config::load(
+            "[limits]\nmax_line_size = '4B'\nretention_period = '2d'\nretention_stream = [{selector = '{a=\"b\"}', period = '9d'}]",
+            [],
+            [],
+        )
+        .unwrap()
+        .limits;
+        new.disk.refuse_percent = 50;
+        new.server.http_listen = "127.0.0.1:1".to_owned();
+        let push = async |line: &str, age: i64| {
+            let values = json!([[(NOW - age).to_string(), line]]);
+            let body = json!({"streams": [{"stream": {"app": "a"}, "values": values}]});
+            bed.call("POST", "/loki/api/v1/push", Some(body)).await.0.as_u16()
+        };
+        assert_eq!([push("longer", 1).await, push("old", 5 * DAY).await], [204, 204]);
+        let change = bed.node.reload(&new).unwrap();
+        assert_eq!(change.restart, ["http_listen"]);
+        assert!(change.taken.contains(&"disk.refuse_percent".to_owned()), "{:?}", change.taken);
+        assert_eq!([push("longer", 1).await, push("old", 5 * DAY).await], [400, 400]);
+        let (_, shown) = bed.call("GET", "/config", None).await;
+        assert!(shown.contains("refuse_percent = 50") && !shown.contains("127.0.0.1:1\""), "{shown}");
+
+        let mut broken = new.clone();
+        broken.limits.max_line_size = old.limits.max_line_size;
+        broken.limits.retention_stream[0].selector = "{".to_owned();
+        bed.node.reload(&broken).unwrap_err();
+        assert_eq!(push("longer", 1).await, 400);
+    }
+}

@@ -1,0 +1,85 @@
+//! Runs an opened node until it shuts down. The binary and the simulator differ only in how requests arrive.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_base::runtime::allocator;
+use grapevine_ingest::ingester::Loops;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::Node;
+
+/// The timeout of the flush at shutdown. Unflushed entries remain in the WAL.
+const FLUSH_ON_STOP: Duration = Duration::from_secs(60);
+
+/// What triggers the maintenance rounds and the rule evaluations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rounds {
+    /// The node's own timers.
+    InTime,
+    /// Explicit calls, for tests with a frozen clock.
+    OnDemand,
+}
+
+/// Starts the node's background tasks. Dropping the result stops them.
+pub async fn begin(node: &Arc<Node>, loops: Loops, rounds: Rounds) -> JoinSet<()> {
+    let mut working = JoinSet::new();
+    working.spawn(loops.run());
+    working.spawn(node.housekeeper.clone().heal(node.ingester.clone()));
+    working.spawn(node.hub.clone().run());
+    working.spawn(node.uplink.clone().run());
+    if let Some(trail) = &node.audit {
+        working.spawn(trail.clone().run());
+    }
+    if rounds == Rounds::InTime {
+        node.housekeeper.prepare().await;
+        working.spawn({
+            let node = node.clone();
+            async move { Box::pin(node.housekeeper.run(&node.ingester)).await }
+        });
+        working.spawn(node.ruler.clone().run());
+        if !node.env.exec.is_inline() {
+            working.spawn(allocator::trim_periodically(node.env.exec.clone()));
+        }
+        working.spawn({
+            let node = node.clone();
+            async move { node.watch_backups().await }
+        });
+    } else {
+        node.clock.trust();
+    }
+    working
+}
+
+/// Runs the background tasks, and `serve` as soon as requests can be handled. When `serve` ends, it flushes the heads
+/// and notifies the other nodes. Dropping the future stops everything at once, and unflushed entries remain in the
+/// WAL.
+pub async fn run<T>(node: &Arc<Node>, loops: Loops, serve: impl Future<Output = T>) -> T {
+    let _working = begin(node, loops, Rounds::InTime).await;
+    let served = serve.await;
+    node.hub.finish().await;
+    if let Some(trail) = &node.audit {
+        Box::pin(trail.finish()).await;
+    }
+    match timeout(FLUSH_ON_STOP, node.ingester.flush_all()).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => {
+            tracing::warn!(
+                error = format!("{error:#}"),
+                "failed to flush all entries at shutdown; they remain in the write-ahead log"
+            )
+        }
+        Err(_) => {
+            tracing::warn!("the flush at shutdown timed out; unflushed entries remain in the write-ahead log")
+        }
+    }
+    node.ruler.finish().await;
+    if let Some(replication) = &node.replication {
+        replication.prepare_stop().await;
+    }
+    if let Some(cluster) = &node.cluster {
+        cluster.stop().await;
+    }
+    served
+}

@@ -1,0 +1,266 @@
+//! The promise of a node that stops cleanly: other nodes hold all of its entries, and it acknowledges no new ones until it
+//! has withdrawn the promise or a period has passed. Queries on those nodes are then complete without it.
+//!
+//! A query relies on a promise only if every other live node holds it too. So one witness is enough to withdraw it: a node
+//! that received it and is not bound by a promise of its own. Every query either asks that witness or warns about it. A
+//! witness that stops later passes on which promises it still held.
+//!
+//! The restarted node measures the period in uptime, because its clock may be wrong.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use bincode::{Decode, Encode};
+use futures_util::future::join_all;
+use grapevine_base::planted::{self, Bug};
+use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_base::state_file;
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::telemetry::problems::Problem;
+use grapevine_cluster::failures::stopped::Promised;
+use grapevine_cluster::rpc::capabilities::is_unsupported;
+use grapevine_cluster::rpc::message::{decode, encode};
+use grapevine_cluster::rpc::methods::STOP_PROMISE;
+use grapevine_gossip::membership::Peer;
+use grapevine_gossip::ring::NodeId;
+use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{RwLock, RwLockReadGuard, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::replication::replicas::ReplicaState;
+
+const FILE: &str = "promise.json";
+const FILE_BYTES_MAX: u64 = 1 << 20;
+const PROBLEM: &str = "waiting_to_rejoin";
+/// How long a push waits for the promise to be withdrawn.
+const ADMIT_MAX: Duration = Duration::from_secs(10);
+/// The wait is reported after this long.
+const REPORT_AFTER: Duration = Duration::from_secs(30);
+const CALL_MAX: Duration = Duration::from_secs(3);
+const RETRY: Duration = Duration::from_millis(100);
+const BOUND: &str =
+    "this node was stopped cleanly, and rejects pushes until it has reached a node that stayed up";
+
+/// The content of the file. Once a promise is withdrawn, it names no nodes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Saved {
+    period_seconds: u64,
+    /// The nodes that may hold the promise.
+    nodes: BTreeSet<String>,
+}
+
+#[derive(Debug, Encode, Decode)]
+enum Message {
+    List,
+    Make { node: String, incarnation: u64, period_seconds: u64, held: Vec<(String, u64)> },
+    Withdraw { node: String, incarnation: u64 },
+}
+
+#[derive(Debug, Encode, Decode)]
+struct Response {
+    accepts_pushes: bool,
+    held: Vec<(String, u64)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// An earlier incarnation may have made a promise.
+    Bound,
+    Free,
+    Stopping,
+}
+
+#[derive(Debug)]
+pub(crate) struct Promises {
+    env: Env,
+    owners: Arc<ReplicaState>,
+    metrics: Arc<Metrics>,
+    state: watch::Sender<State>,
+    /// Held for reading while a replica of a push is written.
+    writes: RwLock<()>,
+}
+
+fn to_wire(promised: Promised) -> Vec<(String, u64)> {
+    promised.into_iter().map(|(node, incarnation)| (node.to_string(), incarnation)).collect()
+}
+
+fn from_wire(held: Vec<(String, u64)>) -> Promised {
+    held.into_iter().filter_map(|(node, incarnation)| Some((node.parse().ok()?, incarnation))).collect()
+}
+
+impl Promises {
+    pub(crate) fn new(env: Env, owners: Arc<ReplicaState>, metrics: Arc<Metrics>) -> Self {
+        Promises { env, owners, metrics, state: watch::Sender::new(State::Bound), writes: RwLock::default() }
+    }
+
+    /// Admits a write, which must end before the guard is dropped.
+    pub(crate) async fn admit(&self) -> Result<RwLockReadGuard<'_, ()>, &'static str> {
+        if *self.state.borrow() == State::Bound {
+            let mut state = self.state.subscribe();
+            let _ = timeout(ADMIT_MAX, state.wait_for(|state| *state != State::Bound)).await.map(drop);
+        }
+        let guard = self.writes.read().await;
+        match *self.state.borrow() {
+            State::Free => Ok(guard),
+            State::Bound => Err(BOUND),
+            State::Stopping => Err("the node is shutting down"),
+        }
+    }
+
+    /// The promises of other nodes that this node holds.
+    pub(crate) fn held(&self) -> Promised {
+        self.owners.cluster.stopped().held(&self.owners.cluster.view())
+    }
+
+    /// The nodes whose promise every other live node holds as well.
+    pub(crate) async fn confirmed(&self, deadline: Instant) -> Vec<NodeId> {
+        let (mut held, placement) = (self.held(), self.owners.placement());
+        if held.is_empty() {
+            return Vec::new();
+        }
+        let others = placement.live_peers().filter(|peer| !held.contains_key(&peer.id));
+        for response in join_all(others.map(|peer| self.call(peer, &Message::List, deadline))).await {
+            let theirs = response.map(|response| from_wire(response.held)).unwrap_or_default();
+            held.retain(|node, incarnation| theirs.get(node) == Some(incarnation));
+        }
+        held.into_keys().collect()
+    }
+
+    /// Stops accepting writes, and waits for those in progress. Fails unless this node and all `peers` accepted them so far.
+    pub(crate) async fn close(&self, peers: &[&Peer]) -> Result<()> {
+        ensure!(*self.state.borrow() == State::Free, "this node has not rejoined since its last stop");
+        self.state.send_replace(State::Stopping);
+        drop(self.writes.write().await);
+        for peer in peers {
+            let response = self.call(peer, &Message::List, Instant::now() + CALL_MAX).await?;
+            ensure!(response.accepts_pushes, "node `{}` is stopping or has not rejoined", peer.id);
+        }
+        Ok(())
+    }
+
+    /// Saves the promise and sends it to `peers`.
+    pub(crate) async fn make(&self, peers: &[&Peer], period: Duration) -> Result<()> {
+        let (cluster, period_seconds) = (&self.owners.cluster, period.as_secs());
+        self.save(Saved { period_seconds, nodes: peers.iter().map(|peer| peer.id.to_string()).collect() })
+            .await?;
+        let (node, incarnation) = (cluster.me().to_string(), cluster.life());
+        let message = Message::Make { node, incarnation, period_seconds, held: to_wire(self.held()) };
+        let calls = peers.iter().map(|peer| self.call(peer, &message, Instant::now() + CALL_MAX));
+        join_all(calls).await.into_iter().try_for_each(|response| response.map(drop))
+    }
+
+    /// Withdraws the promise of an earlier incarnation, if there is one, and then admits writes.
+    pub(crate) async fn withdraw(&self) {
+        let cluster = &self.owners.cluster;
+        let path = self.env.data_dir.join(FILE);
+        let load = move || {
+            state_file::load(&path, FILE_BYTES_MAX, |bytes| Ok(serde_json::from_slice::<Saved>(bytes)?))
+        };
+        let saved = match self.env.exec.run(Lane::Disk, load).await {
+            Ok(saved) => saved.filter(|saved| !saved.nodes.is_empty()),
+            Err(error) => {
+                tracing::warn!(%error, "failed to read {FILE}; assuming that this node was stopped cleanly");
+                let known = cluster
+                    .unheard()
+                    .into_iter()
+                    .chain(cluster.view().peers().keys().cloned().collect::<Vec<_>>());
+                let nodes = known.filter(|node| node != cluster.me()).map(|node| node.to_string()).collect();
+                Some(Saved {
+                    period_seconds: cluster.stopped().period().unwrap_or_default().as_secs(),
+                    nodes,
+                })
+            }
+        };
+        if let Some(saved) = saved {
+            if cluster.stopped().period().is_some() && !planted::is(Bug::BreaksStopPromise) {
+                self.await_withdrawal(saved).await;
+            }
+            // If this fails, the next start only withdraws the promise again.
+            let _ = self.save(Saved::default()).await;
+        }
+        self.state.send_if_modified(|state| {
+            let was_bound = *state == State::Bound;
+            *state = if was_bound { State::Free } else { *state };
+            was_bound
+        });
+    }
+
+    async fn await_withdrawal(&self, Saved { period_seconds, mut nodes }: Saved) {
+        let (cluster, began) = (&self.owners.cluster, Instant::now());
+        let period = Duration::from_secs(period_seconds).saturating_add(ADMIT_MAX);
+        let message = Message::Withdraw { node: cluster.me().to_string(), incarnation: cluster.life() };
+        while !nodes.is_empty() && began.elapsed() < period {
+            let placement = self.owners.placement();
+            let peers: Vec<&Peer> =
+                placement.live_peers().filter(|peer| nodes.contains(peer.id.as_str())).collect();
+            let calls = peers.iter().map(|peer| self.call(peer, &message, Instant::now() + CALL_MAX));
+            for (peer, response) in peers.iter().zip(join_all(calls).await) {
+                match response {
+                    Ok(Response { accepts_pushes: false, .. }) => drop(nodes.remove(peer.id.as_str())),
+                    Err(error) if !is_unsupported(&error) => {}
+                    // An older release confirms no promise, which makes it a witness too.
+                    Ok(_) | Err(_) => nodes.clear(),
+                }
+            }
+            if !nodes.is_empty() {
+                self.report_wait(&nodes, began.elapsed(), period);
+                sleep(RETRY).await;
+            }
+        }
+        self.metrics.problems.clear(PROBLEM, "");
+    }
+
+    fn report_wait(&self, nodes: &BTreeSet<String>, waited: Duration, period: Duration) {
+        if waited < REPORT_AFTER {
+            return;
+        }
+        let names = nodes.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+        let minutes = period.saturating_sub(waited).as_secs().div_ceil(60);
+        let description = format!("{BOUND}; it waits for {names}, for at most {minutes} more minutes");
+        let fix = "systemctl restart grapevine # with cluster.stop_promise = false, if those nodes are off"
+            .to_owned();
+        if self.metrics.problems.report(PROBLEM, "", Problem { description: description.clone(), fix }) {
+            tracing::warn!("{description}");
+        }
+    }
+
+    async fn save(&self, saved: Saved) -> Result<()> {
+        let (path, bytes) = (self.env.data_dir.join(FILE), serde_json::to_vec(&saved)?);
+        Ok(self.env.exec.run(Lane::Disk, move || state_file::write(&path, &bytes)).await?)
+    }
+
+    async fn call(&self, peer: &Peer, message: &Message, deadline: Instant) -> Result<Response> {
+        let cluster = &self.owners.cluster;
+        let call = cluster.peers().call(peer.address, STOP_PROMISE, encode(message)?, deadline);
+        let response =
+            cluster.pulse().while_alive(peer.address, call).await.map_err(anyhow::Error::msg)??;
+        Ok(decode(&response)?)
+    }
+}
+
+impl Handler for Promises {
+    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+        Box::pin(async move {
+            let stopped = self.owners.cluster.stopped();
+            let id = |name: &str| {
+                NodeId::new(name).map_err(|_| Refusal::new(RefusalCode::Invalid, "invalid node name"))
+            };
+            match decode(&request.body)? {
+                Message::List => {}
+                Message::Make { node, incarnation, period_seconds, held } => {
+                    stopped.keep_only(&from_wire(held));
+                    stopped.record(id(&node)?, incarnation, Duration::from_secs(period_seconds));
+                }
+                Message::Withdraw { node, incarnation } => {
+                    stopped.record(id(&node)?, incarnation, Duration::ZERO)
+                }
+            }
+            let accepts_pushes = *self.state.borrow() == State::Free;
+            Ok(reply.send(encode(&Response { accepts_pushes, held: to_wire(self.held()) })?).await?)
+        })
+    }
+}

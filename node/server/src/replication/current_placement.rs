@@ -1,0 +1,70 @@
+//! Holds the current stream placement, and updates it when the membership view changes.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use grapevine_base::runtime::exec::lock;
+use grapevine_cluster::Cluster;
+use tokio::time::Instant;
+
+use super::pack_sync::synced_ranges::SyncedRanges;
+use super::placement::Placement;
+
+/// How long after its start a node waits to see the nodes that it knew before. Then it continues with those
+/// that it has seen.
+const HEARD_MAX: Duration = Duration::from_secs(10);
+
+/// The placement for the latest membership view, recomputed when the view changes.
+#[derive(Debug)]
+pub struct Placements {
+    cluster: Arc<Cluster>,
+    /// When this node started.
+    pub(crate) since: Instant,
+    latest: Mutex<Arc<Placement>>,
+    /// The progress of pack sync for it.
+    pub(crate) learnt: Mutex<SyncedRanges>,
+}
+
+impl Placements {
+    /// Follows the membership view of this cluster.
+    pub fn new(cluster: Arc<Cluster>) -> Self {
+        let latest = Placement::new(cluster.me().clone(), cluster.replication_factor(), cluster.view());
+        Placements {
+            cluster,
+            since: Instant::now(),
+            latest: Mutex::new(Arc::new(latest)),
+            learnt: Mutex::default(),
+        }
+    }
+
+    /// Whether all previously known nodes have been seen since the start, or the wait for them has ended.
+    pub fn knows_others(&self) -> bool {
+        self.since.elapsed() >= HEARD_MAX || self.cluster.has_heard_of_all()
+    }
+
+    /// Whether this node is active and has completed pack sync with every live node.
+    pub fn is_up_to_date(&self) -> bool {
+        let placement = self.now();
+        let learnt = lock(&self.learnt);
+        placement.is_active(placement.me()) && placement.live_peers().all(|peer| learnt.from(peer))
+    }
+
+    /// Whether this many nodes are at least half of the cluster. Nodes that have not been seen since the
+    /// start count toward its size; nodes that stopped cleanly do not.
+    pub fn are_half(&self, members: usize) -> bool {
+        let view = self.cluster.view();
+        let stopped = self.cluster.stopped().held(&view).into_keys().filter(|node| view.peer(node).is_some());
+        members * 2 + stopped.count() >= self.cluster.size()
+    }
+
+    /// The current placement.
+    pub fn now(&self) -> Arc<Placement> {
+        let view = self.cluster.view();
+        let mut latest = lock(&self.latest);
+        if !Arc::ptr_eq(latest.view(), &view) {
+            let (me, replicas) = (self.cluster.me().clone(), self.cluster.replication_factor());
+            *latest = Arc::new(Placement::new(me, replicas, view));
+        }
+        latest.clone()
+    }
+}

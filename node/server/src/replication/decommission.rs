@@ -1,0 +1,232 @@
+//! Decommission: the node flushes the streams of which it is the primary, hands off its remaining data, and
+//! waits until the new replicas can serve it.
+//!
+//! A *leaving* node has no token ranges. It receives no new pushes and no subqueries, but still takes part in
+//! read repair. Anti-entropy sends the rest of its heads to the new replicas, and they index its packs
+//! through pack sync.
+//!
+//! The node exits only after the other nodes have seen it leave. Otherwise they would treat it as failed, and
+//! queries would warn that it is unreachable.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use bytes::Bytes;
+use grapevine_base::runtime::exec::lock;
+use grapevine_base::workers::worker::Worker;
+use grapevine_cluster::rpc::message::{decode, encode};
+use grapevine_cluster::rpc::methods::{FAREWELL, LEARNT};
+use grapevine_gossip::membership::{Peer, State};
+use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
+use grapevine_ingest::ingester::Ingester;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
+
+use super::metadata::MetadataSync;
+use super::pack_sync::pending::Pending;
+use super::placement::Placement;
+use super::replicas::ReplicaState;
+
+/// How often the progress of the handoff is checked.
+const LOOK: Duration = Duration::from_millis(500);
+/// How long a node may take to report its pack sync status.
+const ASK_MAX: Duration = Duration::from_secs(3);
+
+/// The work that remains before the node can exit.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Remainder {
+    /// Push fragments in its heads.
+    pub atoms: usize,
+    /// Packs that are not announced to all replicas, or not uploaded.
+    pub packs: usize,
+    /// The nodes that have not finished pack sync for the ring without this node.
+    pub behind: Vec<String>,
+}
+
+impl Remainder {
+    /// The number of items that remain to be handed off.
+    fn steps(&self) -> u64 {
+        (self.atoms + self.packs + self.behind.len()) as u64
+    }
+
+    /// Whether nothing is left.
+    pub fn is_nothing(&self) -> bool {
+        *self == Remainder::default()
+    }
+}
+
+impl fmt::Display for Remainder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Remainder { atoms, packs, behind } = self;
+        write!(f, "{atoms} push fragments and {packs} packs to hand off")?;
+        if !behind.is_empty() {
+            write!(f, "; waiting for {} to finish pack sync", behind.join(", "))?;
+        }
+        Ok(())
+    }
+}
+
+/// Removes this node from the cluster.
+#[derive(Debug)]
+pub(crate) struct Decommission {
+    pub(crate) owners: Arc<ReplicaState>,
+    pub(crate) ingester: Arc<Ingester>,
+    pub(crate) metadata: Arc<MetadataSync>,
+    /// The pending pack announcements.
+    pub(crate) announcing: Arc<Pending>,
+    pub(crate) worker: Arc<Worker>,
+    /// Signals a request to leave.
+    pub(crate) asked: Notify,
+    /// The result of the decommission, once it has ended.
+    pub(crate) outcome: watch::Sender<Option<Result<(), String>>>,
+}
+
+impl Decommission {
+    /// See [`super::Replication::hand_over`].
+    pub(crate) async fn hand_over(&self, most: Duration, told: impl FnMut(&str)) -> Result<()> {
+        let outcome = self.worker.round(self.hand_over_all(most, told)).await;
+        self.outcome.send_replace(Some(outcome.clone()));
+        outcome.map_err(anyhow::Error::msg)
+    }
+
+    /// Waits until the decommission has ended, and returns its result.
+    pub(crate) async fn finished(&self) -> Result<(), String> {
+        let mut outcome = self.outcome.subscribe();
+        let ended = outcome.wait_for(Option::is_some).await.ok().and_then(|ended| ended.clone());
+        ended.expect("the sender lives as long as `self`")
+    }
+
+    async fn hand_over_all(&self, most: Duration, mut told: impl FnMut(&str)) -> Result<()> {
+        let is_active = |peer: &Peer| peer.profile.state == State::Active;
+        if !self.owners.placement().live_peers().any(is_active) {
+            bail!("there is no other active node to take over the data");
+        }
+        let give_up = Instant::now() + most;
+        told("flushing heads");
+        let packed = timeout_at(give_up, self.ingester.flush_all()).await;
+        if let Err(error) = packed.context("the flush timed out").flatten() {
+            let error = format!("{error:#}");
+            tracing::warn!(error, "failed to flush all entries; handing off the rest unflushed");
+        }
+        self.owners.cluster.set_state(State::Leaving).await;
+        let mut looks = interval(LOOK);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut most_left = 0;
+        loop {
+            looks.tick().await;
+            let left = self.remainder().await;
+            most_left = left.steps().max(most_left);
+            self.worker.progress(most_left - left.steps(), most_left);
+            if left.is_nothing() {
+                break;
+            }
+            if Instant::now() >= give_up {
+                bail!("decommission did not finish within {most:?}: {left}");
+            }
+            told(&left.to_string());
+        }
+        self.owners.cluster.set_state(State::Left).await;
+        while !self.is_known_to_have_left().await {
+            if Instant::now() >= give_up {
+                tracing::warn!(
+                    "some nodes did not acknowledge the decommission; they will treat this node as failed"
+                );
+                break;
+            }
+            looks.tick().await;
+        }
+        told("left the cluster");
+        Ok(())
+    }
+
+    /// Whether all live nodes have acknowledged that this node left; gossip informs the rest. False while no
+    /// other node is visible.
+    async fn is_known_to_have_left(&self) -> bool {
+        let (placement, peers) = (self.owners.placement(), self.owners.cluster.peers());
+        let deadline = Instant::now() + ASK_MAX;
+        let asked = placement.live_peers().map(async |peer| {
+            let answer = peers.call(peer.address, FAREWELL, Bytes::new(), deadline).await;
+            answer.ok().and_then(|answer| decode::<bool>(&answer).ok()) == Some(true)
+        });
+        let heard = futures_util::future::join_all(asked).await;
+        !placement.is_cut_off() && heard.into_iter().all(|heard| heard)
+    }
+
+    async fn remainder(&self) -> Remainder {
+        let placement = self.owners.placement();
+        let is_leaving = placement.ring().member(placement.me()).is_none();
+        let atoms = self.ingester.heads().all().iter().map(|(_, head)| head.pushes().len()).sum();
+        let is_active = |peer: &&Peer| peer.profile.state == State::Active;
+        let asked = placement.live_peers().filter(is_active).map(|peer| self.is_behind(peer, &placement));
+        let mut behind: Vec<String> =
+            futures_util::future::join_all(asked).await.into_iter().flatten().collect();
+        if !is_leaving {
+            behind.push("gossip".to_owned());
+        }
+        if placement.is_cut_off() {
+            behind.push("another node".to_owned());
+        }
+        Remainder { atoms, packs: self.announcing.len(), behind }
+    }
+
+    /// The node's name, unless it has finished pack sync for the ring without this node, including this
+    /// node's packs.
+    async fn is_behind(&self, peer: &Peer, placement: &Arc<Placement>) -> Option<String> {
+        // A node does not sync its empty stores during its pack sync.
+        if self.metadata.sync_stores(peer).await.is_err() {
+            return Some(peer.id.to_string());
+        }
+        let (peers, deadline) = (self.owners.cluster.peers(), Instant::now() + ASK_MAX);
+        let answer = peers.call(peer.address, LEARNT, Bytes::new(), deadline).await;
+        let learnt = answer.ok().and_then(|answer| decode::<(u64, bool)>(&answer).ok());
+        (learnt != Some((placement.ring().hash().0, true))).then(|| peer.id.to_string())
+    }
+}
+
+/// Reports for which ring this node has completed pack sync, and whether it has synced with the caller.
+pub(crate) struct SyncStatusHandler(pub(crate) Arc<ReplicaState>);
+
+impl Handler for SyncStatusHandler {
+    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+        Box::pin(async move {
+            let placement = self.0.placement();
+            let asker = placement.peer_at(request.peer);
+            let learnt = {
+                let learnt = lock(&self.0.placements.learnt);
+                (learnt.ring_hash(), asker.is_some_and(|asker| learnt.from(asker)))
+            };
+            Ok(reply.send(encode(&learnt)?).await?)
+        })
+    }
+}
+
+/// Reports whether this node knows that the caller has left.
+pub(crate) struct LeaveAckHandler(pub(crate) Arc<ReplicaState>);
+
+impl Handler for LeaveAckHandler {
+    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+        Box::pin(async move {
+            let placement = self.0.placement();
+            let asker = placement.peer_at(request.peer);
+            let has_left = asker.is_some_and(|asker| asker.profile.state == State::Left);
+            Ok(reply.send(encode(&has_left)?).await?)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Remainder;
+
+    #[test]
+    fn what_is_left_is_told_in_words() {
+        let left = Remainder { atoms: 3, packs: 1, behind: vec!["n2".into(), "n3".into()] };
+        assert_eq!(
+            left.to_string(),
+            "3 push fragments and 1 packs to hand off; waiting for n2, n3 to finish pack sync"
+        );
+        assert!(!left.is_nothing() && Remainder::default().is_nothing());
+    }
+}

@@ -1,0 +1,38 @@
+//! Gives the ingester its role for each stream in a cluster.
+
+use std::sync::Arc;
+
+use grapevine_ingest::ingester::duty::Duty;
+use grapevine_storage::index::{Day, PackId};
+use grapevine_storage::stream::StreamId;
+
+use super::current_placement::Placements;
+use super::pack_sync::pending::Pending;
+
+/// The ingester's role in a cluster: it flushes the streams of which the node is the primary, and has their
+/// packs announced.
+#[derive(Debug)]
+pub struct OwnersDuty {
+    /// The stream placement.
+    pub placement: Arc<Placements>,
+    /// The pending pack announcements.
+    pub announcing: Arc<Pending>,
+}
+
+impl Duty for OwnersDuty {
+    fn packs(&self, stream: StreamId) -> bool {
+        self.placement.now().is_primary(stream)
+    }
+
+    fn names_pushes(&self) -> bool {
+        true
+    }
+
+    fn on_packed(&self, day: Day, pack: PackId) {
+        self.announcing.on_packed(day, pack);
+    }
+
+    fn on_shipped(&self, day: Day, pack: PackId) {
+        self.announcing.on_shipped(day, pack);
+    }
+}

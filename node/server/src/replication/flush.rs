@@ -1,0 +1,136 @@
+//! `POST /flush` in a cluster. When it returns, every push that any node acknowledged earlier is in a pack.
+//!
+//! Only the primary flushes, and it may not have been part of a push's write quorum. All nodes therefore
+//! repair the other replicas first, and then flush.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use grapevine_cluster::rpc::capabilities::is_unsupported;
+use grapevine_cluster::rpc::methods::{FLUSH, SETTLE};
+use grapevine_gossip::ring::NodeId;
+use grapevine_gossip::rpc::{Handler, Method, Refusal, RefusalCode, Reply, Request, Served};
+use grapevine_ingest::ingester::Ingester;
+use grapevine_storage::push_id::PushId;
+use tokio::time::{Instant, sleep};
+
+use super::anti_entropy::AntiEntropy;
+use super::replicas::ReplicaState;
+
+/// How long a node may take to flush and upload all its data.
+const FLUSH_MAX: Duration = Duration::from_secs(120);
+/// How long a node tries to repair the other replicas.
+const SETTLE_MAX: Duration = Duration::from_secs(30);
+/// The timeout of that request. It is longer, so that the node can report which replica failed.
+const SETTLE_ANSWER_MAX: Duration = Duration::from_secs(SETTLE_MAX.as_secs() + 5);
+/// How long to wait for a push that another node is just delivering.
+const AGAIN: Duration = Duration::from_millis(50);
+
+/// Descriptions of the requests, for error messages.
+const BRING: &str = "repair the other replicas";
+const PACK: &str = "flush its heads";
+
+/// Flushes all nodes.
+#[derive(Debug)]
+pub(crate) struct Flusher {
+    pub(crate) owners: Arc<ReplicaState>,
+    pub(crate) ingester: Arc<Ingester>,
+    /// Repairs the other replicas.
+    pub(crate) comparer: Arc<AntiEntropy>,
+}
+
+impl Flusher {
+    /// See [`super::Replication::flush_everywhere`].
+    pub(crate) async fn flush_everywhere(&self) -> Result<()> {
+        let (own, others) = tokio::join!(
+            self.comparer.settle_all(SETTLE_MAX),
+            self.ask_all(SETTLE, SETTLE_ANSWER_MAX, BRING)
+        );
+        own.and(others).context("failed to repair the replicas, so nothing was flushed")?;
+        let (own, others) = tokio::join!(self.ingester.flush_all(), self.ask_all(FLUSH, FLUSH_MAX, PACK));
+        own.context("failed to flush this node's heads").and(others)
+    }
+
+    /// Sends a request without a response body to all live nodes. `what` describes it in the error of a node
+    /// that fails.
+    async fn ask_all(&self, method: Method, within: Duration, what: &str) -> Result<()> {
+        let placement = self.owners.placement();
+        let asked = placement.live_peers().map(|peer| async {
+            let deadline = Instant::now() + within;
+            let done = self.owners.cluster.peers().call(peer.address, method, Bytes::new(), deadline).await;
+            match done.map_err(anyhow::Error::from) {
+                // An older release skips this step.
+                Err(error) if method == SETTLE && is_unsupported(&error) => Ok(()),
+                done => done.map(drop).with_context(|| format!("node `{}` failed to {what}", peer.id)),
+            }
+        });
+        join_all(asked).await.into_iter().fold(Ok(()), Result::and)
+    }
+}
+
+impl AntiEntropy {
+    /// Sends all live replicas the local pushes that they are missing, within a time limit.
+    ///
+    /// # Errors
+    /// Some replicas did not accept them in time.
+    pub(crate) async fn settle_all(&self, within: Duration) -> Result<()> {
+        self.settle_except(within, &BTreeSet::new()).await
+    }
+
+    /// Like [`Self::settle_all`], but skips some nodes that gossip may still report as alive.
+    pub(crate) async fn settle_except(&self, within: Duration, stopped: &BTreeSet<NodeId>) -> Result<()> {
+        let give_up = Instant::now() + within;
+        let mut wanted: Option<BTreeSet<PushId>> = None;
+        loop {
+            let placement = self.owners.placement();
+            let mut doubts = self.doubts(&placement).await;
+            doubts.retain(|member, _| placement.is_live(member) && !stopped.contains(member));
+            // Later pushes were not acknowledged before the flush began.
+            let wanted = wanted.get_or_insert_with(|| doubts.values().flat_map(|d| d.pushes()).collect());
+            doubts.values_mut().for_each(|doubts| doubts.keep(wanted));
+            doubts.retain(|_, doubts| !doubts.is_empty());
+            if doubts.is_empty() {
+                return Ok(());
+            }
+            if Instant::now() >= give_up {
+                let members: Vec<String> = doubts.keys().map(ToString::to_string).collect();
+                bail!("timed out sending missing pushes to `{}`", members.join("`, `"));
+            }
+            for peer in placement.live_peers() {
+                if let Some(doubts) = doubts.remove(&peer.id)
+                    && let Err(error) = self.settle(placement.ring().hash(), peer, doubts).await
+                {
+                    tracing::debug!(peer = %peer.id, %error, "failed to send missing pushes to a replica");
+                }
+            }
+            sleep(AGAIN).await;
+        }
+    }
+}
+
+/// Flushes all heads at another node's request.
+pub(crate) struct FlushHandler(pub(crate) Arc<Ingester>);
+
+impl Handler for FlushHandler {
+    fn serve<'a>(&'a self, _: Request, reply: &'a mut Reply) -> Served<'a> {
+        Box::pin(async move { done(self.0.flush_all().await, reply).await })
+    }
+}
+
+/// Repairs the other replicas at another node's request.
+pub(crate) struct RepairHandler(pub(crate) Arc<AntiEntropy>);
+
+impl Handler for RepairHandler {
+    fn serve<'a>(&'a self, _: Request, reply: &'a mut Reply) -> Served<'a> {
+        Box::pin(async move { done(self.0.settle_all(SETTLE_MAX).await, reply).await })
+    }
+}
+
+async fn done(done: Result<()>, reply: &mut Reply) -> Result<(), Refusal> {
+    done.map_err(|error| Refusal::new(RefusalCode::Failed, format!("{error:#}")))?;
+    Ok(reply.send(Bytes::new()).await?)
+}

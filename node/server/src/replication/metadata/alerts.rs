@@ -1,0 +1,72 @@
+//! Replicates alert state, including which notifications were sent, to every node.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use futures_util::future::join_all;
+use grapevine_cluster::rpc::methods::ALERTS;
+use grapevine_gossip::ring::NodeId;
+use grapevine_gossip::rpc::Method;
+use grapevine_ruler::facts::{Fact, Key};
+use tokio::time::{Instant, timeout};
+
+use super::{MetadataSync, ReplicatedSet};
+use crate::metadata::rules::alerts::KnownAlerts;
+
+/// The timeout for syncing with a node.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+impl ReplicatedSet for KnownAlerts {
+    type Item = (Key, Fact);
+
+    const METHOD: Method = ALERTS;
+    const WHAT: &'static str = "alerts";
+
+    fn bytes((_, fact): &(Key, Fact)) -> usize {
+        100 + fact.bytes()
+    }
+
+    fn digest(&self) -> u64 {
+        self.look(|facts| facts.digest())
+    }
+
+    fn known(&self) -> Vec<(Key, Fact)> {
+        self.look(|facts| facts.iter().map(|(key, fact)| (key.clone(), fact.clone())).collect())
+    }
+
+    fn news(&self, theirs: &[(Key, Fact)]) -> Vec<(Key, Fact)> {
+        self.look(|facts| facts.news(theirs))
+    }
+
+    async fn learn(&self, theirs: Vec<(Key, Fact)>) -> Result<()> {
+        KnownAlerts::learn(self, theirs)
+    }
+
+    fn note_member(&self, member: &NodeId, takes_part: bool) {
+        KnownAlerts::note_member(self, member, takes_part);
+    }
+}
+
+impl MetadataSync {
+    /// Syncs alert state or rule groups with all live nodes. Returns whether at least half of the cluster took part.
+    pub(crate) async fn sync_with_live<C: ReplicatedSet>(&self, set: &C) -> bool {
+        let (placement, cluster, began) = (self.owners.placement(), &self.owners.cluster, Instant::now());
+        let swaps = placement.live_peers().map(|peer| async move {
+            let swap = timeout(ANSWER_MAX, self.swap(set, peer));
+            let has_answered =
+                matches!(cluster.pulse().while_alive(peer.address, swap).await, Ok(Ok(Ok(()))));
+            if !has_answered {
+                tracing::debug!(peer = %peer.id, "failed to sync {} with a node", C::WHAT);
+            }
+            usize::from(has_answered)
+        });
+        let others: usize = join_all(swaps).await.into_iter().sum();
+        // Responses that arrived before this process was paused are stale.
+        self.owners.placements.are_half(others + 1) && began.elapsed() <= cluster.awake_for()
+    }
+
+    /// See [`crate::replication::Replication::tell_alerts`].
+    pub(crate) async fn tell_alerts(&self, news: Vec<(Key, Fact)>) {
+        self.tell_all::<KnownAlerts>(news).await;
+    }
+}

@@ -1,0 +1,58 @@
+//! Replicates delete requests to every node.
+
+use anyhow::Result;
+use grapevine_cluster::rpc::methods::DELETES;
+use grapevine_gossip::rpc::Method;
+use grapevine_ingest::deletes::Deletes;
+use grapevine_ingest::deletes::request::{DeleteRequest, Name, news};
+
+use super::{MetadataSync, ReplicatedSet};
+use crate::replication::placement::Placement;
+
+impl ReplicatedSet for Deletes {
+    type Item = DeleteRequest;
+
+    const METHOD: Method = DELETES;
+    const WHAT: &'static str = "delete requests";
+
+    fn bytes(request: &DeleteRequest) -> usize {
+        request.query.len() + request.tenant.len() + 100 + 100 * request.processed.len()
+    }
+
+    fn digest(&self) -> u64 {
+        Deletes::digest(self)
+    }
+
+    fn known(&self) -> Vec<DeleteRequest> {
+        Deletes::known(self).into_values().collect()
+    }
+
+    fn news(&self, theirs: &[DeleteRequest]) -> Vec<DeleteRequest> {
+        news(&Deletes::known(self), &theirs.iter().cloned().map(by_name).collect())
+    }
+
+    async fn learn(&self, theirs: Vec<DeleteRequest>) -> Result<()> {
+        Ok(Deletes::learn(self, theirs.into_iter().map(by_name).collect()).await?)
+    }
+}
+
+impl MetadataSync {
+    /// See [`crate::replication::Replication::tell_delete`].
+    pub(crate) async fn tell_delete(&self, tenant: &str, id: &str) {
+        self.tell_all::<Deletes>(self.deletes.find(tenant, id).into_iter().collect()).await;
+    }
+
+    /// Updates the list of nodes that must process delete requests. A returning node may have entries that all others
+    /// have deleted, so this must hide them before any data is fetched from that node.
+    pub(crate) async fn note_members(&self, placement: &Placement) {
+        let members = placement.ring().members().iter().map(|member| member.id.to_string()).collect();
+        if let Err(error) = self.deletes.set_members(members).await {
+            let error = format!("{error:#}");
+            tracing::error!(error, "failed to update the list of nodes that must process delete requests");
+        }
+    }
+}
+
+fn by_name(request: DeleteRequest) -> (Name, DeleteRequest) {
+    (request.name(), request)
+}

@@ -1,0 +1,219 @@
+//! Replicates metadata to every node: delete requests, rule groups, saved searches, dashboards, sites, alert state and
+//! login sessions.
+//!
+//! The node that accepts a change sends it to all live nodes. Nodes also exchange their full state at
+//! startup, when a node returns, and every minute. Each set is a state-based CRDT, so the order and the
+//! number of exchanges do not matter.
+
+mod alerts;
+mod deletes;
+mod maps;
+mod sessions;
+mod stores;
+
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use bincode::{Decode, Encode};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use grapevine_access::sessions::Sessions;
+use grapevine_cluster::rpc::capabilities::is_unsupported;
+use grapevine_cluster::rpc::message::{decode, encode};
+use grapevine_gossip::membership::Peer;
+use grapevine_gossip::ring::NodeId;
+use grapevine_gossip::rpc::{Handler, Method, Refusal, RefusalCode, Reply, Request, Served};
+use grapevine_ingest::deletes::Deletes;
+use tokio::time::Instant;
+
+pub(crate) use self::maps::ReplicatedEntry;
+use self::stores::SharedStore;
+use super::message::MetadataDelta;
+use super::replicas::ReplicaState;
+use crate::metadata::rules::Rules;
+use crate::metadata::rules::alerts::KnownAlerts;
+use crate::metadata::searches::Searches;
+
+/// The timeout for sending changes to a node.
+const TELL_MAX: Duration = Duration::from_secs(5);
+/// The timeout for each request of a full sync.
+const SWAP_MAX: Duration = Duration::from_secs(60);
+/// The size at which items are split into another message.
+const BATCH_BYTES: usize = 1 << 20;
+/// Maximum number of items accepted from one node. No node stores this many.
+const THEIRS_MAX: usize = 100_000;
+
+/// A set of metadata that is replicated to all nodes.
+pub(crate) trait ReplicatedSet: Send + Sync + 'static {
+    /// An element of the set.
+    type Item: Clone + Encode + Decode<()> + Send + Sync + 'static;
+
+    /// The RPC method that syncs the set.
+    const METHOD: Method;
+    /// The name of the set in logs and errors.
+    const WHAT: &'static str;
+
+    /// The approximate size of an encoded item.
+    fn bytes(item: &Self::Item) -> usize;
+
+    /// A hash of the set, which is equal on nodes that have the same state.
+    fn digest(&self) -> u64;
+
+    /// All items.
+    fn known(&self) -> Vec<Self::Item>;
+
+    /// The items that are missing or outdated in `theirs`.
+    fn news(&self, theirs: &[Self::Item]) -> Vec<Self::Item>;
+
+    /// Merges items from another node and stores them durably.
+    ///
+    /// # Errors
+    /// A quota is reached, or the write fails.
+    fn learn(&self, theirs: Vec<Self::Item>) -> impl Future<Output = Result<()>> + Send;
+
+    /// Records whether a node's release supports this set.
+    fn note_member(&self, _member: &NodeId, _takes_part: bool) {}
+}
+
+/// Keeps the metadata of all nodes in sync.
+#[derive(Debug)]
+pub(crate) struct MetadataSync {
+    pub(crate) owners: Arc<ReplicaState>,
+    pub(crate) deletes: Arc<Deletes>,
+    pub(crate) rules: Arc<Rules>,
+    pub(crate) searches: Arc<Searches>,
+    pub(crate) alerts: Arc<KnownAlerts>,
+    /// Filled before the node starts to gossip.
+    pub(crate) stores: Mutex<Vec<Arc<dyn SharedStore>>>,
+    /// Set only if OpenID Connect is configured.
+    pub(crate) sessions: OnceLock<Arc<Sessions>>,
+}
+
+impl MetadataSync {
+    /// Sends local changes to all live nodes. Returns how many have stored them.
+    pub(crate) async fn tell_all<C: ReplicatedSet>(&self, items: Vec<C::Item>) -> usize {
+        let placement = self.owners.placement();
+        let mut stored = placement.live_peers().count();
+        for items in batches::<C>(items) {
+            let told = MetadataDelta { items, digest: None };
+            let telling = placement.live_peers().map(|peer| {
+                let told = &told;
+                async move {
+                    let result = self.ask_common::<C>(peer, told, TELL_MAX).await;
+                    // A node that does not support this set is logged by the full sync instead.
+                    if let Err(error) = &result
+                        && !is_unsupported(error)
+                    {
+                        let error = format!("{error:#}");
+                        tracing::warn!(peer = %peer.id, error, "failed to sync {} with a node; retrying", C::WHAT);
+                    }
+                    usize::from(result.is_ok())
+                }
+            });
+            stored = stored.min(join_all(telling).await.into_iter().sum());
+        }
+        stored
+    }
+
+    /// Syncs all sets with a node, in both directions.
+    ///
+    /// # Errors
+    /// The node is unreachable, or one of the files cannot be written.
+    pub(crate) async fn swap_all(&self, peer: &Peer) -> Result<()> {
+        Box::pin(self.sync_sessions(peer)).await;
+        self.swap(&*self.deletes, peer).await?;
+        self.swap(&*self.rules, peer).await?;
+        self.swap(&*self.alerts, peer).await?;
+        self.swap(&*self.searches, peer).await?;
+        self.sync_stores(peer).await
+    }
+
+    pub(crate) async fn swap<C: ReplicatedSet>(&self, common: &C, peer: &Peer) -> Result<()> {
+        let swapped = self.swap_known(common, peer).await;
+        swapped.with_context(|| format!("failed to sync {} with node `{}`", C::WHAT, peer.id))
+    }
+
+    async fn swap_known<C: ReplicatedSet>(&self, common: &C, peer: &Peer) -> Result<()> {
+        let question = MetadataDelta { items: Vec::new(), digest: Some(common.digest()) };
+        let theirs = match self.ask_common::<C>(peer, &question, SWAP_MAX).await {
+            Err(error) if is_unsupported(&error) => {
+                let error = format!("{error:#}");
+                tracing::info!(peer = %peer.id, error, "a node does not support syncing {}", C::WHAT);
+                common.note_member(&peer.id, false);
+                return Ok(());
+            }
+            theirs => theirs?,
+        };
+        common.note_member(&peer.id, true);
+        let Some(theirs) = theirs else { return Ok(()) };
+        common.learn(theirs.clone()).await?;
+        for items in batches::<C>(common.news(&theirs)) {
+            self.ask_common::<C>(peer, &MetadataDelta { items, digest: None }, SWAP_MAX).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends a delta to a node. Returns the node's set, or `None` if the response is empty.
+    async fn ask_common<C: ReplicatedSet>(
+        &self,
+        peer: &Peer,
+        told: &MetadataDelta<C::Item>,
+        within: Duration,
+    ) -> Result<Option<Vec<C::Item>>> {
+        let deadline = Instant::now() + within;
+        let peers = self.owners.cluster.peers();
+        let mut items = peers.stream(peer.address, C::METHOD, encode(told)?, deadline).await?;
+        let mut theirs: Option<Vec<C::Item>> = None;
+        while let Some(item) = items.next().await? {
+            let more: Vec<C::Item> =
+                decode(&item).with_context(|| format!("failed to decode the node's {}", C::WHAT))?;
+            let theirs = theirs.get_or_insert_default();
+            theirs.extend(more);
+            ensure!(theirs.len() <= THEIRS_MAX, "the node sent more than {THEIRS_MAX} {}", C::WHAT);
+        }
+        Ok(theirs)
+    }
+}
+
+/// Splits items into batches that each fit in a message.
+fn batches<C: ReplicatedSet>(items: Vec<C::Item>) -> Vec<Vec<C::Item>> {
+    let mut batches: Vec<Vec<C::Item>> = Vec::new();
+    let mut bytes = usize::MAX;
+    for item in items {
+        let more = C::bytes(&item);
+        if bytes.saturating_add(more) > BATCH_BYTES {
+            batches.push(Vec::new());
+            bytes = 0;
+        }
+        bytes += more;
+        batches.last_mut().expect("one was begun").push(item);
+    }
+    batches
+}
+
+/// Merges the caller's items, and responds with the local set if the digests differ.
+pub(crate) struct SyncHandler<C>(pub(crate) Arc<C>);
+
+impl<C: ReplicatedSet> Handler for SyncHandler<C> {
+    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+        Box::pin(async move {
+            let MetadataDelta { items, digest } = decode::<MetadataDelta<C::Item>>(&request.body)?;
+            let learnt = self.0.learn(items).await;
+            learnt.map_err(|error| Refusal::new(RefusalCode::Failed, format!("{error:#}")))?;
+            if digest.is_none_or(|digest| digest == self.0.digest()) {
+                return Ok(());
+            }
+            // Send at least one batch, because an empty response means that the sets are equal.
+            let mut known = batches::<C>(self.0.known());
+            if known.is_empty() {
+                known.push(Vec::new());
+            }
+            for batch in known {
+                let item: Bytes = encode(&batch)?;
+                reply.send(item).await?;
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,202 @@
+//! Constructs the components of replication and registers their RPC handlers.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use grapevine_cluster::rpc::methods::{
+    ALERTS, ANNOUNCE, CATCH_UP, COMPARE, DELETES, FAREWELL, FLUSH, GIVEN_UP, LEARNT, PACK, PACK_RANGES,
+    PACK_SETS, REPLICATE, RULES, SEARCHES, SETTLE, STAND_BY, STOP_PROMISE, UNCONFIRMED, UNCONFIRMED_TIMED,
+};
+use grapevine_ingest::push::labeling::stream_cache::StreamCache;
+use grapevine_querier::frontend::standby::Standby;
+use grapevine_storage::push_id::PushSet;
+use tokio::sync::{Notify, watch};
+
+use super::anti_entropy::{AntiEntropy, CompareHandler};
+use super::clean_stop::CleanStop;
+use super::clean_stop::promise::Promises;
+use super::current_placement::Placements;
+use super::decommission::{self, Decommission};
+use super::flush::{self, Flusher};
+use super::metadata::{MetadataSync, SyncHandler};
+use super::pack_sync::announce::Announcer;
+use super::pack_sync::apply_announcement::{self, AnnouncementApplier};
+use super::pack_sync::last_holders::LastHolders;
+use super::pack_sync::locate::{self, PackLocator};
+use super::pack_sync::pending::Pending;
+use super::pack_sync::reindex_ranges::RangeReindexer;
+use super::pack_sync::{self, PackSync, transfer};
+use super::read_repair::catch_up::{CatchUp, CatchUpHandler};
+use super::read_repair::single_flight::SingleFlight;
+use super::read_repair::verify_unconfirmed::SpotChecks;
+use super::read_repair::{UnconfirmedCollector, UnconfirmedHandler};
+use super::recovery::ranges::RangesHandler;
+use super::replicas::ReplicaState;
+use super::write::coordinator::WriteCoordinator;
+use super::write::keyed_lock::KeyedLock;
+use super::write::replica::{ReplicaWriter, ReplicateHandler};
+use super::{Parts, Replication};
+
+impl Replication {
+    /// Creates the components and registers the RPC handlers. The caller must also run [`Replication::run`].
+    pub fn open(parts: Parts, placement: Arc<Placements>, announcing: Arc<Pending>) -> Arc<Self> {
+        let Parts { env, cluster, ingester, index, spool, store, disk, metrics, background, .. } = parts;
+        let (deletes, rules, searches, alerts) = (parts.deletes, parts.rules, parts.searches, parts.alerts);
+        let (cache, background) = (Arc::<StreamCache>::default(), Arc::new(background));
+        let held: PushSet = ingester.heads().all().into_iter().flat_map(|(_, head)| head.pushes()).collect();
+        let owners = Arc::new(ReplicaState::new(cluster.clone(), placement));
+        let exchange = Arc::new(MetadataSync {
+            owners: owners.clone(),
+            deletes,
+            rules,
+            searches,
+            alerts,
+            stores: Mutex::default(),
+            sessions: OnceLock::new(),
+        });
+        let ranges = RangesHandler { exec: env.exec.clone(), spool: spool.clone(), store: store.clone() };
+        let finder = Arc::new(PackLocator {
+            env: env.clone(),
+            owners: owners.clone(),
+            ingester: ingester.clone(),
+            index: index.clone(),
+            spool,
+            store,
+            announcing: announcing.clone(),
+            metrics: metrics.clone(),
+            fetching: tokio::sync::Mutex::default(),
+            worker: background.learn.clone(),
+        });
+        let listener = Arc::new(AnnouncementApplier {
+            env: env.clone(),
+            owners: owners.clone(),
+            ingester: ingester.clone(),
+            index: index.clone(),
+            finder: finder.clone(),
+        });
+        let learner = Arc::new(PackSync {
+            env: env.clone(),
+            owners: owners.clone(),
+            index: index.clone(),
+            finder: finder.clone(),
+            listener: listener.clone(),
+            exchange: exchange.clone(),
+            widener: RangeReindexer { env: env.clone(), index: index.clone(), finder: finder.clone() },
+            last_holders: LastHolders {
+                env: env.clone(),
+                owners: owners.clone(),
+                index: index.clone(),
+                background: background.clone(),
+            },
+            announcing: announcing.clone(),
+            turn: tokio::sync::Mutex::default(),
+            worker: background.learn.clone(),
+        });
+        let taker = Arc::new(ReplicaWriter {
+            env: env.clone(),
+            owners: owners.clone(),
+            ingester: ingester.clone(),
+            disk,
+            cache: cache.clone(),
+            taken: Mutex::new(held.clone()),
+            delivered: Mutex::new(held),
+            taking: KeyedLock::default(),
+        });
+        let comparer = Arc::new(AntiEntropy {
+            env: env.clone(),
+            owners: owners.clone(),
+            ingester: ingester.clone(),
+            index: index.clone(),
+            cache: cache.clone(),
+            learner: learner.clone(),
+            metrics: metrics.clone(),
+            worker: background.repair.clone(),
+        });
+        let confirmer = Arc::new(UnconfirmedCollector {
+            env: env.clone(),
+            owners: owners.clone(),
+            ingester: ingester.clone(),
+            announcing: announcing.clone(),
+            spot_checks: SpotChecks::new(comparer.clone()),
+            untimed: Mutex::default(),
+        });
+        let supplies =
+            CatchUpHandler { env: env.clone(), owners: owners.clone(), ingester: ingester.clone(), cache };
+
+        let promises = Arc::new(Promises::new(env.clone(), owners.clone(), metrics.clone()));
+
+        let methods = cluster.methods();
+        methods.register(&[STOP_PROMISE], promises.clone());
+        methods.register(&[REPLICATE], Arc::new(ReplicateHandler(taker.clone(), promises.clone())));
+        methods.register(&[COMPARE], Arc::new(CompareHandler(comparer.clone())));
+        methods.register(&[ANNOUNCE], Arc::new(apply_announcement::AnnounceHandler(listener)));
+        methods.register(&[LEARNT], Arc::new(decommission::SyncStatusHandler(owners.clone())));
+        methods.register(&[FAREWELL], Arc::new(decommission::LeaveAckHandler(owners.clone())));
+        methods.register(&[UNCONFIRMED, UNCONFIRMED_TIMED], Arc::new(UnconfirmedHandler(confirmer.clone())));
+        methods.register(&[CATCH_UP], Arc::new(supplies));
+        methods
+            .register(&[STAND_BY], Arc::new(Standby { exec: env.exec.clone(), ingester: ingester.clone() }));
+        methods.register(&[FLUSH], Arc::new(flush::FlushHandler(ingester.clone())));
+        methods.register(&[SETTLE], Arc::new(flush::RepairHandler(comparer.clone())));
+        methods.register(&[PACK], Arc::new(transfer::FetchPackHandler(finder.clone())));
+        methods.register(&[PACK_RANGES], Arc::new(ranges));
+        methods.register(&[GIVEN_UP], Arc::new(locate::TombstoneHandler(finder)));
+        methods.register(&[PACK_SETS], Arc::new(pack_sync::PackListHandler(learner.clone())));
+        methods.register(&[DELETES], Arc::new(SyncHandler(exchange.deletes.clone())));
+        methods.register(&[RULES], Arc::new(SyncHandler(exchange.rules.clone())));
+        methods.register(&[SEARCHES], Arc::new(SyncHandler(exchange.searches.clone())));
+        methods.register(&[ALERTS], Arc::new(SyncHandler(exchange.alerts.clone())));
+
+        Arc::new(Replication {
+            clean_stop: CleanStop {
+                owners: owners.clone(),
+                comparer: comparer.clone(),
+                announcing: announcing.clone(),
+                promises: promises.clone(),
+            },
+            promises,
+            deliverer: Arc::new(WriteCoordinator {
+                env: env.clone(),
+                owners: owners.clone(),
+                taker: taker.clone(),
+                metrics: metrics.clone(),
+                origin: rand::random(),
+                next: AtomicU64::new(1),
+                lag: Mutex::default(),
+            }),
+            announcer: Announcer {
+                env,
+                owners: owners.clone(),
+                index,
+                announcing: announcing.clone(),
+                metrics,
+                worker: background.announce.clone(),
+            },
+            catch_up: CatchUp {
+                owners: owners.clone(),
+                learner: learner.clone(),
+                taker,
+                fetching: SingleFlight::default(),
+            },
+            flusher: Flusher {
+                owners: owners.clone(),
+                ingester: ingester.clone(),
+                comparer: comparer.clone(),
+            },
+            departure: Decommission {
+                metadata: exchange.clone(),
+                owners: owners.clone(),
+                ingester,
+                announcing,
+                worker: background.leave.clone(),
+                asked: Notify::new(),
+                outcome: watch::Sender::new(None),
+            },
+            owners,
+            comparer,
+            learner,
+            exchange,
+            confirmer,
+        })
+    }
+}

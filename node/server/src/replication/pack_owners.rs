@@ -1,0 +1,111 @@
+//! Determines which packs this node maintains: those whose first stream has this node as its primary. Any
+//! node can derive this from the pack's name.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use grapevine_gossip::ring::NodeId;
+use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_storage::index::{Day, PackId, TokenRanges};
+use grapevine_storage::stream::StreamId;
+
+use super::current_placement::Placements;
+use super::pack_sync::pending::Pending;
+use super::placement::Placement;
+use crate::compactor::ownership::Ownership;
+use crate::compactor::storage::fingerprint;
+
+/// Pack ownership in a cluster.
+#[derive(Debug)]
+pub struct PackOwners {
+    /// The stream placement.
+    pub placement: Arc<Placements>,
+    /// The pending pack announcements.
+    pub announcing: Arc<Pending>,
+    /// Whether all nodes share one chunk store.
+    pub shared_store: bool,
+}
+
+/// The token at which a pack's streams begin.
+fn first_stream(object_key: &str) -> Option<StreamId> {
+    let (first, _) = PackName::parse(object_key)?.ends?;
+    Some(StreamId(u128::from(first) << 112))
+}
+
+/// The node that maintains a pack. It may be a replica of none of the pack's streams, because the name gives
+/// only the approximate token of the first one. It therefore receives the pack's announcement as the replicas
+/// do.
+pub(crate) fn pack_primary<'a>(placement: &'a Placement, object_key: &str) -> Option<&'a NodeId> {
+    placement.primary(first_stream(object_key)?)
+}
+
+impl Ownership for PackOwners {
+    fn tends(&self, object_key: &str) -> bool {
+        let placement = self.placement.now();
+        self.is_settled() && pack_primary(&placement, object_key) == Some(placement.me())
+    }
+
+    fn packs(&self, stream: StreamId) -> bool {
+        self.is_settled() && self.placement.now().is_primary(stream)
+    }
+
+    fn deletes(&self, object_key: &str) -> bool {
+        !self.shared_store || self.tends(object_key)
+    }
+
+    /// Never: the current size of the cluster says nothing about its size when a pack was indexed. A node
+    /// that has just started has seen few others, and would consider packs of their streams empty.
+    fn sees_all(&self) -> bool {
+        false
+    }
+
+    /// The other nodes must have been seen, too. Alone in its ring, a node would consider every pack its own.
+    fn is_settled(&self) -> bool {
+        let placement = self.placement.now();
+        let is_placed = placement.ring().member(placement.me()).is_some_and(|me| !me.tokens.is_empty());
+        is_placed && self.placement.knows_others()
+    }
+
+    fn is_informed(&self) -> bool {
+        self.is_settled() && self.placement.is_up_to_date()
+    }
+
+    fn reach(&self) -> Option<TokenRanges> {
+        Some(self.placement.now().kept().arcs())
+    }
+
+    fn version(&self) -> Option<u64> {
+        let placement = self.placement.now();
+        let members = placement.ring().members().iter();
+        let states = members.map(|member| (placement.is_live(&member.id), placement.is_active(&member.id)));
+        Some(fingerprint((self.is_settled(), placement.hash().0, states.collect::<Vec<_>>())))
+    }
+
+    fn on_replaced(&self, day: Day, by: PackId) {
+        self.announcing.on_packed(day, by);
+    }
+
+    fn on_awaited(&self, day: Day) {
+        self.announcing.ask_about(day);
+    }
+
+    fn on_missing(&self, object_keys: BTreeSet<String>) {
+        // With a shared store, one node fetches the pack for all.
+        self.announcing.seek(object_keys.into_iter().filter(|key| self.deletes(key)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_storage::stream::StreamId;
+
+    use super::first_stream;
+
+    #[test]
+    fn a_packs_name_says_where_its_streams_begin() {
+        let first = |tokens: &str| first_stream(&format!("t/2026-11-26/{tokens}/{:032x}.gz", 77));
+        assert_eq!(first("00ff-0a00"), Some(StreamId(0x00ff << 112)));
+        assert_eq!(first("xyz-1"), None);
+        assert_eq!(first_stream("t/2026-11-26"), None);
+    }
+}

@@ -1,0 +1,246 @@
+//! Pack announcements: the primary announces each pack that it flushes, so that the other replicas can index
+//! it and release the entries that it covers.
+//!
+//! A pack is announced once it is in the chunk store, or after it has waited for upload for some time. In the
+//! second case, and when each node has its own chunk store, the replicas fetch the pack from the primary, so
+//! that it survives the loss of that node. A replica that misses an announcement finds the pack through
+//! anti-entropy and pack sync.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::workers::worker::{Rhythm, Worker};
+use grapevine_cluster::rpc::message::encode;
+use grapevine_cluster::rpc::methods::ANNOUNCE;
+use grapevine_gossip::membership::Peer;
+use grapevine_gossip::ring::NodeId;
+use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_storage::index::{Day, Index, IndexError, PackId, PackState, Snapshot};
+use grapevine_storage::push_id::{InvalidPushSet, PushSet};
+use grapevine_storage::stream::StreamId;
+use tokio::time::Instant;
+use xxhash_rust::xxh3::Xxh3Default;
+
+use super::pending::Pending;
+use crate::catalog::replacements::replaced_by;
+use crate::replication::message::Announce;
+use crate::replication::pack_owners::pack_primary;
+use crate::replication::placement::Placement;
+use crate::replication::replicas::ReplicaState;
+
+/// How often unacknowledged announcements are retried.
+const AGAIN: Duration = Duration::from_secs(5);
+/// The timeout of an announcement, including the time that the receiver needs to fetch the pack.
+const CALL_MAX: Duration = Duration::from_secs(120);
+
+/// Sends pack announcements to the replicas.
+#[derive(Debug)]
+pub(crate) struct Announcer {
+    pub(crate) env: Env,
+    pub(crate) owners: Arc<ReplicaState>,
+    pub(crate) index: Arc<Index>,
+    pub(crate) announcing: Arc<Pending>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) worker: Arc<Worker>,
+}
+
+impl Announcer {
+    /// Announces packs as they become due.
+    pub(crate) async fn announce_all(&self) {
+        let worker = &self.worker;
+        let wake = async {
+            loop {
+                self.announcing.woken().await;
+                worker.wake();
+            }
+        };
+        tokio::join!(wake, worker.keep(Rhythm::every(AGAIN), || self.announce_due()));
+    }
+
+    /// Sends the announcements that are due. A failure becomes the worker's error, and is retried.
+    async fn announce_due(&self) -> Result<()> {
+        let due = self.announcing.due(Instant::now());
+        let (total, mut outcome) = (due.len() as u64, Ok(()));
+        for (done, (pack, heard)) in (0..).zip(due) {
+            self.worker.progress(done, total);
+            outcome = outcome.and(self.announce(pack, heard).await);
+        }
+        self.worker.progress(total, total);
+        outcome
+    }
+
+    async fn announce(&self, (day, pack): (Day, PackId), heard: BTreeSet<NodeId>) -> Result<()> {
+        let found = self.announcement(day, pack).await;
+        let Some(Announcement { announce, keys, streams, is_shipped }) =
+            found.map_err(|error| anyhow!("failed to announce the pack {pack}: {error}"))?
+        else {
+            self.owners.handoffs.on_pack();
+            self.announcing.forget(day, pack);
+            return Ok(());
+        };
+        let placement = self.owners.placement();
+        let owners = concerned(&placement, &keys, &streams);
+        let Ok(body) = encode(&announce) else {
+            tracing::error!(%pack, "a pack announcement is too large to send; the replicas will find the pack through \
+                 anti-entropy");
+            self.announcing.forget(day, pack);
+            return Ok(());
+        };
+        let missing = owners.iter().filter(|owner| !heard.contains(owner) && placement.is_live(owner));
+        let peers = missing.filter_map(|owner| placement.view().peer(owner));
+        let (mut told, mut outcome) = (BTreeSet::new(), Ok(()));
+        for (peer, heard) in join_all(peers.map(|peer| self.announce_to(peer, body.clone()))).await {
+            match heard {
+                Ok(()) => drop(told.insert(peer.clone())),
+                Err(error) => {
+                    outcome =
+                        Err(error.context(format!("failed to announce the pack {pack} to node `{peer}`")))
+                }
+            }
+        }
+        // A node that is down gets the announcement when it returns, unless it has left the cluster by then. A node
+        // that became a replica in the meantime gets it in the next round.
+        let placement = self.owners.placement();
+        let owners = concerned(&placement, &keys, &streams);
+        self.announcing.on_heard((day, pack), is_shipped, told, |heard| {
+            owners.iter().all(|owner| heard.contains(owner))
+        });
+        outcome
+    }
+
+    async fn announce_to<'a>(&self, peer: &'a Peer, body: Bytes) -> (&'a NodeId, Result<()>) {
+        let deadline = Instant::now() + CALL_MAX;
+        let heard = self.owners.cluster.peers().call(peer.address, ANNOUNCE, body, deadline).await;
+        if heard.is_err() {
+            self.metrics.announce_failures.inc();
+        }
+        (&peer.id, heard.map(drop).map_err(anyhow::Error::from))
+    }
+
+    /// Builds the announcement of a pack. Returns `None` if the pack is no longer indexed.
+    async fn announcement(&self, day: Day, pack: PackId) -> Result<Option<Announcement>, IndexError> {
+        let index = self.index.clone();
+        let read = move || {
+            let Some(day) = index.day(day)? else { return Ok(None) };
+            let replaces = replaced_by(&day.gone()?, pack);
+            let keys = day.given_up()?.into_iter().map(|(key, _)| key);
+            let is_replaced = |name: PackName<'_>| replaces.contains(&PackId(name.content_hash));
+            let keys = keys.filter(|key| PackName::parse(key).is_some_and(is_replaced)).collect::<Vec<_>>();
+            day.read(|snapshot| {
+                let Some(record) = snapshot.pack(pack)? else { return Ok(None) };
+                let keys = keys.into_iter().chain([record.object_key.clone()]).collect();
+                let covers = covers_of(snapshot, pack, &replaces, |_| true)?;
+                let streams =
+                    snapshot.places(pack)?.chunk_by(|a, b| a.0 == b.0).map(|run| run[0].0).collect();
+                let replaces = replaces.iter().map(|id| id.0).collect();
+                let is_shipped = record.state == PackState::Shipped;
+                let announce = Announce { object_key: record.object_key, covers, replaces };
+                Ok(Some(Announcement { announce, keys, streams, is_shipped }))
+            })
+        };
+        self.env.exec.run(Lane::Disk, read).await
+    }
+}
+
+/// The announcement of a pack.
+struct Announcement {
+    announce: Announce,
+    /// The keys of the pack and of the packs that it replaced.
+    keys: Vec<String>,
+    streams: Vec<StreamId>,
+    is_shipped: bool,
+}
+
+/// The recipients of an announcement: the nodes that keep any of the streams, and the primaries of the pack and of the
+/// packs that it replaced, which are responsible for deleting them.
+fn concerned<'a>(placement: &'a Placement, keys: &[String], streams: &[StreamId]) -> BTreeSet<&'a NodeId> {
+    let of = |stream: &StreamId| placement.keepers(*stream).chain(placement.holders(*stream));
+    let primaries = keys.iter().filter_map(|key| pack_primary(placement, key));
+    let owners = streams.iter().flat_map(of).chain(primaries);
+    owners.filter(|id| *id != placement.me()).collect()
+}
+
+/// The pushes that a pack and the packs that it replaced cover, for each wanted stream.
+pub(crate) fn covers_of(
+    snapshot: &Snapshot<'_>,
+    pack: PackId,
+    replaces: &[PackId],
+    wanted: impl Fn(StreamId) -> bool,
+) -> Result<Vec<(u128, Vec<u8>)>, IndexError> {
+    // Few streams are in more than one pack. The sets of all others are passed on without decoding.
+    let mut sets: BTreeMap<StreamId, Vec<u8>> = BTreeMap::new();
+    let mut damaged = false;
+    for id in [pack].iter().chain(replaces) {
+        snapshot.covers_of(*id, |stream, set| match sets.entry(stream) {
+            Entry::Vacant(first) if wanted(stream) => drop(first.insert(set.to_vec())),
+            Entry::Vacant(_) => {}
+            Entry::Occupied(known) if known.get() == set => {}
+            Entry::Occupied(mut known) => match both(known.get(), set) {
+                Ok(both) => drop(known.insert(both)),
+                Err(InvalidPushSet) => damaged = true,
+            },
+        })?;
+    }
+    match damaged {
+        true => Err(IndexError::Corrupt { what: "cover", reason: InvalidPushSet.to_string() }),
+        false => Ok(sets.into_iter().map(|(stream, set)| (stream.0, set)).collect()),
+    }
+}
+
+/// A digest of a pack's details. A node with the same digest is up to date for that pack. It is never zero.
+pub(crate) fn digest_of(covers: &[(u128, Vec<u8>)], replaces: &[PackId]) -> u64 {
+    let mut hasher = Xxh3Default::new();
+    for (stream, set) in covers {
+        hasher.update(&stream.to_le_bytes());
+        hasher.update(&(set.len() as u64).to_le_bytes());
+        hasher.update(set);
+    }
+    let replaces: BTreeSet<u128> = replaces.iter().map(|id| id.0).collect();
+    replaces.iter().for_each(|id| hasher.update(&id.to_le_bytes()));
+    hasher.digest().max(1)
+}
+
+fn both(one: &[u8], other: &[u8]) -> Result<Vec<u8>, InvalidPushSet> {
+    let mut set = PushSet::from_bytes(one)?;
+    set.merge(&PushSet::from_bytes(other)?);
+    Ok(set.to_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use grapevine_gossip::membership::{Peer, Profile, State, View};
+    use grapevine_gossip::ring::Token;
+    use grapevine_storage::stream::StreamId;
+
+    use super::{Placement, concerned};
+
+    #[test]
+    fn who_looks_after_a_pack_hears_of_it_although_it_keeps_none_of_its_streams() {
+        let peer = |(name, token): (&str, u64)| Peer {
+            id: name.parse().unwrap(),
+            incarnation: 1,
+            address: ([127, 0, 0, 1], 1).into(),
+            profile: Profile { state: State::Active, tokens: vec![Token(token)], ..Profile::default() },
+            live: true,
+        };
+        // Another node's range begins between the token prefix in the name and the first stream's token.
+        let view = View::new([("a", u64::MAX), ("b", 0x0001_4000 << 32), ("c", 0x0001_ffff << 32)].map(peer));
+        let placement = Placement::new("a".parse().unwrap(), 1, Arc::new(view));
+        let stream = StreamId(0x0001_8000 << 96);
+        let told = |key: &str| {
+            let told = concerned(&placement, &[key.to_owned()], &[stream]).into_iter();
+            told.map(|id| id.as_str().to_owned()).collect::<Vec<_>>()
+        };
+        assert_eq!(told(&format!("t/2026-11-26/0001-0001/{:032x}.gz", 77)), ["b", "c"]);
+    }
+}

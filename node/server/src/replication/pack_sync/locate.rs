@@ -1,0 +1,227 @@
+//! Locates a pack in the chunk store, in the spool or on another node. A pack that is found nowhere is
+//! recorded as missing, so that queries warn about it and nothing waits for it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use futures_util::future::join_all;
+use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::workers::worker::Worker;
+use grapevine_cluster::rpc::capabilities::is_unsupported;
+use grapevine_cluster::rpc::message::{decode, encode};
+use grapevine_cluster::rpc::methods::GIVEN_UP;
+use grapevine_gossip::membership::Peer;
+use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
+use grapevine_ingest::ingester::Ingester;
+use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_ingest::ingester::packs::spool::Spool;
+use grapevine_storage::chunk_store::{ChunkStore, ErrorKind};
+use grapevine_storage::index::{Index, IndexError, PackId, PackState};
+use grapevine_storage::pack::{PackError, PackSummary};
+use tokio::time::Instant;
+
+use super::pending::Pending;
+use crate::compactor::catalog::pack_footer::{FooterReader, tail_bytes};
+use crate::replication::replicas::ReplicaState;
+
+/// How long a node may take to report whether it has a tombstone for a pack.
+const ASK_MAX: Duration = Duration::from_secs(3);
+
+/// Locates packs, and fetches them from other nodes if necessary.
+#[derive(Debug)]
+pub(crate) struct PackLocator {
+    pub(crate) env: Env,
+    pub(crate) owners: Arc<ReplicaState>,
+    pub(crate) ingester: Arc<Ingester>,
+    pub(crate) index: Arc<Index>,
+    pub(crate) spool: Spool,
+    pub(crate) store: ChunkStore,
+    /// The queue of missing packs to request from other nodes.
+    pub(crate) announcing: Arc<Pending>,
+    pub(crate) metrics: Arc<Metrics>,
+    /// Held while a pack is being fetched.
+    pub(crate) fetching: tokio::sync::Mutex<()>,
+    /// The worker whose rate limit applies to reading packs.
+    pub(crate) worker: Arc<Worker>,
+}
+
+impl PackLocator {
+    /// Returns a pack's summary and location. The pack is read from the chunk store, or fetched from a node
+    /// that has it, trying `from` first. Returns `None` if neither the store nor any live node has an intact
+    /// copy.
+    ///
+    /// # Errors
+    /// The store or a node does not respond, so it may have the pack.
+    pub(crate) async fn find_pack(
+        &self,
+        object_key: &str,
+        from: Option<SocketAddr>,
+    ) -> Result<Option<(PackSummary, PackState)>> {
+        // Ignore a store error for now, because another node may have the pack.
+        if let Ok(Some(summary)) = self.stored(object_key).await {
+            return Ok(Some((summary, PackState::Shipped)));
+        }
+        if self.fetch_from_any(object_key, from).await? {
+            return Ok(Some((self.summary(object_key, None).await??, PackState::Spooled)));
+        }
+        // Check the store again: the pack may have been uploaded, and removed from its node's spool, since the first
+        // check.
+        Ok(self.stored(object_key).await?.map(|summary| (summary, PackState::Shipped)))
+    }
+
+    /// The summary of a pack in the chunk store, or `None` if the object is missing or invalid.
+    async fn stored(&self, object_key: &str) -> Result<Option<PackSummary>> {
+        let bytes = match self.store.head(object_key).await {
+            Err(error) if error.kind == ErrorKind::NotFound => return Ok(None),
+            stored => stored?.bytes,
+        };
+        Ok(self.summary(object_key, Some(bytes)).await?.ok())
+    }
+
+    /// Fetches a pack into the spool from any live node, unless it is already there. Returns whether a copy
+    /// was found.
+    ///
+    /// # Errors
+    /// No responding node had the pack, and at least one node did not respond.
+    async fn fetch_from_any(&self, object_key: &str, first: Option<SocketAddr>) -> Result<bool> {
+        // Check the spool first. A node that has just started may have the only copy, and know no other nodes yet.
+        let spooled = self.spool.path(object_key);
+        if self.env.exec.run(Lane::Disk, move || spooled.is_file()).await {
+            return Ok(true);
+        }
+        let placement = self.owners.placement();
+        let others = placement.live_peers().map(|peer| peer.address).filter(|at| Some(*at) != first);
+        let mut outcome = Ok(false);
+        for address in first.into_iter().chain(others) {
+            match self.fetch_pack(object_key, address).await {
+                Ok(true) => return Ok(true),
+                Ok(false) => {}
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome
+    }
+
+    /// Records a pack as missing, unless a node has a tombstone for it. The node that announced it may have
+    /// none, because it is not notified about packs whose streams belong to other nodes.
+    ///
+    /// # Errors
+    /// A node does not respond, or the index fails.
+    pub(crate) async fn note_lost(&self, object_key: &str) -> Result<()> {
+        if self.is_known_to_be_given_up(object_key).await? {
+            return Ok(());
+        }
+        let name = PackName::parse(object_key).context("invalid pack name")?;
+        let (index, key, day) = (self.index.clone(), object_key.to_owned(), name.day);
+        let id = PackId(name.content_hash);
+        let note = move || index.day_or_create(day)?.note_lost(id, &key);
+        let is_news: Result<bool, IndexError> = self.env.exec.run(Lane::Disk, note).await;
+        if !is_news? {
+            return Ok(());
+        }
+        self.metrics.missing_packs.inc();
+        let hint = "queries return a warning until the object is restored";
+        if self.owners.placement().is_any_away() {
+            tracing::warn!(
+                object_key,
+                "a pack is missing from the chunk store; an unreachable node may have a copy: {hint}"
+            );
+        } else {
+            tracing::error!(
+                object_key,
+                "a pack is missing from the chunk store and no node has a copy; its lines are lost: {hint}"
+            );
+        }
+        Ok(())
+    }
+
+    async fn is_known_to_be_given_up(&self, object_key: &str) -> Result<bool> {
+        let (placement, peers) = (self.owners.placement(), self.owners.cluster.peers());
+        let (deadline, body) = (Instant::now() + ASK_MAX, encode(&object_key.to_owned())?);
+        let ask = async |peer: &Peer| {
+            let answer = peers.call(peer.address, GIVEN_UP, body.clone(), deadline).await;
+            match answer.map_err(anyhow::Error::from) {
+                Err(error) if is_unsupported(&error) => Ok(false),
+                answer => Ok(decode::<bool>(&answer?)?),
+            }
+        };
+        let answers = join_all(placement.live_peers().map(ask)).await;
+        match answers.iter().any(|answer| matches!(answer, Ok(true))) {
+            true => Ok(true),
+            false => answers.into_iter().collect::<Result<Vec<bool>>>().map(|_| false),
+        }
+    }
+
+    /// Fetches the packs that are missing from this node's chunk store from other nodes. The uploader then stores them
+    /// again.
+    ///
+    /// # Errors
+    /// A node did not respond. The remaining packs are queued again.
+    pub(crate) async fn seek_missing(&self) -> Result<()> {
+        let mut sought = self.announcing.take_sought();
+        while let Some(key) = sought.pop_first() {
+            match self.fetch_from_any(&key, None).await {
+                Ok(true) => self.on_found(&key).await?,
+                Ok(false) => {}
+                Err(error) => {
+                    self.announcing.seek(sought.into_iter().chain([key]));
+                    return Err(error);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Schedules the upload of a pack that was missing from the chunk store and is now in the spool.
+    pub(crate) async fn on_found(&self, object_key: &str) -> Result<()> {
+        let name = PackName::parse(object_key).context("invalid pack name")?;
+        let (index, day, id) = (self.index.clone(), name.day, PackId(name.content_hash));
+        let note = move || index.day(day)?.map_or(Ok(false), |day| day.mark_spooled(id));
+        let is_known: Result<bool, IndexError> = self.env.exec.run(Lane::Disk, note).await;
+        if is_known? {
+            tracing::warn!(
+                object_key,
+                "restored a pack that was missing from the chunk store from another node"
+            );
+            self.ingester.wake_shipper();
+        }
+        Ok(())
+    }
+
+    /// Reads a pack's summary within the rate limit of pack sync; `bytes` is as for
+    /// [`FooterReader::summary`]. The inner error means that the object is not a valid pack.
+    pub(crate) async fn summary(
+        &self,
+        object_key: &str,
+        bytes: Option<u64>,
+    ) -> Result<Result<PackSummary, PackError>> {
+        let (exec, spool, store) = (self.env.exec.clone(), self.spool.clone(), self.store.clone());
+        let tails = FooterReader { exec, spool, store };
+        let summary = tails.summary(object_key, bytes).await?;
+        self.worker.spend(tail_bytes(&summary)).await;
+        Ok(summary)
+    }
+}
+
+/// Reports whether this node has a tombstone for a pack.
+pub(crate) struct TombstoneHandler(pub(crate) Arc<PackLocator>);
+
+impl Handler for TombstoneHandler {
+    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+        Box::pin(async move {
+            let object_key: String = decode(&request.body)?;
+            let Some(name) = PackName::parse(&object_key) else {
+                return Err(Refusal::new(RefusalCode::Invalid, format!("invalid pack name `{object_key}`")));
+            };
+            let (index, day, id) = (self.0.index.clone(), name.day, PackId(name.content_hash));
+            let look = move || index.day(day)?.map_or(Ok(false), |day| day.is_gone(id));
+            let knows: Result<bool, IndexError> = self.0.env.exec.run(Lane::Disk, look).await;
+            let knows = knows.map_err(|error| Refusal::new(RefusalCode::Failed, error.to_string()))?;
+            Ok(reply.send(encode(&knows)?).await?)
+        })
+    }
+}

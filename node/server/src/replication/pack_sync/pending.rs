@@ -1,0 +1,175 @@
+//! The queue of pending pack announcements and pack requests.
+//!
+//! A pack is announced once it is in the chunk store, or after it has waited for upload for some time. The
+//! announcement is retried until every affected node has acknowledged it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use grapevine_base::runtime::exec::lock;
+use grapevine_gossip::ring::NodeId;
+use grapevine_storage::index::{Day, PackId};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// How long a pack may wait for upload before it is announced anyway. The replicas then fetch it from this node.
+const UNSHIPPED_MAX: Duration = Duration::from_secs(20);
+/// Maximum number of queued announcements. Beyond it the oldest are dropped, and anti-entropy finds those packs.
+const PENDING_MAX: usize = 4096;
+
+/// The pending announcements and requests.
+#[derive(Debug, Default)]
+pub struct Pending {
+    packs: Mutex<BTreeMap<(Day, PackId), Waiting>>,
+    /// Days whose pack lists must be requested from the other nodes.
+    asked: Mutex<BTreeSet<Day>>,
+    /// Packs that are missing from this node's chunk store, and that other nodes may have.
+    sought: Mutex<BTreeSet<String>>,
+    wake: Notify,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Waiting {
+    /// When the pack may be announced even if it is not uploaded. `None` once it is uploaded.
+    not_before: Option<Instant>,
+    heard: BTreeSet<NodeId>,
+}
+
+impl Pending {
+    /// Queues the announcement of a pack that is durable on this node.
+    pub fn on_packed(&self, day: Day, pack: PackId) {
+        let waiting = Waiting { not_before: Some(Instant::now() + UNSHIPPED_MAX), ..Waiting::default() };
+        let mut packs = lock(&self.packs);
+        packs.entry((day, pack)).or_insert(waiting);
+        while packs.len() > PENDING_MAX {
+            packs.pop_first();
+        }
+    }
+
+    /// Makes the announcement of an uploaded pack due. Packs that came from other nodes are not queued, and are
+    /// ignored.
+    pub fn on_shipped(&self, day: Day, pack: PackId) {
+        if let Some(waiting) = lock(&self.packs).get_mut(&(day, pack)) {
+            waiting.not_before = None;
+            self.wake.notify_one();
+        }
+    }
+
+    /// Queues a pack sync of a day for which this node may have missed announcements.
+    pub fn ask_about(&self, day: Day) {
+        lock(&self.asked).insert(day);
+    }
+
+    /// Removes and returns the days that are queued for pack sync.
+    pub(crate) fn take_asked(&self) -> BTreeSet<Day> {
+        std::mem::take(&mut *lock(&self.asked))
+    }
+
+    /// The announcements that are due, each with the nodes that have acknowledged it.
+    pub(crate) fn due(&self, now: Instant) -> Vec<((Day, PackId), BTreeSet<NodeId>)> {
+        let packs = lock(&self.packs);
+        let due = packs.iter().filter(|(_, waiting)| waiting.not_before.is_none_or(|at| at <= now));
+        due.map(|(key, waiting)| (*key, waiting.heard.clone())).collect()
+    }
+
+    /// The days with announcements that a node has not acknowledged.
+    pub fn unheard_by(&self, member: &NodeId) -> BTreeSet<Day> {
+        let packs = lock(&self.packs);
+        packs
+            .iter()
+            .filter(|(_, waiting)| !waiting.heard.contains(member))
+            .map(|((day, _), _)| *day)
+            .collect()
+    }
+
+    /// Records acknowledgements. The announcement is removed once they are `enough` and the pack is uploaded.
+    /// `is_shipped` is the pack's state in the index, which is needed because an upload can finish before the pack is
+    /// queued here.
+    pub(crate) fn on_heard(
+        &self,
+        pack: (Day, PackId),
+        is_shipped: bool,
+        told: BTreeSet<NodeId>,
+        enough: impl FnOnce(&BTreeSet<NodeId>) -> bool,
+    ) {
+        let mut packs = lock(&self.packs);
+        let Some(waiting) = packs.get_mut(&pack) else { return };
+        waiting.heard.extend(told);
+        waiting.not_before.take_if(|_| is_shipped);
+        if enough(&waiting.heard) && waiting.not_before.is_none() {
+            packs.remove(&pack);
+        }
+    }
+
+    /// Removes the announcement of a pack.
+    pub(crate) fn forget(&self, day: Day, pack: PackId) {
+        lock(&self.packs).remove(&(day, pack));
+    }
+
+    /// Queues packs that are missing from this node's chunk store, to be requested from the other nodes.
+    pub fn seek(&self, object_keys: impl IntoIterator<Item = String>) {
+        lock(&self.sought).extend(object_keys);
+    }
+
+    /// Removes and returns the packs that must be requested from the other nodes.
+    pub(crate) fn take_sought(&self) -> BTreeSet<String> {
+        std::mem::take(&mut *lock(&self.sought))
+    }
+
+    /// Waits until there is something to announce.
+    pub(crate) async fn woken(&self) {
+        self.wake.notified().await;
+    }
+
+    /// The number of pending announcements.
+    pub fn len(&self) -> usize {
+        lock(&self.packs).len()
+    }
+
+    /// Whether no announcement is pending.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use grapevine_gossip::ring::NodeId;
+    use grapevine_storage::index::{Day, PackId};
+    use tokio::time::Instant;
+
+    use super::{Pending, UNSHIPPED_MAX};
+
+    const PACK: (Day, PackId) = (Day(1), PackId(7));
+
+    fn all_hear(pending: &Pending, is_shipped: bool) {
+        let told: BTreeSet<NodeId> = ["a".parse().unwrap()].into();
+        pending.on_heard(PACK, is_shipped, told, |heard| heard.len() == 1);
+    }
+
+    #[test]
+    fn a_pack_waits_until_all_have_heard_of_it_and_it_is_stored() {
+        let pending = Pending::default();
+        pending.on_packed(PACK.0, PACK.1);
+        assert_eq!(pending.due(Instant::now()).len(), 0, "it is not in the store yet");
+        assert_eq!(pending.due(Instant::now() + UNSHIPPED_MAX).len(), 1);
+        all_hear(&pending, false);
+        assert_eq!(pending.len(), 1, "others may have to fetch it from here");
+        pending.on_shipped(PACK.0, PACK.1);
+        assert_eq!(pending.due(Instant::now()).len(), 1);
+        all_hear(&pending, false);
+        assert!(pending.is_empty());
+    }
+
+    #[test]
+    fn a_pack_that_was_shipped_before_it_was_known_of_waits_no_longer_than_others_do() {
+        let pending = Pending::default();
+        pending.on_shipped(PACK.0, PACK.1);
+        pending.on_packed(PACK.0, PACK.1);
+        all_hear(&pending, true);
+        assert!(pending.is_empty());
+    }
+}

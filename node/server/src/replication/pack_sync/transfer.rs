@@ -1,0 +1,207 @@
+//! Transfers a pack between nodes that cannot both read it from a chunk store. The transfer is sent in parts,
+//! obeys the rate limit of the worker `learn`, and resumes after a network failure or a restart.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_cluster::rpc::message::{decode, encode};
+use grapevine_cluster::rpc::methods::PACK;
+use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
+use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_storage::chunk_store::{ErrorKind, StoreError};
+use tokio::time::Instant;
+use xxhash_rust::xxh3::Xxh3;
+
+use super::locate::PackLocator;
+use crate::replication::message::FetchPackRequest;
+
+/// The size of each piece of a transfer.
+const ITEM_BYTES: usize = 1 << 20;
+/// The timeout of one request for a pack. The data received so far is kept, and the rest is requested again.
+const FETCH_MAX: Duration = Duration::from_secs(100);
+
+/// A partial download: its file, its length and its running hash.
+pub(crate) struct Incoming {
+    pub(crate) file: File,
+    pub(crate) bytes: u64,
+    pub(crate) hash: Box<Xxh3>,
+}
+
+impl Incoming {
+    /// Opens the file, and resumes after any bytes that it already contains.
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+        let mut file = File::options().read(true).append(true).create(true).open(path)?;
+        let (mut bytes, mut hash, mut item) = (0, Box::<Xxh3>::default(), vec![0; ITEM_BYTES]);
+        loop {
+            match file.read(&mut item)? {
+                0 => return Ok(Incoming { file, bytes, hash }),
+                length => {
+                    hash.update(&item[..length]);
+                    bytes += length as u64;
+                }
+            }
+        }
+    }
+
+    pub(crate) fn write(mut self, item: &[u8]) -> io::Result<Self> {
+        self.file.write_all(item)?;
+        self.hash.update(item);
+        self.bytes += item.len() as u64;
+        Ok(self)
+    }
+}
+
+impl PackLocator {
+    /// Downloads a pack from another node into the spool, verifies it and syncs it to disk. Returns whether that node
+    /// had an intact copy.
+    ///
+    /// # Errors
+    /// The node does not respond, a resumed download has the wrong hash, or the disk fails. An interrupted download is
+    /// resumed by the next call.
+    pub(crate) async fn fetch_pack(&self, object_key: &str, from: SocketAddr) -> Result<bool> {
+        let name = PackName::parse(object_key).context("invalid pack name")?;
+        // One download at a time: two callers must not write the same file, and they share the rate limit.
+        let _turn = self.fetching.lock().await;
+        let (path, exec) = (self.spool.incoming(object_key), &self.env.exec);
+        let spooled = self.spool.path(object_key);
+        let resumed = path.clone();
+        let open = move || if spooled.is_file() { Ok(None) } else { Incoming::open(&resumed).map(Some) };
+        let Some(mut incoming) = exec.run(Lane::Disk, open).await? else { return Ok(true) };
+        let before = incoming.bytes;
+        let body = encode(&FetchPackRequest { object_key: object_key.to_owned(), from: incoming.bytes })?;
+        let mut items =
+            self.owners.cluster.peers().stream(from, PACK, body, Instant::now() + FETCH_MAX).await?;
+        while let Some(item) = items.next().await? {
+            let length = item.len() as u64;
+            self.metrics.fetched_bytes.inc_by(length);
+            incoming = exec.run(Lane::Disk, move || incoming.write(&item)).await?;
+            self.worker.spend(length).await;
+        }
+        let (spool, key) = (self.spool.clone(), object_key.to_owned());
+        let expected = name.content_hash;
+        let keep = move || {
+            if incoming.hash.digest128() != expected {
+                std::fs::remove_file(&path)?;
+                ensure!(
+                    before == 0,
+                    "the resumed download does not match the part received earlier; it will start over"
+                );
+                return Ok(false);
+            }
+            incoming.file.sync_all()?;
+            spool.adopt(&path, &key)?;
+            Ok(true)
+        };
+        exec.run(Lane::Disk, keep)
+            .await
+            .with_context(|| format!("failed to fetch `{object_key}` from node `{from}`"))
+    }
+
+    /// Removes partial downloads. Call it once pack sync is complete and no download is pending.
+    pub(crate) async fn forget_parts(&self) -> Result<()> {
+        let _turn = self.fetching.lock().await;
+        let spool = self.spool.clone();
+        let forget = move || spool.forget_incoming();
+        self.env.exec.run(Lane::Disk, forget).await.context("failed to remove partial downloads of packs")
+    }
+
+    /// Sends a pack from offset `from`, reading it from this node's chunk store, which may be remote and not shared
+    /// with the caller. If the pack does not exist the response is empty, which no pack is.
+    async fn give_stored(&self, object_key: &str, from: u64, reply: &mut Reply) -> Result<(), Refusal> {
+        let failed = |error: StoreError| Refusal::new(RefusalCode::Failed, error.to_string());
+        let bytes = match self.store.head(object_key).await {
+            Err(error) if error.kind == ErrorKind::NotFound => return Ok(()),
+            stored => stored.map_err(failed)?.bytes,
+        };
+        for piece in pieces(from..bytes) {
+            reply.send(self.store.get_range(object_key, piece).await.map_err(failed)?).await?;
+        }
+        Ok(())
+    }
+
+    fn pack_paths(&self, object_key: &str) -> Vec<PathBuf> {
+        let spooled = self.spool.path(object_key);
+        [Some(spooled), self.store.local_path(object_key)].into_iter().flatten().collect()
+    }
+}
+
+/// Splits a byte range into the pieces of a transfer.
+pub(crate) fn pieces(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    range.clone().step_by(ITEM_BYTES).map(move |start| start..range.end.min(start + ITEM_BYTES as u64))
+}
+
+/// Serves packs to other nodes.
+pub(crate) struct FetchPackHandler(pub(crate) Arc<PackLocator>);
+
+impl Handler for FetchPackHandler {
+    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+        Box::pin(async move {
+            let FetchPackRequest { object_key, from } = decode(&request.body)?;
+            // Accept only pack names, so that no other file on the disk can be read.
+            if PackName::parse(&object_key).is_none() || object_key.contains("..") {
+                return Err(Refusal::new(RefusalCode::Invalid, format!("invalid pack name `{object_key}`")));
+            }
+            let exec = &self.0.env.exec;
+            let paths = self.0.pack_paths(&object_key);
+            let open = move || paths.into_iter().find_map(|path| File::open(path).ok());
+            let Some(mut file) = exec.run(Lane::Disk, open).await else {
+                return self.0.give_stored(&object_key, from, reply).await;
+            };
+            let mut at = from;
+            loop {
+                let read = move || {
+                    let mut item = vec![0; ITEM_BYTES];
+                    file.seek(SeekFrom::Start(at))?;
+                    let length = file.read(&mut item)?;
+                    item.truncate(length);
+                    Ok::<_, io::Error>((file, item))
+                };
+                let failed = |error: io::Error| Refusal::new(RefusalCode::Failed, error.to_string());
+                let item;
+                (file, item) = exec.run(Lane::Disk, read).await.map_err(failed)?;
+                if item.is_empty() {
+                    return Ok(());
+                }
+                at += item.len() as u64;
+                reply.send(Bytes::from(item)).await?;
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ITEM_BYTES, Incoming, pieces};
+
+    #[test]
+    fn pieces_follow_one_another_from_where_the_asker_is() {
+        let (item, bytes) = (ITEM_BYTES as u64, 2 * ITEM_BYTES as u64 + 77);
+        let of = |from| pieces(from..bytes).collect::<Vec<_>>();
+        assert_eq!(of(0), [0..item, item..2 * item, 2 * item..bytes]);
+        assert_eq!(of(item + 5), [item + 5..2 * item + 5, 2 * item + 5..bytes]);
+        assert_eq!(of(bytes), []);
+        assert_eq!(of(bytes + 1), [], "more came than there is");
+    }
+
+    #[test]
+    fn what_came_of_a_pack_before_is_taken_up_and_hashes_as_if_it_had_come_at_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("pack");
+        let bytes: Vec<u8> = (0..2 * ITEM_BYTES + 77).map(|n| (n * 7 % 251) as u8).collect();
+        let (before, after) = bytes.split_at(ITEM_BYTES + 5);
+        drop(Incoming::open(&path).unwrap().write(before).unwrap());
+        let again = Incoming::open(&path).unwrap();
+        assert_eq!(again.bytes, before.len() as u64, "the rest is asked for from here");
+        let whole = again.write(after).unwrap();
+        assert_eq!(whole.hash.digest128(), xxhash_rust::xxh3::xxh3_128(&bytes));
+        assert_eq!(std::fs::read(&path).unwrap(), bytes);
+    }
+}

@@ -1,0 +1,285 @@
+//! Tests that read repair fetches a missing push, even if the push has moved since it was listed.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use grapevine_cluster::Cluster;
+use grapevine_cluster::rpc::methods::{ALIVE, UNCONFIRMED_TIMED};
+use grapevine_cluster::token_ranges::TokenRangeSet;
+use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
+use grapevine_ingest::push::batch::PushBatch;
+use grapevine_querier::frontend::shard_assignment::ShardAssigner;
+use grapevine_querier::frontend::standby::Standby;
+use grapevine_querier::read_repair::{
+    FETCHED_MAX, Moment, ReadRepair, Unconfirmed, UnconfirmedItem, UnconfirmedSet,
+};
+use grapevine_storage::index::TimeRange;
+use grapevine_storage::push_id::PushId;
+use tokio::time::Instant;
+
+use super::{NOW, SOON, STREAMS, Trio, in_heads, in_packs};
+use crate::replication::anti_entropy::Elsewhere;
+use crate::replication::read_repair::{ClusterReadRepair, UnconfirmedHandler};
+use crate::replication::write::replica::IncomingPush;
+use crate::testbed::SECOND;
+
+impl Trio {
+    /// The read repair interface that queries on node `n` use.
+    pub(super) fn fresh(&self, n: usize) -> ClusterReadRepair {
+        ClusterReadRepair(self.bed(n).node.replication.clone().unwrap())
+    }
+
+    /// The data that the reading replicas may be missing when node `passed` is skipped, as collected by node `n`.
+    async fn doubts_without(&self, passed: usize, n: usize) -> UnconfirmedSet {
+        let cluster = self.bed(n).node.cluster.clone().unwrap();
+        let mut spread = ShardAssigner::new(cluster.me().clone(), &cluster.view(), 3);
+        let passed = self.bed(passed).node.cluster.as_ref().unwrap().me();
+        spread.handle_failure(passed, &TokenRangeSet::all(), "");
+        let tenants = ["fake".into()];
+        self.fresh(n).unconfirmed(&tenants, TimeRange::ALL, &spread, Instant::now() + SOON).await
+    }
+
+    /// Pauses background repair on all nodes.
+    pub(super) fn hold_still(&self) {
+        for bed in self.nodes.iter().flatten() {
+            for worker in ["repair", "announce", "learn"] {
+                bed.node.workers.get(worker).unwrap().pause();
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_push_that_has_left_for_a_pack_since_it_was_doubted_is_found_in_the_pack() {
+    let trio = Trio::new(true).await;
+    trio.hold_still();
+    trio.push_to_one(0, 0).await;
+    let (key, _) = trio.bed(0).node.ingester.heads().all().remove(0);
+    let duty = |n: &usize| trio.bed(*n).node.replication.as_ref().unwrap().placement().is_primary(key.id);
+    let primary = (0..3).find(duty).unwrap();
+    let reader = (primary + 1) % 3;
+    trio.push_to_one(primary, 1).await;
+    // Simulate a change of the stream's primary.
+    let UnconfirmedSet { unconfirmed, warnings } = trio.doubts_without(primary, reader).await;
+    assert_eq!(warnings, [""; 0]);
+    trio.bed(primary).flush().await;
+    assert_eq!((in_heads(&trio.bed(primary).node), in_packs(&trio.bed(reader).node)), (0, 0));
+    let warnings =
+        trio.fresh(reader).catch_up(&TokenRangeSet::all(), &unconfirmed, Instant::now() + SOON).await;
+    assert_eq!((warnings, in_packs(&trio.bed(reader).node)), (vec![], in_packs(&trio.bed(primary).node)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_a_member_had_in_an_earlier_life_is_said_to_be_missing() {
+    let trio = Trio::new(true).await;
+    let holder = trio.bed(1).node.cluster.as_ref().unwrap();
+    let doubt = |doubt| Unconfirmed { doubt, holder: holder.me().clone() };
+    let push = doubt(UnconfirmedItem::Push(PushId { origin: 7, sequence: 7 }));
+    let told = |life| doubt(UnconfirmedItem::Before(Moment { life, turn: 0 }));
+    let warnings = async |doubts: &[Unconfirmed]| {
+        trio.fresh(0).catch_up(&TokenRangeSet::all(), doubts, Instant::now() + SOON).await
+    };
+    let missing = "results may be missing recent entries that node `n1` holds";
+    assert_eq!(warnings(&[told(holder.life() - 1), push.clone()]).await, [missing]);
+    assert_eq!(warnings(std::slice::from_ref(&push)).await, [missing], "nobody knows when it was said");
+    assert_eq!(warnings(&[told(holder.life()), push]).await, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_is_told_to_catch_up_fetches_hundreds_of_pushes() {
+    let trio = Trio::new(true).await;
+    let holder = trio.bed(1).node.cluster.as_ref().unwrap();
+    let pushes =
+        (0..=FETCHED_MAX as u64).map(|sequence| UnconfirmedItem::Push(PushId { origin: 7, sequence }));
+    let doubts = [UnconfirmedItem::Before(Moment { life: holder.life(), turn: 0 })].into_iter().chain(pushes);
+    let doubts: Vec<_> = doubts.map(|doubt| Unconfirmed { doubt, holder: holder.me().clone() }).collect();
+    let warnings = trio.fresh(0).catch_up(&TokenRangeSet::all(), &doubts, Instant::now() + SOON).await;
+    assert_eq!(warnings, [""; 0]);
+}
+
+/// Announces that one node is stopping while another node's response is outstanding.
+struct TakesLeave {
+    member: Arc<Cluster>,
+    from: SocketAddr,
+}
+
+impl Handler for TakesLeave {
+    fn serve<'a>(&'a self, _: Request, _: &'a mut Reply) -> Served<'a> {
+        Box::pin(async {
+            self.member.pulse().take_leave([self.from]).await;
+            Err(Refusal::new(RefusalCode::Unavailable, "gone"))
+        })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_reader_is_sent_to_a_holder_that_has_fallen_silent_since_it_answered() {
+    let trio = Trio::new(true).await;
+    trio.hold_still();
+    trio.push_to_one(1, 0).await;
+    let [here, holder, other] = [0, 1, 2].map(|n| trio.bed(n).node.cluster.clone().unwrap());
+    let names_holder =
+        |found: &UnconfirmedSet| found.unconfirmed.iter().any(|one| one.holder == *holder.me());
+    assert!(names_holder(&trio.doubts_without(1, 0).await));
+    let leaves = Arc::new(TakesLeave { member: holder.clone(), from: here.address() });
+    holder.methods().clear();
+    holder
+        .methods()
+        .register(&[UNCONFIRMED_TIMED], Arc::new(UnconfirmedHandler(trio.fresh(1).0.confirmer.clone())));
+    holder.methods().register(&[ALIVE], leaves.clone());
+    other.methods().clear();
+    other.methods().register(&[UNCONFIRMED_TIMED], leaves);
+    let found = trio.doubts_without(1, 0).await;
+    assert!(!names_holder(&found));
+    assert!(
+        found.warnings.iter().any(|text| text.starts_with("node `n1` is unreachable")),
+        "{:?}",
+        found.warnings
+    );
+}
+
+/// Never responds.
+struct Stalls;
+
+impl Handler for Stalls {
+    fn serve<'a>(&'a self, _: Request, _: &'a mut Reply) -> Served<'a> {
+        Box::pin(std::future::pending())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_whose_sign_of_life_is_overdue_at_the_deadline_is_not_waited_for() {
+    let trio = Trio::new(true).await;
+    let [here, mute] = [0, 1].map(|n| trio.bed(n).node.cluster.clone().unwrap());
+    let (confirmer, view) = (trio.fresh(0).0.confirmer.clone(), here.view());
+    let peer = &view.peers()[mute.me()];
+    assert!(!confirmer.has_fallen_silent(peer, Instant::now()).await);
+    mute.methods().clear();
+    mute.methods().register(&[ALIVE], Arc::new(Stalls));
+    let overdue = async {
+        while !here.pulse().is_doubtful(peer.address) {
+            tokio::task::yield_now().await;
+        }
+        // The node counts as alive during the wait, because its packets still arrive.
+        assert!(confirmer.has_fallen_silent(peer, Instant::now()).await);
+    };
+    tokio::select! {
+        silence = here.pulse().while_alive(peer.address, std::future::pending::<()>()) => panic!("{silence:?}"),
+        () = overdue => {}
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_passed_a_push_on_takes_it_again_once_it_is_to_read_it() {
+    let trio = Trio::new(true).await;
+    trio.hold_still();
+    trio.push_to_one(1, 0).await;
+    let holder = trio.bed(1).node.cluster.as_ref().unwrap();
+    let doubt = |doubt| Unconfirmed { doubt, holder: holder.me().clone() };
+    let push = PushId { origin: 7, sequence: 0 };
+    let moment = Moment { life: holder.life(), turn: 0 };
+    let doubts = [doubt(UnconfirmedItem::Before(moment)), doubt(UnconfirmedItem::Beyond(push))];
+    let catch_up = async || {
+        let warnings = trio.fresh(0).catch_up(&TokenRangeSet::all(), &doubts, Instant::now() + SOON).await;
+        (warnings, in_heads(&trio.bed(0).node))
+    };
+    assert_eq!(catch_up().await, (vec![], 1));
+    let (key, head) = trio.bed(0).node.ingester.heads().all().remove(0);
+    // Simulate a node that is not a replica of the stream.
+    let pushes = [(key, head.pushes().into_iter().collect())].into();
+    trio.bed(0).node.replication.as_ref().unwrap().comparer.let_go(pushes, Elsewhere::InHeads).await;
+    assert_eq!(in_heads(&trio.bed(0).node), 0);
+    assert_eq!(catch_up().await, (vec![], 1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_lacks_much_leaves_the_answer_to_an_owner_that_has_it() {
+    const MANY: i64 = 280;
+    let trio = Trio::new(true).await;
+    trio.hold_still();
+    for number in 0..MANY {
+        trio.push_to_one(0, number).await;
+    }
+    let (start, end) = (NOW.to_string(), (NOW + SECOND).to_string());
+    let asked = [("query", r#"{app="s1"}"#), ("start", &start), ("end", &end), ("limit", "5000")];
+    for n in 0..3 {
+        let answer = trio.bed(n).get("/loki/api/v1/query_range", &asked).await;
+        let found = answer["data"]["result"][0]["values"].as_array().unwrap().len();
+        assert_eq!((found as i64, &answer["warnings"]), (MANY, &serde_json::Value::Null), "asked of {n}");
+    }
+    let held: Vec<u64> = trio.nodes.iter().flatten().map(|bed| in_heads(&bed.node)).collect();
+    assert_eq!(held, [MANY as u64, 0, 0], "no query fetched them");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_has_parts_of_many_pushes_by_repair_lets_others_read() {
+    let trio = Trio::new(true).await;
+    let catch_up = &trio.bed(0).node.replication.as_ref().unwrap().catch_up;
+    for (origin, is_news) in [(1, true), (2, false)] {
+        let mut doubts = Vec::new();
+        for push in (0..300).map(|sequence| PushId { origin, sequence }) {
+            let brought = IncomingPush { tenant: "fake".into(), push, whole_by: None, is_news };
+            catch_up.taker.hold(brought, PushBatch::default()).await.unwrap();
+            doubts.push(Unconfirmed { doubt: UnconfirmedItem::Push(push), holder: "n1".parse().unwrap() });
+        }
+        assert_eq!(catch_up.behind(&doubts).is_none(), is_news);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_many_pushes_that_nobody_has_confirmed_a_reader_is_told_those_that_it_lacks() {
+    let trio = Trio::new(true).await;
+    trio.hold_still();
+    for (number, n) in (0..100).flat_map(|number| [(number, 0), (number, 1)]) {
+        trio.push_line(n, number, "s1", "with both").await;
+    }
+    trio.push_line(0, 5, "s2", "a part that one lacks").await;
+    let (fresh, tenants, until) = (trio.fresh(0), ["fake".into()], Instant::now() + SOON);
+    loop {
+        let reader = ("n1".parse().unwrap(), TokenRangeSet::all());
+        let found = fresh.unconfirmed_for(&tenants, TimeRange::ALL, reader, until).await.unwrap();
+        let mut doubts: Vec<UnconfirmedItem> = found.unconfirmed.iter().map(|one| one.doubt).collect();
+        doubts.retain(|doubt| matches!(doubt, UnconfirmedItem::Push(_)));
+        // On a busy machine the first query does not wait for the check.
+        if doubts.len() < 100 || Instant::now() > until {
+            break assert_eq!(doubts, [UnconfirmedItem::Push(PushId { origin: 7, sequence: 5 })]);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reader_fetches_nothing_of_the_many_pushes_that_another_lacks() {
+    let trio = Trio::new(true).await;
+    trio.hold_still();
+    trio.push_to_one(0, 0).await;
+    let (key, _) = trio.bed(0).node.ingester.heads().all().remove(0);
+    let duty = |n: &usize| trio.bed(*n).node.replication.as_ref().unwrap().placement().is_primary(key.id);
+    let reader = (0..3).find(duty).unwrap();
+    let (holder, other) = ((reader + 1) % 3, (reader + 2) % 3);
+    for number in 1..100 {
+        trio.push_to_one(holder, number).await;
+    }
+    let before = in_heads(&trio.bed(other).node);
+    let (start, end) = (NOW.to_string(), (NOW + SECOND).to_string());
+    let asked = [("query", r#"{app="s1"}"#), ("start", &start), ("end", &end)];
+    let answer = trio.bed(other).get("/loki/api/v1/query_range", &asked).await;
+    assert_eq!(answer["data"]["result"][0]["values"].as_array().unwrap().len(), 100);
+    assert_eq!(in_heads(&trio.bed(other).node), before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_may_have_to_stand_in_unpacks_that_share_and_no_other() {
+    let trio = Trio::new(true).await;
+    trio.push(0, 1).await;
+    trio.until("each node holds all lines", |node| in_heads(node) == STREAMS as u64).await;
+    let parked = |n: usize| -> Vec<u64> {
+        let heads = trio.bed(n).node.ingester.heads().all().into_iter();
+        heads.filter(|(_, head)| head.has_parked()).map(|(key, _)| key.id.token()).collect()
+    };
+    let (before, node) = ([parked(0), parked(1)], &trio.bed(0).node);
+    let readers =
+        [0, 1].map(|n| (format!("n{n}").parse().unwrap(), TokenRangeSet::of_arcs(&[(0, before[n][0])])));
+    let standby = Standby { exec: node.env.exec.clone(), ingester: node.ingester.clone() };
+    standby.alert(node.cluster.as_deref().unwrap(), readers.into(), &["fake".into()], TimeRange::ALL).await;
+    assert_eq!([parked(0), parked(1)], [&before[0][1..], &before[1][1..]]);
+}

@@ -1,0 +1,245 @@
+//! Backtests and lints a rule: finds when it would have fired, and why it may never fire.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use grapevine_base::runtime::budget;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_logql::ast::{Expr, LogExpr, MatchOp, Matcher, RangeOp, SampleExpr};
+use grapevine_logql::print::to_query;
+use grapevine_logql::range::{STEPS_MAX, Steps};
+use grapevine_logql::series::{QueryValue, Series};
+use grapevine_querier::response::result::Value;
+use grapevine_querier::{LogQuery, QueryContext};
+use grapevine_ruler::Labels;
+use grapevine_ruler::doubts::doubts;
+use grapevine_ruler::evaluate::{Alert, Alerts, Sample, evaluate};
+use grapevine_ruler::group::{Group, Rule};
+use grapevine_ruler::promql::mend;
+use grapevine_ruler::recorded::{LABEL, spelt_out};
+use grapevine_ruler::rehearse::{Rehearsal, TOLD_MAX, rehearse};
+use grapevine_storage::index::TimeRange;
+
+use super::Ruler;
+use super::sites::Missing;
+
+/// The maximum number of alerts whose lines are shown.
+const PROOFS_MAX: usize = 10;
+/// Evaluations in the test of one rule: twelve days at an interval of one second, or two years at one minute.
+const EVALUATIONS_MAX: i64 = 1 << 20;
+
+/// The warning for every alerting rule on a node that has no receivers.
+pub(super) const NOBODY: &str = "no receiver is configured, so no notification is sent; set `rules.receivers` or `rules.alertmanager_url`";
+
+/// Query results have millisecond timestamps.
+const MILLISECOND: i64 = 1_000_000;
+
+/// The result of backtesting a rule.
+#[derive(Clone, Debug, Default)]
+pub struct Trial {
+    /// The evaluation error; empty if there was none.
+    pub problem: String,
+    /// Lint warnings: why it cannot fire or is unlikely to, and the fix.
+    pub doubts: Vec<String>,
+    /// When it would have fired.
+    pub rehearsal: Rehearsal,
+    /// Whether any query returned a partial result.
+    pub is_incomplete: bool,
+}
+
+impl Ruler {
+    /// The lint warnings for a rule, based on the rule itself and on this node's configuration.
+    pub fn doubts(&self, tenant: &str, group: &Group, rule: &Rule) -> Vec<String> {
+        let expr = self.parts.rules.parse(tenant, &rule.expr);
+        expr.map(|expr| self.doubts_about((group, rule), &expr)).unwrap_or_default()
+    }
+
+    fn doubts_about(&self, (group, rule): (&Group, &Rule), expr: &Expr) -> Vec<String> {
+        let mut found = doubts(group, rule, expr, self.interval(group));
+        if !rule.alert.is_empty() && !self.has_listeners() {
+            found.push(NOBODY.into());
+        }
+        found
+    }
+
+    /// Backtests a rule from `from` to `to` (ns). `recorded` maps the names of series that it may use, besides those of
+    /// the tenant's stored rules, to their expressions.
+    pub async fn try_rule(
+        &self,
+        tenant: &str,
+        (group, rule): (&Group, &Rule),
+        recorded: &BTreeMap<String, String>,
+        (from, to): (i64, i64),
+    ) -> Trial {
+        let names = recorded.keys().cloned().collect();
+        let expr = match self.parts.rules.parse_beside(tenant, &spelt_out(&rule.expr, recorded), &names) {
+            Ok(expr) => expr,
+            Err(error) => {
+                let mend = mend(&rule.expr).map(|mend| format!("; {mend}")).unwrap_or_default();
+                return Trial { problem: format!("{error}{mend}"), ..Trial::default() };
+            }
+        };
+        let mut trial = Trial { doubts: self.doubts_about((group, rule), &expr), ..Trial::default() };
+        let asker = QueryContext::of(&self.parts.limits, &[Arc::from(tenant)]);
+        for selector in selectors(&expr) {
+            // A recorded series may not exist until its rule has run.
+            if selector.iter().any(|matcher| matcher.name == LABEL) {
+                continue;
+            }
+            let missing = self.missing(&asker, selector, TimeRange { first: from, last: to }).await;
+            trial.doubts.extend(missing.filter(|missing| !trial.doubts.contains(missing)));
+        }
+        if rule.alert.is_empty() {
+            return trial;
+        }
+        let step = self.interval(group);
+        let evaluations = to.saturating_sub(from) / step;
+        if evaluations > EVALUATIONS_MAX {
+            let problem = format!(
+                "the test would evaluate the rule {evaluations} times, and the limit is {EVALUATIONS_MAX}; shorten `since`"
+            );
+            return Trial { problem, ..trial };
+        }
+        // Align the last evaluation with the end of the range, so that the most recent lines count.
+        let to = to.saturating_add(MILLISECOND - 1) / MILLISECOND * MILLISECOND;
+        let from = to.saturating_sub(to.saturating_sub(from) / step * step);
+        let series = match self.past(&asker, &expr, (from, to, step)).await {
+            Ok((series, missing)) => {
+                trial.is_incomplete = !missing.is_empty();
+                series
+            }
+            Err(problem) => return Trial { problem, ..trial },
+        };
+        match self.replay((group, rule), series, (from, to, step)).await {
+            Ok(rehearsal) => trial.rehearsal = rehearsal,
+            Err(problem) => return Trial { problem, ..trial },
+        }
+        let last: &mut [Alert] = &mut trial.rehearsal.alerts;
+        let skipped = last.len().saturating_sub(PROOFS_MAX);
+        for alert in &mut last[skipped..] {
+            if let Some(proof) = self.proof(&asker, &expr, alert, alert.fired_at).await {
+                alert.proof = proof;
+            }
+        }
+        trial
+    }
+
+    /// Runs past samples through the alert state machine, off the runtime.
+    async fn replay(
+        &self,
+        (group, rule): (&Group, &Rule),
+        series: Vec<Series>,
+        times: (i64, i64, i64),
+    ) -> Result<Rehearsal, String> {
+        let largest = series.iter().map(|series| &series.labels).max_by_key(|labels| labels.bytes());
+        let each = largest.map_or(0, |labels| {
+            bytes_of_one_alert((group, rule), labels.pairs().iter().cloned().collect(), times.1)
+        });
+        let _alerts = budget::reserve(each.saturating_mul(2 * series.len() + TOLD_MAX))
+            .map_err(|error| error.to_string())?;
+        let (name, labels) = (group.name.clone(), group.labels.clone());
+        let group = Group { name, labels, rules: Vec::new(), ..*group };
+        let (rule, url) = (rule.clone(), self.parts.config.external_url.clone());
+        let replay = move || rehearse((&group, &rule), series, times, &url);
+        self.parts.env.exec.run(Lane::Scan, replay).await.map_err(|error| error.to_string())
+    }
+
+    /// The series of an expression at each step of a time range, and what is missing from them.
+    ///
+    /// # Errors
+    /// The query failed.
+    pub(super) async fn past(
+        &self,
+        asker: &QueryContext,
+        expr: &Expr,
+        (from, to, step): (i64, i64, i64),
+    ) -> Result<(Vec<Series>, Missing), String> {
+        let (mut series, mut missing, mut start) = (Vec::new(), Missing::default(), from);
+        while start <= to {
+            let end = to.min(start.saturating_add(step.saturating_mul(i64::from(STEPS_MAX) - 1)));
+            let steps = Steps::range(start, end, step).map_err(|error| error.to_string())?;
+            let answer = self.querier(asker).numbers(asker, expr, &steps).await;
+            let answer = answer.map_err(|error| error.to_string())?;
+            missing.add(&answer.warnings);
+            if let Value::Numbers(QueryValue::Matrix(matrix)) = answer.value {
+                series.extend(matrix);
+            }
+            start = end.saturating_add(step);
+        }
+        Ok((series, missing))
+    }
+
+    /// Returns a warning if a selector matches no stream.
+    pub(super) async fn missing(
+        &self,
+        asker: &QueryContext,
+        selector: &[Matcher],
+        range: TimeRange,
+    ) -> Option<String> {
+        let log = LogExpr { selector: selector.to_vec(), stages: Vec::new() };
+        let shown = to_query(&Expr::Log(log.clone()));
+        let (start, end) = (range.first, range.last.saturating_add(1));
+        let any = LogQuery { log, start, end, limit: 1, forward: false, interval: 0 };
+        let answer = self.querier(asker).lines(asker, any).await.ok()?;
+        let Value::Lines(lines) = answer.value else { return None };
+        if !lines.is_empty() || !answer.warnings.is_empty() {
+            return None;
+        }
+        for matcher in selector.iter().filter(|matcher| matches!(matcher.op, MatchOp::Equal | MatchOp::Regex))
+        {
+            let alone = [Vec::from([matcher.clone()])];
+            let series = self.querier(asker).series(asker, &alone, range).await.ok()?;
+            if series.found.is_empty() {
+                let log = LogExpr { selector: alone.concat(), stages: Vec::new() };
+                let alone = to_query(&Expr::Log(log));
+                return Some(format!(
+                    "no stream has {alone}; list the label's values with `grapevine labels {}`",
+                    matcher.name
+                ));
+            }
+        }
+        Some(format!("no stream has all of {shown}; list the existing streams with `grapevine series`"))
+    }
+}
+
+/// The approximate memory of an alert.
+pub(crate) fn alert_bytes(alert: &Alert) -> usize {
+    let pairs = [&alert.labels, &alert.labels, &alert.annotations, &alert.series].into_iter().flatten();
+    let lines = alert.proof.lines.iter().map(|line| line.text.len());
+    1024 + pairs.map(|(name, value)| name.len() + value.len() + 64).chain(lines).sum::<usize>()
+}
+
+/// The approximate memory of the alert that a rule makes of a series. Each alert has its own copy of the annotations.
+pub(super) fn bytes_of_one_alert(rule: (&Group, &Rule), labels: Labels, at: i64) -> usize {
+    let mut alerts = Alerts::new();
+    // One sample cannot exceed a limit or collide with another.
+    let _ = evaluate(rule, &mut alerts, vec![Sample { labels, value: 1.0 }], at, "");
+    alerts.values().map(alert_bytes).sum()
+}
+
+/// The selectors that must match a stream for the expression to return anything.
+pub(super) fn selectors(expr: &Expr) -> Vec<&[Matcher]> {
+    fn collect<'e>(sample: &'e SampleExpr, all: &mut Vec<&'e [Matcher]>) {
+        match sample {
+            SampleExpr::Range(range) if range.op == RangeOp::AbsentOverTime => {}
+            SampleExpr::Range(range) => {
+                let selector = &range.range.log.selector[..];
+                if !all.contains(&selector) {
+                    all.push(selector);
+                }
+            }
+            SampleExpr::Vector(vector) => collect(&vector.inner, all),
+            SampleExpr::LabelReplace(replace) => collect(&replace.inner, all),
+            SampleExpr::Binary(binary) => {
+                collect(&binary.lhs, all);
+                collect(&binary.rhs, all);
+            }
+            SampleExpr::Literal(_) | SampleExpr::VectorLiteral(_) => {}
+        }
+    }
+    let mut all = Vec::new();
+    if let Expr::Sample(sample) = expr {
+        collect(sample, &mut all);
+    }
+    all
+}

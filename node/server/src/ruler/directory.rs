@@ -1,0 +1,517 @@
+//! Loads rule files from `rules.directory`, and deletes the groups that they no longer contain. A file is applied only
+//! when it changes, so edits through the API last until then.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context, Result};
+use grapevine_base::config::Config;
+use grapevine_base::config::sections::server::Tenancy;
+use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::state_file;
+use grapevine_ingest::tenant::{SINGLE_TENANT, check_name};
+use grapevine_ruler::group::{Group, Rule};
+use grapevine_ruler::promql::mend;
+use grapevine_storage::durable;
+use serde::Deserialize;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Ruler;
+use crate::metadata::rules::check::{over_limits, problems_beside};
+use crate::metadata::rules::kept::{Kept, Name};
+use crate::metadata::rules::{BYTES_MAX, RulesError, read};
+
+/// The interval between scans of the directory.
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// The maximum size of a rule file, in bytes.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+/// The maximum number of rule files.
+const FILES_MAX: usize = 10_000;
+/// The extensions of rule files.
+const ENDINGS: [&str; 3] = ["yml", "yaml", "rules"];
+
+/// Ends the wait for the next scan. It is global because SIGHUP is sent to the process.
+static RESCAN: Notify = Notify::const_new();
+
+/// The hash of a file's content, if it is readable, and its modification time. Tools such as Nix give all files the same time.
+type Seen = (Option<u64>, Option<SystemTime>);
+
+/// Scans the directory now instead of at the next interval.
+pub fn rescan() {
+    RESCAN.notify_one();
+}
+
+/// The kind of problem for a rule file with an error.
+const RULE_FILES: &str = "invalid_rule_files";
+
+/// A rule file with its tenant and namespace.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    tenant: String,
+    namespace: String,
+    path: PathBuf,
+}
+
+/// The extensions of ignored files that may have been meant as rule files. They get a warning.
+const NEARLY: [&str; 5] = ["", "json", "txt", "conf", "rule"];
+
+/// The result of a scan: the rule files and the problems.
+#[derive(Debug, Default)]
+struct Found {
+    files: BTreeMap<Place, Seen>,
+    complaints: BTreeSet<String>,
+    /// The rejected groups of each file; an empty set means the whole file. They are retried, because another file or
+    /// the API may add the recorded series that they use, and a disk error may go away.
+    refused: BTreeMap<Place, BTreeSet<String>>,
+}
+
+fn look(root: &Path, has_tenants: bool) -> Result<Found> {
+    let mut found = Found::default();
+    for entry in std::fs::read_dir(root).with_context(|| format!("list `{}`", root.display()))? {
+        let path = entry?.path();
+        let name = name_of(&path);
+        if name.starts_with('.') {
+            continue;
+        }
+        if !path.is_dir() {
+            if !has_tenants {
+                add(&mut found, SINGLE_TENANT, &path);
+            } else if is_rule_file(&path) {
+                let why = "belongs to no tenant; move it into a directory named after the tenant";
+                found.complaints.insert(format!("`{}` {why}", path.display()));
+            }
+        } else if (has_tenants && check_name(&name).is_ok()) || name == SINGLE_TENANT {
+            for entry in std::fs::read_dir(&path)? {
+                let path = entry?.path();
+                if path.is_dir() && !name_of(&path).starts_with('.') {
+                    let why = "is not scanned; move its files to the parent directory";
+                    found.complaints.insert(format!("the directory `{}` {why}", path.display()));
+                }
+                add(&mut found, &name, &path);
+            }
+        } else {
+            let why = "is not named after a tenant; a single-tenant node reads files at the top level";
+            found.complaints.insert(format!("the directory `{}` {why}", path.display()));
+        }
+    }
+    found.complaints.extend(duplicates(&found));
+    Ok(found)
+}
+
+/// Reports the groups that are defined twice. Files of the same name at the top and in `fake/` share a namespace.
+fn duplicates(found: &Found) -> Vec<String> {
+    let groups = |place: &Place| -> BTreeSet<String> {
+        read_file(&place.path).into_iter().flat_map(|(groups, _)| groups).map(|group| group.name).collect()
+    };
+    let mut duplicates = Vec::new();
+    for (first, last) in found.files.keys().zip(found.files.keys().skip(1)) {
+        if first.key() == last.key() {
+            let (ignored, used) = (first.path.display(), last.path.display());
+            duplicates.extend(groups(first).intersection(&groups(last)).map(|group| {
+                format!(
+                    "`{ignored}`, group `{group}`: ignored because `{used}` has the same group; rename one"
+                )
+            }));
+        }
+    }
+    duplicates
+}
+
+/// The result of checking `rules.directory` without a running node.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// Rule files and groups that a node would reject.
+    pub errors: Vec<String>,
+    /// Files and fields that a node would skip.
+    pub warnings: Vec<String>,
+}
+
+/// The groups in a node's data directory, if they are readable. Unlike a node, this never repairs the file.
+fn stored_groups(data_dir: &Path) -> Vec<(Name, Kept)> {
+    #[derive(Deserialize)]
+    struct Stored {
+        groups: Vec<(Name, Kept)>,
+    }
+    let parse = |bytes: &[u8]| Ok(serde_json::from_slice::<Stored>(bytes)?.groups);
+    let stored = state_file::read(&data_dir.join("rules.json"), 4 * BYTES_MAX as u64, parse);
+    stored.ok().flatten().unwrap_or_default()
+}
+
+/// Checks every rule file as a node does when it loads them.
+pub fn check(config: &Config) -> Report {
+    let root = &config.rules.directory;
+    if root.as_os_str().is_empty() {
+        return Report::default();
+    }
+    let found = match look(root, config.server.tenancy == Tenancy::Header) {
+        Ok(found) => found,
+        Err(error) => return Report { errors: vec![format!("{error:#}")], warnings: Vec::new() },
+    };
+    let mut errors = duplicates(&found);
+    let mut warnings: Vec<String> =
+        found.complaints.iter().filter(|complaint| !errors.contains(complaint)).cloned().collect();
+    // A rule may use a series that another file records, or a group that was created through the API.
+    let mut recorded: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    let mut note = |tenant: &str, group: &Group| {
+        let names = group.rules.iter().map(|rule| rule.record.clone()).filter(|name| !name.is_empty());
+        recorded.entry(tenant.to_owned()).or_default().extend(names);
+    };
+    let stored = stored_groups(&config.server.data_dir);
+    for (name, kept) in &stored {
+        kept.group.iter().for_each(|group| note(&name.tenant, group));
+    }
+    for place in found.files.keys() {
+        let groups = read_file(&place.path).into_iter().flat_map(|(groups, _)| groups);
+        groups.for_each(|group| note(&place.tenant, &group));
+    }
+    let (limits, mut counts) = (config.tenant_limits(), BTreeMap::new());
+    for place in found.files.keys() {
+        let file = place.path.display();
+        let (groups, strangers) = read_file(&place.path).unwrap_or_else(|error| {
+            errors.push(format!("`{file}`: {error:#}"));
+            (Vec::new(), Vec::new())
+        });
+        warnings.extend(strangers.iter().map(|stranger| format!("`{file}`, {stranger}")));
+        for group in groups {
+            let count = counts.entry(&place.tenant).and_modify(|count| *count += 1).or_insert(1);
+            let mut problems = problems_beside(&group, recorded.entry(place.tenant.clone()).or_default());
+            problems.extend(over_limits(limits.of(&place.tenant), group.rules.len(), *count));
+            errors.extend(
+                problems.iter().map(|problem| format!("`{file}`, group `{}`: {problem}", group.name)),
+            );
+        }
+    }
+    Report { errors, warnings }
+}
+
+fn name_of(path: &Path) -> String {
+    path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
+}
+
+fn is_rule_file(path: &Path) -> bool {
+    let ending = path.extension().and_then(|ending| ending.to_str()).unwrap_or_default();
+    ENDINGS.contains(&ending) && !name_of(path).starts_with('.')
+}
+
+fn add(found: &mut Found, tenant: &str, path: &Path) {
+    let Ok(meta) = std::fs::metadata(path) else { return };
+    if !meta.is_file() {
+        return;
+    }
+    if !is_rule_file(path) {
+        let ending = path.extension().and_then(|ending| ending.to_str()).unwrap_or_default();
+        if NEARLY.contains(&ending) && !name_of(path).starts_with('.') {
+            let why = "is not read: rule files end in `.yml`, `.yaml` or `.rules`";
+            found.complaints.insert(format!("`{}` {why}", path.display()));
+        }
+        return;
+    }
+    if found.files.len() == FILES_MAX {
+        found
+            .complaints
+            .insert(format!("there are more than {FILES_MAX} rule files; the others are not read"));
+        return;
+    }
+    let place = Place { tenant: tenant.to_owned(), namespace: name_of(path), path: path.to_owned() };
+    let hash = durable::read(path, FILE_BYTES_MAX).ok().flatten().map(|bytes| xxh3_64(&bytes));
+    found.files.insert(place, (hash, meta.modified().ok()));
+}
+
+/// The groups of a file, and warnings about its unknown fields.
+fn read_file(path: &Path) -> Result<(Vec<Group>, Vec<String>)> {
+    let bytes = durable::read(path, FILE_BYTES_MAX)?.context("the file no longer exists")?;
+    let text = std::str::from_utf8(&bytes)?;
+    Ok((read::file(text)?, read::strangers(text)))
+}
+
+impl Place {
+    /// The tenant and the namespace.
+    fn key(&self) -> (&str, &str) {
+        (&self.tenant, &self.namespace)
+    }
+
+    fn has(&self, name: &Name) -> bool {
+        name.tenant == self.tenant && name.namespace == self.namespace
+    }
+
+    fn name(&self, group: &Group) -> Name {
+        Name { tenant: self.tenant.clone(), namespace: self.namespace.clone(), group: group.name.clone() }
+    }
+}
+
+/// The groups that were loaded from files before the last restart.
+fn loaded_groups(path: &Path) -> BTreeSet<Name> {
+    let loaded = state_file::load(path, FILE_BYTES_MAX, |content| Ok(serde_json::from_slice(content)?));
+    let loaded = loaded.unwrap_or_else(|error| {
+        tracing::warn!(
+            path = %path.display(),
+            %error,
+            "failed to read the list of rule groups that were loaded from files; groups whose files were \
+             removed while the node was stopped must be deleted through the API"
+        );
+        None
+    });
+    loaded.unwrap_or_default()
+}
+
+impl Ruler {
+    /// Scans the directory periodically until the future is dropped.
+    pub(super) async fn watch_directory(&self) {
+        let root = self.parts.config.directory.clone();
+        if root.as_os_str().is_empty() {
+            return;
+        }
+        let exec = &self.parts.env.exec;
+        let ours = self.parts.env.data_dir.join("rules-directory.json");
+        let from = ours.clone();
+        let mut brought = exec.run(Lane::Disk, move || loaded_groups(&from)).await;
+        let mut known = Found::default();
+        loop {
+            let before = brought.clone();
+            known = self.look_again(&root, known, &mut brought).await;
+            lock(&self.from_files).clone_from(&brought);
+            if brought != before {
+                let (path, text) = (ours.clone(), serde_json::to_vec(&brought).unwrap_or_default());
+                if let Err(error) = exec.run(Lane::Disk, move || state_file::write(&path, &text)).await {
+                    tracing::warn!(%error, "failed to save the list of rule groups that were loaded from files");
+                }
+            }
+            // Both outcomes start the next scan.
+            let _ = timeout(LOOK_EVERY, RESCAN.notified()).await;
+        }
+    }
+
+    /// Scans the directory and applies the changes since the scan `known`.
+    async fn look_again(&self, root: &Path, known: Found, brought: &mut BTreeSet<Name>) -> Found {
+        let (from, has_tenants) = (root.to_owned(), self.parts.has_tenants);
+        let found = self.parts.env.exec.run(Lane::Disk, move || look(&from, has_tenants)).await;
+        let mut found = found.unwrap_or_else(|error| Found {
+            // A failed scan must not delete any group.
+            files: known.files.clone(),
+            complaints: [format!("{error:#}")].into(),
+            refused: BTreeMap::new(),
+        });
+        if found.files != known.files || !known.refused.is_empty() {
+            self.bring(&known, &mut found, brought).await;
+        }
+        for complaint in found.complaints.difference(&known.complaints) {
+            tracing::warn!(complaint, "found a problem in the rules directory");
+        }
+        let error = |place: &Place| {
+            format!("the rule file `{}` has an error, so its rules were not updated", place.path.display())
+        };
+        self.report_invalid_files(RULE_FILES, found.refused.keys().map(error));
+        found
+    }
+
+    /// Stores the groups of new and changed files, and deletes the groups that are no longer in any file.
+    async fn bring(&self, known: &Found, found: &mut Found, brought: &mut BTreeSet<Name>) {
+        let mut named = BTreeSet::new();
+        // The files to read, and the groups to load from each. An empty set means all groups.
+        let mut wanted: BTreeMap<Place, BTreeSet<String>> = BTreeMap::new();
+        // Files that share a namespace are read together: one may have a group that the other no longer overrides.
+        let changed: BTreeSet<(&str, &str)> = (known.files.keys().chain(found.files.keys()))
+            .filter(|place| known.files.get(place) != found.files.get(place))
+            .map(Place::key)
+            .collect();
+        for place in found.files.keys() {
+            if changed.contains(&place.key()) {
+                wanted.insert(place.clone(), BTreeSet::new());
+                continue;
+            }
+            named.extend(brought.iter().filter(|name| place.has(name)).cloned());
+            if let Some(groups) = known.refused.get(place) {
+                wanted.insert(place.clone(), groups.clone());
+            }
+        }
+        // An alert may precede the rule that records its series. Retry the rejected groups while that makes progress.
+        let mut left = usize::MAX;
+        loop {
+            let mut complaints = BTreeSet::new();
+            for (place, groups) in take(&mut wanted) {
+                let said = (&mut found.complaints, &mut complaints);
+                let refused = self.bring_file(&place, &groups, brought, &mut named, said).await;
+                if let Some(refused) = refused {
+                    wanted.insert(place, refused);
+                }
+            }
+            let refused: usize = wanted.values().map(|groups| groups.len().max(1)).sum();
+            if refused == 0 || refused >= left {
+                found.complaints.extend(complaints);
+                break;
+            }
+            left = refused;
+        }
+        found.refused = wanted;
+        for gone in brought.difference(&named) {
+            if let Ok(names) = self.parts.rules.remove(&gone.tenant, &gone.namespace, &gone.group).await {
+                self.tell_rules(&names).await;
+            }
+        }
+        *brought = named;
+    }
+
+    /// Stores the `wanted` groups of a file, or all if that set is empty, and returns the rejected ones. A rejected
+    /// group keeps its previous version.
+    async fn bring_file(
+        &self,
+        place: &Place,
+        wanted: &BTreeSet<String>,
+        brought: &BTreeSet<Name>,
+        named: &mut BTreeSet<Name>,
+        (strange, complaints): (&mut BTreeSet<String>, &mut BTreeSet<String>),
+    ) -> Option<BTreeSet<String>> {
+        let (path, file) = (place.path.clone(), place.path.display());
+        let (groups, strangers) = match self.parts.env.exec.run(Lane::Disk, move || read_file(&path)).await {
+            Ok(read) => read,
+            Err(error) => {
+                complaints.insert(format!("failed to load `{file}`; keeping its previous rules: {error:#}"));
+                named.extend(brought.iter().filter(|name| place.has(name)).cloned());
+                return Some(BTreeSet::new());
+            }
+        };
+        strange.extend(strangers.into_iter().map(|stranger| format!("`{file}`, {stranger}")));
+        let mut refused = BTreeSet::new();
+        for group in groups.into_iter().filter(|group| wanted.is_empty() || wanted.contains(&group.name)) {
+            let name = place.name(&group);
+            match self.take(&name, &group).await {
+                Ok(()) => drop(named.insert(name)),
+                Err(error) => {
+                    let is_no_logql =
+                        |rule: &&Rule| self.parts.rules.parse(&name.tenant, &rule.expr).is_err();
+                    let mend = group.rules.iter().filter(is_no_logql).find_map(|rule| mend(&rule.expr));
+                    let mend = mend.map(|mend| format!("; {mend}")).unwrap_or_default();
+                    complaints.insert(format!("`{file}`, group `{}`: {error}{mend}", name.group));
+                    refused.insert(name.group.clone());
+                    if brought.contains(&name) {
+                        named.insert(name);
+                    }
+                }
+            }
+        }
+        (!refused.is_empty()).then_some(refused)
+    }
+
+    /// Stores a group from a file, unless it is unchanged.
+    async fn take(&self, name: &Name, group: &Group) -> Result<(), RulesError> {
+        if self.parts.rules.known().get(name).is_some_and(|kept| kept.group.as_ref() == Some(group)) {
+            return Ok(());
+        }
+        let name = self.parts.rules.replace(name.clone(), group.clone()).await?;
+        self.tell_rules(&[name]).await;
+        Ok(())
+    }
+
+    async fn tell_rules(&self, names: &[Name]) {
+        if let Some(replication) = &self.parts.replication {
+            replication.tell_rules(names).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::fs;
+
+    use grapevine_base::state_file;
+
+    use super::{Found, Name, loaded_groups, look};
+    use crate::testbed::Testbed;
+
+    #[test]
+    fn a_flipped_bit_does_not_change_the_list_of_groups_from_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("rules-directory.json");
+        let name = Name { tenant: "fake".into(), namespace: "shop".into(), group: "errors".into() };
+        let names = BTreeSet::from([name]);
+        state_file::write(&path, &serde_json::to_vec(&names).unwrap()).unwrap();
+        fs::write(&path, fs::read_to_string(&path).unwrap().replace("shop", "ship")).unwrap();
+        assert_eq!(loaded_groups(&path), names);
+    }
+
+    #[tokio::test]
+    async fn files_may_ask_for_each_others_series_and_a_mistake_costs_itself_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |name: &str, rules: &str| {
+            let text = format!("groups:\n- name: g\n  rules:\n{rules}");
+            fs::write(dir.path().join(name), text).unwrap();
+        };
+        let bed = Testbed::new(1, &[]).await;
+        let (ruler, mut brought) = (&bed.node.ruler, BTreeSet::new());
+        let rules = || {
+            let listed = bed.node.rules.list("fake", None);
+            listed.iter().map(|listed| listed.group.rules.len()).collect::<Vec<usize>>()
+        };
+        // The first file uses a series that the second one records.
+        write("a.yml", "  - {alert: A, expr: 'app:lines > 1'}\n");
+        let known = ruler.look_again(dir.path(), Found::default(), &mut brought).await;
+        assert_eq!(rules(), Vec::<usize>::new());
+        let complaint = known.complaints.iter().next().unwrap();
+        assert!(
+            complaint.contains("group `g`") && complaint.contains("or add a recording rule for it"),
+            "{complaint}"
+        );
+        write("b.yml", "  - {record: 'app:lines', expr: 'sum(rate({a=\"b\"}[1m]))'}\n");
+        let known = ruler.look_again(dir.path(), known, &mut brought).await;
+        assert!(rules() == [1, 1] && known.complaints.is_empty(), "{known:?}");
+
+        write("b.yml", "  - {record: 'app:lines', expr: 'sum(rate({a='}\n");
+        let known = ruler.look_again(dir.path(), known, &mut brought).await;
+        assert!(rules() == [1, 1] && known.complaints.len() == 1, "what it was before stays: {known:?}");
+        let is_reported =
+            || ruler.parts.metrics.problems.by_kind().iter().any(|(kind, _)| *kind == super::RULE_FILES);
+        assert!(is_reported());
+        fs::remove_file(dir.path().join("b.yml")).unwrap();
+        ruler.look_again(dir.path(), known, &mut brought).await;
+        assert_eq!(rules(), [1], "what no file has any more goes");
+        assert!(!is_reported());
+    }
+
+    #[test]
+    fn files_lie_at_the_top_or_in_tenants_folders() {
+        let dir = tempfile::tempdir().unwrap();
+        for folder in ["fake", "shop", ".git"] {
+            fs::create_dir(dir.path().join(folder)).unwrap();
+        }
+        fs::create_dir(dir.path().join("fake/more")).unwrap();
+        for file in
+            ["a.yml", "README.md", ".b.yml", "fake/c.yaml", "shop/d.rules", ".git/e.yml", "fake/f.txt"]
+        {
+            fs::write(dir.path().join(file), "").unwrap();
+        }
+        let names = |has_tenants| {
+            let found = look(dir.path(), has_tenants).unwrap();
+            let names = found.files.into_keys().map(|place| format!("{}/{}", place.tenant, place.namespace));
+            (names.collect::<Vec<_>>().join(" "), found.complaints.into_iter().collect::<String>())
+        };
+        let (files, complaints) = names(false);
+        assert!(files == "fake/a.yml fake/c.yaml" && complaints.contains("shop"), "{files} {complaints}");
+        assert!(complaints.contains("f.txt` is not read") && complaints.contains("more` is not scanned"));
+        let (files, complaints) = names(true);
+        assert!(files == "fake/c.yaml shop/d.rules" && complaints.contains("a.yml"), "{files} {complaints}");
+    }
+
+    #[tokio::test]
+    async fn a_group_in_two_files_of_one_namespace_is_reported_until_one_is_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("fake")).unwrap();
+        for (file, alert) in [("a.yml", "Top"), ("fake/a.yml", "Below")] {
+            let text = format!("groups: [{{name: g, rules: [{{alert: {alert}, expr: vector(1)}}]}}]");
+            fs::write(dir.path().join(file), text).unwrap();
+        }
+        let bed = Testbed::new(1, &[]).await;
+        let (ruler, mut brought) = (&bed.node.ruler, BTreeSet::new());
+        let alert = || bed.node.rules.list("fake", None)[0].group.rules[0].alert.clone();
+        let known = ruler.look_again(dir.path(), Found::default(), &mut brought).await;
+        assert!(known.complaints.first().unwrap().contains("fake/a.yml` has the same group"), "{known:?}");
+        assert_eq!(alert(), "Below");
+        fs::remove_file(dir.path().join("fake/a.yml")).unwrap();
+        let known = ruler.look_again(dir.path(), known, &mut brought).await;
+        assert!(known.complaints.is_empty() && alert() == "Top", "{known:?}");
+    }
+}

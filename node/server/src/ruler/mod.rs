@@ -1,0 +1,327 @@
+//! The ruler: runs the queries of rules, stores the state of alerts and sends notifications. The logic without I/O is
+//! in `grapevine_ruler`.
+//!
+//! ```text
+//! scheduler     starts the evaluation of each group that is due and assigned to this node
+//! evaluation    evaluates a group, with concurrent rules where possible
+//! query         runs a rule's query, and finds the lines of its alerts
+//! late          repeats evaluations for lines that arrived late
+//! identity      the keys of groups and rules
+//! clock_jumps   keeps clock jumps from repeating notifications
+//! notifier      queues the notifications that are due, one queue for each `destination`
+//! delivery      sends queued notifications in order; `retry` decides about retries
+//! external      adds external labels and the tenant
+//! alertmanager  sends alerts to Alertmanagers; `received` tracks what each has accepted
+//! deadman       calls the dead man's switch
+//! health        reports destinations that fail
+//! history       remembers recent notifications
+//! status        collects the health of receivers from all nodes
+//! lease         lets one node at a time notify a tenant's receivers
+//! receivers     parses the receivers file
+//! outbox        sends over HTTP and `smtp`; `redact` removes secrets from error responses
+//! recording     stores recorded series as streams; `remote_write` sends them to a Prometheus
+//! directory     loads rule files
+//! backtest      finds when rules would have fired, and which cannot fire
+//! ```
+//!
+//! **Invariant.** A partial result resolves no alert, and fires one only if the complete result would.
+
+pub mod backtest;
+pub mod directory;
+mod evaluation;
+mod health;
+pub mod identity;
+mod late;
+pub mod notifications;
+mod query;
+mod recording;
+mod remote_write;
+mod scheduler;
+mod sites;
+pub(crate) mod status;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hash;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::time::Duration;
+
+use grapevine_base::config::latest::{Latest, TooOften};
+use grapevine_base::config::limits::TenantLimits;
+use grapevine_base::config::sections::rules::Rules as RulesConfig;
+use grapevine_base::planted::{self, Bug};
+use grapevine_base::runtime::env::Env;
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_gossip::membership::State;
+use grapevine_querier::Querier;
+use grapevine_ruler::facts::{Key, What};
+use grapevine_ruler::{SECOND, fingerprint};
+use grapevine_storage::stream::StreamId;
+use tokio::time::sleep;
+
+use self::notifications::clock_jumps::Jumps;
+use self::notifications::history::History;
+use self::notifications::outbox::{Outbox, SystemOutbox};
+use self::notifications::received::Received;
+use self::notifications::receivers::Receivers;
+use self::notifications::retry::{DeadmanState, Sending};
+use self::remote_write::queue::Queue;
+use crate::distributor::Distributor;
+use crate::metadata::rules::Rules;
+use crate::metadata::rules::alerts::KnownAlerts;
+use crate::metadata::rules::kept::Name;
+use crate::metadata::rules::late::LateLines;
+use crate::replication::{Placements, Replication};
+
+/// The interval at which the ruler checks for due work.
+const TICK: Duration = Duration::from_secs(1);
+/// How long evaluations and notifications wait for the other nodes. It is longer than a node needs to notice that it is cut
+/// off. After that, a duplicate notification is better than none.
+const HELD_MAX: Duration = Duration::from_secs(30);
+/// A gap this long (ns) between two passes means that the node was suspended.
+const ASLEEP: i64 = 5 * SECOND;
+/// The interval at which changed alerts are saved to disk.
+const SAVE_EVERY: Duration = Duration::from_secs(2);
+/// The delay before a notification queue from another node is saved. It usually changes twice within this time.
+const SAVE_QUEUES_AFTER: Duration = Duration::from_millis(200);
+/// After how many periods of `SAVE_EVERY` the state is saved although no alert has changed.
+const SAVE_ALL_EVERY: u64 = 15;
+
+/// The kind of problem for a receivers file with an error.
+const RECEIVERS: &str = "invalid_receivers";
+
+/// The dependencies of the ruler.
+#[derive(Debug)]
+pub struct Parts {
+    /// The clock, the thread pools and the data directory.
+    pub env: Env,
+    /// The `[rules]` settings.
+    pub config: Latest<RulesConfig>,
+    /// Whether the node is multi-tenant.
+    pub has_tenants: bool,
+    /// The limits of tenants.
+    pub limits: Arc<TenantLimits>,
+    /// Runs the queries of rules.
+    pub querier: Arc<Querier>,
+    /// Ingests recorded series.
+    pub distributor: Arc<Distributor>,
+    /// The rule groups.
+    pub rules: Arc<Rules>,
+    /// The state of alerts.
+    pub alerts: Arc<KnownAlerts>,
+    /// Assigns work to nodes; `None` on a standalone node.
+    pub placements: Option<Arc<Placements>>,
+    /// Replicates state to the other nodes.
+    pub replication: Option<Arc<Replication>>,
+    /// The node's metrics.
+    pub metrics: Arc<Metrics>,
+}
+
+/// This node's part in alerting.
+#[derive(Debug)]
+pub struct Ruler {
+    parts: Parts,
+    receivers: RwLock<Arc<Receivers>>,
+    outbox: OnceLock<Arc<dyn Outbox>>,
+    /// Groups whose evaluation is under way.
+    evaluating: Mutex<BTreeSet<Name>>,
+    sending: Mutex<Sending>,
+    history: Mutex<History>,
+    /// The groups that this node has loaded from `rules.directory`.
+    from_files: Mutex<BTreeSet<Name>>,
+    /// Held while a notification queue is read and rewritten.
+    queue_lock: Mutex<()>,
+    alertmanagers: Mutex<BTreeMap<(url::Url, Name), Received>>,
+    deadman: Mutex<DeadmanState>,
+    jumps: Mutex<Jumps>,
+    remote: Option<Queue>,
+    /// Whether the warning about missing receivers has been logged.
+    complained: AtomicBool,
+    absences: sites::Absences,
+    late: Arc<LateLines>,
+}
+
+impl Ruler {
+    /// Creates the ruler. It does nothing until it [runs](Ruler::run).
+    ///
+    /// # Errors
+    /// The receivers file is unreadable or invalid.
+    pub async fn open(parts: Parts) -> anyhow::Result<Arc<Self>> {
+        let receivers = Receivers::open(&parts.env.exec, &parts.config.receivers).await?;
+        let url = parts.config.remote_write().map_err(anyhow::Error::msg)?;
+        let remote = url.map(|url| Queue::new(url, &parts.env.data_dir));
+        let late = Arc::new(LateLines::new(parts.config.late_lines.nanos()));
+        parts.distributor.note_late_lines(late.clone());
+        Ok(Arc::new(Ruler {
+            parts,
+            receivers: RwLock::new(Arc::new(receivers)),
+            outbox: OnceLock::new(),
+            evaluating: Mutex::default(),
+            sending: Mutex::default(),
+            history: Mutex::default(),
+            from_files: Mutex::default(),
+            queue_lock: Mutex::default(),
+            alertmanagers: Mutex::default(),
+            deadman: Mutex::default(),
+            jumps: Mutex::default(),
+            remote,
+            complained: AtomicBool::new(false),
+            absences: sites::Absences::default(),
+            late,
+        }))
+    }
+
+    /// Evaluates rules, sends notifications and saves the state until the future is dropped.
+    pub async fn run(self: Arc<Self>) {
+        if !self.parts.config.evaluate {
+            tracing::info!(
+                "this node stores rules but does not evaluate them, because `rules.evaluate` is off"
+            );
+            // The nodes that evaluate rules still need to know about this node's late lines.
+            return self.tell_of_late_lines().await;
+        }
+        tokio::join!(
+            self.clone().begin_rounds(),
+            self.clone().keep_telling(),
+            self.keep_saving(),
+            self.watch_directory(),
+            self.tell_of_late_lines(),
+            self.send_series(),
+        );
+    }
+
+    /// Saves and replicates what would otherwise be lost when the node stops.
+    pub(crate) async fn finish(&self) {
+        self.pass_on_late_lines().await;
+        if let Err(error) = self.parts.alerts.save().await {
+            tracing::warn!(error = format!("{error:#}"), "failed to save the state of alerts");
+        }
+    }
+
+    /// Sends notifications through `outbox` instead of the network.
+    ///
+    /// # Panics
+    /// If something was sent already.
+    pub fn send_by(&self, outbox: Arc<dyn Outbox>) {
+        assert!(self.outbox.set(outbox).is_ok(), "the outbox must be set before anything is sent");
+    }
+
+    fn outbox(&self) -> Arc<dyn Outbox> {
+        self.outbox.get_or_init(|| Arc::new(SystemOutbox::default())).clone()
+    }
+
+    /// The current receivers.
+    pub fn receivers(&self) -> Arc<Receivers> {
+        self.receivers.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Reloads the receivers file.
+    ///
+    /// # Errors
+    /// The file is unreadable or invalid. The previous receivers then stay in use.
+    pub fn reload(&self) -> anyhow::Result<()> {
+        let receivers = Receivers::read(&self.parts.config.receivers);
+        self.report_invalid_files(RECEIVERS, receivers.as_ref().err().map(|error| format!("{error:#}")));
+        self.tell_these(receivers?);
+        Ok(())
+    }
+
+    /// Replaces the receivers.
+    pub fn tell_these(&self, receivers: Receivers) {
+        *self.receivers.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(receivers);
+    }
+
+    /// Applies new settings, except those that are read only at startup.
+    ///
+    /// # Errors
+    /// The settings have been replaced too often.
+    pub fn take_over(&self, config: RulesConfig) -> Result<(), TooOften> {
+        self.parts.config.replace(config)
+    }
+
+    /// Syncs with the other nodes if this node was suspended, since they may have acted meanwhile. `last` is the time
+    /// of the previous call, ns.
+    async fn ask_after_sleep(&self, last: &mut i64) {
+        let now = self.parts.env.clock.now();
+        let was_asleep = *last != 0 && now.abs_diff(*last) > ASLEEP.unsigned_abs();
+        *last = now;
+        if was_asleep {
+            self.ask_others().await;
+            *last = self.parts.env.clock.now();
+        }
+    }
+
+    /// Syncs the state of alerts with the other nodes. Returns whether enough of them responded.
+    async fn ask_others(&self) -> bool {
+        match &self.parts.replication {
+            Some(replication) => replication.swap_alerts().await,
+            None => true,
+        }
+    }
+
+    /// This node's name; empty on a standalone node.
+    fn me(&self) -> String {
+        self.parts.placements.as_ref().map(|all| all.now().me().as_str().to_owned()).unwrap_or_default()
+    }
+
+    /// Whether any receiver or Alertmanager is configured.
+    pub fn has_listeners(&self) -> bool {
+        !self.receivers().list.is_empty() || !self.parts.config.alertmanager_url.is_empty()
+    }
+
+    /// The state of alerts.
+    pub fn alerts(&self) -> &KnownAlerts {
+        &self.parts.alerts
+    }
+
+    /// Writes facts locally and replicates them to all nodes.
+    pub async fn note(&self, news: Vec<(Key, What)>) {
+        let news = self.parts.alerts.put(news);
+        if let Some(replication) = &self.parts.replication {
+            replication.tell_alerts(news).await;
+        }
+    }
+
+    /// Whether this node is responsible for a task that only one node should perform.
+    fn is_mine(&self, what: &impl Hash) -> bool {
+        let Some(placements) = &self.parts.placements else { return true };
+        if !placements.knows_others() {
+            return false;
+        }
+        if planted::is(Bug::AlertsWithOthers) {
+            return true;
+        }
+        let placement = placements.now();
+        let members = placement.view().peers().values().filter(|peer| peer.profile.state != State::Left);
+        // A minority partition leaves the work to the majority. Equal halves both continue, because a duplicate
+        // notification is better than none.
+        if !placements.are_half(members.filter(|peer| placement.is_live(&peer.id)).count()) {
+            return false;
+        }
+        let place = StreamId(u128::from(fingerprint(what)) << 64);
+        let able = placement.candidates(place);
+        let able = able.into_iter().filter(|member| self.parts.alerts.takes_part(member));
+        let mut able: Vec<_> = able.collect();
+        able.sort_by_key(|member| !placement.is_active(member));
+        able.first().is_some_and(|first| *first == placement.me())
+    }
+
+    async fn keep_saving(&self) {
+        for nth in 1_u64.. {
+            tokio::select! {
+                biased;
+                () = sleep(SAVE_EVERY) => {}
+                // If this node forgot in a crash what another one has sent, it would send that again after a failover.
+                () = self.parts.alerts.queue_replicated() => sleep(SAVE_QUEUES_AFTER).await,
+            }
+            if !self.parts.alerts.is_urgent() && !nth.is_multiple_of(SAVE_ALL_EVERY) {
+                continue;
+            }
+            if let Err(error) = self.parts.alerts.save().await {
+                tracing::warn!(error = format!("{error:#}"), "failed to save the state of alerts; retrying");
+            }
+        }
+    }
+}

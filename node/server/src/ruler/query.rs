@@ -1,0 +1,229 @@
+//! Runs a rule's query and applies the result to its alerts.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use grapevine_base::planted::{self, Bug};
+use grapevine_base::policy::stream_filter::StreamFilter;
+use grapevine_base::policy::{self, Policy};
+use grapevine_logql::ast::Expr;
+use grapevine_logql::range::Steps;
+use grapevine_logql::series::QueryValue;
+use grapevine_querier::response::result::Value;
+use grapevine_querier::sites::labels::SITE_LABEL;
+use grapevine_querier::{LogQuery, Querier, QueryContext};
+use grapevine_ruler::evaluate::{Alert, Context, Phase, Proof, Sample, evaluate_in};
+use grapevine_ruler::evidence::{Evidence, line};
+use grapevine_ruler::group::{Group, Rule};
+use grapevine_ruler::monotone::is_monotone;
+use grapevine_ruler::state::RuleState;
+use grapevine_ruler::{SECOND, cut};
+use grapevine_storage::index::TimeRange;
+
+use super::Ruler;
+use super::backtest::{NOBODY, bytes_of_one_alert, selectors};
+use super::recording::Recorded;
+use super::sites::Missing;
+use crate::metadata::rules::kept::Name;
+
+/// The maximum number of alerts whose lines are looked up in one evaluation. The others get theirs in later
+/// evaluations.
+const PROOFS_AT_ONCE: usize = 20;
+/// The maximum size of the text that says what is missing from a result.
+const PROBLEM_BYTES_MAX: usize = 4096;
+/// The age at which the lines of a firing alert are refreshed, ns.
+const PROOF_FOR: i64 = 5 * 60 * SECOND;
+
+/// The interval at which the selectors of a rule without alerts are checked for matching streams, ns.
+const LOOK_FOR_STREAMS_EVERY: i64 = 3600 * SECOND;
+/// The time range of that check, ns.
+const STREAMS_LOOKED_BACK: i64 = 86_400 * SECOND;
+
+/// Why an evaluation has no complete result.
+#[derive(Debug)]
+pub(super) enum Trouble {
+    /// The query is invalid, failed or exceeded a limit.
+    Bad(String),
+    /// The result is partial.
+    Unsure(String),
+}
+
+impl Trouble {
+    /// The text is stored with the rule's state, so it is shortened if many sites are absent.
+    fn unsure(warnings: &[String]) -> Self {
+        Trouble::Unsure(cut(&warnings.join("; "), PROBLEM_BYTES_MAX))
+    }
+}
+
+/// Whether an alert with this expression may fire on a partial result.
+pub(super) fn fires_on_partial(expr: &Expr) -> bool {
+    is_monotone(expr) && !planted::is(Bug::WaitsForCompleteResults)
+}
+
+impl Ruler {
+    /// The querier for a rule. A backtest has the policy of its request. A stored rule reads all streams of its tenant and
+    /// their audit records, because the API has checked its selectors against the policy of the user who saved it.
+    pub(super) fn querier(&self, asker: &QueryContext) -> Querier {
+        self.parts.querier.restricted(policy::current().unwrap_or_else(|| {
+            let mut policy = Policy::default();
+            for tenant in &asker.tenants {
+                policy.allow(tenant.clone(), StreamFilter::default());
+                if self.parts.distributor.reserves_audit_label() {
+                    policy.allow_audit(tenant.clone());
+                }
+            }
+            Arc::new(policy)
+        }))
+    }
+
+    /// Evaluates a rule and updates its alerts. For a recording rule, returns the samples to record.
+    pub(super) async fn evaluate_rule(
+        &self,
+        name: &Name,
+        (group, rule, expr): (&Group, &Rule, &Expr),
+        state: &mut RuleState,
+        at: i64,
+    ) -> Result<Vec<Recorded>, Trouble> {
+        let asked_at = at.saturating_sub(group.query_offset.unwrap_or(0));
+        let asker = QueryContext::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
+        let (mut samples, warnings) = self.samples(&asker, expr, asked_at).await?;
+        let mut missing = Missing::default();
+        missing.add(&warnings);
+        if let Some(since) = self.absences.update((&name.tenant, &rule.expr), &missing, asked_at) {
+            self.note_returned_site(&name.tenant, since.saturating_sub(self.interval(group)), asked_at);
+        }
+        let is_partial = missing.affects_all(expr);
+        if !missing.is_empty() && (rule.alert.is_empty() || !fires_on_partial(expr)) {
+            if is_partial {
+                return Err(Trouble::unsure(&warnings));
+            }
+            samples.retain(|sample| !missing.has_site_of(&sample.labels));
+        }
+        if rule.alert.is_empty() {
+            return Ok(samples.into_iter().map(|sample| Recorded::new(group, rule, sample)).collect());
+        }
+        if let [first, _, ..] = &samples[..] {
+            let bytes =
+                bytes_of_one_alert((group, rule), first.labels.clone(), at).saturating_mul(samples.len());
+            // Alerts stay in memory, and are copied when they are saved and replicated.
+            let most = self.parts.env.exec.budget().cache_bytes();
+            if bytes > most {
+                return Err(Trouble::Bad(format!(
+                    "the {} alerts of the rule would take more than {} KB of memory; shorten its annotations, group by \
+                     fewer labels, or raise `memory.budget`",
+                    samples.len(),
+                    most >> 10
+                )));
+            }
+        }
+
+        let mut context = self.context(is_partial);
+        context.partial_for = Some((SITE_LABEL, &missing.sites));
+        evaluate_in((group, rule), &mut state.alerts, samples, at, context)
+            .map_err(|error| Trouble::Bad(error.to_string()))?;
+        let lacks_proof = |alert: &&mut Alert| {
+            alert.phase == Phase::Firing
+                && alert.kept_since == 0
+                && alert.late_at == 0
+                && alert.proof.to.saturating_add(PROOF_FOR) <= at
+        };
+        for alert in state.alerts.values_mut().filter(lacks_proof).take(PROOFS_AT_ONCE) {
+            if let Some(proof) = self.proof(&asker, expr, alert, asked_at).await {
+                alert.proof = proof;
+            }
+        }
+        state.remove_repeats(expr, at);
+        self.doubt(name, (group, rule), state, expr, at).await;
+        if missing.is_empty() { Ok(Vec::new()) } else { Err(Trouble::unsure(&warnings)) }
+    }
+
+    pub(super) fn context(&self, is_partial: bool) -> Context<'_> {
+        let config = &self.parts.config;
+        let mut context = Context::new(&config.external_url, &config.external_labels);
+        context.is_partial = is_partial;
+        context
+    }
+
+    /// Logs why a rule may never fire: on its first evaluation, and periodically while it has no alerts.
+    async fn doubt(
+        &self,
+        name: &Name,
+        (group, rule): (&Group, &Rule),
+        state: &mut RuleState,
+        expr: &Expr,
+        at: i64,
+    ) {
+        let mut found =
+            if state.evaluated_at == 0 { self.doubts(&name.tenant, group, rule) } else { Vec::new() };
+        // The warning about missing receivers is logged once, not for each rule.
+        found.retain(|doubt| doubt != NOBODY || !self.complained.swap(true, Ordering::Relaxed));
+        if !state.alerts.is_empty() {
+            state.missing.clear();
+        } else if state.missing_at.saturating_add(LOOK_FOR_STREAMS_EVERY) <= at {
+            let asker = QueryContext::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
+            let range = TimeRange { first: at.saturating_sub(STREAMS_LOOKED_BACK), last: at };
+            let mut missing = Vec::new();
+            for selector in selectors(expr) {
+                missing.extend(self.missing(&asker, selector, range).await);
+            }
+            let missing = missing.join("; ");
+            if missing != state.missing && !missing.is_empty() {
+                found.push(missing.clone());
+            }
+            (state.missing, state.missing_at) = (missing, at);
+        }
+        for doubt in found {
+            let group = format!("{};{}", name.namespace, name.group);
+            tracing::warn!(rule = rule.alert, group, doubt, "an alerting rule may never fire or notify");
+        }
+    }
+
+    /// The result of an expression at a time, and its warnings.
+    async fn samples(
+        &self,
+        asker: &QueryContext,
+        expr: &Expr,
+        at: i64,
+    ) -> Result<(Vec<Sample>, Vec<String>), Trouble> {
+        let answer = self.querier(asker).numbers(asker, expr, &Steps::instant(at)).await;
+        let answer = answer.map_err(|error| Trouble::Bad(error.to_string()))?;
+
+        let samples = match answer.value {
+            Value::Numbers(QueryValue::Vector(vector)) => {
+                let labels = |sample: &grapevine_logql::series::Sample| {
+                    sample.labels.pairs().iter().cloned().collect()
+                };
+                vector
+                    .into_iter()
+                    .map(|sample| Sample { labels: labels(&sample), value: sample.value })
+                    .collect()
+            }
+            Value::Numbers(QueryValue::Scalar { value, .. }) => {
+                vec![Sample { labels: Default::default(), value }]
+            }
+            Value::Numbers(QueryValue::Matrix(_)) | Value::Lines(_) => Vec::new(),
+        };
+        Ok((samples, answer.warnings))
+    }
+
+    /// The most recent lines of an alert. Returns `None` if they are unavailable; the alert is then sent without them.
+    pub(super) async fn proof(
+        &self,
+        asker: &QueryContext,
+        expr: &Expr,
+        alert: &Alert,
+        at: i64,
+    ) -> Option<Proof> {
+        let limit = self.parts.config.lines;
+        let evidence = Evidence::of(expr, &alert.series, at).filter(|_| limit > 0)?;
+        let (query, from, to) = (evidence.query(), evidence.start, evidence.end);
+        let asked = LogQuery { log: evidence.log, start: from, end: to, limit, forward: false, interval: 0 };
+        let lines = match self.querier(asker).lines(asker, asked).await.map(|answer| answer.value) {
+            Ok(Value::Lines(lines)) => {
+                lines.iter().rev().map(|found| line(found.timestamp, &found.line)).collect()
+            }
+            _ => return None,
+        };
+        Some(Proof { query, from, to, lines })
+    }
+}

@@ -1,0 +1,51 @@
+//! Tests of the filter `__any__` across nodes.
+
+use grapevine_cluster::rpc::capabilities::node_without_any_filter;
+use grapevine_gossip::membership::State;
+use grapevine_logql::range::Steps;
+use grapevine_logql::series::QueryValue;
+use grapevine_querier::Querier;
+use grapevine_querier::response::result::Value;
+
+use super::tails::{follow, hear};
+use super::{TestCluster, everything, id, texts};
+use crate::tests::querier::reference::{LABELS, NOW, START, asker};
+
+#[tokio::test]
+async fn queries_and_tails_find_a_value_on_every_node() {
+    let cluster = TestCluster::of_three(1).await;
+    let query = r#"{app=~".+"} | __any__="4bf92f35""#;
+    let mut tail = follow(&cluster, 0, query).await;
+    for (stream, labels) in LABELS.iter().enumerate() {
+        let entries =
+            [(0, "other", "1"), (1, "in 4bf92f35", "1"), (2, "metadata", "4bf92f35")].map(|(n, line, id)| {
+                (&labels[..], START + n, line.to_owned(), vec![("id".to_owned(), id.to_owned())])
+            });
+        cluster.beds[cluster.owners(stream)[0]].push(&entries).await;
+    }
+    let expected = [&b"in 4bf92f35"[..], b"metadata"].map(|line| vec![line; LABELS.len()]).concat();
+    assert_eq!(hear(&mut tail, expected.len()).await, expected);
+    let count = Querier::parse(&format!("sum(count_over_time({query} [1d]))")).unwrap();
+    for n in 0..3 {
+        let result = cluster.querier(n).lines(&asker(), everything(query, 100)).await.unwrap();
+        assert_eq!(Vec::from_iter(texts(&result).into_iter().rev().map(|(_, line)| line)), expected);
+        let result = cluster.querier(n).numbers(&asker(), &count, &Steps::instant(NOW)).await.unwrap();
+        let Value::Numbers(QueryValue::Vector(samples)) = &result.value else { panic!("expected a vector") };
+        assert_eq!((samples[0].value, result.warnings.len()), (expected.len() as f64, 0));
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_rejects_the_probe_lacks_the_filter_until_it_has_left() {
+    // These nodes handle only subqueries.
+    let cluster = TestCluster::of_three(1).await;
+    for (left, expected) in [(1, Some(id(2))), (2, None)] {
+        cluster.see(|peer| {
+            if peer.id == id(left) {
+                peer.profile.state = State::Left;
+            }
+        });
+        let view = cluster.view.borrow().clone();
+        assert_eq!(node_without_any_filter(&cluster.peers[0], &view, &id(0)).await, expected);
+    }
+}
