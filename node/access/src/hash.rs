@@ -119,7 +119,7 @@ mod tests {
     use super::{PasswordHash, new_token, of_token, parse_token, token_text};
 
     #[test]
-    fn a_password_is_known_by_its_hash_and_another_is_not() {
+    fn a_password_hash_verifies_only_its_own_password() {
         let hash = PasswordHash::with_rounds("hush", NonZeroU32::new(10).unwrap()).unwrap();
         let read = PasswordHash::parse(&hash.to_text()).unwrap();
         assert_eq!(read, hash);
@@ -128,14 +128,14 @@ mod tests {
     }
 
     #[test]
-    fn tokens_differ_and_are_known_by_their_hash() {
+    fn tokens_are_unique_and_match_their_hash() {
         let (token, other) = (new_token().unwrap(), new_token().unwrap());
         assert_ne!(token, other);
         assert_eq!(parse_token(&token_text(&of_token(&token))), Some(of_token(&token)));
     }
 
     #[test]
-    fn what_is_no_hash_is_told_apart() {
+    fn invalid_hashes_are_rejected() {
         for text in [
             "",
             "hush",

@@ -44,7 +44,7 @@ const VERIFYING_MAX: usize = 32;
 /// Maximum combined size of a user name and a password.
 const CREDENTIALS_BYTES_MAX: usize = 4096;
 /// Maximum number of verified credentials in the cache.
-const KNOWN_MAX: usize = 10_000;
+const CACHED_CREDENTIALS_MAX: usize = 10_000;
 
 const POISON: &str = "no one panics with the users locked";
 
@@ -69,7 +69,7 @@ pub struct Access {
     known: Mutex<BTreeSet<Vec<u8>>>,
     verifying: AtomicUsize,
     /// A dummy hash that is checked for unknown users, so that timing does not reveal which users exist.
-    nobody: PasswordHash,
+    dummy_hash: PasswordHash,
     proxies: Option<Proxies>,
     directory: Option<Directory>,
     throttle: throttle::Throttle,
@@ -113,7 +113,7 @@ impl Access {
             oidc: None,
             verifying: AtomicUsize::new(0),
             throttle: throttle::Throttle::default(),
-            nobody: PasswordHash::new("")?,
+            dummy_hash: PasswordHash::new("")?,
             proxies,
             directory: None,
         })
@@ -164,16 +164,16 @@ impl Access {
         {
             return Ok(user.clone());
         }
-        let hash = found.map_or(&self.nobody, |(_, hash)| hash).clone();
+        let hash = found.map_or(&self.dummy_hash, |(_, hash)| hash).clone();
         let password = password.to_owned();
         let is_right = {
-            let _place = Place::take(&self.verifying).ok_or(Refusal::Busy)?;
+            let _place = VerificationSlot::take(&self.verifying).ok_or(Refusal::Busy)?;
             exec.run(Lane::Decode, move || hash.is_of(&password)).await
         };
         let (user, _) = found.filter(|_| is_right).ok_or(Refusal::Unknown)?;
         let is_current = Arc::ptr_eq(&*self.users.read().expect(POISON), users);
         let mut known = self.known.lock().expect(POISON);
-        if known.len() >= KNOWN_MAX {
+        if known.len() >= CACHED_CREDENTIALS_MAX {
             known.clear();
         }
         if is_current {
@@ -215,16 +215,16 @@ pub fn basic_credentials(authorization: &str) -> Option<(String, String)> {
 }
 
 /// One of the limited slots for password verification.
-struct Place<'a>(&'a AtomicUsize);
+struct VerificationSlot<'a>(&'a AtomicUsize);
 
-impl<'a> Place<'a> {
+impl<'a> VerificationSlot<'a> {
     fn take(count: &'a AtomicUsize) -> Option<Self> {
-        let taken = Place(count);
+        let taken = VerificationSlot(count);
         (count.fetch_add(1, Ordering::AcqRel) < VERIFYING_MAX).then_some(taken)
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for VerificationSlot<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::AcqRel);
     }
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn users_are_known_by_password_or_token_until_the_file_says_otherwise() {
+    async fn users_authenticate_by_password_or_token_until_the_file_changes() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("users.toml");
         let hash = PasswordHash::with_rounds("hush", NonZeroU32::new(5).unwrap()).unwrap().to_text();

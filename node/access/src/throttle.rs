@@ -364,8 +364,8 @@ mod tests {
             [user("ada", "password", &hash), user("bob", "password", &hash), user("agent", "token", &token)];
         std::fs::write(dir.path().join("users.toml"), users.concat()).unwrap();
         let access = Access::open(&dir.path().join("users.toml")).unwrap();
-        let nobody = PasswordHash::with_rounds("", NonZeroU32::MIN).unwrap();
-        (Access { nobody, ..access }, dir)
+        let dummy_hash = PasswordHash::with_rounds("", NonZeroU32::MIN).unwrap();
+        (Access { dummy_hash, ..access }, dir)
     }
 
     /// The HTTP status for `name:password`, for a token, or without credentials.

@@ -110,23 +110,23 @@ pub enum Credentials {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
-    users: Option<BTreeMap<String, UserWritten>>,
-    groups: Option<BTreeMap<String, GrantWritten>>,
+struct RawUsersFile {
+    users: Option<BTreeMap<String, RawUser>>,
+    groups: Option<BTreeMap<String, RawGrant>>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct GrantWritten {
+struct RawGrant {
     tenants: BTreeSet<String>,
     permissions: BTreeSet<Privilege>,
     selectors: Option<Vec<String>>,
 }
 
-impl GrantWritten {
+impl RawGrant {
     /// Validates the table with this name.
     fn check(self, table: &str) -> Result<Grant, String> {
-        let GrantWritten { tenants, permissions, selectors } = self;
+        let RawGrant { tenants, permissions, selectors } = self;
         if tenants.is_empty() || permissions.is_empty() {
             return Err(format!("`{table}`: `tenants` and `permissions` each need at least one entry"));
         }
@@ -147,7 +147,7 @@ impl GrantWritten {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct UserWritten {
+struct RawUser {
     password: Option<String>,
     token: Option<String>,
     tenants: BTreeSet<String>,
@@ -168,7 +168,7 @@ impl Users {
     /// Parses a users file in which credentials may be optional.
     #[doc(hidden)]
     pub fn parse_with(text: &str, credentials: Credentials) -> Result<Self, String> {
-        let written: Written = toml::from_str(text).map_err(|error| {
+        let written: RawUsersFile = toml::from_str(text).map_err(|error| {
             // The full error would quote the line, which may contain a password.
             let line =
                 error.span().map_or(0, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
@@ -194,12 +194,12 @@ impl Users {
         Ok(users)
     }
 
-    fn add(&mut self, name: String, written: UserWritten, credentials: Credentials) -> Result<(), String> {
-        let UserWritten { password, token, tenants, permissions, selectors } = written;
+    fn add(&mut self, name: String, written: RawUser, credentials: Credentials) -> Result<(), String> {
+        let RawUser { password, token, tenants, permissions, selectors } = written;
         if name.contains(':') {
             return Err(format!("invalid user `users.{name}`: the name must not contain `:`"));
         }
-        let grant = GrantWritten { tenants, permissions, selectors }.check(&format!("users.{name}"))?;
+        let grant = RawGrant { tenants, permissions, selectors }.check(&format!("users.{name}"))?;
         let may = grant.privileges.iter().filter_map(|privilege| privilege.permission()).collect();
         let user = Arc::new(User { name: name.clone(), tenants: grant.tenants.clone(), may });
         self.user_grants.insert(name.clone(), Arc::new(grant));
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn users_are_read_with_what_they_may_do() {
+    fn users_are_parsed_with_their_permissions() {
         let token = token_text(&of_token("t"));
         let text = format!("[users.a]\ntoken = '{token}'\ntenants = ['x']\nmay = ['write', 'read']");
         let users = Users::parse(&text).unwrap();
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_and_no_secret_is_repeated() {
+    fn errors_name_the_problem_without_revealing_secrets() {
         for (text, expected) in [
             (
                 "[users.a]\npassword = 'hush'\ntenants = ['x']\nmay = ['read']",

@@ -144,7 +144,7 @@ mod tests {
     use crate::runtime::exec::Exec;
 
     #[test]
-    fn watermarks_are_passed_by_percent_and_by_what_waits_in_the_spool() {
+    fn watermarks_depend_on_disk_usage_and_the_spool_backlog() {
         let disk = Disk { retention_percent: 85, ..Disk::default() };
         let at = |percent: u64, spool: u64| watermark(&disk, Usage { used: percent, total: 100, spool });
         assert_eq!(at(84, 0), Watermark::Free);
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_whose_size_is_stated_is_not_looked_at() {
+    fn a_disk_with_a_configured_size_is_not_measured() {
         let nowhere = Path::new("/no/such/folder");
         let of = |exec: Exec| Usage::of(&exec, nowhere, 7);
         assert_eq!(of(Exec::inline().over_disk(100)).unwrap(), Usage { used: 0, total: 100, spool: 7 });

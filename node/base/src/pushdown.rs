@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn line_filters_become_searches_of_blocks() {
+    fn line_filters_are_pushed_down_to_block_scans() {
         check(r#"{a="b"}"#, true, &["", "x"], &[]);
         check(r#"{a="b"} |= "x" != "y""#, true, &["x"], &["xy", ""]);
         check(r#"{a="b"} |= "x" or "z" |~ "^[xz]$""#, true, &["x", "z"], &["xz", "y"]);
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_of_chunks_are_asked_for_all_that_has_literals() {
+    fn bloom_filters_are_used_for_filters_with_required_literals() {
         for (query, asks) in [
             (r#"{a="b"}"#, false),
             (r#"{a="b"} |= "abc""#, false),
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn what_blocks_are_not_searched_for_is_left_to_the_pipeline() {
+    fn filters_that_are_not_pushed_down_stay_in_the_pipeline() {
         check(r#"{a="b"} |= ip("1.2.3.4") |= "x""#, false, &["x"], &["1.2.3.4"]);
         check(r#"{a="b"} |> "<_> y""#, false, &["anything"], &[]);
         check(r#"{a="b"} | line_format "z" |= "x""#, true, &["anything"], &[]);

@@ -17,13 +17,13 @@ use super::rpc::{message, methods};
 use super::{Cluster, lock};
 
 /// The timeout of a call to one node.
-const CALL: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to keep retrying, because the first node may still be starting.
 pub const PATIENCE: Duration = Duration::from_secs(20);
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The cluster key, and each node's name, address and liveness.
-type Answer = (String, Vec<(String, String, bool)>);
+type InvitationResponse = (String, Vec<(String, String, bool)>);
 
 /// The response to a valid invitation.
 #[derive(Clone, Debug)]
@@ -50,7 +50,7 @@ impl Handler for InvitationHandler {
             }
             let key = keys.active().expose();
             let member = |peer: &Peer| (peer.id.to_string(), peer.address.to_string(), peer.live);
-            let answer: Answer = (key, cluster.view().peers().values().map(member).collect());
+            let answer: InvitationResponse = (key, cluster.view().peers().values().map(member).collect());
             Ok(reply.send(message::encode(&answer)?).await?)
         })
     }
@@ -105,7 +105,7 @@ pub async fn ask(env: &Env, invitation: &Invitation, patience: Duration) -> Resu
         if Instant::now() >= until {
             return Err(JoinError::Unreachable(reasons.join("; ")));
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -120,14 +120,14 @@ async fn call(env: &Env, invitation: &Invitation, member: SocketAddr) -> Result<
     let time = Arc::new(CertificateTime(env.clock.clone()));
     let peers =
         Peers::open(socket, &identity, time, Arc::new(NoMethods)).map_err(|error| unusable(&error))?;
-    let answer = peers.call(member, methods::KEY, Bytes::new(), Instant::now() + CALL).await;
+    let answer = peers.call(member, methods::KEY, Bytes::new(), Instant::now() + CALL_TIMEOUT).await;
     peers.close().await;
     answer
 }
 
 fn read(answer: &Bytes, member: SocketAddr, invitation: &Invitation) -> Result<Admission, JoinError> {
     let malformed = |error: &dyn ToString| JoinError::Malformed(member, error.to_string());
-    let (key, members): Answer = message::decode(answer).map_err(|error| malformed(&error))?;
+    let (key, members): InvitationResponse = message::decode(answer).map_err(|error| malformed(&error))?;
     let key = key.parse::<ClusterKey>().map_err(|error| malformed(&error))?;
     if key.cluster_name() != invitation.cluster_name() {
         return Err(malformed(&"the key belongs to another cluster"));

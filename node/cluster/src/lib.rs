@@ -49,9 +49,9 @@ use self::failures::forgotten::Forgotten;
 use self::failures::liveness::Liveness;
 use self::failures::stopped::Stopped;
 use self::failures::unheard::Unheard;
-use self::failures::uptime::Awake;
+use self::failures::uptime::Uptime;
 use self::node_state::{NodeSettings, NodeState, NodeStateError};
-use self::reporting::status::Asked;
+use self::reporting::status::StatusCache;
 use self::rpc::methods::{self, Dispatch};
 
 /// A node's membership in its cluster.
@@ -69,7 +69,7 @@ pub struct Cluster {
     home: Arc<Mutex<NodeState>>,
     views: watch::Sender<Arc<View>>,
     running: Mutex<Running>,
-    asked: Asked,
+    asked: StatusCache,
     /// Set if the node finds its peers through `cluster.peers`.
     discovery: Option<Arc<Discovery>>,
     /// Whether other nodes were known before this node started.
@@ -77,7 +77,7 @@ pub struct Cluster {
     /// Whether any other node has been seen since.
     heard: AtomicBool,
     unheard: Arc<Unheard>,
-    awake: Mutex<Awake>,
+    awake: Mutex<Uptime>,
     forgotten: Arc<Forgotten>,
     stopped: Stopped,
     /// Why this node must stop, once another instance of it has taken its place.
@@ -92,8 +92,8 @@ struct Running {
     /// When the view last changed.
     changed: Option<Instant>,
     was_ready: bool,
-    keeper: Option<AbortHandle>,
-    beside: Vec<AbortHandle>,
+    membership_handle: Option<AbortHandle>,
+    background_tasks: Vec<AbortHandle>,
     /// A message that explains why the node is not in the ring yet.
     waiting: String,
 }
@@ -107,7 +107,7 @@ impl Cluster {
     /// advertise cannot be determined.
     pub async fn open(env: &Env, config: &Config) -> Result<Option<Arc<Self>>> {
         let meant = config.cluster.meant()?;
-        let Some(home) = open_home(env, config, &meant).await? else { return Ok(None) };
+        let Some(home) = open_node_state(env, config, &meant).await? else { return Ok(None) };
         let time = CertificateTime(env.clock.clone());
         let identity = identity(home.keys(), home.name(), &time)?;
         let methods = Arc::new(Dispatch::default());
@@ -174,26 +174,26 @@ impl Cluster {
             home,
             views: watch::Sender::new(Arc::default()),
             running: Mutex::default(),
-            asked: Asked::default(),
+            asked: StatusCache::default(),
             discovery,
             knew_others,
             heard: AtomicBool::new(false),
             unheard,
-            awake: Mutex::new(Awake::new(Instant::now())),
+            awake: Mutex::new(Uptime::new(Instant::now())),
             superseded: watch::Sender::new(None),
         })))
     }
 
     /// Starts gossip in the background.
     pub fn start(self: &Arc<Self>) {
-        let keeper = tokio::spawn(membership_task::run(
+        let membership_handle = tokio::spawn(membership_task::run(
             Arc::downgrade(self),
             self.peers.clone(),
             self.settings.clone(),
             self.discovery.clone(),
         ));
         lock(&self.running).since = Some(Instant::now());
-        lock(&self.running).keeper = Some(keeper.abort_handle());
+        lock(&self.running).membership_handle = Some(membership_handle.abort_handle());
         self.run_beside(membership_task::renew(Arc::downgrade(self)));
         self.run_beside(membership_task::look(Arc::downgrade(self)));
         let clones = CloneWatch {
@@ -237,7 +237,7 @@ impl Cluster {
     /// Runs a background task for as long as gossip runs.
     pub fn run_beside(&self, task: impl Future<Output = ()> + Send + 'static) {
         let task = tokio::spawn(task);
-        lock(&self.running).beside.push(task.abort_handle());
+        lock(&self.running).background_tasks.push(task.abort_handle());
     }
 
     /// Stops gossip and RPC, drops the handlers, and notifies the other nodes so that they do not wait for responses.
@@ -250,12 +250,13 @@ impl Cluster {
     }
 
     fn end(&self) {
-        let Running { membership, keeper, beside, .. } = std::mem::take(&mut *lock(&self.running));
+        let Running { membership, membership_handle, background_tasks, .. } =
+            std::mem::take(&mut *lock(&self.running));
         drop(membership);
-        if let Some(keeper) = keeper {
-            keeper.abort();
+        if let Some(membership_handle) = membership_handle {
+            membership_handle.abort();
         }
-        beside.iter().for_each(AbortHandle::abort);
+        background_tasks.iter().for_each(AbortHandle::abort);
         self.methods.clear();
     }
 
@@ -400,7 +401,7 @@ impl Cluster {
     /// Announces that this node has the data of its token ranges and can serve queries.
     pub async fn set_active(&self) {
         let membership = lock(&self.running).membership.clone();
-        let joins = self.myself(&self.view()).is_some_and(|me| me.profile.state == State::Joining);
+        let joins = self.own_peer(&self.view()).is_some_and(|me| me.profile.state == State::Joining);
         if let Some(membership) = membership.filter(|_| joins) {
             membership.set_state(State::Active).await;
         }
@@ -419,7 +420,7 @@ impl Cluster {
         self.settings.incarnation
     }
 
-    fn myself<'a>(&self, view: &'a View) -> Option<&'a Peer> {
+    fn own_peer<'a>(&self, view: &'a View) -> Option<&'a Peer> {
         view.peer(self.me()).filter(|me| me.incarnation == self.settings.incarnation)
     }
 }
@@ -437,11 +438,11 @@ fn identity(keys: &KeySet, name: &NodeId, time: &CertificateTime) -> Result<Iden
     Ok(Identity::mint_with(keys, name, Duration::from_secs(now.as_secs()) + VALIDITY)?)
 }
 
-async fn open_home(env: &Env, config: &Config, meant: &Meant) -> Result<Option<NodeState>> {
+async fn open_node_state(env: &Env, config: &Config, meant: &Meant) -> Result<Option<NodeState>> {
     let mut wish = NodeSettings {
         join: meant.join.clone(),
         name: meant.name.clone(),
-        fresh_name: node_state::fresh_name(&machine(), StdRng::seed_from_u64(env.seed).random()),
+        fresh_name: node_state::fresh_name(&host_name(), StdRng::seed_from_u64(env.seed).random()),
         now: u64::try_from(env.clock.now() / 1_000_000_000).unwrap_or_default(),
     };
     let (dir, settings) = (env.data_dir.clone(), config.cluster.clone());
@@ -480,10 +481,10 @@ async fn claim_identity(
     let mut addresses = home.addresses().to_vec();
     addresses.retain(|address| *address != own || is_foreign);
     clone::ensure_not_running(peers, home.name(), &addresses).await?;
-    Ok(env.exec.run(Lane::Disk, move || home.keep_addresses(vec![own]).map(|()| home)).await?)
+    Ok(env.exec.run(Lane::Disk, move || home.save_addresses(vec![own]).map(|()| home)).await?)
 }
 
-fn machine() -> String {
+fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 

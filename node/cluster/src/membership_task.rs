@@ -21,14 +21,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::discovery::{Discovery, is_displaced};
-use super::failures::uptime::LOOK_EVERY;
+use super::failures::uptime::CHECK_INTERVAL;
 use super::rpc::methods;
 use super::{Cluster, lock};
 
 /// The timeout of a call to one node.
-const CALL: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay before retrying after all seeds have failed. The endpoint also has its own backoff for each.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// How often the certificate is renewed. It is valid for a year from the wall clock's time of its creation.
 const RENEW_EVERY: Duration = Duration::from_secs(10 * 60);
@@ -55,7 +55,7 @@ pub(super) async fn renew(cluster: Weak<Cluster>) {
 /// Detects pauses of this node.
 pub(super) async fn look(cluster: Weak<Cluster>) {
     loop {
-        sleep(LOOK_EVERY).await;
+        sleep(CHECK_INTERVAL).await;
         let Some(cluster) = cluster.upgrade() else { return };
         cluster.awake_for();
     }
@@ -74,7 +74,7 @@ pub(super) async fn run(
         Membership::start_discovering(&peers, Settings { seeds: Vec::new(), ..settings }, permission).await
     } else {
         if settings.profile.tokens.is_empty() && !settings.seeds.is_empty() {
-            reach_somebody(&cluster, &peers, &settings.seeds).await;
+            contact_seeds(&cluster, &peers, &settings.seeds).await;
         }
         Membership::start(&peers, settings).await
     };
@@ -103,11 +103,11 @@ pub(super) async fn run(
 }
 
 /// Calls the seeds in turn until one responds.
-async fn reach_somebody(cluster: &Weak<Cluster>, peers: &Peers, seeds: &[SocketAddr]) {
+async fn contact_seeds(cluster: &Weak<Cluster>, peers: &Peers, seeds: &[SocketAddr]) {
     loop {
         let mut reasons = Vec::new();
         for seed in seeds {
-            match peers.call(*seed, methods::STATUS, Bytes::new(), Instant::now() + CALL).await {
+            match peers.call(*seed, methods::STATUS, Bytes::new(), Instant::now() + CALL_TIMEOUT).await {
                 Ok(_) | Err(CallError::Refused { .. }) => return note(cluster, String::new()),
                 // The reason was already reported.
                 Err(CallError::BackingOff { .. }) => {}
@@ -117,7 +117,7 @@ async fn reach_somebody(cluster: &Weak<Cluster>, peers: &Peers, seeds: &[SocketA
         if !reasons.is_empty() {
             note(cluster, format!("no other node of the cluster is reachable: {}", reasons.join("; ")));
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -133,7 +133,7 @@ fn note(cluster: &Weak<Cluster>, waiting: String) {
 
 impl Cluster {
     pub(super) async fn on_view(&self, view: Arc<View>) {
-        let me = self.myself(&view).map(|me| me.profile.clone()).unwrap_or_default();
+        let me = self.own_peer(&view).map(|me| me.profile.clone()).unwrap_or_default();
         let others = view.peers().values().filter(|peer| peer.id != *self.me());
         let (left, there): (Vec<_>, Vec<_>) = others.partition(|peer| peer.profile.state == State::Left);
         lock(&self.running).changed = Some(Instant::now());
@@ -161,11 +161,11 @@ impl Cluster {
             State::Left => Some(Vec::new()),
             _ => Some(me.tokens).filter(|tokens| !tokens.is_empty()),
         };
-        self.keep(tokens, others, there, left).await;
+        self.save_state(tokens, others, there, left).await;
     }
 
     /// Saves the changed state. A write error is not fatal, and the next change retries.
-    async fn keep(
+    async fn save_state(
         &self,
         tokens: Option<Vec<Token>>,
         others: BTreeSet<NodeId>,

@@ -17,26 +17,26 @@ use super::rpc::methods;
 use super::{Cluster, advertised, lock, node_state};
 
 /// A node's data directory and settings.
-pub(super) struct Place {
+pub(super) struct NodeSetup {
     pub(super) dir: TempDir,
     pub(super) flags: Vec<(String, String)>,
 }
 
-impl Place {
+impl NodeSetup {
     fn new(flags: &[(&str, &str)]) -> Self {
         let flags = flags.iter().map(|(key, value)| (format!("cluster.{key}"), (*value).to_owned()));
-        Place { dir: tempfile::tempdir().unwrap(), flags: flags.collect() }
+        NodeSetup { dir: tempfile::tempdir().unwrap(), flags: flags.collect() }
     }
 
     /// The first node of a cluster, on a port that is reused after restarts.
     pub(super) fn founder() -> Self {
-        let place = Place::new(&[("peer_listen", "127.0.0.1:0")]);
+        let place = NodeSetup::new(&[("peer_listen", "127.0.0.1:0")]);
         node_state::found(place.dir.path()).unwrap();
         place
     }
 
     pub(super) fn joining(token: &str) -> Self {
-        Place::new(&[("peer_listen", "127.0.0.1:0"), ("join", token)])
+        NodeSetup::new(&[("peer_listen", "127.0.0.1:0"), ("join", token)])
     }
 
     async fn open(&self) -> anyhow::Result<Option<Arc<Cluster>>> {
@@ -93,17 +93,17 @@ fn placed(view: &View, count: usize) -> bool {
 }
 
 #[tokio::test]
-async fn a_node_without_a_key_stands_alone() {
-    assert!(Place::new(&[]).open().await.unwrap().is_none());
+async fn a_node_without_a_key_runs_standalone() {
+    assert!(NodeSetup::new(&[]).open().await.unwrap().is_none());
 }
 
 #[tokio::test]
-async fn members_find_each_other_and_come_back_with_their_tokens() {
-    let (a, port) = (Place::founder(), "peer_listen");
+async fn nodes_discover_each_other_and_keep_their_tokens_across_restarts() {
+    let (a, port) = (NodeSetup::founder(), "peer_listen");
     let first = a.start().await;
     sees(&first, "itself placed", |view| placed(view, 1)).await;
     assert_eq!(first.waiting(), None);
-    let b = Place::joining(&a.token(first.address()));
+    let b = NodeSetup::joining(&a.token(first.address()));
     let second = b.start().await;
     for node in [&first, &second] {
         sees(node, "both placed", |view| placed(view, 2)).await;
@@ -120,7 +120,7 @@ async fn members_find_each_other_and_come_back_with_their_tokens() {
     for node in [first, second] {
         node.stop().await;
     }
-    let again = |place: &Place, address: SocketAddr| Place {
+    let again = |place: &NodeSetup, address: SocketAddr| NodeSetup {
         flags: vec![(format!("cluster.{port}"), address.to_string())],
         dir: TempDir::with_prefix_in("x", place.dir.path()).unwrap(),
     };
@@ -148,10 +148,10 @@ async fn members_find_each_other_and_come_back_with_their_tokens() {
 }
 
 #[tokio::test]
-async fn a_member_that_has_left_gives_its_tokens_up() {
-    let a = Place::founder();
+async fn a_node_that_has_left_releases_its_tokens() {
+    let a = NodeSetup::founder();
     let first = a.start().await;
-    let second = Place::joining(&a.token(first.address())).start().await;
+    let second = NodeSetup::joining(&a.token(first.address())).start().await;
     sees(&second, "both placed", |view| placed(view, 2)).await;
     second.set_state(State::Left).await;
     let given_up = async {
@@ -164,11 +164,11 @@ async fn a_member_that_has_left_gives_its_tokens_up() {
 }
 
 #[tokio::test]
-async fn a_joiner_that_reaches_nobody_takes_no_tokens_and_says_why() {
-    let stranger = Place::founder();
+async fn a_joining_node_that_reaches_no_peer_claims_no_tokens_and_reports_why() {
+    let stranger = NodeSetup::founder();
     let other = stranger.start().await;
     let key = ClusterKey::from_bytes([9; 32]).expose();
-    let joiner = Place::joining(&format!("{key}@{}", other.address())).start().await;
+    let joiner = NodeSetup::joining(&format!("{key}@{}", other.address())).start().await;
     waits(&joiner, "it belongs to another cluster").await;
     assert!(joiner.view().peers().is_empty());
 }
@@ -184,11 +184,11 @@ impl WallClock for SetClock {
 }
 
 #[tokio::test]
-async fn a_node_whose_clock_was_wrong_is_let_in_once_it_is_set_right() {
+async fn a_node_with_a_wrong_clock_joins_once_it_is_corrected() {
     const IN_1971: i64 = 365 * 86_400_000_000_000;
-    let founder = Place::founder();
+    let founder = NodeSetup::founder();
     let first = founder.start().await;
-    let place = Place::joining(&founder.token(first.address()));
+    let place = NodeSetup::joining(&founder.token(first.address()));
     let clock = Arc::new(SetClock(AtomicI64::new(IN_1971)));
     let env = Env { clock: clock.clone(), ..Env::system(place.dir.path().to_owned()) };
     let late = place.open_in(&env).await.unwrap().unwrap();
@@ -200,19 +200,19 @@ async fn a_node_whose_clock_was_wrong_is_let_in_once_it_is_set_right() {
 }
 
 #[tokio::test]
-async fn a_cluster_whose_certificates_have_all_run_out_starts_by_itself_and_lets_no_old_guest_in() {
+async fn a_cluster_restarts_after_all_certificates_expire_and_rejects_old_invitations() {
     const TWO_YEARS: i64 = 2 * 366 * 86_400_000_000_000;
     let clock = Arc::new(SetClock(AtomicI64::new(SystemClock.now())));
-    let env = |place: &Place| Env { clock: clock.clone(), ..Env::system(place.dir.path().to_owned()) };
-    let start = async |place: &Place| {
+    let env = |place: &NodeSetup| Env { clock: clock.clone(), ..Env::system(place.dir.path().to_owned()) };
+    let start = async |place: &NodeSetup| {
         let cluster = place.open_in(&env(place)).await.unwrap().unwrap();
         cluster.methods().register(&[methods::KEY], Arc::new(InvitationHandler(Arc::downgrade(&cluster))));
         cluster.start();
         cluster
     };
-    let mut a = Place::founder();
+    let mut a = NodeSetup::founder();
     let first = start(&a).await;
-    let mut b = Place::joining(&a.token(first.address()));
+    let mut b = NodeSetup::joining(&a.token(first.address()));
     let second = start(&b).await;
     for node in [&first, &second] {
         sees(node, "both placed", |view| placed(view, 2)).await;
@@ -247,8 +247,8 @@ async fn a_cluster_whose_certificates_have_all_run_out_starts_by_itself_and_lets
 }
 
 #[tokio::test]
-async fn a_dropped_cluster_gives_its_port_back() {
-    let mut place = Place::founder();
+async fn a_dropped_cluster_releases_its_port() {
+    let mut place = NodeSetup::founder();
     let address = place.start().await.address();
     place.flags = vec![("cluster.peer_listen".to_owned(), address.to_string())];
     let freed = async {
@@ -260,7 +260,7 @@ async fn a_dropped_cluster_gives_its_port_back() {
 }
 
 #[test]
-fn the_advertised_address_is_the_operators_the_sockets_or_that_on_the_way() {
+fn the_advertised_address_comes_from_the_setting_the_socket_or_the_route() {
     let check = |listen: &str, advertise: &str, seed: &str, expected: &str| {
         let flags = [("peer_listen", listen), ("advertise", advertise)];
         let flags = flags.map(|(key, value)| (format!("cluster.{key}"), value.to_owned()));

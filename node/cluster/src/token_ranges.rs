@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_joined_and_those_past_the_end_cut() {
+    fn ranges_are_merged_and_wrapping_ranges_are_split() {
         let ranges = |of: &[TokenRange]| TokenRangeSet::of(of.iter().copied()).ranges();
         assert_eq!(ranges(&[range(11, 20), range(5, 10)]), [range(5, 20)]);
         assert_eq!(ranges(&[range(9, 3)]), [range(0, 3), range(9, u64::MAX)]);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_is_where_its_token_is() {
+    fn a_stream_belongs_to_the_range_of_its_token() {
         let share = TokenRangeSet::of([range(5, 5)]);
         let stream = |token: u64| StreamId(u128::from(token) << 64 | 7);
         assert!(share.holds(stream(5)) && !share.holds(stream(4)) && !share.holds(stream(6)));
@@ -135,7 +135,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_share_holds_what_its_ranges_hold(
+        fn a_set_contains_exactly_the_tokens_of_its_ranges(
             ranges in prop::collection::vec((any::<u8>(), any::<u8>()), 0..8), token in any::<u8>(),
         ) {
             let wide = |n: u8| u64::from(n) << 56;

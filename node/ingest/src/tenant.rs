@@ -88,7 +88,7 @@ mod tests {
         );
     }
 
-    fn check_refused(header: Option<&str>, status: u16, text: &str) {
+    fn check_rejected(header: Option<&str>, status: u16, text: &str) {
         check(header, Err((status, text)), Err((status, text)));
     }
 
@@ -102,14 +102,14 @@ mod tests {
     }
 
     #[test]
-    fn names_have_rules() {
-        check_refused(None, 401, "no org id");
-        check_refused(Some(""), 401, "no org id");
-        check_refused(Some("a b"), 400, "tenant ID 'a b' contains unsupported character ' '");
-        check_refused(Some("a/b"), 400, "tenant ID 'a/b' contains unsupported character '/'");
-        check_refused(Some("."), 400, "tenant ID is '.' or '..'");
-        check_refused(Some("a|.."), 400, "tenant ID is '.' or '..'");
-        check_refused(Some(&"a".repeat(151)), 400, "tenant ID is too long: max 150 characters");
+    fn tenant_names_are_validated() {
+        check_rejected(None, 401, "no org id");
+        check_rejected(Some(""), 401, "no org id");
+        check_rejected(Some("a b"), 400, "tenant ID 'a b' contains unsupported character ' '");
+        check_rejected(Some("a/b"), 400, "tenant ID 'a/b' contains unsupported character '/'");
+        check_rejected(Some("."), 400, "tenant ID is '.' or '..'");
+        check_rejected(Some("a|.."), 400, "tenant ID is '.' or '..'");
+        check_rejected(Some(&"a".repeat(151)), 400, "tenant ID is too long: max 150 characters");
     }
 
     #[test]

@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn an_alert_fires_once_samples_came_for_as_long_as_it_waits() {
+    fn an_alert_fires_after_its_pending_period() {
         for (hold, keep, minutes, expected) in [
             (0, 0, "xx-", "FFr"),
             (2, 0, "xxxx-", "ppFFr"),
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_and_annotations_are_written_for_each_alert() {
+    fn labels_and_annotations_are_expanded_for_each_alert() {
         let group = Group { labels: labels(&[("team", "group"), ("site", "a")]), ..Group::default() };
         let rule = Rule {
             labels: labels(&[("team", "{{ $labels.app }}s"), ("app", ""), ("alertname", "no")]),
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_or_equal_alerts_are_refused() {
+    fn too_many_or_duplicate_alerts_are_rejected() {
         let (group, rule) = (Group { limit: 1, ..Group::default() }, rule(0, 0));
         let mut alerts = Alerts::new();
         evaluate((&group, &rule), &mut alerts, vec![sample("a", 1.0)], 1, "").unwrap();

@@ -11,7 +11,7 @@ use crate::evaluate::Line;
 use crate::{Labels, SECOND, cut};
 
 /// How far back to search for the last lines of an `absent_over_time` alert, ns.
-const SILENCE_LOOKED_BACK: i64 = 86_400 * SECOND;
+const ABSENCE_LOOKBACK: i64 = 86_400 * SECOND;
 /// The maximum size of an attached line, in bytes.
 pub const LINE_BYTES_MAX: usize = 1000;
 
@@ -45,7 +45,7 @@ impl Evidence {
             }));
         }
         let end = at.saturating_sub(leaf.range.offset).saturating_add(1);
-        let back = if is_silence { SILENCE_LOOKED_BACK } else { leaf.range.interval };
+        let back = if is_silence { ABSENCE_LOOKBACK } else { leaf.range.interval };
         Some(Evidence { log, start: end.saturating_sub(back), end })
     }
 
@@ -76,19 +76,19 @@ pub fn line(at: i64, text: &[u8]) -> Line {
     let mut chars =
         String::from_utf8_lossy(&text[..text.len().min(8 * LINE_BYTES_MAX)]).into_owned().into_bytes();
     if chars.contains(&0x1b) {
-        chars = without_colours(&chars);
+        chars = strip_ansi_colors(&chars);
     }
-    shown.extend(String::from_utf8_lossy(&chars).chars().map(|c| if is_unseen(c) { ' ' } else { c }));
+    shown.extend(String::from_utf8_lossy(&chars).chars().map(|c| if is_invisible(c) { ' ' } else { c }));
     Line { at, text: cut(shown.trim_end(), LINE_BYTES_MAX) }
 }
 
 /// Whether a character is a control character, a line separator or a bidirectional override.
-fn is_unseen(c: char) -> bool {
+fn is_invisible(c: char) -> bool {
     c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{2028}' | '\u{2029}')
 }
 
 /// Drops `ESC [ … letter`.
-fn without_colours(text: &[u8]) -> Vec<u8> {
+fn strip_ansi_colors(text: &[u8]) -> Vec<u8> {
     let mut kept = Vec::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.iter().position(|byte| *byte == 0x1b) {
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lines_are_those_that_the_alert_counted() {
+    fn the_evidence_query_selects_the_lines_that_the_alert_counted() {
         check(
             r#"sum by (ip) (count_over_time({a="b"} |= "x" | json ip="c.ip" [5m])) > 10"#,
             &[("ip", "1.2.3.4")],
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_shown_without_what_controls_a_terminal() {
+    fn evidence_lines_have_no_terminal_control_sequences() {
         for (text, expected) in [
             (&b"\x1b[31;1mred\x1b[0m\tand\r\n"[..], "red and"),
             (b"a\x1b]0;title\x07b", "a]0;title b"),

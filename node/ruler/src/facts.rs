@@ -18,11 +18,11 @@ use crate::state::GroupState;
 use crate::{Labels, SECOND, late};
 
 /// How long a fact is kept after its last update, ns. It is longer than any reasonable repeat interval.
-const KEPT_FOR: i64 = 30 * 86_400 * SECOND;
+const ENTRY_TTL: i64 = 30 * 86_400 * SECOND;
 /// How far a complete result ranks ahead of a partial one for the same time, ns.
 const COMPLETE_LEAD: i64 = 1_000_000;
 /// How long a silence is remembered after its end, ns.
-const SILENCE_KEPT_FOR: i64 = 5 * 86_400 * SECOND;
+const ENDED_SILENCE_TTL: i64 = 5 * 86_400 * SECOND;
 /// The most bytes of ended silences that are kept for one tenant: some thousand of the usual size.
 const ENDED_SILENCE_BYTES_MAX: usize = 2 << 20;
 
@@ -261,7 +261,7 @@ impl Facts {
         if state.is_unsure()
             && self.group(key).map(GroupState::outcome).unwrap_or_default() == state.outcome()
         {
-            return now.saturating_sub(KEPT_FOR / 2);
+            return now.saturating_sub(ENTRY_TTL / 2);
         }
         match state.rules.iter().map(|rule| rule.evaluated_at).fold(state.evaluated_at, i64::max) {
             0 => now,
@@ -283,9 +283,9 @@ impl Facts {
     /// Removes expired facts.
     pub fn forget(&mut self, now: i64) {
         self.0.retain(|_, fact| match &fact.what {
-            What::Silence(silence) => now.saturating_sub(silence.ends_at) <= SILENCE_KEPT_FOR,
+            What::Silence(silence) => now.saturating_sub(silence.ends_at) <= ENDED_SILENCE_TTL,
             What::Late(_) => now.saturating_sub(fact.at) <= late::KNOWN_FOR,
-            _ => now.saturating_sub(fact.at) <= KEPT_FOR,
+            _ => now.saturating_sub(fact.at) <= ENTRY_TTL,
         });
         self.limit_ended_silences(now);
     }
@@ -327,7 +327,7 @@ mod tests {
     use proptest::prelude::Strategy;
     use proptest::{prop_assert, prop_assert_eq, proptest};
 
-    use super::{Fact, Facts, Key, SILENCE_KEPT_FOR, Told, What};
+    use super::{ENDED_SILENCE_TTL, Fact, Facts, Key, Told, What};
     use crate::SECOND;
     use crate::evaluate::{Sample, evaluate};
     use crate::group::{Group, Rule};
@@ -350,14 +350,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_members_know_together_depends_on_no_order(a in facts(), b in facts(), c in facts()) {
+        fn merging_alert_state_is_order_independent(a in facts(), b in facts(), c in facts()) {
             prop_assert_eq!(both(&a, &b), both(&b, &a));
             prop_assert_eq!(both(&both(&a, &b), &c), both(&a, &both(&b, &c)));
             prop_assert_eq!(both(&a, &b).digest(), both(&b, &a).digest());
         }
 
         #[test]
-        fn the_news_are_enough(a in facts(), b in facts()) {
+        fn applying_a_delta_equals_a_full_merge(a in facts(), b in facts()) {
             let theirs: Vec<_> = b.iter().map(|(key, fact)| (key.clone(), fact.clone())).collect();
             let mut told = b.clone();
             let is_new = told.learn(a.news(&theirs));
@@ -368,21 +368,21 @@ mod tests {
     }
 
     #[test]
-    fn a_later_fact_counts_whatever_the_clock_says() {
+    fn a_later_write_wins_regardless_of_the_clock() {
         let key = Key::Silence { tenant: "t".into(), id: "1".into() };
         let silence = |ends_at| What::Silence(Silence { ends_at, ..Silence::default() });
         let mut facts = Facts::default();
         facts.put(key.clone(), silence(5), 100, 1);
         facts.put(key.clone(), silence(6), 50, 1);
         assert_eq!(facts.get(&key), Some(&Fact { at: 101, by: 1, what: silence(6) }));
-        facts.forget(6 + SILENCE_KEPT_FOR);
+        facts.forget(6 + ENDED_SILENCE_TTL);
         assert_eq!(facts.silences("t").count(), 1);
-        facts.forget(7 + SILENCE_KEPT_FOR);
+        facts.forget(7 + ENDED_SILENCE_TTL);
         assert!(facts.is_empty());
     }
 
     #[test]
-    fn who_could_not_tell_does_not_undo_what_another_found_out_before() {
+    fn a_partial_evaluation_does_not_overwrite_a_concurrent_complete_one() {
         let key = Key::Group { tenant: "t".into(), namespace: "n".into(), group: "g".into() };
         let put = |facts: &Facts, health, now| {
             let (mut facts, rules) = (facts.clone(), vec![RuleState { health, ..RuleState::default() }]);

@@ -52,7 +52,7 @@ pub fn missed(expr: &Expr, hold: i64, late: &[Late], at: i64, interval: i64) -> 
     let interval = interval.max(1);
     let mut leaves = Vec::new();
     let Expr::Sample(sample) = expr else { return None };
-    if !gains(sample, &mut leaves) {
+    if !can_gain_series(sample, &mut leaves) {
         return None;
     }
     // Round a time up or down to an evaluation time.
@@ -65,7 +65,7 @@ pub fn missed(expr: &Expr, hold: i64, late: &[Late], at: i64, interval: i64) -> 
         let selector = Selector::compile(&leaf.range.log.selector).ok()?;
         for lines in late {
             let first = after(lines.from.saturating_add(leaf.range.offset));
-            if first >= at || first > lines.came_at || !is_asked(&selector, lines) {
+            if first >= at || first > lines.came_at || !is_selected(&selector, lines) {
                 continue;
             }
             let last = lines.to.saturating_add(leaf.range.offset).saturating_add(leaf.range.interval - 1);
@@ -83,7 +83,7 @@ pub fn missed(expr: &Expr, hold: i64, late: &[Late], at: i64, interval: i64) -> 
 /// of such a rule must be repeated. `interval` and `query_offset` are those of its group, in ns.
 pub fn has_short_window(expr: &Expr, interval: i64, query_offset: i64) -> bool {
     let (mut leaves, needed) = (Vec::new(), interval.saturating_add(SETTLE).saturating_sub(query_offset));
-    matches!(expr, Expr::Sample(sample) if gains(sample, &mut leaves))
+    matches!(expr, Expr::Sample(sample) if can_gain_series(sample, &mut leaves))
         && leaves.iter().any(|leaf| leaf.range.interval.saturating_add(leaf.range.offset) < needed)
 }
 
@@ -93,7 +93,7 @@ pub fn evaluations_since(since: i64, at: i64, interval: i64) -> Option<(i64, i64
     (count > 0).then(|| (at.saturating_sub(count.saturating_mul(interval)), at.saturating_sub(interval)))
 }
 
-fn is_asked(selector: &Selector, lines: &Late) -> bool {
+fn is_selected(selector: &Selector, lines: &Late) -> bool {
     lines.labels.as_ref().is_none_or(|labels| {
         let pairs: Vec<(&str, &str)> =
             labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
@@ -102,18 +102,18 @@ fn is_asked(selector: &Selector, lines: &Late) -> bool {
 }
 
 /// Whether additional lines can add a series to the result of an expression. Also collects its range aggregations.
-pub(crate) fn gains<'e>(sample: &'e SampleExpr, leaves: &mut Vec<&'e RangeAggregation>) -> bool {
+pub(crate) fn can_gain_series<'e>(sample: &'e SampleExpr, leaves: &mut Vec<&'e RangeAggregation>) -> bool {
     match sample {
         SampleExpr::Range(range) => {
             leaves.push(range);
             range.op != RangeOp::AbsentOverTime
         }
-        SampleExpr::Vector(vector) => gains(&vector.inner, leaves),
-        SampleExpr::LabelReplace(replace) => gains(&replace.inner, leaves),
+        SampleExpr::Vector(vector) => can_gain_series(&vector.inner, leaves),
+        SampleExpr::LabelReplace(replace) => can_gain_series(&replace.inner, leaves),
         SampleExpr::Binary(binary) => {
             !matches!(binary.op, BinaryOp::Less | BinaryOp::LessEqual)
-                && gains(&binary.lhs, leaves)
-                && gains(&binary.rhs, leaves)
+                && can_gain_series(&binary.lhs, leaves)
+                && can_gain_series(&binary.rhs, leaves)
         }
         SampleExpr::Literal(_) | SampleExpr::VectorLiteral(_) => true,
     }
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn only_moments_that_missed_lines_are_looked_at_again() {
+    fn only_evaluations_that_missed_lines_are_repeated() {
         let minutes = |expr: &str, hold: i64, late: Late| {
             let found = missed(&parse(expr).unwrap(), hold * MINUTE, &[late], 100 * MINUTE, MINUTE);
             found.map(|(from, to)| (from / MINUTE, to / MINUTE))
@@ -249,7 +249,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_time_is_too_strange(from: i64, to: i64, came_at: i64, at: i64, interval: i64, hold in 0..i64::MAX) {
+        fn the_range_of_missed_evaluations_is_valid_for_any_timestamps(from: i64, to: i64, came_at: i64, at: i64, interval: i64, hold in 0..i64::MAX) {
             let expr = parse(r#"count_over_time({app="a"}[5m]) > 0"#).unwrap();
             let late = Late { labels: None, from, to, came_at };
             if let Some((first, last)) = missed(&expr, hold, &[late], at, interval) {
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_have_fired_fires_once_under_its_own_time() {
+    fn a_missed_alert_fires_once_with_its_original_time() {
         let (mut state, late) = caught_up(0, &[10, 11], &[10, 11, 12, 20, 21, 30], 40);
         assert_eq!(
             late,
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn what_still_goes_on_is_no_late_alert_but_has_gone_on_for_longer() {
+    fn late_lines_backdate_an_active_alert_instead_of_adding_one() {
         let (state, late) = caught_up(5, &[49, 50], &(40..=50).collect::<Vec<_>>(), 50);
         let alert = state.alerts.values().next().unwrap();
         assert!(late.is_empty(), "{late:?}");
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_on_and_came_after_the_last_look_is_one_alert() {
+    fn late_lines_for_an_ongoing_condition_create_one_firing_alert() {
         let (state, late) = caught_up(5, &[], &(40..=50).collect::<Vec<_>>(), 50);
         let phases: Vec<Phase> = state.alerts.values().map(|alert| alert.phase).collect();
         assert_eq!((phases, late), (vec![Phase::Firing], Vec::new()));

@@ -80,7 +80,7 @@ mod tests {
     use super::{cut, rfc3339};
 
     #[test]
-    fn times_and_cuts_are_for_people() {
+    fn times_are_formatted_as_rfc3339_and_text_is_truncated_with_an_ellipsis() {
         assert_eq!(rfc3339(1_700_000_000_123_456_789), "2023-11-14T22:13:20.123Z");
         assert_eq!(rfc3339(-1), "1969-12-31T23:59:59.999Z");
         assert_eq!(cut("héllo", 6), "héllo");

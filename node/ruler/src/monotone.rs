@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn absence_ratios_and_upper_bounds_are_not() {
+    fn absence_ratios_and_upper_bounds_are_not_monotone() {
         for query in [
             r#"absent_over_time({a="b"}[1m])"#,
             "sum(N) < 5",

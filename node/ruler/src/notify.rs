@@ -229,14 +229,14 @@ mod tests {
     }
 
     /// Checks once a minute and records the notifications: `+a` means firing, and `-a` resolved.
-    fn story(
+    fn notification_history(
         wish: &Wish,
         silences: &[&Silence],
         minutes: i64,
         alerts: impl Fn(i64) -> Vec<Alert>,
     ) -> Vec<String> {
         let mut known: BTreeMap<Vec<(String, String)>, Told> = BTreeMap::new();
-        let mut story = Vec::new();
+        let mut notification_history = Vec::new();
         for minute in 0..minutes {
             let alerts = alerts(minute);
             let all = due(wish, alerts.iter(), silences, |group| known.get(group).cloned(), minute * MINUTE);
@@ -246,12 +246,12 @@ mod tests {
                 };
                 let text = names('+', &firing) + &names('-', &resolved);
                 if !text.is_empty() {
-                    story.push(format!("{minute}{text}"));
+                    notification_history.push(format!("{minute}{text}"));
                 }
                 known.insert(group, told);
             }
         }
-        story
+        notification_history
     }
 
     fn wish(wait: i64, interval: i64, repeat: i64) -> Wish {
@@ -273,25 +273,28 @@ mod tests {
     }
 
     #[test]
-    fn each_change_is_told_once_and_what_goes_on_is_repeated() {
-        assert_eq!(story(&wish(0, 5, 20), &[], 60, two), ["1+a", "6+a+b", "11+b-a", "30-b"]);
-        assert_eq!(story(&wish(2, 5, 8), &[], 60, two), ["3+a+b", "9+b-a", "17+b", "25+b", "30-b"]);
+    fn each_change_is_notified_once_and_firing_alerts_are_repeated() {
+        assert_eq!(notification_history(&wish(0, 5, 20), &[], 60, two), ["1+a", "6+a+b", "11+b-a", "30-b"]);
+        assert_eq!(
+            notification_history(&wish(2, 5, 8), &[], 60, two),
+            ["3+a+b", "9+b-a", "17+b", "25+b", "30-b"]
+        );
         let firing_only = Wish { firing_only: true, ..wish(0, 5, 60) };
-        assert_eq!(story(&firing_only, &[], 60, two), ["1+a", "6+a+b"]);
+        assert_eq!(notification_history(&firing_only, &[], 60, two), ["1+a", "6+a+b"]);
     }
 
     #[test]
     fn an_alert_that_is_resolved_before_its_first_notification_is_still_reported() {
         let short =
             |minute: i64| Vec::from_iter((minute > 0).then(|| alert("A", "a", 1, (minute > 1).then_some(2))));
-        assert_eq!(story(&wish(5, 5, 60), &[], 30, short), ["6+a", "11-a"]);
+        assert_eq!(notification_history(&wish(5, 5, 60), &[], 30, short), ["6+a", "11-a"]);
         let firing_only = Wish { firing_only: true, ..wish(5, 5, 60) };
-        assert_eq!(story(&firing_only, &[], 30, short), ["6+a"]);
+        assert_eq!(notification_history(&firing_only, &[], 30, short), ["6+a"]);
         let behind = |minute| [vec![alert("A", "b", 0, None)], short(minute)].concat();
-        assert_eq!(story(&wish(0, 5, 60), &[], 30, behind), ["0+b", "5+b-a"]);
+        assert_eq!(notification_history(&wish(0, 5, 60), &[], 30, behind), ["0+b", "5+b-a"]);
         let matchers = Matcher::read_all(r#"app="a""#).unwrap();
         let silence = Silence { matchers, ends_at: 3 * MINUTE, ..Silence::default() };
-        assert_eq!(story(&wish(0, 5, 60), &[&silence], 30, behind), ["0+b"]);
+        assert_eq!(notification_history(&wish(0, 5, 60), &[&silence], 30, behind), ["0+b"]);
     }
 
     #[test]
@@ -305,25 +308,25 @@ mod tests {
             vec![again, alert("A", "b", 0, None)]
         };
         let firing_only = Wish { firing_only: true, ..wish(0, 5, 60) };
-        assert_eq!(story(&firing_only, &[], 30, alerts), ["0+a+b", "20+b+a"]);
+        assert_eq!(notification_history(&firing_only, &[], 30, alerts), ["0+a+b", "20+b+a"]);
     }
 
     #[test]
-    fn alerts_of_different_groups_go_apart_and_silenced_ones_do_not_go() {
+    fn groups_are_notified_separately_and_silenced_alerts_are_not_sent() {
         let both = |_| vec![alert("A", "a", 0, None), alert("B", "b", 0, None)];
-        assert_eq!(story(&wish(0, 5, 60), &[], 3, both), ["0+a", "0+b"]);
+        assert_eq!(notification_history(&wish(0, 5, 60), &[], 3, both), ["0+a", "0+b"]);
         let silence = Silence {
             matchers: Matcher::read_all(r#"app="a""#).unwrap(),
             ends_at: 10 * MINUTE,
             ..Silence::default()
         };
-        assert_eq!(story(&wish(0, 5, 60), &[&silence], 20, both), ["0+b", "10+a"]);
+        assert_eq!(notification_history(&wish(0, 5, 60), &[&silence], 20, both), ["0+b", "10+a"]);
         let when = Wish { when: Matcher::read_all(r#"alertname="B""#).unwrap(), ..wish(0, 5, 60) };
-        assert_eq!(story(&when, &[], 3, both), ["0+b"]);
+        assert_eq!(notification_history(&when, &[], 3, both), ["0+b"]);
         let mut together = wish(0, 5, 60);
         together.rhythm.group_by.clear();
-        assert_eq!(story(&together, &[], 3, both), ["0+a+b"]);
+        assert_eq!(notification_history(&together, &[], 3, both), ["0+a+b"]);
         together.rhythm.group_by = vec!["...".into()];
-        assert_eq!(story(&together, &[], 3, both), ["0+a", "0+b"]);
+        assert_eq!(notification_history(&together, &[], 3, both), ["0+a", "0+b"]);
     }
 }

@@ -81,7 +81,7 @@ mod tests {
     use super::mend;
 
     #[test]
-    fn a_question_to_prometheus_is_known() {
+    fn promql_expressions_are_recognized() {
         for (expr, expected) in [
             (r#"absent(rate({app="a"}[5m]))"#, "`absent_over_time({…}[5m])`"),
             (r#"increase({app="a"}[5m]) > 3"#, "`count_over_time({…}[5m])`"),
@@ -106,7 +106,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_looked_through(text in "[a-z:{}\"`\\\\'#é (\\[>]{0,40}") {
+        fn promql_detection_never_panics(text in "[a-z:{}\"`\\\\'#é (\\[>]{0,40}") {
             mend(&text);
         }
     }

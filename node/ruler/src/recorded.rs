@@ -18,9 +18,9 @@ const ADDED: &str = r#"__recorded__, service_name="recorded", detected_level="un
 /// The maximum age of the last sample, as in Prometheus' lookback.
 const LOOKED_BACK: &str = "5m";
 /// The maximum depth to which recorded series are inlined.
-const SPELT_DEEP: usize = 8;
+const INLINE_DEPTH_MAX: usize = 8;
 /// The maximum size of a query with its recorded series inlined, in bytes.
-const SPELT_BYTES_MAX: usize = 64 << 10;
+const INLINED_BYTES_MAX: usize = 64 << 10;
 /// Range functions that need no unwrapped value.
 const COUNTING: [&str; 2] = ["count_over_time", "absent_over_time"];
 
@@ -33,7 +33,7 @@ pub fn line(value: f64) -> String {
 /// times at which nothing was recorded yet. `rules` maps series names to expressions.
 pub fn spelt_out(expr: &str, rules: &BTreeMap<String, String>) -> String {
     let mut expr = expr.to_owned();
-    for _ in 0..SPELT_DEEP {
+    for _ in 0..INLINE_DEPTH_MAX {
         let spelt = replaced(&expr, |name, _, after, out| {
             let rule = rules.get(name)?;
             // A name with a range or with label matchers cannot be inlined.
@@ -43,7 +43,7 @@ pub fn spelt_out(expr: &str, rules: &BTreeMap<String, String>) -> String {
             }
             is_whole.then_some(0)
         });
-        if spelt == expr || spelt.len() > SPELT_BYTES_MAX {
+        if spelt == expr || spelt.len() > INLINED_BYTES_MAX {
             break;
         }
         expr = spelt;
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recorded_name_becomes_its_stream() {
+    fn a_recorded_name_is_rewritten_to_a_query_of_its_stream() {
         let stream = |name: &str, more: &str| {
             format!("{{__recorded__=\"{name}\"{more}}} | logfmt value | drop {ADDED} | unwrap value")
         };
@@ -202,20 +202,20 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_recorded_yet_is_asked_for_itself() {
+    fn recorded_names_are_inlined_as_their_expressions() {
         let rules = [("a:x", r#"sum(rate({a="b"}[5m]))"#), ("a:y", "a:x * 2"), ("a:z", "a:z + a:z + 1")];
         let rules = rules.map(|(name, rule)| (name.to_owned(), rule.to_owned())).into();
         assert_eq!(spelt_out("a:y > 1", &rules), r#"((sum(rate({a="b"}[5m]))) * 2) > 1"#);
         let windows = r#"avg_over_time(a:x[1h]) > a:x{c="d"}"#;
         assert_eq!(spelt_out(windows, &rules), windows);
         assert!(
-            spelt_out("a:z", &rules).len() <= super::SPELT_BYTES_MAX,
+            spelt_out("a:z", &rules).len() <= super::INLINED_BYTES_MAX,
             "a series that asks for itself ends"
         );
     }
 
     #[test]
-    fn nothing_else_is_touched() {
+    fn expressions_without_recorded_names_are_unchanged() {
         for expr in [
             r#"sum(rate({total="total"} |= "total" |~ `total` [5m])) by (totals) # total"#,
             "unknown:name > 1",
@@ -228,7 +228,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_gone_through(text in "[a-z:{}\"`\\\\#é \n\\[]{0,40}") {
+        fn rewriting_recorded_names_never_panics(text in "[a-z:{}\"`\\\\#é \n\\[]{0,40}") {
             prop_assert_eq!(in_logql(&text, &BTreeSet::new()), text.clone());
             in_logql(&text, &names());
         }

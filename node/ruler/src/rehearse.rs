@@ -122,7 +122,7 @@ mod tests {
     use crate::SECOND;
     use crate::group::{Group, Rule};
 
-    fn past(hold: i64, seconds: &[i64]) -> Rehearsal {
+    fn backtest(hold: i64, seconds: &[i64]) -> Rehearsal {
         let rule = Rule { alert: "A".into(), hold: hold * SECOND, ..Rule::default() };
         let points = seconds.iter().map(|second| (second * 1000, 1.0)).collect();
         let series = Series { labels: SeriesLabels::default(), points };
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn the_past_is_decided_as_the_future_will_be() {
+    fn a_backtest_fires_and_resolves_alerts_according_to_the_pending_period() {
         let seconds = [10, 50, 60, 70, 80, 9990, 10_000];
         let moments = |rehearsal: Rehearsal| -> Vec<(i64, i64)> {
             rehearsal
@@ -139,15 +139,15 @@ mod tests {
                 .map(|alert| (alert.fired_at / SECOND, alert.resolved_at / SECOND))
                 .collect()
         };
-        assert_eq!(moments(past(0, &seconds)), [(10, 20), (50, 90), (9990, 0)]);
-        assert_eq!(moments(past(20, &seconds)), [(70, 90)]);
-        assert!(moments(past(100, &seconds)).is_empty());
+        assert_eq!(moments(backtest(0, &seconds)), [(10, 20), (50, 90), (9990, 0)]);
+        assert_eq!(moments(backtest(20, &seconds)), [(70, 90)]);
+        assert!(moments(backtest(100, &seconds)).is_empty());
     }
 
     #[test]
-    fn many_times_are_counted_and_some_told() {
+    fn a_backtest_counts_all_alerts_and_lists_a_limited_number() {
         let seconds: Vec<i64> = (0..500).map(|n| n * 20).collect();
-        let rehearsal = past(0, &seconds);
+        let rehearsal = backtest(0, &seconds);
         assert_eq!((rehearsal.times, rehearsal.alerts.len()), (500, TOLD_MAX));
     }
 }

@@ -10,7 +10,7 @@ use grapevine_logql::ast::Expr;
 
 use crate::evaluate::{Alert, Phase};
 use crate::fingerprint;
-use crate::late::{LABEL, gains};
+use crate::late::{LABEL, can_gain_series};
 use crate::state::{Fired, RuleState};
 
 /// Marks an entry as a line.
@@ -48,7 +48,7 @@ impl RuleState {
     /// Removes the alerts that began to fire at `at` (ns) although their newest line fired them before the clock was set back,
     /// and remembers the lines of the others. An alert on missing lines, such as `absent_over_time`, is never removed.
     pub fn remove_repeats(&mut self, expr: &Expr, at: i64) {
-        if !matches!(expr, Expr::Sample(sample) if gains(sample, &mut Vec::new())) {
+        if !matches!(expr, Expr::Sample(sample) if can_gain_series(sample, &mut Vec::new())) {
             return;
         }
         let lines = self.fired.iter().filter(|fired| fired.is_line());

@@ -27,7 +27,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_group_is_due_once_an_interval(identity: u64, interval in 1..1_000_000_i64, now in 0..1_i64 << 40) {
+        fn a_group_is_due_once_per_interval(identity: u64, interval in 1..1_000_000_i64, now in 0..1_i64 << 40) {
             let at = due(identity, interval, i64::MIN, now).unwrap();
             prop_assert!(at <= now && now - at < interval);
             prop_assert_eq!(due(identity, interval, at, now), None);
@@ -40,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn moments_that_were_passed_over_are_counted() {
+    fn skipped_evaluations_are_counted() {
         assert_eq!([missed(10, 0, 100), missed(10, 90, 100), missed(10, 60, 100)], [0, 0, 3]);
     }
 }

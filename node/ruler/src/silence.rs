@@ -237,7 +237,7 @@ mod tests {
     use crate::Labels;
 
     #[test]
-    fn a_silence_fits_alerts_whose_labels_are_all_as_it_says() {
+    fn a_silence_matches_alerts_that_satisfy_all_its_matchers() {
         let labels = Labels::from([("alertname".into(), "A".into()), ("app".into(), "shop-1".into())]);
         let silence = |text: &str| Silence {
             matchers: Matcher::read_all(text).unwrap(),

@@ -63,7 +63,7 @@ pub struct RuleState {
 }
 
 /// How long a rule may be unhealthy before `RuleCannotTell` fires, ns.
-const UNWELL_FOR: i64 = 5 * 60 * SECOND;
+const UNHEALTHY_FOR: i64 = 5 * 60 * SECOND;
 
 impl RuleState {
     /// Records the health of the evaluation at the time `at` (ns).
@@ -85,7 +85,7 @@ impl RuleState {
         let end = if self.well_since == 0 { now } else { self.well_since };
         let is_over = self.well_since != 0;
         if self.unwell_since == 0
-            || end.saturating_sub(self.unwell_since) < UNWELL_FOR
+            || end.saturating_sub(self.unwell_since) < UNHEALTHY_FOR
             || (is_over && now.saturating_sub(end) > RESOLVED_FOR)
         {
             return None;
@@ -109,7 +109,7 @@ impl RuleState {
             value: 1.0,
             phase: if is_over { Phase::Resolved } else { Phase::Firing },
             active_at: self.unwell_since,
-            fired_at: self.unwell_since.saturating_add(UNWELL_FOR),
+            fired_at: self.unwell_since.saturating_add(UNHEALTHY_FOR),
             resolved_at: self.well_since,
             kept_since: 0,
             late_at: 0,
@@ -135,7 +135,7 @@ pub struct CaughtUp {
 
 /// A reserved key in [`CaughtUp::until`] for the start of missed evaluations. They are repeated like those for late
 /// lines.
-const UNSEEN: u64 = 0;
+const MISSED_SINCE_KEY: u64 = 0;
 /// Another reserved key, for the number of failed attempts to repeat them.
 const TRIES: u64 = 1;
 /// After this many failed attempts while current results are complete, the missed evaluations are abandoned.
@@ -144,14 +144,14 @@ const TRIES_MAX: i64 = 10;
 impl CaughtUp {
     /// The last evaluation time before those that were skipped or partial, ns. `None` if all have been repeated.
     pub fn missed_since(&self) -> Option<i64> {
-        self.until.get(&UNSEEN).copied()
+        self.until.get(&MISSED_SINCE_KEY).copied()
     }
 
     /// Records an attempt to repeat the missed evaluations. `could_tell` is true if its results were complete.
     pub fn make_up(&mut self, could_tell: bool) {
         let tries = self.until.remove(&TRIES).unwrap_or(0).saturating_add(1);
         if could_tell || tries >= TRIES_MAX {
-            self.until.remove(&UNSEEN);
+            self.until.remove(&MISSED_SINCE_KEY);
         } else {
             self.until.insert(TRIES, tries);
         }
@@ -198,7 +198,11 @@ impl GroupState {
     pub fn note_missed(&mut self, last: i64, interval: i64) {
         let has_gap = last != 0 && self.evaluated_at.saturating_sub(last) >= interval.saturating_mul(2);
         if has_gap || self.is_partial() {
-            self.caught_up.until.entry(UNSEEN).or_insert(if last == 0 { self.evaluated_at } else { last });
+            self.caught_up.until.entry(MISSED_SINCE_KEY).or_insert(if last == 0 {
+                self.evaluated_at
+            } else {
+                last
+            });
         }
     }
 
@@ -220,7 +224,7 @@ impl GroupState {
                 .into_iter()
                 .for_each(shift);
         }
-        self.caught_up.until.retain(|member, _| ![UNSEEN, TRIES].contains(member));
+        self.caught_up.until.retain(|member, _| ![MISSED_SINCE_KEY, TRIES].contains(member));
         (self.evaluated_at, self.caught_up.at, self.caught_up.took) = (at, at, 0);
     }
 
@@ -285,7 +289,7 @@ mod tests {
     use crate::{Labels, SECOND};
 
     #[test]
-    fn a_rule_that_cannot_tell_for_long_is_an_alert_itself() {
+    fn a_rule_that_stays_unhealthy_raises_its_own_alert() {
         let minute = |minute: i64| minute * 60 * SECOND;
         let mut rule = RuleState::default();
         let mut phase_at = |health, at: i64| {
@@ -308,14 +312,14 @@ mod tests {
     }
 
     #[test]
-    fn the_past_takes_a_tenth_of_the_time_at_most() {
+    fn catching_up_takes_at_most_a_tenth_of_the_time() {
         let caught_up = CaughtUp { at: 100, took: 7, ..CaughtUp::default() };
         assert_eq!([100, 169, 170].map(|at| caught_up.has_rested(at)), [false, false, true]);
         assert!(CaughtUp::default().has_rested(1));
     }
 
     #[test]
-    fn what_fires_is_resolved_when_its_rule_is_no_more() {
+    fn firing_alerts_are_resolved_when_their_rule_is_removed() {
         let (group, rule) = (Group::default(), Rule { alert: "A".into(), ..Rule::default() });
         let mut state = RuleState { identity: 1, name: "A".into(), ..RuleState::default() };
         let sample = Sample { labels: Labels::new(), value: 1.0 };

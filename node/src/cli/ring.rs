@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use grapevine_cluster::reporting::report::{MemberReport, Report};
 use grapevine_gossip::membership::State;
-use grapevine_server::api::admin::ring::{moving, size};
+use grapevine_server::api::admin::ring::{size, transfer_text};
 
 use super::arguments::ClientArgs;
 use super::client::Client;
@@ -83,7 +83,7 @@ fn row(member: &MemberReport) -> [String; HEADINGS.len()] {
         format!("{:.1}%", 100.0 * member.primary),
         or_dash(&load.map(|load| size(load.head_bytes)).unwrap_or_default()),
         or_dash(&load.map(|load| format!("{} in {}", size(load.pack_bytes), load.packs)).unwrap_or_default()),
-        or_dash(&load.map(|load| moving(&load.transfer)).unwrap_or_default()),
+        or_dash(&load.map(|load| transfer_text(&load.transfer)).unwrap_or_default()),
         member.address.clone(),
     ]
 }

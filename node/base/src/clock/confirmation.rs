@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_corrected_in_time_is_never_believed() {
+    fn a_clock_jump_that_is_corrected_in_time_is_never_accepted() {
         let mut state = old();
         run(&mut state, START + 400 * DAY, 71, alone);
         assert_eq!(run(&mut state, START + 71 * HOUR, 0, alone), 0);

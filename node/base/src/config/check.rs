@@ -63,8 +63,8 @@ pub fn faults(file: &str, variables: &[(String, String)], flags: &[(String, Stri
     let ours = variables.iter().filter(|(name, _)| name.starts_with("GRAPEVINE_"));
     parts.extend(ours.map(variable));
     parts.extend(flags.iter().map(flag));
-    blame(&[], &mut parts, &mut faults);
-    blame_tenants(&parts, &mut tenants.into_values().collect::<Vec<_>>(), &mut faults);
+    isolate_faults(&[], &mut parts, &mut faults);
+    isolate_tenant_faults(&parts, &mut tenants.into_values().collect::<Vec<_>>(), &mut faults);
     faults.sort_by_key(|fault| (fault.line.is_none(), fault.line));
     faults
 }
@@ -122,13 +122,18 @@ fn lines(file: &str) -> BTreeMap<Vec<String>, usize> {
 
 /// Each key of a file by itself.
 fn file_parts(table: Table, lines: &BTreeMap<Vec<String>, usize>) -> Vec<Part> {
-    fn cut(path: Vec<String>, value: Value, lines: &BTreeMap<Vec<String>, usize>, parts: &mut Vec<Part>) {
+    fn split_into_parts(
+        path: Vec<String>,
+        value: Value,
+        lines: &BTreeMap<Vec<String>, usize>,
+        parts: &mut Vec<Part>,
+    ) {
         // Settings are nested in one table, and a tenant's settings in two more.
         let depth = if path[0] == "tenants" { 4 } else { 2 };
         match value {
             Value::Table(table) if path.len() < depth && !table.is_empty() => {
                 for (name, value) in table {
-                    cut([path.as_slice(), &[name]].concat(), value, lines, parts);
+                    split_into_parts([path.as_slice(), &[name]].concat(), value, lines, parts);
                 }
             }
             value => {
@@ -139,7 +144,7 @@ fn file_parts(table: Table, lines: &BTreeMap<Vec<String>, usize>) -> Vec<Part> {
     }
     let mut parts = Vec::new();
     for (name, value) in table {
-        cut(vec![name], value, lines, &mut parts);
+        split_into_parts(vec![name], value, lines, &mut parts);
     }
     parts
 }
@@ -171,7 +176,7 @@ fn put(table: &mut Table, path: &[String], value: Value) {
 }
 
 /// Takes out of `parts` what is wrong, until the rest can be used beside `fixed`.
-fn blame(fixed: &[Part], parts: &mut Vec<Part>, faults: &mut Vec<Fault>) {
+fn isolate_faults(fixed: &[Part], parts: &mut Vec<Part>, faults: &mut Vec<Fault>) {
     let mut taken: Vec<Part> = Vec::new();
     while let Err(error) = load(fixed.iter().chain(&*parts)) {
         let text = error.to_string().replace('\n', " ");
@@ -205,17 +210,17 @@ fn blame(fixed: &[Part], parts: &mut Vec<Part>, faults: &mut Vec<Fault>) {
 }
 
 /// Tenants have nothing to do with each other, so those are looked for by halves where anything is wrong.
-fn blame_tenants(fixed: &[Part], tenants: &mut [Vec<Part>], faults: &mut Vec<Fault>) {
+fn isolate_tenant_faults(fixed: &[Part], tenants: &mut [Vec<Part>], faults: &mut Vec<Fault>) {
     if faults.len() >= FAULTS_MAX || load(fixed.iter().chain(tenants.iter().flatten())).is_ok() {
         return;
     }
     match tenants {
         [] => {}
-        [tenant] => blame(fixed, tenant, faults),
+        [tenant] => isolate_faults(fixed, tenant, faults),
         _ => {
             let (first, second) = tenants.split_at_mut(tenants.len() / 2);
-            blame_tenants(fixed, first, faults);
-            blame_tenants(fixed, second, faults);
+            isolate_tenant_faults(fixed, first, faults);
+            isolate_tenant_faults(fixed, second, faults);
         }
     }
 }
@@ -254,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn every_fault_is_told_at_once_with_its_line() {
+    fn all_errors_are_reported_together_with_their_line_numbers() {
         check("# nothing\n[limits]\nretention_period = '30d'", &[]);
         check(
             "datadir = 'x'\ntenancy = 'many'\n\n[limits]\nretention_period = '1s'\nmax_lines_size = 1\nquery_timeout = 'soon'\n\n\
@@ -273,12 +278,12 @@ mod tests {
     }
 
     #[test]
-    fn a_key_in_the_wrong_table_is_found_in_the_right_one() {
+    fn a_key_in_the_wrong_table_gets_a_hint_to_the_right_one() {
         check("retention_period = '30d'", &[(1, "did you mean `limits.retention_period`?")]);
     }
 
     #[test]
-    fn lines_that_are_no_toml_do_not_hide_the_others() {
+    fn toml_syntax_errors_do_not_hide_other_errors() {
         check(
             "data_dir = \nhttp_listen = 'x'\n[wal]\nb = 1",
             &[(1, ""), (2, "`http_listen` = `x`"), (4, "`wal.b`")],
@@ -287,13 +292,13 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_was_taken_out_is_missed_by_nobody() {
+    fn an_invalid_key_is_not_also_reported_as_missing() {
         check("[http]\ntls_cert = 5\ntls_key = 'k'", &[(2, "`http.tls_cert`")]);
         check("[http]\ntls_cert = 'c'", &[(2, "must be set together")]);
     }
 
     #[test]
-    fn tenants_are_told_apart() {
+    fn errors_are_attributed_to_the_right_tenant() {
         let mut file = String::new();
         for i in 0..40 {
             let period = if [7, 30].contains(&i) { "1s" } else { "9d" };
@@ -325,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_have_lines() {
+    fn keys_are_mapped_to_their_line_numbers() {
         let file = "data_dir = 'x'\n[http]\n# users\nusers = 'y'";
         assert_eq!(
             ["data_dir", "http.users", "http.tls_key"].map(|key| line_of(file, key)),
@@ -336,7 +341,7 @@ mod tests {
     proptest! {
         /// It says that something is wrong exactly where a node would not start.
         #[test]
-        fn it_judges_as_a_node_does(
+        fn the_check_finds_errors_exactly_when_loading_fails(
             lines in proptest::collection::vec("(\\[(wal|http|tenants.a.limits)\\]|[a-z_]{1,9} = ('[a-z0-9]{0,4}'|[0-9]{1,3})|size_max = '[0-9]MB'|tls_(cert|key) = 'x'|[\\[\\]='\"a ]{0,6})", 0..8),
         ) {
             let file = lines.join("\n");

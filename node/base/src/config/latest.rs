@@ -62,7 +62,7 @@ mod tests {
     use super::{Latest, REPLACED_MAX, TooOften};
 
     #[test]
-    fn the_last_value_is_read_and_what_was_read_before_stays() {
+    fn reads_return_the_latest_value_and_earlier_references_stay_valid() {
         let latest = Latest::from(0);
         let first: &usize = &latest;
         for value in 1..=REPLACED_MAX {

@@ -113,7 +113,7 @@ pub struct Tenant {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Written {
+struct RawConfig {
     #[serde(flatten)]
     server: ServerWritten,
     cluster: ClusterWritten,
@@ -138,12 +138,12 @@ struct Written {
     ui: UiWritten,
     log: LogWritten,
     limits: LimitsWritten,
-    tenants: BTreeMap<String, TenantWritten>,
+    tenants: BTreeMap<String, RawTenant>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct TenantWritten {
+struct RawTenant {
     limits: LimitsWritten,
 }
 
@@ -256,7 +256,7 @@ impl Config {
         Self::meant(written)
     }
 
-    fn meant(written: Written) -> Result<Self, ConfigError> {
+    fn meant(written: RawConfig) -> Result<Self, ConfigError> {
         let server = written.server.over(&Server::default());
         let limits = written.limits.over(&Limits::default_for(server.tenancy));
         if written.tenants.len() > TENANTS_MAX {
@@ -318,7 +318,7 @@ impl Config {
         self.syslog.validate().map_err(ConfigError::Value)?;
         self.gelf.validate().map_err(ConfigError::Value)?;
         self.grpc.validate().map_err(ConfigError::Value)?;
-        self.check_whose_lines().map_err(ConfigError::Value)?;
+        self.check_input_tenants().map_err(ConfigError::Value)?;
         self.ui.validate().map_err(ConfigError::Value)?;
         self.hub.validate().map_err(ConfigError::Value)?;
         self.audit.validate().map_err(ConfigError::Value)?;
@@ -359,7 +359,7 @@ impl Config {
     }
 
     /// What comes in without a header that names its tenant must have one named here.
-    fn check_whose_lines(&self) -> Result<(), String> {
+    fn check_input_tenants(&self) -> Result<(), String> {
         let sources = [
             ("syslog", !self.syslog.listen_address.is_empty(), &self.syslog.tenant),
             ("gelf", !self.gelf.listen_address.is_empty(), &self.gelf.tenant),
@@ -403,16 +403,16 @@ impl Config {
     pub fn differences_to_toml(&self) -> String {
         let table = |config: &Config| Table::try_from(config).expect("every key is a TOML value");
         let mut own = table(self);
-        leave_out(&mut own, &table(&Config::unsaid()));
+        remove_equal_values(&mut own, &table(&Config::unsaid()));
         toml::to_string(&own).expect("it was a table")
     }
 }
 
 /// Leaves out of a table what another has as well.
-fn leave_out(table: &mut Table, other: &Table) {
+fn remove_equal_values(table: &mut Table, other: &Table) {
     table.retain(|key, value| match (value, other.get(key)) {
         (Value::Table(inner), Some(Value::Table(other))) => {
-            leave_out(inner, other);
+            remove_equal_values(inner, other);
             !inner.is_empty()
         }
         (value, other) => other != Some(value),
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_written_means_the_defaults() {
+    fn an_empty_configuration_yields_the_defaults() {
         let config = load("", &[("HOME", "/root"), ("GRAPEVINE_CONFIG", "x")], &[]).unwrap();
         let limits = Limits::default_for(Tenancy::Single);
         assert_eq!(config, Config { limits, ..Config::default() });
@@ -445,13 +445,13 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_of_digits_is_a_text() {
+    fn a_numeric_secret_is_read_as_a_string() {
         let config = load("", &[("GRAPEVINE_S3_SECRET_ACCESS_KEY", "12345678")], &[]).unwrap();
         assert_eq!(config.s3.secret_access_key.reveal(), "12345678");
     }
 
     #[test]
-    fn flags_beat_variables_and_those_the_file() {
+    fn flags_override_environment_variables_which_override_the_file() {
         let file = "tenancy = 'header'\nhttp_listen = '[::1]:1'\n[limits]\nmax_line_size = '1KB'\n[tenants.a.limits]\nquery_timeout = '1s'";
         let variables = [
             ("GRAPEVINE_LIMITS_MAX_LINE_SIZE", "2KB"),
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_a_way_out() {
+    fn invalid_settings_are_reported_with_a_fix() {
         check_error("datadir = 'x'", &[], &[], "unknown setting `datadir`; did you mean `data_dir`?");
         check_error("[wall]", &[], &[], "unknown setting `wall`; did you mean `wal`?");
         check_error(

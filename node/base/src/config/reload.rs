@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_is_taken_over_and_the_rest_is_named() {
+    fn reloadable_settings_are_applied_and_the_others_are_reported() {
         check("", "", &[], &[]);
         check(
             "[limits]\nretention_period = '3d'\n[tenants.a.limits]\nmax_query_series = 2",
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_wait_for_the_restart_that_tells_tenants_apart() {
+    fn limits_need_a_restart_when_the_tenancy_mode_changes_too() {
         let new = Config::load("tenancy = 'header'\n[limits]\nmax_query_series = 2", [], []).unwrap();
         let change = Config::unsaid().changed_to(&new);
         assert!(change.taken.is_empty() && change.restart.contains(&"limits.max_query_series".to_owned()));

@@ -14,7 +14,7 @@ mod tests {
     use super::{levenshtein, nearest};
 
     #[test]
-    fn edits_are_counted() {
+    fn levenshtein_counts_edits_symmetrically() {
         for (a, b, edits) in
             [("", "", 0), ("abc", "", 3), ("kitten", "sitting", 3), ("a_b", "ab", 1), ("é", "e", 1)]
         {
@@ -23,7 +23,7 @@ mod tests {
     }
 
     #[test]
-    fn only_near_names_are_offered() {
+    fn only_similar_names_are_suggested() {
         let names = ["data_dir", "http_listen", "chunk_store"];
         assert_eq!(nearest("datadir", names), Some("data_dir"));
         assert_eq!(nearest("http_listne", names), Some("http_listen"));

@@ -155,9 +155,9 @@ impl fmt::Display for ByteSize {
 }
 
 /// Takes a text, or a whole number where that is unambiguous.
-struct Written<T>(std::marker::PhantomData<T>, &'static str);
+struct UnitVisitor<T>(std::marker::PhantomData<T>, &'static str);
 
-impl<T: FromStr<Err = UnitError>> Visitor<'_> for Written<T> {
+impl<T: FromStr<Err = UnitError>> Visitor<'_> for UnitVisitor<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -179,13 +179,13 @@ impl<T: FromStr<Err = UnitError>> Visitor<'_> for Written<T> {
 
 impl<'de> Deserialize<'de> for Period {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(Written(std::marker::PhantomData, "a duration such as `1h30m`"))
+        from.deserialize_any(UnitVisitor(std::marker::PhantomData, "a duration such as `1h30m`"))
     }
 }
 
 impl<'de> Deserialize<'de> for ByteSize {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(Written(std::marker::PhantomData, "a size such as `256KB`"))
+        from.deserialize_any(UnitVisitor(std::marker::PhantomData, "a size such as `256KB`"))
     }
 }
 
@@ -250,7 +250,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_printed_is_read_back(number in any::<u64>()) {
+        fn printed_values_parse_back(number in any::<u64>()) {
             let period = Period(Duration::from_nanos(number));
             prop_assert_eq!(period.to_string().parse(), Ok(period));
             prop_assert_eq!(ByteSize(number).to_string().parse(), Ok(ByteSize(number)));

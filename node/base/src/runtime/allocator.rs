@@ -31,7 +31,7 @@ pub fn set_up(limit: usize) {
 
 /// Returns free memory to the system, which glibc does not do while a live allocation lies above it. This blocks for a few
 /// milliseconds per 100 MB.
-pub fn give_back() {
+pub fn release_free_memory() {
     #[cfg(target_env = "gnu")]
     // SAFETY: takes the allocator's own locks, and touches nothing that is in use.
     unsafe {
@@ -39,11 +39,11 @@ pub fn give_back() {
     }
 }
 
-/// Calls [`give_back`] periodically. Otherwise the free gaps between long-lived allocations stay resident, and the RSS of a
+/// Calls [`release_free_memory`] periodically. Otherwise the free gaps between long-lived allocations stay resident, and the RSS of a
 /// busy node grows for hours.
 pub async fn trim_periodically(exec: Exec) {
     loop {
         tokio::time::sleep(TRIM_INTERVAL).await;
-        exec.run(Lane::Disk, give_back).await;
+        exec.run(Lane::Disk, release_free_memory).await;
     }
 }

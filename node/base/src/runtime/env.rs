@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_are_judged_by_the_nodes_own_clock() {
+    fn certificates_are_validated_against_the_nodes_own_clock() {
         let seconds = |now| CertificateTime(Arc::new(Stopped(now))).current_time().map(|time| time.as_secs());
         assert_eq!(seconds(1_700_000_000_999_999_999), Some(1_700_000_000));
         assert_eq!(seconds(-1), None);
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_peers_port_is_bound_and_the_way_to_it_found() {
+    async fn the_peer_port_is_bound_and_its_route_is_found() {
         let socket = SystemNet.udp(([127, 0, 0, 1], 0).into()).unwrap();
         let address = socket.local_addr().unwrap();
         assert_eq!(SystemNet.route(address).unwrap(), address.ip());

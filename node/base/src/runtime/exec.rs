@@ -39,13 +39,13 @@ pub enum Lane {
 const LANES: [Lane; 5] = [Lane::Log, Lane::Decode, Lane::Seal, Lane::Scan, Lane::Disk];
 
 /// The concurrency of the disk pool. More would only queue in the device.
-const DISK_PLACES: usize = 4;
+const DISK_CONCURRENCY: usize = 4;
 
 /// Runs blocking work. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Exec {
     /// One semaphore for each pool, in the order of [`LANES`], or `None` if work runs inline.
-    places: Option<Arc<[Arc<Semaphore>; LANES.len()]>>,
+    slots: Option<Arc<[Arc<Semaphore>; LANES.len()]>>,
     cores: usize,
     budget: Arc<Budget>,
     disk_bytes: Option<u64>,
@@ -57,14 +57,14 @@ impl Exec {
     /// Runs work on threads. Each CPU-bound pool has as many as there are cores.
     pub fn threads() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from).min(detect::cores_max());
-        let places = |lane| match lane {
+        let slots = |lane| match lane {
             Lane::Log => 1,
-            Lane::Disk => DISK_PLACES,
+            Lane::Disk => DISK_CONCURRENCY,
             Lane::Decode | Lane::Seal | Lane::Scan => cores,
         };
-        let places = LANES.map(|lane| Arc::new(Semaphore::new(places(lane))));
+        let slots = LANES.map(|lane| Arc::new(Semaphore::new(slots(lane))));
         Exec {
-            places: Some(Arc::new(places)),
+            slots: Some(Arc::new(slots)),
             cores,
             budget: default_budget(detect::limit()),
             disk_bytes: None,
@@ -75,7 +75,7 @@ impl Exec {
     /// Runs all work on the caller's thread, for simulations.
     pub fn inline() -> Self {
         Exec {
-            places: None,
+            slots: None,
             cores: 1,
             budget: default_budget(budget::SIMULATED_BYTES),
             disk_bytes: None,
@@ -90,8 +90,8 @@ impl Exec {
 
     /// Delays inline work by the latency of a simulated disk.
     pub fn with_disk_latency(self, latency: Arc<dyn DiskLatency>) -> Self {
-        let places = LANES.map(|lane| Arc::new(Semaphore::new(SlowDisk::places(lane))));
-        Exec { slow_disk: Some(Arc::new(SlowDisk { latency, places })), ..self }
+        let slots = LANES.map(|lane| Arc::new(Semaphore::new(SlowDisk::slots(lane))));
+        Exec { slow_disk: Some(Arc::new(SlowDisk { latency, slots })), ..self }
     }
 
     /// The size of the simulated disk, which replaces that of the file system.
@@ -113,7 +113,7 @@ impl Exec {
 
     /// Whether work runs inline, as in a simulation.
     pub fn is_inline(&self) -> bool {
-        self.places.is_none()
+        self.slots.is_none()
     }
 
     /// The number of tasks that a CPU-bound pool can run at once.
@@ -128,15 +128,15 @@ impl Exec {
         R: Send + 'static,
         F: FnOnce() -> R + Send + 'static,
     {
-        let (places, latency) = match (&self.places, &self.slow_disk) {
-            (Some(places), _) => (&places[lane as usize], None),
+        let (slots, latency) = match (&self.slots, &self.slow_disk) {
+            (Some(slots), _) => (&slots[lane as usize], None),
             (None, Some(disk)) if disk.delays(lane) => {
-                (&disk.places[lane as usize], Some(disk.latency.next()))
+                (&disk.slots[lane as usize], Some(disk.latency.next()))
             }
             (None, _) => return work(),
         };
         let work = budget::inherit(work);
-        let done = on_thread(places, latency, Box::new(move || Box::new(work()))).await;
+        let done = on_thread(slots, latency, Box::new(move || Box::new(work()))).await;
         *done.downcast().expect("it is what the work returned")
     }
 }
@@ -154,17 +154,17 @@ pub trait DiskLatency: Send + Sync + fmt::Debug {
 #[derive(Debug)]
 struct SlowDisk {
     latency: Arc<dyn DiskLatency>,
-    places: [Arc<Semaphore>; LANES.len()],
+    slots: [Arc<Semaphore>; LANES.len()],
 }
 
 impl SlowDisk {
-    fn places(lane: Lane) -> usize {
-        if lane == Lane::Log { 1 } else { DISK_PLACES }
+    fn slots(lane: Lane) -> usize {
+        if lane == Lane::Log { 1 } else { DISK_CONCURRENCY }
     }
 
     /// Whether new work must queue. After the disk recovers, work still must not overtake what is queued.
     fn delays(&self, lane: Lane) -> bool {
-        let is_busy = self.places[lane as usize].available_permits() < Self::places(lane);
+        let is_busy = self.slots[lane as usize].available_permits() < Self::slots(lane);
         lane != Lane::Decode && (self.latency.is_slow() || is_busy)
     }
 }
@@ -174,14 +174,14 @@ fn default_budget(bytes: usize) -> Arc<Budget> {
 }
 
 /// One result type for all work. Otherwise the runtime's task code would be instantiated hundreds of times.
-type Done = Box<dyn Any + Send>;
+type TaskOutput = Box<dyn Any + Send>;
 
 /// With a simulated `latency`, a task that sleeps before and after the work takes the place of the thread.
 async fn on_thread(
-    places: &Arc<Semaphore>,
+    slots: &Arc<Semaphore>,
     latency: Option<Duration>,
-    work: Box<dyn FnOnce() -> Done + Send>,
-) -> Done {
+    work: Box<dyn FnOnce() -> TaskOutput + Send>,
+) -> TaskOutput {
     let start = move |place| match latency {
         None => tokio::task::spawn_blocking(move || {
             let result = work();
@@ -196,12 +196,12 @@ async fn on_thread(
             result
         }),
     };
-    let done = match places.clone().try_acquire_owned() {
+    let done = match slots.clone().try_acquire_owned() {
         Ok(place) => start(place).await,
         // Wait in a separate task. A slot that is granted to a caller that is not being polled would be unavailable
         // to everyone else.
         Err(_) => {
-            let (mut waiting, place) = (JoinSet::new(), places.clone().acquire_owned());
+            let (mut waiting, place) = (JoinSet::new(), slots.clone().acquire_owned());
             waiting.spawn(async move {
                 start(place.await.expect("the lanes' semaphores are never closed")).await
             });
@@ -228,7 +228,7 @@ mod tests {
     use super::{Exec, Lane};
 
     #[tokio::test]
-    async fn one_piece_of_log_work_runs_at_a_time() {
+    async fn wal_tasks_run_one_at_a_time() {
         let exec = Exec::threads();
         let running = Arc::new(AtomicUsize::new(0));
         let work = (0..16).map(|_| {
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_caller_that_is_not_polled_keeps_no_place_from_others() {
+    async fn a_caller_that_is_not_polled_does_not_hold_a_slot() {
         let (exec, (end, ended)) = (Exec::threads(), std::sync::mpsc::channel());
         let mut first = Box::pin(exec.run(Lane::Log, move || ended.recv().unwrap()));
         let mut neglected = Box::pin(exec.run(Lane::Log, || ()));

@@ -61,18 +61,18 @@ fn system_roots() -> RootCertStore {
 fn with_roots(mut roots: RootCertStore, certificates: Vec<CertificateDer<'static>>) -> Result<ClientConfig> {
     roots.add_parsable_certificates(certificates.iter().cloned());
     let authorities = WebPkiServerVerifier::builder(Arc::new(roots)).build()?;
-    let verifier = Arc::new(Named { authorities, certificates });
+    let verifier = Arc::new(TrustedCertificates { authorities, certificates });
     Ok(ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
 /// Trusts the given certificates as CAs and as server certificates.
 #[derive(Debug)]
-struct Named {
+struct TrustedCertificates {
     authorities: Arc<WebPkiServerVerifier>,
     certificates: Vec<CertificateDer<'static>>,
 }
 
-impl ServerCertVerifier for Named {
+impl ServerCertVerifier for TrustedCertificates {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -129,7 +129,7 @@ mod tests {
     use rustls::client::danger::ServerCertVerifier;
     use rustls::pki_types::{ServerName, UnixTime};
 
-    use super::{Arc, CertificateDer, Named, RootCertStore, WebPkiServerVerifier};
+    use super::{Arc, CertificateDer, RootCertStore, TrustedCertificates, WebPkiServerVerifier};
 
     fn certificate(names: &[&str], is_ca: IsCa) -> CertificateDer<'static> {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
@@ -139,7 +139,7 @@ mod tests {
     }
 
     /// Whether a server that shows one certificate under a name is believed by who named another.
-    fn believes(
+    fn is_trusted(
         named: &CertificateDer<'static>,
         shown: &CertificateDer<'static>,
         name: &'static str,
@@ -148,21 +148,21 @@ mod tests {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates([named.clone()]);
         let authorities = WebPkiServerVerifier::builder(Arc::new(roots)).build().unwrap();
-        let verifier = Named { authorities, certificates: vec![named.clone()] };
+        let verifier = TrustedCertificates { authorities, certificates: vec![named.clone()] };
         let name = ServerName::try_from(name).unwrap();
         verifier.verify_server_cert(shown, &[], &name, &[], UnixTime::now()).is_ok()
     }
 
     #[test]
-    fn a_certificate_that_vouches_for_itself_is_believed_for_its_own_names() {
+    fn a_self_signed_certificate_is_trusted_for_its_own_names() {
         let authority = || IsCa::Ca(BasicConstraints::Unconstrained);
         for is_ca in [authority(), IsCa::NoCa] {
             let one = certificate(&["node.example"], is_ca);
-            assert!(believes(&one, &one, "node.example"));
-            assert!(!believes(&one, &one, "other.example"));
-            assert!(!believes(&one, &certificate(&["node.example"], authority()), "node.example"));
+            assert!(is_trusted(&one, &one, "node.example"));
+            assert!(!is_trusted(&one, &one, "other.example"));
+            assert!(!is_trusted(&one, &certificate(&["node.example"], authority()), "node.example"));
         }
         let nameless = certificate(&[], authority());
-        assert!(believes(&nameless, &nameless, "node.example"));
+        assert!(is_trusted(&nameless, &nameless, "node.example"));
     }
 }

@@ -37,7 +37,7 @@ impl Workers {
     /// # Panics
     /// If a worker with that name exists.
     pub fn add(&self, name: &'static str, about: &'static str) -> Arc<Worker> {
-        self.added(Worker::new((name, about), false, self.metrics.clone()))
+        self.register(Worker::new((name, about), false, self.metrics.clone()))
     }
 
     /// Registers a worker that depends on other nodes, so that failures are expected.
@@ -45,10 +45,10 @@ impl Workers {
     /// # Panics
     /// If a worker with that name exists.
     pub fn add_forgiving(&self, name: &'static str, about: &'static str) -> Arc<Worker> {
-        self.added(Worker::new((name, about), true, self.metrics.clone()))
+        self.register(Worker::new((name, about), true, self.metrics.clone()))
     }
 
-    fn added(&self, worker: Worker) -> Arc<Worker> {
+    fn register(&self, worker: Worker) -> Arc<Worker> {
         assert!(self.get(worker.name).is_none(), "two workers are named {}", worker.name);
         let worker = Arc::new(worker);
         self.lock().push(worker.clone());

@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_spent_is_waited_for_and_idle_time_is_not_saved() {
+    fn pacing_waits_for_spent_bytes_and_does_not_accumulate_idle_time() {
         let mut pace = Pace::default();
         assert_eq!(pace.spend(seconds(5), u64::MAX), Duration::ZERO);
         pace.set(Some(100));
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn no_rate_and_no_amount_is_too_much() {
+    fn extreme_rates_and_amounts_do_not_overflow() {
         let mut pace = Pace::default();
         pace.set(Some(1));
         pace.spend(seconds(0), u64::MAX);

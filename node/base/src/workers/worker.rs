@@ -84,7 +84,7 @@ pub enum RunError {
     Failed(String),
 }
 
-type Ask = oneshot::Sender<Result<(), String>>;
+type RunRequest = oneshot::Sender<Result<(), String>>;
 
 /// A background worker.
 #[derive(Debug)]
@@ -100,8 +100,8 @@ pub struct Worker {
     pace: Mutex<Pace>,
     paused: watch::Sender<bool>,
     woken: Notify,
-    asks: mpsc::Sender<Ask>,
-    asked: Mutex<Option<mpsc::Receiver<Ask>>>,
+    run_sender: mpsc::Sender<RunRequest>,
+    run_receiver: Mutex<Option<mpsc::Receiver<RunRequest>>>,
     is_requested: AtomicBool,
     started: Instant,
 }
@@ -113,7 +113,7 @@ impl Worker {
         forgiving: bool,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let (asks, asked) = mpsc::channel(ASKS_MAX);
+        let (run_sender, run_receiver) = mpsc::channel(ASKS_MAX);
         Worker {
             name,
             about,
@@ -123,8 +123,8 @@ impl Worker {
             pace: Mutex::default(),
             paused: watch::Sender::new(false),
             woken: Notify::new(),
-            asks,
-            asked: Mutex::new(Some(asked)),
+            run_sender,
+            run_receiver: Mutex::new(Some(run_receiver)),
             is_requested: AtomicBool::new(false),
             started: Instant::now(),
         }
@@ -132,7 +132,7 @@ impl Worker {
 
     /// Whether its failures are normal while other nodes come and go.
     #[doc(hidden)]
-    pub fn is_forgiving(&self) -> bool {
+    pub fn tolerates_failures(&self) -> bool {
         self.forgiving
     }
 
@@ -209,7 +209,7 @@ impl Worker {
             return Err(RunError::Paused);
         }
         let (ask, answer) = oneshot::channel();
-        self.asks.try_send(ask).map_err(|error| match error {
+        self.run_sender.try_send(ask).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => RunError::Busy,
             mpsc::error::TrySendError::Closed(_) => RunError::Gone,
         })?;
@@ -221,13 +221,13 @@ impl Worker {
     where
         W: Future<Output = anyhow::Result<()>>,
     {
-        let Some(mut asked) = lock(&self.asked).take() else { return };
+        let Some(mut run_receiver) = lock(&self.run_receiver).take() else { return };
         let (mut next, mut failed) = (Instant::now(), false);
         loop {
             self.resumed().await;
             let ask = tokio::select! {
                 biased;
-                ask = asked.recv() => ask,
+                ask = run_receiver.recv() => ask,
                 // After a failure, an immediate retry would most likely fail too.
                 () = self.woken.notified(), if !failed => None,
                 () = sleep_until(next) => None,

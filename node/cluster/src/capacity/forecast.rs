@@ -14,7 +14,7 @@ const WEEKS_MIN: usize = 6;
 /// The number of weeks that are averaged if there is no trend.
 const RECENT_WEEKS: usize = 8;
 /// The number of standard errors by which a slope must differ from zero to count as a trend.
-const CLEAR: f64 = 2.0;
+const TREND_STANDARD_ERRORS: f64 = 2.0;
 
 /// A share of the ingested data, with its retention period.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -85,7 +85,7 @@ impl Rate {
         let slope = points().map(|(x, y)| x * y).sum::<f64>() / spread;
         let missed: f64 = points().map(|(x, y)| (y - slope * x).powi(2)).sum();
         let error = (missed / (count - 2.0) / spread).sqrt();
-        if slope.abs() < CLEAR * error {
+        if slope.abs() < TREND_STANDARD_ERRORS * error {
             return steady;
         }
         // The last week's value is that of its middle, some days ago.
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_year_the_end_is_told_within_a_fifth() {
+    fn a_year_of_history_predicts_the_days_left_within_twenty_percent() {
         for seed in 1..=200 {
             let days = two_years(seed);
             for last in [30_u32, 120, 300] {
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_for_a_while_fills_a_disk_only_so_far() {
+    fn retention_limits_the_forecast_disk_usage() {
         let growth = Growth { room: Some(1000), days: vec![10; 60], kept: None };
         let left = |parts: &[(f64, Option<u32>)]| {
             let parts: Vec<Part> =
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_node_is_judged_by_the_few_days_there_are() {
+    fn the_forecast_of_a_new_node_uses_the_few_available_days() {
         let growth = |days: &[u64]| Growth { room: Some(100), days: days.to_vec(), kept: None };
         assert_eq!(days_left(&growth(&[]), &ALL), None);
         assert_eq!(days_left(&growth(&[20]), &ALL), Some(5));
@@ -167,7 +167,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_numbers_make_it_panic(days: Vec<u64>, room: u64, share: f64, kept: u32) {
+        fn forecasting_never_panics(days: Vec<u64>, room: u64, share: f64, kept: u32) {
             let growth = Growth { room: Some(room), days, kept: None };
             let left = days_left(&growth, &[Part { share, kept: Some(kept) }]);
             prop_assert!(left.is_none_or(|left| left <= AHEAD_MAX));

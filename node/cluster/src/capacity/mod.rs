@@ -21,7 +21,7 @@ use crate::Cluster;
 use crate::rpc::{message, methods};
 
 /// The timeout for a node's response. The node scans the index of every day.
-const CALL: Duration = Duration::from_secs(20);
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum number of concurrent requests.
 const CALLS_MAX: usize = 32;
 /// The maximum number of days in a response: those that a forecast uses, and older ones that retention may
@@ -108,7 +108,7 @@ pub async fn members(node: &dyn Grows, cluster: Option<&Cluster>) -> Vec<Member>
     let view = cluster.view();
     let others = view.peers().values().filter(|peer| peer.live && peer.id != *cluster.me());
     let calls = others.map(|peer| async {
-        let until = Instant::now() + CALL;
+        let until = Instant::now() + CALL_TIMEOUT;
         let growth = match cluster.peers().call(peer.address, methods::GROWTH, Bytes::new(), until).await {
             Ok(answer) => message::decode::<Growth>(&answer).map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
@@ -139,7 +139,7 @@ mod tests {
     use super::Growth;
 
     #[test]
-    fn days_without_packs_count_and_today_and_days_of_long_ago_do_not() {
+    fn growth_includes_empty_days_but_not_today_or_old_days() {
         let sizes = [(Day(3), 9), (Day(19_997), 5), (Day(19_999), 7), (Day(20_000), 2), (Day(20_001), 1)];
         let growth = Growth::new(Some(1), &sizes, Day(20_000), &Limits::default());
         assert_eq!(growth, Growth { room: Some(1), days: vec![5, 0, 7], kept: None });

@@ -23,21 +23,21 @@ mod tests {
     }
 
     #[test]
-    fn the_end_is_read_in_both_notations() {
+    fn the_expiry_is_parsed_in_both_time_formats() {
         for (year, seconds) in [(2031, 1_930_089_600), (2049, 2_498_169_600), (2051, 2_561_241_600)] {
             assert_eq!(end(&certificate(year)), Some(seconds), "{year}");
         }
     }
 
     #[test]
-    fn what_is_cut_off_has_no_end() {
+    fn a_truncated_certificate_has_no_expiry() {
         let whole = certificate(2031);
         assert!((0..whole.len()).all(|length| end(&whole[..length]).is_none()));
     }
 
     proptest! {
         #[test]
-        fn no_bytes_make_the_reader_panic(bytes: Vec<u8>, at in 0_usize..200, byte: u8) {
+        fn parsing_arbitrary_bytes_never_panics(bytes: Vec<u8>, at in 0_usize..200, byte: u8) {
             let _ = end(&bytes);
             let mut whole = certificate(2031);
             whole[at] = byte;

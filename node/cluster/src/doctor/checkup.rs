@@ -14,7 +14,7 @@ use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use tokio::time::{Instant, sleep};
 
-use super::{CALL, CALLS_MAX, Finding, host_name};
+use super::{CALL_TIMEOUT, CALLS_MAX, Finding, host_name};
 use crate::Cluster;
 use crate::rpc::capabilities::lacks_method;
 use crate::rpc::{message, methods};
@@ -44,7 +44,7 @@ impl Checkup {
         // Nodes that are down are reported when they are asked for their facts.
         let others = view.peers().values().filter(|peer| peer.live && peer.id != *cluster.me());
         let others = others.filter(|peer| peer.profile.state != State::Left);
-        let calls: Vec<_> = others.map(|peer| ask(cluster, peer)).collect();
+        let calls: Vec<_> = others.map(|peer| request_findings(cluster, peer)).collect();
         for finding in stream::iter(calls).buffered(CALLS_MAX).concat().await {
             // Every node reports the same forgotten nodes, and every node of a hub the same sites.
             let is_shared =
@@ -126,7 +126,7 @@ impl Checkup {
             if report.paused {
                 add(format!("the worker `{name}` is paused"), &format!("grapevine workers resume {name}"));
             } else if let (WorkerState::Failed, Some(error)) = (report.state, report.last_error)
-                && !worker.is_forgiving()
+                && !worker.tolerates_failures()
             {
                 add(format!("the worker `{name}` failed: {error}"), &format!("grapevine workers run {name}"));
             }
@@ -145,9 +145,11 @@ impl Handler for Checkup {
     }
 }
 
-async fn ask(cluster: &Cluster, peer: &Peer) -> Vec<Finding> {
-    let response =
-        cluster.peers().call(peer.address, methods::PROBLEMS, Bytes::new(), Instant::now() + CALL).await;
+async fn request_findings(cluster: &Cluster, peer: &Peer) -> Vec<Finding> {
+    let response = cluster
+        .peers()
+        .call(peer.address, methods::PROBLEMS, Bytes::new(), Instant::now() + CALL_TIMEOUT)
+        .await;
     let problems = match response {
         Ok(response) => message::decode(&response).map_err(|error| error.to_string()),
         // An earlier release keeps no list.

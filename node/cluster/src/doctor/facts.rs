@@ -44,7 +44,7 @@ pub(super) async fn facts(env: &Env, config: &Config, store: &ChunkStore, marker
         },
     };
     let (dir, chain) = (env.data_dir.clone(), config.http.tls_cert.clone());
-    let looked = env.exec.run(Lane::Disk, move || (unfit(&dir), ends(&chain))).await;
+    let looked = env.exec.run(Lane::Disk, move || (unfit(&dir), certificate_expiry(&chain))).await;
     Facts {
         now: env.clock.now(),
         open_files: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
@@ -74,7 +74,7 @@ fn unfit(dir: &Path) -> Option<(String, String)> {
     None
 }
 
-fn ends(chain: &Path) -> Option<i64> {
+fn certificate_expiry(chain: &Path) -> Option<i64> {
     if chain.as_os_str().is_empty() {
         return None;
     }

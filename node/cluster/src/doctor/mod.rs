@@ -25,12 +25,12 @@ use crate::Cluster;
 use crate::rpc::{message, methods};
 
 /// The timeout for a node's response. Its chunk store may be slow to report a missing object.
-const CALL: Duration = Duration::from_secs(20);
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum number of concurrent requests.
 const CALLS_MAX: usize = 32;
 /// The maximum clock offset from the median. Lines from two hosts are only ordered as well as their clocks
 /// agree.
-const CLOCK_OFF_MAX: i64 = 5_000_000_000;
+const CLOCK_SKEW_MAX: i64 = 5_000_000_000;
 /// How many seconds before its expiry a certificate is reported, which leaves time to renew it.
 const CERTIFICATE_LEFT_MIN: i64 = 30 * 86_400;
 /// The minimum limit of open files. A node needs one per index day, per pack being read and per connection.
@@ -85,7 +85,7 @@ impl Handler for Doctor {
 impl Doctor {
     /// Checks all nodes of a cluster, or a standalone node.
     pub async fn examine(&self, cluster: Option<&Cluster>) -> Vec<Finding> {
-        let marker = self.mark().await;
+        let marker = self.write_probe_object().await;
         let own = facts::facts(&self.env, &self.config, &self.store, &marker).await;
         let build = env!("CARGO_PKG_VERSION").to_owned();
         let (name, address) = match cluster {
@@ -98,7 +98,7 @@ impl Doctor {
             let others = view.peers().values().filter(|peer| peer.id != *cluster.me());
             let others = others.filter(|peer| peer.profile.state != State::Left);
             // Collected first: the borrow checker does not follow closures through a stream that is awaited.
-            let calls: Vec<_> = others.map(|peer| self.ask(cluster, peer, &marker)).collect();
+            let calls: Vec<_> = others.map(|peer| self.inspect_peer(cluster, peer, &marker)).collect();
             seen.extend(stream::iter(calls).buffered(CALLS_MAX).collect::<Vec<_>>().await);
         }
         if !marker.is_empty()
@@ -111,7 +111,7 @@ impl Doctor {
 
     /// Writes a probe object to the chunk store and returns its key, which is empty if packs are stored
     /// locally.
-    async fn mark(&self) -> String {
+    async fn write_probe_object(&self) -> String {
         if self.config.server.chunk_store.is_empty() {
             return String::new();
         }
@@ -131,7 +131,7 @@ impl Doctor {
         if put { key } else { String::new() }
     }
 
-    async fn ask(&self, cluster: &Cluster, peer: &Peer, marker: &str) -> Seen {
+    async fn inspect_peer(&self, cluster: &Cluster, peer: &Peer, marker: &str) -> Seen {
         Seen {
             name: peer.id.to_string(),
             address: peer.address.to_string(),
@@ -148,7 +148,7 @@ impl Doctor {
     ) -> Result<Option<(Facts, i64)>, String> {
         let body = message::encode(&marker.to_owned()).map_err(|error| error.to_string())?;
         let sent = self.env.clock.now();
-        let until = Instant::now() + CALL;
+        let until = Instant::now() + CALL_TIMEOUT;
         let answer = match cluster.peers().call(peer.address, methods::FACTS, body, until).await {
             Err(CallError::Refused { .. }) => return Ok(None),
             answer => answer.map_err(|error| error.to_string())?,
@@ -169,7 +169,7 @@ fn host_name() -> String {
 /// The problems of these nodes at `now`, in seconds since 1970.
 pub fn findings(members: &[Seen], now: i64) -> Vec<Finding> {
     let mut found = Vec::new();
-    let clock = middle_clock(members);
+    let clock = median_clock_offset(members);
     let newest = members.iter().filter_map(|member| version(&member.build)).max();
     let is_local = |member: &Seen| member.address.starts_with("127.") || member.address.starts_with("[::1]");
     let is_spread = members.iter().any(|member| !member.address.is_empty() && !is_local(member));
@@ -201,7 +201,7 @@ pub fn findings(members: &[Seen], now: i64) -> Vec<Finding> {
             );
         }
         match &member.told {
-            Ok(Some((facts, ahead))) => of_machine(facts, ahead.saturating_sub(clock), now, &mut say),
+            Ok(Some((facts, ahead))) => check_host(facts, ahead.saturating_sub(clock), now, &mut say),
             Ok(None) => {}
             Err(error) => {
                 let port = member.address.rsplit(':').next().unwrap_or_default();
@@ -212,12 +212,12 @@ pub fn findings(members: &[Seen], now: i64) -> Vec<Finding> {
             }
         }
     }
-    found.extend(of_stores(members));
+    found.extend(check_stores(members));
     found
 }
 
 /// The median clock offset relative to the local node.
-fn middle_clock(members: &[Seen]) -> i64 {
+fn median_clock_offset(members: &[Seen]) -> i64 {
     let told = members.iter().filter_map(|member| member.told.as_ref().ok()?.as_ref());
     let mut clocks: Vec<i64> = told.map(|(_, ahead)| *ahead).collect();
     clocks.sort_unstable();
@@ -229,8 +229,8 @@ fn version(build: &str) -> Option<(u64, u64)> {
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
-fn of_machine(facts: &Facts, ahead: i64, now: i64, say: &mut impl FnMut(String, String)) {
-    if ahead.abs() > CLOCK_OFF_MAX {
+fn check_host(facts: &Facts, ahead: i64, now: i64, say: &mut impl FnMut(String, String)) {
+    if ahead.abs() > CLOCK_SKEW_MAX {
         let way = if ahead > 0 { "ahead of" } else { "behind" };
         let seconds = ahead.unsigned_abs() / 1_000_000_000;
         say(format!("its clock is {seconds} s {way} the others"), "sudo timedatectl set-ntp true".to_owned());
@@ -269,7 +269,7 @@ fn renewal() -> String {
 }
 
 /// Reports the nodes that do not use the same chunk store as the others.
-fn of_stores(members: &[Seen]) -> Vec<Finding> {
+fn check_stores(members: &[Seen]) -> Vec<Finding> {
     let told = || members.iter().filter_map(|member| Some((member, &member.told.as_ref().ok()?.as_ref()?.0)));
     let Some((_, first)) = told().find(|(_, facts)| !facts.store.is_empty()) else { return Vec::new() };
     let finding = |(member, facts): (&Seen, &Facts)| {
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_found_where_nothing_is_wrong() {
+    fn healthy_nodes_have_no_findings() {
         check(
             &[
                 member("a", "1.4.0", well(), 0),
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_is_found_where_it_is() {
+    fn each_problem_is_attributed_to_its_node() {
         let odd = Facts {
             open_files: 1024,
             disk: Some(("tmpfs".to_owned(), "gone".to_owned())),
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_that_is_off_is_the_one_that_few_have() {
+    fn clock_skew_is_attributed_to_the_minority() {
         let members = |clocks: [i64; 3]| {
             let names = ["a", "bb", "ccc"];
             std::array::from_fn::<_, 3, _>(|i| member(names[i], "1.0.0", well(), clocks[i]))

@@ -136,7 +136,7 @@ impl Forgotten {
 
     async fn store(&self) -> anyhow::Result<()> {
         let (home, names) = (Arc::clone(&self.home), self.names());
-        Ok(self.exec.run(Lane::Disk, move || lock(&home).keep_forgotten(names)).await?)
+        Ok(self.exec.run(Lane::Disk, move || lock(&home).save_forgotten(names)).await?)
     }
 }
 

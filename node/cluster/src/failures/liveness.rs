@@ -26,25 +26,25 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::rpc::methods::ALIVE;
 
 /// How long a call waits before it sends a liveness probe, and how long a successful probe stays valid.
-const SIGN_FRESH: Duration = Duration::from_millis(200);
-/// The timeout of a liveness probe. Together with [`SIGN_FRESH`], it is how long a node that has just failed
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+/// The timeout of a liveness probe. Together with [`PROBE_INTERVAL`], it is how long a node that has just failed
 /// delays a query or a push. A live node that pauses for longer is treated as failed, and queries warn about
 /// it.
-const SIGN_MAX: Duration = Duration::from_millis(1200);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1200);
 /// How long a node counts as unresponsive without a new probe.
-const SILENT_MAX: Duration = Duration::from_secs(3);
+const UNRESPONSIVE_FOR: Duration = Duration::from_secs(3);
 /// How long queries avoid a node that reported too large a backlog.
-const SPARED: Duration = Duration::from_secs(1);
+const AVOID_FOR: Duration = Duration::from_secs(1);
 /// How long queries avoid a node after this node has repaired it. Other replicas finish within two of their rounds.
-const SPARED_AFTER_LAG: Duration = Duration::from_secs(5);
+const AVOID_AFTER_REPAIR_FOR: Duration = Duration::from_secs(5);
 /// The request body with which a node announces that it is stopping.
-const I_STOP: &[u8] = b"stopping";
+const STOP_NOTICE: &[u8] = b"stopping";
 
 /// The liveness of the other nodes.
 #[derive(Debug)]
 pub struct Liveness {
     peers: Peers,
-    beats: Mutex<BTreeMap<SocketAddr, Arc<PeerLiveness>>>,
+    peer_states: Mutex<BTreeMap<SocketAddr, Arc<PeerLiveness>>>,
 }
 
 #[derive(Debug, Default)]
@@ -53,8 +53,8 @@ struct PeerLiveness {
     asking: tokio::sync::Mutex<()>,
     last: Mutex<Option<ProbeResult>>,
     /// When the outstanding probe was sent.
-    asked: Mutex<Option<Instant>>,
-    spared_until: Mutex<Option<Instant>>,
+    probed_at: Mutex<Option<Instant>>,
+    avoided_until: Mutex<Option<Instant>>,
     lags: AtomicBool,
     /// When the node stopped lagging.
     lagged_until: Mutex<Option<Instant>>,
@@ -73,15 +73,15 @@ struct ProbeResult {
 impl Liveness {
     /// Creates a tracker that sends its probes through `peers`.
     pub fn new(peers: Peers) -> Self {
-        Liveness { peers, beats: Mutex::default() }
+        Liveness { peers, peer_states: Mutex::default() }
     }
 
-    fn beat(&self, peer: SocketAddr) -> Arc<PeerLiveness> {
-        let mut beats = lock(&self.beats);
-        if beats.len() >= CONNECTIONS_MAX && !beats.contains_key(&peer) {
-            beats.clear();
+    fn peer_state(&self, peer: SocketAddr) -> Arc<PeerLiveness> {
+        let mut peer_states = lock(&self.peer_states);
+        if peer_states.len() >= CONNECTIONS_MAX && !peer_states.contains_key(&peer) {
+            peer_states.clear();
         }
-        beats.entry(peer).or_default().clone()
+        peer_states.entry(peer).or_default().clone()
     }
 
     /// Waits for a node's response for as long as the node responds to probes. A node that is already
@@ -97,12 +97,12 @@ impl Liveness {
         if self.is_silent(peer) {
             return Err("the node is unresponsive".to_owned());
         }
-        self.beat(peer).was_called.store(true, Ordering::Relaxed);
+        self.peer_state(peer).was_called.store(true, Ordering::Relaxed);
         let silence = async {
             loop {
-                sleep(SIGN_FRESH).await;
+                sleep(PROBE_INTERVAL).await;
                 if let Some(silence) =
-                    self.ask_widely(peer).await.filter(|_| !planted::is(Bug::WaitsForTheDead))
+                    self.probe_with_peers(peer).await.filter(|_| !planted::is(Bug::WaitsForTheDead))
                 {
                     return silence;
                 }
@@ -117,63 +117,65 @@ impl Liveness {
 
     /// Whether the node failed its last probe. If so, it is probed again in the background.
     pub fn is_silent(self: &Arc<Self>, peer: SocketAddr) -> bool {
-        let beat = self.beat(peer);
-        let last = lock(&beat.last).clone();
+        let peer_state = self.peer_state(peer);
+        let last = lock(&peer_state.last).clone();
         let Some(ProbeResult { at, silence: Some(_) }) = last.filter(|_| !planted::is(Bug::WaitsForTheDead))
         else {
             return false;
         };
-        if at.elapsed() >= SIGN_FRESH {
+        if at.elapsed() >= PROBE_INTERVAL {
             self.probe(peer);
         }
-        at.elapsed() < SILENT_MAX
+        at.elapsed() < UNRESPONSIVE_FOR
     }
 
     /// Starts a probe of a node, unless one is outstanding.
     fn probe(self: &Arc<Self>, peer: SocketAddr) {
-        if self.beat(peer).asking.try_lock().is_ok() {
+        if self.peer_state(peer).asking.try_lock().is_ok() {
             let this = self.clone();
-            tokio::spawn(async move { this.ask(peer).await });
+            tokio::spawn(async move { this.run_probe(peer).await });
         }
     }
 
     /// Whether a probe is overdue, but has not timed out yet.
     pub fn is_doubtful(&self, peer: SocketAddr) -> bool {
-        let beat = self.beat(peer);
-        let is_overdue = lock(&beat.asked).is_some_and(|asked| asked.elapsed() >= SIGN_FRESH);
-        is_overdue && beat.asking.try_lock().is_err() && !planted::is(Bug::WaitsForTheDead)
+        let peer_state = self.peer_state(peer);
+        let is_overdue =
+            lock(&peer_state.probed_at).is_some_and(|probed_at| probed_at.elapsed() >= PROBE_INTERVAL);
+        is_overdue && peer_state.asking.try_lock().is_err() && !planted::is(Bug::WaitsForTheDead)
     }
 
     /// Whether a node is unresponsive. If a probe is overdue, this waits for its outcome.
     #[doc(hidden)]
-    pub async fn turns_out_silent(self: &Arc<Self>, peer: SocketAddr) -> bool {
-        self.is_silent(peer) || self.is_doubtful(peer) && self.ask(peer).await.is_some()
+    pub async fn proves_unresponsive(self: &Arc<Self>, peer: SocketAddr) -> bool {
+        self.is_silent(peer) || self.is_doubtful(peer) && self.run_probe(peer).await.is_some()
     }
 
-    /// Like [`Self::ask`], but also probes all other nodes once this probe is overdue. A partition cuts off several
+    /// Like [`Self::run_probe`], but also probes all other nodes once this probe is overdue. A partition cuts off several
     /// nodes at once, and a caller that tries them in turn would otherwise wait for each.
-    async fn ask_widely(self: &Arc<Self>, peer: SocketAddr) -> Option<String> {
-        let mut asking = pin!(self.ask(peer));
-        if let Ok(silence) = timeout(SIGN_FRESH, &mut asking).await {
+    async fn probe_with_peers(self: &Arc<Self>, peer: SocketAddr) -> Option<String> {
+        let mut asking = pin!(self.run_probe(peer));
+        if let Ok(silence) = timeout(PROBE_INTERVAL, &mut asking).await {
             return silence;
         }
-        let beats = lock(&self.beats).clone();
-        let called = beats.iter().filter(|(_, beat)| beat.was_called.load(Ordering::Relaxed));
+        let peer_states = lock(&self.peer_states).clone();
+        let called =
+            peer_states.iter().filter(|(_, peer_state)| peer_state.was_called.load(Ordering::Relaxed));
         called.for_each(|(other, _)| self.probe(*other));
         asking.await
     }
 
     /// Probes a node, unless it was just probed. Returns the reason if the node is unresponsive.
-    async fn ask(&self, peer: SocketAddr) -> Option<String> {
-        let beat = self.beat(peer);
-        let _turn = beat.asking.lock().await;
-        let last = lock(&beat.last).clone();
-        if let Some(ProbeResult { silence, .. }) = last.filter(|sign| sign.at.elapsed() < SIGN_FRESH) {
+    async fn run_probe(&self, peer: SocketAddr) -> Option<String> {
+        let peer_state = self.peer_state(peer);
+        let _turn = peer_state.asking.lock().await;
+        let last = lock(&peer_state.last).clone();
+        if let Some(ProbeResult { silence, .. }) = last.filter(|sign| sign.at.elapsed() < PROBE_INTERVAL) {
             return silence;
         }
         let before = self.peers.heard(peer);
-        *lock(&beat.asked) = Some(Instant::now());
-        let answer = self.peers.call(peer, ALIVE, Bytes::new(), Instant::now() + SIGN_MAX).await;
+        *lock(&peer_state.probed_at) = Some(Instant::now());
+        let answer = self.peers.call(peer, ALIVE, Bytes::new(), Instant::now() + PROBE_TIMEOUT).await;
         let after = self.peers.heard(peer);
         let silence = match answer {
             Ok(_) => None,
@@ -183,35 +185,35 @@ impl Liveness {
             Err(CallError::DeadlinePassed { .. }) if after.is_some() && after != before => None,
             Err(error) => Some(format!("the node is unresponsive: {error}")),
         };
-        *lock(&beat.last) = Some(ProbeResult { at: Instant::now(), silence: silence.clone() });
+        *lock(&peer_state.last) = Some(ProbeResult { at: Instant::now(), silence: silence.clone() });
         silence
     }
 
     /// Makes queries avoid a node for a while, because it has too large a backlog.
     pub fn spare(&self, peer: SocketAddr) {
-        *lock(&self.beat(peer).spared_until) = Some(Instant::now() + SPARED);
+        *lock(&self.peer_state(peer).avoided_until) = Some(Instant::now() + AVOID_FOR);
     }
 
     /// Records whether a node is missing much data that repair has yet to send. Queries avoid it while it is.
     pub fn note_lag(&self, peer: SocketAddr, lags: bool) {
-        let beat = self.beat(peer);
-        if beat.lags.swap(lags, Ordering::Relaxed) && !lags {
-            *lock(&beat.lagged_until) = Some(Instant::now());
+        let peer_state = self.peer_state(peer);
+        if peer_state.lags.swap(lags, Ordering::Relaxed) && !lags {
+            *lock(&peer_state.lagged_until) = Some(Instant::now());
         }
     }
 
     /// Whether queries should avoid a node.
     pub fn is_spared(&self, peer: &Peer) -> bool {
-        let beat = self.beat(peer.address);
-        beat.lags.load(Ordering::Relaxed)
-            || lock(&beat.lagged_until).is_some_and(|until| until.elapsed() < SPARED_AFTER_LAG)
-            || lock(&beat.spared_until).is_some_and(|until| Instant::now() < until)
+        let peer_state = self.peer_state(peer.address);
+        peer_state.lags.load(Ordering::Relaxed)
+            || lock(&peer_state.lagged_until).is_some_and(|until| until.elapsed() < AVOID_AFTER_REPAIR_FOR)
+            || lock(&peer_state.avoided_until).is_some_and(|until| Instant::now() < until)
     }
 
     /// Notifies the nodes that this node is stopping. Those that miss the message detect it later.
     pub async fn take_leave(&self, peers: impl IntoIterator<Item = SocketAddr>) {
-        let deadline = Instant::now() + SIGN_MAX;
-        let told = peers.into_iter().map(|peer| self.peers.call(peer, ALIVE, I_STOP.into(), deadline));
+        let deadline = Instant::now() + PROBE_TIMEOUT;
+        let told = peers.into_iter().map(|peer| self.peers.call(peer, ALIVE, STOP_NOTICE.into(), deadline));
         join_all(told).await;
     }
 }
@@ -223,9 +225,10 @@ pub struct LivenessHandler(pub Arc<Liveness>);
 impl Handler for LivenessHandler {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
         Box::pin(async move {
-            if request.body == I_STOP {
+            if request.body == STOP_NOTICE {
                 let silence = Some("the node announced that it is stopping".to_owned());
-                *lock(&self.0.beat(request.peer).last) = Some(ProbeResult { at: Instant::now(), silence });
+                *lock(&self.0.peer_state(request.peer).last) =
+                    Some(ProbeResult { at: Instant::now(), silence });
             }
             Ok(reply.send(Bytes::new()).await?)
         })
@@ -246,7 +249,7 @@ mod tests {
     use rustls::time_provider::TimeProvider;
     use tokio::time::{advance, sleep};
 
-    use super::{Liveness, LivenessHandler, SIGN_FRESH, SIGN_MAX, SPARED_AFTER_LAG};
+    use super::{AVOID_AFTER_REPAIR_FOR, Liveness, LivenessHandler, PROBE_INTERVAL, PROBE_TIMEOUT};
     use crate::rpc::methods::{ALIVE, Dispatch};
 
     fn member(key: &ClusterKey, name: &str) -> (Peers, Arc<Liveness>, SocketAddr) {
@@ -262,10 +265,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_slow_is_waited_for_and_who_is_gone_is_not() {
+    async fn a_call_waits_for_a_slow_node_but_not_for_a_dead_one() {
         let key = ClusterKey::generate().unwrap();
         let ((_, here, _), (other, _, address)) = (member(&key, "a"), member(&key, "b"));
-        let slow = sleep(2 * (SIGN_FRESH + SIGN_MAX));
+        let slow = sleep(2 * (PROBE_INTERVAL + PROBE_TIMEOUT));
         assert_eq!(here.while_alive(address, slow).await, Ok(()));
         assert!(!here.is_silent(address));
         other.close().await;
@@ -275,30 +278,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_cut_off_with_another_is_asked_while_that_one_is_waited_for() {
+    async fn an_overdue_probe_triggers_probes_of_other_nodes() {
         let (_peers, here, _) = member(&ClusterKey::generate().unwrap(), "a");
         let deaf = [(); 2].map(|()| std::net::UdpSocket::bind("127.0.0.1:0").unwrap());
         let [one, other] = [&deaf[0], &deaf[1]].map(|socket| socket.local_addr().unwrap());
         here.while_alive(other, async {}).await.unwrap();
         here.while_alive(one, pending::<()>()).await.unwrap_err();
         tokio::task::yield_now().await;
-        assert!(here.beat(other).asked.lock().unwrap().is_some());
+        assert!(here.peer_state(other).probed_at.lock().unwrap().is_some());
     }
 
     #[tokio::test]
-    async fn a_sign_of_life_that_is_overdue_is_waited_out() {
+    async fn the_liveness_check_waits_for_an_overdue_probe() {
         let (_peers, here, _) = member(&ClusterKey::generate().unwrap(), "a");
         let deaf = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let address = deaf.local_addr().unwrap();
-        assert!(!here.turns_out_silent(address).await, "nobody has asked it");
+        assert!(!here.proves_unresponsive(address).await, "nobody has asked it");
         here.probe(address);
         tokio::task::yield_now().await;
-        sleep(SIGN_FRESH).await;
-        assert!(here.turns_out_silent(address).await);
+        sleep(PROBE_INTERVAL).await;
+        assert!(here.proves_unresponsive(address).await);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_has_lagged_is_spared_for_a_while() {
+    async fn a_lagging_node_is_avoided_for_a_while() {
         let (_peers, here, address) = member(&ClusterKey::generate().unwrap(), "a");
         let profile = Profile::default();
         let peer = Peer { id: "b".parse().unwrap(), incarnation: 1, address, profile, live: true };
@@ -307,12 +310,12 @@ mod tests {
         here.note_lag(address, true);
         here.note_lag(address, false);
         assert!(here.is_spared(&peer));
-        advance(SPARED_AFTER_LAG).await;
+        advance(AVOID_AFTER_REPAIR_FOR).await;
         assert!(!here.is_spared(&peer));
     }
 
     #[tokio::test]
-    async fn who_stops_says_so_and_counts_as_there_once_it_answers_again() {
+    async fn a_node_that_announces_its_stop_is_unresponsive_until_it_responds_again() {
         let key = ClusterKey::generate().unwrap();
         let ((_, here, own), (_, there, address)) = (member(&key, "a"), member(&key, "b"));
         there.take_leave([own]).await;

@@ -18,15 +18,15 @@ use tokio::time::Instant;
 pub struct Unheard {
     since: Instant,
     /// How long to expect them. All nodes forget a node that is down for longer.
-    patience: Duration,
+    wait_max: Duration,
     members: Mutex<BTreeSet<NodeId>>,
 }
 
 impl Unheard {
     /// Starts with the nodes that were members when this node last ran.
-    pub fn new(members: impl IntoIterator<Item = NodeId>, patience: Duration) -> Self {
+    pub fn new(members: impl IntoIterator<Item = NodeId>, wait_max: Duration) -> Self {
         let members = Mutex::new(members.into_iter().collect());
-        Unheard { since: Instant::now(), patience, members }
+        Unheard { since: Instant::now(), wait_max, members }
     }
 
     /// Removes the nodes that are in the view, whether dead or alive.
@@ -41,7 +41,7 @@ impl Unheard {
 
     /// The nodes that have not been seen yet.
     pub fn names(&self) -> Vec<NodeId> {
-        let is_over = self.since.elapsed() >= self.patience;
+        let is_over = self.since.elapsed() >= self.wait_max;
         if is_over { Vec::new() } else { lock(&self.members).iter().cloned().collect() }
     }
 }

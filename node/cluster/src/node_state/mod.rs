@@ -100,7 +100,7 @@ struct Seeds {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Others {
+struct NamesFile {
     version: u32,
     names: Vec<String>,
 }
@@ -125,10 +125,10 @@ impl NodeState {
     ///
     /// # Errors
     /// The state belongs to another node or cluster, is damaged, or cannot be read or written.
-    pub fn open(data_dir: &Path, wish: NodeSettings) -> Result<Option<Self>, NodeStateError> {
+    pub fn open(data_dir: &Path, node_settings: NodeSettings) -> Result<Option<Self>, NodeStateError> {
         let dir = data_dir.join("cluster");
         let kept = key(data_dir)?;
-        let joined = wish.join.as_ref().map(|join| join.key.clone());
+        let joined = node_settings.join.as_ref().map(|join| join.key.clone());
         let mut keys = match (&kept, &joined) {
             (None, None) => return Ok(None),
             (Some(kept), Some(joined)) => keys_in_cluster_of(&dir, kept, joined)?,
@@ -139,19 +139,19 @@ impl NodeState {
             tracing::info!("the join token has a later cluster key than this node; switching to it");
         }
         files::create_dir(&dir)?;
-        let Recorded { name, incarnation, tokens } = match read_record(&dir)? {
-            Some(kept) if wish.name.as_ref().is_some_and(|wished| *wished != kept.name) => {
-                let (kept, wished) = (kept.name, wish.name.unwrap_or(wish.fresh_name));
+        let StoredIdentity { name, incarnation, tokens } = match read_record(&dir)? {
+            Some(kept) if node_settings.name.as_ref().is_some_and(|wished| *wished != kept.name) => {
+                let (kept, wished) = (kept.name, node_settings.name.unwrap_or(node_settings.fresh_name));
                 return Err(NodeStateError::OtherName { dir, kept, wished });
             }
-            Some(kept) => Recorded { incarnation: kept.incarnation.saturating_add(1), ..kept },
-            None => Recorded {
-                name: wish.name.unwrap_or(wish.fresh_name),
-                incarnation: wish.now.max(1),
+            Some(kept) => StoredIdentity { incarnation: kept.incarnation.saturating_add(1), ..kept },
+            None => StoredIdentity {
+                name: node_settings.name.unwrap_or(node_settings.fresh_name),
+                incarnation: node_settings.now.max(1),
                 tokens: Vec::new(),
             },
         };
-        let given = wish.join.map(|join| join.seeds).unwrap_or_default();
+        let given = node_settings.join.map(|join| join.seeds).unwrap_or_default();
         let seeds = bounded(given.into_iter().chain(read_seeds(&dir)));
         let (others, forgotten) = (read_names(&others_path(&dir)), read_names(&forgotten_path(&dir)));
         let addresses =
@@ -181,7 +181,7 @@ impl NodeState {
     }
 
     /// Stores new keys and runs `apply`. The keys in memory change only if both succeed.
-    pub(super) fn keep_keys(
+    pub(super) fn save_keys(
         &mut self,
         keys: KeySet,
         apply: impl FnOnce() -> anyhow::Result<()>,
@@ -261,7 +261,7 @@ impl NodeState {
     }
 
     /// Stores the nodes that dropped out of the ring without leaving.
-    pub(super) fn keep_forgotten(&mut self, forgotten: BTreeSet<NodeId>) -> Result<(), FileError> {
+    pub(super) fn save_forgotten(&mut self, forgotten: BTreeSet<NodeId>) -> Result<(), FileError> {
         write_names(&forgotten_path(&self.dir), &forgotten)?;
         let others = self.others.difference(&forgotten).cloned().collect();
         self.forgotten = forgotten;
@@ -274,7 +274,7 @@ impl NodeState {
     }
 
     /// Stores where instances of this node run.
-    pub(super) fn keep_addresses(&mut self, addresses: Vec<SocketAddr>) -> Result<(), FileError> {
+    pub(super) fn save_addresses(&mut self, addresses: Vec<SocketAddr>) -> Result<(), FileError> {
         if self.addresses != addresses {
             let texts = addresses.iter().map(SocketAddr::to_string).collect();
             write_json(&addresses_path(&self.dir), &Seeds { version: VERSION, addresses: texts })?;
@@ -285,7 +285,7 @@ impl NodeState {
 
     /// Stores the address of another instance of this node, and makes the next incarnation higher than that instance's.
     pub(super) fn note_instance(&mut self, address: SocketAddr, incarnation: u64) -> Result<(), FileError> {
-        self.keep_addresses([self.addresses.as_slice(), &[address]].concat())?;
+        self.save_addresses([self.addresses.as_slice(), &[address]].concat())?;
         self.incarnation = self.incarnation.max(incarnation);
         self.write_record()
     }
@@ -429,13 +429,13 @@ fn bounded(seeds: impl Iterator<Item = String>) -> Vec<String> {
 }
 
 /// The node's stored identity.
-struct Recorded {
+struct StoredIdentity {
     name: NodeId,
     incarnation: u64,
     tokens: Vec<Token>,
 }
 
-fn read_record(dir: &Path) -> Result<Option<Recorded>, FileError> {
+fn read_record(dir: &Path) -> Result<Option<StoredIdentity>, FileError> {
     let path = record_path(dir);
     let Some(record) = read_json::<Record>(&path)? else { return Ok(None) };
     let damaged = |reason: String| FileError::Damaged { path: path.clone(), reason };
@@ -451,7 +451,7 @@ fn read_record(dir: &Path) -> Result<Option<Recorded>, FileError> {
     let token = |text: &String| u64::from_str_radix(text, 16).map(Token);
     let tokens: Result<Vec<Token>, _> = record.tokens.iter().map(token).collect();
     let tokens = tokens.map_err(|error| damaged(format!("invalid token: {error}")))?;
-    Ok(Some(Recorded { name, incarnation: record.incarnation, tokens }))
+    Ok(Some(StoredIdentity { name, incarnation: record.incarnation, tokens }))
 }
 
 /// Reads the last known addresses of other nodes.
@@ -465,11 +465,11 @@ fn read_addresses(path: &Path) -> Vec<String> {
 }
 
 fn write_names(path: &Path, names: &BTreeSet<NodeId>) -> Result<(), FileError> {
-    write_json(path, &Others { version: VERSION, names: names.iter().map(NodeId::to_string).collect() })
+    write_json(path, &NamesFile { version: VERSION, names: names.iter().map(NodeId::to_string).collect() })
 }
 
 fn read_names(path: &Path) -> BTreeSet<NodeId> {
-    let kept = read_or_none(path).filter(|others: &Others| others.version == VERSION);
+    let kept = read_or_none(path).filter(|others: &NamesFile| others.version == VERSION);
     kept.into_iter().flat_map(|others| others.names).filter_map(|name| name.parse().ok()).collect()
 }
 
@@ -495,38 +495,40 @@ mod tests {
 
     use super::{NodeSettings, NodeState, NodeStateError, SEEDS_MAX, found, fresh_name, key};
 
-    fn wish(cluster: Option<u8>) -> NodeSettings {
+    fn node_settings(cluster: Option<u8>) -> NodeSettings {
         let key = |byte| ClusterKey::from_bytes([byte; 32]);
         let join = cluster.map(|byte| JoinToken { key: key(byte), seeds: vec!["a:1".into()] });
         NodeSettings { join, name: None, fresh_name: "fresh-1".parse().unwrap(), now: 1_000 }
     }
 
     fn named(name: &str) -> NodeSettings {
-        NodeSettings { name: Some(name.parse().unwrap()), ..wish(None) }
+        NodeSettings { name: Some(name.parse().unwrap()), ..node_settings(None) }
     }
 
-    fn open(dir: &Path, wish: NodeSettings) -> NodeState {
-        NodeState::open(dir, wish).unwrap().unwrap()
+    fn open(dir: &Path, node_settings: NodeSettings) -> NodeState {
+        NodeState::open(dir, node_settings).unwrap().unwrap()
     }
 
     #[test]
-    fn a_directory_without_a_key_and_a_token_is_nobodys() {
+    fn no_node_state_is_created_without_a_key_or_a_token() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(NodeState::open(dir.path(), wish(None)).unwrap().is_none());
+        assert!(NodeState::open(dir.path(), node_settings(None)).unwrap().is_none());
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
     #[test]
-    fn a_member_comes_back_as_who_it_was_in_a_later_life() {
+    fn a_restarted_node_keeps_its_identity_with_a_higher_incarnation() {
         let dir = tempfile::tempdir().unwrap();
-        let mut home = open(dir.path(), wish(Some(1)));
+        let mut home = open(dir.path(), node_settings(Some(1)));
         assert_eq!((home.name().as_str(), home.incarnation(), home.tokens().len()), ("fresh-1", 1_000, 0));
         home.keep_tokens(&[Token(7), Token(u64::MAX)]).unwrap();
         home.keep_seeds(["b:2".to_owned(), "c:3".to_owned()].into_iter()).unwrap();
         let others: BTreeSet<NodeId> = ["b", "c"].map(|name| name.parse().unwrap()).into();
         home.keep_others(others.clone()).unwrap();
-        let again =
-            open(dir.path(), NodeSettings { fresh_name: "other".parse().unwrap(), now: 5, ..wish(None) });
+        let again = open(
+            dir.path(),
+            NodeSettings { fresh_name: "other".parse().unwrap(), now: 5, ..node_settings(None) },
+        );
         assert_eq!((again.name().as_str(), again.incarnation()), ("fresh-1", 1_001));
         assert_eq!(again.others(), &others);
         assert_eq!(
@@ -534,7 +536,7 @@ mod tests {
             (&[Token(7), Token(u64::MAX)][..], &["b:2".into(), "c:3".into()][..])
         );
         // The address in a new token is tried first, and the known addresses are kept.
-        let joined = open(dir.path(), wish(Some(1)));
+        let joined = open(dir.path(), node_settings(Some(1)));
         assert_eq!(
             (joined.incarnation(), joined.seeds()),
             (1_002, &["a:1".into(), "b:2".into(), "c:3".into()][..])
@@ -544,16 +546,16 @@ mod tests {
     #[test]
     fn seeds_are_bounded() {
         let dir = tempfile::tempdir().unwrap();
-        let mut home = open(dir.path(), wish(Some(1)));
+        let mut home = open(dir.path(), node_settings(Some(1)));
         home.keep_seeds((0..1_000).map(|port| format!("a:{port}"))).unwrap();
-        assert_eq!(open(dir.path(), wish(None)).seeds().len(), SEEDS_MAX);
+        assert_eq!(open(dir.path(), node_settings(None)).seeds().len(), SEEDS_MAX);
     }
 
     #[test]
-    fn another_clusters_token_and_another_name_are_refused_and_change_nothing() {
+    fn another_clusters_token_and_another_name_are_rejected_and_change_nothing() {
         let dir = tempfile::tempdir().unwrap();
-        open(dir.path(), wish(Some(1)));
-        let error = NodeState::open(dir.path(), wish(Some(2))).unwrap_err();
+        open(dir.path(), node_settings(Some(1)));
+        let error = NodeState::open(dir.path(), node_settings(Some(2))).unwrap_err();
         assert!(matches!(error, NodeStateError::OtherCluster { .. }), "{error}");
         let error = NodeState::open(dir.path(), named("mine")).unwrap_err();
         assert!(error.to_string().contains("belongs to the node `fresh-1`, not to `mine`"), "{error}");
@@ -563,14 +565,14 @@ mod tests {
     #[test]
     fn a_later_token_replaces_the_key_and_an_earlier_one_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
-        let first = open(dir.path(), wish(Some(1))).key().clone();
-        open(dir.path(), wish(Some(1))).keep_tokens(&[Token(7)]).unwrap();
+        let first = open(dir.path(), node_settings(Some(1))).key().clone();
+        open(dir.path(), node_settings(Some(1))).keep_tokens(&[Token(7)]).unwrap();
         assert!(!dir.path().join("cluster/keys.json").exists());
         let [second, third] = [1, 2].map(|generation| JoinToken {
             key: first.successor(generation).unwrap(),
             seeds: vec!["b:2".into()],
         });
-        let home = open(dir.path(), NodeSettings { join: Some(second.clone()), ..wish(None) });
+        let home = open(dir.path(), NodeSettings { join: Some(second.clone()), ..node_settings(None) });
         assert_eq!(home.keys().trusted(), std::slice::from_ref(&second.key));
         let join = |token: &JoinToken| super::join(dir.path(), token, None).unwrap();
         assert_eq!([&second, &third, &second].map(join), [false, true, false]);
@@ -578,7 +580,7 @@ mod tests {
         // After a crash between the two files, the step can be repeated.
         super::write_key(&dir.path().join("cluster"), &second.key).unwrap();
         assert!(join(&third));
-        let home = open(dir.path(), wish(Some(1)));
+        let home = open(dir.path(), node_settings(Some(1)));
         assert_eq!(
             (home.keys().trusted(), home.tokens()),
             (std::slice::from_ref(&third.key), &[Token(7)][..])
@@ -589,17 +591,17 @@ mod tests {
     #[test]
     fn a_staged_key_survives_a_restart_and_damage_but_not_a_new_membership() {
         let dir = tempfile::tempdir().unwrap();
-        let mut home = open(dir.path(), wish(Some(1)));
+        let mut home = open(dir.path(), node_settings(Some(1)));
         let (mut keys, next) = (home.keys().clone(), home.key().successor(1).unwrap());
         keys.stage(&next, home.key().endorse(&next), &[]).unwrap();
-        home.keep_keys(keys.clone(), || Ok(())).unwrap();
+        home.save_keys(keys.clone(), || Ok(())).unwrap();
         for file in ["cluster/keys.json", "cluster/keys.json.copy"] {
             std::fs::write(dir.path().join(file), "{").unwrap();
-            assert_eq!(open(dir.path(), wish(None)).keys(), &keys);
+            assert_eq!(open(dir.path(), node_settings(None)).keys(), &keys);
         }
         std::fs::remove_file(dir.path().join("cluster/key")).unwrap();
-        open(dir.path(), wish(Some(1)));
-        assert!(!open(dir.path(), wish(None)).keys().is_rotating());
+        open(dir.path(), node_settings(Some(1)));
+        assert!(!open(dir.path(), node_settings(None)).keys().is_rotating());
     }
 
     #[test]
@@ -608,7 +610,7 @@ mod tests {
         let made = found(dir.path()).unwrap();
         assert!(matches!(found(dir.path()), Err(NodeStateError::Founded(_))));
         assert_eq!(key(dir.path()).unwrap(), Some(made.clone()));
-        let home = open(dir.path(), wish(None));
+        let home = open(dir.path(), node_settings(None));
         assert_eq!((home.key(), home.seeds().len()), (&made, 0));
     }
 
@@ -616,13 +618,15 @@ mod tests {
     fn a_damaged_file_is_named_and_lost_seeds_do_no_harm() {
         let check = |file: &str, text: &str| {
             let dir = tempfile::tempdir().unwrap();
-            open(dir.path(), wish(Some(1)));
+            open(dir.path(), node_settings(Some(1)));
             let path = dir.path().join("cluster").join(file);
             std::fs::write(&path, text).unwrap();
             if file != "key" {
                 std::fs::write(path.with_extension("json.copy"), text).unwrap();
             }
-            NodeState::open(dir.path(), wish(None)).map(|_| ()).map_err(|error| (error.to_string(), path))
+            NodeState::open(dir.path(), node_settings(None))
+                .map(|_| ())
+                .map_err(|error| (error.to_string(), path))
         };
         for (file, text) in [
             ("key", "gv1-00"),
@@ -639,7 +643,7 @@ mod tests {
     }
 
     #[test]
-    fn any_machines_name_makes_a_name() {
+    fn any_host_name_yields_a_valid_node_name() {
         for (machine, expected) in
             [("web-1.site", "web-1.site-00abc"), ("", "node-00abc"), ("ü ö", "node-00abc")]
         {

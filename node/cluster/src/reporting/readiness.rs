@@ -31,7 +31,7 @@ impl Cluster {
     pub fn not_ready(&self) -> Option<String> {
         self.key_rejection().or_else(|| self.waiting()).or_else(|| {
             let view = self.view();
-            let state = self.myself(&view)?.profile.state;
+            let state = self.own_peer(&view)?.profile.state;
             let is_alone = view.living() == 1 && self.size() > 1;
             let mut running = lock(&self.running);
             let is_stable = running.was_ready || running.changed?.elapsed() >= STABLE_FOR;
@@ -58,7 +58,7 @@ mod tests {
     use super::{Duration, PEERS_WAIT_MAX, SYNC_WAIT_MAX, State, reason};
 
     #[test]
-    fn a_member_waits_for_other_nodes_only_for_a_limited_time() {
+    fn a_node_waits_for_other_nodes_only_for_a_limited_time() {
         let is_ready = |state, is_alone, uptime| reason(state, is_alone, true, uptime).is_none();
         assert!(reason(State::Active, false, false, PEERS_WAIT_MAX).is_some());
         assert!(reason(State::Active, false, false, SYNC_WAIT_MAX).is_none());

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn members_own_what_the_ring_gives_them_and_hold_what_they_say() {
+    fn the_report_shows_the_ring_ownership_and_reported_load_of_each_node() {
         let half = 1 << 63;
         let view = View::new([peer("a", &[0, 1 << 62]), peer("b", &[half]), peer("c", &[])]);
         let load = Load { packs: 7, ..Load::default() };
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn who_sees_another_ring_is_named_and_who_says_nothing_is_not() {
+    fn a_node_with_a_different_ring_is_reported_and_one_without_a_status_is_not() {
         let view = View::new([peer("a", &[0]), peer("b", &[1])]);
         let own = Status { ring_hash: view.ring().hash().0, load: Load::default() };
         let other = Status { ring_hash: 0xabc, ..own.clone() };

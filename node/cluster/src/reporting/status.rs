@@ -17,9 +17,9 @@ use crate::Cluster;
 use crate::rpc::{message, methods};
 
 /// The timeout of a call to one node. It is short because a user is waiting for the report.
-const CALL: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long statuses are cached, so that many viewers cause no more load than one.
-const FRESH: Duration = Duration::from_secs(3);
+const CACHE_TTL: Duration = Duration::from_secs(3);
 /// The maximum number of concurrent calls.
 const CALLS_MAX: usize = 32;
 
@@ -97,7 +97,7 @@ pub type Statuses = BTreeMap<NodeId, Result<Status, String>>;
 
 /// The cached statuses, with the ring that this node saw when it requested them. A ring change invalidates them.
 #[derive(Debug, Default)]
-pub(crate) struct Asked(tokio::sync::Mutex<Option<(Instant, RingHash, Arc<Statuses>)>>);
+pub(crate) struct StatusCache(tokio::sync::Mutex<Option<(Instant, RingHash, Arc<Statuses>)>>);
 
 /// Handles `STATUS`. The reference is weak because the node holds its handlers.
 #[derive(Debug)]
@@ -127,14 +127,15 @@ pub async fn statuses(node: &dyn Holds, cluster: &Cluster) -> Arc<Statuses> {
     let mut asked = cluster.asked.0.lock().await;
     let view = cluster.view();
     if let Some((at, ring, statuses)) = &*asked
-        && at.elapsed() < FRESH
+        && at.elapsed() < CACHE_TTL
         && *ring == view.ring().hash()
     {
         return Arc::clone(statuses);
     }
     let others = view.peers().values().filter(|peer| peer.live && peer.id != *cluster.me());
     let calls = others.map(|peer| async {
-        let called = cluster.peers().call(peer.address, methods::STATUS, Bytes::new(), Instant::now() + CALL);
+        let called =
+            cluster.peers().call(peer.address, methods::STATUS, Bytes::new(), Instant::now() + CALL_TIMEOUT);
         let status = match called.await {
             Ok(answer) => message::decode::<Status>(&answer).map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),

@@ -107,7 +107,7 @@ impl Cluster {
                 return Ok(());
             }
             let (identity, is_complete) = (identity(&keys, home.name(), &time)?, !keys.is_rotating());
-            home.keep_keys(keys, || {
+            home.save_keys(keys, || {
                 peers.renew(&identity)?;
                 if is_complete {
                     peers.close_untrusted();

@@ -14,16 +14,16 @@ use super::step::{Step, StepHandler};
 use super::{Exclusions, RotationError, recipients};
 use crate::invitation::{self, InvitationHandler};
 use crate::rpc::methods;
-use crate::tests::{Place, sees};
+use crate::tests::{NodeSetup, sees};
 use crate::{Cluster, node_state};
 
 struct Member {
-    place: Place,
+    place: NodeSetup,
     cluster: Arc<Cluster>,
 }
 
 impl Member {
-    async fn start(place: Place) -> Self {
+    async fn start(place: NodeSetup) -> Self {
         let cluster = place.start().await;
         cluster.methods().register(&[methods::KEY], Arc::new(InvitationHandler(Arc::downgrade(&cluster))));
         cluster.methods().register(&[methods::ROTATE_KEY], Arc::new(StepHandler(Arc::downgrade(&cluster))));
@@ -53,10 +53,10 @@ impl Member {
 
 /// Three nodes that see each other.
 async fn three() -> [Member; 3] {
-    let a = Member::start(Place::founder()).await;
+    let a = Member::start(NodeSetup::founder()).await;
     let token = a.place.token(a.cluster.address());
     let members =
-        [a, Member::start(Place::joining(&token)).await, Member::start(Place::joining(&token)).await];
+        [a, Member::start(NodeSetup::joining(&token)).await, Member::start(NodeSetup::joining(&token)).await];
     for member in &members {
         sees(&member.cluster, "three nodes", |view| view.peers().len() == 3).await;
     }
@@ -139,7 +139,7 @@ async fn of_two_concurrent_rotations_one_completes() {
 }
 
 #[tokio::test]
-async fn nothing_changes_while_a_member_is_too_old_or_a_name_is_wrong() {
+async fn nothing_changes_while_a_node_is_too_old_or_a_name_is_wrong() {
     let [a, b, c] = three().await;
     let check = async |excluded: Exclusions, expected: &str| {
         let error = a.cluster.rotate_key(&excluded).await.unwrap_err();
@@ -155,7 +155,7 @@ async fn nothing_changes_while_a_member_is_too_old_or_a_name_is_wrong() {
 }
 
 #[tokio::test]
-async fn a_member_that_does_not_respond_is_named_and_nothing_changes() {
+async fn a_node_that_does_not_respond_is_named_and_nothing_changes() {
     let [a, b, c] = three().await;
     c.cluster.stop().await;
     let error = a.cluster.rotate_key(&Exclusions::default()).await.unwrap_err();

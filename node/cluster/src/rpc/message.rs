@@ -156,7 +156,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_message_is_read_as_written_and_no_part_of_it_is(texts: Vec<String>) {
+        fn a_message_round_trips_and_any_truncation_is_rejected(texts: Vec<String>) {
             let bytes = encode(&texts).unwrap();
             for cut in 0..bytes.len() {
                 decode::<Vec<String>>(&bytes[..cut]).unwrap_err();
@@ -165,7 +165,7 @@ mod tests {
         }
 
         #[test]
-        fn a_compressed_message_is_read_as_written_and_no_part_of_it_is(words in vec("[a-c]{1,9}", 0..900)) {
+        fn a_compressed_message_round_trips_and_any_truncation_is_rejected(words in vec("[a-c]{1,9}", 0..900)) {
             let plain = encode(&words).unwrap();
             let bytes = compressed(plain.clone());
             prop_assert!(bytes.len() <= plain.len());
@@ -176,21 +176,21 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_make_the_reader_panic(bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
             let _ = decode::<Vec<String>>(&[&[1], &bytes[..]].concat());
             let _ = decode::<Vec<String>>(&[&[COMPRESSED], &bytes[..]].concat());
         }
     }
 
     #[test]
-    fn lengths_that_are_not_there_take_no_memory() {
+    fn an_oversized_length_prefix_is_rejected() {
         // The length prefix claims 2^60 strings.
         let claim = [1, 253, 0, 0, 0, 0, 0, 0, 0, 16];
         assert!(matches!(decode::<Vec<String>>(&claim), Err(MessageError::Malformed(_))));
     }
 
     #[test]
-    fn what_has_words_twice_is_much_smaller_compressed_and_noise_stays_as_it_is() {
+    fn repetitive_messages_are_compressed_and_random_ones_are_unchanged() {
         let lines = encode(&vec!["GET /cart 200 12ms".to_owned(); 1000]).unwrap();
         assert!(compressed(lines.clone()).len() * 20 < lines.len());
         let mut random = Random(1);
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compressed_message_cannot_claim_more_than_it_can_be() {
+    fn a_compressed_message_with_an_implausible_length_is_rejected() {
         let claim = [&[COMPRESSED][..], &u32::MAX.to_le_bytes(), &[0; 100]].concat();
         let error = decode::<Vec<u8>>(&claim).unwrap_err().to_string();
         assert!(error.contains("length exceeds the maximum"), "{error}");
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_excess_and_size_are_judged() {
+    fn unknown_versions_trailing_bytes_and_oversized_messages_are_rejected() {
         assert_eq!(decode::<u8>(&[3, 5]), Err(MessageError::Version(3)));
         assert!(matches!(decode::<u8>(&[1, 5, 5]), Err(MessageError::Malformed(_))));
         let large = vec![0_u8; MESSAGE_BYTES_MAX];

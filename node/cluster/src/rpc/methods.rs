@@ -232,12 +232,12 @@ mod tests {
     use super::{ALL, COMPARE, Dispatch, STATUS};
 
     #[test]
-    fn no_number_means_two_things() {
+    fn method_numbers_are_unique() {
         assert_eq!(ALL.iter().map(|method| method.id).collect::<BTreeSet<_>>().len(), ALL.len());
     }
 
     #[test]
-    fn calls_reach_who_answers_them_or_are_refused_with_the_reason() {
+    fn calls_reach_their_handler_or_are_rejected_with_the_reason() {
         let dispatch = Dispatch::default();
         let check = |id, version, expected: Result<(), RefusalCode>| {
             let found = dispatch.handler(Method { id, version });

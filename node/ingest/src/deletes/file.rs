@@ -20,7 +20,7 @@ struct Version {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written<R> {
+struct FileContent<R> {
     version: u32,
     requests: Vec<R>,
 }
@@ -28,7 +28,7 @@ struct Written<R> {
 /// A request as version 1 wrote it, when each node had requests of its own.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct First {
+struct RequestV1 {
     id: String,
     tenant: String,
     query: String,
@@ -38,9 +38,9 @@ struct First {
     status: Status,
 }
 
-impl First {
+impl RequestV1 {
     fn upgrade(self, me: &str) -> DeleteRequest {
-        let First { id, tenant, query, start, end, created_at, status } = self;
+        let RequestV1 { id, tenant, query, start, end, created_at, status } = self;
         // Version 1 did not store the time of processing.
         let processed = (status == Status::Processed).then(|| (me.to_owned(), created_at));
         let processed = processed.into_iter().collect();
@@ -53,19 +53,19 @@ impl First {
 /// # Errors
 /// The file cannot be read, is damaged, or has a newer version.
 pub fn read(path: &Path, me: &str) -> anyhow::Result<Requests> {
-    let requests = state_file::load(path, FILE_BYTES_MAX, |text| understand(text, me));
+    let requests = state_file::load(path, FILE_BYTES_MAX, |text| parse_file(text, me));
     let requests = requests.with_context(|| format!("failed to read `{}`", path.display()))?;
     Ok(requests.into_iter().flatten().map(|request| (request.name(), request)).collect())
 }
 
-fn understand(text: &[u8], me: &str) -> anyhow::Result<Vec<DeleteRequest>> {
+fn parse_file(text: &[u8], me: &str) -> anyhow::Result<Vec<DeleteRequest>> {
     let Version { version } = serde_json::from_slice(text)?;
     match version {
         1 => {
-            let written: Written<First> = serde_json::from_slice(text)?;
+            let written: FileContent<RequestV1> = serde_json::from_slice(text)?;
             Ok(written.requests.into_iter().map(|request| request.upgrade(me)).collect())
         }
-        VERSION => Ok(serde_json::from_slice::<Written<DeleteRequest>>(text)?.requests),
+        VERSION => Ok(serde_json::from_slice::<FileContent<DeleteRequest>>(text)?.requests),
         _ => {
             anyhow::bail!(
                 "unsupported file version `{version}` (this release reads {VERSION}); use a newer release"
@@ -79,7 +79,7 @@ fn understand(text: &[u8], me: &str) -> anyhow::Result<Vec<DeleteRequest>> {
 /// # Errors
 /// The file cannot be written. It then keeps its previous content.
 pub fn write(path: &Path, requests: &Requests) -> anyhow::Result<()> {
-    let text = serde_json::to_vec(&Written { version: VERSION, requests: requests.values().collect() })?;
+    let text = serde_json::to_vec(&FileContent { version: VERSION, requests: requests.values().collect() })?;
     state_file::write(path, &text).with_context(|| format!("failed to write `{}`", path.display()))
 }
 
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn delete_requests_round_trip_through_the_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("deletes.json");
         assert_eq!(read(&path, "me").unwrap(), Requests::new());
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_understood_is_an_error() {
+    fn an_invalid_file_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("deletes.json");
         for text in ["", "{", r#"{"version":3,"requests":[]}"#, r#"{"version":1}"#, r#"{"version":2}"#] {

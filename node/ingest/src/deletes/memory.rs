@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ended_is_kept_until_its_lines_have_expired() {
+    fn a_finished_request_is_kept_until_its_lines_have_expired() {
         let all = [
             request("cancelled", DAY_NS, None, Some(5)),
             request("done", DAY_NS, Some(5), None),
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_of_what_is_past_makes_room_and_nothing_else_does() {
+    fn the_limit_evicts_only_long_finished_requests_oldest_first() {
         let all = [
             request("1", DAY_NS, Some(7), None),
             request("2", DAY_NS, None, Some(6)),

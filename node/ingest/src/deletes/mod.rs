@@ -33,7 +33,7 @@ use crate::ingester::covered;
 pub const REQUESTS_MAX: usize = 10_000;
 /// The maximum number of stored records. They keep a returning node from restoring lines or requests, but all are
 /// rewritten whenever one changes.
-const KEPT_MAX: usize = 2 * REQUESTS_MAX;
+const RECORDS_MAX: usize = 2 * REQUESTS_MAX;
 
 /// The status of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,11 +100,11 @@ struct State {
     /// The nodes that must process each request.
     members: BTreeSet<String>,
     /// The requests that queries apply, by tenant.
-    active: BTreeMap<String, Vec<Hiding>>,
+    active: BTreeMap<String, Vec<ActiveDeletion>>,
 }
 
 #[derive(Clone, Debug)]
-struct Hiding {
+struct ActiveDeletion {
     deletion: Arc<Deletion>,
     until: i64,
 }
@@ -195,7 +195,7 @@ impl Deletes {
         let now = self.env.clock.now();
         let period = self.cancel_period(tenant);
         self.change(|requests| {
-            let request = living(requests, tenant, id)?;
+            let request = uncancelled(requests, tenant, id)?;
             if !request.processed.is_empty() {
                 return Err(DeleteError::Processed);
             }
@@ -215,7 +215,7 @@ impl Deletes {
     pub async fn mark_processed(&self, tenant: &str, id: &str) -> Result<(), DeleteError> {
         let now = self.env.clock.now();
         self.change(|requests| {
-            living(requests, tenant, id)?.processed.entry(self.me.clone()).or_insert(now);
+            uncancelled(requests, tenant, id)?.processed.entry(self.me.clone()).or_insert(now);
             Ok(())
         })
         .await?;
@@ -387,11 +387,11 @@ impl Deletes {
         let mut requests = before.clone();
         let outcome = change(&mut requests)?;
         self.take_over(&mut requests, &members);
-        memory::forget(&mut requests, &members, &self.retention, now, KEPT_MAX);
+        memory::forget(&mut requests, &members, &self.retention, now, RECORDS_MAX);
         if requests == before {
             return Ok(outcome);
         }
-        if requests.len() > KEPT_MAX.max(before.len()) {
+        if requests.len() > RECORDS_MAX.max(before.len()) {
             return Err(DeleteError::TooMany);
         }
         let state = State::of(requests.clone(), members, self.late, now, &self.limits)?;
@@ -403,7 +403,7 @@ impl Deletes {
 }
 
 /// Looks up a request that is not canceled.
-fn living<'r>(
+fn uncancelled<'r>(
     requests: &'r mut Requests,
     tenant: &str,
     id: &str,
@@ -432,7 +432,7 @@ impl State {
         now: i64,
         limits: &TenantLimits,
     ) -> anyhow::Result<Self> {
-        let mut active: BTreeMap<String, Vec<Hiding>> = BTreeMap::new();
+        let mut active: BTreeMap<String, Vec<ActiveDeletion>> = BTreeMap::new();
         for request in requests.values() {
             let until = hides_until(request, &members, late);
             if until <= now {
@@ -441,7 +441,7 @@ impl State {
             let deletion = compile(request, limits).map_err(anyhow::Error::msg);
             let deletion =
                 deletion.with_context(|| format!("failed to compile the delete request `{}`", request.id))?;
-            let hiding = Hiding { deletion: Arc::new(deletion), until };
+            let hiding = ActiveDeletion { deletion: Arc::new(deletion), until };
             active.entry(request.tenant.clone()).or_default().push(hiding);
         }
         Ok(State { requests, members, active })

@@ -133,7 +133,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_members_know_together_depends_on_no_order(a in requests(), b in requests(), c in requests()) {
+        fn merging_delete_requests_is_order_independent(a in requests(), b in requests(), c in requests()) {
             let both = merge(a.clone(), b.clone());
             prop_assert_eq!(&both, &merge(b.clone(), a.clone()));
             prop_assert_eq!(merge(both.clone(), c.clone()), merge(a.clone(), merge(b.clone(), c)));
@@ -142,14 +142,14 @@ mod tests {
         }
 
         #[test]
-        fn the_news_are_enough(a in requests(), b in requests()) {
+        fn applying_a_delta_equals_a_full_merge(a in requests(), b in requests()) {
             let told: Requests = news(&a, &b).into_iter().map(|request| (request.name(), request)).collect();
             prop_assert_eq!(merge(b.clone(), told), merge(a.clone(), b.clone()));
             prop_assert!(news(&b, &merge(a, b.clone())).is_empty());
         }
 
         #[test]
-        fn a_cancellation_wins_unless_a_member_has_carried_the_request_out(a in request(), b in request()) {
+        fn a_cancellation_wins_unless_a_node_has_processed_the_request(a in request(), b in request()) {
             let mut both = a.clone();
             both.merge(b.clone());
             let is_asked = a.cancelled_at.is_some() || b.cancelled_at.is_some();
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_done_when_the_last_member_is() {
+    fn a_request_is_done_when_all_nodes_have_processed_it() {
         let members = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
         let request = DeleteRequest {
             id: "1".into(),

@@ -63,7 +63,7 @@ impl Bed {
         !self.deletes.overlapping("t", TimeRange::ALL).is_empty()
     }
 
-    async fn tell(&self, other: &Bed) {
+    async fn sync_to(&self, other: &Bed) {
         other.deletes.learn(self.deletes.known()).await.unwrap();
     }
 }
@@ -77,17 +77,17 @@ async fn two() -> [Bed; 2] {
 }
 
 #[tokio::test]
-async fn lines_stay_hidden_until_no_member_can_bring_them_back() {
+async fn lines_stay_hidden_until_no_node_can_restore_them() {
     let [m, n] = two().await;
     let id = m.deletes.create("t", QUERY, 0, 9).await.unwrap();
-    m.tell(&n).await;
+    m.sync_to(&n).await;
     assert!(n.hides() && n.deletes.digest() == m.deletes.digest());
     m.deletes.mark_processed("t", &id).await.unwrap();
     let request = m.deletes.find("t", &id).unwrap();
     assert_eq!(m.deletes.status(&request), Status::Received, "the other has not carried it out");
     n.clock.0.store(100, Ordering::Relaxed);
     n.deletes.mark_processed("t", &id).await.unwrap();
-    n.tell(&m).await;
+    n.sync_to(&m).await;
     let request = m.deletes.find("t", &id).unwrap();
     assert_eq!(m.deletes.status(&request), Status::Processed);
     let end = 100 + covered::MEMORY.as_nanos() as i64;
@@ -101,7 +101,7 @@ async fn lines_stay_hidden_until_no_member_can_bring_them_back() {
 }
 
 #[tokio::test]
-async fn a_node_that_stands_alone_hides_nothing_that_is_gone() {
+async fn a_standalone_node_stops_filtering_once_a_request_is_processed() {
     let bed = Bed::new(None).await;
     let id = bed.deletes.create("t", QUERY, 0, 9).await.unwrap();
     assert!(bed.hides());
@@ -110,15 +110,15 @@ async fn a_node_that_stands_alone_hides_nothing_that_is_gone() {
 }
 
 #[tokio::test]
-async fn a_request_taken_back_stays_so_and_may_be_made_anew() {
+async fn a_cancelled_request_stays_cancelled_and_can_be_created_again() {
     let [m, n] = two().await;
     let id = m.deletes.create("t", QUERY, 0, 9).await.unwrap();
     assert_eq!(m.deletes.create("t", QUERY, 0, 9).await.unwrap(), id, "twice within a millisecond is one");
-    m.tell(&n).await;
+    m.sync_to(&n).await;
     let asked = m.deletes.known();
     n.deletes.cancel("t", &id, false).await.unwrap();
-    n.tell(&m).await;
-    n.tell(&m).await;
+    n.sync_to(&m).await;
+    n.sync_to(&m).await;
     assert!(!m.hides() && m.deletes.list("t").is_empty());
     assert!(matches!(m.deletes.mark_processed("t", &id).await, Err(DeleteError::Unknown)));
     let again = m.deletes.create("t", QUERY, 0, 9).await.unwrap();
@@ -129,13 +129,13 @@ async fn a_request_taken_back_stays_so_and_may_be_made_anew() {
     m.deletes.cancel("t", &again, true).await.unwrap();
     // A node that was down this long has never seen the cancellation.
     n.deletes.learn(asked).await.unwrap();
-    n.tell(&m).await;
-    m.tell(&n).await;
+    n.sync_to(&m).await;
+    m.sync_to(&n).await;
     assert!([&m, &n].iter().all(|bed| bed.deletes.find("t", &id).unwrap().is_cancelled()));
 }
 
 #[tokio::test]
-async fn who_was_away_however_long_has_to_carry_out_what_the_others_have() {
+async fn a_returning_node_must_process_requests_however_long_it_was_down() {
     let [m, n] = two().await;
     let id = m.deletes.create("t", QUERY, 0, 9).await.unwrap();
     m.deletes.set_members(["m".to_owned()].into()).await.unwrap();
@@ -149,7 +149,7 @@ async fn who_was_away_however_long_has_to_carry_out_what_the_others_have() {
     assert!(!m.hides() && m.deletes.list("t").is_empty(), "it is over, and listed no more");
     m.deletes.create("t", QUERY, 0, 8).await.unwrap();
     m.deletes.set_members(["m".to_owned(), "n".to_owned()].into()).await.unwrap();
-    m.tell(&n).await;
+    m.sync_to(&n).await;
     for bed in [&m, &n] {
         let due = bed.deletes.due();
         assert!(due.iter().any(|request| request.id == id), "{due:?}");
@@ -158,7 +158,7 @@ async fn who_was_away_however_long_has_to_carry_out_what_the_others_have() {
 }
 
 #[tokio::test]
-async fn where_lines_expire_a_request_is_forgotten_after_them() {
+async fn a_request_is_forgotten_after_its_lines_expire() {
     let bed = Bed::with(Some("m"), &[("limits.retention_period", "40d")]).await;
     let id = bed.deletes.create("t", QUERY, 0, 9).await.unwrap();
     bed.deletes.mark_processed("t", &id).await.unwrap();
@@ -170,13 +170,13 @@ async fn where_lines_expire_a_request_is_forgotten_after_them() {
 }
 
 #[tokio::test]
-async fn who_began_with_nothing_need_not_carry_out_what_was_over_by_then() {
+async fn a_node_that_started_empty_skips_requests_that_had_already_finished() {
     let [m, n] = two().await;
     let over = m.deletes.create("t", QUERY, 0, 9).await.unwrap();
     m.deletes.mark_processed("t", &over).await.unwrap();
-    m.tell(&n).await;
+    m.sync_to(&n).await;
     n.deletes.mark_processed("t", &over).await.unwrap();
-    n.tell(&m).await;
+    n.sync_to(&m).await;
     let late = covered::MEMORY.as_nanos() as i64;
     m.set_time(late);
     let pending = m.deletes.create("t", QUERY, 0, 8).await.unwrap();
@@ -187,12 +187,12 @@ async fn who_began_with_nothing_need_not_carry_out_what_was_over_by_then() {
         o.deletes.begin_empty();
         o.set_time(late + 5);
         // In any order: requests may arrive before the cluster membership is known.
-        m.tell(&o).await;
+        m.sync_to(&o).await;
         o.deletes.set_members(three.clone()).await.unwrap();
         let is_done = |id| o.deletes.is_done_here(&o.deletes.find("t", id).unwrap());
         assert_eq!((is_done(&over), is_done(&pending)), (takes_over, false));
         if takes_over {
-            o.tell(&m).await;
+            o.sync_to(&m).await;
             m.deletes.set_members(three.clone()).await.unwrap();
             let due: Vec<String> = m.deletes.due().into_iter().map(|request| request.id).collect();
             assert!(!due.contains(&over), "it does not become active again");
@@ -201,16 +201,16 @@ async fn who_began_with_nothing_need_not_carry_out_what_was_over_by_then() {
 }
 
 #[tokio::test]
-async fn what_a_member_has_carried_out_cannot_be_taken_back() {
+async fn a_request_that_a_node_has_processed_cannot_be_cancelled() {
     let [m, n] = two().await;
     let id = m.deletes.create("t", QUERY, 0, 9).await.unwrap();
     m.deletes.mark_processed("t", &id).await.unwrap();
-    m.tell(&n).await;
+    m.sync_to(&n).await;
     assert!(matches!(n.deletes.cancel("t", &id, true).await, Err(DeleteError::Processed)));
 }
 
 #[tokio::test]
-async fn a_request_that_cannot_be_understood_does_not_keep_others_away() {
+async fn an_invalid_request_does_not_block_other_requests() {
     let [m, n] = two().await;
     m.deletes.create("t", QUERY, 0, 9).await.unwrap();
     let mut theirs = m.deletes.known();

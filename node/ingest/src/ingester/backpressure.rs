@@ -53,7 +53,7 @@ mod tests {
     use super::Backpressure;
 
     #[test]
-    fn pushes_wait_until_heads_have_gone_or_the_flush_is_over() {
+    fn pushes_wait_until_heads_are_retired_or_the_flush_ends() {
         let (pressure, heads) = (Backpressure::new(), Cell::new(11));
         assert!(pressure.wait(|| heads.get()).now_or_never().is_some());
         let bound = pressure.bound(10);

@@ -70,7 +70,7 @@ fn last_of(run: &PushRun) -> u64 {
 /// The pushes that are in packs, by tenant, day and stream.
 #[derive(Debug, Default)]
 pub struct Covered {
-    sets: Mutex<BTreeMap<HeadKey, Known>>,
+    sets: Mutex<BTreeMap<HeadKey, CoveredPushes>>,
     turns: Mutex<Turns>,
     ages: Mutex<Ages>,
 }
@@ -83,7 +83,7 @@ struct Turns {
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct CoveredPushes {
     pushes: PushSet,
     /// The time of the latest addition, in nanoseconds since the Unix epoch.
     at: i64,
@@ -109,7 +109,7 @@ impl Covered {
         Ok(covered)
     }
 
-    fn sets(&self) -> MutexGuard<'_, BTreeMap<HeadKey, Known>> {
+    fn sets(&self) -> MutexGuard<'_, BTreeMap<HeadKey, CoveredPushes>> {
         self.sets.lock().expect("no one panics with the sets locked")
     }
 
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_covered_is_forgotten_once_nothing_is_added_any_more() {
+    fn covered_pushes_expire_when_no_more_are_added() {
         let key = |stream| HeadKey { tenant: "t".into(), day: Day(1), id: StreamId(stream) };
         let push = PushId { origin: 1, sequence: 7 };
         let covered = Covered::default();

@@ -21,21 +21,25 @@ const UNPACKED_BYTES_MAX: u64 = 128 << 20;
 #[derive(Debug)]
 pub struct Unpacking {
     cache: StreamCache,
-    /// The bytes of the pushes that are kept decoded. `most` is their limit.
-    kept: AtomicU64,
-    most: u64,
+    /// The bytes of the pushes that are kept decoded. `bytes_max` is their limit.
+    decoded_bytes: AtomicU64,
+    bytes_max: u64,
 }
 
 impl Unpacking {
     /// Limits the decoded pushes to `bytes`, if that is less than the usual limit.
     pub(super) fn within(bytes: u64) -> Self {
-        Unpacking { most: bytes.min(UNPACKED_BYTES_MAX), ..Unpacking::default() }
+        Unpacking { bytes_max: bytes.min(UNPACKED_BYTES_MAX), ..Unpacking::default() }
     }
 }
 
 impl Default for Unpacking {
     fn default() -> Self {
-        Unpacking { cache: StreamCache::default(), kept: AtomicU64::new(0), most: UNPACKED_BYTES_MAX }
+        Unpacking {
+            cache: StreamCache::default(),
+            decoded_bytes: AtomicU64::new(0),
+            bytes_max: UNPACKED_BYTES_MAX,
+        }
     }
 }
 
@@ -84,10 +88,10 @@ impl DeferredPush {
         let batch = PushBatch::from_wal(&self.tenant, payload.into(), &self.shared.cache);
         let batch = Arc::new(batch.map_err(|error| error.to_string())?.without_client_body());
         let bytes = batch.memory() as u64;
-        if self.shared.kept.fetch_add(bytes, Ordering::Relaxed) + bytes <= self.shared.most {
+        if self.shared.decoded_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= self.shared.bytes_max {
             *content = Content::Unpacked(batch.clone());
         } else {
-            self.shared.kept.fetch_sub(bytes, Ordering::Relaxed);
+            self.shared.decoded_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
         Ok(batch)
     }
@@ -96,7 +100,7 @@ impl DeferredPush {
 impl Drop for DeferredPush {
     fn drop(&mut self) {
         if let Ok(Content::Unpacked(batch)) = self.content.get_mut() {
-            self.shared.kept.fetch_sub(batch.memory() as u64, Ordering::Relaxed);
+            self.shared.decoded_bytes.fetch_sub(batch.memory() as u64, Ordering::Relaxed);
         }
     }
 }
@@ -166,7 +170,7 @@ mod tests {
     }
 
     /// Dumps the lines and push IDs in the heads. `packs` says for which pushes and streams the node is the primary.
-    fn taken_in(packs: impl Fn(u64, StreamId) -> bool) -> String {
+    fn dump_heads(packs: impl Fn(u64, StreamId) -> bool) -> String {
         let (heads, tenant) = (Heads::new(), Arc::from("t"));
         let dir = tempfile::tempdir().unwrap();
         let mut log = Writer::open(dir.path(), WalId(1), Options::default(), Replayed::default()).unwrap();
@@ -196,9 +200,9 @@ mod tests {
     }
 
     #[test]
-    fn pushes_are_kept_unpacked_within_a_bound() {
-        let check = |most, expected: &[bool]| {
-            let shared = Arc::new(Unpacking { most, ..Unpacking::default() });
+    fn deferred_pushes_stay_decoded_within_a_memory_limit() {
+        let check = |bytes_max, expected: &[bool]| {
+            let shared = Arc::new(Unpacking { bytes_max, ..Unpacking::default() });
             let wait = || {
                 let batch = batch(1);
                 Arc::new(DeferredPush::new("t".into(), &batch, batch.to_wal(), shared.clone()))
@@ -212,7 +216,7 @@ mod tests {
                 assert_eq!(is_unpacked, *is_kept);
             }
             drop(waiting);
-            assert_eq!(shared.kept.load(Ordering::Relaxed), 0);
+            assert_eq!(shared.decoded_bytes.load(Ordering::Relaxed), 0);
         };
         let bytes = batch(1).memory() as u64;
         check(0, &[false, false]);
@@ -221,11 +225,11 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_what_would_have_been_put_into_blocks() {
-        let expected = taken_in(|_, _| true);
+    fn deferred_pushes_yield_the_same_entries_as_directly_appended_ones() {
+        let expected = dump_heads(|_, _| true);
         assert_eq!(expected.lines().filter(|line| line.contains("EntryRef")).count(), 3 * 7);
-        assert_eq!(taken_in(|_, _| false), expected);
-        assert_eq!(taken_in(|push, _| push == 1), expected, "who becomes primary keeps the order");
-        assert_eq!(taken_in(|push, stream| push == 0 || stream.0 % 2 == 0), expected);
+        assert_eq!(dump_heads(|_, _| false), expected);
+        assert_eq!(dump_heads(|push, _| push == 1), expected, "who becomes primary keeps the order");
+        assert_eq!(dump_heads(|push, stream| push == 0 || stream.0 % 2 == 0), expected);
     }
 }

@@ -64,7 +64,7 @@ struct Due {
 }
 
 /// A head and the chunks that are being flushed from it.
-struct Taken {
+struct FlushingHead {
     head: Arc<Head>,
     flushing: Flushing,
 }
@@ -117,11 +117,11 @@ impl Flusher {
     }
 
     /// Writes and indexes one pack of one tenant and day.
-    async fn pack(&self, tenant: &Arc<str>, day: Day, mut taken: Vec<Taken>) -> anyhow::Result<()> {
+    async fn pack(&self, tenant: &Arc<str>, day: Day, mut taken: Vec<FlushingHead>) -> anyhow::Result<()> {
         // The blocks are in memory already. The directory, the filters and the index records are new.
         let bytes: usize = taken.iter().map(|taken| STREAM_BYTES + taken.bytes() as usize / 4).sum();
         let _memory = self.exec.budget().reserve(Background::Flush, bytes);
-        let streams = taken.iter_mut().map(Taken::streams).collect();
+        let streams = taken.iter_mut().map(FlushingHead::streams).collect();
         let covering = self.covering(&taken);
         let done = match self.spool(tenant, day, streams).await {
             Ok(written) => self.index(tenant, day, written, covering).await,
@@ -148,11 +148,13 @@ impl Flusher {
         self.exec.run(Lane::Seal, write).await
     }
 
-    fn covering(&self, taken: &[Taken]) -> Covering {
+    fn covering(&self, taken: &[FlushingHead]) -> Covering {
         let log = taken.iter().map(|t| (t.head.id, t.flushing.coverage.clone())).collect();
         let named = taken.iter().filter(|t| !t.flushing.covers.is_empty());
-        let cover =
-            |t: &Taken| Cover { stream: t.head.id, pushes: t.flushing.covers.iter().copied().collect() };
+        let cover = |t: &FlushingHead| Cover {
+            stream: t.head.id,
+            pushes: t.flushing.covers.iter().copied().collect(),
+        };
         Covering { log, pushes: named.map(cover).collect(), at: self.clock.now() }
     }
 
@@ -193,7 +195,7 @@ impl Flusher {
     }
 }
 
-impl Taken {
+impl FlushingHead {
     fn streams(&mut self) -> StreamChunks {
         let Head { id, labels, .. } = &*self.head;
         StreamChunks { id: *id, labels: labels.clone(), chunks: std::mem::take(&mut self.flushing.chunks) }
@@ -206,12 +208,12 @@ impl Taken {
 }
 
 /// Takes the chunks to flush from the heads, in groups that each fit in a pack.
-fn take(heads: &[Due]) -> Vec<Vec<Taken>> {
-    let mut packs: Vec<Vec<Taken>> = Vec::new();
+fn take(heads: &[Due]) -> Vec<Vec<FlushingHead>> {
+    let mut packs: Vec<Vec<FlushingHead>> = Vec::new();
     let mut bytes = u64::MAX;
     for Due { head, .. } in heads {
         let Some(flushing) = head.begin_flush() else { continue };
-        let taken = Taken { head: head.clone(), flushing };
+        let taken = FlushingHead { head: head.clone(), flushing };
         bytes = bytes.saturating_add(taken.bytes());
         if bytes > PACK_BYTES_MAX {
             bytes = taken.bytes();

@@ -27,7 +27,7 @@ use crate::push::wal::WalPayload;
 /// The kind of record that holds a push.
 const PUSH: u8 = 1;
 /// The kind of record that holds a push with an ID: origin and sequence as little-endian u64, then as in [`PUSH`].
-const NAMED_PUSH: u8 = 2;
+const PUSH_WITH_ID: u8 = 2;
 /// The maximum number of pushes that share one sync. It limits how long the first of them waits.
 pub const GROUP_MAX: usize = 64;
 
@@ -138,8 +138,8 @@ impl Log {
             let payload = pending.batch.to_wal();
             let tenant = pending.tenant.as_bytes();
             let length = u16::try_from(tenant.len()).expect("a tenant's name has at most 150 bytes");
-            let name = pending.push.map(name_bytes);
-            let (kind, name) = name.as_ref().map_or((PUSH, &[][..]), |name| (NAMED_PUSH, &name[..]));
+            let name = pending.push.map(encode_push_id);
+            let (kind, name) = name.as_ref().map_or((PUSH, &[][..]), |name| (PUSH_WITH_ID, &name[..]));
             let parts = [name, &length.to_le_bytes(), tenant, &payload.prelude, &payload.body];
             match self.writer.append(kind, &parts) {
                 Ok(appended) => {
@@ -148,7 +148,7 @@ impl Log {
                     spans.for_each(|(first, last)| self.writer.add_timestamps(first, last));
                     written.push((pending, payload, appended));
                 }
-                Err(error) => answer(pending.done, Err(AppendError::from(&error))),
+                Err(error) => respond(pending.done, Err(AppendError::from(&error))),
             }
         }
         let is_synced = match planted::is(Bug::AnswersUnsynced) {
@@ -158,7 +158,7 @@ impl Log {
         if let Err(error) = is_synced {
             tracing::error!(%error, pushes = written.len(), "failed to sync the write-ahead log; rejecting the pushes");
             let refused = AppendError::from(&error);
-            written.into_iter().for_each(|(pending, ..)| answer(pending.done, Err(refused.clone())));
+            written.into_iter().for_each(|(pending, ..)| respond(pending.done, Err(refused.clone())));
             return Vec::new();
         }
         self.metrics.wal_syncs.inc();
@@ -171,7 +171,7 @@ impl Log {
                 true => self.take_in(&pending, payload, place),
                 false => self.heads.append(&pending.tenant, &pending.batch, place, None),
             });
-            answer(pending.done, Ok(()));
+            respond(pending.done, Ok(()));
             if pending.is_news {
                 self.followers.publish(&pending.tenant, pending.batch);
             }
@@ -206,7 +206,7 @@ impl Log {
     }
 }
 
-fn answer(done: oneshot::Sender<Result<(), AppendError>>, result: Result<(), AppendError>) {
+fn respond(done: oneshot::Sender<Result<(), AppendError>>, result: Result<(), AppendError>) {
     // The client may have disconnected.
     let _ = done.send(result);
 }
@@ -263,11 +263,11 @@ impl<'a> Kept<'a> {
     /// The record is malformed, or of an unknown kind.
     pub fn decode(record: &Record<'a>) -> Result<Self, String> {
         let (push, rest) = match record.kind {
-            PUSH => (place_name(record.wal_id, record.sequence.0), record.payload),
-            NAMED_PUSH => {
+            PUSH => (push_id_at(record.wal_id, record.sequence.0), record.payload),
+            PUSH_WITH_ID => {
                 let (name, rest) =
                     record.payload.split_first_chunk::<16>().ok_or("the push ID is truncated")?;
-                (read_name(name), rest)
+                (decode_push_id(name), rest)
             }
             other => return Err(format!("unknown record kind `{other}`; a newer release wrote it")),
         };
@@ -288,18 +288,18 @@ impl<'a> Kept<'a> {
     }
 }
 
-fn place_name(wal: WalId, sequence: u64) -> PushId {
+fn push_id_at(wal: WalId, sequence: u64) -> PushId {
     PushId { origin: wal.0 as u64, sequence }
 }
 
-fn name_bytes(push: PushId) -> [u8; 16] {
+fn encode_push_id(push: PushId) -> [u8; 16] {
     let mut bytes = [0; 16];
     bytes[..8].copy_from_slice(&push.origin.to_le_bytes());
     bytes[8..].copy_from_slice(&push.sequence.to_le_bytes());
     bytes
 }
 
-fn read_name(bytes: &[u8; 16]) -> PushId {
+fn decode_push_id(bytes: &[u8; 16]) -> PushId {
     let number = |at| u64::from_le_bytes(std::array::from_fn(|n| bytes[at + n]));
     PushId { origin: number(0), sequence: number(8) }
 }

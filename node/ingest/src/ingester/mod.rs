@@ -59,9 +59,9 @@ const QUEUE_MAX: usize = 256;
 /// How often the flush policy runs. It also runs whenever a block is full.
 const POLICY_INTERVAL: Duration = Duration::from_secs(1);
 /// Evaluating the policy for 100,000 heads takes tens of milliseconds, and each full block triggers it. After an
-/// evaluation that takes this long, the policy pauses for `LOOK_REST` times its duration.
-const LONG_LOOK: Duration = Duration::from_millis(10);
-const LOOK_REST: u32 = 9;
+/// evaluation that takes this long, the policy pauses for `POLICY_PAUSE_FACTOR` times its duration.
+const SLOW_POLICY_CHECK: Duration = Duration::from_millis(10);
+const POLICY_PAUSE_FACTOR: u32 = 9;
 /// The number of open blocks to seal in one turn. Under memory pressure there may be many small ones.
 const SEALED_TOGETHER: usize = 16;
 /// The maximum number of streams in one pack. A flush holds about a kilobyte for each while it writes and indexes
@@ -98,7 +98,7 @@ pub struct Ingester {
     metrics: Arc<Metrics>,
     covered: Arc<Covered>,
     duty: Arc<dyn Duty>,
-    look: Notify,
+    check_policy: Notify,
     /// Held for as long as a flush runs.
     flushing: tokio::sync::Mutex<()>,
     backpressure: Backpressure,
@@ -166,7 +166,7 @@ impl Ingester {
         let shipper = Arc::new(shipper);
         let (queue, receiver) = mpsc::channel(QUEUE_MAX);
         let log = Arc::new(Mutex::new(log));
-        let (look, flushing) = (Notify::new(), tokio::sync::Mutex::default());
+        let (check_policy, flushing) = (Notify::new(), tokio::sync::Mutex::default());
         let ingester = Arc::new(Ingester {
             env,
             options,
@@ -181,7 +181,7 @@ impl Ingester {
             metrics,
             covered,
             duty,
-            look,
+            check_policy,
             flushing,
             backpressure: Backpressure::new(),
             started,
@@ -202,7 +202,7 @@ impl Ingester {
         push: Option<PushId>,
         batch: PushBatch,
     ) -> Result<(), AppendError> {
-        self.keep(tenant, push, batch, true).await
+        self.append_push(tenant, push, batch, true).await
     }
 
     /// Like `push`, for a push that arrives through repair. It is not sent to live tails.
@@ -210,10 +210,10 @@ impl Ingester {
     /// # Errors
     /// As [`Ingester::push`].
     pub async fn repair(&self, tenant: Arc<str>, push: PushId, batch: PushBatch) -> Result<(), AppendError> {
-        self.keep(tenant, Some(push), batch, false).await
+        self.append_push(tenant, Some(push), batch, false).await
     }
 
-    async fn keep(
+    async fn append_push(
         &self,
         tenant: Arc<str>,
         push: Option<PushId>,
@@ -322,7 +322,7 @@ impl Ingester {
         let flushed = self.flusher.flush(heads).await;
         let retire = move || {
             all.retire(&keys);
-            allocator::give_back();
+            allocator::release_free_memory();
         };
         self.env.exec.run(Lane::Disk, retire).await;
         self.backpressure.on_retired();
@@ -369,7 +369,7 @@ impl Ingester {
     }
 
     /// Evaluates the flush policy once and applies its decision. Returns how long the survey took.
-    async fn look(&self) -> Duration {
+    async fn check_policy(&self) -> Duration {
         self.until_flushed().await;
         let began = Instant::now();
         let Survey { heads, stats, log } = self.survey().await;
@@ -426,11 +426,11 @@ impl Loops {
             loop {
                 tokio::select! {
                     _ = interval.tick() => {}
-                    () = ingester.look.notified() => {}
+                    () = ingester.check_policy.notified() => {}
                 }
-                let took = ingester.look().await;
-                if took >= LONG_LOOK {
-                    tokio::time::sleep(took * LOOK_REST).await;
+                let took = ingester.check_policy().await;
+                if took >= SLOW_POLICY_CHECK {
+                    tokio::time::sleep(took * POLICY_PAUSE_FACTOR).await;
                 }
             }
         };
@@ -451,7 +451,7 @@ async fn append_all(ingester: &Ingester, mut queue: mpsc::Receiver<Pending>) {
             move || log.lock().expect("a panic while the log is written ends the process").append(group, now);
         let full = ingester.env.exec.run(Lane::Log, append).await;
         if !full.is_empty() {
-            ingester.look.notify_one();
+            ingester.check_policy.notify_one();
         }
         for head in full.into_iter().filter(|head| ingester.duty.packs(head.id)) {
             ingester.seals.push(head).await;

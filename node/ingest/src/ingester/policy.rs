@@ -77,11 +77,11 @@ pub struct Decision {
 const OPEN_TARGET_QUARTERS: u64 = 3;
 
 /// The factor by which a node relaxes its flush limits for heads that another node should have flushed.
-const PATIENCE: u32 = 2;
+const NON_PRIMARY_FACTOR: u32 = 2;
 
 /// Even an almost empty head takes a kilobyte. One head is allowed for this many bytes of the budget for open text,
 /// and at least `HEADS_ALLOWED_MIN` in total. A lower limit would split active streams into tiny chunks.
-const OPEN_BYTES_A_HEAD: u64 = planted::limit(256, 16 << 10) as u64;
+const OPEN_BYTES_PER_HEAD: u64 = planted::limit(256, 16 << 10) as u64;
 const HEADS_ALLOWED_MIN: usize = planted::limit(1 << 16, 64);
 
 /// Decides what to seal and flush. `wal_bytes` is the size of the WAL, and `newest_segment` is the one being written.
@@ -103,16 +103,18 @@ pub fn decide(limits: &FlushLimits, heads: &[HeadStats], wal_bytes: u64, newest_
     // each.
     let is_old = |head: &HeadStats| head.age >= limits.age_max && !head.is_empty();
     let age_due = ours.iter().copied().any(is_old).then_some(limits.age_max / 2);
-    let age_due = age_due.into_iter().chain(crowded_out(limits, &ours)).min();
+    let age_due = age_due.into_iter().chain(eviction_age(limits, &ours)).min();
     let segment_cut = |most: u64| (wal_bytes > most).then(|| segment_cut(heads, newest_segment));
-    let (own_cut, any_cut) =
-        (segment_cut(limits.wal_bytes_max), segment_cut(limits.wal_bytes_max * u64::from(PATIENCE)));
+    let (own_cut, any_cut) = (
+        segment_cut(limits.wal_bytes_max),
+        segment_cut(limits.wal_bytes_max * u64::from(NON_PRIMARY_FACTOR)),
+    );
     for (n, head) in heads.iter().enumerate().filter(|(_, head)| !head.is_empty()) {
         let cut = if head.is_ours { own_cut } else { any_cut };
         let pins_log = cut.is_some_and(|cut| head.oldest_segment <= cut);
         let is_due = match head.is_ours {
             true => age_due.is_some_and(|due| head.age >= due),
-            false => head.age >= limits.age_max * PATIENCE,
+            false => head.age >= limits.age_max * NON_PRIMARY_FACTOR,
         };
         if pins_log || is_due {
             want(n, Extent::Everything);
@@ -126,11 +128,11 @@ pub fn decide(limits: &FlushLimits, heads: &[HeadStats], wal_bytes: u64, newest_
 
 /// The maximum number of heads of streams for which this node is the primary.
 pub(super) fn heads_allowed(limits: &FlushLimits) -> usize {
-    usize::try_from(limits.open_bytes_max / OPEN_BYTES_A_HEAD).unwrap_or(usize::MAX).max(HEADS_ALLOWED_MIN)
+    usize::try_from(limits.open_bytes_max / OPEN_BYTES_PER_HEAD).unwrap_or(usize::MAX).max(HEADS_ALLOWED_MIN)
 }
 
 /// If there are too many heads, returns their median age, so that the older half is flushed.
-fn crowded_out(limits: &FlushLimits, heads: &[&HeadStats]) -> Option<Duration> {
+fn eviction_age(limits: &FlushLimits, heads: &[&HeadStats]) -> Option<Duration> {
     (heads.len() > heads_allowed(limits)).then(|| {
         let mut ages: Vec<Duration> = heads.iter().map(|head| head.age).collect();
         *ages.select_nth_unstable(heads.len() / 2).1
@@ -200,7 +202,7 @@ mod tests {
         oldest_segment: 9,
         is_ours: true,
     };
-    const KEPT: HeadStats = HeadStats { is_ours: false, ..EMPTY };
+    const NON_PRIMARY: HeadStats = HeadStats { is_ours: false, ..EMPTY };
 
     fn check(heads: &[HeadStats], wal_bytes: u64, seal: &[usize], flush: &[(usize, Extent)]) {
         let want = Decision { seal: seal.to_vec(), flush: flush.to_vec() };
@@ -208,33 +210,33 @@ mod tests {
     }
 
     #[test]
-    fn nothing_leaves_below_every_limit() {
+    fn nothing_is_flushed_below_all_limits() {
         let head = HeadStats { open_bytes: 400, sealed_bytes: 999, complete_bytes: 999, ..EMPTY };
         check(&[head, EMPTY], 5000, &[], &[]);
     }
 
     #[test]
-    fn full_chunks_go_alone_when_they_are_half_of_it() {
+    fn only_full_chunks_are_flushed_when_they_are_half_of_the_sealed_bytes() {
         let full = HeadStats { sealed_bytes: 600, complete_bytes: 500, ..EMPTY };
         let partial = HeadStats { sealed_bytes: 400, ..EMPTY };
         check(&[full, partial], 0, &[], &[(0, Extent::CompleteChunks)]);
     }
 
     #[test]
-    fn partial_chunks_go_too_when_full_ones_are_few() {
+    fn partial_chunks_are_flushed_too_when_few_are_full() {
         let full = HeadStats { sealed_bytes: 600, complete_bytes: 400, ..EMPTY };
         let partial = HeadStats { sealed_bytes: 400, ..EMPTY };
         check(&[full, EMPTY, partial], 0, &[], &[(0, Extent::SealedBlocks), (2, Extent::SealedBlocks)]);
     }
 
     #[test]
-    fn an_old_head_goes_whole_and_an_old_empty_one_not_at_all() {
+    fn an_old_head_is_flushed_completely_unless_it_is_empty() {
         let old = HeadStats { age: Duration::from_secs(60), ..EMPTY };
         check(&[HeadStats { open_bytes: 1, ..old }, old], 0, &[], &[(0, Extent::Everything)]);
     }
 
     #[test]
-    fn of_too_many_heads_the_older_half_goes() {
+    fn the_older_half_is_flushed_when_there_are_too_many_heads() {
         let roomy = FlushLimits { open_bytes_max: 1 << 25, ..LIMITS };
         let aged = |age| HeadStats { open_bytes: 1, age: Duration::from_micros(age), ..EMPTY };
         let heads: Vec<HeadStats> = (0..=1 << 17).map(aged).collect();
@@ -244,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn heads_half_as_old_go_along_with_an_old_one() {
+    fn heads_of_half_the_maximum_age_are_flushed_with_an_old_one() {
         let aged = |age| HeadStats { open_bytes: 1, age: Duration::from_secs(age), ..EMPTY };
         check(&[aged(29), aged(30), aged(59)], 0, &[], &[]);
         let whole = Extent::Everything;
@@ -252,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_log_drives_out_the_heads_that_pin_its_older_half() {
+    fn a_large_wal_flushes_the_heads_that_pin_its_older_half() {
         let at = |oldest_segment| HeadStats { open_bytes: 1, oldest_segment, ..EMPTY };
         check(&[at(1), at(5), at(6), at(9)], 5001, &[], &[(0, Extent::Everything), (1, Extent::Everything)]);
     }
@@ -264,14 +266,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_flushed_whole_is_not_sealed_as_well() {
+    fn a_completely_flushed_head_is_not_also_sealed() {
         let old = HeadStats { open_bytes: 401, age: Duration::from_secs(61), ..EMPTY };
         check(&[old], 0, &[], &[(0, Extent::Everything)]);
     }
 
     #[test]
-    fn what_another_node_packs_is_left_to_it_for_twice_as_long() {
-        let kept = HeadStats { open_bytes: 1, sealed_bytes: 999, complete_bytes: 999, ..KEPT };
+    fn a_non_primary_replica_waits_twice_as_long_to_flush() {
+        let kept = HeadStats { open_bytes: 1, sealed_bytes: 999, complete_bytes: 999, ..NON_PRIMARY };
         let ours = HeadStats { sealed_bytes: 999, complete_bytes: 999, ..EMPTY };
         check(&[kept, ours], 0, &[], &[]);
         let aged = |age| HeadStats { age: Duration::from_secs(age), ..kept };
@@ -282,8 +284,8 @@ mod tests {
     }
 
     #[test]
-    fn text_kept_for_others_has_a_bound_of_its_own() {
-        let open = |open_bytes| HeadStats { open_bytes, ..KEPT };
+    fn non_primary_heads_have_a_separate_memory_limit() {
+        let open = |open_bytes| HeadStats { open_bytes, ..NON_PRIMARY };
         let ours = HeadStats { open_bytes: 400, ..EMPTY };
         check(&[open(500), open(300), ours], 0, &[], &[]);
         check(&[open(500), open(301), ours], 0, &[0], &[]);

@@ -72,7 +72,7 @@ pub struct TooMany {
 #[derive(Debug)]
 pub struct Subscription {
     id: u64,
-    followers: Arc<Subscribers>,
+    registry: Arc<Subscribers>,
     queue: mpsc::Receiver<Arc<PushBatch>>,
     shared: Arc<Shared>,
 }
@@ -108,7 +108,7 @@ impl Subscribers {
         let follower = Subscriber { tenant: tenant.clone(), matchers, queue: sender, shared: shared.clone() };
         all.insert(id, follower);
         self.count.store(all.len(), Ordering::Release);
-        Ok(Subscription { id, followers: self.clone(), queue, shared })
+        Ok(Subscription { id, registry: self.clone(), queue, shared })
     }
 
     /// Sends a durable and visible push to the subscribers.
@@ -173,9 +173,9 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        let mut all = self.followers.all();
+        let mut all = self.registry.all();
         all.remove(&self.id);
-        self.followers.count.store(all.len(), Ordering::Release);
+        self.registry.count.store(all.len(), Ordering::Release);
     }
 }
 
@@ -207,42 +207,42 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_follower_gets_its_tenants_matching_pushes_alone() {
-        let followers = Arc::new(Subscribers::default());
+    async fn a_subscriber_gets_only_matching_pushes_of_its_tenant() {
+        let registry = Arc::new(Subscribers::default());
         let (t, u): (Arc<str>, Arc<str>) = ("t".into(), "u".into());
-        let mut one = followers.subscribe(&t, app("a"), 9).unwrap();
-        followers.publish(&u, batch("a", 0..1));
-        followers.publish(&t, batch("b", 1..2));
-        followers.publish(&t, batch("a", 2..4));
+        let mut one = registry.subscribe(&t, app("a"), 9).unwrap();
+        registry.publish(&u, batch("a", 0..1));
+        registry.publish(&t, batch("b", 1..2));
+        registry.publish(&t, batch("a", 2..4));
         assert_eq!(one.next().await.unwrap().entry_count(), 2);
         drop(one);
-        let mut later = followers.subscribe(&t, app("a"), 9).unwrap();
-        followers.publish(&t, batch("a", 4..5));
+        let mut later = registry.subscribe(&t, app("a"), 9).unwrap();
+        registry.publish(&t, batch("a", 4..5));
         assert_eq!(later.next().await.unwrap().entry_count(), 1);
     }
 
     #[test]
-    fn a_tenant_has_so_many_followers_and_no_more() {
-        let followers = Arc::new(Subscribers::default());
+    fn subscribers_are_limited_per_tenant() {
+        let registry = Arc::new(Subscribers::default());
         let (t, u): (Arc<str>, Arc<str>) = ("t".into(), "u".into());
-        let one = followers.subscribe(&t, app("a"), 1).unwrap();
-        assert_eq!(followers.subscribe(&t, app("a"), 1).unwrap_err(), TooMany { count: 2 });
-        assert!(followers.subscribe(&u, app("a"), 1).is_ok());
+        let one = registry.subscribe(&t, app("a"), 1).unwrap();
+        assert_eq!(registry.subscribe(&t, app("a"), 1).unwrap_err(), TooMany { count: 2 });
+        assert!(registry.subscribe(&u, app("a"), 1).is_ok());
         drop(one);
-        assert!(followers.subscribe(&t, app("a"), 1).is_ok());
+        assert!(registry.subscribe(&t, app("a"), 1).is_ok());
     }
 
     #[test]
-    fn what_a_slow_follower_misses_is_told_line_by_line() {
-        let followers = Arc::new(Subscribers::default());
+    fn each_line_that_a_slow_subscriber_misses_is_reported() {
+        let registry = Arc::new(Subscribers::default());
         let tenant: Arc<str> = "t".into();
-        let slow = followers.subscribe(&tenant, app("a"), 1).unwrap();
+        let slow = registry.subscribe(&tenant, app("a"), 1).unwrap();
         for n in 0..QUEUE_MAX as i64 {
-            followers.publish(&tenant, batch("a", n..n + 1));
+            registry.publish(&tenant, batch("a", n..n + 1));
         }
         assert_eq!(slow.take_missed(), (Vec::new(), 0));
         let all = 7000..7000 + MISSED_MAX as i64 + 5;
-        followers.publish(&tenant, batch("a", all));
+        registry.publish(&tenant, batch("a", all));
         let (missed, untold) = slow.take_missed();
         assert_eq!((missed.len(), untold), (MISSED_MAX, 5));
         assert_eq!((missed[0].timestamp, missed[0].labels.get("app")), (7000, Some("a")));

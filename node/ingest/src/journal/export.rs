@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn text_and_data_are_read_and_the_rest_passed_over() {
+    fn text_and_binary_fields_are_parsed_and_unknown_ones_are_skipped() {
         let stream = b"__CURSOR=s=1\nMESSAGE=a=b\nPRIORITY=6\n\nMESSAGE\n\x03\0\0\0\0\0\0\0x\ny\n\
                        COREDUMP\n\x02\0\0\0\0\0\0\0\n\n\n_PID=7\n\n\nMESSAGE\n\0\0\0\0\0\0\0\0\n\n";
         let (entries, reader) = read(&[stream]);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_takes_no_more_memory_than_it_may() {
+    fn the_memory_of_a_value_is_limited() {
         let long = vec![b'x'; VALUE_BYTES_MAX + 10];
         let (entries, _) = read(&[b"MESSAGE=", &long, &long, b"\nOTHER=", &long, b"\n\n"]);
         assert_eq!(entries[0]["MESSAGE"].len(), VALUE_BYTES_MAX);
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_journal_is_refused() {
+    fn an_invalid_journal_export_is_rejected() {
         let long = [b'x'; 300];
         for stream in [&b"=x\n"[..], &long, b"MESSAGE\n\x01\0\0\0\0\0\0\0xy"] {
             Reader::default().read(stream, &mut Vec::new()).unwrap_err();
@@ -226,7 +226,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn entries_come_out_as_they_went_in_whatever_the_pieces(
+        fn entries_round_trip_however_the_input_is_split(
             all in prop::collection::vec(prop::collection::vec(field(), 1..5), 0..5),
             size in 1_usize..40,
         ) {
@@ -259,7 +259,7 @@ mod tests {
         }
 
         #[test]
-        fn no_stream_makes_it_panic(bytes in prop::collection::vec(prop::sample::select(b"M=\n\x01\0x".to_vec()), 0..60)) {
+        fn parsing_arbitrary_input_never_panics(bytes in prop::collection::vec(prop::sample::select(b"M=\n\x01\0x".to_vec()), 0..60)) {
             let _ = Reader::default().read(&bytes, &mut Vec::new());
         }
     }

@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upload_that_is_cut_off_keeps_what_was_whole() {
+    fn a_truncated_upload_keeps_its_complete_entries() {
         let (mut upload, mut lines) = (Upload::new(None).unwrap(), Gathered::default());
         upload.add(b"__REALTIME_TIMESTAMP=1\nMESSAGE=a\n\nMESSAGE=b\n", &mut lines).unwrap();
         assert_eq!(upload.finish(&mut lines), Err(UploadError::CutOff));

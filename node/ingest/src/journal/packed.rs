@@ -8,7 +8,7 @@ use grapevine_agent::journal::packing::{Packing, unpack};
 const PIECE_BYTES_MAX: usize = 8 << 20;
 /// How many times the end of a frame is searched for on every read. After that, it is searched for only when the frame
 /// has grown by an eighth.
-const LOOKS: usize = 64;
+const EAGER_SEARCHES: usize = 64;
 
 /// Why a stream cannot be decompressed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,8 +31,8 @@ pub struct Unpacker {
     packing: Option<Packing>,
     piece: Vec<u8>,
     /// How often the end of the current frame was searched for, and the buffered length at the last search.
-    looks: usize,
-    looked_at: usize,
+    searches: usize,
+    searched_at: usize,
 }
 
 impl Unpacker {
@@ -62,7 +62,7 @@ impl Unpacker {
         };
         self.piece.extend_from_slice(bytes);
         // Avoid a search for every byte if a client sends one byte at a time.
-        if self.looks > LOOKS && self.piece.len() - self.looked_at < self.looked_at / 8 {
+        if self.searches > EAGER_SEARCHES && self.piece.len() - self.searched_at < self.searched_at / 8 {
             return Ok(());
         }
         self.take_pieces(packing, give)
@@ -90,7 +90,7 @@ impl Unpacker {
             start += length;
         }
         self.piece.drain(..start);
-        (self.looks, self.looked_at) = (if start > 0 { 0 } else { self.looks + 1 }, self.piece.len());
+        (self.searches, self.searched_at) = (if start > 0 { 0 } else { self.searches + 1 }, self.piece.len());
         if self.piece.len() > PIECE_BYTES_MAX { Err(UnpackError::TooLarge) } else { Ok(()) }
     }
 }
@@ -211,7 +211,7 @@ mod tests {
     ];
 
     #[test]
-    fn an_encoding_that_nobody_knows_is_named() {
+    fn an_unknown_encoding_is_named_in_the_error() {
         assert_eq!(Unpacker::new(Some("br")).unwrap_err(), UnpackError::Encoding("br".into()));
         for (encoding, piece) in PIECES {
             let mut unpacker = Unpacker::new(Some(encoding)).unwrap();
@@ -224,7 +224,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pieces_are_unpacked_however_the_stream_is_cut(count in 1_usize..5, size in 1_usize..200) {
+        fn frames_are_decompressed_however_the_input_is_split(count in 1_usize..5, size in 1_usize..200) {
             for (encoding, piece) in PIECES {
                 let (mut unpacker, mut text) = (Unpacker::new(Some(encoding)).unwrap(), Vec::new());
                 for part in piece.repeat(count).chunks(size) {
@@ -236,7 +236,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_make_it_panic(at in 0_usize..100, byte: u8, cut in 0_usize..100) {
+        fn decompressing_arbitrary_bytes_never_panics(at in 0_usize..100, byte: u8, cut in 0_usize..100) {
             for (encoding, piece) in PIECES {
                 let mut damaged = piece.to_vec();
                 let at = at % damaged.len();

@@ -186,21 +186,21 @@ mod tests {
     use super::{ErrorCode, ErrorShape, PushError};
 
     #[test]
-    fn text_ends_with_a_line_end() {
+    fn a_text_error_ends_with_a_newline() {
         let answer = PushError::invalid("no").response(ErrorShape::Text);
         assert_eq!((answer.status, answer.body.as_slice()), (400, b"no\n".as_slice()));
         assert_eq!(answer.content_type, "text/plain; charset=utf-8");
     }
 
     #[test]
-    fn otlp_answers_a_status_message_and_never_500() {
+    fn otlp_errors_are_status_messages_and_never_500() {
         let answer = PushError::new(ErrorCode::Internal, "no").response(ErrorShape::OtlpStatus);
         assert_eq!((answer.status, answer.body.as_slice()), (503, b"\x12\x02no".as_slice()));
         assert_eq!(answer.content_type, "application/octet-stream");
     }
 
     #[test]
-    fn entries_refused_beside_others_that_are_stored_are_no_failure_to_opentelemetry() {
+    fn a_partly_rejected_otlp_push_is_a_partial_success() {
         let partial = PushError::new(ErrorCode::Partial(3), "too old");
         assert_eq!(partial.response(ErrorShape::Text).status, 400);
         let answer = partial.response(ErrorShape::OtlpStatus);
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_time_can_mend_is_retryable() {
+    fn only_transient_errors_are_retryable() {
         for (code, status, retryable) in [
             (ErrorCode::Invalid, 400, false),
             (ErrorCode::Partial(1), 400, false),

@@ -15,7 +15,7 @@ use super::request::{Context, Endpoint, Headers, accept};
 use crate::tenant;
 
 /// Pushes that Loki rejects or silently drops, but Grapevine accepts. The manual lists these kinds.
-const TAKEN: [&str; 12] = [
+const ACCEPTED_UNLIKE_LOKI: [&str; 12] = [
     "line number",
     "line null",
     "sm number value",
@@ -31,7 +31,7 @@ const TAKEN: [&str; 12] = [
 ];
 
 /// Loki accepts this push but finds no line in it. Grapevine finds the lines, which are in the test's future.
-const FOUND: &str = "labels string (v0 style)";
+const PARSED_UNLIKE_LOKI: &str = "labels string (v0 style)";
 
 /// The conformance suite's `T`, a multiple of ten minutes. The current time is 15 minutes later.
 const T: i64 = 1_700_000_400;
@@ -55,7 +55,7 @@ fn push(endpoint: Endpoint, tenant: &str, headers: Headers<'_>, body: Vec<u8>) -
 }
 
 #[test]
-fn bad_requests_are_refused_with_their_reason() {
+fn bad_requests_are_rejected_with_their_reason() {
     assert!(BAD_REQUESTS.len() >= 60);
     for request in BAD_REQUESTS {
         let some = |text: &'static str| Some(text).filter(|text| !text.is_empty());
@@ -142,7 +142,7 @@ fn answer(case: &Value) -> Result<(), PushError> {
 }
 
 #[test]
-fn pushes_are_answered_as_loki_answered() {
+fn push_responses_match_those_recorded_from_loki() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/exam/http_cases.json");
     let text = std::fs::read_to_string(path).unwrap();
     let cases: Vec<Value> = serde_json::from_str(&text).unwrap();
@@ -156,11 +156,11 @@ fn pushes_are_answered_as_loki_answered() {
         }
         sat += 1;
         let (expected, name) = (&case["expect"], &case["name"]);
-        if TAKEN.iter().any(|taken| name == taken) {
+        if ACCEPTED_UNLIKE_LOKI.iter().any(|taken| name == taken) {
             assert_eq!(answer(case), Ok(()), "{name}");
             continue;
         }
-        if name == FOUND {
+        if name == PARSED_UNLIKE_LOKI {
             assert!(answer(case).is_err_and(|error| error.message.contains("too new")));
             continue;
         }

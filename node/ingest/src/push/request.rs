@@ -171,7 +171,7 @@ mod tests {
     use grapevine_base::config::limits::Limits;
 
     use super::{Context, Endpoint, Headers, accept};
-    use crate::push::body::content::pack_snappy;
+    use crate::push::body::content::compress_snappy;
     use crate::push::formats::protobuf::write_entry;
     use crate::push::formats::wire::write;
     use crate::push::labeling::stream_cache::StreamCache;
@@ -203,7 +203,7 @@ mod tests {
         }
         let mut request = Vec::new();
         write::bytes(&mut request, 1, &stream);
-        pack_snappy(&request)
+        compress_snappy(&request)
     }
 
     const PROTOBUF: Headers<'_> = Headers {
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn both_endpoints_take_both_shapes() {
+    fn both_endpoints_accept_both_json_formats() {
         let v1 = br#"{"streams":[{"stream":{"a":"b"},"values":[["1","x"]]}]}"#;
         let v0 =
             br#"{"streams":[{"labels":"{a=\"b\"}","entries":[{"ts":"1970-01-01T00:00:00Z","line":"x"}]}]}"#;

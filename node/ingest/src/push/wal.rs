@@ -111,7 +111,7 @@ impl PushBatch {
             });
             write::bytes(&mut request, 1, &inner);
         }
-        let body = content::pack_snappy(&request);
+        let body = content::compress_snappy(&request);
         WalPayload { prelude: vec![VERSION, AS_WRITTEN], body: body.into() }
     }
 
@@ -121,7 +121,7 @@ impl PushBatch {
     /// The payload has an unknown version or is corrupt.
     pub fn from_wal(tenant: &str, payload: Bytes, cache: &StreamCache) -> Result<Self, WalPayloadError> {
         let (sources, packed) = read_prelude(payload)?;
-        let body = content::unpack_snappy(&packed)?;
+        let body = content::decompress_snappy(&packed)?;
         let naming = Naming { tenant, service_name_sources: &sources };
         let mut batch = protobuf::decode(body, naming, cache)?;
         for entry in 0..batch.entries.len() {
@@ -196,15 +196,15 @@ mod tests {
 
     use super::{ClientBody, WalPayloadError};
     use crate::push::batch::PushBatch;
-    use crate::push::body::content::pack_snappy;
+    use crate::push::body::content::compress_snappy;
     use crate::push::formats::protobuf::{decode, write_entry};
     use crate::push::formats::wire::write;
     use crate::push::labeling::service_name::DEFAULT_SOURCES;
     use crate::push::labeling::stream_cache::{Naming, StreamCache};
 
-    type Seen = Vec<(String, i64, Vec<u8>, Vec<(String, String)>)>;
+    type DecodedEntries = Vec<(String, i64, Vec<u8>, Vec<(String, String)>)>;
 
-    fn seen(batch: &PushBatch) -> Seen {
+    fn decoded_entries(batch: &PushBatch) -> DecodedEntries {
         let mut all = Vec::new();
         for stream in batch.streams() {
             batch.for_each_entry(stream, |entry| {
@@ -230,7 +230,7 @@ mod tests {
             }
             write::bytes(&mut request, 1, &stream);
         }
-        let packed = pack_snappy(&request).into();
+        let packed = compress_snappy(&request).into();
         let naming = Naming { tenant: "t", service_name_sources: sources };
         let mut batch = decode(request.into(), naming, &StreamCache::default()).unwrap();
         for entry in 0..batch.entries.len() {
@@ -242,15 +242,17 @@ mod tests {
 
     fn check(batch: &PushBatch, payload: Vec<u8>) {
         let back = PushBatch::from_wal("t", payload.into(), &StreamCache::default()).unwrap();
-        assert_eq!(seen(&back), seen(batch));
+        assert_eq!(decoded_entries(&back), decoded_entries(batch));
         assert_eq!(
-            seen(&PushBatch::from_wal("t", back.to_wal().to_vec().into(), &StreamCache::default()).unwrap()),
-            seen(batch)
+            decoded_entries(
+                &PushBatch::from_wal("t", back.to_wal().to_vec().into(), &StreamCache::default()).unwrap()
+            ),
+            decoded_entries(batch)
         );
     }
 
     #[test]
-    fn both_encodings_bring_back_the_batch() {
+    fn a_batch_round_trips_in_both_encodings() {
         let defaults = DEFAULT_SOURCES.map(String::from);
         for sources in [&[][..], &defaults, &[String::from("k.x")]] {
             let mut batch = batch(sources, &[(1, b"x".to_vec()), (-1, b"\xFF".to_vec())]);
@@ -266,11 +268,11 @@ mod tests {
         let wanted = batch.streams()[1].id();
         let payload = batch.encode_streams(|id| id == wanted).to_vec();
         let back = PushBatch::from_wal("t", payload.into(), &StreamCache::default()).unwrap();
-        assert_eq!(seen(&back), seen(&batch)[1..]);
+        assert_eq!(decoded_entries(&back), decoded_entries(&batch)[1..]);
     }
 
     #[test]
-    fn other_versions_and_damage_are_told_apart() {
+    fn unknown_versions_are_distinguished_from_corruption() {
         let read = |payload: &'static [u8]| {
             PushBatch::from_wal("t", Bytes::from_static(payload), &StreamCache::default()).unwrap_err()
         };
@@ -284,7 +286,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_payload_is_read_or_refused(
+        fn any_payload_is_parsed_or_rejected(
             head in prop::sample::select(vec![vec![1u8, 0], vec![1, 1], vec![1, 2], vec![]]),
             rest in prop::collection::vec(any::<u8>(), 0..120),
         ) {
@@ -293,7 +295,7 @@ mod tests {
         }
 
         #[test]
-        fn batches_survive_the_log(lines in prop::collection::vec((any::<i64>(), prop::collection::vec(any::<u8>(), 0..200)), 1..12)) {
+        fn batches_round_trip_through_the_wal(lines in prop::collection::vec((any::<i64>(), prop::collection::vec(any::<u8>(), 0..200)), 1..12)) {
             let mut batch = batch(&[], &lines);
             batch.replayable = None;
             check(&batch, batch.to_wal().to_vec());

@@ -141,11 +141,11 @@ impl<'q> FanOut<'q> {
 
     /// Runs a subquery on all shards and merges the results.
     pub(crate) async fn ask<Q: Subquery>(&mut self, question: &Q) -> Result<Q::Found, QueryError> {
-        self.ask_through(self.querier, question).await
+        self.run_through(self.querier, question).await
     }
 
     /// Like [`Self::ask`], with a querier that has another view of the same data.
-    pub(crate) async fn ask_through<Q: Subquery>(
+    pub(crate) async fn run_through<Q: Subquery>(
         &mut self,
         querier: &Querier,
         question: &Q,

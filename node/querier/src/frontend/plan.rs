@@ -48,7 +48,7 @@ impl Querier {
                 let head = format!("log query, limit {}, {order} first: {}", query.limit, query.log);
                 scatter.ring.notes.explain.push(head);
             }
-            let lines = thinned(&mut scatter, query).await?;
+            let lines = collect_lines(&mut scatter, query).await?;
             Ok::<_, QueryError>((lines, scatter.finish()))
         };
         let (lines, mut notes) = timeout(asker.timeout, run).await.map_err(|_| QueryError::TimedOut)??;
@@ -67,10 +67,10 @@ impl Querier {
         steps: &Steps,
     ) -> Result<QueryResult, QueryError> {
         let (querier, asker) = &self.route(asker, selectors(expr))?;
-        within_budget(&self.env, asker.timeout, || querier.find_numbers(asker, expr, steps)).await
+        within_budget(&self.env, asker.timeout, || querier.evaluate_metric_query(asker, expr, steps)).await
     }
 
-    async fn find_numbers(
+    async fn evaluate_metric_query(
         &self,
         asker: &QueryContext,
         expr: &Expr,
@@ -128,7 +128,7 @@ impl Querier {
 
 /// Collects the lines of a log query. With an `interval`, the number of lines to read is not known in advance, so
 /// they are fetched in rounds, each starting where the previous one ended.
-async fn thinned(scatter: &mut SiteFanOut<'_>, query: &LogQuery) -> Result<Vec<LogLine>, QueryError> {
+async fn collect_lines(scatter: &mut SiteFanOut<'_>, query: &LogQuery) -> Result<Vec<LogLine>, QueryError> {
     let forward = query.forward;
     let mut span = Span { first: query.start, last: query.end.saturating_sub(1), forward };
     let log = Arc::new(query.log.clone());

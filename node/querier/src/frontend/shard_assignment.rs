@@ -182,7 +182,7 @@ mod tests {
     const QUARTER: u64 = 1 << 62;
 
     #[test]
-    fn a_range_goes_to_its_first_live_owner_and_on_when_that_fails() {
+    fn a_range_is_assigned_to_its_first_live_replica_and_fails_over_to_the_next() {
         let members = [vec![QUARTER], vec![2 * QUARTER], vec![3 * QUARTER]];
         let mut spread = spread(&members, 2, &[0, 1, 2]);
         let all = spread.assign(&TokenRangeSet::all());
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn three_members_with_three_replicas_read_a_third_each() {
+    fn three_nodes_with_three_replicas_read_a_third_each() {
         let joiner = |n| Joiner { id: id(n), zone: Zone::default(), weight: Weight::default() };
         let members = place_all(&Ring::new([]), &[joiner(0), joiner(1), joiner(2)], 3);
         let spread = ShardAssigner::of(id(0), Ring::new(members), 3, (0..3).map(id).collect());
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_busy_is_passed_over_where_another_owner_lives_and_is_not_missing() {
+    fn a_busy_node_is_skipped_if_another_replica_is_alive_and_is_not_reported_missing() {
         let mut spread = spread(&[vec![QUARTER], vec![2 * QUARTER], vec![3 * QUARTER]], 2, &[0, 1, 2]);
         let share =
             |of: &ShardAssignment, n| of.readers.iter().find(|(node, _)| *node == id(n)).unwrap().1.clone();
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn joiners_and_leavers_are_not_asked_and_the_dead_are_named() {
+    fn joining_and_leaving_nodes_are_not_queried_and_dead_ones_are_reported() {
         let view = View::new([
             peer(0, State::Active, QUARTER, false),
             peer(1, State::Joining, 2 * QUARTER, true),
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn before_anyone_serves_a_node_reads_what_it_has() {
+    fn a_node_reads_locally_while_no_node_serves_reads() {
         let spread = ShardAssigner::new(id(0), &View::default(), 3);
         assert_eq!(spread.assign(&TokenRangeSet::all()).readers, [(id(0), TokenRangeSet::all())]);
     }
@@ -259,7 +259,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_token_is_read_by_one_member_or_named_as_missing(
+        fn every_token_is_read_by_one_node_or_named_as_missing(
             members in tokens(), replicas in 1usize..4, dead in prop::collection::btree_set(0usize..6, 0..4),
             failing in prop::collection::vec(0usize..6, 0..6), probes in prop::collection::vec(any::<u64>(), 1..20),
         ) {

@@ -207,6 +207,6 @@ async fn read_here<Q: Subquery>(
     deadline: Instant,
 ) -> Result<(Q::Found, QueryDiagnostics), ShardError> {
     let mut notes = QueryDiagnostics::default();
-    let found = querier.read_piece(question, piece, deadline, &mut notes).await?;
+    let found = querier.read_shard(question, piece, deadline, &mut notes).await?;
     Ok((found, notes))
 }

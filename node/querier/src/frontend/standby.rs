@@ -23,13 +23,13 @@ use super::cluster_view::ClusterView;
 use super::shard_assignment::ShardAssigner;
 
 /// How often a running query checks for replicas whose liveness probe is overdue.
-const LOOK_EVERY: Duration = Duration::from_millis(150);
+const CHECK_INTERVAL: Duration = Duration::from_millis(150);
 /// The timeout of a standby request.
-const CALL_MAX: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The data that a node may soon have to read.
 #[derive(Debug, Encode, Decode)]
-struct Expected {
+struct StandbyRequest {
     tenants: Vec<String>,
     /// The first and last timestamp, in nanoseconds.
     times: (i64, i64),
@@ -54,7 +54,7 @@ impl Standby {
     ) {
         let Some(pulse) = neighbours.pulse() else { return };
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_INTERVAL).await;
             let (view, mut tokens) = (neighbours.view(), Vec::new());
             for (reader, share) in spread.assign(&TokenRangeSet::all()).readers {
                 if view.peer(&reader).is_some_and(|peer| pulse.is_doubtful(peer.address)) {
@@ -83,17 +83,22 @@ impl Standby {
     ) {
         let alert = |(reader, share): (NodeId, TokenRangeSet)| async move {
             let tenants = tenants.iter().map(ToString::to_string).collect();
-            let expected = Expected { tenants, times: (range.first, range.last), tokens: share.arcs() };
+            let expected = StandbyRequest { tenants, times: (range.first, range.last), tokens: share.arcs() };
             if reader == neighbours.me() {
                 self.unpack(expected).await;
             } else if let (Some(peer), Ok(body)) = (neighbours.view().peer(&reader), encode(&expected)) {
-                drop(neighbours.peers().call(peer.address, STAND_BY, body, Instant::now() + CALL_MAX).await);
+                drop(
+                    neighbours
+                        .peers()
+                        .call(peer.address, STAND_BY, body, Instant::now() + CALL_TIMEOUT)
+                        .await,
+                );
             }
         };
         join_all(readers.into_iter().map(alert)).await;
     }
 
-    async fn unpack(&self, Expected { tenants, times: (first, last), tokens }: Expected) {
+    async fn unpack(&self, StandbyRequest { tenants, times: (first, last), tokens }: StandbyRequest) {
         let ingester = self.ingester.clone();
         let unpack = move || {
             let share = TokenRangeSet::of_arcs(&tokens);

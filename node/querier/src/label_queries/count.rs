@@ -165,7 +165,7 @@ impl Querier {
     }
 }
 
-type Each<'a> = dyn FnMut(StreamId, &Labels, &[BlockExtent]) -> Result<(), QueryError> + 'a;
+type StreamVisitor<'a> = dyn FnMut(StreamId, &Labels, &[BlockExtent]) -> Result<(), QueryError> + 'a;
 
 fn overlaps(block: &BlockExtent, range: TimeRange) -> bool {
     block.first <= range.last && range.first <= block.last
@@ -176,7 +176,7 @@ fn count_heads(
     tenant: &str,
     matchers: &[Matcher],
     range: TimeRange,
-    each: &mut Each<'_>,
+    each: &mut StreamVisitor<'_>,
 ) -> Result<(), QueryError> {
     for head in heads.of_tenant(tenant, Day::of(range.first), Day::of(range.last)) {
         if !matches(matchers, &head.labels) {
@@ -197,7 +197,7 @@ fn count_index(
     tenant: &str,
     matchers: &[Matcher],
     range: TimeRange,
-    each: &mut Each<'_>,
+    each: &mut StreamVisitor<'_>,
 ) -> Result<(), QueryError> {
     let days = Day::of(range.first)..=Day::of(range.last);
     for day in index.days()?.into_iter().filter(|day| days.contains(day)) {

@@ -87,13 +87,13 @@ impl Field {
     pub fn askable(self) -> BTreeSet<String> {
         match self.parsers.is_empty() {
             true => self.values,
-            false => self.values.into_iter().map(|value| askable_size(&value).unwrap_or(value)).collect(),
+            false => self.values.into_iter().map(|value| size_literal(&value).unwrap_or(value)).collect(),
         }
     }
 }
 
 /// A size with a unit, in its shortest form.
-fn askable_size(value: &str) -> Option<String> {
+fn size_literal(value: &str) -> Option<String> {
     // Every unit ends in one of these: `5MB`, `5 MiB`, `5Mi`, `5m`.
     let has_unit = value.to_ascii_lowercase().ends_with(['b', 'i', 'k', 'm', 'g', 't', 'p', 'e']);
     let bytes = parse_bytes(value).ok().filter(|_| has_unit)?;
@@ -245,7 +245,7 @@ mod tests {
     use crate::response::result::{LineLabels, LogLine};
 
     #[test]
-    fn types_are_told_from_values() {
+    fn field_types_are_inferred_from_values() {
         for (value, kind) in [
             ("7", "int"),
             ("-7", "int"),
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_line_tells_a_fields_type() {
+    fn the_last_line_determines_the_type_of_a_field() {
         let types = |texts: &[&str]| {
             let lines: Vec<LogLine> = texts.iter().map(|text| line(text, &[])).collect();
             fields_of(&lines, 9).unwrap()["v"].kind.as_str()
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_in_lines_are_listed_as_a_query_writes_them() {
+    fn byte_sizes_are_listed_in_logql_syntax() {
         let values = |text: &str, metadata: &[(&str, &str)]| {
             let found = fields_of(&[line(text, metadata)], 9).unwrap();
             found["v"].clone().askable().pop_first().unwrap()

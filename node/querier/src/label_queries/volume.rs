@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_counts_as_far_as_it_is_inside() {
+    fn a_block_counts_in_proportion_to_its_overlap_with_the_range() {
         let check = |first, last, expected| {
             assert_eq!(inside(&block(100), range(first, last)), expected, "{first} {last}");
         };
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_counts_once_and_its_chunks_each() {
+    fn a_stream_is_counted_once_and_each_of_its_chunks_is_counted() {
         let mut totals = Totals::new(range(0, 1000));
         let labels = Labels::new([("app", "a")]);
         for (stream, first) in [(1, 0), (1, 100), (2, 950)] {

@@ -39,7 +39,7 @@ use crate::subquery::selectors::log_of;
 use crate::subquery::{ITEM_BYTES, Subquery, SubqueryContext, Taken, pairs_weight};
 
 /// The maximum number of label sets that one task caches, so that lines with equal labels share them.
-const KNOWN_LABELS_MAX: usize = 1024;
+const CACHED_LABELS_MAX: usize = 1024;
 
 /// The scan job of a log query.
 #[derive(Debug)]
@@ -109,13 +109,13 @@ impl TopLines {
         self.is_cut &= found.is_empty();
         self.lines.extend(found);
         if self.lines.len() > limit.saturating_mul(SLACK) {
-            self.cut(limit, forward);
+            self.sort_and_truncate(limit, forward);
         }
     }
 
     /// Sorts and truncates to the limit. The sort is stable: lines with the same stream and timestamp keep their
     /// order.
-    fn cut(&mut self, limit: usize, forward: bool) {
+    fn sort_and_truncate(&mut self, limit: usize, forward: bool) {
         if std::mem::replace(&mut self.is_cut, true) {
             return;
         }
@@ -132,7 +132,7 @@ impl TopLines {
         if self.lines.len() < limit {
             return None;
         }
-        self.cut(limit, forward);
+        self.sort_and_truncate(limit, forward);
         self.lines.last().map(|(_, line)| line.timestamp)
     }
 }
@@ -151,7 +151,7 @@ impl LineJob {
     }
 
     /// Narrows a time span to the part that can still contribute to the result.
-    fn still_wanted(&self, part: Span) -> Span {
+    fn remaining_span(&self, part: Span) -> Span {
         match self.best().bound(self.limit, part.forward) {
             Some(bound) if part.forward => Span { last: bound.min(part.last), ..part },
             Some(bound) => Span { first: bound.max(part.first), ..part },
@@ -162,7 +162,7 @@ impl LineJob {
     /// Returns the lines in result order.
     pub fn finish(&self) -> Vec<(StreamId, LogLine)> {
         let mut best = std::mem::take(&mut *self.best());
-        best.cut(self.limit, self.span.forward);
+        best.sort_and_truncate(self.limit, self.span.forward);
         best.lines
     }
 }
@@ -255,7 +255,7 @@ pub(crate) fn share(known: &mut BTreeMap<u128, Arc<LineLabels>>, labels: &LabelS
     if let Some(found) = known.get(&hash) {
         return found.clone();
     }
-    if known.len() >= KNOWN_LABELS_MAX {
+    if known.len() >= CACHED_LABELS_MAX {
         known.clear();
     }
     let mut made = LineLabels::default();
@@ -424,9 +424,9 @@ impl Subquery for LogSubquery {
         let mut workers =
             querier.workers(|| LogWorker { scanner: Scanner::new(), columns: querier.column_worker() });
         let (streams_before, mut streams) = (notes.stats.streams, Vec::new());
-        for part in querier.stretches(span).await? {
+        for part in querier.split_span(span).await? {
             let mut choice = querier.choose(piece, &log.selector, &job.filter, &job.parsed_labels)?;
-            while let Some(mut works) = choice.next(job.still_wanted(part), notes).await? {
+            while let Some(mut works) = choice.next(job.remaining_span(part), notes).await? {
                 streams.extend(works.iter().filter(|_| part != span).map(|work| work.stream.id));
                 match span.forward {
                     true => works.sort_by_key(|work| work.first),

@@ -132,7 +132,7 @@ pub fn merge_matching<B>(
     };
     let wanted = |block: &MergeBlock| span.overlaps(block.range().0, block.range().1);
     let mut heap: BinaryHeap<Item> = blocks.into_iter().filter(wanted).enumerate().map(closed).collect();
-    let mut seen = Seen::default();
+    let mut seen = EmittedEntries::default();
     while let Some(item) = heap.pop() {
         let Item { order, state, .. } = item;
         let mut cursor = match state {
@@ -152,7 +152,7 @@ pub fn merge_matching<B>(
         loop {
             let is_alone = is_ahead(cursor.timestamp()) && cursor.timestamp() != seen.timestamp;
             let seen = (!is_alone).then_some(&mut seen);
-            if let ControlFlow::Break(reason) = cursor.give((span, filter), seen, stats, visit) {
+            if let ControlFlow::Break(reason) = cursor.emit((span, filter), seen, stats, visit) {
                 return Ok(ControlFlow::Break(reason));
             }
             if !cursor.advance(forward) {
@@ -202,12 +202,12 @@ fn open(
 
 /// The entries that were emitted for the current timestamp.
 #[derive(Default)]
-struct Seen {
+struct EmittedEntries {
     timestamp: i64,
     hashes: BTreeSet<EntryHash>,
 }
 
-impl Seen {
+impl EmittedEntries {
     /// Whether this is the first entry with this hash.
     fn is_new(&mut self, timestamp: i64, hash: EntryHash) -> bool {
         if self.timestamp != timestamp {
@@ -238,10 +238,10 @@ impl Cursor {
         }
     }
 
-    fn give<B>(
+    fn emit<B>(
         &self,
         (span, filter): (Span, &LineFilter),
-        seen: Option<&mut Seen>,
+        seen: Option<&mut EmittedEntries>,
         stats: &mut Stats,
         visit: &mut dyn FnMut(StoredLine<'_>) -> ControlFlow<B>,
     ) -> ControlFlow<B> {
@@ -338,7 +338,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn entries_of_one_moment_keep_the_order_of_arrival_and_backward_the_reverse() {
+    fn entries_with_equal_timestamps_keep_arrival_order_and_reverse_it_backward() {
         let at =
             |lines: &[&str]| -> Vec<(i64, String)> { lines.iter().map(|l| (5, (*l).to_owned())).collect() };
         let blocks = || vec![block(&at(&["z", "a"]), true), block(&at(&["m", "z"]), false)];
@@ -348,7 +348,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_visitor_that_has_enough_stops_the_merge() {
+    fn a_visitor_can_stop_the_merge_early() {
         let entries: Vec<(i64, String)> = (0..9).map(|n| (n, n.to_string())).collect();
         let span = Span { first: 0, last: 99, forward: false };
         let mut visits = 0;

@@ -94,9 +94,9 @@ impl Miner {
         self.lines += 1;
         let number = self.lines;
         let of_shape = self.clusters.entry((level.to_owned(), shape)).or_default();
-        let best = of_shape.iter().enumerate().filter_map(|(n, c)| Some((c.likeness(line, &words)?, n)));
+        let best = of_shape.iter().enumerate().filter_map(|(n, c)| Some((c.similarity(line, &words)?, n)));
         // Among equally similar clusters, choose the oldest.
-        let best = best.max_by_key(|(likeness, n)| (*likeness, std::cmp::Reverse(*n)));
+        let best = best.max_by_key(|(similarity, n)| (*similarity, std::cmp::Reverse(*n)));
         let cluster = match best {
             Some((_, n)) => {
                 of_shape[n].learn(line, &words);
@@ -118,11 +118,11 @@ impl Miner {
         self.bytes += cluster.bytes() - before;
         self.words = words;
         if self.held > CLUSTERS_MAX {
-            self.forget_one();
+            self.evict_one();
         }
     }
 
-    fn forget_one(&mut self) {
+    fn evict_one(&mut self) {
         let all = self.clusters.iter().flat_map(|(key, of_shape)| of_shape.iter().map(move |c| (key, c)));
         let rarest = all.min_by_key(|(_, cluster)| (cluster.lines, cluster.last_seen));
         let Some((key, cluster)) = rarest else { return };
@@ -170,7 +170,7 @@ impl Cluster {
 
     /// The number of words without digits that a line shares with the template, or `None` if it does not belong to
     /// the cluster. A cluster never generalizes so far that it rejects a line of its own template.
-    fn likeness(&self, line: &[u8], words: &[Range<usize>]) -> Option<usize> {
+    fn similarity(&self, line: &[u8], words: &[Range<usize>]) -> Option<usize> {
         // Shapes are compared by hash, so guard against a collision.
         if words.len() != self.words.len() {
             return None;
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_and_buckets_are_counted_apart() {
+    fn levels_and_buckets_are_counted_separately() {
         let mut miner = Miner::new(10);
         for (level, at) in [("info", 3), ("info", 9), ("info", 10), ("error", 11), ("info", -1)] {
             miner.add(level, at, b"a b", 2);
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rarest_cluster_gives_way() {
+    fn the_rarest_cluster_is_evicted() {
         let mut miner = Miner::new(10);
         (0..9).for_each(|at| miner.add("", at, b"the common line", 1));
         for n in 0..CLUSTERS_MAX * 3 {

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_of_other_words_share_their_shape_and_of_other_punctuation_do_not() {
+    fn the_shape_of_a_line_depends_on_its_punctuation_and_not_its_words() {
         let shape = |line: &str| split(line.as_bytes(), &mut Vec::new());
         assert_eq!(shape("took 5 ms"), shape("came 17 m"));
         for other in ["took 5 ms ", "took  5 ms", "took 5", "took=5 ms", "took 5 ms x"] {

@@ -148,7 +148,7 @@ mod tests {
     use super::LineLabels;
 
     #[test]
-    fn of_one_name_the_nearest_to_the_query_wins() {
+    fn parsed_labels_override_metadata_which_overrides_stream_labels() {
         let pairs = |pairs: &[(&str, &str)]| pairs.iter().map(|(n, v)| ((*n).into(), (*v).into())).collect();
         let labels = LineLabels {
             stream: pairs(&[("a", "1"), ("b", "1")]),

@@ -21,7 +21,7 @@ use crate::select::scan_task::{Fetched, ScanTask, Source, Unreadable};
 /// for a large one to finish.
 const TURN_TEXT_BYTES: u64 = 4 << 20;
 /// The maximum number of tasks in one turn. A Bloom filter excludes most tasks within a microsecond.
-const TURN_WORKS: usize = 256;
+const TASKS_PER_TURN: usize = 256;
 /// The buffers of one worker: a decompressed block, its columns and the pipeline's labels.
 const WORKER_BYTES: usize = 384 << 10;
 /// The bytes that one worker fetches at a time from a remote chunk store, unless a single task is larger.
@@ -243,7 +243,7 @@ async fn run_local<J: Job>(
 
 fn turn<J: Job>(packs: &Packs, job: &J, queue: &Queue, mut local: J::Local) -> Result<J::Local, QueryError> {
     let before = J::scanner(&mut local).stats.text_bytes;
-    for _ in 0..TURN_WORKS {
+    for _ in 0..TASKS_PER_TURN {
         let Some(mut work) = queue.next(job) else { break };
         if is_cached(job, &work, &mut local)? || !leave_out(packs, job, &mut work, None, &mut local) {
             continue;
@@ -267,7 +267,7 @@ pub(crate) fn is_cached<J: Job>(job: &J, work: &ScanTask, local: &mut J::Local) 
 }
 
 /// Whether Bloom filters can exclude any chunks for this job.
-pub(crate) fn asks_filters<J: Job>(job: &J) -> bool {
+pub(crate) fn uses_bloom_filters<J: Job>(job: &J) -> bool {
     job.filter().has_demands() || job.parsed_labels().iter().any(|label| label.text.has_demands())
 }
 
@@ -281,7 +281,7 @@ pub(crate) fn leave_out<J: Job>(
 ) -> bool {
     let stats = &mut J::scanner(local).stats;
     stats.chunks += work.chunks().count() as u64;
-    if asks_filters(job) {
+    if uses_bloom_filters(job) {
         stats.chunks_skipped += work.leave_out(packs, (job.filter(), job.parsed_labels()), fetched);
     }
     !work.parts.is_empty()

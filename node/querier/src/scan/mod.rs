@@ -318,7 +318,7 @@ mod tests {
     use super::Edges;
 
     #[test]
-    fn intervals_within_a_stretch_of_time() {
+    fn within_returns_the_intervals_that_overlap_a_time_range() {
         let edges = Edges(&[0, 10, 20, 30]);
         assert_eq!(edges.within(-5, -1), 0..0);
         assert_eq!(edges.within(-5, 0), 0..1);
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn one_interval_holds_all_or_none_does() {
+    fn only_returns_the_interval_that_contains_the_whole_range() {
         let edges = Edges(&[0, 10, 20]);
         assert_eq!(edges.only(0, 9), Some(0));
         assert_eq!(edges.only(0, 10), None);

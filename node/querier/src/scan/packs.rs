@@ -378,7 +378,7 @@ mod tests {
 
     /// An NFS client reports `ESTALE` once another node has renamed a file over the open one.
     #[test]
-    fn a_pack_that_went_stale_is_opened_anew() {
+    fn a_stale_pack_is_reopened() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("pack");
         fs::write(&path, "abc").unwrap();
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_fetched_can_be_read() {
+    fn only_fetched_ranges_can_be_read() {
         let parts = vec![(10, Bytes::from_static(b"abc")), (20, Bytes::from_static(b"xyz"))];
         let source = ChunkSource::Fetched(Arc::new(Fetched { bytes: 99, parts }));
         assert_eq!(source.read_at(11, 2).unwrap(), "bc");

@@ -11,14 +11,14 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use grapevine_base::runtime::exec::{Exec, Lane};
 
-use super::executor::{Job, Queue, Reading, asks_filters, is_cached, leave_out};
+use super::executor::{Job, Queue, Reading, is_cached, leave_out, uses_bloom_filters};
 use super::packs::{ChunkSource, Packs, Wanted};
 use crate::response::error::QueryError;
 use crate::select::PackedChunk;
 use crate::select::scan_task::{Fetched, ScanTask, Unreadable, unreadable};
 
 /// The maximum number of tasks in a batch. Larger batches save filter requests, but leave less for other workers.
-const WORKS_MAX: usize = 64;
+const TASKS_MAX: usize = 64;
 /// The maximum bytes of blocks in one fetch, and so the memory that each worker of a query may hold.
 const BLOCK_BYTES_MAX: u64 = 2 << 20;
 
@@ -46,12 +46,12 @@ pub(crate) async fn run<J: Job>(
             (batch, local) = uncached(exec, job, batch, local).await?;
         }
         let Some(first) = batch.first() else { continue };
-        if one_by_one && asks_filters(&**job) {
-            look_ahead(packs, queue, first).await;
+        if one_by_one && uses_bloom_filters(&**job) {
+            prefetch_filters(packs, queue, first).await;
         }
-        leave_out_ruled_out(packs, &**job, &mut batch, &mut local).await;
+        prune_chunks(packs, &**job, &mut batch, &mut local).await;
         while !batch.is_empty() {
-            let rest = batch.split_off(together(&**job, &batch));
+            let rest = batch.split_off(batch_len(&**job, &batch));
             let works = std::mem::replace(&mut batch, rest);
             if works.iter().all(|work| job.is_done_before(work)) {
                 continue;
@@ -84,30 +84,30 @@ async fn uncached<J: Job>(
 
 /// Prefetches the Bloom filters of a task and the following tasks in one request. A filter that cannot be fetched is
 /// requested again when its task runs.
-async fn look_ahead(packs: &Packs, queue: &Queue, work: &ScanTask) {
+async fn prefetch_filters(packs: &Packs, queue: &Queue, work: &ScanTask) {
     let Some(chunk) = work.chunk() else { return };
     // A worker that waits for the lock then finds the filter in the cache.
     let _turn = queue.ahead.lock().await;
     if packs.knows_filter(chunk) {
         return;
     }
-    let next = queue.next_of(chunk.pack, WORKS_MAX);
+    let next = queue.next_of(chunk.pack, TASKS_MAX);
     let chunks: Vec<&PackedChunk> =
         [chunk].into_iter().chain(next.iter().filter_map(ScanTask::chunk)).collect();
     let Ok(filters) = packs.fetch_filters(&chunks).await else { return };
-    keep(packs, chunks, filters);
+    cache_filters(packs, chunks, filters);
 }
 
 /// Prefetches the Bloom filters of overlapping chunks. They are in different packs, so the requests run concurrently.
-async fn bring_filters(packs: &Packs, work: &ScanTask) {
+async fn prefetch_overlapping_filters(packs: &Packs, work: &ScanTask) {
     let fetch = |chunk| async move { (chunk, packs.fetch_filters(&[chunk]).await) };
     let fetches: Vec<_> = work.chunks().map(fetch).collect();
     for (chunk, filters) in join_all(fetches).await {
-        keep(packs, vec![chunk], filters.unwrap_or_default());
+        cache_filters(packs, vec![chunk], filters.unwrap_or_default());
     }
 }
 
-fn keep(packs: &Packs, chunks: Vec<&PackedChunk>, filters: Vec<Option<ChunkSource>>) {
+fn cache_filters(packs: &Packs, chunks: Vec<&PackedChunk>, filters: Vec<Option<ChunkSource>>) {
     for (chunk, filter) in chunks.into_iter().zip(filters) {
         if let Err(error) = packs.filter_from(chunk, || filter) {
             tracing::debug!(%error, "failed to read a Bloom filter");
@@ -116,7 +116,7 @@ fn keep(packs: &Packs, chunks: Vec<&PackedChunk>, filters: Vec<Option<ChunkSourc
 }
 
 /// The number of leading tasks to fetch and scan together. It is at least one.
-fn together<J: Job>(job: &J, batch: &[ScanTask]) -> usize {
+fn batch_len<J: Job>(job: &J, batch: &[ScanTask]) -> usize {
     let wants_text = job.reads_text();
     let mut bytes = 0;
     let fits = |work: &&ScanTask| {
@@ -127,18 +127,13 @@ fn together<J: Job>(job: &J, batch: &[ScanTask]) -> usize {
 }
 
 /// Removes the chunks that Bloom filters exclude. A filter that cannot be fetched excludes nothing.
-async fn leave_out_ruled_out<J: Job>(
-    packs: &Packs,
-    job: &J,
-    batch: &mut Vec<ScanTask>,
-    local: &mut J::Local,
-) {
-    let wanted = asks_filters(job);
+async fn prune_chunks<J: Job>(packs: &Packs, job: &J, batch: &mut Vec<ScanTask>, local: &mut J::Local) {
+    let wanted = uses_bloom_filters(job);
     if wanted
         && let [work] = &batch[..]
         && work.chunk().is_none()
     {
-        bring_filters(packs, work).await;
+        prefetch_overlapping_filters(packs, work).await;
     }
     let chunks: Vec<&PackedChunk> = batch.iter().filter_map(ScanTask::chunk).collect();
     let filters = match wanted && chunks.len() == batch.len() {
@@ -212,7 +207,7 @@ impl Queue {
         };
         let fits = |work: &ScanTask, count: usize| {
             let is_of_it = work.chunk().is_some_and(|chunk| chunk.pack == pack);
-            is_of_it && count < WORKS_MAX && !job.is_done_before(work)
+            is_of_it && count < TASKS_MAX && !job.is_done_before(work)
         };
         while let Some(work) = self.next_if(|work| fits(work, batch.len())) {
             batch.push(work);

@@ -21,7 +21,7 @@ use grapevine_storage::index::{Day, Index, Matcher, StreamRef};
 use grapevine_storage::scan::{LineFilter, ParsedLabel};
 use grapevine_storage::stream::StreamId;
 
-use super::scan_task::{ScanTask, add_works};
+use super::scan_task::{ScanTask, add_tasks};
 use super::{PackedChunk, STREAMS_MAX, Scope, Search, SelectionMemory, StreamParts, compile_for};
 use crate::Querier;
 use crate::request::context::with_tenant;
@@ -57,7 +57,7 @@ fn without_recorded(selector: &[AstMatcher]) -> Vec<AstMatcher> {
 
 /// Splits a span at midnights, which no chunk crosses. In scan order, the parts cover one day with packs, then two,
 /// four and so on.
-fn stretches(mut days: Vec<Day>, span: Span) -> Vec<Span> {
+fn split_span(mut days: Vec<Day>, span: Span) -> Vec<Span> {
     days.retain(|day| (Day::of(span.first)..=Day::of(span.last)).contains(day));
     if !span.forward {
         days.reverse();
@@ -141,7 +141,8 @@ impl BatchSelector {
             // Only this scope uses the skip indexes that cover many chunks.
             None if sought.can_rule_out() || !parsed.is_empty() => Scope::Few { most: STREAMS_MAX },
             None => {
-                let most = (self.streams_a_day(span) / SCANNED_FROM_ONE_IN).clamp(BATCH_STREAMS, STREAMS_MAX);
+                let most =
+                    (self.streams_per_day(span) / SCANNED_FROM_ONE_IN).clamp(BATCH_STREAMS, STREAMS_MAX);
                 Scope::Few { most }
             }
         };
@@ -162,7 +163,7 @@ impl BatchSelector {
         let mut memory = SelectionMemory { reservation: budget::reservation(), exhausted: None };
         let selection = match search.select(self.ingester.heads(), &self.index, &mut shortcut, &mut memory) {
             Err(QueryError::TooManyStreams) if matches!(search.scope, Scope::Few { .. }) => {
-                let ranges = id_ranges(self.streams_a_day(span).div_ceil(BATCH_STREAMS));
+                let ranges = id_ranges(self.streams_per_day(span).div_ceil(BATCH_STREAMS));
                 return Ok(SelectedStreams::Split(
                     ranges.map(|ids| Batch { tenant: tenant.clone(), ids: Some(ids) }).collect(),
                 ));
@@ -177,7 +178,7 @@ impl BatchSelector {
             parts.hide(&deletions);
             if let Some(id) = self.apply_view(&tenant, id, &mut parts) {
                 streams += 1;
-                add_works(&tenant, (id, parts), span, &mut works);
+                add_tasks(&tenant, (id, parts), span, &mut works);
             }
         }
         Ok(SelectedStreams::Works { streams, works, memory: memory.reservation })
@@ -209,7 +210,7 @@ impl BatchSelector {
 
     /// Estimates the number of streams, across all tenants, on the busiest day of a span, scaled up for long spans.
     /// Unreadable days are ignored here, because the search reports them.
-    fn streams_a_day(&self, span: Span) -> usize {
+    fn streams_per_day(&self, span: Span) -> usize {
         let mut days = self.index.days().unwrap_or_default();
         days.retain(|day| (Day::of(span.first)..=Day::of(span.last)).contains(day));
         let count = |day: &Day| self.index.day(*day).ok()??.overview().ok().map(|day| day.streams);
@@ -290,12 +291,12 @@ impl BatchCursor<'_> {
 
 impl Querier {
     /// Splits a span into parts, so that a query that reaches its limit early skips the index lookups for the rest.
-    pub(crate) async fn stretches(&self, span: Span) -> Result<Vec<Span>, QueryError> {
+    pub(crate) async fn split_span(&self, span: Span) -> Result<Vec<Span>, QueryError> {
         if Day::of(span.first) == Day::of(span.last) {
             return Ok(vec![span]);
         }
         let index = self.index.clone();
-        Ok(stretches(self.env.exec.run(Lane::Disk, move || index.days()).await?, span))
+        Ok(split_span(self.env.exec.run(Lane::Disk, move || index.days()).await?, span))
     }
 
     /// Starts selecting the streams of all queried tenants that match the selector, and that may contain lines that

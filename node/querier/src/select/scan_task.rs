@@ -65,12 +65,12 @@ pub type Fetched = Vec<Option<ChunkSource>>;
 /// Divides a selection into scan tasks, in ascending time order within each stream.
 pub fn works(tenant: &Arc<str>, selection: Selection, span: Span) -> Vec<ScanTask> {
     let mut works = Vec::with_capacity(selection.len());
-    selection.into_iter().for_each(|stream| add_works(tenant, stream, span, &mut works));
+    selection.into_iter().for_each(|stream| add_tasks(tenant, stream, span, &mut works));
     works
 }
 
 /// Adds the scan tasks of one stream.
-pub(super) fn add_works(
+pub(super) fn add_tasks(
     tenant: &Arc<str>,
     (id, parts): (StreamId, StreamParts),
     span: Span,

@@ -108,7 +108,7 @@ impl<'q> SiteFanOut<'q> {
         }
         // With any view, a node whose release cannot recognize copies fails instead of returning them as other streams.
         let with_copies = self.querier.with_view(View::Uncounted(Counted::default()));
-        let (mut own, mut has_own) = (Box::pin(self.ring.ask_through(&with_copies, subquery)), false);
+        let (mut own, mut has_own) = (Box::pin(self.ring.run_through(&with_copies, subquery)), false);
         loop {
             let (call, response) = tokio::select! {
                 biased;
@@ -184,7 +184,7 @@ impl<'q> SiteFanOut<'q> {
                 self.reports.warnings.entry(site.clone()).or_default().insert(warnings::uncounted(site));
             }
         }
-        subquery.unite(self.ring.ask_through(&uncounted, subquery).await?, found)
+        subquery.unite(self.ring.run_through(&uncounted, subquery).await?, found)
     }
 
     /// Returns the final diagnostics.

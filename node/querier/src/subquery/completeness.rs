@@ -103,7 +103,7 @@ mod tests {
     use super::{TokenRangeSet, lacks};
 
     #[test]
-    fn lost_packs_are_named_to_those_whose_lines_they_hold_and_no_more_than_some() {
+    fn a_limited_number_of_missing_packs_is_reported_to_the_affected_queries() {
         let dir = tempfile::tempdir().unwrap();
         let index = Index::open(dir.path(), IndexOptions { map_bytes: 1 << 20 }).unwrap();
         let day = Day(20_000);

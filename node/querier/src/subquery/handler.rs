@@ -26,7 +26,7 @@ use crate::sites::subquery::SiteSubquery;
 
 /// The round-trip time from which results are compressed. Between sites, bandwidth costs more than CPU. Within a
 /// site, sending a thousand lines uncompressed is faster.
-const FAR: Duration = Duration::from_millis(20);
+const COMPRESSION_RTT_MIN: Duration = Duration::from_millis(20);
 
 /// The reply channel of a request, with its deadline and round-trip time.
 struct Responder<'a> {
@@ -37,8 +37,8 @@ struct Responder<'a> {
 }
 
 /// Compresses an item if the round-trip time is high.
-async fn dressed(exec: &Exec, item: Bytes, round_trip: Duration) -> Bytes {
-    if round_trip < FAR { item } else { exec.run(Lane::Scan, move || compressed(item)).await }
+async fn compress_if_distant(exec: &Exec, item: Bytes, round_trip: Duration) -> Bytes {
+    if round_trip < COMPRESSION_RTT_MIN { item } else { exec.run(Lane::Scan, move || compressed(item)).await }
 }
 
 /// The handler of a node's query RPC methods.
@@ -73,10 +73,10 @@ impl SubqueryHandler {
         self.querier.upgrade().ok_or_else(going)
     }
 
-    async fn answer(&self, request: Request, reply: &mut Reply) -> Result<(), Refusal> {
+    async fn respond(&self, request: Request, reply: &mut Reply) -> Result<(), Refusal> {
         let (querier, request) = self.querier()?.unwrap_request(request)?;
         if request.method == methods::TAIL {
-            return querier.tell(decode(&request.body)?, reply).await;
+            return querier.stream_to_peer(decode(&request.body)?, reply).await;
         }
         let mut responder =
             Responder { querier, reply, deadline: request.deadline, round_trip: request.round_trip };
@@ -122,7 +122,7 @@ impl Responder<'_> {
         reply.send(encode(&Frame::<Q::Item>::Notes(notes.into_sent()))?).await?;
         for item in Q::items(found) {
             let item = encode(&Frame::Item(item))?;
-            reply.send(dressed(&querier.env.exec, item, *round_trip).await).await?;
+            reply.send(compress_if_distant(&querier.env.exec, item, *round_trip).await).await?;
         }
         Ok(())
     }
@@ -137,7 +137,7 @@ async fn read_within_budget<Q: Subquery>(
 ) -> Result<(Q::Found, QueryDiagnostics, Arc<Account>), QueryError> {
     let attempt = || async {
         let mut notes = QueryDiagnostics::default();
-        let found = querier.read_piece(question, piece, deadline, &mut notes).await;
+        let found = querier.read_shard(question, piece, deadline, &mut notes).await;
         (found, notes)
     };
     let admission = Admission { arrived: piece.now, deadline, is_subquery: true };
@@ -152,7 +152,7 @@ async fn read_within_budget<Q: Subquery>(
 
 impl Handler for SubqueryHandler {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(self.answer(request, reply))
+        Box::pin(self.respond(request, reply))
     }
 }
 
@@ -160,14 +160,17 @@ impl Handler for SubqueryHandler {
 mod tests {
     use std::time::Duration;
 
-    use super::{Exec, FAR, decode, dressed, encode};
+    use super::{COMPRESSION_RTT_MIN, Exec, compress_if_distant, decode, encode};
 
     #[tokio::test]
-    async fn what_goes_far_is_compressed_and_what_does_not_stays_as_it_is() {
+    async fn results_are_compressed_only_at_a_high_round_trip_time() {
         let lines = vec!["GET /cart 200 12ms".to_owned(); 1000];
         let (item, exec) = (encode(&lines).unwrap(), Exec::inline());
-        assert_eq!(dressed(&exec, item.clone(), FAR - Duration::from_millis(1)).await, item);
-        let far = dressed(&exec, item.clone(), FAR).await;
+        assert_eq!(
+            compress_if_distant(&exec, item.clone(), COMPRESSION_RTT_MIN - Duration::from_millis(1)).await,
+            item
+        );
+        let far = compress_if_distant(&exec, item.clone(), COMPRESSION_RTT_MIN).await;
         assert!(far.len() * 10 < item.len(), "{} of {}", far.len(), item.len());
         assert_eq!(decode::<Vec<String>>(&far), Ok(lines));
     }

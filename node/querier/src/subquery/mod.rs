@@ -100,7 +100,7 @@ pub trait Subquery: Clone + Send + Sync + 'static {
 
 impl Querier {
     /// Runs read repair for a shard, and then executes a subquery on the local data.
-    pub(crate) async fn read_piece<Q: Subquery>(
+    pub(crate) async fn read_shard<Q: Subquery>(
         &self,
         question: &Q,
         piece: &SubqueryContext,

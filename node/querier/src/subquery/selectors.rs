@@ -106,7 +106,7 @@ mod tests {
     use super::{selector_of, selector_text};
 
     #[test]
-    fn selectors_are_read_as_they_were_written() {
+    fn selectors_round_trip() {
         for text in [r#"{a="b"}"#, r#"{a=~"x|y.*", b!="\"q\\", c!~".+"}"#] {
             let selector = parse_selector(text).unwrap();
             assert_eq!(selector_of(&selector_text(&selector)).unwrap(), selector, "{text}");

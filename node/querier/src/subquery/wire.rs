@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_is_read_as_it_was_written() {
+    fn a_subquery_context_round_trips() {
         let bytes = encode(&Message::new(&piece(), "what".to_owned())).unwrap();
         let message: Message<String> = decode(&bytes).unwrap();
         let read = message.piece(Duration::from_secs(7)).unwrap();
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn tenants_that_do_not_ascend_are_refused() {
+    fn unsorted_tenants_are_rejected() {
         let asker = QueryContext { tenants: vec!["b".into(), "a".into()], ..(*piece().asker).clone() };
         let message = Message::new(&SubqueryContext { asker: Arc::new(asker), ..piece() }, ());
         assert!(message.piece(Duration::ZERO).is_err());
@@ -224,7 +224,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_decoded_within_bounds_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn any_bytes_are_decoded_within_bounds_or_rejected(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let bytes = [vec![1], bytes].concat();
             let _ = decode::<Message<LogRequest>>(&bytes).map(|message| message.piece(Duration::ZERO));
             let _ = decode::<Message<MetricRequest>>(&bytes);

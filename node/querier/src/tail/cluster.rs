@@ -36,7 +36,7 @@ use super::dedup::SentLines;
 use super::gaps::Gaps;
 use super::local::TailFilter;
 use super::sites::SiteTail;
-use super::wire::{Batch, CALL_MAX, MISSED_MAX};
+use super::wire::{Batch, CALL_TIMEOUT, MISSED_MAX};
 pub use super::wire::{TailRequest, TailResponse};
 use crate::Querier;
 use crate::frontend::cluster_view::ClusterView;
@@ -45,12 +45,12 @@ use crate::response::result::LogLine;
 use crate::sites::site_label::SiteLabel;
 
 /// How long a new tail waits for the other nodes to confirm their subscriptions.
-const READY_MAX: Duration = Duration::from_secs(1);
+const READY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often to retry subscribing to live nodes that have no subscription.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of queued batches of one tail. Further entries wait at their source, which eventually drops
 /// them.
-const HEARD_MAX: usize = 16;
+const QUEUED_BATCHES_MAX: usize = 16;
 
 /// An event of a live tail.
 #[derive(Debug)]
@@ -73,8 +73,8 @@ pub enum TailSubscription {
 /// Merges the tail entries of all nodes.
 #[derive(Debug)]
 pub struct ClusterTail {
-    heard: mpsc::Receiver<Batch>,
-    known: SentLines,
+    incoming: mpsc::Receiver<Batch>,
+    sent_lines: SentLines,
     gaps: Arc<Mutex<Gaps>>,
     /// The subscriptions, which end when this is dropped.
     tasks: JoinSet<()>,
@@ -84,11 +84,11 @@ impl ClusterTail {
     /// Returns the next lines that have not been sent yet.
     async fn next(&mut self) -> Option<TailEvent> {
         loop {
-            let Batch { mut lines, mut missed, is_deduplicated } = self.heard.recv().await?;
-            lines.retain(|(name, line)| is_deduplicated || self.known.is_new(*name, line));
-            missed.retain(|missed| self.known.is_newly_missed(missed));
-            if self.known.take_left_out() {
-                lock(&self.gaps).on_left_out();
+            let Batch { mut lines, mut missed, is_deduplicated } = self.incoming.recv().await?;
+            lines.retain(|(name, line)| is_deduplicated || self.sent_lines.is_new(*name, line));
+            missed.retain(|missed| self.sent_lines.is_newly_missed(missed));
+            if self.sent_lines.take_omitted() {
+                lock(&self.gaps).on_omitted();
             }
             if !lines.is_empty() || !missed.is_empty() {
                 return Some(TailEvent::Lines(lines.into_iter().map(|(_, line)| line).collect(), missed));
@@ -159,9 +159,13 @@ impl Querier {
         if neighbours.is_none() && sites.is_empty() && here.visible.is_open() && self.view.is_stored() {
             return Ok(Ok(TailSubscription::Alone(here.subscription)));
         }
-        let (sender, heard) = mpsc::channel(HEARD_MAX);
-        let mut tail =
-            ClusterTail { heard, known: SentLines::default(), gaps: Arc::default(), tasks: JoinSet::new() };
+        let (sender, incoming) = mpsc::channel(QUEUED_BATCHES_MAX);
+        let mut tail = ClusterTail {
+            incoming,
+            sent_lines: SentLines::default(),
+            gaps: Arc::default(),
+            tasks: JoinSet::new(),
+        };
         let mut confirmations = Vec::new();
         let mut confirmation = || {
             let (ready, confirmed) = oneshot::channel();
@@ -189,7 +193,7 @@ impl Querier {
                 neighbours,
                 request,
                 sender,
-                by_looks: tail.known.by_looks(),
+                by_content: tail.sent_lines.by_content(),
                 gaps: tail.gaps.clone(),
                 ears: BTreeMap::new(),
                 calls: JoinSet::new(),
@@ -198,7 +202,7 @@ impl Querier {
         } else {
             tail.tasks.spawn(here.forward(sender));
         }
-        let _ = timeout(READY_MAX, join_all(confirmations)).await;
+        let _ = timeout(READY_TIMEOUT, join_all(confirmations)).await;
         Ok(Ok(TailSubscription::Shared(tail)))
     }
 
@@ -226,7 +230,7 @@ impl Querier {
     ///
     /// # Errors
     /// This node cannot parse the query, or the caller has disconnected.
-    pub(crate) async fn tell(&self, wanted: TailRequest, reply: &mut Reply) -> Result<(), Refusal> {
+    pub(crate) async fn stream_to_peer(&self, wanted: TailRequest, reply: &mut Reply) -> Result<(), Refusal> {
         let (log, options) = wanted.query()?;
         // The client's node has already enforced the limit on live tails.
         let mut here = self
@@ -296,7 +300,7 @@ struct PeerTails {
     sender: mpsc::Sender<Batch>,
     views: watch::Receiver<Arc<View>>,
     /// Set once there is a subscription to a node that sends no entry IDs.
-    by_looks: Arc<AtomicBool>,
+    by_content: Arc<AtomicBool>,
     gaps: Arc<Mutex<Gaps>>,
     /// The current subscriptions.
     ears: BTreeMap<NodeId, AbortHandle>,
@@ -352,7 +356,7 @@ impl PeerTails {
         for peer in view.peers().values().filter(|peer| peer.id != me) {
             // Set this before subscribing, because the node will repeat entries that others send in the meantime.
             if peer.profile.state != State::Left && !sends_tail_entry_ids(peer) {
-                self.by_looks.store(true, Ordering::Relaxed);
+                self.by_content.store(true, Ordering::Relaxed);
             }
             if self.ears.contains_key(&peer.id) || peer.profile.state == State::Left {
                 continue;
@@ -365,7 +369,7 @@ impl PeerTails {
             let (ready, listens) = oneshot::channel();
             let (neighbours, sender) = (self.neighbours.clone(), self.sender.clone());
             let ear =
-                PeerTail { neighbours, sender, by_looks: self.by_looks.clone(), gaps: self.gaps.clone() };
+                PeerTail { neighbours, sender, by_content: self.by_content.clone(), gaps: self.gaps.clone() };
             let (address, called) = (peer.address, peer.id.clone());
             let call = self.calls.spawn(async move {
                 if let Err(why) = ear.listen(&called, address, request, ready).await {
@@ -384,7 +388,7 @@ impl PeerTails {
 struct PeerTail {
     neighbours: Arc<dyn ClusterView>,
     sender: mpsc::Sender<Batch>,
-    by_looks: Arc<AtomicBool>,
+    by_content: Arc<AtomicBool>,
     gaps: Arc<Mutex<Gaps>>,
 }
 
@@ -396,15 +400,15 @@ impl PeerTail {
         (method, body): (Method, Bytes),
         ready: oneshot::Sender<()>,
     ) -> Result<(), String> {
-        let deadline = Instant::now() + CALL_MAX;
+        let deadline = Instant::now() + CALL_TIMEOUT;
         let call = self.neighbours.peers().stream(address, method, body, deadline).await;
         let mut call = call.map_err(|error| error.to_string())?;
         let mut ready = Some(ready);
         while let Some(bytes) = call.next().await.map_err(|error| error.to_string())? {
             let told = decode::<TailResponse>(&bytes).map_err(|error| error.to_string())?;
             if let Some(ready) = ready.take() {
-                self.by_looks.fetch_or(!told.names_entries(), Ordering::Relaxed);
-                lock(&self.gaps).on_heard(member);
+                self.by_content.fetch_or(!told.has_entry_ids(), Ordering::Relaxed);
+                lock(&self.gaps).on_subscribed(member);
                 let _ = ready.send(());
                 continue;
             }
@@ -427,8 +431,8 @@ mod tests {
     use crate::response::result::{LineLabels, LogLine};
 
     #[tokio::test]
-    async fn a_tail_says_that_it_has_left_out_what_it_cannot_tell_from_lines_it_has_shown() {
-        let (sender, heard) = mpsc::channel(3);
+    async fn a_tail_warns_when_it_omits_possible_duplicates() {
+        let (sender, incoming) = mpsc::channel(3);
         let labels = Arc::new(LineLabels { stream: Vec::new(), metadata: Vec::new(), parsed: Vec::new() });
         for (name, timestamp) in [(1, 5), (0, 5), (0, 6)] {
             let line = LogLine { timestamp, line: b"text".into(), labels: labels.clone() };
@@ -439,8 +443,8 @@ mod tests {
         }
 
         let mut tail = TailSubscription::Shared(ClusterTail {
-            heard,
-            known: SentLines::default(),
+            incoming,
+            sent_lines: SentLines::default(),
             gaps: Arc::default(),
             tasks: Default::default(),
         });

@@ -17,10 +17,10 @@ use crate::response::result::LogLine;
 
 /// The minimum number of remembered entry IDs. The maximum is twice that, or about 10 MB. At 20,000 lines a second
 /// this covers 20 s, and a replica that receives a push later than that does not send it to tails.
-const KNOWN_MIN: usize = 400_000;
+const REMEMBERED_IDS_MIN: usize = 400_000;
 
 /// The number of slots for per-stream timestamps. Streams that share a slot use the newest of their timestamps.
-const STREAM_PLACES: usize = 4096;
+const STREAM_SLOTS: usize = 4096;
 
 /// The most recently sent lines.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub(crate) struct SentLines {
     before: Generation,
     /// The newest timestamps of sent lines whose content hashes are not remembered.
     forgotten: Newest,
-    by_looks: Arc<AtomicBool>,
+    by_content: Arc<AtomicBool>,
     /// Whether a line was omitted since the last check.
     has_left_out: bool,
 }
@@ -48,7 +48,7 @@ struct Newest(Vec<i64>);
 
 impl Default for Newest {
     fn default() -> Self {
-        Newest(vec![i64::MIN; STREAM_PLACES])
+        Newest(vec![i64::MIN; STREAM_SLOTS])
     }
 }
 
@@ -56,7 +56,7 @@ impl Newest {
     fn of(&mut self, line: &LogLine) -> &mut i64 {
         let mut hasher = Xxh3Default::new();
         line.labels.stream.iter().for_each(|(name, value)| add_pair(&mut hasher, (name, value)));
-        &mut self.0[hasher.digest() as usize % STREAM_PLACES]
+        &mut self.0[hasher.digest() as usize % STREAM_SLOTS]
     }
 
     fn note(&mut self, line: &LogLine) {
@@ -71,8 +71,8 @@ impl Newest {
 
 impl SentLines {
     /// The flag to set when there is a subscription to a node that sends no entry IDs.
-    pub(crate) fn by_looks(&self) -> Arc<AtomicBool> {
-        self.by_looks.clone()
+    pub(crate) fn by_content(&self) -> Arc<AtomicBool> {
+        self.by_content.clone()
     }
 
     /// Whether a line has not been sent yet. `name` is its entry ID, or zero.
@@ -81,16 +81,16 @@ impl SentLines {
             self.has_left_out |= !std::mem::replace(&mut self.latest.has_left_out, true);
             return false;
         }
-        let by_looks = self.by_looks.load(Ordering::Relaxed);
-        if by_looks { &mut self.latest.newest } else { &mut self.forgotten }.note(line);
-        let looks_new = !by_looks || self.add(looks(line));
+        let by_content = self.by_content.load(Ordering::Relaxed);
+        if by_content { &mut self.latest.newest } else { &mut self.forgotten }.note(line);
+        let looks_new = !by_content || self.add(content_hash(line));
         // Both are recorded, because the next node may send only one of them.
         let is_new = name == 0 || self.add(name as u64);
         looks_new && is_new || planted::is(Bug::TellsWhatWasTold)
     }
 
     /// Whether lines were omitted that may not have been sent. It is true at most once for each generation.
-    pub(crate) fn take_left_out(&mut self) -> bool {
+    pub(crate) fn take_omitted(&mut self) -> bool {
         std::mem::take(&mut self.has_left_out)
     }
 
@@ -107,7 +107,7 @@ impl SentLines {
         if self.before.names.contains(&name) || !self.latest.names.insert(name) {
             return false;
         }
-        if self.latest.names.len() >= KNOWN_MIN {
+        if self.latest.names.len() >= REMEMBERED_IDS_MIN {
             self.forgotten.merge(&self.before.newest);
             self.before = std::mem::take(&mut self.latest);
         }
@@ -115,7 +115,7 @@ impl SentLines {
     }
 }
 
-fn looks(line: &LogLine) -> u64 {
+fn content_hash(line: &LogLine) -> u64 {
     let mut hasher = Xxh3Default::new();
     hasher.update(&line.timestamp.to_le_bytes());
     hasher.update(&line.line);
@@ -140,7 +140,7 @@ mod tests {
     use grapevine_ingest::ingester::subscribers::Missed;
     use grapevine_storage::stream::Labels;
 
-    use super::{KNOWN_MIN, SentLines};
+    use super::{REMEMBERED_IDS_MIN, SentLines};
     use crate::response::result::{LineLabels, LogLine};
 
     fn line(text: &str) -> LogLine {
@@ -150,15 +150,15 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_told_once_and_two_that_look_alike_are_two() {
+    fn an_entry_is_sent_once_and_equal_entries_with_different_ids_are_both_sent() {
         let mut known = SentLines::default();
         assert_eq!([1, 2, 1, 2].map(|name| known.is_new(name, &line("x"))), [true, true, false, false]);
     }
 
     #[test]
-    fn lines_without_names_are_told_apart_by_their_looks_also_from_those_with_names() {
+    fn lines_without_ids_are_deduplicated_by_content_even_against_lines_with_ids() {
         let mut known = SentLines::default();
-        known.by_looks().store(true, Ordering::Relaxed);
+        known.by_content().store(true, Ordering::Relaxed);
         let told = [(1, "x"), (0, "x"), (0, "y"), (2, "y"), (3, "z")];
         assert_eq!(
             told.map(|(name, text)| known.is_new(name, &line(text))),
@@ -167,25 +167,25 @@ mod tests {
     }
 
     #[test]
-    fn what_was_told_long_ago_is_forgotten() {
+    fn old_entry_ids_are_forgotten() {
         let mut known = SentLines::default();
-        assert!((1..=2 * KNOWN_MIN as u64).all(|name| known.add(name)));
-        assert!(!known.add(2 * KNOWN_MIN as u64));
+        assert!((1..=2 * REMEMBERED_IDS_MIN as u64).all(|name| known.add(name)));
+        assert!(!known.add(2 * REMEMBERED_IDS_MIN as u64));
         assert!(known.add(1), "memory is bounded");
     }
 
     #[test]
-    fn what_is_told_again_without_a_name_is_left_out_however_long_ago_it_was_told() {
+    fn a_repeated_line_without_an_id_is_omitted_even_after_the_deduplication_window() {
         let at = |timestamp| LogLine { timestamp, ..line("x") };
         let mut known = SentLines::default();
         // Before the subscription to that node, and then for longer than the deduplication window.
         assert!(known.is_new(1, &at(1)));
-        known.by_looks().store(true, Ordering::Relaxed);
-        assert!(!known.is_new(0, &at(1)) && known.take_left_out());
-        let last = 3 * KNOWN_MIN as i64 / 2;
-        assert!((2..last).all(|n| known.is_new(n as u128, &at(n))) && !known.take_left_out());
+        known.by_content().store(true, Ordering::Relaxed);
+        assert!(!known.is_new(0, &at(1)) && known.take_omitted());
+        let last = 3 * REMEMBERED_IDS_MIN as i64 / 2;
+        assert!((2..last).all(|n| known.is_new(n as u128, &at(n))) && !known.take_omitted());
         assert!((1..last).all(|n| !known.is_new(0, &at(n))));
-        assert_eq!([(); 2].map(|()| known.take_left_out()), [true, false]);
+        assert_eq!([(); 2].map(|()| known.take_omitted()), [true, false]);
         assert!(known.is_new(0, &at(last)), "it is not older");
         let late = LogLine { timestamp: 1, ..line("late") };
         assert!(!known.is_new(0, &late) && known.is_new(u128::MAX, &late), "whoever names it is believed");
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_several_missed_is_missed_once() {
+    fn a_line_that_several_nodes_dropped_is_reported_once() {
         let missed = |timestamp| Missed { labels: Labels::new([("app", "a")]), timestamp };
         let mut known = SentLines::default();
         assert_eq!([1, 1, 2].map(|at| known.is_newly_missed(&missed(at))), [true, false, true]);

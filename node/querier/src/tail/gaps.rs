@@ -33,7 +33,7 @@ impl Gaps {
     }
 
     /// The subscription to a node is established.
-    pub(crate) fn on_heard(&mut self, member: &NodeId) {
+    pub(crate) fn on_subscribed(&mut self, member: &NodeId) {
         if self.unheard.remove(member) {
             let warning = format!(
                 "node `{member}` is reachable again; run a query to see any entries that it ingested in the \
@@ -51,7 +51,7 @@ impl Gaps {
     }
 
     /// The subscription to a site is established. The client gets the warning if the site was absent.
-    pub(crate) fn on_site_heard(&mut self, site: &str, warning: String) {
+    pub(crate) fn on_site_subscribed(&mut self, site: &str, warning: String) {
         if self.absent_sites.remove(site) {
             self.on_site_warning(site, warning);
         }
@@ -62,7 +62,7 @@ impl Gaps {
     }
 
     /// Records that lines without entry IDs were omitted because they were too old to deduplicate.
-    pub(crate) fn on_left_out(&mut self) {
+    pub(crate) fn on_omitted(&mut self) {
         self.has_left_out = true;
     }
 

@@ -30,14 +30,14 @@ const WAITING_MAX: usize = 20_000;
 
 /// Identifies a line by its content, to recognize lines that were already sent with the history.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Seen {
+struct LineKey {
     timestamp: i64,
     text_hash: u128,
     labels: Arc<LineLabels>,
 }
 
-fn seen(line: &LogLine) -> Seen {
-    Seen { timestamp: line.timestamp, text_hash: xxh3_128(&line.line), labels: line.labels.clone() }
+fn line_key(line: &LogLine) -> LineKey {
+    LineKey { timestamp: line.timestamp, text_hash: xxh3_128(&line.line), labels: line.labels.clone() }
 }
 
 /// Applies a query's matchers and pipeline to pushes.
@@ -123,7 +123,7 @@ pub struct Tailer {
     sieve: TailFilter,
     delay: Duration,
     /// Lines from the history that may still arrive in a push.
-    past: BTreeSet<Seen>,
+    past: BTreeSet<LineKey>,
     /// Delayed lines, with the time at which each is due.
     waiting: Vec<(Duration, LogLine)>,
     missed: Vec<Missed>,
@@ -141,7 +141,7 @@ impl Tailer {
 
     /// Records the lines that were already sent with the history.
     pub fn note_past(&mut self, lines: &[LogLine]) {
-        self.past = lines.iter().map(seen).collect();
+        self.past = lines.iter().map(line_key).collect();
     }
 
     /// Processes a push that arrived at `now`.
@@ -193,12 +193,12 @@ impl Tailer {
 
 /// Queues a line until it is due, unless it was already sent. Returns `false` if the buffer is full.
 fn wait(
-    past: &mut BTreeSet<Seen>,
+    past: &mut BTreeSet<LineKey>,
     waiting: &mut Vec<(Duration, LogLine)>,
     line: LogLine,
     due: Duration,
 ) -> bool {
-    if past.remove(&seen(&line)) {
+    if past.remove(&line_key(&line)) {
         return true;
     }
     let fits = waiting.len() < WAITING_MAX;
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_query_chooses_comes_and_as_its_stages_leave_it() {
+    fn a_tail_returns_only_matching_lines_after_applying_the_pipeline() {
         let mut tailer = tailer(r#"{app="a"} |= "x" | line_format "<{{__line__}}>""#, 0);
         tailer.take(&batch("a", &[(2, "x2"), (1, "x1"), (3, "y")]), Duration::ZERO);
         tailer.take(&batch("b", &[(4, "x4")]), Duration::ZERO);
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_past_has_told_is_not_told_again() {
+    fn lines_from_the_history_are_not_sent_again() {
         let mut tailer = tailer(r#"{app="a"}"#, 0);
         tailer.take(&batch("a", &[(1, "told")]), Duration::ZERO);
         let past = tailer.due(Duration::ZERO);
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_find_no_room_are_told_as_missed() {
+    fn lines_that_overflow_the_buffer_are_reported_as_dropped() {
         let mut tailer = tailer(r#"{app="a"}"#, 5);
         let lines: Vec<(i64, &str)> = (0..WAITING_MAX as i64 + 2).map(|n| (n, "x")).collect();
         tailer.take(&batch("a", &lines), Duration::ZERO);

@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::gaps::Gaps;
-use super::wire::{Batch, CALL_MAX, SiteTailMessage, TailRequest, TailResponse};
+use super::wire::{Batch, CALL_TIMEOUT, SiteTailMessage, TailRequest, TailResponse};
 use crate::sites::links::SiteError;
 use crate::sites::site_label::SiteLabel;
 use crate::sites::target::Target;
@@ -58,7 +58,7 @@ impl SiteTail {
     /// Runs one subscription. It returns without an error when the tail has ended.
     async fn listen(&self, ready: &mut Option<oneshot::Sender<()>>) -> Result<(), SiteError> {
         let Target { links, site, .. } = &self.target;
-        let mut messages = self.target.call(methods::TAIL, &self.request, Instant::now() + CALL_MAX);
+        let mut messages = self.target.call(methods::TAIL, &self.request, Instant::now() + CALL_TIMEOUT);
         let mut next = match timeout(links.timeout(), messages.next()).await {
             Ok(first) => first,
             Err(_) => {
@@ -82,7 +82,7 @@ impl SiteTail {
                 }
                 SiteTailMessage::Subscribed => {
                     drop((room, ready.take()));
-                    lock(&self.gaps).on_site_heard(site, warnings::returned(site));
+                    lock(&self.gaps).on_site_subscribed(site, warnings::returned(site));
                 }
             }
             next = messages.next().await;

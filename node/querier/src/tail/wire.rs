@@ -17,7 +17,7 @@ use crate::subquery::selectors::log_of;
 use crate::subquery::wire::WireLevels;
 
 /// The timeout of one subscription call. A tail ends before that.
-pub(super) const CALL_MAX: Duration = Duration::from_secs(3600);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The maximum number of dropped entries that one message reports.
 pub(super) const MISSED_MAX: usize = 1000;
 
@@ -84,7 +84,7 @@ impl TailResponse {
         TailResponse { lines: FoundLines::default(), missed: vec![(Pairs::new(), 0)] }
     }
 
-    pub(super) fn names_entries(&self) -> bool {
+    pub(super) fn has_entry_ids(&self) -> bool {
         !self.missed.is_empty()
     }
 

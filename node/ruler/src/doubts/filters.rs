@@ -5,18 +5,18 @@ use grapevine_logql::ast::{
 };
 
 /// The last words of label names whose values are usually free text.
-const SENTENCES: [&str; 10] =
+const FREE_TEXT_LABELS: [&str; 10] =
     ["message", "msg", "log", "text", "error", "err", "body", "line", "exception", "description"];
 
 /// Adds a warning for each suspicious filter in an expression.
-pub(super) fn look_through(sample: &SampleExpr, found: &mut Vec<String>) {
+pub(super) fn lint(sample: &SampleExpr, found: &mut Vec<String>) {
     match sample {
         SampleExpr::Range(range) => in_stages(&range.range.log, found),
-        SampleExpr::Vector(vector) => look_through(&vector.inner, found),
-        SampleExpr::LabelReplace(replace) => look_through(&replace.inner, found),
+        SampleExpr::Vector(vector) => lint(&vector.inner, found),
+        SampleExpr::LabelReplace(replace) => lint(&replace.inner, found),
         SampleExpr::Binary(binary) => {
-            look_through(&binary.lhs, found);
-            look_through(&binary.rhs, found);
+            lint(&binary.lhs, found);
+            lint(&binary.rhs, found);
         }
         SampleExpr::Literal(_) | SampleExpr::VectorLiteral(_) => {}
     }
@@ -26,8 +26,8 @@ fn in_stages(log: &LogExpr, found: &mut Vec<String>) {
     for stage in &log.stages {
         let mut doubts = Vec::new();
         match stage {
-            Stage::LabelFilter(filter) => sentences(filter, &mut doubts),
-            Stage::LineFilter(filter) => expressions(filter, &mut doubts),
+            Stage::LabelFilter(filter) => lint_anchored_regexes(filter, &mut doubts),
+            Stage::LineFilter(filter) => lint_literal_filters(filter, &mut doubts),
             _ => {}
         }
         for doubt in doubts {
@@ -39,11 +39,11 @@ fn in_stages(log: &LogExpr, found: &mut Vec<String>) {
 }
 
 /// Finds regex label filters that require a free-text label to equal a single word or phrase.
-fn sentences(filter: &LabelFilter, found: &mut Vec<String>) {
+fn lint_anchored_regexes(filter: &LabelFilter, found: &mut Vec<String>) {
     match filter {
         LabelFilter::And(a, b) | LabelFilter::Or(a, b) => {
-            sentences(a, found);
-            sentences(b, found);
+            lint_anchored_regexes(a, found);
+            lint_anchored_regexes(b, found);
         }
         LabelFilter::Text(matcher) => found.extend(whole_sentence(matcher)),
         _ => {}
@@ -64,7 +64,7 @@ fn whole_sentence(matcher: &Matcher) -> Option<String> {
     let is_whole = words.starts_with('^') && words.ends_with('$');
     let bare = words.trim_start_matches('^').trim_end_matches('$');
     let is_plain = bare.chars().all(|c| c.is_alphanumeric() || " _-|:".contains(c));
-    if !is_plain || is_whole || bare.is_empty() || !SENTENCES.contains(&last) {
+    if !is_plain || is_whole || bare.is_empty() || !FREE_TEXT_LABELS.contains(&last) {
         return None;
     }
     let case = &value[..value.len() - words.len()];
@@ -77,7 +77,7 @@ fn whole_sentence(matcher: &Matcher) -> Option<String> {
 }
 
 /// Finds literal line filters that were probably meant as regular expressions.
-fn expressions(filter: &LineFilter, found: &mut Vec<String>) {
+fn lint_literal_filters(filter: &LineFilter, found: &mut Vec<String>) {
     let (sign, other) = match filter.op {
         LineOp::Contains => ("|=", "|~"),
         LineOp::NotContains => ("!=", "!~"),
@@ -85,7 +85,7 @@ fn expressions(filter: &LineFilter, found: &mut Vec<String>) {
     };
     for operand in &filter.operands {
         if let LineOperand::Text(text) = operand
-            && is_expression(text)
+            && looks_like_regex(text)
         {
             found.push(format!(
                 "`{sign} \"{text}\"` matches this text literally; use `{other} \"{text}\"` for a regular expression"
@@ -95,7 +95,7 @@ fn expressions(filter: &LineFilter, found: &mut Vec<String>) {
 }
 
 /// Whether a string looks like a regular expression: `(?i)x`, `.*x`, `error|fatal`.
-fn is_expression(text: &str) -> bool {
+fn looks_like_regex(text: &str) -> bool {
     let is_word = |part: &str| !part.is_empty() && part.chars().all(|c| c.is_alphabetic() || c == ' ');
     let mut parts = text.split('|');
     text.starts_with("(?i)")
@@ -108,13 +108,13 @@ mod tests {
     use grapevine_logql::ast::Expr;
     use grapevine_logql::parse::parse;
 
-    use super::look_through;
+    use super::lint;
 
     fn check(stages: &str, expected: &[&str]) {
         let expr = parse(&format!(r#"count_over_time({{a="b"}} {stages} [5m])"#)).unwrap();
         let Expr::Sample(sample) = expr else { panic!("it gives numbers") };
         let mut found = Vec::new();
-        look_through(&sample, &mut found);
+        lint(&sample, &mut found);
         assert_eq!(found.len(), expected.len(), "{stages}: {found:#?}");
         for (found, expected) in found.iter().zip(expected) {
             assert!(found.contains(expected), "{stages}: {found}");
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_means_something_else_is_named() {
+    fn misleading_filters_get_a_warning_with_a_correction() {
         check(r#"| json | log_message =~ "timeout""#, &[r#"`log_message =~ ".*(timeout).*"`"#]);
         check(r#"| json | msg !~ "health|ready""#, &[r#"`msg !~ ".*(health|ready).*"`"#]);
         check(r#"| json | err =~ "^no space""#, &[r#"`err =~ "(no space).*"`"#]);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_means_what_it_says_is_left_alone() {
+    fn correct_filters_get_no_warning() {
         check(r#"| json | level =~ "error|fatal" | message =~ ".*timeout.*""#, &[]);
         check(r#"| json | message =~ "^ready$" | msg = "done""#, &[]);
         check(r#"|= "GET /a | 500 |" |= "a|" |~ "error|fatal" |= "user|7""#, &[]);

@@ -35,13 +35,13 @@ pub fn doubts(group: &Group, rule: &Rule, expr: &Expr, interval: i64) -> Vec<Str
         }
         return found;
     };
-    if texts::ask_server(group, rule) {
+    if texts::uses_query_function(group, rule) {
         found.push(
             "a template calls `query`, which is not supported; compute the value in `expr` instead".into(),
         );
     }
-    filters::look_through(sample, &mut found);
-    shares::look_through(sample, &mut found);
+    filters::lint(sample, &mut found);
+    shares::lint(sample, &mut found);
     if rule.alert.is_empty() {
         return found;
     }
@@ -61,18 +61,18 @@ pub fn doubts(group: &Group, rule: &Rule, expr: &Expr, interval: i64) -> Vec<Str
 }
 
 /// A comparison with a number, normalized so that the number is on the right.
-struct Compared<'e> {
+struct Threshold<'e> {
     op: BinaryOp,
     side: &'e SampleExpr,
     number: f64,
     return_bool: bool,
 }
 
-impl<'e> Compared<'e> {
+impl<'e> Threshold<'e> {
     fn of(binary: &'e Binary) -> Option<Self> {
         let return_bool = binary.return_bool;
         if let Some(number) = number(&binary.rhs) {
-            return Some(Compared { op: binary.op, side: &binary.lhs, number, return_bool });
+            return Some(Threshold { op: binary.op, side: &binary.lhs, number, return_bool });
         }
         let op = match binary.op {
             BinaryOp::Greater => BinaryOp::Less,
@@ -81,7 +81,7 @@ impl<'e> Compared<'e> {
             BinaryOp::LessEqual => BinaryOp::GreaterEqual,
             other => other,
         };
-        Some(Compared { op, side: &binary.rhs, number: number(&binary.lhs)?, return_bool })
+        Some(Threshold { op, side: &binary.rhs, number: number(&binary.lhs)?, return_bool })
     }
 
     /// Whether a sample of this value passes.
@@ -146,7 +146,7 @@ fn comparisons(rule: &Rule, sample: &SampleExpr, found: &mut Vec<String>) {
         }
         _ => {}
     }
-    let Some(compared) = Compared::of(binary) else { return };
+    let Some(compared) = Threshold::of(binary) else { return };
     if compared.return_bool {
         found.push(
             "the alert fires for any value: `bool` returns 0 if the comparison is false, and every returned \
@@ -239,7 +239,7 @@ fn counted_by<'e>(
 /// window.
 fn counted_alone(sample: &SampleExpr) -> Option<(&RangeAggregation, f64)> {
     let SampleExpr::Binary(binary) = sample else { return None };
-    let compared = Compared::of(binary).filter(Compared::is_above)?;
+    let compared = Threshold::of(binary).filter(Threshold::is_above)?;
     let leaf = counted_by(compared.side, &|op| matches!(op, RangeOp::Rate | RangeOp::CountOverTime))?;
     let seconds = leaf.range.interval as f64 / SECOND as f64;
     let lines = if leaf.op == RangeOp::Rate { compared.number * seconds } else { compared.number };
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_cannot_fire_are_named() {
+    fn rules_that_cannot_fire_get_a_warning() {
         check(r#"sum(rate({a="b"}[5m])) == 0"#, 5, "", &["absent_over_time({…}[5m])"]);
         check(r#"count_over_time({a="b"}[5m]) < 0"#, 0, "", &["never"]);
         check(r#"count_over_time({a="b"} |= "x" [5m]) > 0"#, 5, "", &["unlikely to fire"]);
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_can_fire_are_left_alone() {
+    fn rules_that_can_fire_get_no_warning() {
         for (expr, hold) in [
             (r#"absent_over_time({a="b"}[15m])"#, 5),
             (r#"absent_over_time({a="b"}[15m]) > 0"#, 5),
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_is_as_long_as_until_it_is_looked_at_again() {
+    fn the_pending_period_is_rounded_up_to_the_evaluation_interval() {
         let rule = Rule { alert: "A".into(), hold: 5 * SECOND, ..Rule::default() };
         let found = |window: &str| {
             let expr = parse(&format!(r#"count_over_time({{a="b"}}[{window}]) > 0"#)).unwrap();

@@ -5,18 +5,18 @@ use grapevine_logql::pattern::Pattern;
 use grapevine_logql::re2::Re2;
 
 /// Adds a warning for each ratio in an expression that is always 1.
-pub(super) fn look_through(sample: &SampleExpr, found: &mut Vec<String>) {
+pub(super) fn lint(sample: &SampleExpr, found: &mut Vec<String>) {
     match sample {
-        SampleExpr::Vector(vector) => look_through(&vector.inner, found),
-        SampleExpr::LabelReplace(replace) => look_through(&replace.inner, found),
+        SampleExpr::Vector(vector) => lint(&vector.inner, found),
+        SampleExpr::LabelReplace(replace) => lint(&replace.inner, found),
         SampleExpr::Binary(binary) => {
             if binary.op == BinaryOp::Div
                 && let Some(doubt) = always_one(&binary.lhs, &binary.rhs)
             {
                 found.push(doubt);
             }
-            look_through(&binary.lhs, found);
-            look_through(&binary.rhs, found);
+            lint(&binary.lhs, found);
+            lint(&binary.rhs, found);
         }
         SampleExpr::Range(_) | SampleExpr::Literal(_) | SampleExpr::VectorLiteral(_) => {}
     }
@@ -35,7 +35,7 @@ fn always_one(part: &SampleExpr, whole: &SampleExpr) -> Option<String> {
         return None;
     }
     let parser = idle.iter().rev().find_map(name)?;
-    let makes: Option<Vec<Vec<String>>> = idle.iter().map(made).collect();
+    let makes: Option<Vec<Vec<String>>> = idle.iter().map(extracted_labels).collect();
     let makes = makes.map(|makes| makes.concat());
     // If the grouping uses a label that only one side extracts, the series of the two sides do not match.
     let meet = |grouping: &Grouping| {
@@ -82,7 +82,7 @@ fn name(stage: &Stage) -> Option<&'static str> {
 }
 
 /// The labels that a parser extracts, if they are known without reading any line.
-fn made(stage: &Stage) -> Option<Vec<String>> {
+fn extracted_labels(stage: &Stage) -> Option<Vec<String>> {
     match stage {
         Stage::Regexp(expression) => {
             let expression = Re2::with_names(expression).ok()?;
@@ -101,17 +101,17 @@ mod tests {
     use grapevine_logql::ast::Expr;
     use grapevine_logql::parse::parse;
 
-    use super::look_through;
+    use super::lint;
 
     fn doubts(expr: &str) -> Vec<String> {
         let Expr::Sample(sample) = parse(expr).unwrap() else { panic!("it gives numbers") };
         let mut found = Vec::new();
-        look_through(&sample, &mut found);
+        lint(&sample, &mut found);
         found
     }
 
     #[test]
-    fn a_parser_alone_makes_no_share() {
+    fn a_ratio_whose_sides_differ_only_by_a_parser_gets_a_warning() {
         let found = doubts(
             r#"(sum by (app) (rate({app=~".+"} | regexp `status=(?P<status>5\d+)` [1m])) / sum by (app) (rate({app=~".+"}[1m]))) * 100"#,
         );
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_that_can_be_less_is_left_alone() {
+    fn a_ratio_that_can_be_below_one_gets_no_warning() {
         for expr in [
             r#"sum(rate({a="b"} | regexp `(?P<c>5\d+)` | c != "" [1m])) / sum(rate({a="b"}[1m]))"#,
             r#"sum by (c) (rate({a="b"} | regexp `(?P<c>5\d+)` [1m])) / sum by (c) (rate({a="b"}[1m]))"#,

@@ -25,7 +25,7 @@ const DURING: [&str; 12] = [
 ];
 
 /// Whether a template calls `query`, which only a Prometheus server supports.
-pub(super) fn ask_server(group: &Group, rule: &Rule) -> bool {
+pub(super) fn uses_query_function(group: &Group, rule: &Rule) -> bool {
     let all = rule.annotations.values().chain(rule.labels.values()).chain(group.labels.values());
     all.into_iter().any(|text| calls_query(text))
 }
@@ -90,7 +90,7 @@ mod tests {
     use super::counts_minutes;
 
     #[test]
-    fn a_count_by_the_minute_is_told_from_how_long_it_lasts() {
+    fn text_about_counts_per_minute_is_distinguished_from_text_about_durations() {
         for text in [
             "{{ $value }} errors per Minute",
             "erros por minuto nos últimos 5 minutos",

@@ -88,7 +88,7 @@ pub struct Request {
 /// The priority of an alert, derived from its `severity` label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
-    Over,
+    Resolved,
     Low,
     Normal,
     High,
@@ -103,7 +103,7 @@ impl Message {
             Some("info" | "low" | "none" | "debug") => Urgency::Low,
             _ => Urgency::Normal,
         };
-        self.firing.iter().map(|alert| of(alert.labels.get("severity"))).max().unwrap_or(Urgency::Over)
+        self.firing.iter().map(|alert| of(alert.labels.get("severity"))).max().unwrap_or(Urgency::Resolved)
     }
 
     /// [`Localized::request`] with times in UTC.
@@ -116,7 +116,7 @@ impl Localized<'_> {
     /// The request that sends the message to a service at `url`, within that service's size limit.
     pub fn request(&self, form: Form, url: &Url) -> Request {
         let (mut url, title, urgency) = (url.clone(), self.title(), self.message.urgency());
-        let colour = if urgency == Urgency::Over { 0x2e_a0_43 } else { 0xd1_24_2f };
+        let colour = if urgency == Urgency::Resolved { 0x2e_a0_43 } else { 0xd1_24_2f };
         let body = match form {
             Form::Alertmanager => self.json(),
             Form::Ntfy => {
@@ -125,7 +125,7 @@ impl Localized<'_> {
                 let (root, topic) = path.rsplit_once('/').unwrap_or_default();
                 url.set_path(&format!("{root}/"));
                 let priority = [2, 2, 3, 4, 5][urgency as usize];
-                let tag = if urgency == Urgency::Over { "white_check_mark" } else { "rotating_light" };
+                let tag = if urgency == Urgency::Resolved { "white_check_mark" } else { "rotating_light" };
                 json!({"topic": topic, "title": title, "message": self.render(&PLAIN, NTFY_TEXT), "priority": priority, "tags": [tag]})
             }
             Form::Gotify => {
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn each_service_gets_what_it_reads() {
+    fn each_service_gets_its_own_payload_format() {
         let (url, body) = request(Form::Ntfy, "https://ntfy.example/ops", "d", "l");
         assert_eq!(
             (url.as_str(), &body["topic"], &body["priority"]),
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn text_stays_text_in_every_language() {
+    fn text_is_escaped_in_every_markup_language() {
         let (_, slack) = request(Form::Slack, "https://s.example/", "<!channel> *b*", "x```<!here>");
         let text = slack["attachments"][0]["text"].as_str().unwrap();
         assert!(text.contains("&lt;!channel&gt;") && text.contains("x'''&lt;!here&gt;"), "{text}");
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn no_service_gets_more_than_it_takes() {
+    fn payloads_stay_within_the_size_limit_of_each_service() {
         let long = "<&*`".repeat(50_000);
         for (form, field, most) in [
             (Form::Ntfy, "/message", 4096),

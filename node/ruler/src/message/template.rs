@@ -63,7 +63,7 @@ mod tests {
     use crate::message::tests::{NOW, message};
 
     #[test]
-    fn a_template_reads_what_a_webhook_would_say() {
+    fn a_template_can_read_the_fields_of_the_webhook_payload() {
         let mut message = message();
         message.firing[0].annotations.insert("summary".into(), "say \"no\"".into());
         let text = r#"{"s": {{ toJson .title }}, "n": "{{ range .alerts }}{{ .labels.alertname }}{{ end }}{{ .none }}"}"#;

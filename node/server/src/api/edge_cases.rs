@@ -40,7 +40,7 @@ const BACKWARDS: &str = "this data is no longer available, it is past now - max_
 const END_FIRST: &str = "end timestamp must not be before or equal to start time";
 
 #[tokio::test]
-async fn instant_queries_are_asked_amiss() {
+async fn instant_queries_handle_invalid_parameters() {
     check(&[
         ("GET /query", 400, NO_QUERY),
         ("GET /query?query=", 400, NO_QUERY),
@@ -73,7 +73,7 @@ async fn instant_queries_are_asked_amiss() {
 }
 
 #[tokio::test]
-async fn range_queries_are_asked_amiss() {
+async fn range_queries_handle_invalid_parameters() {
     check(&[
         ("GET /query_range", 400, NO_QUERY),
         ("GET /query_range?query=1&start=x", 400, NOT_A_TIME),
@@ -102,7 +102,7 @@ async fn range_queries_are_asked_amiss() {
 }
 
 #[tokio::test]
-async fn labels_and_series_are_asked_amiss() {
+async fn label_and_series_queries_handle_invalid_parameters() {
     check(&[
         ("GET /labels", 200, r#"["app","env","service_name"]"#),
         ("GET /label?start=x", 400, NOT_A_TIME),
@@ -130,7 +130,7 @@ async fn labels_and_series_are_asked_amiss() {
 }
 
 #[tokio::test]
-async fn volumes_and_stats_are_asked_amiss() {
+async fn volume_and_stats_queries_handle_invalid_parameters() {
     check(&[
         ("GET /index/stats", 400, NO_QUERY),
         ("GET /index/stats?query={}", 400, NO_MATCHER),
@@ -159,7 +159,7 @@ async fn volumes_and_stats_are_asked_amiss() {
 }
 
 #[tokio::test]
-async fn what_drilldown_asks_is_asked_amiss() {
+async fn drilldown_endpoints_handle_invalid_parameters() {
     check(&[
         ("GET /patterns", 400, NO_QUERY),
         (r#"GET /patterns?query=rate({app="web"}[1m])"#, 400, NO_SELECTOR),
@@ -210,7 +210,7 @@ async fn what_drilldown_asks_is_asked_amiss() {
 }
 
 #[tokio::test]
-async fn head_is_answered_where_loki_answers_it_alone() {
+async fn head_is_allowed_only_where_loki_allows_it() {
     check(&[
         ("HEAD /labels", 405, ""),
         ("HEAD /push", 405, ""),
@@ -227,7 +227,7 @@ async fn head_is_answered_where_loki_answers_it_alone() {
 }
 
 #[tokio::test]
-async fn tails_and_deletes_are_for_one_tenant() {
+async fn tails_and_deletes_require_a_single_tenant() {
     let bed = bed().await;
     let tail = "/loki/api/v1/tail?query=%7Bapp%3D%22web%22%7D";
     let (status, text) = bed.call_text("GET", tail, &[("X-Scope-OrgID", "a|b")], "").await;
@@ -240,7 +240,7 @@ async fn tails_and_deletes_are_for_one_tenant() {
 }
 
 #[tokio::test]
-async fn deletes_are_asked_amiss() {
+async fn delete_requests_handle_invalid_parameters() {
     let not_a_start = "invalid start time: require unix seconds or RFC3339 format\n";
     check(&[
         ("POST /delete", 400, "query not set\n"),
@@ -278,7 +278,7 @@ async fn deletes_are_asked_amiss() {
 }
 
 #[tokio::test]
-async fn otlp_says_in_its_own_shape_what_is_wrong_with_a_tenants_name() {
+async fn an_invalid_tenant_name_is_reported_in_the_otlp_error_format() {
     let bed = bed().await;
     let push = async |path: &str, tenant: &str| {
         let headers = [("Content-Type", "application/json"), ("X-Scope-OrgID", tenant)];

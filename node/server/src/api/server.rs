@@ -157,7 +157,7 @@ pub(super) fn routes() -> Router<ApiState> {
         .merge(ring_routes())
         .merge(rule_routes("/loki/api/v1/rules"))
         .merge(rule_routes("/api/prom/rules"))
-        .route_layer(from_fn(refuse_head))
+        .route_layer(from_fn(reject_head))
         .merge(senders::routes())
         .merge(page::routes())
         .fallback(ops::not_found)
@@ -182,7 +182,7 @@ pub fn only_pushes(routes: Router) -> Router {
 
 /// Rejects HEAD, which Loki's routes do not allow but axum would serve on every GET route. There are two exceptions:
 /// Loki accepts any method on `/metrics`, and `wget --spider` and monitoring tools send HEAD to `/ready`.
-async fn refuse_head(request: Request, next: Next) -> Response {
+async fn reject_head(request: Request, next: Next) -> Response {
     if request.method() == Method::HEAD && !["/metrics", "/ready"].contains(&request.uri().path()) {
         return StatusCode::METHOD_NOT_ALLOWED.into_response();
     }

@@ -10,7 +10,7 @@ use super::manifest::Snapshot;
 /// The interval of nightly runs, with room for daylight saving time.
 const NIGHTLY_SECONDS: i64 = 25 * 3600;
 /// An interval that is always believed, so that a very short `--keep` works.
-const BELIEVED_SECONDS: i64 = 60;
+const TRUSTED_SECONDS: i64 = 60;
 
 /// The positions of the earlier snapshots that the last one is much smaller than, newest first.
 ///
@@ -57,8 +57,7 @@ fn elapsed(snapshots: &[&Snapshot], keep: i64) -> Vec<i64> {
     let mut sorted = intervals.clone();
     sorted.sort_unstable();
     let usual = sorted.get(sorted.len().saturating_sub(1) / 2).copied().unwrap_or(0);
-    let limit =
-        usual.saturating_mul(2).min(keep / 4).max((keep / 2).clamp(BELIEVED_SECONDS, NIGHTLY_SECONDS));
+    let limit = usual.saturating_mul(2).min(keep / 4).max((keep / 2).clamp(TRUSTED_SECONDS, NIGHTLY_SECONDS));
     let mut sum = 0_i64;
     let add = |interval: i64| {
         sum = sum.saturating_add(interval.min(limit));

@@ -24,17 +24,17 @@ const RULES: &str = "/loki/api/v1/rules/own";
 const SILENCES: &str = "/alertmanager/api/v2/silences";
 
 /// The place of a backup.
-struct Place {
+struct BackupTarget {
     dir: TempDir,
     store: ChunkStore,
 }
 
-impl Place {
+impl BackupTarget {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let store =
             ChunkStore::open(&StoreLocation::Directory(dir.path().to_owned()), StoreOptions::default());
-        Place { store: store.unwrap(), dir }
+        BackupTarget { store: store.unwrap(), dir }
     }
 
     async fn take_as(&self, host: &str, bed: &Testbed) -> BackupReport {
@@ -140,7 +140,7 @@ fn number(number: u64) -> At {
 
 #[tokio::test]
 async fn every_snapshot_restores_the_lines_of_its_time_even_if_the_clock_went_back() {
-    let (bed, place) = (node().await, Place::new());
+    let (bed, place) = (node().await, BackupTarget::new());
     bed.push(&[(&[("app", "a")], NOW, "unflushed".to_owned(), Vec::new())]).await;
     assert!(place.take(&bed).await.is_complete());
     fill(&bed, &["later"]).await;
@@ -161,7 +161,7 @@ async fn every_snapshot_restores_the_lines_of_its_time_even_if_the_clock_went_ba
 
 #[tokio::test]
 async fn runs_after_a_data_loss_warn_and_never_expire_the_snapshot_before_it() {
-    let (bed, place) = (node().await, Place::new());
+    let (bed, place) = (node().await, BackupTarget::new());
     fill(&bed, &["1", "2", "3"]).await;
     place.take(&bed).await;
     let emptied = node().await;
@@ -183,7 +183,7 @@ async fn runs_after_a_data_loss_warn_and_never_expire_the_snapshot_before_it() {
 
 #[tokio::test]
 async fn expiry_keeps_the_packs_of_other_nodes_and_removes_those_of_interrupted_runs() {
-    let (one, other, place) = (node().await, node().await, Place::new());
+    let (one, other, place) = (node().await, node().await, BackupTarget::new());
     fill(&one, &["shared", "own", "stays", "stays too"]).await;
     fill(&other, &["shared"]).await;
     let orphan = place.dir.path().join(format!("packs/fake/2023-01-01/0-0/{:032x}.gz", 1));
@@ -205,7 +205,7 @@ async fn expiry_keeps_the_packs_of_other_nodes_and_removes_those_of_interrupted_
 
 #[tokio::test]
 async fn a_pack_that_another_node_deletes_during_the_run_is_copied_again() {
-    let (bed, place) = (node().await, Place::new());
+    let (bed, place) = (node().await, BackupTarget::new());
     fill(&bed, &["1"]).await;
     place.take(&bed).await;
     let (pack, marker) = (place.files("packs").remove(0), place.dir.path().join("pruning/other"));
@@ -225,7 +225,7 @@ async fn a_pack_that_another_node_deletes_during_the_run_is_copied_again() {
 
 #[tokio::test]
 async fn a_damaged_pack_of_the_node_never_replaces_a_good_copy() {
-    let (bed, place) = (node().await, Place::new());
+    let (bed, place) = (node().await, BackupTarget::new());
     fill(&bed, &["1", "2", "3"]).await;
     place.take(&bed).await;
     let packs = own_packs(&bed);
@@ -242,7 +242,7 @@ async fn a_damaged_pack_of_the_node_never_replaces_a_good_copy() {
 
 #[tokio::test]
 async fn a_snapshot_without_some_pack_says_so_and_so_does_its_restore() {
-    let (bed, place) = (node().await, Place::new());
+    let (bed, place) = (node().await, BackupTarget::new());
     fill(&bed, &["1", "2", "3"]).await;
     flip(&own_packs(&bed)[0]);
     std::fs::remove_file(&own_packs(&bed)[1]).unwrap();
@@ -257,7 +257,7 @@ async fn a_snapshot_without_some_pack_says_so_and_so_does_its_restore() {
 
 #[tokio::test]
 async fn an_unreachable_node_is_only_backed_up_completely_without_unflushed_lines() {
-    let (bed, place) = (node().await, Place::new());
+    let (bed, place) = (node().await, BackupTarget::new());
     let options = BackupOptions::new("n1", KEEP);
     let take = async || {
         Box::pin(back_up(&bed.node.env, &bed.node.store, &place.store, &options, None)).await.unwrap()
@@ -272,7 +272,7 @@ async fn an_unreachable_node_is_only_backed_up_completely_without_unflushed_line
 
 #[tokio::test]
 async fn verify_replaces_damaged_objects_and_reports_those_that_it_cannot() {
-    let (bed, place) = (node().await, Place::new());
+    let (bed, place) = (node().await, BackupTarget::new());
     fill(&bed, &["1", "2"]).await;
     set_rule(&bed, "g", "vector(1)").await;
     place.take(&bed).await;
@@ -295,7 +295,7 @@ async fn verify_replaces_damaged_objects_and_reports_those_that_it_cannot() {
 
 #[tokio::test]
 async fn a_latest_snapshot_that_is_damaged_is_not_silently_replaced_by_the_one_before() {
-    let (bed, place) = (node().await, Place::new());
+    let (bed, place) = (node().await, BackupTarget::new());
     for line in ["1", "2"] {
         fill(&bed, &[line]).await;
         place.take(&bed).await;
@@ -308,7 +308,7 @@ async fn a_latest_snapshot_that_is_damaged_is_not_silently_replaced_by_the_one_b
 
 #[tokio::test]
 async fn deleted_rules_searches_and_silences_come_back_and_newer_ones_stay() {
-    let (bed, place) = (node().await, Place::new());
+    let (bed, place) = (node().await, BackupTarget::new());
     set_rule(&bed, "deleted", "vector(1)").await;
     set_rule(&bed, "edited", "vector(2)").await;
     assert!(bed.call("PUT", "/searches/s", Some(json!({"search": "q=x"}))).await.0.is_success());
@@ -337,7 +337,7 @@ async fn deleted_rules_searches_and_silences_come_back_and_newer_ones_stay() {
 
 #[tokio::test]
 async fn sites_are_restored_and_a_revoked_one_stays_revoked() {
-    let (bed, place) = (node().await, Place::new());
+    let (bed, place) = (node().await, BackupTarget::new());
     for path in ["/sites/early/invite", "/sites/late/invite"] {
         assert_eq!(bed.call("POST", path, Some(json!({"urls": ["https://hub.example.com"]}))).await.0, 200);
     }
@@ -356,7 +356,7 @@ async fn sites_are_restored_and_a_revoked_one_stays_revoked() {
 
 #[tokio::test]
 async fn a_deleted_dashboard_comes_back_and_an_edited_one_stays() {
-    let (bed, place) = (node().await, Place::new());
+    let (bed, place) = (node().await, BackupTarget::new());
     let save = async |name: &str, range: &str| {
         let path = format!("/dashboards/{name}?overwrite=true");
         assert!(bed.call("PUT", &path, Some(json!({"range": range, "panels": []}))).await.0.is_success());
@@ -377,7 +377,7 @@ async fn a_deleted_dashboard_comes_back_and_an_edited_one_stays() {
 
 #[tokio::test]
 async fn lines_that_were_deleted_on_request_stay_deleted_after_restoring_an_earlier_snapshot() {
-    let (bed, place) = (node().await, Place::new());
+    let (bed, place) = (node().await, BackupTarget::new());
     fill(&bed, &["card", "fine"]).await;
     place.take(&bed).await;
     bed.node.deletes.create("fake", r#"{app="a"} |= "card""#, NOW - DAY, NOW).await.unwrap();
@@ -392,7 +392,7 @@ async fn lines_that_were_deleted_on_request_stay_deleted_after_restoring_an_earl
 
 #[tokio::test]
 async fn a_node_warns_in_every_query_until_an_interrupted_restore_is_finished() {
-    let (bed, place) = (node().await, Place::new());
+    let (bed, place) = (node().await, BackupTarget::new());
     fill(&bed, &["1"]).await;
     place.take(&bed).await;
     let new = node().await;
@@ -406,14 +406,14 @@ async fn a_node_warns_in_every_query_until_an_interrupted_restore_is_finished() 
     let half = Box::pin(Testbed::open(dir, NOW, flags)).await;
     assert!(warnings(&half).await.contains("restore of this node did not finish"));
     assert_eq!(problems(&half), ["incomplete_restore"]);
-    assert!(!Place::new().take(&half).await.is_complete());
+    assert!(!BackupTarget::new().take(&half).await.is_complete());
     let (whole, _) = place.restore_into(half, At::Latest).await;
     assert_eq!((lines(&whole).await, warnings(&whole).await), (vec!["1".to_owned()], String::new()));
 }
 
 #[tokio::test]
 async fn a_backup_without_snapshots_is_restored_with_its_retained_packs_and_continued() {
-    let (bed, place) = (node().await, Place::new());
+    let (bed, place) = (node().await, BackupTarget::new());
     fill(&bed, &["1", "2"]).await;
     set_rule(&bed, "g", "vector(1)").await;
     place.take(&bed).await;
@@ -442,8 +442,10 @@ async fn a_backup_without_snapshots_is_restored_with_its_retained_packs_and_cont
 #[tokio::test]
 async fn two_nodes_on_one_host_do_not_hide_each_other_in_a_store_that_is_not_a_directory() {
     let memory = Arc::new(object_store::memory::InMemory::new());
-    let place =
-        Place { store: ChunkStore::from_object_store(memory, StoreOptions::default()), ..Place::new() };
+    let place = BackupTarget {
+        store: ChunkStore::from_object_store(memory, StoreOptions::default()),
+        ..BackupTarget::new()
+    };
     let beds = [node().await, node().await];
     for (bed, line) in [(&beds[0], "1"), (&beds[1], "2"), (&beds[0], "3"), (&beds[1], "4")] {
         fill(bed, &[line]).await;
@@ -456,7 +458,7 @@ async fn two_nodes_on_one_host_do_not_hide_each_other_in_a_store_that_is_not_a_d
 
 #[tokio::test]
 async fn a_backup_becomes_stale_only_on_a_node_that_has_had_one() {
-    let (bed, place) = (node().await, Place::new());
+    let (bed, place) = (node().await, BackupTarget::new());
     bed.set_clock(NOW + 9 * DAY);
     bed.node.check_backups().await;
     assert_eq!(problems(&bed), [""; 0]);

@@ -28,7 +28,7 @@ use super::catalog::rebuild::Rebuilder;
 const PROBLEM: &str = "retention_paused";
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How often other nodes and the chunk store are asked, while that is needed.
-const ASK_INTERVAL: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the confirmed time is stored. After a restart it lags by up to this much more than the downtime.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10 * 60);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -63,7 +63,7 @@ impl ClockCheck {
     pub(crate) async fn run(&self) {
         loop {
             let is_settled = self.check().await;
-            sleep(if is_settled { CHECK_INTERVAL } else { ASK_INTERVAL }).await;
+            sleep(if is_settled { CHECK_INTERVAL } else { POLL_INTERVAL }).await;
         }
     }
 

@@ -85,7 +85,7 @@ impl DiskSpace {
     }
 
     /// Evicts the oldest day if the last measurement found the disk too full.
-    pub(crate) async fn relieve(&self) -> anyhow::Result<()> {
+    pub(crate) async fn evict_if_full(&self) -> anyhow::Result<()> {
         let (watermark, limits) = (self.disk.watermark(), &self.limits);
         // Evicting packs from a remote store frees no local space.
         let is_local = self.storage.store.is_directory();
@@ -213,7 +213,7 @@ mod tests {
     use super::{day_to_give_up, told};
 
     #[test]
-    fn a_full_disk_is_told_with_what_follows_and_how_it_ends() {
+    fn the_disk_full_message_states_the_effect_and_when_it_ends() {
         let disk = Disk { retention_percent: 80, ..Disk::default() };
         let at = |watermark, used, spool| told(watermark, Usage { used, total: 100, spool }, &disk);
         let refused = "the disk is 93% full: pushes are rejected until it is less than 92% full";
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_day_goes_when_the_disk_or_the_limit_asks_and_today_never() {
+    fn disk_pressure_or_the_size_limit_evicts_the_oldest_day_but_never_today() {
         let days = [(Day(5), 10), (Day(6), 20), (Day(9), 30)];
         for (is_full, size_max, expected) in [
             (false, 0, None),

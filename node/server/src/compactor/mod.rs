@@ -65,16 +65,16 @@ use self::repair::Repairer;
 use self::retention::Expiry;
 use self::retention::expiry_check::ExpiryCache;
 use self::scrub::Scrubber;
-use self::search_index::{SearchIndexer, Unsliceable};
+use self::search_index::{SearchIndexer, UnindexablePacks};
 use self::storage::Storage;
 
 /// How often disk usage is measured. A fast writer fills about 100 MB in this time.
 const DISK_INTERVAL: Duration = Duration::from_secs(5);
 /// How often to check for days whose index is lost and that no query has noticed, at one `stat` for each day. The
 /// index also closes idle days on this tick.
-const MEND_INTERVAL: Duration = Duration::from_secs(10);
+const INDEX_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval of retention, compaction, delete requests and the rescan of days with missing packs.
-const TIDY_INTERVAL: Duration = Duration::from_secs(60);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(60);
 /// How often the scrub checks whether a pass is due.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(20);
 /// How often the chunk store is scanned for packs that are not indexed, with one listing for each day. A failed scan
@@ -106,7 +106,7 @@ pub struct Compactor {
 struct Background {
     disk: Arc<Worker>,
     relief: Arc<Worker>,
-    mend: Arc<Worker>,
+    rebuild_indexes: Arc<Worker>,
     retention: Arc<Worker>,
     delete: Arc<Worker>,
     merge: Arc<Worker>,
@@ -122,7 +122,8 @@ impl Background {
         Background {
             disk: workers.add("disk", "measures disk usage"),
             relief: workers.add("relief", "evicts the oldest day when disk usage is above the limit"),
-            mend: workers.add("mend", "rebuilds the index of days whose index is missing or damaged"),
+            rebuild_indexes: workers
+                .add("mend", "rebuilds the index of days whose index is missing or damaged"),
             retention: workers
                 .add("retention", "applies retention and deletes packs that are marked for deletion"),
             delete: workers.add("delete", "processes delete requests"),
@@ -163,7 +164,7 @@ impl Compactor {
             retention: retention.clone(),
             partial: Default::default(),
             foreign: Default::default(),
-            worker: background.mend.clone(),
+            worker: background.rebuild_indexes.clone(),
             reported: Default::default(),
             metrics: metrics.clone(),
             reconciling: background.reconcile.clone(),
@@ -194,7 +195,7 @@ impl Compactor {
             deletes: deletes.clone(),
             merger: merger.clone(),
         };
-        let unsliceable = Arc::new(Unsliceable::default());
+        let unsliceable = Arc::new(UnindexablePacks::default());
         Compactor {
             scrubber: Scrubber {
                 storage: storage.clone(),
@@ -243,7 +244,7 @@ impl Compactor {
                 rebuilder: rebuilder.clone(),
                 restorer,
                 unmergeable,
-                lacking: Default::default(),
+                rescan_days: Default::default(),
                 metrics,
                 reconciling: background.reconcile.clone(),
                 missing: background.missing.clone(),
@@ -259,13 +260,13 @@ impl Compactor {
     }
 
     /// Manages the disk space of a column cache.
-    pub(crate) fn evicting(self, cache: Arc<ColumnCache>, config: &Config) -> Self {
+    pub(crate) fn with_column_eviction(self, cache: Arc<ColumnCache>, config: &Config) -> Self {
         let eviction = ColumnEviction::new(self.storage.clone(), cache, &config.disk);
         Compactor { column_eviction: Some(Arc::new(eviction)), ..self }
     }
 
     /// Also advances the confirmed time of `clock`.
-    pub(crate) fn checking(
+    pub(crate) fn with_clock_check(
         self,
         clock: Arc<GuardedClock>,
         cluster: Option<Arc<Cluster>>,
@@ -315,20 +316,22 @@ impl Compactor {
         tokio::join!(
             OptionFuture::from(self.clock_check.as_ref().map(ClockCheck::run)),
             background.disk.keep(Rhythm::every(DISK_INTERVAL), || self.disk_space.watch_disk()),
-            background.relief.keep(Rhythm::every(DISK_INTERVAL), || storage.alone(self.relieve())),
-            background.mend.keep(Rhythm::every(MEND_INTERVAL), || storage.alone(self.mend())),
-            background.retention.keep(Rhythm::every(TIDY_INTERVAL), || storage.alone(self.expire())),
-            background.delete.keep(Rhythm::every(TIDY_INTERVAL), || async {
+            background.relief.keep(Rhythm::every(DISK_INTERVAL), || storage.alone(self.evict_if_full())),
+            background
+                .rebuild_indexes
+                .keep(Rhythm::every(INDEX_CHECK_INTERVAL), || storage.alone(self.rebuild_indexes())),
+            background.retention.keep(Rhythm::every(MAINTENANCE_INTERVAL), || storage.alone(self.expire())),
+            background.delete.keep(Rhythm::every(MAINTENANCE_INTERVAL), || async {
                 let erased = storage.alone(self.erase(ingester)).await;
                 ingester.wake_shipper();
                 erased
             }),
-            background.merge.keep(Rhythm::every(TIDY_INTERVAL), || async {
+            background.merge.keep(Rhythm::every(MAINTENANCE_INTERVAL), || async {
                 let merged = self.compact().await;
                 ingester.wake_shipper();
                 merged
             }),
-            background.slice.keep(Rhythm::every(TIDY_INTERVAL), || self.slice(self.slicer.least())),
+            background.slice.keep(Rhythm::every(MAINTENANCE_INTERVAL), || self.slice(self.slicer.least())),
             background
                 .scrub
                 .keep(Rhythm::every(SCRUB_INTERVAL), || self.scrub(background.scrub.is_requested())),
@@ -337,8 +340,8 @@ impl Compactor {
                 ingester.wake_shipper();
                 reconciled
             }),
-            background.missing.keep(Rhythm::every(TIDY_INTERVAL), || async {
-                let looked = self.look_again().await;
+            background.missing.keep(Rhythm::every(MAINTENANCE_INTERVAL), || async {
+                let looked = self.rescan_missing().await;
                 ingester.wake_shipper();
                 looked
             }),
@@ -413,12 +416,12 @@ impl Compactor {
         self.slicer.slice(disk, filter_bytes_min).await.and(evicted.unwrap_or(Ok(())))
     }
 
-    pub(crate) async fn relieve(&self) -> anyhow::Result<()> {
-        self.disk_space.relieve().await
+    pub(crate) async fn evict_if_full(&self) -> anyhow::Result<()> {
+        self.disk_space.evict_if_full().await
     }
 
-    async fn mend(&self) -> anyhow::Result<()> {
-        self.rebuilder.mend().await
+    async fn rebuild_indexes(&self) -> anyhow::Result<()> {
+        self.rebuilder.rebuild_indexes().await
     }
 
     pub(crate) async fn expire(&self) -> anyhow::Result<()> {
@@ -433,7 +436,7 @@ impl Compactor {
         self.reconciler.reconcile().await
     }
 
-    pub(crate) async fn look_again(&self) -> anyhow::Result<()> {
-        self.reconciler.look_again().await
+    pub(crate) async fn rescan_missing(&self) -> anyhow::Result<()> {
+        self.reconciler.rescan_missing().await
     }
 }

@@ -21,7 +21,7 @@ use grapevine_storage::index::{Day, IndexError, PackId, PackRecord, PackState, h
 
 use super::catalog::rebuild::Rebuilder;
 use super::compaction::Unmergeable;
-use super::search_index::Unsliceable;
+use super::search_index::UnindexablePacks;
 use super::storage::Storage;
 
 /// How often due retries and replaced files are looked for. A new suspect starts a round at once.
@@ -47,7 +47,7 @@ pub(crate) struct Repairer {
     pub(crate) storage: Arc<Storage>,
     pub(crate) rebuilder: Arc<Rebuilder>,
     pub(crate) unmergeable: Arc<Unmergeable>,
-    pub(crate) unsliceable: Arc<Unsliceable>,
+    pub(crate) unsliceable: Arc<UnindexablePacks>,
     /// The files of each damaged pack at its last verification.
     pub(crate) versions: Mutex<BTreeMap<String, FileVersions>>,
     /// The membership of the cluster in the last round.

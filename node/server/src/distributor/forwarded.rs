@@ -81,7 +81,7 @@ impl Distributor {
             self.ingester.heads().admit_streams(&batch, tenant, limits.max_global_streams_per_user)?;
         }
         let mut rates = lock(&self.rates);
-        admit(&outcome, &mut rates.tenants, tenant, &limits, self.sharers(&limits), now)?;
+        admit(&outcome, &mut rates.tenants, tenant, &limits, self.nodes_sharing_rate(&limits), now)?;
         match admit_streams(&mut batch, &mut rates.streams, tenant, &limits, now).first() {
             Some(limited) => Err(limited.error()),
             None => Ok((batch, outcome)),

@@ -247,19 +247,19 @@ impl Distributor {
     /// The tenant name is invalid; otherwise as [`Self::push`]. If the error code is retryable, the same lines may be
     /// sent again.
     pub async fn take(self: &Arc<Self>, tenant: String, streams: Vec<StreamLines>) -> Result<(), PushError> {
-        self.take_lines(tenant, self.pipeline(), streams).await
+        self.ingest_lines(tenant, self.pipeline(), streams).await
     }
 
     /// Like `take`, for the samples of recording rules, which do not pass the ingest pipeline.
-    pub(crate) async fn take_recorded(
+    pub(crate) async fn ingest_recorded(
         self: &Arc<Self>,
         tenant: String,
         streams: Vec<StreamLines>,
     ) -> Result<(), PushError> {
-        self.take_lines(tenant, None, streams).await
+        self.ingest_lines(tenant, None, streams).await
     }
 
-    async fn take_lines(
+    async fn ingest_lines(
         self: &Arc<Self>,
         tenant: String,
         pipeline: Option<&PipelineFile>,
@@ -276,7 +276,7 @@ impl Distributor {
     ///
     /// # Errors
     /// The whole batch was rejected.
-    pub(crate) async fn take_records<T: Send + 'static>(
+    pub(crate) async fn ingest_records<T: Send + 'static>(
         self: &Arc<Self>,
         tenant: String,
         decode: impl FnOnce(&Context<'_>) -> Result<(PushBatch, T), PushError> + Send + 'static,
@@ -318,7 +318,10 @@ impl Distributor {
         match &self.replication {
             Some(replication) => replication.push(tenant.into(), batch).await?,
             None => {
-                self.ingester.push(tenant.into(), None, batch).await.map_err(|error| refusal(&error))?;
+                self.ingester
+                    .push(tenant.into(), None, batch)
+                    .await
+                    .map_err(|error| to_push_error(&error))?;
             }
         }
         Ok(())
@@ -366,7 +369,7 @@ impl Distributor {
         }
         self.count(&tenant, &outcome);
         let refused = outcome.discarded.values().map(|discarded| discarded.entries).sum();
-        let error = told(&outcome, &ignored).map(|error| match error.code {
+        let error = partial_push_error(&outcome, &ignored).map(|error| match error.code {
             ErrorCode::Invalid if stores_some => PushError { code: ErrorCode::Partial(refused), ..error },
             _ => error,
         });
@@ -391,7 +394,9 @@ impl Distributor {
             return Err(error);
         }
         let mut rates = self.rates.lock().expect("a panic with the rates locked ends the process");
-        if let Err(error) = admit(&outcome, &mut rates.tenants, tenant, limits, self.sharers(limits), now) {
+        if let Err(error) =
+            admit(&outcome, &mut rates.tenants, tenant, limits, self.nodes_sharing_rate(limits), now)
+        {
             self.discard(tenant, "rate_limited", outcome.lines, outcome.line_bytes);
             return Err(error);
         }
@@ -415,7 +420,7 @@ impl Distributor {
     }
 
     /// The number of nodes that share a tenant's rate limit.
-    fn sharers(&self, limits: &Limits) -> usize {
+    fn nodes_sharing_rate(&self, limits: &Limits) -> usize {
         match (limits.ingestion_rate_strategy, &self.replication) {
             (RateStrategy::Global, Some(replication)) => replication.living(),
             _ => 1,
@@ -443,7 +448,7 @@ impl Distributor {
 }
 
 /// The error for a partially stored push. Validation errors take precedence over others.
-fn told(outcome: &Outcome, ignored: &[Ignored]) -> Option<PushError> {
+fn partial_push_error(outcome: &Outcome, ignored: &[Ignored]) -> Option<PushError> {
     if let Some(error) = outcome.complaints.error() {
         return Some(error);
     }
@@ -452,7 +457,7 @@ fn told(outcome: &Outcome, ignored: &[Ignored]) -> Option<PushError> {
     Some(PushError::new(first.code, texts.join("\n")))
 }
 
-fn refusal(error: &AppendError) -> PushError {
+fn to_push_error(error: &AppendError) -> PushError {
     let code = match error {
         AppendError::DiskFull(_) => ErrorCode::RateLimited,
         AppendError::Log(_) | AppendError::Closed => ErrorCode::Unavailable,
@@ -482,7 +487,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lines_that_do_not_come_over_http_are_held_to_the_same_limits_and_are_found() {
+    async fn lines_from_non_http_inputs_have_the_same_limits_and_are_queryable() {
         let bed = Testbed::new(NOW, &[("limits.max_line_size", "8")]).await;
         let take = async |streams| bed.node.distributor.take("fake".into(), streams).await;
         let quoted = stream(&[("unit", "a \"b\" \\ c"), ("app", "x")], &[(-2, "one"), (-1, "two")]);
@@ -499,7 +504,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_named_push_that_was_stored_is_not_stored_again() {
+    async fn a_repeated_push_with_an_idempotency_key_is_stored_once() {
         let bed = Testbed::new(NOW, &[("limits.max_line_size", "8")]).await;
         let headers = [("Content-Type", "application/json"), ("Idempotency-Key", "same")];
         for (line, expected) in

@@ -15,7 +15,7 @@ use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::receipt::{Receipt, Tracker, Verdict};
 use grapevine_ingest::push::request::Context;
 
-use super::{Decoded, Distributor, told};
+use super::{Decoded, Distributor, partial_push_error};
 
 /// A push after the pipeline and the limits of its tenants.
 #[derive(Default)]
@@ -100,7 +100,7 @@ impl Distributor {
             match self.admit(&context, writable, batch, &mut tracker) {
                 Ok(part) => {
                     admitted.rejected += entries - part.batch.entry_count() as u64;
-                    admitted.errors.extend(told(&part.outcome, &part.ignored));
+                    admitted.errors.extend(partial_push_error(&part.outcome, &part.ignored));
                     admitted.parts.push((tenant, part));
                 }
                 Err(error) if is_whole_push => return Err(error),

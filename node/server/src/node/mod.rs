@@ -288,8 +288,8 @@ impl Node {
             &workers,
             metrics.clone(),
         );
-        let housekeeper = housekeeper.evicting(querier.column_cache(), &config);
-        let housekeeper = Arc::new(housekeeper.checking(clock.clone(), cluster.clone(), &config));
+        let housekeeper = housekeeper.with_column_eviction(querier.column_cache(), &config);
+        let housekeeper = Arc::new(housekeeper.with_clock_check(clock.clone(), cluster.clone(), &config));
         let access = open_access(&env, &config, &metrics).await?;
         let audit = access.is_some().then(|| {
             let name = cluster.as_ref().map(|cluster| cluster.me().as_str().to_owned());
@@ -332,7 +332,7 @@ impl Node {
         if let Some(cluster) = &node.cluster {
             cluster.methods().register(&[methods::ANNOUNCED], Arc::new(AnnouncedHandler(announcing)));
         }
-        node.take_part();
+        node.join_cluster();
         Ok((node, loops))
     }
 
@@ -347,7 +347,7 @@ impl Node {
     }
 
     /// Registers the RPC handlers and starts taking part in the cluster.
-    fn take_part(self: &Arc<Self>) {
+    fn join_cluster(self: &Arc<Self>) {
         let Some(cluster) = &self.cluster else { return };
         cluster.methods().register(&[methods::STATUS], Arc::new(StatusHandler(Arc::downgrade(self))));
         let subqueries = Arc::new(SubqueryHandler::new(&self.querier));

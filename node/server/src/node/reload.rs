@@ -49,7 +49,7 @@ mod tests {
     const DAY: i64 = 86_400 * SECOND;
 
     #[tokio::test]
-    async fn limits_retention_and_disk_hold_at_once_and_a_broken_configuration_changes_nothing() {
+    async fn a_reload_applies_limits_retention_and_disk_settings_unless_it_is_invalid() {
         let bed = Testbed::new(NOW, &[]).await;
         let old = (*bed.node.in_effect()).clone();
         let mut new = old.clone();

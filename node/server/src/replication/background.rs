@@ -41,7 +41,7 @@ impl Background {
     }
 
     /// Requests a scan of the chunk store.
-    pub(crate) fn look_through_store(&self) {
+    pub(crate) fn request_store_scan(&self) {
         if let Some(worker) = self.workers.get("reconcile") {
             worker.wake();
         }

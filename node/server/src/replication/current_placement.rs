@@ -12,7 +12,7 @@ use super::placement::Placement;
 
 /// How long after its start a node waits to see the nodes that it knew before. Then it continues with those
 /// that it has seen.
-const HEARD_MAX: Duration = Duration::from_secs(10);
+const PEERS_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The placement for the latest membership view, recomputed when the view changes.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ impl Placements {
 
     /// Whether all previously known nodes have been seen since the start, or the wait for them has ended.
     pub fn knows_others(&self) -> bool {
-        self.since.elapsed() >= HEARD_MAX || self.cluster.has_heard_of_all()
+        self.since.elapsed() >= PEERS_WAIT_MAX || self.cluster.has_heard_of_all()
     }
 
     /// Whether this node is active and has completed pack sync with every live node.

@@ -30,9 +30,9 @@ use super::placement::Placement;
 use super::replicas::ReplicaState;
 
 /// How often the progress of the handoff is checked.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a node may take to report its pack sync status.
-const ASK_MAX: Duration = Duration::from_secs(3);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The work that remains before the node can exit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -111,7 +111,7 @@ impl Decommission {
             tracing::warn!(error, "failed to flush all entries; handing off the rest unflushed");
         }
         self.owners.cluster.set_state(State::Leaving).await;
-        let mut looks = interval(LOOK);
+        let mut looks = interval(POLL_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut most_left = 0;
         loop {
@@ -145,7 +145,7 @@ impl Decommission {
     /// other node is visible.
     async fn is_known_to_have_left(&self) -> bool {
         let (placement, peers) = (self.owners.placement(), self.owners.cluster.peers());
-        let deadline = Instant::now() + ASK_MAX;
+        let deadline = Instant::now() + STATUS_TIMEOUT;
         let asked = placement.live_peers().map(async |peer| {
             let answer = peers.call(peer.address, FAREWELL, Bytes::new(), deadline).await;
             answer.ok().and_then(|answer| decode::<bool>(&answer).ok()) == Some(true)
@@ -178,7 +178,7 @@ impl Decommission {
         if self.metadata.sync_stores(peer).await.is_err() {
             return Some(peer.id.to_string());
         }
-        let (peers, deadline) = (self.owners.cluster.peers(), Instant::now() + ASK_MAX);
+        let (peers, deadline) = (self.owners.cluster.peers(), Instant::now() + STATUS_TIMEOUT);
         let answer = peers.call(peer.address, LEARNT, Bytes::new(), deadline).await;
         let learnt = answer.ok().and_then(|answer| decode::<(u64, bool)>(&answer).ok());
         (learnt != Some((placement.ring().hash().0, true))).then(|| peer.id.to_string())
@@ -221,7 +221,7 @@ mod tests {
     use super::Remainder;
 
     #[test]
-    fn what_is_left_is_told_in_words() {
+    fn the_remaining_handoff_work_is_described() {
         let left = Remainder { atoms: 3, packs: 1, behind: vec!["n2".into(), "n3".into()] };
         assert_eq!(
             left.to_string(),

@@ -22,17 +22,17 @@ use super::anti_entropy::AntiEntropy;
 use super::replicas::ReplicaState;
 
 /// How long a node may take to flush and upload all its data.
-const FLUSH_MAX: Duration = Duration::from_secs(120);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a node tries to repair the other replicas.
-const SETTLE_MAX: Duration = Duration::from_secs(30);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout of that request. It is longer, so that the node can report which replica failed.
-const SETTLE_ANSWER_MAX: Duration = Duration::from_secs(SETTLE_MAX.as_secs() + 5);
+const REPAIR_RESPONSE_TIMEOUT: Duration = Duration::from_secs(REPAIR_TIMEOUT.as_secs() + 5);
 /// How long to wait for a push that another node is just delivering.
-const AGAIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Descriptions of the requests, for error messages.
-const BRING: &str = "repair the other replicas";
-const PACK: &str = "flush its heads";
+const REPAIR_ACTION: &str = "repair the other replicas";
+const FLUSH_ACTION: &str = "flush its heads";
 
 /// Flushes all nodes.
 #[derive(Debug)]
@@ -47,17 +47,18 @@ impl Flusher {
     /// See [`super::Replication::flush_everywhere`].
     pub(crate) async fn flush_everywhere(&self) -> Result<()> {
         let (own, others) = tokio::join!(
-            self.comparer.settle_all(SETTLE_MAX),
-            self.ask_all(SETTLE, SETTLE_ANSWER_MAX, BRING)
+            self.comparer.repair_all(REPAIR_TIMEOUT),
+            self.call_all(SETTLE, REPAIR_RESPONSE_TIMEOUT, REPAIR_ACTION)
         );
         own.and(others).context("failed to repair the replicas, so nothing was flushed")?;
-        let (own, others) = tokio::join!(self.ingester.flush_all(), self.ask_all(FLUSH, FLUSH_MAX, PACK));
+        let (own, others) =
+            tokio::join!(self.ingester.flush_all(), self.call_all(FLUSH, FLUSH_TIMEOUT, FLUSH_ACTION));
         own.context("failed to flush this node's heads").and(others)
     }
 
     /// Sends a request without a response body to all live nodes. `what` describes it in the error of a node
     /// that fails.
-    async fn ask_all(&self, method: Method, within: Duration, what: &str) -> Result<()> {
+    async fn call_all(&self, method: Method, within: Duration, what: &str) -> Result<()> {
         let placement = self.owners.placement();
         let asked = placement.live_peers().map(|peer| async {
             let deadline = Instant::now() + within;
@@ -77,12 +78,12 @@ impl AntiEntropy {
     ///
     /// # Errors
     /// Some replicas did not accept them in time.
-    pub(crate) async fn settle_all(&self, within: Duration) -> Result<()> {
-        self.settle_except(within, &BTreeSet::new()).await
+    pub(crate) async fn repair_all(&self, within: Duration) -> Result<()> {
+        self.repair_except(within, &BTreeSet::new()).await
     }
 
-    /// Like [`Self::settle_all`], but skips some nodes that gossip may still report as alive.
-    pub(crate) async fn settle_except(&self, within: Duration, stopped: &BTreeSet<NodeId>) -> Result<()> {
+    /// Like [`Self::repair_all`], but skips some nodes that gossip may still report as alive.
+    pub(crate) async fn repair_except(&self, within: Duration, stopped: &BTreeSet<NodeId>) -> Result<()> {
         let give_up = Instant::now() + within;
         let mut wanted: Option<BTreeSet<PushId>> = None;
         loop {
@@ -102,12 +103,12 @@ impl AntiEntropy {
             }
             for peer in placement.live_peers() {
                 if let Some(doubts) = doubts.remove(&peer.id)
-                    && let Err(error) = self.settle(placement.ring().hash(), peer, doubts).await
+                    && let Err(error) = self.repair_peer(placement.ring().hash(), peer, doubts).await
                 {
                     tracing::debug!(peer = %peer.id, %error, "failed to send missing pushes to a replica");
                 }
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 }
@@ -126,7 +127,7 @@ pub(crate) struct RepairHandler(pub(crate) Arc<AntiEntropy>);
 
 impl Handler for RepairHandler {
     fn serve<'a>(&'a self, _: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move { done(self.0.settle_all(SETTLE_MAX).await, reply).await })
+        Box::pin(async move { done(self.0.repair_all(REPAIR_TIMEOUT).await, reply).await })
     }
 }
 

@@ -28,7 +28,7 @@ use super::pack_sync::reindex_ranges::RangeReindexer;
 use super::pack_sync::{self, PackSync, transfer};
 use super::read_repair::catch_up::{CatchUp, CatchUpHandler};
 use super::read_repair::single_flight::SingleFlight;
-use super::read_repair::verify_unconfirmed::SpotChecks;
+use super::read_repair::verify_unconfirmed::RecentChecks;
 use super::read_repair::{UnconfirmedCollector, UnconfirmedHandler};
 use super::recovery::ranges::RangesHandler;
 use super::replicas::ReplicaState;
@@ -55,7 +55,7 @@ impl Replication {
             sessions: OnceLock::new(),
         });
         let ranges = RangesHandler { exec: env.exec.clone(), spool: spool.clone(), store: store.clone() };
-        let finder = Arc::new(PackLocator {
+        let locator = Arc::new(PackLocator {
             env: env.clone(),
             owners: owners.clone(),
             ingester: ingester.clone(),
@@ -67,21 +67,21 @@ impl Replication {
             fetching: tokio::sync::Mutex::default(),
             worker: background.learn.clone(),
         });
-        let listener = Arc::new(AnnouncementApplier {
+        let applier = Arc::new(AnnouncementApplier {
             env: env.clone(),
             owners: owners.clone(),
             ingester: ingester.clone(),
             index: index.clone(),
-            finder: finder.clone(),
+            locator: locator.clone(),
         });
         let learner = Arc::new(PackSync {
             env: env.clone(),
             owners: owners.clone(),
             index: index.clone(),
-            finder: finder.clone(),
-            listener: listener.clone(),
+            locator: locator.clone(),
+            applier: applier.clone(),
             exchange: exchange.clone(),
-            widener: RangeReindexer { env: env.clone(), index: index.clone(), finder: finder.clone() },
+            reindexer: RangeReindexer { env: env.clone(), index: index.clone(), locator: locator.clone() },
             last_holders: LastHolders {
                 env: env.clone(),
                 owners: owners.clone(),
@@ -92,7 +92,7 @@ impl Replication {
             turn: tokio::sync::Mutex::default(),
             worker: background.learn.clone(),
         });
-        let taker = Arc::new(ReplicaWriter {
+        let replica_writer = Arc::new(ReplicaWriter {
             env: env.clone(),
             owners: owners.clone(),
             ingester: ingester.clone(),
@@ -112,12 +112,12 @@ impl Replication {
             metrics: metrics.clone(),
             worker: background.repair.clone(),
         });
-        let confirmer = Arc::new(UnconfirmedCollector {
+        let unconfirmed_collector = Arc::new(UnconfirmedCollector {
             env: env.clone(),
             owners: owners.clone(),
             ingester: ingester.clone(),
             announcing: announcing.clone(),
-            spot_checks: SpotChecks::new(comparer.clone()),
+            spot_checks: RecentChecks::new(comparer.clone()),
             untimed: Mutex::default(),
         });
         let supplies =
@@ -127,20 +127,23 @@ impl Replication {
 
         let methods = cluster.methods();
         methods.register(&[STOP_PROMISE], promises.clone());
-        methods.register(&[REPLICATE], Arc::new(ReplicateHandler(taker.clone(), promises.clone())));
+        methods.register(&[REPLICATE], Arc::new(ReplicateHandler(replica_writer.clone(), promises.clone())));
         methods.register(&[COMPARE], Arc::new(CompareHandler(comparer.clone())));
-        methods.register(&[ANNOUNCE], Arc::new(apply_announcement::AnnounceHandler(listener)));
+        methods.register(&[ANNOUNCE], Arc::new(apply_announcement::AnnounceHandler(applier)));
         methods.register(&[LEARNT], Arc::new(decommission::SyncStatusHandler(owners.clone())));
         methods.register(&[FAREWELL], Arc::new(decommission::LeaveAckHandler(owners.clone())));
-        methods.register(&[UNCONFIRMED, UNCONFIRMED_TIMED], Arc::new(UnconfirmedHandler(confirmer.clone())));
+        methods.register(
+            &[UNCONFIRMED, UNCONFIRMED_TIMED],
+            Arc::new(UnconfirmedHandler(unconfirmed_collector.clone())),
+        );
         methods.register(&[CATCH_UP], Arc::new(supplies));
         methods
             .register(&[STAND_BY], Arc::new(Standby { exec: env.exec.clone(), ingester: ingester.clone() }));
         methods.register(&[FLUSH], Arc::new(flush::FlushHandler(ingester.clone())));
         methods.register(&[SETTLE], Arc::new(flush::RepairHandler(comparer.clone())));
-        methods.register(&[PACK], Arc::new(transfer::FetchPackHandler(finder.clone())));
+        methods.register(&[PACK], Arc::new(transfer::FetchPackHandler(locator.clone())));
         methods.register(&[PACK_RANGES], Arc::new(ranges));
-        methods.register(&[GIVEN_UP], Arc::new(locate::TombstoneHandler(finder)));
+        methods.register(&[GIVEN_UP], Arc::new(locate::TombstoneHandler(locator)));
         methods.register(&[PACK_SETS], Arc::new(pack_sync::PackListHandler(learner.clone())));
         methods.register(&[DELETES], Arc::new(SyncHandler(exchange.deletes.clone())));
         methods.register(&[RULES], Arc::new(SyncHandler(exchange.rules.clone())));
@@ -155,10 +158,10 @@ impl Replication {
                 promises: promises.clone(),
             },
             promises,
-            deliverer: Arc::new(WriteCoordinator {
+            write_coordinator: Arc::new(WriteCoordinator {
                 env: env.clone(),
                 owners: owners.clone(),
-                taker: taker.clone(),
+                replica_writer: replica_writer.clone(),
                 metrics: metrics.clone(),
                 origin: rand::random(),
                 next: AtomicU64::new(1),
@@ -175,7 +178,7 @@ impl Replication {
             catch_up: CatchUp {
                 owners: owners.clone(),
                 learner: learner.clone(),
-                taker,
+                replica_writer,
                 fetching: SingleFlight::default(),
             },
             flusher: Flusher {
@@ -196,7 +199,7 @@ impl Replication {
             comparer,
             learner,
             exchange,
-            confirmer,
+            unconfirmed_collector,
         })
     }
 }

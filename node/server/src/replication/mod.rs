@@ -108,12 +108,12 @@ pub struct Parts {
 #[derive(Debug)]
 pub struct Replication {
     owners: Arc<ReplicaState>,
-    deliverer: Arc<WriteCoordinator>,
+    write_coordinator: Arc<WriteCoordinator>,
     comparer: Arc<AntiEntropy>,
     announcer: Announcer,
     learner: Arc<PackSync>,
     exchange: Arc<MetadataSync>,
-    confirmer: Arc<UnconfirmedCollector>,
+    unconfirmed_collector: Arc<UnconfirmedCollector>,
     catch_up: CatchUp,
     flusher: Flusher,
     departure: Decommission,
@@ -125,10 +125,10 @@ impl Replication {
     /// Runs the background work of replication until the future is dropped.
     pub async fn run(self: Arc<Self>) {
         tokio::join!(
-            self.comparer.tell_news(),
+            self.comparer.broadcast_confirmations(),
             self.comparer.compare_all(),
             self.announcer.announce_all(),
-            self.learner.keep_learning(),
+            self.learner.run_sync_loop(),
             self.promises.withdraw()
         );
     }
@@ -149,7 +149,7 @@ impl Replication {
     /// Too few nodes were reachable or had disk space. Some may have stored the push nevertheless.
     pub async fn push(&self, tenant: Arc<str>, batch: PushBatch) -> Result<(), PushError> {
         self.promises.admit().await.map(drop).map_err(|why| PushError::new(ErrorCode::Unavailable, why))?;
-        self.deliverer.push(tenant, batch).await
+        self.write_coordinator.push(tenant, batch).await
     }
 
     /// Prepares a clean stop, after which queries on other nodes are complete without this one. No push is accepted any more.
@@ -174,7 +174,7 @@ impl Replication {
 
     /// Asks every live node for its packs of all days, and fetches those that this node should have.
     pub(crate) async fn fetch_all_packs(&self) -> Result<()> {
-        self.learner.learn_all(&self.placement(), usize::MAX).await
+        self.learner.sync_with_all(&self.placement(), usize::MAX).await
     }
 
     /// Sends a new or cancelled delete request to all live nodes.

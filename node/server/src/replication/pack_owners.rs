@@ -102,7 +102,7 @@ mod tests {
     use super::first_stream;
 
     #[test]
-    fn a_packs_name_says_where_its_streams_begin() {
+    fn a_pack_name_gives_the_start_of_its_token_range() {
         let first = |tokens: &str| first_stream(&format!("t/2026-11-26/{tokens}/{:032x}.gz", 77));
         assert_eq!(first("00ff-0a00"), Some(StreamId(0x00ff << 112)));
         assert_eq!(first("xyz-1"), None);

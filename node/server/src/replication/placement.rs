@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_live_member_stands_in_for_an_owner_that_is_down() {
+    fn the_next_live_node_is_the_fallback_for_a_replica_that_is_down() {
         use State::{Active, Joining};
         check(
             &[("a", Active, true), ("b", Active, true), ("c", Joining, true), ("d", Active, true)],
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_not_active_yet_packs_nothing_while_another_owner_is() {
+    fn a_joining_node_is_not_primary_while_another_replica_is_active() {
         use State::{Active, Joining};
         let primary = |b, c| {
             let members = [("a", Active, true), ("b", b, true), ("c", c, true)];
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn who_serves_reads_keeps_what_joiners_own_until_they_do() {
+    fn an_active_node_keeps_the_ranges_of_joining_nodes_until_they_are_active() {
         use State::{Active, Joining};
         let (a, to_come) = (("a", Active, true), [("b", Joining, true), ("c", Joining, true)]);
         let keeps = |placement: &Placement| placement.keeps(placement.me(), stream(150));
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_leaves_owns_nothing_any_more() {
+    fn a_leaving_node_owns_no_ranges() {
         use State::{Active, Leaving, Left};
         check(
             &[("a", Active, true), ("b", Leaving, true), ("c", Active, true), ("d", Active, true)],

@@ -26,22 +26,22 @@ pub(crate) struct ReplicaState {
     /// node's name: those of which it has all that that node has.
     pub(crate) caught_up: Mutex<Confirmed>,
     pub(crate) handoffs: Handoffs,
-    news: Mutex<News>,
+    news: Mutex<PendingConfirmations>,
 }
 
 /// Confirmations for pushes of this origin that have not been broadcast yet.
 #[derive(Debug, Default)]
-pub(crate) struct News {
+pub(crate) struct PendingConfirmations {
     /// The hash of the ring for which the confirmations are valid.
     pub(crate) ring: u64,
     pub(crate) held: BTreeMap<NodeId, PushSet>,
 }
 
-impl News {
+impl PendingConfirmations {
     fn add(&mut self, ring: RingHash, member: &NodeId, push: PushId) {
         if self.ring != ring.0 {
             // Confirmations that were not broadcast are made up for by comparisons.
-            *self = News { ring: ring.0, held: BTreeMap::new() };
+            *self = PendingConfirmations { ring: ring.0, held: BTreeMap::new() };
         }
         self.held.entry(member.clone()).or_default().insert(push);
     }
@@ -83,7 +83,7 @@ impl ReplicaState {
     }
 
     /// Takes the confirmations that are to be broadcast.
-    pub(crate) fn take_news(&self) -> News {
+    pub(crate) fn take_confirmations(&self) -> PendingConfirmations {
         std::mem::take(&mut *lock(&self.news))
     }
 }

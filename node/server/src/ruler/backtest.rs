@@ -24,12 +24,12 @@ use super::Ruler;
 use super::sites::Missing;
 
 /// The maximum number of alerts whose lines are shown.
-const PROOFS_MAX: usize = 10;
+const EVIDENCE_MAX: usize = 10;
 /// Evaluations in the test of one rule: twelve days at an interval of one second, or two years at one minute.
 const EVALUATIONS_MAX: i64 = 1 << 20;
 
 /// The warning for every alerting rule on a node that has no receivers.
-pub(super) const NOBODY: &str = "no receiver is configured, so no notification is sent; set `rules.receivers` or `rules.alertmanager_url`";
+pub(super) const NO_RECEIVERS_WARNING: &str = "no receiver is configured, so no notification is sent; set `rules.receivers` or `rules.alertmanager_url`";
 
 /// Query results have millisecond timestamps.
 const MILLISECOND: i64 = 1_000_000;
@@ -51,13 +51,13 @@ impl Ruler {
     /// The lint warnings for a rule, based on the rule itself and on this node's configuration.
     pub fn doubts(&self, tenant: &str, group: &Group, rule: &Rule) -> Vec<String> {
         let expr = self.parts.rules.parse(tenant, &rule.expr);
-        expr.map(|expr| self.doubts_about((group, rule), &expr)).unwrap_or_default()
+        expr.map(|expr| self.lint_warnings((group, rule), &expr)).unwrap_or_default()
     }
 
-    fn doubts_about(&self, (group, rule): (&Group, &Rule), expr: &Expr) -> Vec<String> {
+    fn lint_warnings(&self, (group, rule): (&Group, &Rule), expr: &Expr) -> Vec<String> {
         let mut found = doubts(group, rule, expr, self.interval(group));
         if !rule.alert.is_empty() && !self.has_listeners() {
-            found.push(NOBODY.into());
+            found.push(NO_RECEIVERS_WARNING.into());
         }
         found
     }
@@ -79,7 +79,7 @@ impl Ruler {
                 return Trial { problem: format!("{error}{mend}"), ..Trial::default() };
             }
         };
-        let mut trial = Trial { doubts: self.doubts_about((group, rule), &expr), ..Trial::default() };
+        let mut trial = Trial { doubts: self.lint_warnings((group, rule), &expr), ..Trial::default() };
         let asker = QueryContext::of(&self.parts.limits, &[Arc::from(tenant)]);
         for selector in selectors(&expr) {
             // A recorded series may not exist until its rule has run.
@@ -103,7 +103,7 @@ impl Ruler {
         // Align the last evaluation with the end of the range, so that the most recent lines count.
         let to = to.saturating_add(MILLISECOND - 1) / MILLISECOND * MILLISECOND;
         let from = to.saturating_sub(to.saturating_sub(from) / step * step);
-        let series = match self.past(&asker, &expr, (from, to, step)).await {
+        let series = match self.past_series(&asker, &expr, (from, to, step)).await {
             Ok((series, missing)) => {
                 trial.is_incomplete = !missing.is_empty();
                 series
@@ -115,7 +115,7 @@ impl Ruler {
             Err(problem) => return Trial { problem, ..trial },
         }
         let last: &mut [Alert] = &mut trial.rehearsal.alerts;
-        let skipped = last.len().saturating_sub(PROOFS_MAX);
+        let skipped = last.len().saturating_sub(EVIDENCE_MAX);
         for alert in &mut last[skipped..] {
             if let Some(proof) = self.proof(&asker, &expr, alert, alert.fired_at).await {
                 alert.proof = proof;
@@ -148,7 +148,7 @@ impl Ruler {
     ///
     /// # Errors
     /// The query failed.
-    pub(super) async fn past(
+    pub(super) async fn past_series(
         &self,
         asker: &QueryContext,
         expr: &Expr,

@@ -26,19 +26,19 @@ use crate::metadata::rules::kept::{Kept, Name};
 use crate::metadata::rules::{BYTES_MAX, RulesError, read};
 
 /// The interval between scans of the directory.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum size of a rule file, in bytes.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 /// The maximum number of rule files.
 const FILES_MAX: usize = 10_000;
 /// The extensions of rule files.
-const ENDINGS: [&str; 3] = ["yml", "yaml", "rules"];
+const EXTENSIONS: [&str; 3] = ["yml", "yaml", "rules"];
 
 /// Ends the wait for the next scan. It is global because SIGHUP is sent to the process.
 static RESCAN: Notify = Notify::const_new();
 
 /// The hash of a file's content, if it is readable, and its modification time. Tools such as Nix give all files the same time.
-type Seen = (Option<u64>, Option<SystemTime>);
+type FileVersion = (Option<u64>, Option<SystemTime>);
 
 /// Scans the directory now instead of at the next interval.
 pub fn rescan() {
@@ -50,27 +50,27 @@ const RULE_FILES: &str = "invalid_rule_files";
 
 /// A rule file with its tenant and namespace.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct RuleFile {
     tenant: String,
     namespace: String,
     path: PathBuf,
 }
 
 /// The extensions of ignored files that may have been meant as rule files. They get a warning.
-const NEARLY: [&str; 5] = ["", "json", "txt", "conf", "rule"];
+const SIMILAR_EXTENSIONS: [&str; 5] = ["", "json", "txt", "conf", "rule"];
 
 /// The result of a scan: the rule files and the problems.
 #[derive(Debug, Default)]
-struct Found {
-    files: BTreeMap<Place, Seen>,
+struct DirectoryScan {
+    files: BTreeMap<RuleFile, FileVersion>,
     complaints: BTreeSet<String>,
     /// The rejected groups of each file; an empty set means the whole file. They are retried, because another file or
     /// the API may add the recorded series that they use, and a disk error may go away.
-    refused: BTreeMap<Place, BTreeSet<String>>,
+    rejected: BTreeMap<RuleFile, BTreeSet<String>>,
 }
 
-fn look(root: &Path, has_tenants: bool) -> Result<Found> {
-    let mut found = Found::default();
+fn scan_directory(root: &Path, has_tenants: bool) -> Result<DirectoryScan> {
+    let mut found = DirectoryScan::default();
     for entry in std::fs::read_dir(root).with_context(|| format!("list `{}`", root.display()))? {
         let path = entry?.path();
         let name = name_of(&path);
@@ -103,8 +103,8 @@ fn look(root: &Path, has_tenants: bool) -> Result<Found> {
 }
 
 /// Reports the groups that are defined twice. Files of the same name at the top and in `fake/` share a namespace.
-fn duplicates(found: &Found) -> Vec<String> {
-    let groups = |place: &Place| -> BTreeSet<String> {
+fn duplicates(found: &DirectoryScan) -> Vec<String> {
+    let groups = |place: &RuleFile| -> BTreeSet<String> {
         read_file(&place.path).into_iter().flat_map(|(groups, _)| groups).map(|group| group.name).collect()
     };
     let mut duplicates = Vec::new();
@@ -133,10 +133,10 @@ pub struct Report {
 /// The groups in a node's data directory, if they are readable. Unlike a node, this never repairs the file.
 fn stored_groups(data_dir: &Path) -> Vec<(Name, Kept)> {
     #[derive(Deserialize)]
-    struct Stored {
+    struct StoredGroups {
         groups: Vec<(Name, Kept)>,
     }
-    let parse = |bytes: &[u8]| Ok(serde_json::from_slice::<Stored>(bytes)?.groups);
+    let parse = |bytes: &[u8]| Ok(serde_json::from_slice::<StoredGroups>(bytes)?.groups);
     let stored = state_file::read(&data_dir.join("rules.json"), 4 * BYTES_MAX as u64, parse);
     stored.ok().flatten().unwrap_or_default()
 }
@@ -147,7 +147,7 @@ pub fn check(config: &Config) -> Report {
     if root.as_os_str().is_empty() {
         return Report::default();
     }
-    let found = match look(root, config.server.tenancy == Tenancy::Header) {
+    let found = match scan_directory(root, config.server.tenancy == Tenancy::Header) {
         Ok(found) => found,
         Err(error) => return Report { errors: vec![format!("{error:#}")], warnings: Vec::new() },
     };
@@ -194,17 +194,17 @@ fn name_of(path: &Path) -> String {
 
 fn is_rule_file(path: &Path) -> bool {
     let ending = path.extension().and_then(|ending| ending.to_str()).unwrap_or_default();
-    ENDINGS.contains(&ending) && !name_of(path).starts_with('.')
+    EXTENSIONS.contains(&ending) && !name_of(path).starts_with('.')
 }
 
-fn add(found: &mut Found, tenant: &str, path: &Path) {
+fn add(found: &mut DirectoryScan, tenant: &str, path: &Path) {
     let Ok(meta) = std::fs::metadata(path) else { return };
     if !meta.is_file() {
         return;
     }
     if !is_rule_file(path) {
         let ending = path.extension().and_then(|ending| ending.to_str()).unwrap_or_default();
-        if NEARLY.contains(&ending) && !name_of(path).starts_with('.') {
+        if SIMILAR_EXTENSIONS.contains(&ending) && !name_of(path).starts_with('.') {
             let why = "is not read: rule files end in `.yml`, `.yaml` or `.rules`";
             found.complaints.insert(format!("`{}` {why}", path.display()));
         }
@@ -216,7 +216,7 @@ fn add(found: &mut Found, tenant: &str, path: &Path) {
             .insert(format!("there are more than {FILES_MAX} rule files; the others are not read"));
         return;
     }
-    let place = Place { tenant: tenant.to_owned(), namespace: name_of(path), path: path.to_owned() };
+    let place = RuleFile { tenant: tenant.to_owned(), namespace: name_of(path), path: path.to_owned() };
     let hash = durable::read(path, FILE_BYTES_MAX).ok().flatten().map(|bytes| xxh3_64(&bytes));
     found.files.insert(place, (hash, meta.modified().ok()));
 }
@@ -228,7 +228,7 @@ fn read_file(path: &Path) -> Result<(Vec<Group>, Vec<String>)> {
     Ok((read::file(text)?, read::strangers(text)))
 }
 
-impl Place {
+impl RuleFile {
     /// The tenant and the namespace.
     fn key(&self) -> (&str, &str) {
         (&self.tenant, &self.namespace)
@@ -269,10 +269,10 @@ impl Ruler {
         let ours = self.parts.env.data_dir.join("rules-directory.json");
         let from = ours.clone();
         let mut brought = exec.run(Lane::Disk, move || loaded_groups(&from)).await;
-        let mut known = Found::default();
+        let mut known = DirectoryScan::default();
         loop {
             let before = brought.clone();
-            known = self.look_again(&root, known, &mut brought).await;
+            known = self.scan_and_apply(&root, known, &mut brought).await;
             lock(&self.from_files).clone_from(&brought);
             if brought != before {
                 let (path, text) = (ours.clone(), serde_json::to_vec(&brought).unwrap_or_default());
@@ -281,42 +281,52 @@ impl Ruler {
                 }
             }
             // Both outcomes start the next scan.
-            let _ = timeout(LOOK_EVERY, RESCAN.notified()).await;
+            let _ = timeout(SCAN_INTERVAL, RESCAN.notified()).await;
         }
     }
 
     /// Scans the directory and applies the changes since the scan `known`.
-    async fn look_again(&self, root: &Path, known: Found, brought: &mut BTreeSet<Name>) -> Found {
+    async fn scan_and_apply(
+        &self,
+        root: &Path,
+        known: DirectoryScan,
+        brought: &mut BTreeSet<Name>,
+    ) -> DirectoryScan {
         let (from, has_tenants) = (root.to_owned(), self.parts.has_tenants);
-        let found = self.parts.env.exec.run(Lane::Disk, move || look(&from, has_tenants)).await;
-        let mut found = found.unwrap_or_else(|error| Found {
+        let found = self.parts.env.exec.run(Lane::Disk, move || scan_directory(&from, has_tenants)).await;
+        let mut found = found.unwrap_or_else(|error| DirectoryScan {
             // A failed scan must not delete any group.
             files: known.files.clone(),
             complaints: [format!("{error:#}")].into(),
-            refused: BTreeMap::new(),
+            rejected: BTreeMap::new(),
         });
-        if found.files != known.files || !known.refused.is_empty() {
-            self.bring(&known, &mut found, brought).await;
+        if found.files != known.files || !known.rejected.is_empty() {
+            self.apply_files(&known, &mut found, brought).await;
         }
         for complaint in found.complaints.difference(&known.complaints) {
             tracing::warn!(complaint, "found a problem in the rules directory");
         }
-        let error = |place: &Place| {
+        let error = |place: &RuleFile| {
             format!("the rule file `{}` has an error, so its rules were not updated", place.path.display())
         };
-        self.report_invalid_files(RULE_FILES, found.refused.keys().map(error));
+        self.report_invalid_files(RULE_FILES, found.rejected.keys().map(error));
         found
     }
 
     /// Stores the groups of new and changed files, and deletes the groups that are no longer in any file.
-    async fn bring(&self, known: &Found, found: &mut Found, brought: &mut BTreeSet<Name>) {
+    async fn apply_files(
+        &self,
+        known: &DirectoryScan,
+        found: &mut DirectoryScan,
+        brought: &mut BTreeSet<Name>,
+    ) {
         let mut named = BTreeSet::new();
         // The files to read, and the groups to load from each. An empty set means all groups.
-        let mut wanted: BTreeMap<Place, BTreeSet<String>> = BTreeMap::new();
+        let mut wanted: BTreeMap<RuleFile, BTreeSet<String>> = BTreeMap::new();
         // Files that share a namespace are read together: one may have a group that the other no longer overrides.
         let changed: BTreeSet<(&str, &str)> = (known.files.keys().chain(found.files.keys()))
             .filter(|place| known.files.get(place) != found.files.get(place))
-            .map(Place::key)
+            .map(RuleFile::key)
             .collect();
         for place in found.files.keys() {
             if changed.contains(&place.key()) {
@@ -324,7 +334,7 @@ impl Ruler {
                 continue;
             }
             named.extend(brought.iter().filter(|name| place.has(name)).cloned());
-            if let Some(groups) = known.refused.get(place) {
+            if let Some(groups) = known.rejected.get(place) {
                 wanted.insert(place.clone(), groups.clone());
             }
         }
@@ -334,19 +344,19 @@ impl Ruler {
             let mut complaints = BTreeSet::new();
             for (place, groups) in take(&mut wanted) {
                 let said = (&mut found.complaints, &mut complaints);
-                let refused = self.bring_file(&place, &groups, brought, &mut named, said).await;
-                if let Some(refused) = refused {
-                    wanted.insert(place, refused);
+                let rejected = self.apply_file(&place, &groups, brought, &mut named, said).await;
+                if let Some(rejected) = rejected {
+                    wanted.insert(place, rejected);
                 }
             }
-            let refused: usize = wanted.values().map(|groups| groups.len().max(1)).sum();
-            if refused == 0 || refused >= left {
+            let rejected: usize = wanted.values().map(|groups| groups.len().max(1)).sum();
+            if rejected == 0 || rejected >= left {
                 found.complaints.extend(complaints);
                 break;
             }
-            left = refused;
+            left = rejected;
         }
-        found.refused = wanted;
+        found.rejected = wanted;
         for gone in brought.difference(&named) {
             if let Ok(names) = self.parts.rules.remove(&gone.tenant, &gone.namespace, &gone.group).await {
                 self.tell_rules(&names).await;
@@ -357,9 +367,9 @@ impl Ruler {
 
     /// Stores the `wanted` groups of a file, or all if that set is empty, and returns the rejected ones. A rejected
     /// group keeps its previous version.
-    async fn bring_file(
+    async fn apply_file(
         &self,
-        place: &Place,
+        place: &RuleFile,
         wanted: &BTreeSet<String>,
         brought: &BTreeSet<Name>,
         named: &mut BTreeSet<Name>,
@@ -375,7 +385,7 @@ impl Ruler {
             }
         };
         strange.extend(strangers.into_iter().map(|stranger| format!("`{file}`, {stranger}")));
-        let mut refused = BTreeSet::new();
+        let mut rejected = BTreeSet::new();
         for group in groups.into_iter().filter(|group| wanted.is_empty() || wanted.contains(&group.name)) {
             let name = place.name(&group);
             match self.take(&name, &group).await {
@@ -386,14 +396,14 @@ impl Ruler {
                     let mend = group.rules.iter().filter(is_no_logql).find_map(|rule| mend(&rule.expr));
                     let mend = mend.map(|mend| format!("; {mend}")).unwrap_or_default();
                     complaints.insert(format!("`{file}`, group `{}`: {error}{mend}", name.group));
-                    refused.insert(name.group.clone());
+                    rejected.insert(name.group.clone());
                     if brought.contains(&name) {
                         named.insert(name);
                     }
                 }
             }
         }
-        (!refused.is_empty()).then_some(refused)
+        (!rejected.is_empty()).then_some(rejected)
     }
 
     /// Stores a group from a file, unless it is unchanged.
@@ -420,7 +430,7 @@ mod tests {
 
     use grapevine_base::state_file;
 
-    use super::{Found, Name, loaded_groups, look};
+    use super::{DirectoryScan, Name, loaded_groups, scan_directory};
     use crate::testbed::Testbed;
 
     #[test]
@@ -435,7 +445,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn files_may_ask_for_each_others_series_and_a_mistake_costs_itself_alone() {
+    async fn rule_files_can_use_each_others_series_and_an_error_does_not_affect_the_rest() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, rules: &str| {
             let text = format!("groups:\n- name: g\n  rules:\n{rules}");
@@ -449,7 +459,7 @@ mod tests {
         };
         // The first file uses a series that the second one records.
         write("a.yml", "  - {alert: A, expr: 'app:lines > 1'}\n");
-        let known = ruler.look_again(dir.path(), Found::default(), &mut brought).await;
+        let known = ruler.scan_and_apply(dir.path(), DirectoryScan::default(), &mut brought).await;
         assert_eq!(rules(), Vec::<usize>::new());
         let complaint = known.complaints.iter().next().unwrap();
         assert!(
@@ -457,23 +467,23 @@ mod tests {
             "{complaint}"
         );
         write("b.yml", "  - {record: 'app:lines', expr: 'sum(rate({a=\"b\"}[1m]))'}\n");
-        let known = ruler.look_again(dir.path(), known, &mut brought).await;
+        let known = ruler.scan_and_apply(dir.path(), known, &mut brought).await;
         assert!(rules() == [1, 1] && known.complaints.is_empty(), "{known:?}");
 
         write("b.yml", "  - {record: 'app:lines', expr: 'sum(rate({a='}\n");
-        let known = ruler.look_again(dir.path(), known, &mut brought).await;
+        let known = ruler.scan_and_apply(dir.path(), known, &mut brought).await;
         assert!(rules() == [1, 1] && known.complaints.len() == 1, "what it was before stays: {known:?}");
         let is_reported =
             || ruler.parts.metrics.problems.by_kind().iter().any(|(kind, _)| *kind == super::RULE_FILES);
         assert!(is_reported());
         fs::remove_file(dir.path().join("b.yml")).unwrap();
-        ruler.look_again(dir.path(), known, &mut brought).await;
+        ruler.scan_and_apply(dir.path(), known, &mut brought).await;
         assert_eq!(rules(), [1], "what no file has any more goes");
         assert!(!is_reported());
     }
 
     #[test]
-    fn files_lie_at_the_top_or_in_tenants_folders() {
+    fn rule_files_are_found_in_the_root_or_in_tenant_directories() {
         let dir = tempfile::tempdir().unwrap();
         for folder in ["fake", "shop", ".git"] {
             fs::create_dir(dir.path().join(folder)).unwrap();
@@ -485,7 +495,7 @@ mod tests {
             fs::write(dir.path().join(file), "").unwrap();
         }
         let names = |has_tenants| {
-            let found = look(dir.path(), has_tenants).unwrap();
+            let found = scan_directory(dir.path(), has_tenants).unwrap();
             let names = found.files.into_keys().map(|place| format!("{}/{}", place.tenant, place.namespace));
             (names.collect::<Vec<_>>().join(" "), found.complaints.into_iter().collect::<String>())
         };
@@ -507,11 +517,11 @@ mod tests {
         let bed = Testbed::new(1, &[]).await;
         let (ruler, mut brought) = (&bed.node.ruler, BTreeSet::new());
         let alert = || bed.node.rules.list("fake", None)[0].group.rules[0].alert.clone();
-        let known = ruler.look_again(dir.path(), Found::default(), &mut brought).await;
+        let known = ruler.scan_and_apply(dir.path(), DirectoryScan::default(), &mut brought).await;
         assert!(known.complaints.first().unwrap().contains("fake/a.yml` has the same group"), "{known:?}");
         assert_eq!(alert(), "Below");
         fs::remove_file(dir.path().join("fake/a.yml")).unwrap();
-        let known = ruler.look_again(dir.path(), known, &mut brought).await;
+        let known = ruler.scan_and_apply(dir.path(), known, &mut brought).await;
         assert!(known.complaints.is_empty() && alert() == "Top", "{known:?}");
     }
 }

@@ -26,13 +26,13 @@ use tokio::time::{Instant, timeout};
 use super::Ruler;
 use super::backtest::selectors;
 use super::identity::{identified, key_of, with_states};
-use super::query::Trouble;
+use super::query::EvaluationError;
 use crate::metadata::rules::kept::{Kept, Name};
 
 /// The number of rules of a group that are evaluated concurrently.
 const RULES_AT_ONCE: usize = 4;
 /// The interval at which the results of finished rules are published while others are still running.
-const TELL_EVERY: Duration = Duration::from_secs(1);
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 /// After the clock was set back, evaluations are repeated for the size of the jump, and at least for this long, ns.
 const SKIPPED_MIN: i64 = 3600 * SECOND;
 
@@ -114,7 +114,7 @@ impl Ruler {
         let all = stream::iter(lanes).buffer_unordered(RULES_AT_ONCE).for_each(|()| std::future::ready(()));
         pin!(all);
         let mut told = 0;
-        while timeout(TELL_EVERY, &mut all).await.is_err() {
+        while timeout(PUBLISH_INTERVAL, &mut all).await.is_err() {
             let done = round.done.load(Ordering::Acquire);
             if done > told {
                 // Keep the old evaluation time, so that a node that takes over repeats this evaluation.
@@ -133,7 +133,7 @@ impl Ruler {
         self.end_series(name, &present, recorded, at).await;
         if state.is_partial() && state.outcome() != before.outcome() {
             // The unreachable node may have stored a result while the queries waited for it.
-            self.ask_others().await;
+            self.sync_with_peers().await;
         }
         if self.note_unless_superseded(name, state.clone(), based_on).await
             && self.catch_up(name, kept, &mut state, at).await
@@ -173,7 +173,7 @@ impl Ruler {
         let (began, label) = (Instant::now(), name.label());
         let outcome = match &round.exprs[nth] {
             Ok(expr) => self.evaluate_rule(name, (group, rule, expr), state, at).await,
-            Err(problem) => Err(Trouble::Bad(problem.clone())),
+            Err(problem) => Err(EvaluationError::Bad(problem.clone())),
         };
         let (health, problem) = match outcome {
             Ok(samples) => {
@@ -185,8 +185,8 @@ impl Ruler {
                 self.record(name, samples, at).await;
                 (Health::Good, String::new())
             }
-            Err(Trouble::Bad(problem)) => (Health::Bad, problem),
-            Err(Trouble::Unsure(problem)) => (Health::Unsure, format!("partial result: {problem}")),
+            Err(EvaluationError::Bad(problem)) => (Health::Bad, problem),
+            Err(EvaluationError::Unsure(problem)) => (Health::Unsure, format!("partial result: {problem}")),
         };
         self.parts.metrics.rule_evaluations.get_or_create(&label).inc();
         if health != Health::Good {
@@ -225,7 +225,7 @@ impl Ruler {
             changed.collect()
         });
         for (name, kept, before) in changed {
-            if lock(&self.evaluating).contains(name) || !self.is_mine(name) {
+            if lock(&self.evaluating).contains(name) || !self.is_responsible_for(name) {
                 continue;
             }
             let present: BTreeSet<u64> =

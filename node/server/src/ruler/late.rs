@@ -25,23 +25,23 @@ use super::sites::is_per_site;
 use crate::metadata::rules::kept::{Kept, Name};
 
 /// The interval at which late lines are announced to other nodes. It batches lines that arrive close together.
-const TELL_EVERY: Duration = Duration::from_secs(2);
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum number of streams that a node announces. Beyond it, the node announces that any stream may have late
 /// lines.
 const LATE_MAX: usize = 10_000;
 /// The maximum number of alerts of one rule whose lines are looked up.
-const PROOFS_MAX: usize = 20;
+const EVIDENCE_MAX: usize = 20;
 
 impl Ruler {
     /// Announces to all nodes which streams received late lines, until the future is dropped.
-    pub(super) async fn tell_of_late_lines(&self) {
+    pub(super) async fn announce_late_lines(&self) {
         loop {
-            self.pass_on_late_lines().await;
-            sleep(TELL_EVERY).await;
+            self.publish_late_lines().await;
+            sleep(ANNOUNCE_INTERVAL).await;
         }
     }
 
-    pub(super) async fn pass_on_late_lines(&self) {
+    pub(super) async fn publish_late_lines(&self) {
         let now = self.parts.env.clock.now();
         let known = self.parts.rules.known();
         let living = known.iter().filter(|(_, kept)| kept.group.is_some());
@@ -188,22 +188,22 @@ impl Ruler {
     ) -> Result<bool, String> {
         let interval = self.interval(group);
         let asker = QueryContext::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
-        let (mut series, missing) = self.past(&asker, expr, (from, to, interval)).await?;
+        let (mut series, missing) = self.past_series(&asker, expr, (from, to, interval)).await?;
         if !fires_on_partial(expr) {
             if missing.affects_all(expr) {
                 return Ok(true);
             }
             series.retain(|series| !missing.sites.contains(series.labels.get(SITE_LABEL)));
         }
-        let past =
+        let past_series =
             rehearse_in((group, rule), series, (from, to, interval), self.context(false), 3 * ALERTS_MAX);
-        state.catch_up(rule.hold, past.map_err(|error| error.to_string())?, to, (at, interval));
+        state.catch_up(rule.hold, past_series.map_err(|error| error.to_string())?, to, (at, interval));
         // After the clock was set back, the lines show whether an alert that fires now is a repetition.
         let is_replaying = state.is_replaying(at);
         let lacks_proof = |alert: &&mut Alert| {
             (alert.late_at == at || is_replaying && alert.fired_at == at) && alert.proof.query.is_empty()
         };
-        for alert in state.alerts.values_mut().filter(lacks_proof).take(PROOFS_MAX) {
+        for alert in state.alerts.values_mut().filter(lacks_proof).take(EVIDENCE_MAX) {
             if let Some(proof) = self.proof(&asker, expr, alert, alert.fired_at).await {
                 alert.proof = proof;
             }

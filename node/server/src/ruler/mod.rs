@@ -66,7 +66,7 @@ use self::notifications::history::History;
 use self::notifications::outbox::{Outbox, SystemOutbox};
 use self::notifications::received::Received;
 use self::notifications::receivers::Receivers;
-use self::notifications::retry::{DeadmanState, Sending};
+use self::notifications::retry::{DeadmanState, DestinationStates};
 use self::remote_write::queue::Queue;
 use crate::distributor::Distributor;
 use crate::metadata::rules::Rules;
@@ -79,9 +79,9 @@ use crate::replication::{Placements, Replication};
 const TICK: Duration = Duration::from_secs(1);
 /// How long evaluations and notifications wait for the other nodes. It is longer than a node needs to notice that it is cut
 /// off. After that, a duplicate notification is better than none.
-const HELD_MAX: Duration = Duration::from_secs(30);
+const PEERS_WAIT_MAX: Duration = Duration::from_secs(30);
 /// A gap this long (ns) between two passes means that the node was suspended.
-const ASLEEP: i64 = 5 * SECOND;
+const SUSPEND_GAP: i64 = 5 * SECOND;
 /// The interval at which changed alerts are saved to disk.
 const SAVE_EVERY: Duration = Duration::from_secs(2);
 /// The delay before a notification queue from another node is saved. It usually changes twice within this time.
@@ -127,7 +127,7 @@ pub struct Ruler {
     outbox: OnceLock<Arc<dyn Outbox>>,
     /// Groups whose evaluation is under way.
     evaluating: Mutex<BTreeSet<Name>>,
-    sending: Mutex<Sending>,
+    sending: Mutex<DestinationStates>,
     history: Mutex<History>,
     /// The groups that this node has loaded from `rules.directory`.
     from_files: Mutex<BTreeSet<Name>>,
@@ -180,21 +180,21 @@ impl Ruler {
                 "this node stores rules but does not evaluate them, because `rules.evaluate` is off"
             );
             // The nodes that evaluate rules still need to know about this node's late lines.
-            return self.tell_of_late_lines().await;
+            return self.announce_late_lines().await;
         }
         tokio::join!(
             self.clone().begin_rounds(),
-            self.clone().keep_telling(),
+            self.clone().run_notifier(),
             self.keep_saving(),
             self.watch_directory(),
-            self.tell_of_late_lines(),
+            self.announce_late_lines(),
             self.send_series(),
         );
     }
 
     /// Saves and replicates what would otherwise be lost when the node stops.
     pub(crate) async fn finish(&self) {
-        self.pass_on_late_lines().await;
+        self.publish_late_lines().await;
         if let Err(error) = self.parts.alerts.save().await {
             tracing::warn!(error = format!("{error:#}"), "failed to save the state of alerts");
         }
@@ -243,18 +243,18 @@ impl Ruler {
 
     /// Syncs with the other nodes if this node was suspended, since they may have acted meanwhile. `last` is the time
     /// of the previous call, ns.
-    async fn ask_after_sleep(&self, last: &mut i64) {
+    async fn sync_after_suspend(&self, last: &mut i64) {
         let now = self.parts.env.clock.now();
-        let was_asleep = *last != 0 && now.abs_diff(*last) > ASLEEP.unsigned_abs();
+        let was_asleep = *last != 0 && now.abs_diff(*last) > SUSPEND_GAP.unsigned_abs();
         *last = now;
         if was_asleep {
-            self.ask_others().await;
+            self.sync_with_peers().await;
             *last = self.parts.env.clock.now();
         }
     }
 
     /// Syncs the state of alerts with the other nodes. Returns whether enough of them responded.
-    async fn ask_others(&self) -> bool {
+    async fn sync_with_peers(&self) -> bool {
         match &self.parts.replication {
             Some(replication) => replication.swap_alerts().await,
             None => true,
@@ -285,7 +285,7 @@ impl Ruler {
     }
 
     /// Whether this node is responsible for a task that only one node should perform.
-    fn is_mine(&self, what: &impl Hash) -> bool {
+    fn is_responsible_for(&self, what: &impl Hash) -> bool {
         let Some(placements) = &self.parts.placements else { return true };
         if !placements.knows_others() {
             return false;

@@ -21,37 +21,37 @@ use grapevine_ruler::{SECOND, cut};
 use grapevine_storage::index::TimeRange;
 
 use super::Ruler;
-use super::backtest::{NOBODY, bytes_of_one_alert, selectors};
+use super::backtest::{NO_RECEIVERS_WARNING, bytes_of_one_alert, selectors};
 use super::recording::Recorded;
 use super::sites::Missing;
 use crate::metadata::rules::kept::Name;
 
 /// The maximum number of alerts whose lines are looked up in one evaluation. The others get theirs in later
 /// evaluations.
-const PROOFS_AT_ONCE: usize = 20;
+const EVIDENCE_LOOKUPS_MAX: usize = 20;
 /// The maximum size of the text that says what is missing from a result.
 const PROBLEM_BYTES_MAX: usize = 4096;
 /// The age at which the lines of a firing alert are refreshed, ns.
-const PROOF_FOR: i64 = 5 * 60 * SECOND;
+const EVIDENCE_TTL: i64 = 5 * 60 * SECOND;
 
 /// The interval at which the selectors of a rule without alerts are checked for matching streams, ns.
-const LOOK_FOR_STREAMS_EVERY: i64 = 3600 * SECOND;
+const STREAM_CHECK_INTERVAL: i64 = 3600 * SECOND;
 /// The time range of that check, ns.
-const STREAMS_LOOKED_BACK: i64 = 86_400 * SECOND;
+const STREAM_CHECK_LOOKBACK: i64 = 86_400 * SECOND;
 
 /// Why an evaluation has no complete result.
 #[derive(Debug)]
-pub(super) enum Trouble {
+pub(super) enum EvaluationError {
     /// The query is invalid, failed or exceeded a limit.
     Bad(String),
     /// The result is partial.
     Unsure(String),
 }
 
-impl Trouble {
+impl EvaluationError {
     /// The text is stored with the rule's state, so it is shortened if many sites are absent.
     fn unsure(warnings: &[String]) -> Self {
-        Trouble::Unsure(cut(&warnings.join("; "), PROBLEM_BYTES_MAX))
+        EvaluationError::Unsure(cut(&warnings.join("; "), PROBLEM_BYTES_MAX))
     }
 }
 
@@ -83,7 +83,7 @@ impl Ruler {
         (group, rule, expr): (&Group, &Rule, &Expr),
         state: &mut RuleState,
         at: i64,
-    ) -> Result<Vec<Recorded>, Trouble> {
+    ) -> Result<Vec<Recorded>, EvaluationError> {
         let asked_at = at.saturating_sub(group.query_offset.unwrap_or(0));
         let asker = QueryContext::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
         let (mut samples, warnings) = self.samples(&asker, expr, asked_at).await?;
@@ -95,7 +95,7 @@ impl Ruler {
         let is_partial = missing.affects_all(expr);
         if !missing.is_empty() && (rule.alert.is_empty() || !fires_on_partial(expr)) {
             if is_partial {
-                return Err(Trouble::unsure(&warnings));
+                return Err(EvaluationError::unsure(&warnings));
             }
             samples.retain(|sample| !missing.has_site_of(&sample.labels));
         }
@@ -108,7 +108,7 @@ impl Ruler {
             // Alerts stay in memory, and are copied when they are saved and replicated.
             let most = self.parts.env.exec.budget().cache_bytes();
             if bytes > most {
-                return Err(Trouble::Bad(format!(
+                return Err(EvaluationError::Bad(format!(
                     "the {} alerts of the rule would take more than {} KB of memory; shorten its annotations, group by \
                      fewer labels, or raise `memory.budget`",
                     samples.len(),
@@ -120,21 +120,21 @@ impl Ruler {
         let mut context = self.context(is_partial);
         context.partial_for = Some((SITE_LABEL, &missing.sites));
         evaluate_in((group, rule), &mut state.alerts, samples, at, context)
-            .map_err(|error| Trouble::Bad(error.to_string()))?;
+            .map_err(|error| EvaluationError::Bad(error.to_string()))?;
         let lacks_proof = |alert: &&mut Alert| {
             alert.phase == Phase::Firing
                 && alert.kept_since == 0
                 && alert.late_at == 0
-                && alert.proof.to.saturating_add(PROOF_FOR) <= at
+                && alert.proof.to.saturating_add(EVIDENCE_TTL) <= at
         };
-        for alert in state.alerts.values_mut().filter(lacks_proof).take(PROOFS_AT_ONCE) {
+        for alert in state.alerts.values_mut().filter(lacks_proof).take(EVIDENCE_LOOKUPS_MAX) {
             if let Some(proof) = self.proof(&asker, expr, alert, asked_at).await {
                 alert.proof = proof;
             }
         }
         state.remove_repeats(expr, at);
         self.doubt(name, (group, rule), state, expr, at).await;
-        if missing.is_empty() { Ok(Vec::new()) } else { Err(Trouble::unsure(&warnings)) }
+        if missing.is_empty() { Ok(Vec::new()) } else { Err(EvaluationError::unsure(&warnings)) }
     }
 
     pub(super) fn context(&self, is_partial: bool) -> Context<'_> {
@@ -156,12 +156,12 @@ impl Ruler {
         let mut found =
             if state.evaluated_at == 0 { self.doubts(&name.tenant, group, rule) } else { Vec::new() };
         // The warning about missing receivers is logged once, not for each rule.
-        found.retain(|doubt| doubt != NOBODY || !self.complained.swap(true, Ordering::Relaxed));
+        found.retain(|doubt| doubt != NO_RECEIVERS_WARNING || !self.complained.swap(true, Ordering::Relaxed));
         if !state.alerts.is_empty() {
             state.missing.clear();
-        } else if state.missing_at.saturating_add(LOOK_FOR_STREAMS_EVERY) <= at {
+        } else if state.missing_at.saturating_add(STREAM_CHECK_INTERVAL) <= at {
             let asker = QueryContext::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
-            let range = TimeRange { first: at.saturating_sub(STREAMS_LOOKED_BACK), last: at };
+            let range = TimeRange { first: at.saturating_sub(STREAM_CHECK_LOOKBACK), last: at };
             let mut missing = Vec::new();
             for selector in selectors(expr) {
                 missing.extend(self.missing(&asker, selector, range).await);
@@ -184,9 +184,9 @@ impl Ruler {
         asker: &QueryContext,
         expr: &Expr,
         at: i64,
-    ) -> Result<(Vec<Sample>, Vec<String>), Trouble> {
+    ) -> Result<(Vec<Sample>, Vec<String>), EvaluationError> {
         let answer = self.querier(asker).numbers(asker, expr, &Steps::instant(at)).await;
-        let answer = answer.map_err(|error| Trouble::Bad(error.to_string()))?;
+        let answer = answer.map_err(|error| EvaluationError::Bad(error.to_string()))?;
 
         let samples = match answer.value {
             Value::Numbers(QueryValue::Vector(vector)) => {

@@ -64,10 +64,10 @@ impl Ruler {
         }
         if self.remote.is_some() {
             let all = samples.iter().map(|sample| Series::new(sample.series(), sample.value, at));
-            self.send_later(name, all.collect()).await;
+            self.queue_remote_write(name, all.collect()).await;
         }
         let streams = samples.iter().map(|sample| sample.stream(at)).collect();
-        let taken = self.parts.distributor.take_recorded(name.tenant.clone(), streams).await;
+        let taken = self.parts.distributor.ingest_recorded(name.tenant.clone(), streams).await;
         if let Err(error) = taken {
             let group = format!("{};{}", name.namespace, name.group);
             tracing::warn!(group, error = error.to_string(), "failed to store recorded series");
@@ -84,7 +84,7 @@ impl Ruler {
         let ended = alerts_as_series(before).into_keys().filter(|labels| !now.contains_key(labels));
         let ended: Vec<Series> = ended.map(|labels| Series::new(labels, stale(), at)).collect();
         let living = now.iter().map(|(labels, value)| Series::new(labels.clone(), *value, at));
-        self.send_later(name, living.chain(ended).collect()).await;
+        self.queue_remote_write(name, living.chain(ended).collect()).await;
     }
 
     /// Queues staleness markers for the recorded series of a group that have ended. `recorded` has the series of the
@@ -115,11 +115,11 @@ impl Ruler {
         let ended: BTreeSet<&Labels> =
             before.values().flatten().filter(|series| !living.contains(series)).collect();
         let ended = ended.into_iter().map(|labels| Series::new(labels.clone(), stale(), at)).collect();
-        self.send_later(name, ended).await;
+        self.queue_remote_write(name, ended).await;
         self.note(vec![(key, What::Recorded(after))]).await;
     }
 
-    async fn send_later(&self, name: &Name, all: Vec<Series>) {
+    async fn queue_remote_write(&self, name: &Name, all: Vec<Series>) {
         let Some(queue) = self.remote.as_ref().filter(|_| !all.is_empty()) else { return };
         if let Err(error) = queue.add(&self.parts.env.exec, &name.tenant, all).await {
             tracing::warn!(error = format!("{error:#}"), "failed to queue recorded series for remote write");
@@ -153,7 +153,7 @@ mod tests {
     use super::stale;
 
     #[test]
-    fn the_end_of_a_series_keeps_its_bits() {
+    fn the_stale_marker_keeps_its_bit_pattern() {
         assert!(stale().is_nan());
         assert_eq!(stale().to_bits(), 0x7ff0_0000_0000_0002);
     }

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::identity::with_states;
-use super::{HELD_MAX, Ruler, TICK};
+use super::{PEERS_WAIT_MAX, Ruler, TICK};
 use crate::metadata::rules::kept::{Kept, Name};
 
 /// The maximum number of groups that are evaluated concurrently.
@@ -23,9 +23,9 @@ const GROUPS_OF_TENANT: usize = 8;
 
 /// The evaluation slots of each tenant.
 #[derive(Default)]
-struct Places(BTreeMap<String, Arc<Semaphore>>);
+struct TenantSlots(BTreeMap<String, Arc<Semaphore>>);
 
-impl Places {
+impl TenantSlots {
     fn of(&mut self, tenant: &str) -> Arc<Semaphore> {
         let new = || Arc::new(Semaphore::new(GROUPS_OF_TENANT));
         self.0.entry(tenant.to_owned()).or_insert_with(new).clone()
@@ -45,7 +45,7 @@ pub(super) struct Due {
 
 impl Ruler {
     pub(super) async fn begin_rounds(self: Arc<Self>) {
-        let (all, mut places) = (Arc::new(Semaphore::new(GROUPS_AT_ONCE)), Places::default());
+        let (all, mut places) = (Arc::new(Semaphore::new(GROUPS_AT_ONCE)), TenantSlots::default());
         // Dropping this future drops the set, which cancels the evaluations.
         let (mut evaluations, mut held_since) = (JoinSet::new(), None);
         loop {
@@ -54,12 +54,12 @@ impl Ruler {
             let mut due = self.due();
             let mut is_held = false;
             if due.iter().any(|round| round.is_taken_over) {
-                is_held = !self.ask_others().await;
+                is_held = !self.sync_with_peers().await;
                 due = self.due();
             }
             held_since = is_held.then(|| held_since.unwrap_or_else(Instant::now));
             // An evaluation that starts from an outdated state would restart `for` timers and fire resolved alerts again.
-            if held_since.is_some_and(|since| since.elapsed() < HELD_MAX) {
+            if held_since.is_some_and(|since| since.elapsed() < PEERS_WAIT_MAX) {
                 due.retain(|round| !round.is_taken_over);
             }
             for Due { name, at, missed, .. } in due {
@@ -91,7 +91,7 @@ impl Ruler {
         };
         let mut due: Vec<Due> =
             self.parts.alerts.look(|facts| with_states(&groups, facts).filter_map(its_time).collect());
-        due.retain(|due| !lock(&self.evaluating).contains(&due.name) && self.is_mine(&due.name));
+        due.retain(|due| !lock(&self.evaluating).contains(&due.name) && self.is_responsible_for(&due.name));
         due
     }
 }

@@ -14,7 +14,7 @@ use grapevine_querier::sites::warnings::site_of;
 use grapevine_ruler::{Labels, SECOND};
 
 /// How long the absences of a rule that is no longer evaluated are kept, ns.
-const KEPT_FOR: i64 = 86_400 * SECOND;
+const ABSENCE_TTL: i64 = 86_400 * SECOND;
 
 /// What is missing from the result of a rule.
 #[derive(Debug, Default)]
@@ -97,7 +97,7 @@ impl Absences {
     /// Records an evaluation. If sites have returned, returns the time of the first evaluation that missed one of them.
     pub(super) fn update(&self, (tenant, expr): (&str, &str), missing: &Missing, at: i64) -> Option<i64> {
         let (mut all, key) = (lock(&self.0), (tenant.to_owned(), expr.to_owned()));
-        all.retain(|_, absence| at.saturating_sub(absence.evaluated_at) < KEPT_FOR);
+        all.retain(|_, absence| at.saturating_sub(absence.evaluated_at) < ABSENCE_TTL);
         let mut before = all.remove(&key).unwrap_or_default().since;
         let since: BTreeMap<String, i64> =
             missing.sites.iter().map(|site| (site.clone(), before.remove(site).unwrap_or(at))).collect();

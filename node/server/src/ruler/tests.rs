@@ -53,7 +53,7 @@ impl Outbox for Posts {
 
 impl Posts {
     /// The status and the `alertname` label of each notification so far.
-    fn told(&self) -> Vec<(String, String)> {
+    fn notified(&self) -> Vec<(String, String)> {
         let bodies = self.bodies.lock().unwrap();
         let text = |json: &Json| json.as_str().unwrap_or_default().to_owned();
         bodies.iter().map(|body| (text(&body["status"]), text(&body["groupLabels"]["alertname"]))).collect()
@@ -70,7 +70,7 @@ impl super::Ruler {
 
     async fn notify(self: &Arc<Self>) {
         let mut deliveries = JoinSet::new();
-        self.tell_receivers(&mut deliveries, false).await;
+        self.notify_receivers(&mut deliveries, false).await;
         deliveries.join_all().await;
     }
 
@@ -129,15 +129,15 @@ impl Site {
         self.bed.set_clock(now);
         let ruler = &self.bed.node.ruler;
         ruler.end_rules().await;
-        ruler.pass_on_late_lines().await;
+        ruler.publish_late_lines().await;
         for due in ruler.due() {
             // Use `now` instead of the group's own evaluation time, which is somewhere within the minute.
             ruler.evaluate_group(&due.name, now).await;
         }
-        self.tell().await;
+        self.send_notifications().await;
     }
 
-    async fn tell(&self) {
+    async fn send_notifications(&self) {
         self.bed.node.ruler.notify().await;
     }
 
@@ -151,14 +151,14 @@ const FAILED: &str = "- alert: Failed\n  expr: 'sum by (app) (count_over_time({a
                       for: 1m\n  annotations: {summary: '{{ $labels.app }}: {{ $value }}'}\n";
 
 #[tokio::test]
-async fn an_alert_fires_with_its_lines_is_told_once_and_is_resolved() {
+async fn an_alert_fires_with_its_lines_is_notified_once_and_is_resolved() {
     let site = Site::new().await;
     site.rules(FAILED).await;
     for (at, text) in [(3, "failed once"), (2, "fine"), (1, "failed twice")] {
         site.line(NOW - at * SECOND, text).await;
     }
     site.go_to(NOW).await;
-    assert_eq!((&site.rule("Failed").await["state"], site.posts.told().len()), (&json!("pending"), 0));
+    assert_eq!((&site.rule("Failed").await["state"], site.posts.notified().len()), (&json!("pending"), 0));
     site.go_to(NOW + MINUTE).await;
     let rule = site.rule("Failed").await;
     assert_eq!((&rule["state"], &rule["health"]), (&json!("firing"), &json!("ok")), "{rule}");
@@ -169,29 +169,32 @@ async fn an_alert_fires_with_its_lines_is_told_once_and_is_resolved() {
     assert_eq!(lines, ["failed once", "failed twice"]);
     site.go_to(NOW + 2 * MINUTE).await;
     let mut story = vec![("firing".to_owned(), "Failed".to_owned())];
-    assert_eq!(site.posts.told(), story, "and not again");
+    assert_eq!(site.posts.notified(), story, "and not again");
     site.go_to(NOW + 7 * MINUTE).await;
     story.push(("resolved".into(), "Failed".into()));
-    assert_eq!(site.posts.told(), story);
+    assert_eq!(site.posts.notified(), story);
     assert_eq!(site.bed.get("/prometheus/api/v1/alerts", &[]).await["data"], json!({"alerts": []}));
 }
 
 #[tokio::test]
-async fn after_a_restart_an_alert_goes_on_where_it_stood() {
+async fn alert_state_survives_a_restart() {
     let site = Site::new().await;
     site.rules(FAILED).await;
     site.line(NOW - SECOND, "failed").await;
     site.go_to(NOW).await;
     let site = site.restart().await;
     site.go_to(NOW + MINUTE).await;
-    assert_eq!(site.posts.told().len(), 1, "the wait began before the restart");
+    assert_eq!(site.posts.notified().len(), 1, "the wait began before the restart");
     let site = site.restart().await;
     site.go_to(NOW + 2 * MINUTE).await;
-    assert_eq!((site.rule("Failed").await["state"].clone(), site.posts.told().len()), (json!("firing"), 1));
+    assert_eq!(
+        (site.rule("Failed").await["state"].clone(), site.posts.notified().len()),
+        (json!("firing"), 1)
+    );
 }
 
 #[tokio::test]
-async fn an_answer_that_lacks_something_changes_no_alert_and_becomes_one_itself() {
+async fn a_partial_result_changes_no_alert_and_raises_its_own() {
     let site = Site::new().await;
     site.rules(FAILED).await;
     site.line(NOW - SECOND, "failed").await;
@@ -204,22 +207,22 @@ async fn an_answer_that_lacks_something_changes_no_alert_and_becomes_one_itself(
     assert_eq!((&rule["state"], &rule["health"]), (&json!("firing"), &json!("unknown")), "{rule}");
     assert!(rule["lastError"].as_str().unwrap().starts_with("partial result: "), "{rule}");
     site.go_to(NOW + 4 * MINUTE).await;
-    assert_eq!(site.posts.told().len(), 1, "neither fires nor is resolved");
+    assert_eq!(site.posts.notified().len(), 1, "neither fires nor is resolved");
     // By now the line is out of the window, and nothing is missing any more.
     site.go_to(NOW + 9 * MINUTE).await;
     let expected = [("resolved".into(), "Failed".into()), ("firing".into(), "RuleCannotTell".into())];
-    assert_eq!(site.posts.told()[1..], expected);
+    assert_eq!(site.posts.notified()[1..], expected);
 }
 
 #[tokio::test]
-async fn lines_that_come_late_alert_once_under_their_own_time() {
+async fn late_lines_fire_one_alert_with_their_original_time() {
     let site = Site::new().await;
     site.rules(&FAILED.replace("  for: 1m\n", "")).await;
     site.go_to(NOW).await;
     // One line arrives on time. Then an agent sends its backlog: one line of the same alert, and an older one.
     site.line(NOW + 59 * SECOND, "failed in time").await;
     site.go_to(NOW + MINUTE).await;
-    assert_eq!(site.posts.told().len(), 1);
+    assert_eq!(site.posts.notified().len(), 1);
     site.go_to(NOW + 30 * MINUTE).await;
     site.line(NOW + 62 * SECOND, "failed in time as well").await;
     site.line(NOW - 60 * MINUTE, "failed an hour before").await;
@@ -233,28 +236,28 @@ async fn lines_that_come_late_alert_once_under_their_own_time() {
         json!([{"at": "2023-11-14T21:13:20.000Z", "line": "failed an hour before"}])
     );
     let story = ["firing", "resolved", "firing"].map(|status| (status.to_owned(), "Failed".to_owned()));
-    assert_eq!(site.posts.told(), story);
+    assert_eq!(site.posts.notified(), story);
     let site = site.restart().await;
     site.go_to(NOW + 32 * MINUTE).await;
-    assert_eq!(site.posts.told(), story, "and not again");
+    assert_eq!(site.posts.notified(), story, "and not again");
     site.go_to(NOW + 61 * MINUTE).await;
-    assert_eq!(site.posts.told().last().unwrap().0, "resolved");
+    assert_eq!(site.posts.notified().last().unwrap().0, "resolved");
 }
 
 #[tokio::test]
-async fn what_would_have_fired_while_nobody_evaluated_fires_late() {
+async fn an_alert_missed_while_no_node_evaluated_fires_late() {
     let site = Site::new().await;
     site.rules(&FAILED.replace("  for: 1m\n", "")).await;
     site.go_to(NOW).await;
     site.line(NOW + SECOND, "failed, and then the power went").await;
     let site = site.restart().await;
     site.go_to(NOW + 60 * MINUTE).await;
-    assert_eq!(site.posts.told(), [("firing".to_owned(), "Failed".to_owned())]);
+    assert_eq!(site.posts.notified(), [("firing".to_owned(), "Failed".to_owned())]);
     assert_eq!(site.rule("Failed").await["alerts"][0]["labels"]["late"], "2023-11-14T22:14:20.000Z");
 }
 
 #[tokio::test]
-async fn what_would_have_fired_while_nobody_could_tell_fires_late() {
+async fn an_alert_missed_during_incomplete_evaluations_fires_late() {
     let store = Arc::new(InMemory::new());
     let packs = ChunkStore::from_object_store(store.clone(), StoreOptions::default());
     let site = Site::over(tempfile::tempdir().unwrap(), &[], Some(packs)).await;
@@ -270,14 +273,14 @@ async fn what_would_have_fired_while_nobody_could_tell_fires_late() {
         site.go_to(NOW + minute * MINUTE).await;
     }
     let failed = ("firing".to_owned(), "Failed".to_owned());
-    assert!(!site.posts.told().contains(&failed));
+    assert!(!site.posts.notified().contains(&failed));
     store.rename(&away, pack).await.unwrap();
     site.go_to(NOW + 9 * MINUTE).await;
-    assert!(site.posts.told().contains(&failed), "{}", site.rule("Failed").await);
+    assert!(site.posts.notified().contains(&failed), "{}", site.rule("Failed").await);
 }
 
 #[tokio::test]
-async fn a_group_that_is_saved_says_when_it_would_have_fired() {
+async fn saving_a_group_returns_its_backtest() {
     let site = Site::new().await;
     for hours in [1, 2, 30] {
         site.line(NOW - hours * 60 * MINUTE, "failed").await;
@@ -290,12 +293,12 @@ async fn a_group_that_is_saved_says_when_it_would_have_fired() {
 }
 
 #[tokio::test]
-async fn old_lines_of_tenants_with_rules_are_noted_by_stream() {
+async fn late_lines_of_tenants_with_rules_are_recorded_by_stream() {
     let site = Site::new().await;
     let late = &site.bed.node.ruler.late;
     site.line(NOW - MINUTE, "nobody asks").await;
     site.rules(FAILED).await;
-    site.bed.node.ruler.pass_on_late_lines().await;
+    site.bed.node.ruler.publish_late_lines().await;
     assert!(late.take(NOW).is_empty());
     for ago in [2 * 86_400, 600, 60, 1] {
         site.line(NOW - ago * SECOND, "x").await;
@@ -312,18 +315,18 @@ async fn old_lines_of_tenants_with_rules_are_noted_by_stream() {
 }
 
 #[tokio::test]
-async fn who_does_not_answer_is_told_later() {
+async fn a_notification_to_an_unavailable_receiver_is_retried() {
     let site = Site::new().await;
     site.rules(&FAILED.replace("  for: 1m\n", "")).await;
     site.line(NOW - SECOND, "failed").await;
     *site.posts.is_closed.lock().unwrap() = true;
     site.go_to(NOW).await;
-    assert!(site.posts.told().is_empty());
+    assert!(site.posts.notified().is_empty());
     *site.posts.is_closed.lock().unwrap() = false;
     // A restart resets the retry delay and keeps everything else.
     let site = site.restart().await;
     site.go_to(NOW + MINUTE).await;
-    assert_eq!(site.posts.told().len(), 1);
+    assert_eq!(site.posts.notified().len(), 1);
 }
 
 fn at_once() -> String {
@@ -331,7 +334,7 @@ fn at_once() -> String {
 }
 
 fn statuses(site: &Site) -> Vec<String> {
-    site.posts.told().into_iter().map(|(status, _)| status).collect()
+    site.posts.notified().into_iter().map(|(status, _)| status).collect()
 }
 
 #[tokio::test]
@@ -382,7 +385,7 @@ async fn a_partial_result_fires_a_threshold_but_not_a_ratio() {
     site.bed.lose_packs();
     site.line(NOW - SECOND, "failed").await;
     site.go_to(NOW).await;
-    assert_eq!(site.posts.told(), [("firing".to_owned(), "Failed".to_owned())]);
+    assert_eq!(site.posts.notified(), [("firing".to_owned(), "Failed".to_owned())]);
     assert_eq!(site.rule("Ratio").await["health"], "unknown");
 }
 
@@ -492,7 +495,7 @@ async fn alertmanager_outage(restarts: bool) {
         // The second pass stores the result of the first one's request.
         for _ in 0..2 {
             let mut tasks = JoinSet::new();
-            ruler.tell_alertmanagers(&mut tasks);
+            ruler.notify_alertmanagers(&mut tasks);
             tasks.join_all().await;
         }
         if restarts {
@@ -505,7 +508,7 @@ async fn alertmanager_outage(restarts: bool) {
 }
 
 #[tokio::test]
-async fn recorded_series_are_asked_for_by_name_and_counted_by_nobody_else() {
+async fn recorded_series_are_queried_by_name_and_excluded_from_other_queries() {
     let site = Site::new().await;
     site.rules(
         "- record: app:lines:count\n  expr: 'sum by (app) (count_over_time({job=~\".+\"}[5m]))'\n\
@@ -530,7 +533,7 @@ async fn recorded_series_are_asked_for_by_name_and_counted_by_nobody_else() {
 }
 
 #[tokio::test]
-async fn silences_are_kept_by_alertmanagers_api_and_hold() {
+async fn silences_are_managed_through_the_alertmanager_api_and_suppress_notifications() {
     let site = Site::new().await;
     site.rules(&FAILED.replace("  for: 1m\n", "")).await;
     let silence = json!({
@@ -545,12 +548,12 @@ async fn silences_are_kept_by_alertmanagers_api_and_hold() {
     site.go_to(NOW).await;
     let site = site.restart().await;
     site.go_to(NOW + MINUTE).await;
-    assert!(site.posts.told().is_empty());
+    assert!(site.posts.notified().is_empty());
     assert_eq!(site.bed.get(&format!("{root}/silences"), &[]).await[0]["status"]["state"], "active");
     let (status, _) = site.bed.call("DELETE", &format!("{root}/silence/{id}"), None).await;
     assert_eq!(status.as_u16(), 200);
     site.go_to(NOW + 2 * MINUTE).await;
-    assert_eq!(site.posts.told().len(), 1);
+    assert_eq!(site.posts.notified().len(), 1);
 }
 
 #[tokio::test]
@@ -566,14 +569,14 @@ async fn an_invalid_receivers_file_is_a_problem_until_it_is_corrected() {
 }
 
 #[tokio::test]
-async fn what_fires_is_resolved_when_its_rule_or_group_is_no_more() {
+async fn firing_alerts_are_resolved_when_their_rule_or_group_is_removed() {
     let site = Site::new().await;
     let rule = FAILED.replace("  for: 1m\n", "");
     site.rules(&(rule.clone() + &rule.replace("Failed", "Other"))).await;
     site.line(NOW - SECOND, "failed").await;
     site.go_to(NOW).await;
     let story = |site: &Site| {
-        let mut story = site.posts.told();
+        let mut story = site.posts.notified();
         story.sort();
         story.iter().map(|(status, name)| format!("{status} {name}")).collect::<Vec<_>>()
     };
@@ -593,7 +596,7 @@ async fn what_fires_is_resolved_when_its_rule_or_group_is_no_more() {
 }
 
 #[tokio::test]
-async fn a_rule_with_more_series_than_its_tenant_may_have_says_so_and_changes_nothing() {
+async fn a_rule_above_the_series_limit_reports_an_error_and_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let site = Site::over(dir, &[("limits.max_query_series", "2")], None).await;
     site.rules(
@@ -618,7 +621,7 @@ async fn a_rule_with_more_series_than_its_tenant_may_have_says_so_and_changes_no
 #[derive(Debug)]
 struct Waiting {
     memory: InMemory,
-    may_answer: Semaphore,
+    may_respond: Semaphore,
 }
 
 impl fmt::Display for Waiting {
@@ -642,7 +645,7 @@ impl ObjectStore for Waiting {
     }
 
     async fn get_opts(&self, from: &Path, options: GetOptions) -> Result<GetResult> {
-        let _turn = self.may_answer.acquire().await;
+        let _turn = self.may_respond.acquire().await;
         self.memory.get_opts(from, options).await
     }
 
@@ -664,8 +667,8 @@ impl ObjectStore for Waiting {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rule_that_takes_long_keeps_no_other_from_being_told_of() {
-    let waiting = Arc::new(Waiting { memory: InMemory::new(), may_answer: Semaphore::new(1000) });
+async fn a_slow_rule_does_not_delay_the_notifications_of_other_rules() {
+    let waiting = Arc::new(Waiting { memory: InMemory::new(), may_respond: Semaphore::new(1000) });
     let store = ChunkStore::from_object_store(waiting.clone(), StoreOptions::default());
     let site = Site::over(tempfile::tempdir().unwrap(), &[], Some(store)).await;
     let quick = FAILED.replace("  for: 1m\n", "");
@@ -674,20 +677,20 @@ async fn a_rule_that_takes_long_keeps_no_other_from_being_told_of() {
     site.rules(&(slow + &quick)).await;
     site.bed.push(&[(&[("app", "old")], NOW - SECOND, "failed".into(), Vec::new())]).await;
     site.bed.flush().await;
-    waiting.may_answer.forget_permits(1000);
+    waiting.may_respond.forget_permits(1000);
     site.line(NOW - SECOND, "failed").await;
     let ruler = site.bed.node.ruler.clone();
     let name = ruler.due().pop().unwrap().name;
     let evaluation = tokio::spawn(async move { ruler.evaluate_group(&name, NOW).await });
-    let names = || site.posts.told().into_iter().map(|(_, name)| name).collect::<Vec<_>>();
+    let names = || site.posts.notified().into_iter().map(|(_, name)| name).collect::<Vec<_>>();
     while names().is_empty() {
-        site.tell().await;
+        site.send_notifications().await;
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     assert!(names() == ["Failed"] && !evaluation.is_finished());
-    waiting.may_answer.add_permits(1000);
+    waiting.may_respond.add_permits(1000);
     evaluation.await.unwrap();
-    site.tell().await;
+    site.send_notifications().await;
     assert_eq!(names(), ["Failed", "Slow"]);
 }
 

@@ -150,7 +150,7 @@ async fn each_tenant_has_its_own_limits_and_verdicts_refer_to_the_decoded_entrie
     let streams = [stream("x", &texts[..4]), stream("y", &texts[4..])];
     let decode =
         move |context: &Context<'_>| Ok((lines::batch(&streams, context.naming(), context.cache)?, ()));
-    let receipt = bed.bed.node.distributor.take_records("a".into(), decode).await.unwrap();
+    let receipt = bed.bed.node.distributor.ingest_records("a".into(), decode).await.unwrap();
     let (ok, invalid) = (Verdict::Accepted, Verdict::Invalid);
     assert_eq!(receipt.verdicts, [invalid, ok, Verdict::RateLimited, ok, invalid, ok, invalid, invalid, ok]);
     assert_eq!(receipt.error.unwrap().code, ErrorCode::RateLimited);
@@ -199,7 +199,7 @@ async fn recorded_samples_do_not_pass_the_pipeline() {
     let bed = Bed::new("pipeline_stages: [drop: {expression: .}]", &[]).await;
     let distributor = &bed.bed.node.distributor;
     distributor.take("fake".into(), vec![stream("x", &["received"])]).await.unwrap();
-    distributor.take_recorded("fake".into(), vec![stream("x", &["recorded"])]).await.unwrap();
+    distributor.ingest_recorded("fake".into(), vec![stream("x", &["recorded"])]).await.unwrap();
     assert_eq!(bed.lines("fake").await, ["recorded"]);
 }
 
@@ -247,7 +247,7 @@ async fn a_broken_file_keeps_the_previous_pipeline_and_is_a_problem_until_it_is_
 }
 
 #[test]
-fn a_file_that_would_not_do_what_was_meant_is_an_error() {
+fn a_misconfigured_pipeline_file_is_an_error() {
     for (text, expected) in [
         ("pipeline_stages:", "needs a list `pipeline_stages`"),
         ("- mask: {patterns: email}", "needs a list `pipeline_stages`"),

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn queries_are_known_by_their_text_and_kind() {
+    fn blocked_queries_match_by_text_and_kind() {
         for (text, expected) in [
             (r#"{pattern = ' {a="b"}'}"#, [true, false, false]),
             ("{pattern = '=.b', regex = true}", [true, true, true]),
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn queries_are_known_by_lokis_hash() {
+    fn blocked_queries_match_by_lokis_hash() {
         // The hash and its query are those of Loki's documentation.
         let query = r#"{stream="stdout",pod="loki-canary-9w49x"}"#;
         assert_eq!(fnv1(query), 2_943_214_005);
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn queries_are_known_by_what_the_client_calls_itself() {
+    fn blocked_queries_match_by_query_tags() {
         let blocked = blocked("{tags = {Source = 'Grafana', user = 'x'}}");
         for (tags, expected) in [
             ("source=grafana,user=X", true),

@@ -93,7 +93,7 @@ mod tests {
     use crate::config::limits::Limits;
 
     #[test]
-    fn what_is_said_not_to_be_here_is_not() {
+    fn limits_listed_as_unsupported_are_not_settings() {
         let keys = Limits::table().keys;
         for name in REASONS.iter().flat_map(|(_, names)| *names) {
             assert!(keys.iter().all(|key| key.name != *name), "{name}");

@@ -323,11 +323,11 @@ impl Limits {
 
 /// The limits of every tenant: those of `[limits]`, and those of tenants with limits of their own.
 #[derive(Debug, Default)]
-pub struct TenantLimits(Latest<Book>);
+pub struct TenantLimits(Latest<LimitsByTenant>);
 
 /// What holds for whom.
 #[derive(Clone, Debug, Default)]
-struct Book {
+struct LimitsByTenant {
     everyone: Arc<Limits>,
     own: BTreeMap<String, Arc<Limits>>,
 }
@@ -336,7 +336,7 @@ impl TenantLimits {
     /// Puts defaults and overrides together.
     pub fn new(everyone: Limits, own: impl IntoIterator<Item = (String, Limits)>) -> Self {
         let own = own.into_iter().map(|(tenant, limits)| (tenant, Arc::new(limits))).collect();
-        TenantLimits(Latest::from(Book { everyone: Arc::new(everyone), own }))
+        TenantLimits(Latest::from(LimitsByTenant { everyone: Arc::new(everyone), own }))
     }
 
     /// Lets others hold from now on, for all who have these.
@@ -344,7 +344,7 @@ impl TenantLimits {
     /// # Errors
     /// That was done too often.
     pub fn replace(&self, limits: &TenantLimits) -> Result<(), TooOften> {
-        let mut book = Book::clone(&limits.0);
+        let mut book = LimitsByTenant::clone(&limits.0);
         // Unchanged limits share the existing allocation.
         for (tenant, limits) in &mut book.own {
             if let Some(known) = self.0.own.get(tenant).filter(|known| *known == limits) {
@@ -356,7 +356,7 @@ impl TenantLimits {
 
     /// The limits of a tenant.
     pub fn of(&self, tenant: &str) -> &Arc<Limits> {
-        let book: &Book = &self.0;
+        let book: &LimitsByTenant = &self.0;
         book.own.get(tenant).unwrap_or(&book.everyone)
     }
 
@@ -378,7 +378,7 @@ impl TenantLimits {
 
 impl Clone for TenantLimits {
     fn clone(&self) -> Self {
-        TenantLimits(Latest::from(Book::clone(&self.0)))
+        TenantLimits(Latest::from(LimitsByTenant::clone(&self.0)))
     }
 }
 
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn overrides_go_key_by_key() {
+    fn overrides_apply_per_key() {
         let everyone = written("max_line_size = '1MB'\nquery_timeout = '5m'").over(&Limits::default());
         let own = written("query_timeout = '10s'").over(&everyone);
         assert_eq!((own.max_line_size, own.query_timeout), (ByteSize::mib(1), Period::seconds(10)));
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_lokis_but_for_old_samples() {
+    fn defaults_match_loki_except_for_old_samples() {
         let limits = Limits::default();
         assert!(!limits.reject_old_samples);
         assert_eq!(limits.max_line_size.bytes(), 262_144);
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn senseless_values_are_refused() {
+    fn invalid_values_are_rejected() {
         for (text, key) in [
             ("ingestion_rate_mb = -1.0", "ingestion_rate_mb"),
             ("ingestion_burst_size_mb = 0.0", "ingestion_burst_size_mb"),

@@ -242,14 +242,14 @@ mod tests {
     }
 
     #[test]
-    fn defaults_can_be_left_out() {
+    fn default_labels_can_be_disabled() {
         assert_eq!(OtlpConfig::default().resource("service.name"), Action::IndexLabel);
         let config = config("resource_attributes.ignore_defaults = true").unwrap();
         assert_eq!(config.resource("service.name"), Action::StructuredMetadata);
     }
 
     #[test]
-    fn senseless_rules_are_refused() {
+    fn invalid_rules_are_rejected() {
         for (text, part) in [
             ("log_attributes = [{ action = 'drop' }]", "either `attributes` or `regex`"),
             ("log_attributes = [{ attributes = ['a'], regex = 'b' }]", "both `attributes` and `regex`"),

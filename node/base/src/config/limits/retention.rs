@@ -29,14 +29,14 @@ pub struct BadSelector {
 /// The rules of all tenants.
 #[derive(Debug, Default)]
 pub struct Retention {
-    book: Latest<Book>,
+    by_tenant: Latest<RulesByTenant>,
     /// Its confirmed time limits every `now` that is passed in.
     clock: Option<Arc<dyn WallClock>>,
 }
 
 /// Which rules are whose.
 #[derive(Clone, Debug, Default)]
-struct Book {
+struct RulesByTenant {
     everyone: Rules,
     own: BTreeMap<String, Rules>,
 }
@@ -65,8 +65,9 @@ impl Retention {
     /// A selector is invalid.
     pub fn new(limits: &TenantLimits) -> Result<Self, BadSelector> {
         let own = limits.with_internal().map(|(tenant, limits)| Ok((tenant.to_owned(), Rules::new(limits)?)));
-        let book = Book { everyone: Rules::new(limits.everyone())?, own: own.collect::<Result<_, _>>()? };
-        Ok(Retention { book: Latest::from(book), clock: None })
+        let by_tenant =
+            RulesByTenant { everyone: Rules::new(limits.everyone())?, own: own.collect::<Result<_, _>>()? };
+        Ok(Retention { by_tenant: Latest::from(by_tenant), clock: None })
     }
 
     /// Lets nothing expire that has not expired by the confirmed time of `clock`.
@@ -79,7 +80,7 @@ impl Retention {
     #[doc(hidden)]
     pub fn is_configured(&self) -> bool {
         let is_limited = |(tenant, rules): (&String, &Rules)| tenant != AUDIT_TENANT && rules.is_limited();
-        self.book.everyone.is_limited() || self.book.own.iter().any(is_limited)
+        self.by_tenant.everyone.is_limited() || self.by_tenant.own.iter().any(is_limited)
     }
 
     /// Lets other rules hold from now on, for all who have these.
@@ -87,7 +88,7 @@ impl Retention {
     /// # Errors
     /// That was done too often.
     pub fn replace(&self, retention: &Retention) -> Result<(), TooOften> {
-        self.book.replace(Book::clone(&retention.book))
+        self.by_tenant.replace(RulesByTenant::clone(&retention.by_tenant))
     }
 
     /// Whether what a stream holds of a day is to be gone at `now`.
@@ -123,8 +124,8 @@ impl Retention {
     }
 
     fn of(&self, tenant: &str) -> &Rules {
-        let book: &Book = &self.book;
-        book.own.get(tenant).unwrap_or(&book.everyone)
+        let by_tenant: &RulesByTenant = &self.by_tenant;
+        by_tenant.own.get(tenant).unwrap_or(&by_tenant.everyone)
     }
 }
 
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rule_of_highest_priority_decides_and_days_go_as_a_whole() {
+    fn the_highest_priority_rule_wins_and_days_expire_whole() {
         let everyone =
             limits(7, &[(r#"{app=~"a.*"}"#, 1, 3), (r#"{app="ab"}"#, 2, 30), (r#"{app="ab"}"#, 2, 40)]);
         let retention =
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_in_is_what_has_not_expired() {
+    fn ingestion_accepts_exactly_the_entries_that_have_not_expired() {
         let retention = Retention::new(&TenantLimits::new(limits(3, &[]), [])).unwrap();
         let labels = Labels::new([("app", "a")]);
         for now in [0, 1, 86_399_999_999_999].map(|offset| Day(TODAY).timestamps().start() + offset) {
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_selector_that_is_none_is_named() {
+    fn an_invalid_selector_is_named_in_the_error() {
         for selector in ["{", "{a=~\"(\"}", "{a=\"b\"} |= \"c\""] {
             let error = Retention::new(&TenantLimits::new(limits(1, &[(selector, 0, 1)]), [])).unwrap_err();
             assert_eq!(error.selector, selector);

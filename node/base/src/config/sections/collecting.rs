@@ -99,7 +99,7 @@ mod tests {
     use crate::config::units::ByteSize;
 
     #[test]
-    fn an_address_that_is_none_and_lengths_out_of_bounds_are_refused() {
+    fn invalid_addresses_and_out_of_range_lengths_are_rejected() {
         let syslog = |address: &str, length| Syslog {
             listen_address: address.into(),
             max_message_length: ByteSize(length),

@@ -102,7 +102,7 @@ mod tests {
     use super::{Http, WITHOUT_AUTH};
 
     #[test]
-    fn only_this_machine_is_let_in_without_a_word() {
+    fn only_loopback_may_be_served_without_authentication_or_an_explicit_opt_out() {
         let silent = Http::default();
         let said = Http { without_auth: WITHOUT_AUTH.into(), ..Http::default() };
         let users = Http { users: "users.toml".into(), ..Http::default() };

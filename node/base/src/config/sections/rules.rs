@@ -131,7 +131,7 @@ mod tests {
     use super::Rules;
 
     #[test]
-    fn addresses_are_checked_and_not_repeated() {
+    fn urls_are_validated_without_being_revealed() {
         let rules = |url: &str| Rules { alertmanager_url: url.into(), ..Rules::default() };
         assert_eq!(rules("http://a:1, http://b:2/x").alertmanagers().unwrap().len(), 2);
         assert!(rules("").alertmanagers().unwrap().is_empty());

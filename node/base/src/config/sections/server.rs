@@ -212,20 +212,20 @@ impl Secret {
         &self.0
     }
 
-    fn shown(&self) -> &'static str {
+    fn redacted(&self) -> &'static str {
         if self.0.is_empty() { "" } else { "<secret>" }
     }
 }
 
 impl std::fmt::Debug for Secret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{:?}", self.shown())
+        write!(f, "{:?}", self.redacted())
     }
 }
 
 impl Serialize for Secret {
     fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(self.shown())
+        to.serialize_str(self.redacted())
     }
 }
 
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn chunk_stores_are_told_apart() {
+    fn the_kind_of_chunk_store_is_detected() {
         let s3 = |bucket: &str, prefix: &str| {
             Some(ChunkStore::S3 { bucket: bucket.to_owned(), prefix: prefix.to_owned() })
         };

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use super::{Admission, Background, Budget, Busy, Gauges, current, hold};
 
 const MB: usize = 1 << 20;
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Queries get 112 MB, and one query 96 MB.
 fn budget() -> Arc<Budget> {
@@ -21,7 +21,7 @@ fn budget() -> Arc<Budget> {
 }
 
 fn admission(arrived: i64, is_subquery: bool) -> Admission {
-    Admission { arrived, deadline: Instant::now() + PATIENCE, is_subquery }
+    Admission { arrived, deadline: Instant::now() + TIMEOUT, is_subquery }
 }
 
 /// Uses one more MB at each turn. Returns whether it got all of them.
@@ -88,7 +88,7 @@ async fn a_stream_of_light_queries_does_not_starve_a_heavy_query() {
         }
     };
     let heavy = async {
-        let result = timeout(PATIENCE / 2, query(&budget, 0, 90)).await;
+        let result = timeout(TIMEOUT / 2, query(&budget, 0, 90)).await;
         is_done.set(true);
         result
     };

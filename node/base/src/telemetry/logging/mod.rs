@@ -17,10 +17,10 @@ use crate::config::sections::server::{Log, LogFormat};
 use crate::telemetry::metrics::{LevelLabel, Metrics};
 
 /// Replaces the active filter, and returns whether that succeeded.
-type Change = Box<dyn Fn(EnvFilter) -> bool + Send + Sync>;
+type FilterSetter = Box<dyn Fn(EnvFilter) -> bool + Send + Sync>;
 
 /// A process has one logger and one log level.
-static CHANGE: OnceLock<Change> = OnceLock::new();
+static FILTER_SETTER: OnceLock<FilterSetter> = OnceLock::new();
 static LEVEL: Mutex<Option<String>> = Mutex::new(None);
 
 const POISON: &str = "no one panics with the level locked";
@@ -95,13 +95,13 @@ pub fn start(log: &Log) -> anyhow::Result<()> {
             let builder = builder.with_ansi(std::io::stderr().is_terminal()).with_filter_reloading();
             let handle = builder.reload_handle();
             builder.finish().with(Count).init();
-            keep(Box::new(move |filter| handle.reload(filter).is_ok()));
+            store_filter_setter(Box::new(move |filter| handle.reload(filter).is_ok()));
         }
         LogFormat::Json => {
             let builder = builder.json().with_filter_reloading();
             let handle = builder.reload_handle();
             builder.finish().with(Count).init();
-            keep(Box::new(move |filter| handle.reload(filter).is_ok()));
+            store_filter_setter(Box::new(move |filter| handle.reload(filter).is_ok()));
         }
     }
     *LEVEL.lock().expect(POISON) = Some(level.to_owned());
@@ -111,9 +111,9 @@ pub fn start(log: &Log) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn keep(change: Change) {
+fn store_filter_setter(change: FilterSetter) {
     // `init` rejects a second logger before this point.
-    let _ = CHANGE.set(change);
+    let _ = FILTER_SETTER.set(change);
 }
 
 /// The current log level, or `None` if logging was not started.
@@ -129,7 +129,7 @@ pub fn is_level(level: &str) -> bool {
 /// Changes the log level until the process exits. Returns whether that succeeded.
 pub fn set_level(level: &str) -> bool {
     let Some(filter) = filter(level) else { return false };
-    let changed = CHANGE.get().is_some_and(|change| change(filter));
+    let changed = FILTER_SETTER.get().is_some_and(|change| change(filter));
     if changed {
         *LEVEL.lock().expect(POISON) = Some(level.to_owned());
     }

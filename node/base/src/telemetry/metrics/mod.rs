@@ -513,7 +513,7 @@ mod tests {
 
     /// What packages bring for Prometheus and Grafana.
     #[test]
-    fn the_alerts_and_the_dashboard_ask_for_metrics_that_there_are() {
+    fn the_alerts_and_the_dashboard_use_only_existing_metrics() {
         let alerts = include_str!("../../../../../scripts/packages/alerts.yml");
         let dashboard = include_str!("../../../../../scripts/packages/dashboard.json");
         serde_json::from_str::<serde_json::Value>(dashboard).unwrap();

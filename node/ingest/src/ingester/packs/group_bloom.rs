@@ -12,12 +12,12 @@ use grapevine_storage::skip_index::{GroupBloomFilter, group_bloom_filters};
 use super::spool::Spool;
 
 /// The minimum number of chunks without their own Bloom filter. With fewer, group filters do not speed up a search.
-pub const QUIET_CHUNKS_MIN: usize = 1024;
+pub const LOW_VOLUME_CHUNKS_MIN: usize = 1024;
 
 /// Builds the group Bloom filters of a pack in the spool.
 pub fn filters(spool: &Spool, object_key: &str, summary: &PackSummary) -> Vec<GroupBloomFilter> {
     let quiet = summary.directory.chunks().filter(|chunk| chunk.filter.is_none()).count();
-    if quiet < QUIET_CHUNKS_MIN {
+    if quiet < LOW_VOLUME_CHUNKS_MIN {
         return Vec::new();
     }
     let make = || {

@@ -47,7 +47,7 @@ mod tests {
     use super::PackName;
 
     #[test]
-    fn only_what_a_node_names_is_a_pack() {
+    fn only_valid_pack_names_are_parsed() {
         let hash = format!("{:032x}", 77);
         let key = format!("ten.ant/2026-11-23/0000-ffff/{hash}.gz");
         let day: Day = "2026-11-23".parse().unwrap();
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_says_between_which_tokens_the_streams_of_a_pack_lie() {
+    fn a_pack_name_encodes_the_token_range_of_its_streams() {
         let span = |tokens: &str| {
             let key = format!("t/2026-11-26/{tokens}/{:032x}.gz", 77);
             PackName::parse(&key).unwrap().span()

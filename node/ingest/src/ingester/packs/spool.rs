@@ -41,7 +41,7 @@ pub struct Spool {
 /// What a pack is written to.
 type Output = BufWriter<File>;
 /// The result of writing a pack.
-type Written = Result<(PackSummary, Output), SpoolError>;
+type WriteResult = Result<(PackSummary, Output), SpoolError>;
 
 /// One stream's chunks, in order of arrival; they may overlap in time.
 #[derive(Debug)]
@@ -213,7 +213,7 @@ impl Spool {
         &self,
         tenant: &str,
         day: Day,
-        write: impl FnOnce(Output) -> Written,
+        write: impl FnOnce(Output) -> WriteResult,
     ) -> Result<PackSummary, SpoolError> {
         let temporary = self.temporary();
         let written = self.write_to(&temporary, tenant, day, write);
@@ -229,7 +229,7 @@ impl Spool {
         temporary: &Path,
         tenant: &str,
         day: Day,
-        write: impl FnOnce(Output) -> Written,
+        write: impl FnOnce(Output) -> WriteResult,
     ) -> Result<PackSummary, SpoolError> {
         let fail = |action| move |source| SpoolError::Io { action, path: temporary.to_owned(), source };
         let file = File::create(temporary).map_err(fail("create"))?;

@@ -22,7 +22,8 @@ use crate::ingester::duty::Duty;
 
 /// How long to wait before retrying a failed upload, in addition to the store's own retries. New packs do not
 /// end that wait. The spool is also checked periodically when nothing has failed.
-const RHYTHM: Rhythm = Rhythm { every: Duration::from_secs(3600), after_failure: Duration::from_secs(5) };
+const RETRY_SCHEDULE: Rhythm =
+    Rhythm { every: Duration::from_secs(3600), after_failure: Duration::from_secs(5) };
 
 /// The index and the storage locations of packs.
 #[derive(Clone, Debug)]
@@ -92,7 +93,7 @@ impl Uploader {
 
     /// Uploads packs until the future is dropped.
     pub async fn run(&self) {
-        self.worker.keep(RHYTHM, || async { self.ship_in_turn().await.map(drop) }).await;
+        self.worker.keep(RETRY_SCHEDULE, || async { self.upload_in_order().await.map(drop) }).await;
     }
 
     /// Uploads all pending packs.
@@ -104,19 +105,19 @@ impl Uploader {
             !self.worker.is_paused(),
             "uploads are paused; resume them with `grapevine workers resume ship`"
         );
-        let ship = async {
-            let damaged = self.ship_in_turn().await?;
+        let upload_pack = async {
+            let damaged = self.upload_in_order().await?;
             ensure!(
                 damaged == 0,
                 "damaged packs that were not uploaded: {damaged}; `grapevine damage` lists them"
             );
             Ok(())
         };
-        self.worker.round(ship).await.map_err(anyhow::Error::msg)
+        self.worker.round(upload_pack).await.map_err(anyhow::Error::msg)
     }
 
     /// Returns the number of damaged packs that stay in the spool.
-    async fn ship_in_turn(&self) -> anyhow::Result<usize> {
+    async fn upload_in_order(&self) -> anyhow::Result<usize> {
         let _one_at_a_time = self.shipping.lock().await;
         // Uploading to a remote store frees this disk, but a directory store may be on the same disk.
         let fills = self.disk.watermark() >= Watermark::ReadOnly && self.store.is_directory();
@@ -138,7 +139,7 @@ impl Uploader {
                 return Ok(damaged);
             }
             let bytes = record.bytes;
-            match self.ship(day, id, record).await {
+            match self.upload_pack(day, id, record).await {
                 Ok(is_done) => damaged += usize::from(!is_done),
                 Err(error) => {
                     self.metrics.store_errors.inc();
@@ -168,7 +169,7 @@ impl Uploader {
     }
 
     /// Uploads a pack. Returns false if it is damaged: it must not overwrite an intact object, nor block other uploads.
-    async fn ship(&self, day: Day, id: PackId, record: PackRecord) -> anyhow::Result<bool> {
+    async fn upload_pack(&self, day: Day, id: PackId, record: PackRecord) -> anyhow::Result<bool> {
         let day_of_pack = day;
         let (key, path) = (&record.object_key, self.spool.path(&record.object_key));
         let is_stored = match verify_file(&self.exec, path.clone(), id.0, None).await {

@@ -63,7 +63,7 @@ mod tests {
     use super::take;
 
     #[test]
-    fn a_buffer_has_the_length_asked_for_whatever_was_in_it_before() {
+    fn a_reused_buffer_has_the_requested_length() {
         for len in [0, 10, 3, 7, 5000, 1] {
             let mut buffer = take(len);
             assert_eq!(buffer.len(), len);

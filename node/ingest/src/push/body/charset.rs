@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_charset_counts_where_the_text_bears_it_out() {
+    fn a_declared_charset_applies_only_if_the_body_is_not_utf8() {
         let (latin, cyrillic) = (WINDOWS_1252.encode("{\"ü\"}").0, KOI8_R.encode("{\"Нет\"}").0);
         check(&latin, "application/json; charset=ISO-8859-1", "{\"ü\"}");
         check(&cyrillic, "application/json; x=y; Charset=\"koi8-r\"", "{\"Нет\"}");
@@ -85,14 +85,14 @@ mod tests {
     }
 
     #[test]
-    fn a_body_that_would_grow_too_much_is_refused() {
+    fn a_body_that_would_grow_too_much_is_rejected() {
         let body = utf16(&"x".repeat(FOREIGN_BYTES_MAX / 2 + 1), u16::to_le_bytes);
         assert_eq!(utf8(body.into(), None).unwrap_err().code.status(), 413);
     }
 
     proptest! {
         #[test]
-        fn json_is_the_same_in_either_order_of_utf_16(text in "\\{\"[a-zäЖ漢😀]{0,20}\"\\}", mark in any::<bool>()) {
+        fn utf16_json_is_decoded_in_both_byte_orders(text in "\\{\"[a-zäЖ漢😀]{0,20}\"\\}", mark in any::<bool>()) {
             let text = format!("{}{text}", if mark { "\u{feff}" } else { "" });
             for order in [u16::to_le_bytes, u16::to_be_bytes] {
                 let read = utf8(utf16(&text, order).into(), Some("application/json")).unwrap();

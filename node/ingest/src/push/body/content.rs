@@ -140,15 +140,15 @@ fn parameters_are_valid(mut rest: &str) -> bool {
 /// # Errors
 /// The body exceeds a limit before or after decompression, or its compression does not match the headers.
 pub fn unpack(body: &Bytes, encoding: Encoding, format: Format) -> Result<Bytes, PushError> {
-    check_packed(body)?;
+    check_compressed_size(body)?;
     match (encoding, format) {
-        (Encoding::Plain, Format::Json) => unnamed(body),
+        (Encoding::Plain, Format::Json) => decompress_undeclared(body),
         (Encoding::Plain, Format::Protobuf) => snappy_block(body).or_else(|error| {
             if error.code != ErrorCode::Invalid {
                 return Err(error);
             }
             if let Some(packing) = Codec::of(body) {
-                return unpack_as(packing, body);
+                return decompress_as(packing, body);
             }
             match body.trim_ascii_start().starts_with(b"{") {
                 // `curl -d` sends a form content type by default.
@@ -158,16 +158,16 @@ pub fn unpack(body: &Bytes, encoding: Encoding, format: Format) -> Result<Bytes,
                 false => Err(error),
             }
         }),
-        (Encoding::Gzip, _) => unpack_as(Codec::Gzip, body),
+        (Encoding::Gzip, _) => decompress_as(Codec::Gzip, body),
         (Encoding::Deflate, _) => deflate(body),
-        (Encoding::Other(packing), _) => unpack_as(packing, body),
+        (Encoding::Other(packing), _) => decompress_as(packing, body),
     }
 }
 
 /// Decompresses a body that is compressed without a header that says so, as from `curl --data-binary @push.json.gz`.
 /// Neither JSON nor an OTLP request starts with the magic bytes of a codec.
-pub(crate) fn unnamed(body: &Bytes) -> Result<Bytes, PushError> {
-    Codec::of(body).map_or_else(|| Ok(body.clone()), |packing| unpack_as(packing, body))
+pub(crate) fn decompress_undeclared(body: &Bytes) -> Result<Bytes, PushError> {
+    Codec::of(body).map_or_else(|| Ok(body.clone()), |packing| decompress_as(packing, body))
 }
 
 /// Decompresses a raw Snappy block.
@@ -176,7 +176,7 @@ pub(crate) fn snappy_block(body: &[u8]) -> Result<Bytes, PushError> {
 }
 
 /// Decompresses a body with a known codec.
-pub(crate) fn unpack_as(packing: Codec, body: &[u8]) -> Result<Bytes, PushError> {
+pub(crate) fn decompress_as(packing: Codec, body: &[u8]) -> Result<Bytes, PushError> {
     let damaged = |error| PushError::invalid(format!("{packing}: {error}"));
     bounded(packing.unpack(body, BODY_WINDOW_KIB).map_err(damaged)?, &packing.to_string())
 }
@@ -187,7 +187,7 @@ pub(crate) fn deflate(body: &[u8]) -> Result<Bytes, PushError> {
     let bare = bounded(flate2::read::DeflateDecoder::new(body), "flate");
     match bare {
         Err(error) if error.code == ErrorCode::Invalid => {
-            unpack_as(Codec::Zlib, body).map_err(|zlib| match zlib.code {
+            decompress_as(Codec::Zlib, body).map_err(|zlib| match zlib.code {
                 ErrorCode::Invalid => error,
                 _ => zlib,
             })
@@ -200,7 +200,7 @@ pub(crate) fn deflate(body: &[u8]) -> Result<Bytes, PushError> {
 ///
 /// # Errors
 /// The body is too large.
-pub(crate) fn check_packed(body: &[u8]) -> Result<(), PushError> {
+pub(crate) fn check_compressed_size(body: &[u8]) -> Result<(), PushError> {
     if body.len() > PACKED_BYTES_MAX {
         return Err(PushError::too_large(body.len() as u64, PACKED_BYTES_MAX as u64));
     }
@@ -231,12 +231,12 @@ fn bounded(mut reader: impl Read, what: &str) -> Result<Bytes, PushError> {
 }
 
 /// Decompresses a WAL payload.
-pub(crate) fn unpack_snappy(packed: &[u8]) -> Result<Bytes, PushError> {
+pub(crate) fn decompress_snappy(packed: &[u8]) -> Result<Bytes, PushError> {
     snappy(packed, WAL_BYTES_MAX)
 }
 
 /// Compresses text, which must be far below Snappy's limit of 4 GiB.
-pub(crate) fn pack_snappy(text: &[u8]) -> Vec<u8> {
+pub(crate) fn compress_snappy(text: &[u8]) -> Vec<u8> {
     snap::raw::Encoder::new().compress_vec(text).expect("a push is far below 4 GiB")
 }
 
@@ -265,7 +265,7 @@ mod tests {
     use grapevine_agent::compression::{Codec, samples};
     use proptest::prelude::*;
 
-    use super::{Encoding, Format, PACKED_BYTES_MAX, UNPACKED_BYTES_MAX, pack_snappy, unpack};
+    use super::{Encoding, Format, PACKED_BYTES_MAX, UNPACKED_BYTES_MAX, compress_snappy, unpack};
 
     fn check_type(header: Option<&str>, expected: Result<Format, &str>) {
         let got = Format::of(header).map_err(|error| error.message);
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn only_json_is_json() {
+    fn only_the_json_content_type_selects_json() {
         check_type(Some("application/json"), Ok(Format::Json));
         check_type(Some("Application/JSON; charset=utf-8"), Ok(Format::Json));
         check_type(Some("application/json;"), Ok(Format::Json));
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_media_type_is_refused() {
+    fn an_invalid_media_type_is_rejected() {
         check_type(None, Err("mime: no media type"));
         check_type(Some(""), Err("mime: no media type"));
         check_type(Some("; charset=utf-8"), Err("mime: no media type"));
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn encodings_are_known_by_all_their_names() {
+    fn all_aliases_of_an_encoding_are_recognized() {
         for (header, expected) in [
             (None, Ok(Encoding::Plain)),
             (Some("snappy"), Ok(Encoding::Plain)),
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_are_unpacked_as_the_headers_say() {
+    fn bodies_are_decompressed_according_to_their_headers() {
         let gzip = packed(GzEncoder::new(Vec::new(), Compression::fast()), GzEncoder::finish, TEXT);
         let deflate =
             packed(DeflateEncoder::new(Vec::new(), Compression::fast()), DeflateEncoder::finish, TEXT);
@@ -357,27 +357,27 @@ mod tests {
         }
         check([gzip.clone(), gzip].concat(), Encoding::Gzip, Format::Json, Ok(&[TEXT, TEXT].concat()));
         check(TEXT.to_vec(), Encoding::Plain, Format::Json, Ok(TEXT));
-        check(pack_snappy(TEXT), Encoding::Plain, Format::Protobuf, Ok(TEXT));
+        check(compress_snappy(TEXT), Encoding::Plain, Format::Protobuf, Ok(TEXT));
         check(TEXT.to_vec(), Encoding::Plain, Format::Protobuf, Err(400));
         check(Vec::new(), Encoding::Plain, Format::Protobuf, Err(400));
     }
 
     #[test]
-    fn bombs_are_refused() {
+    fn decompression_bombs_are_rejected() {
         let zeros = vec![0; UNPACKED_BYTES_MAX + 1];
         let gzip = packed(GzEncoder::new(Vec::new(), Compression::fast()), GzEncoder::finish, &zeros);
         check(gzip, Encoding::Gzip, Format::Json, Err(413));
         for packing in [Codec::Lz4, Codec::Zstd] {
             check(samples::packed(packing, &zeros), Encoding::Other(packing), Format::Json, Err(413));
         }
-        check(pack_snappy(&zeros), Encoding::Plain, Format::Protobuf, Err(413));
+        check(compress_snappy(&zeros), Encoding::Plain, Format::Protobuf, Err(413));
         check(vec![0; PACKED_BYTES_MAX + 1], Encoding::Plain, Format::Json, Err(413));
         // A header that claims 128 MiB and is followed by almost no data.
         check(vec![0x80, 0x80, 0x80, 0x40, 0, 0], Encoding::Plain, Format::Protobuf, Err(400));
     }
 
     #[test]
-    fn a_header_that_was_forgotten_costs_nothing() {
+    fn compression_is_detected_without_a_content_encoding_header() {
         for packing in samples::ALL {
             for format in [Format::Json, Format::Protobuf] {
                 check(samples::packed(packing, TEXT), Encoding::Plain, format, Ok(TEXT));
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn json_without_its_type_is_told_so() {
+    fn json_without_its_content_type_gets_a_hint() {
         let error =
             unpack(&Bytes::from_static(b" {\"streams\":[]}"), Encoding::Plain, Format::Protobuf).unwrap_err();
         assert!(error.message.contains("Content-Type: application/json"), "{error}");
@@ -394,7 +394,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn either_form_of_deflate_is_unpacked(text in prop::collection::vec(any::<u8>(), 0..2000), level in 0..10u32) {
+        fn raw_and_zlib_deflate_are_decompressed(text in prop::collection::vec(any::<u8>(), 0..2000), level in 0..10u32) {
             let level = Compression::new(level);
             let bare = packed(DeflateEncoder::new(Vec::new(), level), DeflateEncoder::finish, &text);
             let zlib = packed(ZlibEncoder::new(Vec::new(), level), ZlibEncoder::finish, &text);
@@ -405,14 +405,14 @@ mod tests {
         }
 
         #[test]
-        fn any_body_is_unpacked_or_refused(body in prop::collection::vec(any::<u8>(), 0..100)) {
+        fn any_body_is_decompressed_or_rejected(body in prop::collection::vec(any::<u8>(), 0..100)) {
             for encoding in [Encoding::Plain, Encoding::Gzip, Encoding::Deflate] {
                 let _ = unpack(&Bytes::from(body.clone()), encoding, Format::Protobuf);
             }
         }
 
         #[test]
-        fn any_media_type_is_read_or_refused(header in "[a/;= \"\u{e9}]{0,20}") {
+        fn any_media_type_is_parsed_or_rejected(header in "[a/;= \"\u{e9}]{0,20}") {
             let _ = Format::of(Some(&header));
         }
     }

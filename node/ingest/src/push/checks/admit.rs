@@ -122,7 +122,7 @@ fn drop_streams(
     }
     batch.replayable = None;
     // This closes the gaps that the streams left among the entries.
-    take_out(batch, "", |_| |_: i64| None);
+    remove_entries(batch, "", |_| |_: i64| None);
     dropped
 }
 
@@ -138,7 +138,7 @@ pub fn drop_late(
         return Vec::new();
     }
     let age = limits.max_out_of_order_age.nanos();
-    take_out(batch, tenant, |stream| {
+    remove_entries(batch, tenant, |stream| {
         let mut highest = newest(stream.id());
         move |timestamp| {
             let oldest = highest.map_or(i64::MIN, |time| time.saturating_sub(age));
@@ -158,7 +158,7 @@ pub fn drop_expired(
     tenant: &str,
     oldest: impl Fn(&PushStream) -> Option<i64>,
 ) -> Vec<Ignored> {
-    take_out(batch, tenant, |stream| {
+    remove_entries(batch, tenant, |stream| {
         let oldest = oldest(stream).unwrap_or(i64::MIN);
         move |timestamp| (timestamp < oldest).then_some(oldest)
     })
@@ -166,7 +166,7 @@ pub fn drop_expired(
 
 /// Applies each stream's rule to its entries in order. An entry is removed if the rule returns a time, which is the
 /// oldest allowed timestamp.
-fn take_out<R: FnMut(i64) -> Option<i64>>(
+fn remove_entries<R: FnMut(i64) -> Option<i64>>(
     batch: &mut PushBatch,
     tenant: &str,
     rule_of: impl Fn(&PushStream) -> R,
@@ -220,7 +220,7 @@ mod tests {
     use crate::push::testing::{NOW, SECOND, batch, entries, left};
 
     #[test]
-    fn a_tenants_rate_is_all_or_nothing_and_shared_by_members() {
+    fn the_tenant_rate_limit_applies_to_whole_pushes_and_is_shared_by_nodes() {
         let limits = Limits { ingestion_rate_mb: 2.0, ingestion_burst_size_mb: 1.0, ..Limits::default() };
         let outcome = Outcome { lines: 3, line_bytes: 1 << 20, ..Outcome::default() };
         let mut limiter = RateLimiter::default();
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_of_nothing_is_no_limit() {
+    fn a_rate_of_zero_is_unlimited() {
         let limits =
             Limits { ingestion_rate_mb: 0.0, per_stream_rate_limit: ByteSize(0), ..Limits::default() };
         let outcome = Outcome { line_bytes: 1 << 40, ..Outcome::default() };
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_above_its_rate_is_left_out_whole() {
+    fn a_stream_above_its_rate_limit_is_dropped_entirely() {
         let mut batch = batch(&format!(
             r#"{{"stream":{{"a":"1"}},"values":[["{NOW}","12345"],["{NOW}","6"]]}},{{"stream":{{"a":"2"}},"values":[["{NOW}","x"]]}}"#
         ));
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_far_behind_are_left_out_only_on_request() {
+    fn entries_too_far_behind_are_dropped_only_if_configured() {
         let all = [
             (0, "a"),
             (-3600 * SECOND, "b"),

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_do_not_share() {
+    fn each_key_has_its_own_bucket() {
         let mut limiter = RateLimiter::default();
         assert!(
             limiter.allow(0, &1, RATE, 20)

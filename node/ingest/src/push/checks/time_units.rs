@@ -59,7 +59,7 @@ mod tests {
     use super::{NANOSECONDS_FROM, meant, read};
 
     #[test]
-    fn fractions_floats_and_dates_say_a_time_too() {
+    fn fractions_floats_and_dates_are_parsed_as_timestamps() {
         for (text, time) in [
             ("1797710854.25", Some(1_797_710_854_250_000_000)),
             ("1797710854250.5", Some(1_797_710_854_250_500_000)),
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_read_in_the_unit_that_its_size_tells() {
+    fn the_unit_of_a_timestamp_is_inferred_from_its_magnitude() {
         let now = 1_797_710_854;
         for (time, seconds) in
             [(now, now), (now * 1_000, now), (now * 1_000_000, now), (946_684_800, 946_684_800)]
@@ -97,12 +97,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_a_time_or_none(text in "[-+0-9.eT:Z ]{0,40}") {
+        fn parsing_a_timestamp_never_panics(text in "[-+0-9.eT:Z ]{0,40}") {
             let _ = read(&text);
         }
 
         #[test]
-        fn any_second_from_1974_to_2200_is_found_again_from_each_unit(
+        fn any_second_from_1974_to_2200_round_trips_in_each_unit(
             second in 126_230_400i64..7_258_118_400, fraction in 0i64..1_000_000_000,
         ) {
             let time = second * 1_000_000_000 + fraction;

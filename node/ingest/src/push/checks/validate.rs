@@ -181,7 +181,7 @@ impl Pass<'_> {
             }
             self.changed |= generic_fields::discover(&self.fields, batch, &stream.named, kept)?;
             if self.limits.increment_duplicate_timestamp {
-                previous = Some(self.move_apart(batch, kept, kept > start, previous));
+                previous = Some(self.increment_duplicate_timestamps(batch, kept, kept > start, previous));
             }
             kept += 1;
             self.outcome.lines += 1;
@@ -237,7 +237,7 @@ impl Pass<'_> {
     /// Implements Loki's `increment_duplicate_timestamp`. If an entry has a different line than the previous one, but
     /// that entry's current or original timestamp, it is moved to one nanosecond after it. Returns the timestamp to
     /// compare the next entry with.
-    fn move_apart(
+    fn increment_duplicate_timestamps(
         &mut self,
         batch: &mut PushBatch,
         at: usize,
@@ -307,12 +307,12 @@ mod tests {
     }
 
     #[test]
-    fn late_entries_are_taken_unless_asked_not_to() {
+    fn old_entries_are_accepted_unless_configured_otherwise() {
         check(Limits::default(), entries(&[(-NOW, "1970")]), &[(-NOW, "1970")], &[]);
     }
 
     #[test]
-    fn long_lines_may_be_cut() {
+    fn long_lines_can_be_truncated() {
         let cut = Limits { max_line_size: ByteSize(4), max_line_size_truncate: true, ..Limits::default() };
         check(cut.clone(), entries(&[(0, "abcdef"), (1, "abcd")]), &[(0, "abcd"), (1, "abcd")], &[]);
         let marked = Limits { max_line_size_truncate_identifier: "..".into(), ..cut };
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_in_any_script_costs_no_line() {
+    fn metadata_in_any_script_causes_no_line_to_be_lost() {
         let mut batch =
             batch(&format!(r#"{{"stream":{{"a":"b"}},"values":[["{NOW}","x",{{"Москва":"1"}}]]}}"#));
         assert_eq!(run(&mut batch, &Limits::default()).unwrap().lines, 1);
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn times_in_other_units_are_moved_to_when_they_were_meant() {
+    fn timestamps_in_other_units_are_converted_to_nanoseconds() {
         let (milliseconds, seconds) = (NOW / 1_000_000, NOW / 1_000_000_000);
         let times = || entries(&[(milliseconds - NOW, "ms"), (seconds - NOW, "s"), (0, "ns")]);
         let whole = seconds * 1_000_000_000 - NOW;
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn duplicate_timestamps_are_moved_apart_on_request() {
+    fn duplicate_timestamps_are_incremented_if_configured() {
         let limits = Limits { increment_duplicate_timestamp: true, ..Limits::default() };
         check(
             limits,
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_blocked_tenant_gets_the_operators_status() {
+    fn a_blocked_tenant_gets_the_configured_status() {
         let limits = Limits { block_ingestion_until: "2030-01-01T00:00:00Z".into(), ..Limits::default() };
         let error = run(&mut entries(&[(0, "a")]), &limits).unwrap_err();
         assert_eq!(error.code.status(), 260);

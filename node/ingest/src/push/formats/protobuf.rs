@@ -228,9 +228,9 @@ mod tests {
         all
     }
 
-    type Written<'a> = (i64, &'a [u8], &'a [(&'a str, &'a str)]);
+    type TestEntry<'a> = (i64, &'a [u8], &'a [(&'a str, &'a str)]);
 
-    fn stream(labels: &str, entries: &[Written<'_>]) -> Vec<u8> {
+    fn stream(labels: &str, entries: &[TestEntry<'_>]) -> Vec<u8> {
         let mut stream = Vec::new();
         write::bytes(&mut stream, 1, labels.as_bytes());
         for &(timestamp, line, metadata) in entries {
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_read_as_it_was_written() {
+    fn a_request_round_trips() {
         let body = stream(r#"{a="b"}"#, &[(1, b"x", &[]), (-1, b"\xFF\n", &[("k", "v"), ("l", "")])]);
         let pair = |n: &str, v: &str| (n.to_owned(), v.to_owned());
         assert_eq!(
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_fields_and_any_order_are_taken() {
+    fn unknown_fields_and_any_field_order_are_accepted() {
         let mut inner = Vec::new();
         write_entry(&mut inner, 5, b"x", &[]);
         inner.extend_from_slice(&[3 << 3, 9, 7 << 3 | 5, 1, 2, 3, 4, 8 << 3 | 1, 1, 2, 3, 4, 5, 6, 7, 8]);
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_requests_are_refused() {
+    fn broken_requests_are_rejected() {
         for (body, status) in [
             (&b""[..], 422),
             (b"\x0A", 400),
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn timestamps_beyond_64_bits_are_refused() {
+    fn timestamps_beyond_64_bits_are_rejected() {
         let mut time = vec![1 << 3];
         write::varint(&mut time, i64::MAX as u64);
         let mut entry = Vec::new();
@@ -305,12 +305,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(body in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn any_bytes_are_parsed_or_rejected(body in prop::collection::vec(any::<u8>(), 0..200)) {
             let _ = read(&body);
         }
 
         #[test]
-        fn a_damaged_request_is_read_or_refused(at in 0usize..60, to in any::<u8>()) {
+        fn a_damaged_request_is_parsed_or_rejected(at in 0usize..60, to in any::<u8>()) {
             let mut body = stream(r#"{a="b"}"#, &[(1_700_000_000_000_000_000, b"line", &[("k", "v")])]);
             if let Some(byte) = body.get_mut(at) {
                 *byte = to;
@@ -322,7 +322,7 @@ mod tests {
 
         /// A leading unknown field forces any entry onto the slow path.
         #[test]
-        fn an_unusual_entry_is_read_as_the_usual_one(
+        fn the_slow_path_decodes_an_entry_like_the_fast_path(
             time: i64, line in prop::collection::vec(any::<u8>(), 0..300), at in 0usize..24, to: u8, is_damaged: bool
         ) {
             let mut entry = Vec::new();
@@ -344,7 +344,7 @@ mod tests {
         }
 
         #[test]
-        fn entries_survive_the_wire(
+        fn entries_round_trip_through_protobuf(
             all in prop::collection::vec(
                 (any::<i64>(), prop::collection::vec(any::<u8>(), 0..300), prop::collection::vec(("[a-z]{1,5}", "\\PC{0,9}"), 0..3)),
                 1..20,

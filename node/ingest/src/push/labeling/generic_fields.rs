@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_stored_beside_what_an_entry_has() {
+    fn discovered_fields_are_added_to_the_existing_metadata() {
         check(r#""TRACE_ID=7 x""#, &[("trace", "7"), ("who", "b")]);
         check(r#""{\"trace\":{\"id\":9}}""#, &[("trace", "9"), ("who", "b")]);
         check(
@@ -93,13 +93,13 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_looked_for_where_metadata_is_not_taken() {
+    fn no_fields_are_discovered_when_metadata_is_disabled() {
         let limits = Limits { allow_structured_metadata: false, ..limits() };
         assert_eq!(metadata(r#""trace_id=7""#, &limits), []);
     }
 
     #[test]
-    fn a_field_must_have_a_name_that_metadata_can_have() {
+    fn a_field_name_must_be_a_valid_metadata_name() {
         let of = |name: &str| GenericFields { fields: BTreeMap::from([(name.to_owned(), Vec::new())]) };
         assert_eq!(of("trace_id").fault(), None);
         for name in ["trace.id", "1a", "", "a__b"] {

@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_place() {
+    fn errors_include_the_position() {
         check_error(r#"{a.b="c"}"#, "1:3: parse error: unexpected character inside braces: '.'");
         check_error(r#"{a-b="c"}"#, "1:3: parse error: unexpected character inside braces: '-'");
         check_error(r#"{1a="c"}"#, "1:2: parse error: unexpected character inside braces: '1'");
@@ -375,12 +375,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_read_or_refused(text in "[{}=,\"'`\\\\ax. \u{e9}\n]{0,40}") {
+        fn any_text_is_parsed_or_rejected(text in "[{}=,\"'`\\\\ax. \u{e9}\n]{0,40}") {
             let _ = parse(&text);
         }
 
         #[test]
-        fn what_is_printed_is_read_back(pairs in prop::collection::vec(("\\PC{1,6}", any::<String>()), 0..6)) {
+        fn printed_labels_parse_back(pairs in prop::collection::vec(("\\PC{1,6}", any::<String>()), 0..6)) {
             let printed = LabelString(pairs.iter().map(|(n, v)| (n.as_str(), v.as_str()))).to_string();
             let read = parse(&printed).unwrap();
             let read: Vec<_> = read.into_iter().map(|(n, v)| (n.into_owned(), v.into_owned())).collect();

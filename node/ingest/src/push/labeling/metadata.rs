@@ -26,7 +26,7 @@ pub fn normal_name(name: &str) -> Cow<'_, str> {
     if is_metadata_name(name.as_bytes()) {
         return Cow::Borrowed(name);
     }
-    Cow::Owned(if is_lokis(name) { rewrite(name) } else { spell(name) })
+    Cow::Owned(if is_lokis(name) { rewrite(name) } else { transliterate(name) })
 }
 
 /// Whether a name may be data, such as an email address or a card number that is the key of a map. Decoders leave its
@@ -43,7 +43,7 @@ pub fn is_lokis(name: &str) -> bool {
 }
 
 #[cold]
-fn spell(name: &str) -> String {
+fn transliterate(name: &str) -> String {
     match deunicode::deunicode(name) {
         // A name of only punctuation and spaces gets a placeholder.
         spelled if !is_lokis(&spelled) => "key_".to_owned(),
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn names_become_what_loki_recorded() {
+    fn names_are_normalized_as_in_loki() {
         for (name, normal) in [
             ("trace.id", "trace_id"),
             ("1k", "key_1k"),
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_any_script_keep_apart_and_can_be_asked_for() {
+    fn names_in_any_script_stay_distinct_and_queryable() {
         check("Москва", "Moskva");
         check("Γιώργος", "Giorgos");
         check("é", "e");
@@ -108,7 +108,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_becomes_a_name_that_stays(name in "\\PC{0,12}") {
+        fn name_normalization_is_idempotent_and_yields_valid_names(name in "\\PC{0,12}") {
             let once = normal_name(&name);
             prop_assert!(matches!(normal_name(&once), std::borrow::Cow::Borrowed(_)), "{} {}", name, once);
             // Nodes of earlier versions must also accept the name when they read the WAL payload.

@@ -98,14 +98,14 @@ struct Generations {
 
 #[derive(Debug, Default)]
 struct Generation {
-    streams: HashMap<u128, Remembered, BuildHasherDefault<AlreadyHashed>>,
+    streams: HashMap<u128, CacheEntry, BuildHasherDefault<AlreadyHashed>>,
     string_bytes: usize,
 }
 
 /// A cache entry. The tenant and the string are stored and compared, because the hash is not keyed and a client could
 /// construct a collision.
 #[derive(Clone, Debug)]
-struct Remembered {
+struct CacheEntry {
     tenant: Box<str>,
     text: Box<str>,
     stream: Arc<NamedStream>,
@@ -145,7 +145,7 @@ impl StreamCache {
             .map_err(|error| PushError::invalid(format!("couldn't parse labels: {error}")))?;
         let stream = Arc::new(naming.stream(pairs));
         let remembered =
-            Remembered { tenant: naming.tenant.into(), text: text.into(), stream: stream.clone() };
+            CacheEntry { tenant: naming.tenant.into(), text: text.into(), stream: stream.clone() };
         self.lock().keep(key, remembered);
         Ok(stream)
     }
@@ -158,7 +158,7 @@ impl StreamCache {
 
 impl Generations {
     fn find(&mut self, key: u128, tenant: &str, text: &str) -> Option<Arc<NamedStream>> {
-        let same = |found: &Remembered| &*found.text == text && &*found.tenant == tenant;
+        let same = |found: &CacheEntry| &*found.text == text && &*found.tenant == tenant;
         if let Some(found) = self.young.streams.get(&key) {
             return same(found).then(|| found.stream.clone());
         }
@@ -171,7 +171,7 @@ impl Generations {
         Some(stream)
     }
 
-    fn keep(&mut self, key: u128, stream: Remembered) {
+    fn keep(&mut self, key: u128, stream: CacheEntry) {
         let bytes = stream.text.len() + stream.tenant.len();
         let full =
             self.young.streams.len() >= STRINGS_MAX || self.young.string_bytes + bytes > STRING_BYTES_MAX;
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_string_is_read_once() {
+    fn a_label_string_is_parsed_once() {
         let cache = StreamCache::default();
         let first = cache.stream(naming("t", NONE), r#"{b="c",a="b"}"#).unwrap();
         let again = cache.stream(naming("t", NONE), r#"{b="c",a="b"}"#).unwrap();
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn tenants_and_naming_rules_do_not_share() {
+    fn cache_entries_are_separate_for_each_tenant_and_naming_rule() {
         let cache = StreamCache::default();
         let sources = [String::from("a")];
         let id = |naming| cache.stream(naming, r#"{a="b"}"#).unwrap().id;
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn duplicates_are_noticed_and_empty_values_are_not() {
+    fn duplicate_labels_are_detected_unless_one_is_empty() {
         let cache = StreamCache::default();
         let duplicate = |text| cache.stream(naming("t", NONE), text).unwrap().duplicate.clone();
         let found = duplicate(r#"{a="b",c="d",a="e"}"#).unwrap();
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_use_outlives_a_flood_of_strings() {
+    fn entries_in_use_survive_a_flood_of_new_label_strings() {
         let cache = StreamCache::default();
         let kept = cache.stream(naming("t", NONE), r#"{a="kept"}"#).unwrap();
         for n in 0..3 * STRINGS_MAX {

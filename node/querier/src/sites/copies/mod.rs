@@ -64,7 +64,7 @@ impl Copies {
         let is_copy =
             Matcher { name: FORWARDED_LABEL.to_owned(), op: MatchOp::NotEqual, value: String::new() };
         let subquery = BucketCounts { selector: [selector, &[is_copy]].concat(), range, until: range.last };
-        Ok(Copies { selector: selector.to_vec(), range, counts: ring.ask_through(querier, &subquery).await? })
+        Ok(Copies { selector: selector.to_vec(), range, counts: ring.run_through(querier, &subquery).await? })
     }
 
     /// The number of copies from one site.

@@ -106,7 +106,7 @@ pub async fn create(
     }
     check_support(&service, &log).await?;
     let id = service.deletes.create(&tenant, query, start, end).await?;
-    tell_members(&service, &tenant, &id).await;
+    notify_peers(&service, &tenant, &id).await;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -130,7 +130,7 @@ async fn check_support(service: &Service, log: &LogExpr) -> Result<(), ApiError>
 }
 
 /// Notifies the other nodes. The request stays valid if that fails, because they receive it in a later sync.
-async fn tell_members(service: &Service, tenant: &str, id: &str) {
+async fn notify_peers(service: &Service, tenant: &str, id: &str) {
     if let Some(replication) = &service.replication {
         replication.tell_delete(tenant, id).await;
     }
@@ -197,7 +197,7 @@ pub async fn list(
 ) -> Result<Response, ApiError> {
     let mut requests = service.deletes.list(&tenant(&service, &tenants)?);
     requests.retain(is_accessible);
-    let body: Vec<Value> = requests.iter().map(|request| shown(&service, request)).collect();
+    let body: Vec<Value> = requests.iter().map(|request| request_json(&service, request)).collect();
     Ok(respond(&service.env.exec, &headers, &body).await)
 }
 
@@ -207,7 +207,7 @@ fn is_accessible(request: &DeleteRequest) -> bool {
     contains(&request.tenant, &selector)
 }
 
-fn shown(service: &Service, request: &DeleteRequest) -> Value {
+fn request_json(service: &Service, request: &DeleteRequest) -> Value {
     let status = match (service.deletes.status(request), service.deletes.progress(request)) {
         (Status::Processed, _) => "processed".to_owned(),
         (Status::Received, 0) => "received".to_owned(),
@@ -243,7 +243,7 @@ pub async fn cancel(
         return Err(DeleteError::Unknown.into());
     }
     service.deletes.cancel(&tenant, id, force).await?;
-    tell_members(&service, &tenant, id).await;
+    notify_peers(&service, &tenant, id).await;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn numbers_do_not_count_deleted_lines() {
+    async fn metric_queries_do_not_count_deleted_lines() {
         let bed = bed(&[]).await;
         delete(&bed, &[("query", r#"{app="a"} |= "secret""#), ("start", EPOCH)]).await;
         for (query, expected) in [
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_reaches_from_its_start_to_its_end() {
+    async fn a_delete_request_includes_its_start_and_end() {
         let bed = bed(&[]).await;
         let (start, end) = ((NOW / SECOND - 29).to_string(), (NOW / SECOND - 28).to_string());
         delete(&bed, &[("query", r#"{app="a"}"#), ("start", &start), ("end", &end)]).await;
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_wrong_with_a_request_is_said_as_loki_says_it() {
+    async fn invalid_delete_requests_get_lokis_error_messages() {
         let bed = bed(&[]).await;
         let query = ("query", r#"{app="a"}"#);
         for (params, text) in [
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_interval_of_a_request_is_looked_at_where_it_filters_lines() {
+    async fn max_interval_is_validated_only_for_requests_with_a_line_filter() {
         let bed = bed(&[]).await;
         let range = [("start", "1600000000"), ("end", "1600003600")];
         let ask = async |query: &'static str, interval: &'static str| {
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_may_be_about_all_streams_or_all_but_some() {
+    async fn a_delete_request_may_select_all_streams_or_exclude_some() {
         for (query, left) in [
             (r#"{app!="b"}"#, &["secret b0", "secret b1", "secret b2"][..]),
             (r#"{} |= "secret""#, &["keep 0", "keep 1", "keep 2"]),
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_tenant_that_may_not_delete_is_told_so() {
+    async fn a_tenant_with_deletion_disabled_gets_an_error() {
         let bed = bed(&[("limits.deletion_mode", "disabled")]).await;
         let (status, text) = delete(&bed, &[("query", r#"{app="a"}"#), ("start", EPOCH)]).await;
         assert_eq!(

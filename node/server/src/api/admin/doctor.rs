@@ -35,7 +35,7 @@ mod tests {
     use crate::testbed::{SECOND, Testbed};
 
     #[tokio::test]
-    async fn a_trial_leaves_nothing_in_the_chunk_store() {
+    async fn the_doctor_leaves_no_probe_object_in_the_chunk_store() {
         let store = tempfile::tempdir().unwrap();
         let bed = Testbed::new(SECOND, &[("chunk_store", store.path().to_str().unwrap())]).await;
         let (status, found) = bed.call("POST", "/doctor", None).await;

@@ -214,7 +214,7 @@ mod tests {
 
     /// Checks the responses of a standalone node on Loki's operational endpoints.
     #[tokio::test]
-    async fn operators_find_what_they_know_from_loki() {
+    async fn lokis_operational_endpoints_are_served() {
         let bed = Testbed::new(NOW, &[("limits.max_query_series", "7")]).await;
         for (method, path, status, part) in [
             ("GET", "/ready", 200, "ready\n"),

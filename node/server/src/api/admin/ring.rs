@@ -124,7 +124,7 @@ fn row(page: &mut String, member: &MemberReport) {
         true => escaped(&member.state),
         false => format!("<span class=\"bad\">{}, unreachable</span>", escaped(&member.state)),
     };
-    let transfer = member.load.as_ref().map(|load| moving(&load.transfer)).unwrap_or_default();
+    let transfer = member.load.as_ref().map(|load| transfer_text(&load.transfer)).unwrap_or_default();
     let [memory, packs, disk] = match (&member.load, &member.error) {
         (Some(load), _) => [
             format!("{} in {} streams", size(load.head_bytes), load.head_streams),
@@ -156,7 +156,7 @@ fn row(page: &mut String, member: &MemberReport) {
 }
 
 /// Describes a node's data transfer in progress, or returns an empty string if there is none.
-pub fn moving(transfer: &Transfer) -> String {
+pub fn transfer_text(transfer: &Transfer) -> String {
     let Transfer { learnt, to_learn, lacking, bytes } = transfer;
     let left = to_learn.saturating_sub(*learnt);
     match (transfer.is_done(), lacking) {
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_shows_members_and_lets_none_of_them_write_html() {
+    fn the_ring_page_lists_nodes_and_escapes_html() {
         let page = page(&report());
         assert!(page.contains("&lt;script&gt;alert(&#39;x&#39;)") && !page.contains("<script"), "{page}");
         assert!(page.contains("title=\"&quot;quoted&quot;\""), "{page}");

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn workers_are_listed_paused_held_to_a_rate_and_resumed() {
+    async fn workers_are_listed_paused_rate_limited_and_resumed() {
         let bed = Testbed::new(SECOND, &[("housekeeping.merge_rate_max", "5MB")]).await;
         check(&bed, "GET", "/workers", 200, r#""name":"merge""#).await;
         check(&bed, "GET", "/workers", 200, r#""bytes_per_s":5242880"#).await;
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_worker_and_no_order_is_named() {
+    async fn unknown_workers_and_commands_are_named_in_the_error() {
         let bed = Testbed::new(SECOND, &[]).await;
         check(&bed, "POST", "/workers/merg/run", 404, "did you mean `merge`?").await;
         check(&bed, "POST", "/workers/merge/stop", 404, "pause, resume, run, rate").await;

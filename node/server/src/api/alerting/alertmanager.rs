@@ -11,7 +11,7 @@ use grapevine_ruler::silence::{Matcher, Silence};
 use grapevine_ruler::{Labels, SECOND, rfc3339};
 use serde_json::{Value as Json, json};
 
-use super::alerts::{answer, as_json, one};
+use super::alerts::{as_json, json_response, one};
 use super::rule_access;
 use crate::api::codec::error::ApiError;
 use crate::api::codec::params::Params;
@@ -41,7 +41,7 @@ pub(crate) async fn silences(
             now if now >= silence.starts_at => (0, silence.ends_at),
             _ => (1, silence.starts_at),
         });
-        Ok(answer(&silences.iter().map(|(id, silence)| as_json(id, silence, now)).collect()))
+        Ok(json_response(&silences.iter().map(|(id, silence)| as_json(id, silence, now)).collect()))
     };
     service.env.exec.run(Lane::Scan, list).await
 }
@@ -75,7 +75,7 @@ pub(crate) async fn alerts(
         alerts.sort_by_cached_key(|(alert, _)| alert.fingerprint());
         let listed = alerts.iter().zip(silenced_by(&alerts, &silences, now));
         let listed = listed.filter(|(_, ids)| if ids.is_empty() { active } else { silenced });
-        Ok(answer(&listed.map(|(alert, ids)| alert_json(alert, &ids, &external_url, now)).collect()))
+        Ok(json_response(&listed.map(|(alert, ids)| alert_json(alert, &ids, &external_url, now)).collect()))
     };
     service.env.exec.run(Lane::Scan, list).await
 }

@@ -30,14 +30,14 @@ const SILENCES_MAX: usize = 1000;
 /// Maximum total size of those silences.
 const SILENCE_BYTES_MAX: usize = 4 << 20;
 /// The default backtest period, in nanoseconds.
-const TRIED_BACK: i64 = 7 * 86_400 * 1_000_000_000;
+const DEFAULT_BACKTEST_PERIOD: i64 = 7 * 86_400 * 1_000_000_000;
 
 type Result<T> = std::result::Result<T, ApiError>;
 
 /// A silence in Alertmanager's request format.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Written {
+struct SilenceRequest {
     #[serde(default)]
     id: Option<String>,
     matchers: Vec<Matcher>,
@@ -63,7 +63,7 @@ fn nanos(at: &str) -> Result<i64> {
     Ok(i64::try_from(time.as_nanosecond()).unwrap_or(i64::MAX))
 }
 
-pub(crate) fn answer(body: &Json) -> Response {
+pub(crate) fn json_response(body: &Json) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], body.to_string()).into_response()
 }
 
@@ -95,7 +95,7 @@ pub async fn silences(State(service): State<RuleService>, tenants: Tenants) -> R
             .map(|(id, silence)| as_json(id, silence, now))
             .collect()
     };
-    Ok(answer(&service.ruler.alerts().look(all)))
+    Ok(json_response(&service.ruler.alerts().look(all)))
 }
 
 /// `GET /alertmanager/api/v2/silence/ID`
@@ -105,7 +105,7 @@ pub async fn silence(
     Path(id): Path<String>,
 ) -> Result<Response> {
     let silence = known(&service, one(&tenants)?, &id)?;
-    Ok(answer(&as_json(&id, &silence, service.env.clock.now())))
+    Ok(json_response(&as_json(&id, &silence, service.env.clock.now())))
 }
 
 fn known(service: &RuleService, tenant: &str, id: &str) -> Result<Silence> {
@@ -126,7 +126,7 @@ pub async fn set_silence(
     let tenant = one(&tenants)?;
     let notes = Notes::of(request.extensions());
     let body = read_body(request, BODY_BYTES_MAX).await?;
-    let written: Written = serde_json::from_slice(&body)
+    let written: SilenceRequest = serde_json::from_slice(&body)
         .map_err(|error| ApiError::bad(format!("invalid silence: {error}\n")))?;
     let silence = Silence {
         matchers: written.matchers,
@@ -157,8 +157,8 @@ pub async fn set_silence(
     };
     notes.set("silence", || id.clone());
     check_quota(&service, tenant, &id, &silence)?;
-    keep(&service, tenant, &id, silence).await?;
-    Ok(answer(&json!({"silenceID": id})))
+    store_silence(&service, tenant, &id, silence).await?;
+    Ok(json_response(&json!({"silenceID": id})))
 }
 
 /// Checks that a silence fits beside the tenant's other silences that have not ended.
@@ -189,11 +189,11 @@ pub async fn end_silence(
     let (tenant, now) = (one(&tenants)?, service.env.clock.now());
     let silence = known(&service, tenant, &id)?;
     let ends_at = silence.ends_at.min(now);
-    keep(&service, tenant, &id, Silence { ends_at, ..silence }).await?;
+    store_silence(&service, tenant, &id, Silence { ends_at, ..silence }).await?;
     Ok(StatusCode::OK)
 }
 
-async fn keep(service: &RuleService, tenant: &str, id: &str, silence: Silence) -> Result<()> {
+async fn store_silence(service: &RuleService, tenant: &str, id: &str, silence: Silence) -> Result<()> {
     let key = Key::Silence { tenant: tenant.into(), id: id.into() };
     service.ruler.note(vec![(key, What::Silence(silence))]).await;
     let saved = service.ruler.alerts().save().await;
@@ -224,7 +224,7 @@ pub async fn test(State(service): State<RuleService>, UrlParams(params): UrlPara
         };
         return Err(ApiError::new(StatusCode::NOT_FOUND, text));
     }
-    Ok(answer(&json!(outcomes)))
+    Ok(json_response(&json!(outcomes)))
 }
 
 /// `POST /prometheus/api/v1/rules/test`: backtests a rule file, and warns about rules that may never fire.
@@ -244,8 +244,8 @@ pub async fn try_rules(
     let (groups, complaints) =
         read.map_err(|error| ApiError::bad(format!("invalid rule file: {error}\n")))?;
     notes.set_groups(&groups);
-    let tried = tried(&service, tenant, &groups, since(&params)?.unwrap_or(TRIED_BACK)).await?;
-    Ok(answer(&json!({"rules": tried, "complaints": complaints})))
+    let tried = tried(&service, tenant, &groups, since(&params)?.unwrap_or(DEFAULT_BACKTEST_PERIOD)).await?;
+    Ok(json_response(&json!({"rules": tried, "complaints": complaints})))
 }
 
 #[cfg(test)]

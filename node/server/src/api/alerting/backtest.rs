@@ -69,11 +69,11 @@ pub(crate) async fn tried(
 ) -> Result<Vec<Json>, ApiError> {
     let records = groups.iter().flat_map(|group| &group.rules).filter(|rule| !rule.record.is_empty());
     let recorded = records.map(|rule| (rule.record.clone(), rule.expr.clone())).collect();
-    let attempt = || try_all(service, tenant, groups, &recorded, back);
+    let attempt = || backtest_rules(service, tenant, groups, &recorded, back);
     service.env.exec.budget().run(admission(&service.env, MEMORY_WAIT), attempt).await?.0
 }
 
-async fn try_all(
+async fn backtest_rules(
     service: &RuleService,
     tenant: &str,
     groups: &[Group],

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::alerting::alerts::one;
 use crate::api::alerting::backtest::duration;
 use crate::api::alerting::rule_access;
-use crate::api::alerting::rules::tell_members;
+use crate::api::alerting::rules::notify_peers;
 use crate::api::codec::body::read_body;
 use crate::api::codec::error::ApiError;
 use crate::api::codec::params::Params;
@@ -157,7 +157,7 @@ async fn change(
         rule_access::check_group(service, &name.tenant, group)
     };
     service.rules.edit(name, checked_edit).await?;
-    tell_members(service, std::slice::from_ref(name)).await;
+    notify_peers(service, std::slice::from_ref(name)).await;
     Ok(StatusCode::NO_CONTENT)
 }
 

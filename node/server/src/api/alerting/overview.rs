@@ -19,7 +19,7 @@ use serde_json::{Value as Json, json};
 
 use super::edit::{Definition, rule_id};
 use crate::api::alerting::alertmanager::{firing_alerts, silenced_by, silences_of};
-use crate::api::alerting::alerts::{answer, one};
+use crate::api::alerting::alerts::{json_response, one};
 use crate::api::alerting::backtest::lines_json;
 use crate::api::alerting::rule_access;
 use crate::api::alerting::rules::{key, named};
@@ -43,7 +43,7 @@ pub(super) async fn summary(
     let silences = silences_of(&service, tenant);
     let count = move || {
         let silenced = silenced_by(&alerts, &silences, now).iter().filter(|ids| !ids.is_empty()).count();
-        answer(&json!({"firing": alerts.len(), "silenced": silenced}))
+        json_response(&json!({"firing": alerts.len(), "silenced": silenced}))
     };
     Ok(service.env.exec.run(Lane::Scan, count).await)
 }
@@ -79,7 +79,7 @@ pub(super) async fn rules(
             .take(ALERTS_MAX)
             .map(|(alert, is_silenced)| alert_json(alert, is_silenced))
             .collect();
-        answer(
+        json_response(
             &json!({"now": rfc3339(now), "groups": listing, "alerts": shown, "alerts_total": alerts.len()}),
         )
     };

@@ -13,7 +13,7 @@ use grapevine_cluster::Cluster;
 use grapevine_ruler::rfc3339;
 use serde_json::{Value as Json, json};
 
-use crate::api::alerting::alerts::{answer, one};
+use crate::api::alerting::alerts::{json_response, one};
 use crate::api::alerting::rule_access::check_group;
 use crate::api::codec::error::ApiError;
 use crate::api::codec::request::Tenants;
@@ -32,7 +32,7 @@ pub(super) async fn list(
     let (statuses, missing) = service.ruler.receiver_statuses(cluster.as_deref(), tenant).await;
     let visibility = Visibility::new(&service, tenant, user.as_ref().map(|user| &*user.0));
     let receivers: Json = statuses.iter().map(|(name, status)| visibility.receiver(name, status)).collect();
-    Ok(answer(&json!({"receivers": receivers, "missing_nodes": missing})))
+    Ok(json_response(&json!({"receivers": receivers, "missing_nodes": missing})))
 }
 
 /// What a request may see.

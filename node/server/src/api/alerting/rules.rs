@@ -67,13 +67,13 @@ impl FromRequestParts<ApiState> for Owner {
         let tenants = Tenants::from_request_parts(parts, state).await.map_err(ApiError::into_response)?;
         match &tenants.0[..] {
             [tenant] => Ok(Owner(tenant.clone())),
-            _ => Err(refusal(StatusCode::INTERNAL_SERVER_ERROR, "server_error", "no org id")),
+            _ => Err(error_response(StatusCode::INTERNAL_SERVER_ERROR, "server_error", "no org id")),
         }
     }
 }
 
 /// An error in Prometheus' format. It is sent as plain text, which is what Go's server detects for such a body.
-fn refusal(status: StatusCode, kind: &str, text: &str) -> Response {
+fn error_response(status: StatusCode, kind: &str, text: &str) -> Response {
     let body = json!({"status": "error", "data": null, "errorType": kind, "error": text});
     (status, [(header::CONTENT_TYPE, "text/plain; charset=utf-8")], body.to_string()).into_response()
 }
@@ -158,7 +158,7 @@ pub async fn create(
     rule_access::check_group(&service, &tenant, &group)?;
     rule_access::check_stored(&service, &tenant, &namespace, Some(&group.name))?;
     let name = service.rules.set(&tenant, &namespace, group.clone()).await?;
-    tell_members(&service, &[name]).await;
+    notify_peers(&service, &[name]).await;
     let data = match back {
         Some(_) if !may_read => not_tested("`since` needs the `read` permission"),
         Some(back) => match tried(&service, &tenant, &[group], back).await {
@@ -182,7 +182,7 @@ pub async fn remove_namespace(
 ) -> Result<Response> {
     rule_access::check_stored(&service, &tenant, &namespace, None)?;
     let names = service.rules.remove_namespace(&tenant, &namespace).await?;
-    tell_members(&service, &names).await;
+    notify_peers(&service, &names).await;
     Ok(success(StatusCode::ACCEPTED, &Json::Null))
 }
 
@@ -194,12 +194,12 @@ pub async fn remove(
 ) -> Result<Response> {
     rule_access::check_stored(&service, &tenant, &namespace, Some(&name))?;
     let names = service.rules.remove(&tenant, &namespace, &name).await?;
-    tell_members(&service, &names).await;
+    notify_peers(&service, &names).await;
     Ok(success(StatusCode::ACCEPTED, &Json::Null))
 }
 
 /// Notifies the other nodes. The change stays valid if that fails, because they receive it in a later sync.
-pub(crate) async fn tell_members(service: &RuleService, names: &[Name]) {
+pub(crate) async fn notify_peers(service: &RuleService, names: &[Name]) {
     if let Some(replication) = &service.replication {
         replication.tell_rules(names).await;
     }
@@ -224,11 +224,15 @@ pub async fn prometheus_rules(
         Some("alert") => Kind::Alerts,
         Some("record") => Kind::Records,
         Some(other) => {
-            return refusal(StatusCode::BAD_REQUEST, "bad_data", &format!("not supported value {other:?}"));
+            return error_response(
+                StatusCode::BAD_REQUEST,
+                "bad_data",
+                &format!("not supported value {other:?}"),
+            );
         }
     };
     let [tenant] = &tenants.0[..] else {
-        return refusal(StatusCode::INTERNAL_SERVER_ERROR, "server_error", "no valid org id found");
+        return error_response(StatusCode::INTERNAL_SERVER_ERROR, "server_error", "no valid org id found");
     };
     let now = service.env.clock.now();
     let undelivered = service.ruler.delivery_warnings(tenant);
@@ -298,7 +302,7 @@ fn active(
         "file": namespace,
         "rules": rules,
         "interval": seconds(service.ruler.interval(group)),
-        "lastEvaluation": moment(state.evaluated_at),
+        "lastEvaluation": format_evaluation_time(state.evaluated_at),
         "evaluationTime": seconds(state.took),
         "limit": group.limit,
     });
@@ -309,7 +313,7 @@ fn active(
 }
 
 /// Formats an evaluation time, where 0 means never.
-fn moment(at: i64) -> String {
+fn format_evaluation_time(at: i64) -> String {
     if at == 0 { NEVER.to_owned() } else { rfc3339(at) }
 }
 
@@ -326,7 +330,7 @@ fn active_rule(rule: &Rule, state: &RuleState) -> Json {
         "health": health,
         "lastError": state.problem,
         "type": if rule.alert.is_empty() { "recording" } else { "alerting" },
-        "lastEvaluation": moment(state.evaluated_at),
+        "lastEvaluation": format_evaluation_time(state.evaluated_at),
         "evaluationTime": seconds(state.took),
     });
     if !rule.alert.is_empty() {
@@ -392,7 +396,7 @@ fn seconds(ns: i64) -> Json {
 /// `GET /prometheus/api/v1/alerts`
 pub async fn prometheus_alerts(State(service): State<RuleService>, tenants: Tenants) -> Response {
     let [tenant] = &tenants.0[..] else {
-        return refusal(StatusCode::INTERNAL_SERVER_ERROR, "server_error", "no valid org id found");
+        return error_response(StatusCode::INTERNAL_SERVER_ERROR, "server_error", "no valid org id found");
     };
     let groups = rule_access::groups(&service, tenant, None);
     let alerts = service.ruler.alerts().look(|facts| {
@@ -433,7 +437,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_group_is_given_back_also_after_a_restart() {
+    async fn a_stored_group_is_returned_even_after_a_restart() {
         let bed = bed().await;
         post(&bed, &format!("{ROOT}/z"), "name: other\nrules: []\n").await;
         let bed = bed.restart().await;
@@ -449,7 +453,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_group_takes_the_place_of_the_one_of_its_name() {
+    async fn a_group_replaces_the_one_with_the_same_name() {
         let bed = bed().await;
         post(&bed, &format!("{ROOT}/team%20a"), "name: g\nlimit: 2").await;
         let expected = "name: g\nlimit: 2\nrules: []\n";
@@ -457,7 +461,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn groups_and_namespaces_are_taken_away_once() {
+    async fn groups_and_namespaces_can_be_deleted_only_once() {
         let bed = bed().await;
         let delete = async |path: &str| bed.call("DELETE", path, None).await;
         let accepted = (StatusCode::ACCEPTED, ACCEPTED.to_owned());
@@ -476,7 +480,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_group_is_refused_and_changes_nothing() {
+    async fn an_invalid_group_is_rejected_and_changes_nothing() {
         let bed = bed().await;
         for (text, problem) in [
             ("text", "unable to decoded rule group"),
@@ -541,7 +545,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn tenants_have_rules_of_their_own() {
+    async fn rules_are_isolated_by_tenant() {
         let bed = Testbed::new(NOW, &[("tenancy", "header")]).await;
         let path = format!("{ROOT}/n");
         let tenant = |name| [("X-Scope-OrgID", name)];
@@ -552,7 +556,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn limits_hold_groups_and_rules_to_their_number() {
+    async fn the_number_of_groups_and_rules_is_limited() {
         let flags = [
             ("limits.ruler_max_rules_per_rule_group", "2"),
             ("limits.ruler_max_rule_groups_per_tenant", "1"),

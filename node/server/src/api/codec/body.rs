@@ -21,7 +21,7 @@ const GRACE: Duration = Duration::from_secs(30);
 const BYTES_PER_S_MIN: u64 = 16 << 10;
 
 /// The deadline for the next part of a body, counted from its start, given the bytes received so far.
-fn patience(received: u64) -> Duration {
+fn read_deadline(received: u64) -> Duration {
     GRACE + Duration::from_secs(received / BYTES_PER_S_MIN)
 }
 
@@ -38,7 +38,7 @@ pub async fn read_body(request: Request, most: usize) -> Result<Bytes, ApiError>
     let mut body = Limited::new(request.into_body(), most);
     let (began, mut received, mut parts) = (Instant::now(), 0, Vec::new());
     loop {
-        let frame = timeout_at(began + patience(received), body.frame()).await;
+        let frame = timeout_at(began + read_deadline(received), body.frame()).await;
         let Some(frame) = frame.map_err(|_| too_slow(received))? else { break };
         let frame = frame.map_err(|error| match error.is::<LengthLimitError>() {
             true => too_large(most as u64 + 1, most),
@@ -68,7 +68,7 @@ fn too_large(bytes: u64, most: usize) -> ApiError {
 }
 
 fn too_slow(received: u64) -> ApiError {
-    let seconds = patience(received).as_secs();
+    let seconds = read_deadline(received).as_secs();
     let text = format!(
         "the request body arrived too slowly: {received} bytes in {seconds} s; the minimum is \
          {BYTES_PER_S_MIN} bytes per second after the first {} s",

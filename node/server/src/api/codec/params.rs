@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_out_of_bounds_is_refused_in_lokis_words() {
+    fn out_of_range_parameters_get_lokis_error_messages() {
         for (text, error) in [
             ("start=x", "could not parse 'start' parameter: strconv.ParseInt: parsing \"x\": invalid syntax"),
             ("since=1x", "could not parse 'since' parameter: unknown unit \"x\" in duration \"1x\""),

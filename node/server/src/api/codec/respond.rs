@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn gzip_is_taken_unless_refused() {
+    fn gzip_is_used_when_the_client_accepts_it() {
         let takes = |value: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static(value));
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_packed_unpacks() {
+    fn gzip_responses_round_trip() {
         let mut text = Vec::new();
         std::io::Read::read_to_end(&mut flate2::read::GzDecoder::new(&gzip(b"hello")[..]), &mut text)
             .unwrap();

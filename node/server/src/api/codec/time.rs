@@ -145,7 +145,7 @@ mod tests {
     use super::{parse_duration, parse_step, parse_time};
 
     #[test]
-    fn times_are_read_by_their_form() {
+    fn the_time_format_is_detected_from_the_text() {
         for (text, ns) in [
             ("1700000000", 1_700_000_000_000_000_000),
             ("1700000000123456789", 1_700_000_000_123_456_789),
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_descend() {
+    fn durations_are_parsed_with_units_in_descending_order() {
         for (text, ms) in
             [("1h30m", 5_400_000), ("1w2d", 777_600_000), ("1y", 31_536_000_000), ("5ms", 5), ("0", 0)]
         {

@@ -27,7 +27,7 @@ use url::form_urlencoded;
 
 use self::site::Site;
 use super::codec::error::ApiError;
-use super::middleware::auth::refused;
+use super::middleware::auth::denial_response;
 use super::state::ApiState;
 use crate::node::Node;
 
@@ -158,7 +158,7 @@ async fn callback(
 fn failure(denial: Denial, headers: &HeaderMap) -> Response {
     let mut response = match &denial {
         Denial::Invalid { reason, .. } => ApiError::bad(format!("login failed: {reason}\n")).into_response(),
-        _ => refused(&denial, headers),
+        _ => denial_response(&denial, headers),
     };
     response.extensions_mut().insert(denial);
     response

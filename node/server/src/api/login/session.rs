@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::api::codec::header::org_id;
 use crate::api::codec::respond;
-use crate::api::middleware::auth::refused;
+use crate::api::middleware::auth::denial_response;
 use crate::api::transport::listen::Peer;
 use crate::node::Node;
 
@@ -58,7 +58,7 @@ pub(super) async fn describe(
     });
     let mut response = match &outcome {
         Err(denial @ (Denial::Busy | Denial::Throttled { .. } | Denial::Unavailable(_))) => {
-            refused(denial, &headers)
+            denial_response(denial, &headers)
         }
         _ => respond::json(&node.env.exec, &headers, &body).await,
     };

@@ -123,7 +123,7 @@ pub async fn guard(State(door): State<Door>, mut request: Request, next: Next) -
     let user = match door.access.authenticate_throttled(&door.exec, attempt).await {
         Ok(user) => user,
         Err(denial) => {
-            let mut response = refused(&denial, request.headers());
+            let mut response = denial_response(&denial, request.headers());
             response.extensions_mut().insert(denial);
             return response;
         }
@@ -142,7 +142,7 @@ pub async fn guard(State(door): State<Door>, mut request: Request, next: Next) -
     response
 }
 
-pub(crate) fn refused(denial: &Denial, headers: &HeaderMap) -> Response {
+pub(crate) fn denial_response(denial: &Denial, headers: &HeaderMap) -> Response {
     match denial {
         Denial::Missing | Denial::Invalid { .. } => {
             let error = ApiError::new(
@@ -273,7 +273,7 @@ mod tests {
             "/loki/api/v1/delete",
             &[("query", r#"{app="classified"} |= "x""#), ("start", "0000000000")],
         );
-        assert_eq!(ask(&bed, "POST", &delete, "a", Some("a")).await.0, StatusCode::NO_CONTENT);
+        assert_eq!(send_request(&bed, "POST", &delete, "a", Some("a")).await.0, StatusCode::NO_CONTENT);
         let rule = json!({"alert": SECRET, "expr": r#"count_over_time({app="classified"}[1m]) > 1"#});
         let group = Some(json!({"name": SECRET, "rules": [rule]}));
         let (status, body) = call(&bed, "POST", "/loki/api/v1/rules/x", "a", Some("a"), group).await;
@@ -287,7 +287,7 @@ mod tests {
         call(bed, "POST", "/loki/api/v1/push", token, tenant, Some(body)).await
     }
 
-    async fn ask(
+    async fn send_request(
         bed: &Testbed,
         method: &str,
         uri: &str,
@@ -334,12 +334,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_endpoint_shows_a_tenant_to_whoever_may_not_act_for_it() {
+    async fn no_endpoint_exposes_a_tenant_to_an_unauthorized_user() {
         let (bed, _dir) = bed().await;
         for path in paths().iter().filter(|path| !is_open(path)) {
             for method in METHODS {
                 for tenant in [Some("a"), Some("a|b"), Some("b|a"), Some("A|a"), None, Some("b")] {
-                    let (status, body) = ask(&bed, method, path, "b", tenant).await;
+                    let (status, body) = send_request(&bed, method, path, "b", tenant).await;
                     let label = format!("{method} {path} {tenant:?}: {status} {body}");
                     assert!(!body.contains(SECRET), "{label}");
                     if tenant.is_some_and(|tenant| tenant.contains('a')) {
@@ -348,9 +348,9 @@ mod tests {
                 }
             }
         }
-        let (status, body) = ask(&bed, "GET", &lines(), "a", None).await;
+        let (status, body) = send_request(&bed, "GET", &lines(), "a", None).await;
         assert!(status == StatusCode::OK && body.contains(SECRET), "its own user still sees it: {body}");
-        let (_, body) = ask(&bed, "GET", &lines(), "both", Some("a|b")).await;
+        let (_, body) = send_request(&bed, "GET", &lines(), "both", Some("a|b")).await;
         assert!(body.contains(SECRET), "{body}");
     }
 
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_a_login_only_readiness_is_told() {
+    async fn only_public_routes_are_available_without_a_login() {
         let (bed, _dir) = bed().await;
         for path in paths() {
             for method in METHODS {
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_page_is_for_everybody_and_asks_for_the_login_by_itself() {
+    async fn the_web_ui_is_public_and_prompts_for_the_login_itself() {
         let (bed, _dir) = bed().await;
         for path in ["/", "/page/app.js", "/page/manual"] {
             let (status, body) = bed.call_with("GET", path, &[("Accept", "text/html")], None).await;
@@ -410,14 +410,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_right_password_of_nobody_is_a_wrong_one() {
+    async fn an_unknown_user_is_rejected_with_401() {
         let (bed, _dir) = bed().await;
         let (status, _) = bed.call_with("GET", &lines(), &[("Authorization", "Basic YTph")], None).await;
         assert_eq!(status, StatusCode::UNAUTHORIZED);
     }
 
     #[tokio::test]
-    async fn each_may_do_what_the_file_says_and_no_more() {
+    async fn users_have_exactly_the_permissions_in_the_users_file() {
         let (bed, _dir) = bed().await;
         let delete = "/loki/api/v1/delete";
         for (method, path, token, tenant, allowed) in [
@@ -433,7 +433,7 @@ mod tests {
             ("GET", "/config", "admin", None, true),
             ("GET", lines().as_str(), "admin", Some("b"), false),
         ] {
-            let (status, body) = ask(&bed, method, path, token, tenant).await;
+            let (status, body) = send_request(&bed, method, path, token, tenant).await;
             assert_eq!(status != StatusCode::FORBIDDEN, allowed, "{method} {path} {token}: {status} {body}");
         }
         assert_eq!(push(&bed, "writer", Some("c"), "x").await.0, StatusCode::NO_CONTENT);
@@ -445,7 +445,7 @@ mod tests {
             StatusCode::UNAUTHORIZED,
             "of all tenants, which?"
         );
-        let (_, config) = ask(&bed, "GET", "/config", "admin", None).await;
+        let (_, config) = send_request(&bed, "GET", "/config", "admin", None).await;
         assert!(config.contains("users = ") && !config.contains("sha256$"), "{config}");
     }
 }

@@ -63,7 +63,7 @@ mod tests {
     use crate::testbed::{SECOND, Testbed};
 
     #[tokio::test]
-    async fn another_site_can_neither_change_nor_follow_and_nobody_else_is_hindered() {
+    async fn cross_site_writes_and_tails_are_rejected_and_other_requests_pass() {
         let bed = Testbed::new(1_700_000_000 * SECOND, &[]).await;
         let elsewhere = [("Sec-Fetch-Site", "cross-site")];
         let neighbour = [("Sec-Fetch-Site", "same-site")];

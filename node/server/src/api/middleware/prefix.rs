@@ -59,7 +59,7 @@ mod tests {
     use super::{with_single_slashes, without};
 
     #[test]
-    fn slashes_in_a_path_count_once_and_those_of_a_query_stay() {
+    fn repeated_slashes_are_collapsed_in_the_path_but_not_in_the_query() {
         for (uri, single) in [
             ("//loki/api//v1/labels", Some("/loki/api/v1/labels")),
             ("///ready?a=//b", Some("/ready?a=//b")),
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_is_whole_parts_of_a_path() {
+    fn a_prefix_matches_whole_path_segments() {
         for (uri, rest) in [
             ("/logs/loki/api/v1/labels?a=%22/logs", Some("/loki/api/v1/labels?a=%22/logs")),
             ("/logs", Some("/")),

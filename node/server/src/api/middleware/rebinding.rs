@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_browser_must_name_the_node_and_programs_need_not() {
+    async fn the_host_header_is_checked_only_for_browsers() {
         let names = ("http.names", r#"["Logs.example.com", "*.ships.example.com"]"#);
         let bed = Testbed::new(1_700_000_000 * SECOND, &[names]).await;
         for (host, allowed) in [
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn proxies_need_not_be_known_by_name() {
+    async fn proxied_requests_pass_the_host_check() {
         let bed = Testbed::new(1_700_000_000 * SECOND, &[]).await;
         for headers in [
             // Grafana's proxy, nginx, a browser over HTTPS, and a JavaScript program.

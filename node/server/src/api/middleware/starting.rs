@@ -31,19 +31,21 @@ impl Door {
     pub fn routes(self) -> Router {
         Router::new().fallback(move |request: Request| {
             let door = self.clone();
-            async move { door.answer(request).await }
+            async move { door.respond(request).await }
         })
     }
 
-    async fn answer(&self, request: Request) -> Response {
+    async fn respond(&self, request: Request) -> Response {
         match self.0.get() {
             Some(routes) => routes.clone().oneshot(request).await.unwrap_or_else(|never| match never {}),
-            None => Client::of_prefixed(request.uri().path(), request.headers()).adapt(not_yet()).await,
+            None => {
+                Client::of_prefixed(request.uri().path(), request.headers()).adapt(starting_response()).await
+            }
         }
     }
 }
 
-fn not_yet() -> Response {
+fn starting_response() -> Response {
     let headers = [(header::CONTENT_TYPE, "text/plain; charset=utf-8"), (header::RETRY_AFTER, RETRY_AFTER)];
     let text = "not ready: the write-ahead log is being replayed\n";
     (StatusCode::SERVICE_UNAVAILABLE, headers, text).into_response()
@@ -59,9 +61,9 @@ mod tests {
     use super::Door;
 
     #[tokio::test]
-    async fn a_door_says_why_it_is_closed_until_it_opens() {
+    async fn the_startup_gate_explains_its_rejections_until_it_opens() {
         let door = Door::default();
-        let ask = || async { door.answer(Request::new(Body::empty())).await.status().as_u16() };
+        let ask = || async { door.respond(Request::new(Body::empty())).await.status().as_u16() };
         assert_eq!(ask().await, 503);
         door.open(Router::new().route("/", get(|| async { "here" })));
         assert_eq!(ask().await, 200);

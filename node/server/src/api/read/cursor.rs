@@ -33,12 +33,12 @@ const MOMENT_LINES_MAX: usize = 100_000;
 pub struct Cursor {
     bounds: Bounds,
     /// Identifies the query, so that the cursor cannot be used with another one.
-    question: u64,
+    query_hash: u64,
 }
 
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}.{:016x}", self.bounds.start, self.bounds.end, self.question)
+        write!(f, "{}.{}.{:016x}", self.bounds.start, self.bounds.end, self.query_hash)
     }
 }
 
@@ -47,8 +47,8 @@ impl Cursor {
         let mut parts = text.split('.');
         let mut number = || parts.next()?.parse().ok();
         let bounds = Bounds { start: number()?, end: number()? };
-        let question = u64::from_str_radix(parts.next()?, 16).ok()?;
-        parts.next().is_none().then_some(Cursor { bounds, question })
+        let query_hash = u64::from_str_radix(parts.next()?, 16).ok()?;
+        parts.next().is_none().then_some(Cursor { bounds, query_hash })
     }
 
     /// The `Link` header of a page: the same query with this cursor.
@@ -62,7 +62,7 @@ impl Cursor {
     }
 }
 
-fn question(tenants: &Tenants, params: &RangeParams) -> u64 {
+fn query_hash(tenants: &Tenants, params: &RangeParams) -> u64 {
     let mut hash = Xxh3::new();
     for part in tenants.0.iter().map(|tenant| &**tenant).chain([params.query.as_str()]) {
         hash.update(part.as_bytes());
@@ -89,9 +89,9 @@ pub async fn page(
     if params.interval > 0 {
         return Err(ApiError::bad("`interval` and `cursor` cannot be used together"));
     }
-    let question = question(tenants, &params);
+    let query_hash = query_hash(tenants, &params);
     if cursor != START {
-        let known = Cursor::parse(cursor).filter(|cursor| cursor.question == question);
+        let known = Cursor::parse(cursor).filter(|cursor| cursor.query_hash == query_hash);
         let why = || {
             format!(
                 "invalid `cursor` `{cursor}`: it is not from a response to this query; request the first \
@@ -114,7 +114,7 @@ pub async fn page(
             ..params.clone()
         };
         let whole = service.querier.lines(&asker(service, tenants), log_query(log, &moment)).await?;
-        *lines = lines_of_moment(whole.value)?;
+        *lines = lines_at_timestamp(whole.value)?;
         answer.warnings.extend(whole.warnings);
         answer.warnings.dedup();
     } else {
@@ -122,10 +122,10 @@ pub async fn page(
     }
     answer.stats.returned = lines.len() as u64;
     let next = rest(params.bounds, params.direction, at, is_one_moment);
-    Ok((answer, next.map(|bounds| Cursor { bounds, question })))
+    Ok((answer, next.map(|bounds| Cursor { bounds, query_hash })))
 }
 
-fn lines_of_moment(value: Value) -> Result<Vec<LogLine>> {
+fn lines_at_timestamp(value: Value) -> Result<Vec<LogLine>> {
     match value {
         Value::Lines(lines) if lines.len() < MOMENT_LINES_MAX => Ok(lines),
         _ => Err(ApiError::bad(format!(
@@ -159,8 +159,8 @@ mod tests {
     const PATH: &str = "/loki/api/v1/query_range";
 
     #[test]
-    fn a_cursor_reads_back_and_nothing_else_is_one() {
-        let cursor = Cursor { bounds: Bounds { start: -5, end: i64::MAX }, question: 7 };
+    fn a_cursor_round_trips_and_invalid_cursors_are_rejected() {
+        let cursor = Cursor { bounds: Bounds { start: -5, end: i64::MAX }, query_hash: 7 };
         assert_eq!(Cursor::parse(&cursor.to_string()), Some(cursor));
         for text in ["", "start", "1.2", "1.2.x", "1.2.3.4", "1.99999999999999999999.3"] {
             assert_eq!(Cursor::parse(text), None, "{text}");
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_page_links_to_the_next_and_an_answer_without_a_cursor_does_not() {
+    async fn a_page_links_to_the_next_and_an_unpaginated_response_does_not() {
         let (bed, _) = filled().await;
         let answer = page(&bed, "forward", "start").await;
         let uri = with_params(PATH, &[("query", r#"{app="a"}"#), ("limit", "2"), ("cursor", "start")]);
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cursor_of_another_query_and_a_query_without_pages_are_refused() {
+    async fn a_cursor_of_another_query_and_a_query_that_cannot_be_paginated_are_rejected() {
         let (bed, _) = filled().await;
         let answer = page(&bed, "forward", "start").await;
         let next = answer["data"]["next"].as_str().unwrap();

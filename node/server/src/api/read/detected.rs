@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn fields_come_in_lokis_shape() {
+    async fn detected_fields_have_lokis_response_format() {
         let bed = bed().await;
         let found = bed.get("/loki/api/v1/detected_fields", &[("query", r#"{app="a"}"#)]).await;
         let expected = json!({"limit": 1000, "fields": [
@@ -173,7 +173,7 @@ mod tests {
 
     /// Uses configured level fields and a custom field, and checks the lines before and after a restart.
     #[tokio::test]
-    async fn levels_and_fields_are_found_where_the_operator_says() {
+    async fn levels_and_fields_are_detected_from_the_configured_sources() {
         let flags = [
             ("limits.log_level_fields", r#"["prio"]"#),
             ("limits.log_level_from_json_max_depth", "1"),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn labels_of_mere_numbers_are_left_out_but_for_the_four() {
+    async fn numeric_labels_are_omitted_unless_they_are_always_shown() {
         let found = bed().await.get("/loki/api/v1/detected_labels", &[]).await;
         let expected = json!({"detectedLabels": [
             {"label": "pod", "cardinality": 2},

@@ -16,14 +16,14 @@ use crate::api::codec::request::Tenants;
 use crate::api::state::QueryService;
 
 /// One selector of a query, and the time range that it reads.
-struct Reach<'q> {
+struct SelectorRange<'q> {
     selector: &'q [Matcher],
     range: TimeRange,
 }
 
 /// The limits on how much a query may read. 0 means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Most {
+struct ReadLimits {
     /// Total bytes of lines for all selectors.
     bytes: u64,
     /// Bytes of lines per selector.
@@ -33,12 +33,12 @@ struct Most {
     streams: u64,
 }
 
-impl Most {
+impl ReadLimits {
     fn of(limits: &[Arc<Limits>]) -> Self {
         let least = |part: fn(&Limits) -> u64| {
             limits.iter().map(|limits| part(limits)).filter(|most| *most > 0).min().unwrap_or(0)
         };
-        Most {
+        ReadLimits {
             bytes: least(|limits| limits.max_query_bytes_read.0),
             bytes_of_one: least(|limits| limits.max_querier_bytes_read.0),
             chunks: least(|limits| limits.max_chunks_per_query as u64),
@@ -98,13 +98,13 @@ pub async fn check(
     bounds: Bounds,
 ) -> Result<(), ApiError> {
     let service = &service.into();
-    let most = Most::of(&strictest(service, tenants));
-    if most == Most::default() {
+    let most = ReadLimits::of(&strictest(service, tenants));
+    if most == ReadLimits::default() {
         return Ok(());
     }
     let asker = asker(service, tenants);
     let (mut bytes, mut chunks) = (0u64, 0u64);
-    for Reach { selector, range } in reaches(expr, bounds) {
+    for SelectorRange { selector, range } in selector_ranges(expr, bounds) {
         let found = service.querier.local().count(&asker, selector, range, Totals::new(range)).await?.found;
         most.check_one(selector, &found)?;
         bytes = bytes.saturating_add(found.bytes);
@@ -113,24 +113,25 @@ pub async fn check(
     most.check_all(bytes, chunks)
 }
 
-fn reaches(expr: &Expr, bounds: Bounds) -> Vec<Reach<'_>> {
+fn selector_ranges(expr: &Expr, bounds: Bounds) -> Vec<SelectorRange<'_>> {
     let mut found = Vec::new();
     match expr {
         Expr::Log(LogExpr { selector, .. }) => {
-            found.push(Reach { selector, range: TimeRange { first: bounds.start, last: bounds.end } });
+            found
+                .push(SelectorRange { selector, range: TimeRange { first: bounds.start, last: bounds.end } });
         }
         Expr::Sample(sample) => of_sample(sample, bounds, &mut found),
     }
     found
 }
 
-fn of_sample<'q>(sample: &'q SampleExpr, bounds: Bounds, found: &mut Vec<Reach<'q>>) {
+fn of_sample<'q>(sample: &'q SampleExpr, bounds: Bounds, found: &mut Vec<SelectorRange<'q>>) {
     match sample {
         SampleExpr::Range(aggregation) => {
             let range = &aggregation.range;
             let first = bounds.start.saturating_sub(range.offset).saturating_sub(range.interval);
             let range_of_time = TimeRange { first, last: bounds.end.saturating_sub(range.offset) };
-            found.push(Reach { selector: &range.log.selector, range: range_of_time });
+            found.push(SelectorRange { selector: &range.log.selector, range: range_of_time });
         }
         SampleExpr::Vector(vector) => of_sample(&vector.inner, bounds, found),
         SampleExpr::Binary(binary) => {
@@ -149,7 +150,7 @@ mod tests {
     const NOW: i64 = 1_700_000_000 * SECOND;
 
     #[tokio::test]
-    async fn a_query_that_would_read_too_much_is_refused_before_it_reads() {
+    async fn a_query_that_would_read_too_much_is_rejected_before_it_reads() {
         let bed = Testbed::new(NOW, &[("limits.max_query_bytes_read", "1KB")]).await;
         let (a, b) = ([("app", "a")], [("app", "b")]);
         bed.push(&[
@@ -175,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_query_of_too_many_streams_or_chunks_is_refused() {
+    async fn a_query_of_too_many_streams_or_chunks_is_rejected() {
         let refused = async |limit: (&str, &str), query: &str| {
             let bed = Testbed::new(NOW, &[limit]).await;
             for app in ["a", "b", "c"] {

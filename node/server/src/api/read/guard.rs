@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_past_ends_where_the_strictest_tenant_says() {
+    fn the_strictest_tenant_limits_the_lookback() {
         let limits = limits(&["max_query_lookback = '3h'", "max_query_lookback = '1h'", ""]);
         assert_eq!(look_back(&limits, bounds(0, 10), 10 * HOUR), bounds(9, 10));
         let refused = check_time(&limits, bounds(0, 5), 10 * HOUR).unwrap_err();
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_are_taken_after_the_cut() {
+    fn query_length_is_checked_after_the_lookback_limit_is_applied() {
         let limits = limits(&["max_query_lookback = '2h'\nmax_query_length = '3h'"]);
         assert!(check_time(&limits, bounds(0, 10), 10 * HOUR).is_ok());
         let refused = check_time(&self::limits(&["max_query_length = '3h'"]), bounds(0, 4), 10 * HOUR);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn queries_are_refused_for_what_they_ask() {
+    fn queries_that_violate_a_limit_are_rejected() {
         let refusal = |limit: &str, query: &str| {
             let refused = check_query(&limits(&["", limit]), &parse(query).unwrap());
             refused.err().map(|error| error.message).unwrap_or_default()
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn selectors_have_as_many_matchers_as_they_must() {
+    fn selectors_must_have_the_minimum_number_of_matchers() {
         let limits = limits(&["minimum_labels_number = 2", ""]);
         assert_eq!(check_query(&limits, &parse(r#"{a="b", c="d"}"#).unwrap()), Ok(()));
         assert_eq!(
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_query_is_blocked_if_it_is_for_one_of_its_tenants() {
+    fn a_query_is_blocked_if_any_of_its_tenants_blocks_it() {
         let limits = limits(&["", "blocked_queries = [{types = 'metric', tags = {source = 'x'}}]"]);
         let is_blocked =
             |query: &str, tags: &str| check_blocked(&limits, query, &parse(query).unwrap(), tags).is_err();

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_regexp_is_one_more_filter() {
+    fn the_regexp_parameter_adds_a_line_filter() {
         let params = |pairs: &[(&str, &str)]| {
             Params(pairs.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect())
         };

@@ -197,7 +197,7 @@ pub async fn labels(
     params: Params,
 ) -> Result<Response> {
     let names = names(&service, &tenants, &params).await?;
-    names_answer(&service, &headers, names).await
+    names_response(&service, &headers, names).await
 }
 
 /// Runs a label names query.
@@ -221,7 +221,7 @@ pub async fn label_values(
     params: Params,
 ) -> Result<Response> {
     let values = values(&service, &tenants, &name, &params).await?;
-    names_answer(&service, &headers, values).await
+    names_response(&service, &headers, values).await
 }
 
 /// Runs a label values query.
@@ -238,7 +238,7 @@ pub async fn values(
 }
 
 /// Builds the response. As in Loki, `data` is omitted if it is empty.
-async fn names_answer(
+async fn names_response(
     service: &QueryService,
     headers: &HeaderMap,
     names: LabelResult<BTreeSet<String>>,
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_explained_query_says_what_it_skipped_on_each_level() {
+    async fn explain_reports_skipped_data_at_each_level() {
         let bed = Testbed::new(NOW, &[]).await;
         let labels = [("app", "a")];
         for at in [NOW - 2 * DAY, NOW - 3 * SECOND, NOW - 3600 * SECOND] {

@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_strict_node_refuses_what_loki_does_not_know() {
+    async fn a_strict_node_rejects_extensions_to_lokis_api() {
         let strict = Testbed::new(NOW, &[("strict", "true")]).await;
         let open = Testbed::new(NOW, &[]).await;
         for (path, param) in [
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_be_read_is_named_or_for_a_strict_node_an_error() {
+    async fn an_unreadable_chunk_is_a_warning_or_in_strict_mode_an_error() {
         for query in [r#"{app="a"}"#, r#"count_over_time({app="a"} |= "x" [5m])"#] {
             let uri = with_params("/loki/api/v1/query_range", &[("query", query)]);
             let (status, body) = damaged(&[]).await.call("GET", &uri, None).await;

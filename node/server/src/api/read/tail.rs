@@ -34,14 +34,14 @@ use crate::api::state::QueryService;
 /// Maximum number of seconds that lines may be delayed to put them in order.
 const DELAY_MAX: i64 = 5;
 /// Maximum duration of a live tail. Clients then reconnect.
-const TAIL_MAX: Duration = Duration::from_secs(3600);
+const TAIL_DURATION_MAX: Duration = Duration::from_secs(3600);
 /// How long lines are buffered if the client requests no delay. Pushes that arrive together are then sent in timestamp
 /// order, as in Loki, which polls twice a second.
-const GATHER: Duration = Duration::from_millis(200);
+const BATCH_DELAY: Duration = Duration::from_millis(200);
 /// How often an idle connection is pinged.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for sending one frame. A slower client is disconnected.
-const SEND_MAX: Duration = Duration::from_secs(10);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of lines per frame.
 const FRAME_LINES_MAX: usize = 1000;
 /// The close code for a server error (RFC 6455 §7.4.1).
@@ -60,7 +60,7 @@ enum Shape {
 
 /// The parsed tail request.
 #[derive(Debug)]
-struct Asked {
+struct TailParams {
     expr: Expr,
     start: i64,
     limit: u32,
@@ -68,7 +68,7 @@ struct Asked {
     shape: Shape,
 }
 
-fn asked(params: &Params, now: i64, shape: Shape) -> Result<Asked, ApiError> {
+fn tail_params(params: &Params, now: i64, shape: Shape) -> Result<TailParams, ApiError> {
     let query = if shape == Shape::Legacy { legacy::with_regexp(params) } else { params.query() };
     let expr = Querier::parse(&query)?;
     let limit = params.limit()?;
@@ -81,7 +81,7 @@ fn asked(params: &Params, now: i64, shape: Shape) -> Result<Asked, ApiError> {
     };
     match u64::try_from(delay) {
         Ok(seconds) if delay <= DELAY_MAX => {
-            Ok(Asked { expr, start, limit, delay: Duration::from_secs(seconds), shape })
+            Ok(TailParams { expr, start, limit, delay: Duration::from_secs(seconds), shape })
         }
         _ => Err(ApiError::bad(format!("delay_for can't be greater than {DELAY_MAX}"))),
     }
@@ -116,33 +116,33 @@ fn begin(
     params: &Params,
     shape: Shape,
 ) -> Result<Response, ApiError> {
-    let asked = asked(params, service.env.clock.now(), shape)?;
+    let tail_params = tail_params(params, service.env.clock.now(), shape)?;
     if tenants.0.len() > 1 {
         return Err(ApiError::bad("multiple org IDs present"));
     }
     // The response of Loki's WebSocket library to a plain HTTP request.
     let upgrade = upgrade.map_err(|_| ApiError::new(StatusCode::BAD_REQUEST, "Bad Request\n"))?;
-    Ok(upgrade.on_upgrade(move |socket| run(service, tenants, asked, socket)).into_response())
+    Ok(upgrade.on_upgrade(move |socket| run(service, tenants, tail_params, socket)).into_response())
 }
 
-async fn run(service: QueryService, tenants: Tenants, asked: Asked, mut socket: WebSocket) {
-    let ended = match prepare(&service, &tenants, &asked).await {
-        Ok(tail) => follow(&service, &tenants, &asked, tail, &mut socket).await,
-        Err(reason) => Err(Ended::Said(reason)),
+async fn run(service: QueryService, tenants: Tenants, tail_params: TailParams, mut socket: WebSocket) {
+    let ended = match prepare(&service, &tenants, &tail_params).await {
+        Ok(tail) => follow(&service, &tenants, &tail_params, tail, &mut socket).await,
+        Err(reason) => Err(EndReason::Said(reason)),
     };
-    if let Err(Ended::Said(reason)) = ended {
+    if let Err(EndReason::Said(reason)) = ended {
         let close = CloseFrame { code: INTERNAL_ERROR, reason: reason.into() };
         // The client may already have disconnected.
-        let _ = timeout(SEND_MAX, socket.send(Message::Close(Some(close)))).await;
+        let _ = timeout(SEND_TIMEOUT, socket.send(Message::Close(Some(close)))).await;
     }
 }
 
 /// Why a tail ended.
-enum Ended {
+enum EndReason {
     /// The client is sent this reason.
     Said(String),
     /// The client disconnected or stopped reading.
-    Gone,
+    Disconnected,
 }
 
 struct Tail {
@@ -152,11 +152,15 @@ struct Tail {
 }
 
 /// Validates the request, in the same order as Loki, and subscribes.
-async fn prepare(service: &QueryService, tenants: &Tenants, asked: &Asked) -> Result<Tail, String> {
+async fn prepare(
+    service: &QueryService,
+    tenants: &Tenants,
+    tail_params: &TailParams,
+) -> Result<Tail, String> {
     let tenant = tenants.0.first().ok_or("no org id")?;
     let limits = service.limits.of(tenant);
-    let Expr::Log(log) = &asked.expr else { return Err("only log selector is supported".into()) };
-    guard::check_query(&strictest(service, tenants), &asked.expr).map_err(|error| error.message)?;
+    let Expr::Log(log) = &tail_params.expr else { return Err("only log selector is supported".into()) };
+    guard::check_query(&strictest(service, tenants), &tail_params.expr).map_err(|error| error.message)?;
     // A tail keeps its pipeline for as long as it is open, outside any account.
     if compiled_bytes(&log.to_string()) > service.env.exec.budget().cache_bytes() {
         return Err(
@@ -164,7 +168,7 @@ async fn prepare(service: &QueryService, tenants: &Tenants, asked: &Asked) -> Re
         );
     }
     let options = Options { levels: limits.level_sources(), now: service.env.clock.now() };
-    let tailer = Tailer::new(log, options.clone(), asked.delay).map_err(|error| error.to_string())?;
+    let tailer = Tailer::new(log, options.clone(), tail_params.delay).map_err(|error| error.to_string())?;
     let most = limits.max_concurrent_tail_requests;
     let followed = service.querier.follow(tenant, log, options, most).await;
     let following = followed.map_err(|error| error.to_string())?.map_err(|many| {
@@ -178,19 +182,19 @@ async fn prepare(service: &QueryService, tenants: &Tenants, asked: &Asked) -> Re
 }
 
 /// Returns the historical lines, oldest first, and any warnings about partial results.
-async fn past(
+async fn history(
     service: &QueryService,
     tenants: &Tenants,
-    asked: &Asked,
+    tail_params: &TailParams,
     log: LogExpr,
-) -> Result<(Vec<LogLine>, Vec<String>), Ended> {
+) -> Result<(Vec<LogLine>, Vec<String>), EndReason> {
     let now = service.env.clock.now();
-    let bounds = crate::api::codec::params::Bounds { start: asked.start, end: i64::MAX };
+    let bounds = crate::api::codec::params::Bounds { start: tail_params.start, end: i64::MAX };
     let start = guard::look_back(&strictest(service, tenants), bounds, now).start;
-    let limit = asked.limit as usize;
+    let limit = tail_params.limit as usize;
     let query = LogQuery { log, start, end: i64::MAX, limit, forward: false, interval: 0 };
     let answer = service.querier.lines(&asker(service, tenants), query).await;
-    let answer = answer.map_err(|error| Ended::Said(error.to_string()))?;
+    let answer = answer.map_err(|error| EndReason::Said(error.to_string()))?;
     match answer.value {
         Value::Lines(mut lines) => {
             lines.reverse();
@@ -203,22 +207,22 @@ async fn past(
 async fn follow(
     service: &QueryService,
     tenants: &Tenants,
-    asked: &Asked,
+    tail_params: &TailParams,
     tail: Tail,
     socket: &mut WebSocket,
-) -> Result<(), Ended> {
+) -> Result<(), EndReason> {
     let Tail { log, mut tailer, mut following } = tail;
     let began = Instant::now();
-    let (lines, warnings) = past(service, tenants, asked, log).await?;
+    let (lines, warnings) = history(service, tenants, tail_params, log).await?;
     tailer.note_past(&lines);
-    send_lines(socket, asked.shape, &lines, &[]).await?;
+    send_lines(socket, tail_params.shape, &lines, &[]).await?;
     warn(socket, warnings).await?;
     let mut ping = interval(PING_INTERVAL);
     ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut missed_elsewhere = Vec::new();
-    let gather = if asked.delay.is_zero() { GATHER } else { Duration::ZERO };
+    let gather = if tail_params.delay.is_zero() { BATCH_DELAY } else { Duration::ZERO };
     loop {
-        let due = began + tailer.next_due().map_or(TAIL_MAX, |first| first + gather);
+        let due = began + tailer.next_due().map_or(TAIL_DURATION_MAX, |first| first + gather);
         tokio::select! {
             heard = following.next() => match heard {
                 Some(TailEvent::Push(batch)) => tailer.take(&batch, began.elapsed()),
@@ -226,17 +230,17 @@ async fn follow(
                     tailer.take_lines(lines, began.elapsed());
                     missed_elsewhere = missed;
                 }
-                None => return Err(Ended::Said("the node is shutting down".into())),
+                None => return Err(EndReason::Said("the node is shutting down".into())),
             },
             () = sleep_until(due) => {}
             _ = ping.tick() => send(socket, Message::Ping(Default::default())).await?,
             message = socket.recv() => match message {
-                Some(Ok(Message::Close(_)) | Err(_)) | None => return Err(Ended::Gone),
+                Some(Ok(Message::Close(_)) | Err(_)) | None => return Err(EndReason::Disconnected),
                 Some(Ok(_)) => {}
             },
         }
-        if began.elapsed() >= TAIL_MAX {
-            return Err(Ended::Said("reached tail max duration limit".into()));
+        if began.elapsed() >= TAIL_DURATION_MAX {
+            return Err(EndReason::Said("reached tail max duration limit".into()));
         }
         let (mut missed, untold) = following.take_missed();
         missed.append(&mut missed_elsewhere);
@@ -254,22 +258,22 @@ async fn follow(
         let now = began.elapsed();
         let is_due = tailer.next_due().is_some_and(|first| first + gather <= now);
         let lines = if is_due { tailer.due(now) } else { Vec::new() };
-        send_lines(socket, asked.shape, &lines, &missed).await?;
+        send_lines(socket, tail_params.shape, &lines, &missed).await?;
         warn(socket, warnings).await?;
     }
 }
 
-async fn warn(socket: &mut WebSocket, warnings: Vec<String>) -> Result<(), Ended> {
+async fn warn(socket: &mut WebSocket, warnings: Vec<String>) -> Result<(), EndReason> {
     if warnings.is_empty() {
         return Ok(());
     }
     send(socket, Message::Text(json!({"streams": [], "warnings": warnings}).to_string().into())).await
 }
 
-async fn send(socket: &mut WebSocket, message: Message) -> Result<(), Ended> {
-    match timeout(SEND_MAX, socket.send(message)).await {
+async fn send(socket: &mut WebSocket, message: Message) -> Result<(), EndReason> {
+    match timeout(SEND_TIMEOUT, socket.send(message)).await {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(_)) | Err(_) => Err(Ended::Gone),
+        Ok(Err(_)) | Err(_) => Err(EndReason::Disconnected),
     }
 }
 
@@ -278,7 +282,7 @@ async fn send_lines(
     shape: Shape,
     lines: &[LogLine],
     missed: &[Missed],
-) -> Result<(), Ended> {
+) -> Result<(), EndReason> {
     let mut missed = missed;
     let mut parts = lines.chunks(FRAME_LINES_MAX).peekable();
     while parts.peek().is_some() || !missed.is_empty() {
@@ -332,7 +336,7 @@ mod tests {
     use grapevine_storage::stream::Labels;
     use serde_json::{Value as Json, json};
 
-    use super::{Shape, asked, frame};
+    use super::{Shape, frame, tail_params};
     use crate::api::codec::params::Params;
 
     fn params(pairs: &[(&str, &str)]) -> Params {
@@ -340,10 +344,12 @@ mod tests {
     }
 
     #[test]
-    fn a_delay_has_five_seconds_at_most() {
+    fn the_tail_delay_is_limited_to_five_seconds() {
         let ask = |delay: &str| {
             let params = params(&[("query", "{a=\"b\"}"), ("delay_for", delay)]);
-            asked(&params, 0, Shape::V1).map(|asked| asked.delay.as_secs()).map_err(|error| error.message)
+            tail_params(&params, 0, Shape::V1)
+                .map(|tail_params| tail_params.delay.as_secs())
+                .map_err(|error| error.message)
         };
         assert_eq!(ask("5"), Ok(5));
         assert_eq!(ask("6"), Err("delay_for can't be greater than 5".into()));
@@ -356,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_have_lokis_shapes() {
+    fn frames_have_lokis_formats() {
         let pairs = |name: &str| vec![(name.to_owned(), "1".to_owned())];
         let labels = LineLabels { stream: pairs("app"), metadata: pairs("id"), parsed: Vec::new() };
         let line = LogLine { timestamp: 7, line: b"x".to_vec(), labels: Arc::new(labels) };
@@ -394,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_missed_is_listed() {
+    fn dropped_entries_are_listed() {
         let missed = Missed { labels: Labels::new([("app", "1")]), timestamp: 7 };
         let expected = json!([{"labels": {"app": "1"}, "timestamp": "7"}]);
         assert_eq!(read(Shape::V1, &[], &[missed])["dropped_entries"], expected);

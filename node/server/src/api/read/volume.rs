@@ -88,14 +88,14 @@ pub async fn shards(
 }
 
 /// The parameters that the volume endpoints share.
-struct Asked {
+struct VolumeParams {
     selector: Vec<Matcher>,
     grouping: Grouping,
     limit: usize,
 }
 
 /// Parses the request. With `{}` and no target labels, all labels are used.
-fn asked(params: &Params, limits: &[Arc<Limits>]) -> Result<Asked> {
+fn volume_params(params: &Params, limits: &[Arc<Limits>]) -> Result<VolumeParams> {
     guard::check_volume(limits)?;
     let limit = match params.get("limit") {
         Some("0") => DEFAULT_LIMIT,
@@ -125,7 +125,7 @@ fn asked(params: &Params, limits: &[Arc<Limits>]) -> Result<Asked> {
     let named = if by_name { BTreeSet::new() } else { named };
     let labels = [targets, named].into_iter().find(|labels| !labels.is_empty());
     let most = limits.iter().map(|limits| limits.volume_max_series).min().unwrap_or(usize::MAX);
-    Ok(Asked { selector, grouping: Grouping { labels, by_name }, limit: (limit as usize).min(most) })
+    Ok(VolumeParams { selector, grouping: Grouping { labels, by_name }, limit: (limit as usize).min(most) })
 }
 
 /// `/loki/api/v1/index/volume`
@@ -136,15 +136,15 @@ pub async fn instant(
     params: Params,
 ) -> Result<Response> {
     let now = service.env.clock.now();
-    let asked = asked(&params, &strictest(&service, &tenants))?;
+    let volume_params = volume_params(&params, &strictest(&service, &tenants))?;
     params.time(now)?;
     params.direction()?;
     let bounds = params.ascending_bounds(now)?;
     let range = guarded(&service, &tenants, bounds)?;
-    let volumes = Volumes::new(asked.grouping, vec![range]);
+    let volumes = Volumes::new(volume_params.grouping, vec![range]);
     let LabelResult { found, warnings } =
-        service.querier.count(&asker(&service, &tenants), &asked.selector, range, volumes).await?;
-    let body = answer(largest(found, asked.limit)?, &[bounds.end]);
+        service.querier.count(&asker(&service, &tenants), &volume_params.selector, range, volumes).await?;
+    let body = volume_response(largest(found, volume_params.limit)?, &[bounds.end]);
     Ok(respond(&service.env.exec, &headers, &with_warnings(body, &warnings)).await)
 }
 
@@ -155,15 +155,15 @@ pub async fn range(
     headers: HeaderMap,
     params: Params,
 ) -> Result<Response> {
-    let asked = asked(&params, &strictest(&service, &tenants))?;
+    let volume_params = volume_params(&params, &strictest(&service, &tenants))?;
     let read = params.without_limit().range(service.env.clock.now())?;
     let range = guarded(&service, &tenants, read.bounds)?;
     let parts = parts(range, read.step);
     let ends: Vec<i64> = parts.iter().map(|part| part.last).collect();
-    let volumes = Volumes::new(asked.grouping, parts);
+    let volumes = Volumes::new(volume_params.grouping, parts);
     let LabelResult { found, warnings } =
-        service.querier.count(&asker(&service, &tenants), &asked.selector, range, volumes).await?;
-    let body = answer(largest(found, asked.limit)?, &ends);
+        service.querier.count(&asker(&service, &tenants), &volume_params.selector, range, volumes).await?;
+    let body = volume_response(largest(found, volume_params.limit)?, &ends);
     Ok(respond(&service.env.exec, &headers, &with_warnings(body, &warnings)).await)
 }
 
@@ -207,7 +207,7 @@ fn seconds(ns: i64) -> Json {
 
 /// Formats volumes as Loki does. Each sample has the end time of its step, and the result is a vector if no group has
 /// more than one sample.
-fn answer(volumes: Vec<Volume>, ends: &[i64]) -> Json {
+fn volume_response(volumes: Vec<Volume>, ends: &[i64]) -> Json {
     let is_matrix = volumes.iter().any(|(_, parts)| parts.len() > 1);
     let series = |(labels, parts): Volume| {
         let point = |(part, bytes): (usize, u64)| json!([seconds(ends[part]), bytes.to_string()]);
@@ -232,7 +232,7 @@ mod tests {
     use grapevine_storage::index::TimeRange;
     use serde_json::json;
 
-    use super::{answer, asked, parts, seconds};
+    use super::{parts, seconds, volume_params, volume_response};
     use crate::api::codec::params::Params;
 
     fn params(pairs: &[(&str, &str)]) -> Params {
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_cut_at_multiples_of_the_step() {
+    fn a_range_is_split_at_multiples_of_the_step() {
         let cut = |first, last| -> Vec<(i64, i64)> {
             parts(TimeRange { first, last }, 10).into_iter().map(|p| (p.first, p.last)).collect()
         };
@@ -252,12 +252,12 @@ mod tests {
     }
 
     #[test]
-    fn volumes_are_dated_at_the_end_of_their_part() {
+    fn volume_samples_have_the_end_time_of_their_step() {
         let volume = |app: &str, parts: &[(usize, u64)]| {
             (vec![("app".to_owned(), app.to_owned())], parts.iter().copied().collect())
         };
         let ends = [59_999_999_999, 90_000_000_000];
-        let shown = |volumes| answer(volumes, &ends)["data"].clone();
+        let shown = |volumes| volume_response(volumes, &ends)["data"].clone();
         let matrix = shown(vec![volume("a", &[(0, 5), (1, 6)]), volume("b", &[(1, 2)])]);
         let expected = json!([
             {"metric": {"app": "a"}, "values": [[59.999, "5"], [90, "6"]]},
@@ -270,26 +270,29 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_the_target_labels_else_those_of_the_selector() {
-        let labels = |pairs: &[(&str, &str)]| asked(&params(pairs), &[]).unwrap().grouping.labels;
+    fn volumes_are_grouped_by_target_labels_or_else_by_selector_labels() {
+        let labels = |pairs: &[(&str, &str)]| volume_params(&params(pairs), &[]).unwrap().grouping.labels;
         let set = |names: &[&str]| Some(names.iter().map(|n| (*n).to_owned()).collect::<BTreeSet<_>>());
         assert_eq!(labels(&[("query", "{}")]), None);
         assert_eq!(labels(&[("query", r#"{a="b", c=~"d.+"}"#)]), set(&["a", "c"]));
         assert_eq!(labels(&[("query", r#"{a="b"}"#), ("targetLabels", "x,y")]), set(&["x", "y"]));
         assert_eq!(labels(&[("query", r#"{a="b"}"#), ("aggregateBy", "labels")]), None);
-        let target = asked(&params(&[("query", "{}"), ("targetLabels", "x")]), &[]).unwrap();
+        let target = volume_params(&params(&[("query", "{}"), ("targetLabels", "x")]), &[]).unwrap();
         assert_eq!(target.selector[0].name, "x");
     }
 
     #[test]
-    fn what_cannot_be_asked_is_refused() {
-        let refused = |pairs: &[(&str, &str)]| asked(&params(pairs), &[]).err().unwrap().to_string();
+    fn invalid_volume_requests_are_rejected() {
+        let refused = |pairs: &[(&str, &str)]| volume_params(&params(pairs), &[]).err().unwrap().to_string();
         assert_eq!(refused(&[("query", "{}"), ("aggregateBy", "pod")]), "invalid aggregation option");
         assert_eq!(refused(&[("query", "{}"), ("limit", "-1")]), "limit must be a positive value");
         assert!(refused(&[]).starts_with("parse error"));
-        assert_eq!(asked(&params(&[("query", "{}"), ("limit", "0")]), &[]).unwrap().limit, 100);
+        assert_eq!(volume_params(&params(&[("query", "{}"), ("limit", "0")]), &[]).unwrap().limit, 100);
         let off = [Arc::default(), Arc::new(Limits { volume_enabled: false, ..Limits::default() })];
-        assert_eq!(asked(&params(&[("query", "{}")]), &off).err().unwrap().status, StatusCode::NOT_FOUND);
+        assert_eq!(
+            volume_params(&params(&[("query", "{}")]), &off).err().unwrap().status,
+            StatusCode::NOT_FOUND
+        );
     }
 
     #[test]

@@ -175,7 +175,7 @@ mod tests {
     struct Served {
         connect: mpsc::Sender<DuplexStream>,
         /// Notified when `/slow` is requested.
-        asked: Arc<Notify>,
+        requested: Arc<Notify>,
         /// Lets `/slow` respond.
         go_on: Arc<Notify>,
         stop: oneshot::Sender<()>,
@@ -183,8 +183,8 @@ mod tests {
     }
 
     fn served(headers_max: Duration) -> Served {
-        let (asked, go_on) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-        let (told, wait) = (asked.clone(), go_on.clone());
+        let (requested, go_on) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+        let (told, wait) = (requested.clone(), go_on.clone());
         let slow = || async move {
             told.notify_one();
             wait.notified().await;
@@ -194,11 +194,11 @@ mod tests {
         let ((connect, pipes), (stop, stopped)) = (mpsc::channel(1), oneshot::channel());
         let stopped = async { drop(stopped.await) };
         let serving = tokio::spawn(serve_within(routes, Pipes(pipes), headers_max, stopped));
-        Served { connect, asked, go_on, stop, serving }
+        Served { connect, requested, go_on, stop, serving }
     }
 
     impl Served {
-        async fn ask(&self, path: &str) -> DuplexStream {
+        async fn start_request(&self, path: &str) -> DuplexStream {
             let (mut ours, theirs) = duplex(4096);
             self.connect.send(theirs).await.unwrap();
             ours.write_all(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).await.unwrap();
@@ -207,7 +207,7 @@ mod tests {
     }
 
     /// Reads until the other side closes the connection.
-    async fn answer(pipe: &mut DuplexStream) -> String {
+    async fn read_response(pipe: &mut DuplexStream) -> String {
         let mut text = String::new();
         pipe.read_to_string(&mut text).await.unwrap();
         text
@@ -226,13 +226,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_may_take_longer_than_headers_and_an_idle_connection_is_closed() {
+    async fn a_response_may_outlast_the_header_timeout_and_an_idle_connection_is_closed() {
         let served = served(SOON);
-        let mut slow = served.ask("/slow").await;
-        served.asked.notified().await;
+        let mut slow = served.start_request("/slow").await;
+        served.requested.notified().await;
         tokio::time::sleep(SOON * 3).await;
         served.go_on.notify_one();
-        assert!(answer(&mut slow).await.ends_with("done"));
+        assert!(read_response(&mut slow).await.ends_with("done"));
     }
 
     #[tokio::test]
@@ -243,7 +243,7 @@ mod tests {
             let (mut ours, theirs) = duplex(4096);
             ours.write_all(start).await.unwrap();
             served.connect.send(theirs).await.unwrap();
-            let text = answer(&mut ours).await;
+            let text = read_response(&mut ours).await;
             assert!(text.ends_with(expected) && text.is_empty() == expected.is_empty(), "{text}");
         }
     }
@@ -262,7 +262,7 @@ mod tests {
         let (mut client, connection) = handshake.await.unwrap();
         tokio::spawn(connection);
         let response = client.send_request(hyper::Request::get("http://x/slow").body(String::new()).unwrap());
-        served.asked.notified().await;
+        served.requested.notified().await;
         served.stop.send(()).unwrap();
         tokio::time::sleep(Duration::from_secs(20)).await;
         served.go_on.notify_one();
@@ -271,15 +271,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_stops_finishes_what_is_under_way_and_closes_what_is_idle() {
+    async fn shutdown_finishes_active_requests_and_closes_idle_connections() {
         let served = served(HEADERS_MAX);
-        let (mut idle, mut slow) = (served.ask("/").await, served.ask("/slow").await);
-        served.asked.notified().await;
+        let (mut idle, mut slow) = (served.start_request("/").await, served.start_request("/slow").await);
+        served.requested.notified().await;
         served.stop.send(()).unwrap();
-        assert!(answer(&mut idle).await.ends_with("here"));
+        assert!(read_response(&mut idle).await.ends_with("here"));
         assert!(!served.serving.is_finished(), "one is under way");
         served.go_on.notify_one();
-        assert!(answer(&mut slow).await.ends_with("done"));
+        assert!(read_response(&mut slow).await.ends_with("done"));
         served.serving.await.unwrap();
     }
 }

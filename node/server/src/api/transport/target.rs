@@ -27,10 +27,10 @@ pub(crate) struct Targets<I> {
     /// Bytes that were read but not processed yet.
     raw: Vec<u8>,
     /// The length of the prefix of `raw` that is known not to contain the end of a head.
-    looked: usize,
-    /// Processed bytes for the server. `given` counts those that it has already read.
+    scanned: usize,
+    /// Processed bytes for the server. `delivered` counts those that it has already read.
     ready: Vec<u8>,
-    given: usize,
+    delivered: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl<I: AsyncRead> Targets<I> {
     /// Wraps a connection from which `start` has already been read.
     pub(crate) fn resumed(io: I, start: Vec<u8>) -> Self {
         let mut targets = Targets { raw: start, ..Targets::new(io) };
-        targets.look();
+        targets.process_input();
         targets
     }
 
@@ -58,11 +58,11 @@ impl<I: AsyncRead> Targets<I> {
 
     fn new(io: I) -> Self {
         let (raw, ready) = (Vec::new(), Vec::new());
-        Targets { io: io.take(u64::MAX), state: State::Head, raw, looked: 0, ready, given: 0 }
+        Targets { io: io.take(u64::MAX), state: State::Head, raw, scanned: 0, ready, delivered: 0 }
     }
 
     /// Processes as much of `raw` as possible into `ready`.
-    fn look(&mut self) {
+    fn process_input(&mut self) {
         while !self.raw.is_empty() {
             let len = match self.state {
                 State::Open => self.raw.len(),
@@ -71,18 +71,18 @@ impl<I: AsyncRead> Targets<I> {
                     self.state = body(left - len as u64);
                     len
                 }
-                State::Head => match head_len(&self.raw, self.looked) {
+                State::Head => match head_len(&self.raw, self.scanned) {
                     Some(len) => {
-                        self.looked = 0;
+                        self.scanned = 0;
                         let head = &self.raw[..len];
-                        self.state = behind(head);
+                        self.state = state_after_head(head);
                         escape(head, &mut self.ready);
                         self.raw.drain(..len);
                         continue;
                     }
                     None if self.raw.len() < HEAD_BYTES_MAX && begins_a_head(&self.raw) => {
                         // The newline before the empty line may be the second to last byte so far.
-                        self.looked = self.raw.len().saturating_sub(2);
+                        self.scanned = self.raw.len().saturating_sub(2);
                         return;
                     }
                     None => {
@@ -115,8 +115,8 @@ fn is_version(word: &[u8]) -> bool {
 }
 
 /// The length of the head, which ends with an empty line. Lines may end with LF or CRLF.
-fn head_len(raw: &[u8], looked: usize) -> Option<usize> {
-    let mut ends = memchr::memchr_iter(b'\n', &raw[looked..]).map(|end| looked + end);
+fn head_len(raw: &[u8], scanned: usize) -> Option<usize> {
+    let mut ends = memchr::memchr_iter(b'\n', &raw[scanned..]).map(|end| scanned + end);
     ends.find_map(|end| match &raw[end + 1..] {
         [b'\n', ..] => Some(end + 2),
         [b'\r', b'\n', ..] => Some(end + 3),
@@ -125,7 +125,7 @@ fn head_len(raw: &[u8], looked: usize) -> Option<usize> {
 }
 
 /// The state that follows this head.
-fn behind(head: &[u8]) -> State {
+fn state_after_head(head: &[u8]) -> State {
     let mut length = None;
     for line in head.split(|byte| *byte == b'\n').skip(1) {
         let Some(colon) = line.iter().position(|byte| *byte == b':') else { continue };
@@ -181,14 +181,14 @@ impl<I: AsyncRead + Unpin> AsyncRead for Targets<I> {
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
         loop {
-            let rest = &this.ready[this.given..];
+            let rest = &this.ready[this.delivered..];
             if !rest.is_empty() {
                 let len = rest.len().min(buffer.remaining());
                 buffer.put_slice(&rest[..len]);
-                this.given += len;
-                if this.given == this.ready.len() {
+                this.delivered += len;
+                if this.delivered == this.ready.len() {
                     this.ready.clear();
-                    this.given = 0;
+                    this.delivered = 0;
                 }
                 return Poll::Ready(Ok(()));
             }
@@ -213,13 +213,13 @@ impl<I: AsyncRead + Unpin> AsyncRead for Targets<I> {
                     if read == 0 {
                         // The client has finished sending. Pass the incomplete head on to the server.
                         this.state = State::Open;
-                        this.look();
+                        this.process_input();
                         if this.ready.is_empty() {
                             return Poll::Ready(Ok(()));
                         }
                         continue;
                     }
-                    this.look();
+                    this.process_input();
                 }
             }
         }
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn targets_are_escaped_and_nothing_else() {
+    fn only_request_targets_are_escaped() {
         check(
             "GET /q?query={a=\"b\"} |= \"1+1\" HTTP/1.1\r\n\r\n",
             "GET /q?query={a=%22b%22}%20|=%20%221%2B1%22 HTTP/1.1\r\n\r\n",
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_head_is_not_waited_for() {
+    async fn non_http_bytes_pass_through_without_waiting() {
         for sent in [&b"\x16\x03\x01\x02\x00\x01"[..], b"EHLO mail\r\n", b"\r\n\0"] {
             let (mut client, server) = duplex(64);
             client.write_all(sent).await.unwrap();
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn behind_what_has_no_length_nothing_is_touched() {
+    fn bytes_after_a_request_without_a_known_length_pass_unchanged() {
         for header in
             ["Transfer-Encoding: chunked", "Upgrade: websocket", "Content-Length: 1\r\nContent-Length: 2"]
         {
@@ -332,7 +332,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
-        fn requests_that_are_as_they_should_be_pass_unchanged(
+        fn valid_requests_pass_unchanged(
             requests in prop::collection::vec(("[a-z/?=%{}&+]{0,30}", prop::collection::vec(any::<u8>(), 0..2 * READ_BYTES)), 0..5),
             part in 1..3 * READ_BYTES,
         ) {
@@ -346,7 +346,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_are_lost_or_made_up(sent in prop::collection::vec(prop::sample::select(b"GET / HTTP/1.\r\n:\"x".to_vec()), 0..200)) {
+        fn no_bytes_are_lost_or_added(sent in prop::collection::vec(prop::sample::select(b"GET / HTTP/1.\r\n:\"x".to_vec()), 0..200)) {
             let read = read(&sent, 3);
             let plain = percent_encoding::percent_decode(&read).collect::<Vec<u8>>();
             prop_assert_eq!(plain, sent);

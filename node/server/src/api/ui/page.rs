@@ -187,7 +187,7 @@ mod tests {
     const BROWSER: (&str, &str) = ("Accept", "text/html,application/xhtml+xml,*/*;q=0.8");
 
     #[tokio::test]
-    async fn browsers_get_the_page_and_programs_what_they_always_got() {
+    async fn browsers_get_the_web_ui_and_other_clients_do_not() {
         let bed = Testbed::new(1_700_000_000 * SECOND, &[]).await;
         type Headers<'a> = &'a [(&'a str, &'a str)];
         let cases: [(&str, &str, Headers<'_>, u16, &str); 10] = [
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_page_that_the_browser_has_is_not_sent_again() {
+    async fn a_file_that_the_browser_has_cached_is_not_sent_again() {
         let bed = Testbed::new(1_700_000_000 * SECOND, &[]).await;
         let tag = bed.header("/page/app.js", "etag").await.unwrap();
         let (status, body) = bed.call_with("GET", "/page/app.js", &[("If-None-Match", &tag)], None).await;
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_the_page_names_by_its_version_need_not_be_asked_for_again() {
+    async fn versioned_assets_are_cached_without_revalidation() {
         let bed = Testbed::new(1_700_000_000 * SECOND, &[]).await;
         let (_, index) = bed.call_with("GET", "/", &[BROWSER], None).await;
         let named = index.split('"').find(|part| part.starts_with("page/app.js?v=")).unwrap();

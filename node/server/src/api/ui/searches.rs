@@ -21,13 +21,13 @@ use crate::replication::Replication;
 const BODY_BYTES_MAX: usize = 8 * SEARCH_BYTES_MAX;
 
 #[derive(Debug, Serialize)]
-struct Saved {
+struct SavedSearch {
     name: String,
     search: String,
 }
 
 #[derive(Debug, Deserialize)]
-struct Wanted {
+struct SaveRequest {
     search: String,
 }
 
@@ -74,8 +74,9 @@ pub async fn list(
     let owner = owner(&tenants)?;
     let known = searches.known();
     let own = known.iter().filter(|(name, _)| name.tenant == owner);
-    let saved =
-        own.filter_map(|(name, kept)| Some(Saved { name: name.name.clone(), search: kept.search.clone()? }));
+    let saved = own.filter_map(|(name, kept)| {
+        Some(SavedSearch { name: name.name.clone(), search: kept.search.clone()? })
+    });
     let body = json!({"searches": saved.collect::<Vec<_>>()});
     Ok(respond::json(&env.exec, &headers, &body).await)
 }
@@ -89,7 +90,7 @@ pub async fn save(
 ) -> Result<StatusCode, ApiError> {
     let name = Name { tenant: owner(&tenants)?, name };
     let body = read_body(request, BODY_BYTES_MAX).await?;
-    let wanted: Wanted = serde_json::from_slice(&body).map_err(|error| {
+    let wanted: SaveRequest = serde_json::from_slice(&body).map_err(|error| {
         ApiError::bad(format!("invalid request body, expected `{{\"search\": \"q=…\"}}`: {error}\n"))
     })?;
     for (what, bytes, most) in
@@ -133,7 +134,7 @@ mod tests {
     use crate::testbed::{SECOND, Testbed};
 
     #[tokio::test]
-    async fn a_search_stays_until_it_is_forgotten() {
+    async fn a_saved_search_persists_until_it_is_deleted() {
         let mut bed = Testbed::new(1_700_000_000 * SECOND, &[]).await;
         let search = |text: &str| Some(json!({"search": text}));
         for (method, path, body, status) in [

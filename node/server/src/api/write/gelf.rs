@@ -20,7 +20,7 @@ use grapevine_ingest::tenant::tenant;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
-use super::ingest::{Service, admit_body, refuse};
+use super::ingest::{Service, admit_body, rejection_response};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::header::{org_id, text};
 use crate::api::middleware::cross_site;
@@ -61,7 +61,7 @@ pub(crate) fn route(fixed_tenant: Option<String>) -> MethodRouter<ApiState> {
             1,
             &format_args!("{:.300}", error.message),
         );
-        refuse(&Service::from_ref(&node), &error, ErrorShape::Text)
+        rejection_response(&Service::from_ref(&node), &error, ErrorShape::Text)
     })
 }
 
@@ -104,7 +104,7 @@ async fn store(
             mapping.streams(messages, &intake).into_iter().map(|input| intake.fit(input)).collect();
         Ok((lines::batch(&streams, context.naming(), context.cache)?, error))
     };
-    let receipt = node.distributor.take_records(tenant, decode).await?;
+    let receipt = node.distributor.ingest_records(tenant, decode).await?;
     receipt.error.or(receipt.decoded).map_or(Ok(()), Err)
 }
 

@@ -25,18 +25,18 @@ const UNDECLARED_BYTES: usize = 4 << 20;
 
 /// `POST /loki/api/v1/push`. The response advertises stronger compression to clients that support it (RFC 7694).
 pub async fn push(State(service): State<Service>, request: Request) -> Response {
-    let answer = take(&service, Endpoint::Loki, ErrorShape::Text, request).await;
+    let answer = handle_push(&service, Endpoint::Loki, ErrorShape::Text, request).await;
     ([(header::ACCEPT_ENCODING, "gzip, snappy")], answer).into_response()
 }
 
 /// `POST /api/prom/push`
 pub async fn push_prom(State(service): State<Service>, request: Request) -> Response {
-    take(&service, Endpoint::Prom, ErrorShape::Text, request).await
+    handle_push(&service, Endpoint::Prom, ErrorShape::Text, request).await
 }
 
 /// `POST /otlp/v1/logs`
 pub async fn otlp(State(service): State<Service>, request: Request) -> Response {
-    take(&service, Endpoint::Otlp, ErrorShape::OtlpStatus, request).await
+    handle_push(&service, Endpoint::Otlp, ErrorShape::OtlpStatus, request).await
 }
 
 /// The components that the push handlers use.
@@ -57,18 +57,18 @@ impl FromRef<Arc<Node>> for Service {
     }
 }
 
-async fn take(service: &Service, endpoint: Endpoint, shape: ErrorShape, request: Request) -> Response {
+async fn handle_push(service: &Service, endpoint: Endpoint, shape: ErrorShape, request: Request) -> Response {
     let owner = match tenant(service.tenancy, org_id(request.headers())) {
         Ok(owner) => owner,
         // Loki's auth middleware reports a missing tenant in plain text. The endpoint itself reports an invalid name.
         Err(error) if error.code == ErrorCode::Unauthenticated => {
-            return refuse(service, &error, ErrorShape::Text);
+            return rejection_response(service, &error, ErrorShape::Text);
         }
-        Err(error) => return refuse(service, &error, shape),
+        Err(error) => return rejection_response(service, &error, shape),
     };
     let is_json =
         OtlpFormat::of(text(request.headers(), header::CONTENT_TYPE.as_str())) == Ok(OtlpFormat::Json);
-    match taken(service, endpoint, owner, request).await {
+    match try_push(service, endpoint, owner, request).await {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
         // An OTLP response uses the same encoding as the request.
         Err(error) if endpoint == Endpoint::Otlp && is_json => match error.code {
@@ -76,13 +76,13 @@ async fn take(service: &Service, endpoint: Endpoint, shape: ErrorShape, request:
                 let body = serde_json::to_vec(&error.partial_success(refused)).unwrap_or_default();
                 ([(header::CONTENT_TYPE, "application/json")], body).into_response()
             }
-            _ => refuse(service, &error, shape),
+            _ => rejection_response(service, &error, shape),
         },
-        Err(error) => refuse(service, &error, shape),
+        Err(error) => rejection_response(service, &error, shape),
     }
 }
 
-async fn taken(
+async fn try_push(
     service: &Service,
     endpoint: Endpoint,
     owner: String,
@@ -128,7 +128,7 @@ fn headers_of(headers: &HeaderMap) -> PushHeaders {
 }
 
 /// The response to a rejected push.
-pub(crate) fn refuse(service: &Service, error: &PushError, shape: ErrorShape) -> Response {
+pub(crate) fn rejection_response(service: &Service, error: &PushError, shape: ErrorShape) -> Response {
     let answer = error.response(shape);
     let mut response = Response::builder().status(answer.status);
     if !answer.content_type.is_empty() {

@@ -36,9 +36,9 @@ const JOURNAL: &str = "application/vnd.fdo.journal";
 /// The size of a batch, in bytes of lines.
 const BATCH_BYTES: usize = 1 << 20;
 /// How long lines are buffered before they are stored.
-const GATHER: Duration = Duration::from_secs(1);
+const BATCH_DELAY: Duration = Duration::from_secs(1);
 /// The idle timeout of an upload.
-const SILENCE_MAX: Duration = Duration::from_secs(150);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(150);
 
 const UPLOAD_LIMIT: Loss = Loss {
     effect: Effect::Dropped,
@@ -85,19 +85,19 @@ pub async fn upload(
 ) -> Response {
     let peer = request.extensions().get::<Peer>();
     let sender = peer.map_or_else(|| "unknown address".to_owned(), |Peer(address)| address.to_string());
-    match taken(&service, &sender, stopping.map(|Extension(stopping)| stopping), request).await {
+    match ingest_upload(&service, &sender, stopping.map(|Extension(stopping)| stopping), request).await {
         Ok(()) => (StatusCode::ACCEPTED, "OK.\n").into_response(),
         Err(error) => error.into_response(),
     }
 }
 
-async fn taken(
+async fn ingest_upload(
     service: &Service,
     sender: &str,
     stopping: Option<Stopping>,
     request: Request,
 ) -> Result<(), ApiError> {
-    let owner = tenant(service.tenancy, org_id(request.headers())).map_err(|error| refusal(&error))?;
+    let owner = tenant(service.tenancy, org_id(request.headers())).map_err(|error| to_api_error(&error))?;
     let kind = text(request.headers(), header::CONTENT_TYPE.as_str()).unwrap_or_default();
     if kind.split(';').next().map(str::trim) != Some(JOURNAL) {
         let text = format!("`Content-Type` must be {JOURNAL}; this endpoint is for systemd-journal-upload\n");
@@ -112,7 +112,7 @@ async fn taken(
     let upload = Upload::new(text(request.headers(), header::CONTENT_ENCODING.as_str()));
     let mut upload = upload.map_err(|error| malformed(&error))?;
     let (others, _open) =
-        (service.node.metrics.journal_uploads.inc(), Open(&service.node.metrics.journal_uploads));
+        (service.node.metrics.journal_uploads.inc(), OpenUploadGuard(&service.node.metrics.journal_uploads));
     if others.unsigned_abs() >= service.uploads_max as u64 {
         intake.report(&UPLOAD_LIMIT, sender, 1, &"");
         let text = format!(
@@ -123,7 +123,7 @@ async fn taken(
     let (mut body, mut lines) = (request.into_body(), Gathered::default());
     let mut since = Instant::now();
     loop {
-        let wait = if lines.is_empty() { SILENCE_MAX } else { GATHER };
+        let wait = if lines.is_empty() { IDLE_TIMEOUT } else { BATCH_DELAY };
         let frame = tokio::select! {
             frame = timeout_at(since + wait, body.frame()) => frame,
             () = Stopping::wait(stopping.clone()) => {
@@ -139,7 +139,7 @@ async fn taken(
             }
             Ok(None) => break,
             Err(_) if lines.is_empty() => {
-                let text = format!("no data received for {} s\n", SILENCE_MAX.as_secs());
+                let text = format!("no data received for {} s\n", IDLE_TIMEOUT.as_secs());
                 return Err(ApiError::new(StatusCode::REQUEST_TIMEOUT, text));
             }
             Err(_) => Bytes::new(),
@@ -180,19 +180,19 @@ async fn store(intake: &Intake, sender: &str, lines: &mut Gathered) -> Result<()
         Input { source: format!("{host} ({sender})"), stream }
     };
     let inputs = lines.take().into_iter().map(input).collect();
-    intake.store(inputs, Sender::Resends).await.map_err(|error| refusal(&error))
+    intake.store(inputs, Sender::Resends).await.map_err(|error| to_api_error(&error))
 }
 
 /// Counts an upload while it is open.
-struct Open<'m>(&'m Gauge);
+struct OpenUploadGuard<'m>(&'m Gauge);
 
-impl Drop for Open<'_> {
+impl Drop for OpenUploadGuard<'_> {
     fn drop(&mut self) {
         self.0.dec();
     }
 }
 
-fn refusal(error: &PushError) -> ApiError {
+fn to_api_error(error: &PushError) -> ApiError {
     let status = StatusCode::from_u16(error.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     ApiError::new(status, format!("{error}\n"))
 }
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_upload_is_refused_with_what_would_be_one() {
+    async fn an_invalid_upload_is_rejected_with_the_expected_format() {
         let bed = Testbed::new(NOW, &[("tenancy", "header")]).await;
         let refused = async |headers: &[(&str, &str)], status: u16, part: &str| {
             let (found, text) = bed.call_text("POST", "/upload", headers, "").await;

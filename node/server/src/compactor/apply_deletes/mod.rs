@@ -32,14 +32,14 @@ use grapevine_storage::pack::{Level, PackReader, matches_any_entry};
 use grapevine_storage::stream::StreamId;
 
 pub use self::progress::Progress;
-use super::compaction::{Unmergeable, is_passing};
+use super::compaction::{Unmergeable, is_transient};
 use super::storage::Storage;
 
 /// The maximum number of a tenant's requests that are processed together, so that a pack is rewritten once for all of
 /// them. It corresponds to Loki's `delete_batch_size`.
 const REQUESTS_AT_ONCE: usize = 70;
 /// The maximum number of packs to scan in one round. It limits how long other maintenance waits.
-const PACKS_A_ROUND: usize = 32;
+const PACKS_PER_ROUND: usize = 32;
 
 /// The compiled requests of one tenant.
 struct Batch {
@@ -122,16 +122,16 @@ impl Deleter {
         };
         lock(&self.erasing).retain(|name, _| is_due(name));
         let mut outcome = Ok(());
-        let mut budget = PACKS_A_ROUND;
+        let mut budget = PACKS_PER_ROUND;
         for (tenant, requests) in by_tenant {
             let batch = Batch::new(tenant, requests, &self.deletes)?;
-            let erased = self.erase_batch(batch, ingester, &mut budget).await;
+            let erased = self.apply_batch(batch, ingester, &mut budget).await;
             outcome = outcome.and(erased);
         }
         outcome
     }
 
-    async fn erase_batch(&self, batch: Batch, ingester: &Ingester, budget: &mut usize) -> anyhow::Result<()> {
+    async fn apply_batch(&self, batch: Batch, ingester: &Ingester, budget: &mut usize) -> anyhow::Result<()> {
         let mut rounds = vec![Round::default(); batch.requests.len()];
         if !batch.in_heads(ingester).is_empty() {
             // Flush all heads, so that the text is removed from the WAL too.
@@ -141,7 +141,7 @@ impl Deleter {
         }
         let mut outcome = Ok(());
         for day in self.storage.days().await?.into_iter().filter(|day| batch.overlaps_day(*day)) {
-            outcome = outcome.and(self.erase_day(day, &batch, &mut rounds, budget).await);
+            outcome = outcome.and(self.apply_to_day(day, &batch, &mut rounds, budget).await);
         }
         for (request, round) in batch.requests.iter().zip(rounds) {
             if self.deletes.is_done_here(request) {
@@ -168,7 +168,7 @@ impl Deleter {
         progress.is_done(round.is_pending, &round.given_up, now)
     }
 
-    async fn erase_day(
+    async fn apply_to_day(
         &self,
         day: Day,
         batch: &Batch,
@@ -187,7 +187,7 @@ impl Deleter {
         for (done, (id, record)) in (0..).zip(known.packs) {
             self.worker.progress(done, total);
             let concerned: Vec<usize> = batch.overlapping(record.first_ts, record.last_ts).collect();
-            let erased = self.erase_pack_once(day, id, record, batch, &concerned, budget).await;
+            let erased = self.apply_to_pack_once(day, id, record, batch, &concerned, budget).await;
             for n in concerned {
                 rounds[n].packs += 1;
                 match erased {
@@ -210,7 +210,7 @@ impl Deleter {
 
     /// Processes a pack unless that was already done. Returns whether the pack, or its replacement, has no matching
     /// entries.
-    async fn erase_pack_once(
+    async fn apply_to_pack_once(
         &self,
         day: Day,
         id: PackId,
@@ -238,13 +238,13 @@ impl Deleter {
         let looked = match is_primary {
             true => {
                 let deletions = left.iter().map(|n| batch.deletions[*n].clone()).collect();
-                self.erase_pack(day, id, record, deletions, &mut copies).await
+                self.apply_to_pack(day, id, record, deletions, &mut copies).await
             }
-            false => self.look_for_others(id, record, batch, &left, &mut copies).await,
+            false => self.match_foreign_pack(id, record, batch, &left, &mut copies).await,
         };
         self.storage.remove_copies(copies).await?;
         let looked = looked.inspect_err(|error| {
-            if !is_passing(error) {
+            if !is_transient(error) {
                 lock(&self.unmergeable).push(id);
             }
         });
@@ -269,7 +269,7 @@ impl Deleter {
     }
 
     /// Determines and caches which requests match a pack whose primary is another node.
-    async fn look_for_others(
+    async fn match_foreign_pack(
         &self,
         id: PackId,
         record: PackRecord,
@@ -295,7 +295,7 @@ impl Deleter {
     }
 
     /// Removes the matching entries from a pack. Returns the resulting pack, if any.
-    async fn erase_pack(
+    async fn apply_to_pack(
         &self,
         day: Day,
         id: PackId,

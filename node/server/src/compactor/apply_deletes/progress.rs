@@ -33,7 +33,7 @@ mod tests {
     use super::Progress;
 
     #[test]
-    fn a_request_is_done_once_what_was_given_up_before_is_deleted() {
+    fn a_request_is_done_once_previously_marked_objects_are_deleted() {
         let mut progress = Progress::default();
         assert!(!progress.is_done(true, &[], 1));
         assert!(!progress.is_done(false, &[1, 2], 2), "the object given up at 2 may hold lines");
@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pack_that_turns_up_later_is_looked_through_before_a_request_is_done() {
+    fn a_pack_that_appears_later_is_scanned_before_a_request_is_done() {
         let mut progress = Progress::default();
         assert!(!progress.is_done(false, &[1], 1));
         assert!(!progress.is_done(true, &[], 2));

@@ -11,21 +11,21 @@ const PACKS_MAX: usize = 1 << 18;
 
 /// The packs that have no streams in one set of token ranges.
 #[derive(Debug, Default)]
-pub(crate) struct Foreign {
-    reach: Option<TokenRanges>,
+pub(crate) struct ForeignPacks {
+    ranges: Option<TokenRanges>,
     packs: HashSet<u128>,
 }
 
-impl Foreign {
+impl ForeignPacks {
     /// Whether a pack is known to have no streams in these token ranges.
-    pub(crate) fn is_known(&self, reach: &Option<TokenRanges>, pack: u128) -> bool {
-        self.reach == *reach && self.packs.contains(&pack)
+    pub(crate) fn is_known(&self, ranges: &Option<TokenRanges>, pack: u128) -> bool {
+        self.ranges == *ranges && self.packs.contains(&pack)
     }
 
     /// Records that a pack has no streams in these token ranges.
-    pub(crate) fn note(&mut self, reach: Option<TokenRanges>, pack: u128) {
-        if self.reach != reach || self.packs.len() >= PACKS_MAX {
-            *self = Foreign { reach, packs: HashSet::new() };
+    pub(crate) fn note(&mut self, ranges: Option<TokenRanges>, pack: u128) {
+        if self.ranges != ranges || self.packs.len() >= PACKS_MAX {
+            *self = ForeignPacks { ranges, packs: HashSet::new() };
         }
         self.packs.insert(pack);
     }
@@ -33,12 +33,12 @@ impl Foreign {
 
 #[cfg(test)]
 mod tests {
-    use super::Foreign;
+    use super::ForeignPacks;
 
     #[test]
-    fn what_holds_nothing_of_a_node_may_hold_something_once_it_keeps_other_tokens() {
+    fn foreign_packs_are_forgotten_when_the_token_ranges_change() {
         let (few, more) = (Some(vec![(0, 9)]), Some(vec![(0, 99)]));
-        let mut foreign = Foreign::default();
+        let mut foreign = ForeignPacks::default();
         [1, 2].into_iter().for_each(|pack| foreign.note(few.clone(), pack));
         assert!(foreign.is_known(&few, 1) && foreign.is_known(&few, 2) && !foreign.is_known(&few, 3));
         assert!(!foreign.is_known(&more, 1));

@@ -27,30 +27,30 @@ const ORPHAN_GRACE: i64 = 7 * 86_400 * 1_000_000_000;
 
 /// How many days with missing packs are rescanned each minute, in addition to those in which some packs are
 /// back. Each rescan lists the objects of a day and tenant.
-const DAYS_A_ROUND: usize = 8;
+const DAYS_PER_ROUND: usize = 8;
 
 impl Reconciler {
     /// Rescans the days with missing packs, which may have been restored. An operator may be waiting for this round, so
     /// it waits for pack sync to finish instead of being skipped.
-    pub(crate) async fn look_again(&self) -> anyhow::Result<()> {
-        self.until_informed().await?;
-        self.note_lost_days().await?;
-        let days = lock(&self.lacking).in_turn();
-        let (worker, mut left, total) = (&self.missing, DAYS_A_ROUND, days.len() as u64);
+    pub(crate) async fn rescan_missing(&self) -> anyhow::Result<()> {
+        self.wait_for_pack_sync().await?;
+        self.schedule_rescans().await?;
+        let days = lock(&self.rescan_days).round_robin();
+        let (worker, mut left, total) = (&self.missing, DAYS_PER_ROUND, days.len() as u64);
         for (done, day) in (0..).zip(days) {
             worker.progress(done, total);
             if left == 0 || worker.is_paused() {
                 break;
             }
-            let before = lock(&self.lacking).days.get(&day).copied();
-            let found = self.look_through(day).await?;
-            lock(&self.lacking).last = Some(day);
+            let before = lock(&self.rescan_days).days.get(&day).copied();
+            let found = self.scan_day(day).await?;
+            lock(&self.rescan_days).last = Some(day);
             if before.is_some_and(|before| found.missing.len() >= before) {
                 left -= 1;
             }
         }
-        let lacking = lock(&self.lacking).days.len() as u64;
-        worker.progress(total.saturating_sub(lacking), total);
+        let rescan_days = lock(&self.rescan_days).days.len() as u64;
+        worker.progress(total.saturating_sub(rescan_days), total);
         Ok(())
     }
 
@@ -61,7 +61,7 @@ impl Reconciler {
     }
 
     /// Schedules a rescan of the days in which pack sync has recorded missing packs.
-    async fn note_lost_days(&self) -> anyhow::Result<()> {
+    async fn schedule_rescans(&self) -> anyhow::Result<()> {
         let index = self.storage.index.clone();
         let look = move || {
             let mut lost = Vec::new();
@@ -73,28 +73,29 @@ impl Reconciler {
             Ok::<_, IndexError>(lost)
         };
         let lost = self.storage.env.exec.run(Lane::Disk, look).await?;
-        let mut lacking = lock(&self.lacking);
+        let mut rescan_days = lock(&self.rescan_days);
         // A day that was removed has no missing packs.
-        lacking.days.retain(|day, _| lost.iter().any(|(known, _)| known == day));
+        rescan_days.days.retain(|day, _| lost.iter().any(|(known, _)| known == day));
         for (day, packs) in lost.into_iter().filter(|(_, packs)| *packs > 0) {
-            lacking.days.entry(day).or_insert(packs);
+            rescan_days.days.entry(day).or_insert(packs);
         }
-        self.publish_missing(&lacking);
+        self.publish_missing(&rescan_days);
         Ok(())
     }
 
     /// Scans the stored packs of a day and tries to recover the missing ones. The report lists those that are still
     /// missing.
-    pub(crate) async fn look_through(&self, day: Day) -> anyhow::Result<ReconcileReport> {
-        let mut found = self.rebuilder.take_in(day).await?;
-        let left = self.storage.alone(self.restorer.make_anew(day, found.missing, &found.replaced)).await?;
-        found.missing = self.tend_missing(day, left).await?.into_iter().collect();
+    pub(crate) async fn scan_day(&self, day: Day) -> anyhow::Result<ReconcileReport> {
+        let mut found = self.rebuilder.index_stored_packs(day).await?;
+        let left =
+            self.storage.alone(self.restorer.recover_missing(day, found.missing, &found.replaced)).await?;
+        found.missing = self.handle_missing(day, left).await?.into_iter().collect();
         Ok(found)
     }
 
     /// Handles the uploaded packs of a day that the chunk store no longer has. Returns those without a copy in the spool,
     /// and the packs that pack sync has recorded as missing.
-    async fn tend_missing(&self, day: Day, missing: Vec<String>) -> anyhow::Result<BTreeSet<String>> {
+    async fn handle_missing(&self, day: Day, missing: Vec<String>) -> anyhow::Result<BTreeSet<String>> {
         let (index, spool) = (self.storage.index.clone(), self.storage.spool.clone());
         let look = move || {
             let Some(day) = index.day(day)? else { return Ok(BTreeSet::new()) };
@@ -109,9 +110,9 @@ impl Reconciler {
         };
         let left = self.storage.env.exec.run(Lane::Disk, look).await?;
         let before = {
-            let mut lacking = lock(&self.lacking);
-            let before = lacking.set(day, left.len());
-            self.publish_missing(&lacking);
+            let mut rescan_days = lock(&self.rescan_days);
+            let before = rescan_days.set(day, left.len());
+            self.publish_missing(&rescan_days);
             before
         };
         if let Some(first) = left.first().filter(|_| left.len() > before) {
@@ -145,7 +146,11 @@ impl Reconciler {
 
     /// Deletes the orphans of a day that have been seen for long enough, and remembers the others. Returns how many there
     /// are.
-    pub(crate) async fn tend_orphans(&self, day: Day, found: Vec<(String, String)>) -> anyhow::Result<usize> {
+    pub(crate) async fn handle_orphans(
+        &self,
+        day: Day,
+        found: Vec<(String, String)>,
+    ) -> anyhow::Result<usize> {
         self.report_unindexed(day, &found);
         let Some(index) = self.storage.open(day).await? else { return Ok(found.len()) };
         let keys: Vec<String> = found.into_iter().map(|(key, _)| key).collect();

@@ -12,12 +12,12 @@ use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::pack::{PackError, PackReader, PackSummary, ReadAt};
 
 /// The size of the first read from the end of a pack. Most directories fit in it.
-const TAIL_BYTES: u64 = 64 << 10;
+const FOOTER_READ_BYTES: u64 = 64 << 10;
 
 /// How many bytes were read to get a pack's summary, or to find that it is invalid. It is at least the size
 /// of the first read, which covers most directories.
 pub fn tail_bytes(summary: &Result<PackSummary, PackError>) -> u64 {
-    summary.as_ref().map_or(0, |summary| u64::from(summary.footer.directory_bytes)).max(TAIL_BYTES)
+    summary.as_ref().map_or(0, |summary| u64::from(summary.footer.directory_bytes)).max(FOOTER_READ_BYTES)
 }
 
 /// Reads pack summaries from the spool or the chunk store.
@@ -50,7 +50,7 @@ impl FooterReader {
             return self.exec.run(Lane::Disk, work).await;
         }
         let total = bytes.unwrap_or_default();
-        let mut tail = self.tail(key, total, TAIL_BYTES).await?;
+        let mut tail = self.tail(key, total, FOOTER_READ_BYTES).await?;
         let needed = match PackReader::open(&tail) {
             Ok(reader) => total - reader.footer().directory().start.min(total),
             Err(error) => return Ok(Err(error)),

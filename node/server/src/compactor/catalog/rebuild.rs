@@ -29,7 +29,7 @@ use grapevine_storage::index::{
 use grapevine_storage::pack::{PackError, PackSummary};
 use grapevine_storage::stream::StreamId;
 
-use super::foreign::Foreign;
+use super::foreign::ForeignPacks;
 use super::pack_footer::tail_bytes;
 use crate::catalog::decision::{Action, Observation, decide};
 use crate::catalog::tombstones::Tombstones;
@@ -57,7 +57,7 @@ pub struct ReconcileReport {
 
 /// A pack in the chunk store or the spool.
 #[derive(Clone, Debug, Hash)]
-struct Stored {
+struct StoredPack {
     key: String,
     /// The size in the chunk store, or `None` for a pack in the spool.
     bytes: Option<u64>,
@@ -65,9 +65,9 @@ struct Stored {
 
 /// The differences between the stored packs of a day and its index.
 #[derive(Default)]
-struct Compared {
+struct DayDiff {
     /// Stored packs that must be indexed.
-    unknown: Vec<Stored>,
+    unknown: Vec<StoredPack>,
     /// Uploaded packs that are not in the chunk store.
     missing: Vec<String>,
     /// Replaced packs that are still in the chunk store, with their sizes.
@@ -82,7 +82,7 @@ pub(crate) struct Rebuilder {
     /// Days whose index stays incomplete, with the keys of the packs that cannot be read.
     pub(crate) partial: Mutex<BTreeMap<Day, BTreeSet<String>>>,
     /// Packs that contain none of this node's streams.
-    pub(crate) foreign: Mutex<Foreign>,
+    pub(crate) foreign: Mutex<ForeignPacks>,
     /// The worker that rebuilds the days whose index was lost.
     pub(crate) worker: Arc<Worker>,
     /// The worker whose rate limit applies to reading packs.
@@ -94,7 +94,7 @@ pub(crate) struct Rebuilder {
 
 impl Rebuilder {
     /// Rebuilds the days whose index was found corrupt or is incomplete, and closes idle days.
-    pub(crate) async fn mend(&self) -> anyhow::Result<()> {
+    pub(crate) async fn rebuild_indexes(&self) -> anyhow::Result<()> {
         let index = self.storage.index.clone();
         let look = move || {
             index.tick();
@@ -163,7 +163,7 @@ impl Rebuilder {
     /// See [`crate::compactor::Compactor::prepare`].
     pub(crate) async fn prepare(&self) {
         let rebuild = async {
-            self.mend().await?;
+            self.rebuild_indexes().await?;
             let missing = self.note_missing_days().await?;
             if !self.storage.ownership.is_settled() {
                 // The node does not know which streams to index until it has joined the ring.
@@ -203,7 +203,7 @@ impl Rebuilder {
     }
 
     /// Indexes the stored packs of a day that are missing from the index, and logs it.
-    pub(crate) async fn take_in(&self, day: Day) -> anyhow::Result<ReconcileReport> {
+    pub(crate) async fn index_stored_packs(&self, day: Day) -> anyhow::Result<ReconcileReport> {
         let found = self.storage.alone(self.reconcile_day(day)).await?;
         if !found.added.is_empty() {
             tracing::warn!(%day, packs = found.added.len(), "added packs that were missing from the index");
@@ -241,7 +241,7 @@ impl Rebuilder {
     /// indexed.
     pub(crate) async fn reconcile_day(&self, day: Day) -> anyhow::Result<ReconcileReport> {
         let index = self.storage.open(day).await?;
-        let Compared { unknown, missing, replaced } = self.compared_if_changed(day, index.as_deref()).await?;
+        let DayDiff { unknown, missing, replaced } = self.compared_if_changed(day, index.as_deref()).await?;
         let mut found = ReconcileReport { missing, replaced, ..ReconcileReport::default() };
         let mut unknown = unknown.into_iter();
         loop {
@@ -259,7 +259,7 @@ impl Rebuilder {
                     Ok(summary) => match self.add(day, &stored, summary).await {
                         Ok(true) => found.added.push(stored.key),
                         Ok(false) => {}
-                        Err(error) if error.downcast_ref().is_some_and(is_of_the_pack) => {
+                        Err(error) if error.downcast_ref().is_some_and(is_caused_by_pack) => {
                             found.unreadable.push((stored.key, format!("{error:#}")));
                         }
                         // The whole day is retried soon. Otherwise the pack would count as damaged until the
@@ -328,13 +328,13 @@ impl Rebuilder {
     }
 
     /// Like [`Self::compared`], but does not open a day that matched the store last time if neither has changed.
-    async fn compared_if_changed(&self, day: Day, index: Option<&DayIndex>) -> anyhow::Result<Compared> {
+    async fn compared_if_changed(&self, day: Day, index: Option<&DayIndex>) -> anyhow::Result<DayDiff> {
         let cache = &self.storage.caches.reconciled;
         let (version, reach) = (index.map(|index| cache.version(index)), self.storage.ownership.reach());
         if let Some(listing) = version.and_then(|version| cache.get(version))
             && listing == fingerprint((fingerprint(self.stored(day).await?), &reach))
         {
-            return Ok(Compared::default());
+            return Ok(DayDiff::default());
         }
         let (compared, listing) = self.compared(day).await?;
         let matches =
@@ -346,21 +346,21 @@ impl Rebuilder {
     }
 
     /// The packs of a day in the spool and in the chunk store.
-    async fn stored(&self, day: Day) -> anyhow::Result<Vec<Stored>> {
+    async fn stored(&self, day: Day) -> anyhow::Result<Vec<StoredPack>> {
         let of_day = |key: &str| PackName::parse(key).is_some_and(|name| name.day == day);
         let spooled = self.spooled().await?.into_iter().filter(|key| of_day(key));
-        let mut stored: Vec<Stored> = spooled.map(|key| Stored { key, bytes: None }).collect();
+        let mut stored: Vec<StoredPack> = spooled.map(|key| StoredPack { key, bytes: None }).collect();
         for tenant in self.storage.store.folders("").await? {
             let listed = self.storage.store.list(&format!("{tenant}/{day}")).await?;
             let packs = listed.into_iter().filter(|object| of_day(&object.key));
-            stored.extend(packs.map(|object| Stored { key: object.key, bytes: Some(object.bytes) }));
+            stored.extend(packs.map(|object| StoredPack { key: object.key, bytes: Some(object.bytes) }));
         }
         Ok(stored)
     }
 
     /// Compares the stored packs of a day with its index. Also returns the fingerprint of the listing.
-    async fn compared(&self, day: Day) -> anyhow::Result<(Compared, u64)> {
-        let shipped_before = self.shipped(day).await?;
+    async fn compared(&self, day: Day) -> anyhow::Result<(DayDiff, u64)> {
+        let shipped_before = self.uploaded_keys(day).await?;
         let stored = self.stored(day).await?;
         let listing = fingerprint(&stored);
         let index = self.storage.index.clone();
@@ -377,9 +377,9 @@ impl Rebuilder {
         let there = stored.iter().filter(|stored| stored.bytes.is_some());
         let there: BTreeSet<&str> = there.map(|stored| stored.key.as_str()).collect();
         // A pack that was uploaded or removed during the listing is not missing.
-        let mut missing = self.shipped(day).await?;
+        let mut missing = self.uploaded_keys(day).await?;
         missing.retain(|key| shipped_before.contains(key) && !there.contains(key.as_str()));
-        let mut compared = Compared { missing: missing.into_iter().collect(), ..Compared::default() };
+        let mut compared = DayDiff { missing: missing.into_iter().collect(), ..DayDiff::default() };
         let (reach, foreign) = (self.storage.ownership.reach(), lock(&self.foreign));
         for stored in stored {
             let Some(id) = PackName::parse(&stored.key).map(|name| PackId(name.content_hash)) else {
@@ -402,7 +402,7 @@ impl Rebuilder {
 
     /// The stored packs that a rebuild must index in spite of their tombstones: the pack that replaced them is
     /// missing, and they hold no deleted lines.
-    async fn last_copies(&self, day: Day, stored: &[Stored]) -> anyhow::Result<Vec<(PackId, String)>> {
+    async fn last_copies(&self, day: Day, stored: &[StoredPack]) -> anyhow::Result<Vec<(PackId, String)>> {
         let Some(index) = self.storage.open(day).await? else { return Ok(Vec::new()) };
         let keys: Vec<String> = stored.iter().map(|stored| stored.key.clone()).collect();
         let look = move || {
@@ -432,7 +432,7 @@ impl Rebuilder {
 
     /// The keys of a day's packs that the index records as uploaded and that contain streams of this node. Packs whose
     /// streams have moved to other nodes are left out, because this node is not notified when they are replaced.
-    async fn shipped(&self, day: Day) -> anyhow::Result<BTreeSet<String>> {
+    async fn uploaded_keys(&self, day: Day) -> anyhow::Result<BTreeSet<String>> {
         let Some(index) = self.storage.open(day).await? else { return Ok(BTreeSet::new()) };
         let reach = self.storage.ownership.reach();
         let is_ours = move |stream: StreamId| reach.as_ref().is_none_or(|arcs| holds(arcs, stream.token()));
@@ -456,16 +456,16 @@ impl Rebuilder {
         if PackName::parse(object_key).is_none() {
             return Ok(Some("invalid pack name".to_owned()));
         }
-        let stored = Stored { key: object_key.to_owned(), bytes: Some(bytes) };
+        let stored = StoredPack { key: object_key.to_owned(), bytes: Some(bytes) };
         Ok(self.summary(&stored).await?.err().map(|damage| damage.to_string()))
     }
 
-    async fn summary(&self, stored: &Stored) -> anyhow::Result<Result<PackSummary, PackError>> {
-        self.storage.tails().summary(&stored.key, stored.bytes).await
+    async fn summary(&self, stored: &StoredPack) -> anyhow::Result<Result<PackSummary, PackError>> {
+        self.storage.footer_reader().summary(&stored.key, stored.bytes).await
     }
 
     /// Indexes this node's streams in a pack. Returns false if the pack was skipped because it has none.
-    async fn add(&self, day: Day, stored: &Stored, summary: PackSummary) -> anyhow::Result<bool> {
+    async fn add(&self, day: Day, stored: &StoredPack, summary: PackSummary) -> anyhow::Result<bool> {
         let name = PackName::parse(&stored.key).context("invalid pack name")?;
         let state = if stored.bytes.is_none() { PackState::Spooled } else { PackState::Shipped };
         let mut pack = NewPack::of_summary(name.tenant, &stored.key, state, &summary, Vec::new());
@@ -493,7 +493,7 @@ impl Rebuilder {
 }
 
 /// Whether an indexing error was caused by the pack's contents, and not by a failure of the index.
-pub(crate) fn is_of_the_pack(error: &IndexError) -> bool {
+pub(crate) fn is_caused_by_pack(error: &IndexError) -> bool {
     matches!(error, IndexError::Invalid { .. } | IndexError::TooLarge { .. })
 }
 

@@ -16,9 +16,9 @@ use crate::compactor::compaction::Unmergeable;
 use crate::compactor::storage::Storage;
 
 /// How often to check whether this node has joined the ring or finished pack sync.
-const SETTLE_LOOK: Duration = Duration::from_secs(1);
+const READY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a round waits for either condition before it fails.
-const SETTLE_MAX: Duration = Duration::from_secs(120);
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Finds and repairs differences between the index and the chunk store.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub(crate) struct Reconciler {
     pub(crate) restorer: Restorer,
     pub(crate) unmergeable: Arc<Unmergeable>,
     /// Days with packs that are missing from the chunk store.
-    pub(crate) lacking: Mutex<RescanSchedule>,
+    pub(crate) rescan_days: Mutex<RescanSchedule>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) reconciling: Arc<Worker>,
     /// The worker that checks whether missing packs have been restored.
@@ -51,39 +51,39 @@ impl Reconciler {
             self.rebuilder.note_missing_days().await?;
         }
         let (searches, days) = (self.storage.index.searches_wanted(), self.rebuilder.stored_days().await?);
-        let (total, mut orphans, mut lacking) = (days.len() as u64, 0, Vec::new());
+        let (total, mut orphans, mut rescan_days) = (days.len() as u64, 0, Vec::new());
         for (done, day) in (0..).zip(days) {
             self.reconciling.progress(done, total);
             if self.reconciling.is_paused() {
                 return Ok(());
             }
-            let found = self.rebuilder.take_in(day).await?;
-            orphans += self.tend_orphans(day, found.unreadable).await?;
-            if !found.missing.is_empty() || lock(&self.lacking).is_of(day) {
-                lacking.push(day);
+            let found = self.rebuilder.index_stored_packs(day).await?;
+            orphans += self.handle_orphans(day, found.unreadable).await?;
+            if !found.missing.is_empty() || lock(&self.rescan_days).has_missing_packs(day) {
+                rescan_days.push(day);
             }
         }
         self.metrics.orphans.set(orphans as i64);
         self.reconciling.progress(total, total);
         let index = self.storage.index.clone();
         self.storage.env.exec.run(Lane::Disk, move || index.finish_search(searches)).await?;
-        if !lacking.is_empty() {
-            self.until_informed().await?;
+        if !rescan_days.is_empty() {
+            self.wait_for_pack_sync().await?;
         }
-        for day in lacking {
-            let found = self.look_through(day).await?;
+        for day in rescan_days {
+            let found = self.scan_day(day).await?;
             // Ask again, because a node with a copy may have returned.
             self.storage.ownership.on_missing(found.missing.into_iter().collect());
         }
-        self.publish_missing(&lock(&self.lacking));
+        self.publish_missing(&lock(&self.rescan_days));
         Ok(())
     }
 
     /// Waits until this node knows which packs other nodes have replaced. Until then, it would report them as missing.
     ///
     /// # Errors
-    /// The wait exceeds [`SETTLE_MAX`].
-    pub(crate) async fn until_informed(&self) -> anyhow::Result<()> {
+    /// The wait exceeds [`READY_TIMEOUT`].
+    pub(crate) async fn wait_for_pack_sync(&self) -> anyhow::Result<()> {
         until(|| self.storage.ownership.is_informed(), "has not finished pack sync with the other nodes")
             .await
     }
@@ -93,9 +93,9 @@ impl Reconciler {
 async fn until(holds: impl Fn() -> bool, instead: &str) -> anyhow::Result<()> {
     let wait = async {
         while !holds() {
-            tokio::time::sleep(SETTLE_LOOK).await;
+            tokio::time::sleep(READY_POLL_INTERVAL).await;
         }
     };
     let why = || format!("this node {instead}; `grapevine ring` shows the state of each node");
-    tokio::time::timeout(SETTLE_MAX, wait).await.with_context(why)
+    tokio::time::timeout(READY_TIMEOUT, wait).await.with_context(why)
 }

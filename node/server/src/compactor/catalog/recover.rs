@@ -24,11 +24,11 @@ use grapevine_storage::index::{
 
 use crate::catalog::decision::{Action, Observation, decide};
 use crate::catalog::replacements::replaced_by;
-use crate::compactor::compaction::{Batch, Candidate, Merged, PackCompaction, is_passing};
+use crate::compactor::compaction::{Batch, Candidate, Merged, PackCompaction, is_transient};
 use crate::compactor::storage::Storage;
 
 /// A missing pack, with those of its source packs that are in the chunk store.
-struct Lost {
+struct LostPack {
     id: PackId,
     record: PackRecord,
     made_of: Vec<(String, u64)>,
@@ -36,7 +36,7 @@ struct Lost {
     before: RecoveryAttempt,
 }
 
-impl Lost {
+impl LostPack {
     /// The record of an attempt with all available source packs. `into` is the resulting pack, if there is one.
     fn tried(&self, into: Option<PackId>) -> RecoveryAttempt {
         let of = self.made_of.iter().filter_map(|(key, _)| id_of(key)).collect();
@@ -56,7 +56,7 @@ pub(crate) struct Restorer {
 impl Restorer {
     /// Rebuilds the missing packs whose source packs are in the chunk store. Returns those that are still
     /// missing.
-    pub(crate) async fn make_anew(
+    pub(crate) async fn recover_missing(
         &self,
         day: Day,
         mut missing: Vec<String>,
@@ -77,8 +77,8 @@ impl Restorer {
         for lost in self.storage.env.exec.run(Lane::Disk, look).await? {
             let key = lost.record.object_key.clone();
             let (id, tried) = (lost.id, lost.tried(None));
-            match self.make_of(day, lost).await {
-                Err(error) if !is_passing(&error) => {
+            match self.rebuild_from_sources(day, lost).await {
+                Err(error) if !is_transient(&error) => {
                     let error = format!("{error:#}");
                     tracing::error!(key, error, "failed to rebuild a missing pack from its source packs");
                     let index = index.clone();
@@ -98,12 +98,14 @@ impl Restorer {
         Ok(missing)
     }
 
-    async fn make_of(&self, day: Day, lost: Lost) -> anyhow::Result<()> {
+    async fn rebuild_from_sources(&self, day: Day, lost: LostPack) -> anyhow::Result<()> {
         let (mut batch, now) = (Batch::new(), self.storage.env.clock.now());
         let mut expired = Size::default();
         for (key, bytes) in &lost.made_of {
             // Skip an unreadable source and recover the rest. The damage is reported elsewhere.
-            let Ok(summary) = self.storage.tails().summary(key, Some(*bytes)).await? else { continue };
+            let Ok(summary) = self.storage.footer_reader().summary(key, Some(*bytes)).await? else {
+                continue;
+            };
             let tenant = &lost.record.tenant;
             let pack = NewPack::of_summary(tenant, key, PackState::Shipped, &summary, Vec::new());
             let mut streams = BTreeSet::new();
@@ -133,7 +135,7 @@ impl Restorer {
                 // A node that joined after a delete request was processed has no record of it in its index, so check
                 // the requests too.
                 let was_erased = index.was_erased(tenant)? || deletes.concern(tenant, day);
-                let left_out = LeftOut { expired, was_erased };
+                let left_out = AllowedOmissions { expired, was_erased };
                 let is_new = commit(index, &lost, merged, left_out, now)?;
                 if !is_new {
                     spool.remove(&merged.pack.record.object_key)?;
@@ -178,7 +180,11 @@ fn id_of(object_key: &str) -> Option<PackId> {
 }
 
 /// The packs in `wanted` that have a source pack in `replaced` that has not been tried yet.
-fn lost(index: &DayIndex, wanted: &[String], replaced: &[(String, u64)]) -> Result<Vec<Lost>, IndexError> {
+fn lost(
+    index: &DayIndex,
+    wanted: &[String],
+    replaced: &[(String, u64)],
+) -> Result<Vec<LostPack>, IndexError> {
     let gone = index.gone()?;
     let wanted: BTreeSet<PackId> = wanted.iter().filter_map(|key| id_of(key)).collect();
     let mut found = Vec::new();
@@ -193,14 +199,14 @@ fn lost(index: &DayIndex, wanted: &[String], replaced: &[(String, u64)]) -> Resu
             before = RecoveryAttempt::default();
         }
         if made_of.iter().any(|(key, _)| id_of(key).is_some_and(|id| !before.of.contains(&id))) {
-            found.push(Lost { id, record, made_of, before });
+            found.push(LostPack { id, record, made_of, before });
         }
     }
     Ok(found)
 }
 
 /// The data that a rebuilt pack may omit.
-struct LeftOut {
+struct AllowedOmissions {
     /// The data in the source packs that is past its retention period.
     expired: Size,
     /// Whether lines of the tenant's day were deleted.
@@ -211,9 +217,9 @@ struct LeftOut {
 /// pack was rejected.
 fn commit(
     index: &DayIndex,
-    lost: &Lost,
+    lost: &LostPack,
     Merged { old, pack, shared }: &Merged,
-    LeftOut { expired, was_erased }: LeftOut,
+    AllowedOmissions { expired, was_erased }: AllowedOmissions,
     now: i64,
 ) -> anyhow::Result<bool> {
     let beside = beside(index, lost, old)?;
@@ -249,14 +255,14 @@ fn commit(
 }
 
 /// The partial result of the previous attempt, if it is indexed and all of its source packs are in `old`.
-fn beside(index: &DayIndex, lost: &Lost, old: &[PackId]) -> Result<Option<PackId>, IndexError> {
+fn beside(index: &DayIndex, lost: &LostPack, old: &[PackId]) -> Result<Option<PackId>, IndexError> {
     let RecoveryAttempt { into: Some(beside), of } = &lost.before else { return Ok(None) };
     let is_known = index.read(|snapshot| snapshot.pack(*beside))?.is_some();
     Ok((is_known && of.iter().all(|id| old.contains(id))).then_some(*beside))
 }
 
 /// The object keys of the packs in `old`.
-fn keys_of(lost: &Lost, old: &[PackId]) -> Vec<String> {
+fn keys_of(lost: &LostPack, old: &[PackId]) -> Vec<String> {
     let keys = lost.made_of.iter().map(|(key, _)| key);
     keys.filter(|key| id_of(key).is_some_and(|id| old.contains(&id))).cloned().collect()
 }

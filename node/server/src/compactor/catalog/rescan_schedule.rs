@@ -24,12 +24,12 @@ impl RescanSchedule {
     }
 
     /// Whether a day had missing packs at its last scan.
-    pub(crate) fn is_of(&self, day: Day) -> bool {
+    pub(crate) fn has_missing_packs(&self, day: Day) -> bool {
         self.days.contains_key(&day)
     }
 
     /// All days with missing packs in round-robin order, starting after the day that was scanned last.
-    pub(crate) fn in_turn(&self) -> Vec<Day> {
+    pub(crate) fn round_robin(&self) -> Vec<Day> {
         let is_later = |day: &&Day| self.last.is_none_or(|last| **day > last);
         let (later, earlier): (Vec<&Day>, Vec<&Day>) = self.days.keys().partition(is_later);
         later.into_iter().chain(earlier).copied().collect()
@@ -48,14 +48,14 @@ mod tests {
     use super::RescanSchedule;
 
     #[test]
-    fn days_that_lack_packs_are_looked_through_in_turn() {
-        let mut lacking = RescanSchedule::default();
-        assert_eq!([7, 3, 5].map(|day| lacking.set(Day(day), day as usize)), [0; 3]);
-        assert_eq!((lacking.in_turn(), lacking.total()), ([3, 5, 7].map(Day).to_vec(), 15));
-        lacking.last = Some(Day(3));
-        assert_eq!(lacking.in_turn(), [5, 7, 3].map(Day));
-        lacking.last = Some(Day(6));
-        assert_eq!((lacking.set(Day(5), 0), lacking.set(Day(7), 1)), (5, 7));
-        assert_eq!((lacking.in_turn(), lacking.total()), ([7, 3].map(Day).to_vec(), 4));
+    fn days_with_missing_packs_are_rescanned_round_robin() {
+        let mut rescan_days = RescanSchedule::default();
+        assert_eq!([7, 3, 5].map(|day| rescan_days.set(Day(day), day as usize)), [0; 3]);
+        assert_eq!((rescan_days.round_robin(), rescan_days.total()), ([3, 5, 7].map(Day).to_vec(), 15));
+        rescan_days.last = Some(Day(3));
+        assert_eq!(rescan_days.round_robin(), [5, 7, 3].map(Day));
+        rescan_days.last = Some(Day(6));
+        assert_eq!((rescan_days.set(Day(5), 0), rescan_days.set(Day(7), 1)), (5, 7));
+        assert_eq!((rescan_days.round_robin(), rescan_days.total()), ([7, 3].map(Day).to_vec(), 4));
     }
 }

@@ -20,11 +20,11 @@ use super::{Batch, Candidate, MERGED_BYTES_MAX, PackCompaction, runs};
 /// Pairs of packs that contain the same pushes, each with the first stream in which they do.
 type Pairs = BTreeMap<[PackId; 2], StreamId>;
 /// The replacements of packs that no longer exist.
-type Gone = BTreeMap<PackId, Vec<PackId>>;
+type Replacements = BTreeMap<PackId, Vec<PackId>>;
 
 impl PackCompaction {
     /// Finds the duplicate packs of a day that this node must compact.
-    pub(crate) async fn doubled(
+    pub(crate) async fn duplicates(
         &self,
         index: &Arc<DayIndex>,
         day: Day,
@@ -35,7 +35,7 @@ impl PackCompaction {
             return Ok(Vec::new());
         }
         let (of_day, wanted) = (index.clone(), live.clone());
-        let pairs = self.storage.env.exec.run(Lane::Disk, move || doubled_pairs(&of_day, &wanted)).await?;
+        let pairs = self.storage.env.exec.run(Lane::Disk, move || duplicate_pairs(&of_day, &wanted)).await?;
         if pairs.is_empty() {
             // Rescan only when the set of packs changes, because a scan reads all covers.
             lock(&self.single).insert(day, live);
@@ -60,8 +60,8 @@ pub(crate) fn covers_of(index: &DayIndex, packs: &[PackId]) -> Result<(i64, Vec<
     Ok((latest, all.into_iter().map(|(stream, pushes)| Cover { stream, pushes }).collect()))
 }
 
-fn doubled_pairs(index: &DayIndex, live: &BTreeSet<PackId>) -> Result<Pairs, IndexError> {
-    let mut gone = Gone::new();
+fn duplicate_pairs(index: &DayIndex, live: &BTreeSet<PackId>) -> Result<Pairs, IndexError> {
+    let mut gone = Replacements::new();
     for (id, by) in index.gone()? {
         gone.entry(id).or_default().extend(by);
     }
@@ -69,7 +69,7 @@ fn doubled_pairs(index: &DayIndex, live: &BTreeSet<PackId>) -> Result<Pairs, Ind
 }
 
 /// Finds the duplicate pairs among the live packs.
-fn pairs(covers: Vec<KnownCover>, gone: &Gone, live: &BTreeSet<PackId>) -> Pairs {
+fn pairs(covers: Vec<KnownCover>, gone: &Replacements, live: &BTreeSet<PackId>) -> Pairs {
     let mut by_stream: BTreeMap<StreamId, BTreeMap<PackId, PushSet>> = BTreeMap::new();
     for KnownCover { pack, cover, .. } in covers {
         for pack in successors(pack, gone, live) {
@@ -91,7 +91,7 @@ fn pairs(covers: Vec<KnownCover>, gone: &Gone, live: &BTreeSet<PackId>) -> Pairs
 }
 
 /// The live packs that now hold the entries of a pack.
-fn successors(pack: PackId, gone: &Gone, live: &BTreeSet<PackId>) -> BTreeSet<PackId> {
+fn successors(pack: PackId, gone: &Replacements, live: &BTreeSet<PackId>) -> BTreeSet<PackId> {
     // Replacements that different nodes announce may form a cycle.
     let (mut seen, mut next) = (BTreeSet::new(), vec![pack]);
     while let Some(at) = next.pop() {
@@ -126,7 +126,7 @@ mod tests {
     use grapevine_storage::push_id::PushId;
     use grapevine_storage::stream::StreamId;
 
-    use super::{Gone, batches, pairs};
+    use super::{Replacements, batches, pairs};
     use crate::compactor::compaction::tests::pack;
 
     /// Takes covers as (pack, stream, pushes) and replacements as (old, new). Packs numbered 10 and above are gone.
@@ -140,7 +140,7 @@ mod tests {
                 pushes: pushes.iter().map(|sequence| PushId { origin: 1, sequence: *sequence }).collect(),
             },
         };
-        let mut successors = Gone::new();
+        let mut successors = Replacements::new();
         gone.iter().for_each(|(id, by)| successors.entry(PackId(*id)).or_default().push(PackId(*by)));
         let live = (0..10).map(PackId).collect::<BTreeSet<_>>();
         let found = pairs(covers.iter().map(known).collect(), &successors, &live).into_iter();
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn packs_that_cover_the_same_push_of_a_stream_are_a_pair_by_the_first_such_stream() {
+    fn packs_that_cover_the_same_push_are_paired_under_their_first_shared_stream() {
         check(&[(1, 1, &[1, 2]), (2, 1, &[3]), (3, 2, &[1, 2])], &[], &[]);
         check(&[(1, 7, &[1, 2]), (2, 7, &[2, 3]), (1, 8, &[9]), (2, 8, &[9])], &[], &[([1, 2], 7)]);
         let all_three: &[_] = &[([1, 2], 1), ([1, 3], 1), ([2, 3], 1)];
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_pack_covered_that_is_gone_counts_for_what_took_its_place() {
+    fn a_replacement_pack_inherits_the_pushes_that_its_source_covered() {
         check(&[(10, 1, &[1]), (2, 1, &[1])], &[(10, 11), (11, 3)], &[([2, 3], 1)]);
         // Two packs replaced the same pack, and neither has covers of its own.
         check(&[(10, 1, &[1])], &[(10, 2), (10, 3)], &[([2, 3], 1)]);
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn packs_that_hang_together_are_merged_at_once_when_they_are_in_the_store() {
+    fn connected_duplicate_packs_are_compacted_together_once_uploaded() {
         let mut packs: Vec<_> = (1..=6).map(|id| pack(id, "t", 1)).collect();
         let ids = |packs: &[_], pairs: &[[u128; 2]]| {
             let found = batches(packs, pairs.iter().map(|pair| pair.map(PackId))).into_iter();

@@ -30,7 +30,7 @@ use grapevine_storage::pack::{Level, PackReader};
 use grapevine_storage::skip_index::GroupBloomFilter;
 use grapevine_storage::stream::StreamId;
 
-use super::catalog::rebuild::is_of_the_pack;
+use super::catalog::rebuild::is_caused_by_pack;
 use super::retention::expiry_check::ExpiryCache;
 use super::storage::{DamagedInput, Storage, fingerprint};
 
@@ -85,7 +85,7 @@ pub fn plan(packs: Vec<Candidate>, day_is_over: bool) -> Vec<Batch> {
     }
     for mut small in by_tenant.into_values() {
         if !day_is_over {
-            small = without_the_large(small);
+            small = without_large_packs(small);
         }
         if small.len() >= if day_is_over { 2 } else { SMALL_PACKS_MIN } {
             batches.extend(runs(small, if day_is_over { MERGED_BYTES_MAX } else { HOT_MERGED_BYTES_MAX }));
@@ -105,7 +105,7 @@ fn is_mostly_expired(pack: &Candidate) -> bool {
 
 /// Excludes packs that are larger than all smaller ones together. Otherwise each entry would be rewritten in every
 /// compaction, instead of once each time its pack doubles in size.
-fn without_the_large(mut packs: Vec<Candidate>) -> Vec<Candidate> {
+fn without_large_packs(mut packs: Vec<Candidate>) -> Vec<Candidate> {
     packs.sort_by_key(|pack| pack.record.bytes);
     let mut sum: u64 = packs.iter().map(|pack| pack.record.bytes).sum();
     while let Some(largest) = packs.last()
@@ -203,7 +203,7 @@ impl PackCompaction {
                 drop(turn);
                 match merged {
                     // The next round retries.
-                    Err(error) if is_passing(&error) => return Err(error),
+                    Err(error) if is_transient(&error) => return Err(error),
                     Err(error) => {
                         let damaged = error.downcast_ref::<DamagedInput>().map(|damaged| vec![damaged.id]);
                         lock(&self.unmergeable).extend(damaged.unwrap_or(ids));
@@ -246,9 +246,9 @@ impl PackCompaction {
             // every node. Otherwise two packs with the same entries would each replace the other.
             packs.iter_mut().for_each(|pack| pack.record.arrival = 0);
         }
-        let doubled = self.doubled(&index, day, &packs).await?;
-        if !doubled.is_empty() {
-            return Ok(doubled);
+        let duplicates = self.duplicates(&index, day, &packs).await?;
+        if !duplicates.is_empty() {
+            return Ok(duplicates);
         }
         packs.retain(|pack| self.storage.ownership.tends(&pack.record.object_key));
         if !sees_all {
@@ -338,7 +338,7 @@ impl PackCompaction {
 
 /// Whether an error is transient: caused by the chunk store, the local disk or the index rather than by a pack's
 /// contents.
-pub(crate) fn is_passing(error: &anyhow::Error) -> bool {
+pub(crate) fn is_transient(error: &anyhow::Error) -> bool {
     let of_store = |error: &StoreError| error.kind.is_retryable();
     let of_spool = |error: &SpoolError| {
         use SpoolError::{Damaged, Io, Merge, Write};
@@ -347,7 +347,7 @@ pub(crate) fn is_passing(error: &anyhow::Error) -> bool {
             Write(_) | Merge(_) | Damaged(_) => false,
         }
     };
-    let of_index = |error: &IndexError| !is_of_the_pack(error);
+    let of_index = |error: &IndexError| !is_caused_by_pack(error);
     error.chain().any(|cause| {
         cause.downcast_ref().is_some_and(of_store)
             || cause.downcast_ref().is_some_and(of_spool)
@@ -411,14 +411,14 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_day_that_is_over_is_merged_tenant_by_tenant_in_order_of_arrival() {
+    fn a_past_day_is_compacted_per_tenant_in_arrival_order() {
         check(vec![pack(2, "a", 1), pack(3, "b", 1), pack(1, "a", 5), pack(4, "b", 70)], true, &[&[1, 2]]);
         check((1..=6).map(|id| pack(id, "a", 60)).collect(), true, &[&[1, 2, 3, 4], &[5, 6]]);
         check(vec![pack(1, "a", 1)], true, &[]);
     }
 
     #[test]
-    fn a_day_that_is_written_to_waits_for_enough_packs_and_spares_the_large_one() {
+    fn an_active_day_waits_for_enough_packs_and_skips_the_large_one() {
         check((1..=7).map(|id| pack(id, "a", 1)).collect(), false, &[]);
         let packs = |large| (1..=8).map(|id| pack(id, "a", 1)).chain([pack(9, "a", large)]).collect();
         check(packs(1), false, &[&[1, 2, 3, 4, 5, 6, 7, 8, 9]]);
@@ -426,7 +426,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn packs_of_many_streams_are_merged_few_at_a_time() {
+    fn packs_with_many_streams_are_compacted_in_small_batches() {
         let of_many = |id| {
             let pack = pack(id, "a", 1);
             Candidate { record: PackRecord { chunks: 30_000, ..pack.record }, ..pack }
@@ -435,13 +435,13 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_merged_while_a_day_is_written_stays_small_enough_to_be_packed_harder_later() {
+    fn compacted_packs_of_an_active_day_stay_small_enough_to_be_recompressed_later() {
         check((1..=8).map(|id| pack(id, "a", 32)).collect(), false, &[]);
         check((1..=8).map(|id| pack(id, "a", 12)).collect(), false, &[&[1, 2, 3, 4], &[5, 6, 7, 8]]);
     }
 
     #[test]
-    fn what_has_mostly_expired_is_rewritten_and_what_is_not_shipped_waits() {
+    fn mostly_expired_packs_are_rewritten_and_spooled_packs_wait_for_upload() {
         let mostly = Candidate { live_bytes: 40 * MIB, ..pack(1, "a", 100) };
         let half = Candidate { live_bytes: 50 * MIB, ..pack(2, "a", 100) };
         check(vec![mostly.clone(), half], false, &[&[1]]);

@@ -17,7 +17,7 @@ use super::Expiry;
 /// The number of pack directories that are read concurrently.
 const READS_MAX: usize = 8;
 /// The maximum number of packs to check in one round. It limits how long other maintenance waits.
-const PACKS_A_ROUND: usize = 256;
+const PACKS_PER_ROUND: usize = 256;
 
 /// The result of checking a pack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -53,19 +53,24 @@ impl ExpiryCache {
 
 impl Expiry {
     /// Checks the packs of a day whose primary is this node, and marks the fully expired ones for deletion.
-    pub(crate) async fn judge_packs(&self, index: &Arc<DayIndex>, day: Day, now: i64) -> anyhow::Result<()> {
+    pub(crate) async fn check_pack_expiry(
+        &self,
+        index: &Arc<DayIndex>,
+        day: Day,
+        now: i64,
+    ) -> anyhow::Result<()> {
         let of_day = index.clone();
         let packs =
             self.storage.env.exec.run(Lane::Disk, move || of_day.read(|snapshot| snapshot.packs())).await?;
         let known: BTreeSet<PackId> = packs.iter().map(|(id, _)| *id).collect();
         lock(&self.judged.0).retain(|(of, id), _| *of != day || known.contains(id));
         let due = packs.into_iter().filter(|(id, record)| self.is_due(day, *id, record, now));
-        let due: Vec<_> = due.take(PACKS_A_ROUND).collect();
+        let due: Vec<_> = due.take(PACKS_PER_ROUND).collect();
         let mut dead = Vec::new();
         for batch in due.chunks(READS_MAX) {
-            let tails = self.storage.tails();
+            let footer_reader = self.storage.footer_reader();
             let summaries = join_all(
-                batch.iter().map(|(_, record)| tails.summary(&record.object_key, Some(record.bytes))),
+                batch.iter().map(|(_, record)| footer_reader.summary(&record.object_key, Some(record.bytes))),
             );
             for ((id, record), summary) in batch.iter().zip(summaries.await) {
                 // An unreadable pack counts as live. Reconciliation reports it.

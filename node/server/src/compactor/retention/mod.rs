@@ -60,7 +60,7 @@ impl Expiry {
                 return Ok(());
             }
             self.expire_day(day).await?;
-            self.delete_given_up(day).await?;
+            self.delete_marked_objects(day).await?;
         }
         self.worker.progress(total, total);
         Ok(())
@@ -116,7 +116,7 @@ impl Expiry {
             }
         }
         if !self.storage.ownership.sees_all() {
-            return self.judge_packs(&index, day, now).await;
+            return self.check_pack_expiry(&index, day, now).await;
         }
         self.storage.env.exec.run(Lane::Disk, move || remove_empty(&index, now)).await?;
         Ok(())
@@ -176,7 +176,7 @@ impl Expiry {
     }
 
     /// Deletes the objects whose grace period has passed.
-    async fn delete_given_up(&self, day: Day) -> anyhow::Result<()> {
+    async fn delete_marked_objects(&self, day: Day) -> anyhow::Result<()> {
         let Some(index) = self.storage.open(day).await? else { return Ok(()) };
         let given_up = {
             let index = index.clone();

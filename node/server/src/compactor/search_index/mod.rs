@@ -16,8 +16,8 @@ use grapevine_storage::index::{IndexError, PackId, PackRecord, PackState};
 use grapevine_storage::pack::PackSummary;
 use grapevine_storage::skip_index::SidecarKind;
 
-use self::sidecar::{Unwritten, Wanted};
-use super::compaction::is_passing;
+use self::sidecar::{PlannedSidecar, SidecarWriteError};
+use super::compaction::is_transient;
 use super::storage::Storage;
 
 /// The total bytes of Bloom filters below which no bit-sliced filters are built, because queries cache them all. That
@@ -32,19 +32,19 @@ const TEXT_BYTES_MIN: u64 = 1 << 20;
 const COLUMN_BYTES_MIN: u64 = 128 << 10;
 
 /// Packs that are damaged or missing. They get no sidecars until they are repaired.
-pub(crate) type Unsliceable = Mutex<BTreeSet<PackId>>;
+pub(crate) type UnindexablePacks = Mutex<BTreeSet<PackId>>;
 
 /// Builds and deletes sidecars.
 #[derive(Debug)]
 pub(crate) struct SearchIndexer {
     pub(crate) storage: Arc<Storage>,
-    pub(crate) unreadable: Arc<Unsliceable>,
+    pub(crate) unreadable: Arc<UnindexablePacks>,
     pub(crate) worker: Arc<Worker>,
 }
 
 /// A sidecar that exists or would be useful.
 struct Candidate {
-    wanted: Wanted,
+    wanted: PlannedSidecar,
     /// Its size in bytes, if it exists.
     kept: Option<u64>,
 }
@@ -52,7 +52,7 @@ struct Candidate {
 impl Candidate {
     /// Its actual or estimated size in bytes.
     fn bytes(&self) -> u64 {
-        let Wanted { kind, record, .. } = &self.wanted;
+        let PlannedSidecar { kind, record, .. } = &self.wanted;
         self.kept.unwrap_or(match kind {
             // Each filter grows by a kilobyte. When there are thousands of low-volume streams, none has its own
             // filter.
@@ -71,15 +71,15 @@ impl Candidate {
     }
 }
 
-fn is_worth(kind: SidecarKind, record: &PackRecord) -> bool {
+fn is_worth_building(kind: SidecarKind, record: &PackRecord) -> bool {
     match kind {
         SidecarKind::Sliced => record.chunks >= CHUNKS_MIN,
         SidecarKind::Inverted | SidecarKind::Escapes => record.text_bytes >= TEXT_BYTES_MIN,
         SidecarKind::Names => {
-            is_worth(SidecarKind::Sliced, record) || is_worth(SidecarKind::Inverted, record)
+            is_worth_building(SidecarKind::Sliced, record) || is_worth_building(SidecarKind::Inverted, record)
         }
         SidecarKind::Values => {
-            is_worth(SidecarKind::Names, record) || record.footer().columns_bytes >= COLUMN_BYTES_MIN
+            is_worth_building(SidecarKind::Names, record) || record.footer().columns_bytes >= COLUMN_BYTES_MIN
         }
     }
 }
@@ -106,9 +106,9 @@ impl SearchIndexer {
         let (total, mut known) = (wanted.len() as u64, None);
         for (done, wanted) in (1..).zip(wanted).take_while(|_| !self.worker.is_paused()) {
             let (pack, kind, key) = (wanted.pack, wanted.kind.name(), wanted.record.object_key.clone());
-            match self.make(wanted, &mut known).await {
+            match self.build_sidecar(wanted, &mut known).await {
                 Ok(()) => {}
-                Err(error) if is_passing(&error) || error.is::<Unwritten>() => return Err(error),
+                Err(error) if is_transient(&error) || error.is::<SidecarWriteError>() => return Err(error),
                 Err(error) => {
                     tracing::info!(%pack, kind, "failed to build a sidecar: {error:#}");
                     lock(&self.unreadable).insert(pack);
@@ -122,9 +122,9 @@ impl SearchIndexer {
 
     /// Builds one sidecar. `known` caches the last pack's summary, because the sidecars of a pack are built
     /// consecutively.
-    async fn make(
+    async fn build_sidecar(
         &self,
-        wanted: Wanted,
+        wanted: PlannedSidecar,
         known: &mut Option<(PackId, Arc<PackSummary>)>,
     ) -> anyhow::Result<()> {
         let summary = match known.take().filter(|(pack, _)| *pack == wanted.pack) {
@@ -132,7 +132,7 @@ impl SearchIndexer {
             None => wanted.summary(&self.storage).await?,
         };
         *known = Some((wanted.pack, summary.clone()));
-        wanted.make(&self.storage, &self.worker, summary).await
+        wanted.build_sidecar(&self.storage, &self.worker, summary).await
     }
 }
 
@@ -146,7 +146,7 @@ fn candidates(storage: &Storage) -> anyhow::Result<Vec<Candidate>> {
             let packs = day.read(|snapshot| snapshot.packs())?;
             let large = packs
                 .iter()
-                .filter(|(_, record)| SidecarKind::ALL.iter().any(|kind| is_worth(*kind, record)));
+                .filter(|(_, record)| SidecarKind::ALL.iter().any(|kind| is_worth_building(*kind, record)));
             let large = Arc::new(large.cloned().collect::<Vec<_>>());
             cache.put(version, large.clone());
             Ok::<_, IndexError>(large)
@@ -160,8 +160,9 @@ fn candidates(storage: &Storage) -> anyhow::Result<Vec<Candidate>> {
             let directory = day.sidecars().of_kind(kind);
             let mut kept = directory.list();
             for (pack, record) in packs.iter() {
-                if record.state == PackState::Shipped && is_worth(kind, record) {
-                    let wanted = Wanted { kind, pack: *pack, record: record.clone(), day: day.clone() };
+                if record.state == PackState::Shipped && is_worth_building(kind, record) {
+                    let wanted =
+                        PlannedSidecar { kind, pack: *pack, record: record.clone(), day: day.clone() };
                     all.push(Candidate { wanted, kept: kept.remove(pack) });
                 }
             }
@@ -174,7 +175,12 @@ fn candidates(storage: &Storage) -> anyhow::Result<Vec<Candidate>> {
 
 /// Deletes the sidecars that exceed the budget, and returns those to build. The two thresholds differ by a tenth of
 /// the budget, so that no sidecar is repeatedly built and deleted.
-fn make_room(all: Vec<Candidate>, disk: &Disk, usage: Usage, least: u64) -> anyhow::Result<Vec<Wanted>> {
+fn make_room(
+    all: Vec<Candidate>,
+    disk: &Disk,
+    usage: Usage,
+    least: u64,
+) -> anyhow::Result<Vec<PlannedSidecar>> {
     let budget = budget(disk, usage, all.iter().filter_map(|candidate| candidate.kept).sum());
     let sliced =
         all.iter().map(|candidate| &candidate.wanted).filter(|wanted| wanted.kind == SidecarKind::Sliced);

@@ -9,7 +9,7 @@ use anyhow::Context;
 use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::workers::worker::Worker;
-use grapevine_ingest::ingester::packs::group_bloom::QUIET_CHUNKS_MIN;
+use grapevine_ingest::ingester::packs::group_bloom::LOW_VOLUME_CHUNKS_MIN;
 use grapevine_storage::index::{DayIndex, PackId, PackRecord};
 use grapevine_storage::pack::{ChunkEntry, PackSummary};
 use grapevine_storage::skip_index::escapes::EscapesWriter;
@@ -25,7 +25,7 @@ const TURN_BYTES: u64 = 4 << 20;
 
 /// A sidecar that is worth building for a pack.
 #[derive(Clone, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct PlannedSidecar {
     pub(crate) kind: SidecarKind,
     pub(crate) pack: PackId,
     pub(crate) record: PackRecord,
@@ -35,25 +35,27 @@ pub(crate) struct Wanted {
 /// A sidecar could not be written to the local disk. The pack is not at fault.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to write `{}`", path.display())]
-pub(crate) struct Unwritten {
+pub(crate) struct SidecarWriteError {
     path: PathBuf,
     source: io::Error,
 }
 
-impl Wanted {
+impl PlannedSidecar {
     /// Reads the pack's footer and directory.
     ///
     /// # Errors
     /// The pack cannot be read.
     pub(crate) async fn summary(&self, storage: &Storage) -> anyhow::Result<Arc<PackSummary>> {
-        Ok(Arc::new(storage.tails().summary(&self.record.object_key, Some(self.record.bytes)).await??))
+        Ok(Arc::new(
+            storage.footer_reader().summary(&self.record.object_key, Some(self.record.bytes)).await??,
+        ))
     }
 
     /// Builds the sidecar, at the worker's rate.
     ///
     /// # Errors
-    /// The pack cannot be read, or the sidecar is [`Unwritten`].
-    pub(crate) async fn make(
+    /// The pack cannot be read, or the sidecar is [`SidecarWriteError`].
+    pub(crate) async fn build_sidecar(
         self,
         storage: &Storage,
         worker: &Worker,
@@ -73,7 +75,7 @@ impl Wanted {
     async fn slice(self, storage: &Storage, worker: &Worker, summary: &PackSummary) -> anyhow::Result<()> {
         let (directory, footer) = (&summary.directory, summary.footer);
         let takes_quiet =
-            directory.chunks().filter(|chunk| chunk.filter.is_none()).count() < QUIET_CHUNKS_MIN;
+            directory.chunks().filter(|chunk| chunk.filter.is_none()).count() < LOW_VOLUME_CHUNKS_MIN;
         let place = |chunk: &ChunkEntry| match chunk.filter {
             Some(filter) => footer.filters().file_range_of(filter),
             None => takes_quiet.then(|| chunk.file_range()),
@@ -118,7 +120,7 @@ impl Wanted {
         let finish = move || {
             let escapes = writer.escapes().to_bytes();
             writer.finish().and_then(NewSidecar::keep).map_err(self.unwritten())?;
-            Wanted { kind: SidecarKind::Escapes, ..self }.save(&escapes)
+            PlannedSidecar { kind: SidecarKind::Escapes, ..self }.save(&escapes)
         };
         Ok(exec.run(Lane::Disk, finish).await?)
     }
@@ -241,18 +243,18 @@ impl Wanted {
         self.day.sidecars().of_kind(self.kind)
     }
 
-    fn create(&self) -> Result<NewSidecar, Unwritten> {
+    fn create(&self) -> Result<NewSidecar, SidecarWriteError> {
         self.directory().create(self.pack).map_err(self.unwritten())
     }
 
     /// Writes the whole sidecar.
-    fn save(&self, bytes: &[u8]) -> Result<(), Unwritten> {
+    fn save(&self, bytes: &[u8]) -> Result<(), SidecarWriteError> {
         let mut file = self.create()?;
         file.write_all(bytes).and_then(|()| file.keep()).map_err(self.unwritten())
     }
 
-    fn unwritten(&self) -> impl Fn(io::Error) -> Unwritten + use<> {
+    fn unwritten(&self) -> impl Fn(io::Error) -> SidecarWriteError + use<> {
         let path = self.directory().path(self.pack);
-        move |source| Unwritten { path: path.clone(), source }
+        move |source| SidecarWriteError { path: path.clone(), source }
     }
 }

@@ -124,7 +124,7 @@ impl Storage {
     }
 
     /// Returns a reader for pack footers and directories.
-    pub(crate) fn tails(&self) -> FooterReader {
+    pub(crate) fn footer_reader(&self) -> FooterReader {
         FooterReader { exec: self.env.exec.clone(), spool: self.spool.clone(), store: self.store.clone() }
     }
 

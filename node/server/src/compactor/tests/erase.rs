@@ -33,7 +33,7 @@ impl Bed {
     }
 
     /// Runs one round of the deletion workers at an hour of a day.
-    async fn tidy(&self, day: Day, hour: i64) {
+    async fn run_delete_round(&self, day: Day, hour: i64) {
         self.set_time(day, hour);
         self.keeper().expire().await.unwrap();
         self.keeper().erase(&self.node.ingester).await.unwrap();
@@ -60,14 +60,14 @@ fn tomorrow() -> Day {
 }
 
 #[tokio::test]
-async fn what_is_deleted_is_gone_from_every_pack_and_the_rest_is_not() {
+async fn only_deleted_lines_are_removed_from_every_pack() {
     let bed = Bed::with_secrets().await;
     bed.request(SECRETS).await;
-    bed.tidy(DAY, 20).await;
+    bed.run_delete_round(DAY, 20).await;
     assert_eq!(bed.text().matches("secret=1 of a").count(), 3, "it can still be taken back");
-    bed.tidy(tomorrow(), 9).await;
+    bed.run_delete_round(tomorrow(), 9).await;
     assert_eq!(bed.statuses(), [Status::Received], "the old objects are there for queries that began before");
-    bed.tidy(tomorrow(), 10).await;
+    bed.run_delete_round(tomorrow(), 10).await;
     assert_eq!(bed.statuses(), [Status::Processed]);
     let text = bed.text();
     let count = |part: &str| text.matches(part).count();
@@ -77,28 +77,28 @@ async fn what_is_deleted_is_gone_from_every_pack_and_the_rest_is_not() {
 }
 
 #[tokio::test]
-async fn a_deletion_cut_off_goes_on_after_a_restart_and_even_without_an_index() {
+async fn an_interrupted_deletion_resumes_after_a_restart_even_without_an_index() {
     let bed = Bed::with_secrets().await;
     bed.request(SECRETS).await;
     let bed = bed.restart().await;
-    bed.tidy(tomorrow(), 9).await;
+    bed.run_delete_round(tomorrow(), 9).await;
     let bed = bed.restart().await;
     assert_eq!(bed.statuses(), [Status::Received]);
     // Without the index and its copy the tombstones are lost, so the old packs are indexed again.
     std::fs::remove_file(bed.dir.path().join(format!("index/{DAY}/tombstones"))).unwrap();
     bed.node.index.set_aside(DAY, "a test".into()).unwrap();
-    bed.tidy(tomorrow(), 9).await;
+    bed.run_delete_round(tomorrow(), 9).await;
     assert_eq!(
         bed.statuses(),
         [Status::Received],
         "a day that is not whole may lack packs that hold some of it"
     );
-    bed.keeper().mend().await.unwrap();
+    bed.keeper().rebuild_indexes().await.unwrap();
     assert!(bed.text().contains("secret=1 of a"));
-    bed.tidy(tomorrow(), 9).await;
+    bed.run_delete_round(tomorrow(), 9).await;
     let bed = bed.restart().await;
-    bed.tidy(tomorrow(), 10).await;
-    bed.tidy(tomorrow(), 11).await;
+    bed.run_delete_round(tomorrow(), 10).await;
+    bed.run_delete_round(tomorrow(), 11).await;
     assert_eq!(bed.statuses(), [Status::Processed]);
     let text = bed.text();
     let lines: BTreeSet<&str> = text.lines().collect();
@@ -112,46 +112,46 @@ async fn a_rebuild_does_not_index_old_packs_with_deleted_lines_even_if_their_suc
     bed.node.ingester.flush_all().await.unwrap();
     let old = bed.objects();
     bed.request(SECRETS).await;
-    bed.tidy(tomorrow(), 9).await;
+    bed.run_delete_round(tomorrow(), 9).await;
     let after = pairs(&[("a", 2), ("b", 5)]);
     assert_eq!((bed.found(), bed.text().matches("secret=1 of a").count()), (after.clone(), 3));
     bed.node.index.set_aside(DAY, "a test".into()).unwrap();
-    bed.keeper().mend().await.unwrap();
+    bed.keeper().rebuild_indexes().await.unwrap();
     assert_eq!((bed.found(), bed.node.metrics.problems.by_kind()), (after.clone(), vec![]));
     bed.node.index.clear_day(DAY).unwrap();
-    bed.keeper().mend().await.unwrap();
+    bed.keeper().rebuild_indexes().await.unwrap();
     assert_eq!(bed.found(), after);
 
     let new = bed.objects().into_iter().filter(|object| !old.contains(object));
     new.for_each(|object| std::fs::remove_file(object).unwrap());
     bed.node.index.clear_day(DAY).unwrap();
-    bed.keeper().mend().await.unwrap();
+    bed.keeper().rebuild_indexes().await.unwrap();
     assert_eq!(bed.found(), pairs(&[("a", 2), ("b", 2)]));
     assert!(bed.node.metrics.text().contains("grapevine_problems{kind=\"index_state_lost\"} 1\n"));
 }
 
 #[tokio::test]
-async fn a_stream_deleted_whole_leaves_the_index_and_an_empty_pack_is_no_pack() {
+async fn a_fully_deleted_stream_leaves_the_index_and_no_empty_pack_remains() {
     let bed = Bed::new(&[]).await;
     bed.push(&["a"], "one").await;
     bed.set_time(DAY, 13);
     bed.push(&["a", "b"], "two").await;
     bed.set_time(DAY, 14);
     bed.request(r#"{app="a"}"#).await;
-    bed.tidy(tomorrow(), 15).await;
-    bed.tidy(tomorrow(), 16).await;
+    bed.run_delete_round(tomorrow(), 15).await;
+    bed.run_delete_round(tomorrow(), 16).await;
     assert_eq!((bed.found(), bed.objects().len()), (pairs(&[("b", 1)]), 1));
     assert_eq!((bed.text().as_str(), bed.statuses()), ("two of b\n", vec![Status::Processed]));
 }
 
 #[tokio::test]
-async fn a_day_that_no_request_is_about_is_left_alone() {
+async fn a_day_without_delete_requests_is_unchanged() {
     let bed = Bed::new(&[]).await;
     bed.push(&["a"], "one").await;
     let before = bed.objects();
     let (start, end) = (at(Day(DAY.0 - 5), 0), at(Day(DAY.0 - 4), 0));
     bed.node.deletes.create("fake", r#"{app="a"}"#, start, end).await.unwrap();
     bed.request(r#"{app="a"} |= "two""#).await;
-    bed.tidy(tomorrow(), 13).await;
+    bed.run_delete_round(tomorrow(), 13).await;
     assert_eq!((bed.objects(), bed.statuses()), (before, vec![Status::Processed; 2]));
 }

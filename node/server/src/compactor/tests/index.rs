@@ -21,7 +21,7 @@ async fn compacted() -> (Bed, Vec<std::path::PathBuf>) {
 async fn a_rebuild_leaves_out_compacted_packs_and_they_are_still_deleted() {
     let (bed, _) = compacted().await;
     std::fs::write(bed.dir.path().join(format!("index/{DAY}/data.mdb")), "damage").unwrap();
-    bed.keeper().mend().await.unwrap();
+    bed.keeper().rebuild_indexes().await.unwrap();
     assert_eq!(bed.found(), pairs(&[("a", 1)]));
     assert!(bed.node.metrics.text().contains("grapevine_index_damaged_days_total 1\n"));
     assert_eq!(bed.node.metrics.problems.by_kind(), []);
@@ -36,7 +36,7 @@ async fn a_rebuild_indexes_compacted_packs_whose_successor_is_missing() {
     let merged = bed.objects().into_iter().find(|object| !old.contains(object)).unwrap();
     std::fs::remove_file(merged).unwrap();
     bed.node.index.clear_day(DAY).unwrap();
-    bed.keeper().mend().await.unwrap();
+    bed.keeper().rebuild_indexes().await.unwrap();
     bed.set_time(Day(DAY.0 + 1), 13);
     bed.keeper().expire().await.unwrap();
     assert_eq!((bed.objects(), bed.found()), (old, pairs(&[("a", 2)])));
@@ -48,10 +48,10 @@ async fn the_loss_of_both_copies_of_the_tombstones_is_reported_until_the_day_is_
     for file in ["data.mdb", "tombstones"] {
         std::fs::write(bed.dir.path().join(format!("index/{DAY}/{file}")), "damage").unwrap();
     }
-    bed.keeper().mend().await.unwrap();
+    bed.keeper().rebuild_indexes().await.unwrap();
     assert_eq!(bed.node.metrics.problems.by_kind()[0].0, "index_state_lost");
     bed.node.index.drop_day(DAY).unwrap();
-    bed.keeper().mend().await.unwrap();
+    bed.keeper().rebuild_indexes().await.unwrap();
     assert_eq!(bed.node.metrics.problems.by_kind(), []);
 }
 
@@ -65,12 +65,12 @@ async fn idle_workers_open_no_day_and_still_notice_time_and_missing_packs() {
     }
     let round = async || {
         let keeper = bed.keeper();
-        keeper.mend().await.unwrap();
+        keeper.rebuild_indexes().await.unwrap();
         keeper.expire().await.unwrap();
         keeper.compact().await.unwrap();
         keeper.slice(0).await.unwrap();
         keeper.reconcile().await.unwrap();
-        keeper.look_again().await.unwrap();
+        keeper.rescan_missing().await.unwrap();
         bed.node.ingester.flush_all().await.unwrap();
     };
     let short = || bed.found().into_iter().find(|(app, _)| app == "short").unwrap().1;

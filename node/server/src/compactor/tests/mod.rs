@@ -102,7 +102,7 @@ fn pairs(pairs: &[(&str, usize)]) -> Vec<(String, usize)> {
 }
 
 #[tokio::test]
-async fn small_packs_of_a_past_day_become_one_and_the_others_go_after_a_grace() {
+async fn small_packs_of_a_past_day_are_compacted_and_deleted_after_the_grace_period() {
     let bed = Bed::new(&[]).await;
     for hour in 1..5 {
         bed.set_time(DAY, hour);
@@ -131,7 +131,7 @@ async fn small_packs_of_a_past_day_become_one_and_the_others_go_after_a_grace() 
 }
 
 #[tokio::test]
-async fn a_merge_that_the_disk_refuses_is_made_once_the_disk_takes_it() {
+async fn a_compaction_that_fails_on_a_disk_error_succeeds_once_the_disk_recovers() {
     let bed = Bed::new(&[]).await;
     for line in ["one", "two"] {
         bed.push(&["a"], line).await;
@@ -169,7 +169,7 @@ async fn expired_streams_are_hidden_then_rewritten_and_whole_days_dropped() {
 }
 
 #[tokio::test]
-async fn an_index_that_is_gone_is_made_again_from_packs_and_keeps_what_is_flushed_meanwhile() {
+async fn a_lost_index_is_rebuilt_from_packs_and_keeps_concurrent_flushes() {
     let bed = Bed::new(&[]).await;
     bed.push(&["a", "b"], "one").await;
     bed.node.index.set_aside(DAY, "a test".into()).unwrap();
@@ -177,7 +177,7 @@ async fn an_index_that_is_gone_is_made_again_from_packs_and_keeps_what_is_flushe
     assert_eq!(incomplete_days(&bed.node.index, TimeRange::ALL).unwrap().len(), 1);
     bed.set_time(DAY, 13);
     bed.push(&["a"], "two").await;
-    bed.keeper().mend().await.unwrap();
+    bed.keeper().rebuild_indexes().await.unwrap();
     assert_eq!(bed.found(), pairs(&[("a", 2), ("b", 1)]));
     assert_eq!(incomplete_days(&bed.node.index, TimeRange::ALL).unwrap(), [""; 0]);
 
@@ -199,7 +199,7 @@ async fn a_spooled_pack_without_its_day_is_indexed_and_one_that_was_never_indexe
     std::fs::create_dir_all(spooled.parent().unwrap()).unwrap();
     std::fs::copy(&object, &spooled).unwrap();
     let second = Bed(Testbed::open(dir, at(DAY, 12), Vec::new()).await);
-    second.keeper().mend().await.unwrap();
+    second.keeper().rebuild_indexes().await.unwrap();
     assert_eq!(second.found(), pairs(&[("a", 1)]));
     second.node.ingester.flush_all().await.unwrap();
     assert!(!spooled.exists() && second.objects().len() == 1, "a spooled pack is shipped as any other");
@@ -215,7 +215,7 @@ async fn a_spooled_pack_without_its_day_is_indexed_and_one_that_was_never_indexe
 }
 
 #[tokio::test]
-async fn a_flush_that_cannot_have_an_index_spools_nothing_that_passes_for_a_day_that_was_lost() {
+async fn a_flush_that_cannot_create_the_index_leaves_nothing_in_the_spool() {
     let bed = Bed::new(&[]).await;
     bed.append(&["a"], "one").await;
     let in_the_way = bed.dir.path().join("index").join(DAY.to_string());
@@ -230,7 +230,7 @@ async fn a_flush_that_cannot_have_an_index_spools_nothing_that_passes_for_a_day_
 }
 
 #[tokio::test]
-async fn a_pack_that_is_just_being_written_is_left_to_who_writes_it() {
+async fn a_pack_that_is_being_written_is_left_to_its_writer() {
     let bed = Bed::new(&[]).await;
     bed.push(&["a"], "one").await;
     let spool = bed.dir.path().join("spool");
@@ -248,7 +248,7 @@ async fn a_pack_that_is_just_being_written_is_left_to_who_writes_it() {
 }
 
 #[tokio::test]
-async fn damaged_objects_are_told_and_the_rest_is_indexed() {
+async fn damaged_objects_are_reported_and_the_rest_are_indexed() {
     let bed = Bed::new(&[]).await;
     bed.push(&["a"], "one").await;
     bed.set_time(DAY, 13);
@@ -265,19 +265,19 @@ async fn damaged_objects_are_told_and_the_rest_is_indexed() {
 }
 
 #[tokio::test]
-async fn above_its_size_the_oldest_day_is_given_up_and_today_is_not() {
+async fn exceeding_the_size_limit_evicts_the_oldest_day_but_not_today() {
     let bed = Bed::new(&[("disk.size_max", "1B")]).await;
     bed.push(&["a"], "old").await;
     bed.set_time(Day(DAY.0 + 1), 1);
     bed.push(&["b"], "new").await;
     for _ in 0..3 {
-        bed.keeper().relieve().await.unwrap();
+        bed.keeper().evict_if_full().await.unwrap();
     }
     assert_eq!((bed.found(), bed.objects().len()), (pairs(&[("b", 1)]), 1));
 }
 
 #[tokio::test]
-async fn a_disk_that_is_nearly_full_is_written_to_by_neither_merges_nor_shipping() {
+async fn compaction_and_uploads_do_not_write_to_a_nearly_full_disk() {
     let bed = Bed::new(&[]).await;
     for hour in 1..4 {
         bed.set_time(DAY, hour);
@@ -303,7 +303,7 @@ async fn a_disk_that_is_nearly_full_is_written_to_by_neither_merges_nor_shipping
 }
 
 #[tokio::test]
-async fn a_store_that_does_not_answer_is_not_taken_for_an_empty_one() {
+async fn an_unavailable_store_is_not_treated_as_empty() {
     let bed = Bed::new(&[]).await;
     bed.push(&["a"], "one").await;
     bed.node.index.drop_day(DAY).unwrap();
@@ -322,7 +322,7 @@ async fn a_store_that_does_not_answer_is_not_taken_for_an_empty_one() {
 }
 
 #[tokio::test]
-async fn days_that_lost_their_index_all_say_so_until_they_are_looked_through() {
+async fn days_that_lost_their_index_are_reported_as_incomplete_until_scanned() {
     let bed = Bed::new(&[]).await;
     bed.push(&["a"], "one").await;
     bed.set_time(Day(DAY.0 + 1), 12);
@@ -332,13 +332,13 @@ async fn days_that_lost_their_index_all_say_so_until_they_are_looked_through() {
     }
     bed.keeper().rebuilder.note_missing_days().await.unwrap();
     assert_eq!(incomplete_days(&bed.node.index, TimeRange::ALL).unwrap().len(), 2);
-    bed.keeper().mend().await.unwrap();
+    bed.keeper().rebuild_indexes().await.unwrap();
     assert_eq!(bed.found(), pairs(&[("a", 1), ("b", 1)]));
     assert_eq!(incomplete_days(&bed.node.index, TimeRange::ALL).unwrap(), [""; 0]);
 }
 
 #[tokio::test]
-async fn objects_that_are_gone_from_the_store_are_counted_and_those_given_up_are_not() {
+async fn missing_objects_are_counted_unless_they_are_marked_for_deletion() {
     let bed = Bed::new(&[]).await;
     for hour in 1..4 {
         bed.set_time(DAY, hour);
@@ -361,7 +361,7 @@ async fn objects_that_are_gone_from_the_store_are_counted_and_those_given_up_are
 }
 
 #[tokio::test]
-async fn a_pack_that_the_store_has_lost_and_the_spool_still_has_is_shipped_again() {
+async fn a_pack_that_the_store_has_lost_is_uploaded_again_from_the_spool() {
     let bed = Bed::new(&[]).await;
     bed.push(&["a"], "text").await;
     let object = bed.objects().remove(0);
@@ -374,7 +374,7 @@ async fn a_pack_that_the_store_has_lost_and_the_spool_still_has_is_shipped_again
 }
 
 #[tokio::test]
-async fn an_orphan_goes_after_a_week_although_the_node_is_started_anew_every_day() {
+async fn an_orphan_is_deleted_after_a_week_despite_daily_restarts() {
     let mut bed = Bed::new(&[]).await;
     bed.push(&["a"], "text").await;
     let object = bed.objects().remove(0);

@@ -16,7 +16,7 @@ use crate::compactor::storage::Storage;
 
 /// An ownership that covers only the streams with these tokens.
 #[derive(Debug)]
-struct Keeps {
+struct PartialOwnership {
     reach: TokenRanges,
     /// A pack whose replacement this node has not learned of yet.
     replaced: Arc<Mutex<Option<Replaced>>>,
@@ -26,13 +26,13 @@ struct Keeps {
 
 type Replaced = (Arc<Index>, PackId);
 
-impl Keeps {
+impl PartialOwnership {
     fn streams(reach: TokenRanges) -> Self {
-        Keeps { reach, replaced: Arc::default(), never_learns: false, never_settles: false }
+        PartialOwnership { reach, replaced: Arc::default(), never_learns: false, never_settles: false }
     }
 }
 
-impl Ownership for Keeps {
+impl Ownership for PartialOwnership {
     fn tends(&self, _: &str) -> bool {
         false
     }
@@ -72,7 +72,7 @@ impl Ownership for Keeps {
 
 impl Bed {
     /// Creates another compactor for the same node.
-    fn keeper_with(&self, ownership: impl Ownership + 'static) -> Compactor {
+    fn compactor_with(&self, ownership: impl Ownership + 'static) -> Compactor {
         let node = &self.node;
         let spool = Spool::open(&node.env.data_dir.join("spool")).unwrap();
         Compactor::over(
@@ -94,7 +94,7 @@ impl Bed {
 }
 
 #[tokio::test]
-async fn a_pack_of_others_streams_that_is_gone_is_theirs_to_miss() {
+async fn a_node_counts_only_missing_packs_that_contain_its_own_streams() {
     let bed = Bed::new(&[]).await;
     bed.push(&["a"], "text").await;
     bed.push(&["b"], "text").await;
@@ -103,7 +103,7 @@ async fn a_pack_of_others_streams_that_is_gone_is_theirs_to_miss() {
     let (stream, _) = day.read(|snapshot| snapshot.contents(pack)).unwrap().remove(0);
     bed.objects().into_iter().for_each(|object| std::fs::remove_file(object).unwrap());
     let missing = async |arcs| {
-        bed.keeper_with(Keeps::streams(arcs)).reconcile().await.unwrap();
+        bed.compactor_with(PartialOwnership::streams(arcs)).reconcile().await.unwrap();
         bed.node.metrics.missing_packs.get()
     };
     assert_eq!(missing(vec![(0, u64::MAX)]).await, 2);
@@ -112,67 +112,75 @@ async fn a_pack_of_others_streams_that_is_gone_is_theirs_to_miss() {
 }
 
 #[tokio::test]
-async fn a_pack_that_others_replaced_while_a_member_was_away_is_not_missing() {
+async fn a_pack_that_was_replaced_while_a_node_was_down_is_not_missing() {
     let bed = Bed::new(&[]).await;
     bed.push(&["a"], "text").await;
     let day = bed.node.index.day(DAY).unwrap().unwrap();
     let (pack, _) = day.read(|snapshot| snapshot.packs()).unwrap().remove(0);
     bed.objects().into_iter().for_each(|object| std::fs::remove_file(object).unwrap());
     let learns = Arc::new(Mutex::new(Some((bed.node.index.clone(), pack))));
-    bed.keeper_with(Keeps { replaced: learns, ..Keeps::streams(vec![(0, u64::MAX)]) })
-        .reconcile()
-        .await
-        .unwrap();
+    bed.compactor_with(PartialOwnership {
+        replaced: learns,
+        ..PartialOwnership::streams(vec![(0, u64::MAX)])
+    })
+    .reconcile()
+    .await
+    .unwrap();
     assert_eq!(bed.node.metrics.missing_packs.get(), 0);
 }
 
 #[tokio::test]
-async fn a_look_for_restored_packs_waits_for_what_is_to_be_learnt_and_then_finds_them() {
+async fn a_rescan_waits_for_pack_sync_and_then_finds_restored_packs() {
     let bed = Bed::new(&[]).await;
     bed.push(&["a"], "text").await;
     let object = bed.objects().remove(0);
     let saved = std::fs::read(&object).unwrap();
     std::fs::remove_file(&object).unwrap();
-    let keeps = Keeps::streams(vec![(0, u64::MAX)]);
+    let keeps = PartialOwnership::streams(vec![(0, u64::MAX)]);
     let learns = keeps.replaced.clone();
-    let keeper = bed.keeper_with(keeps);
+    let keeper = bed.compactor_with(keeps);
     keeper.reconcile().await.unwrap();
     assert_eq!(bed.node.metrics.missing_packs.get(), 1);
     std::fs::write(&object, saved).unwrap();
     *learns.lock().unwrap() = Some((bed.node.index.clone(), PackId(2)));
-    keeper.look_again().await.unwrap();
+    keeper.rescan_missing().await.unwrap();
     assert_eq!(bed.node.metrics.missing_packs.get(), 0);
 }
 
 #[tokio::test]
-async fn a_look_for_restored_packs_says_so_when_nothing_is_ever_learnt() {
+async fn a_rescan_reports_that_pack_sync_never_finishes() {
     let bed = Bed::new(&[]).await;
-    let keeper = bed.keeper_with(Keeps { never_learns: true, ..Keeps::streams(vec![]) });
+    let keeper =
+        bed.compactor_with(PartialOwnership { never_learns: true, ..PartialOwnership::streams(vec![]) });
     tokio::time::pause();
-    let looked = keeper.look_again().await;
+    let looked = keeper.rescan_missing().await;
     assert!(looked.unwrap_err().to_string().contains("has not finished pack sync"));
 }
 
 #[tokio::test]
-async fn a_round_says_what_it_waited_for_in_vain_and_takes_no_pack_for_missing() {
+async fn a_round_that_times_out_reports_why_and_marks_no_pack_as_missing() {
     let bed = Bed::new(&[]).await;
     bed.push(&["a"], "text").await;
     bed.objects().into_iter().for_each(|object| std::fs::remove_file(object).unwrap());
     tokio::time::pause();
     for (never_settles, said) in [(true, "has not joined the ring"), (false, "has not finished pack sync")] {
-        let keeps = Keeps { never_settles, never_learns: true, ..Keeps::streams(vec![(0, u64::MAX)]) };
-        let error = bed.keeper_with(keeps).reconcile().await.unwrap_err().to_string();
+        let keeps = PartialOwnership {
+            never_settles,
+            never_learns: true,
+            ..PartialOwnership::streams(vec![(0, u64::MAX)])
+        };
+        let error = bed.compactor_with(keeps).reconcile().await.unwrap_err().to_string();
         assert!(error.contains(said), "{error}");
         assert_eq!(bed.node.metrics.missing_packs.get(), 0);
     }
 }
 
 #[tokio::test]
-async fn a_pack_of_others_streams_is_read_once_and_not_taken_in() {
+async fn a_pack_of_foreign_streams_is_read_once_and_not_indexed() {
     let bed = Bed::new(&[]).await;
     bed.push(&["a"], "text").await;
     bed.node.index.drop_day(DAY).unwrap();
-    let keeper = bed.keeper_with(Keeps::streams(vec![]));
+    let keeper = bed.compactor_with(PartialOwnership::streams(vec![]));
     for _ in 0..2 {
         assert_eq!(keeper.reconcile_day(DAY).await.unwrap().added, [""; 0]);
         assert_eq!(keeper.background.reconcile.report().bytes, 64 << 10);
@@ -180,11 +188,11 @@ async fn a_pack_of_others_streams_is_read_once_and_not_taken_in() {
 }
 
 #[tokio::test]
-async fn a_member_that_looks_through_the_store_keeps_within_the_rate_of_transfers() {
+async fn a_store_scan_respects_the_transfer_rate_limit() {
     let bed = Bed::new(&[("cluster.transfer_rate_max", "100MB")]).await;
     bed.push(&["a"], "text").await;
     bed.push(&["b"], "text").await;
-    let keeper = bed.keeper_with(Keeps::streams(vec![(0, u64::MAX)]));
+    let keeper = bed.compactor_with(PartialOwnership::streams(vec![(0, u64::MAX)]));
     keeper.reconcile().await.unwrap();
     assert_eq!(keeper.background.reconcile.report().bytes, 0, "what is known is not read");
     bed.node.index.drop_day(DAY).unwrap();

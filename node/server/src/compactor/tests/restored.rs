@@ -10,7 +10,7 @@ use grapevine_storage::index::TimeRange;
 use super::{Bed, DAY, Day, pairs};
 
 /// The paths and contents of objects.
-type Saved = Vec<(PathBuf, Vec<u8>)>;
+type SavedObjects = Vec<(PathBuf, Vec<u8>)>;
 
 fn tomorrow() -> Day {
     Day(DAY.0 + 1)
@@ -21,16 +21,16 @@ fn restore(saved: &[(PathBuf, Vec<u8>)]) {
 }
 
 impl Bed {
-    fn saved(&self) -> Saved {
+    fn saved(&self) -> SavedObjects {
         self.objects().into_iter().map(|path| (path.clone(), std::fs::read(&path).unwrap())).collect()
     }
 
-    async fn merged() -> (Self, Saved) {
+    async fn merged() -> (Self, SavedObjects) {
         Bed::merged_with(&[]).await
     }
 
     /// Compacts four packs into one and deletes them. Also returns a copy of the original objects.
-    async fn merged_with(flags: &[(&str, &str)]) -> (Self, Saved) {
+    async fn merged_with(flags: &[(&str, &str)]) -> (Self, SavedObjects) {
         let bed = Bed::new(flags).await;
         for hour in 1..5 {
             bed.set_time(DAY, hour);
@@ -39,13 +39,13 @@ impl Bed {
         let saved = bed.saved();
         bed.set_time(tomorrow(), 12);
         bed.keeper().compact().await.unwrap();
-        bed.tidy_up(13).await;
+        bed.upload_and_delete(13).await;
         assert_eq!((saved.len(), bed.objects().len()), (4, 1));
         (bed, saved)
     }
 
     /// Uploads pending packs and deletes those that are marked for deletion, at a given hour of the next day.
-    async fn tidy_up(&self, hour: i64) {
+    async fn upload_and_delete(&self, hour: i64) {
         self.node.ingester.flush_all().await.unwrap();
         self.keeper().expire().await.unwrap();
         self.set_time(tomorrow(), hour);
@@ -58,13 +58,13 @@ impl Bed {
 }
 
 #[tokio::test]
-async fn what_a_lost_pack_was_made_of_is_made_into_one_that_takes_its_place() {
+async fn a_lost_pack_is_rebuilt_from_its_source_packs() {
     let (bed, saved) = Bed::merged().await;
     std::fs::remove_file(bed.objects().remove(0)).unwrap();
     restore(&saved);
     bed.keeper().reconcile().await.unwrap();
     assert_eq!(bed.node.metrics.missing_packs.get(), 0);
-    bed.tidy_up(14).await;
+    bed.upload_and_delete(14).await;
     assert_eq!((bed.objects().len(), bed.found()), (1, pairs(&[("a", 1), ("b", 1)])));
     assert!(saved.iter().all(|(path, _)| !bed.has(path)), "what was restored is given up again");
     bed.keeper().reconcile().await.unwrap();
@@ -72,7 +72,7 @@ async fn what_a_lost_pack_was_made_of_is_made_into_one_that_takes_its_place() {
 }
 
 #[tokio::test]
-async fn where_only_some_are_back_their_lines_are_and_the_lost_pack_stays_missing() {
+async fn partly_restored_sources_are_queryable_and_the_lost_pack_stays_missing() {
     let (bed, saved) = Bed::merged().await;
     std::fs::remove_file(bed.objects().remove(0)).unwrap();
     restore(&saved[..3]);
@@ -80,7 +80,7 @@ async fn where_only_some_are_back_their_lines_are_and_the_lost_pack_stays_missin
         bed.keeper().reconcile().await.unwrap();
         assert_eq!(bed.node.metrics.missing_packs.get(), 1);
         assert_eq!(bed.found(), pairs(&[("a", 2), ("b", 2)]), "chunks of the lost pack and of one more");
-        bed.tidy_up(14).await;
+        bed.upload_and_delete(14).await;
         assert_eq!(
             bed.objects().len(),
             4,
@@ -90,18 +90,18 @@ async fn where_only_some_are_back_their_lines_are_and_the_lost_pack_stays_missin
 }
 
 #[tokio::test]
-async fn a_pack_whose_parts_come_back_one_after_another_is_missing_until_all_are_there() {
+async fn a_pack_stays_missing_until_all_its_sources_are_restored() {
     let (bed, saved) = Bed::merged().await;
     std::fs::remove_file(bed.objects().remove(0)).unwrap();
     bed.keeper().reconcile().await.unwrap();
     for (back, hour) in (0..4).zip(14..) {
         assert_eq!(bed.node.metrics.missing_packs.get(), 1, "{back} of four are back");
         restore(&saved[back..=back]);
-        bed.keeper().look_again().await.unwrap();
-        bed.tidy_up(hour).await;
+        bed.keeper().rescan_missing().await.unwrap();
+        bed.upload_and_delete(hour).await;
     }
     assert_eq!(bed.node.metrics.missing_packs.get(), 0);
-    bed.tidy_up(20).await;
+    bed.upload_and_delete(20).await;
     assert_eq!(
         (bed.objects().len(), bed.found()),
         (1, pairs(&[("a", 1), ("b", 1)])),
@@ -112,21 +112,21 @@ async fn a_pack_whose_parts_come_back_one_after_another_is_missing_until_all_are
 }
 
 #[tokio::test]
-async fn what_was_made_of_some_may_be_lost_as_well_and_is_made_anew() {
+async fn a_partly_recovered_pack_that_is_lost_is_rebuilt_again() {
     let (bed, saved) = Bed::merged().await;
     let clear = || bed.objects().into_iter().for_each(|object| std::fs::remove_file(object).unwrap());
     for _ in 0..2 {
         clear();
         restore(&saved[..3]);
         bed.keeper().reconcile().await.unwrap();
-        bed.tidy_up(14).await;
-        bed.keeper().look_again().await.unwrap();
+        bed.upload_and_delete(14).await;
+        bed.keeper().rescan_missing().await.unwrap();
         assert_eq!((bed.node.metrics.missing_packs.get(), bed.objects().len()), (1, 4));
     }
 }
 
 #[tokio::test]
-async fn what_has_expired_of_a_lost_pack_need_not_come_back() {
+async fn recovering_a_lost_pack_does_not_require_its_expired_data() {
     let rules = r#"[{ selector = '{app="b"}', priority = 1, period = "1d" }]"#;
     let (bed, saved) = Bed::merged_with(&[("limits.retention_stream", rules)]).await;
     std::fs::remove_file(bed.objects().remove(0)).unwrap();
@@ -138,7 +138,7 @@ async fn what_has_expired_of_a_lost_pack_need_not_come_back() {
 }
 
 #[tokio::test]
-async fn a_pack_that_is_back_is_noticed_within_a_minute_and_named_no_more() {
+async fn a_restored_pack_is_detected_within_a_minute_and_no_longer_reported() {
     let bed = Bed::new(&[]).await;
     bed.push(&["a"], "text").await;
     let day = bed.node.index.day(DAY).unwrap().unwrap();
@@ -151,26 +151,26 @@ async fn a_pack_that_is_back_is_noticed_within_a_minute_and_named_no_more() {
     bed.node.index.day_or_create(DAY).unwrap().note_lost(id, &key).unwrap();
     let named =
         || lacks(&bed.node.index, &["fake".into()], TimeRange::ALL, &TokenRangeSet::all()).unwrap().len();
-    bed.keeper().look_again().await.unwrap();
+    bed.keeper().rescan_missing().await.unwrap();
     assert_eq!((named(), bed.node.metrics.missing_packs.get()), (1, 1));
     restore(&saved);
-    bed.keeper().look_again().await.unwrap();
+    bed.keeper().rescan_missing().await.unwrap();
     assert_eq!((named(), bed.node.metrics.missing_packs.get(), bed.found()), (0, 0, pairs(&[("a", 1)])));
 }
 
 #[tokio::test]
-async fn days_that_lack_nothing_are_not_listed_again() {
+async fn days_without_missing_packs_are_not_listed_again() {
     let bed = Bed::new(&[]).await;
     bed.push(&["a"], "text").await;
     bed.keeper().reconcile().await.unwrap();
     // If it were still listed, it would be reported as missing.
     std::fs::remove_file(bed.objects().remove(0)).unwrap();
-    bed.keeper().look_again().await.unwrap();
+    bed.keeper().rescan_missing().await.unwrap();
     assert_eq!(bed.node.metrics.missing_packs.get(), 0);
 }
 
 #[tokio::test]
-async fn what_was_deleted_on_request_does_not_come_back_with_packs_from_before() {
+async fn restoring_older_packs_does_not_restore_deleted_lines() {
     let bed = Bed::new(&[]).await;
     bed.append(&["a"], "secret=0").await;
     for (hour, secret) in [(13, 1), (14, 0)] {
@@ -183,7 +183,7 @@ async fn what_was_deleted_on_request_does_not_come_back_with_packs_from_before()
         bed.set_time(tomorrow(), hour);
         bed.keeper().erase(&bed.node.ingester).await.unwrap();
         bed.keeper().compact().await.unwrap();
-        bed.tidy_up(hour).await;
+        bed.upload_and_delete(hour).await;
     }
     let known = bed.found();
     assert_eq!((bed.objects().len(), &known), (1, &pairs(&[("a", 1)])), "one pack without the deleted line");
@@ -195,7 +195,7 @@ async fn what_was_deleted_on_request_does_not_come_back_with_packs_from_before()
 }
 
 #[tokio::test]
-async fn nor_where_only_the_request_tells_that_lines_were_deleted() {
+async fn recovery_omits_deleted_lines_when_only_the_delete_request_records_them() {
     let (bed, saved) = Bed::merged().await;
     std::fs::remove_file(bed.objects().remove(0)).unwrap();
     // This simulates a node that joined after the deletion and learned of it from the others.
@@ -205,7 +205,7 @@ async fn nor_where_only_the_request_tells_that_lines_were_deleted() {
     bed.set_time(tomorrow(), 14);
     restore(&saved[..3]);
     bed.keeper().reconcile().await.unwrap();
-    bed.tidy_up(15).await;
+    bed.upload_and_delete(15).await;
     assert_eq!((bed.node.metrics.missing_packs.get(), bed.found()), (1, pairs(&[("a", 1), ("b", 1)])));
     restore(&saved);
     bed.keeper().reconcile().await.unwrap();

@@ -99,7 +99,7 @@ impl KnownAlerts {
     }
 
     /// Whether a fact changes more than evaluation times.
-    fn is_news(&self, key: &Key, what: &What) -> bool {
+    fn is_significant_change(&self, key: &Key, what: &What) -> bool {
         let What::Group(state) = what else { return true };
         self.look(|facts| facts.group(key).is_none_or(|known| known.outcome() != state.outcome()))
     }
@@ -107,7 +107,7 @@ impl KnownAlerts {
     /// Writes facts, and returns them with their versions for replication.
     pub fn put(&self, news: Vec<(Key, What)>) -> Vec<(Key, Fact)> {
         let now = self.env.clock.now();
-        let is_urgent = news.iter().any(|(key, what)| self.is_news(key, what));
+        let is_urgent = news.iter().any(|(key, what)| self.is_significant_change(key, what));
         self.change(is_urgent, |facts| {
             let put = |(key, what): (Key, What)| {
                 facts.put(key.clone(), what, now, self.me);
@@ -129,7 +129,7 @@ impl KnownAlerts {
             "the state of alerts exceeds the limit of {BYTES_MAX} bytes; set `limit` in rule groups"
         );
         if !theirs.is_empty() {
-            let is_urgent = theirs.iter().any(|(key, fact)| self.is_news(key, &fact.what));
+            let is_urgent = theirs.iter().any(|(key, fact)| self.is_significant_change(key, &fact.what));
             let (queues, others): (Vec<_>, Vec<_>) =
                 theirs.into_iter().partition(|(key, _)| matches!(key, Key::Told { .. }));
             let has_new_queue = self.change(is_urgent, |facts| {
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_known_survives_a_restart_and_damage_only_costs_itself() {
+    async fn alert_state_survives_a_restart_and_a_damaged_file_is_not_fatal() {
         let dir = tempfile::tempdir().unwrap();
         let open = async || KnownAlerts::open(Env::system(dir.path().to_owned())).await;
         let alerts = open().await;

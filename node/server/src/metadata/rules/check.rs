@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_make_sense_are_kept() {
+    fn valid_rules_are_accepted() {
         check(
             "{alert: a, expr: 'rate({a=\"b\"}[1m]) > 0', for: 1m, labels: {x: '{{ $labels.app | toUpper }}'}, \
              annotations: {b: '{{ humanize $value }} at {{ $externalURL }} {{ with .Labels }}{{ .x }}{{ end }}'}}",
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_said_as_loki_says_it() {
+    fn invalid_rules_get_lokis_error_messages() {
         check("{}", &["one of 'record' or 'alert' must be set"]);
         check("{alert: a, record: b, expr: '1'}", &["only one of 'record' and 'alert' must be set"]);
         check("{alert: a}", &["field 'expr' must be set in rule"]);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_may_ask_for_what_another_records() {
+    fn a_rule_may_query_a_series_that_another_records() {
         let group = read::group("name: g\nrules: [{alert: a, expr: 'job:errors > 1'}]").unwrap();
         assert_eq!(problems(&group).len(), 1);
         assert!(super::problems_beside(&group, &["job:errors".to_owned()].into()).is_empty());

@@ -19,7 +19,7 @@ struct Version {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct FileContent {
     version: u32,
     groups: Vec<(Name, Kept)>,
 }
@@ -40,7 +40,7 @@ fn parse(text: &[u8]) -> anyhow::Result<Groups> {
             "unsupported file version {version}: this release reads version {VERSION}; use a newer release"
         );
     }
-    Ok(serde_json::from_slice::<Written>(text)?.groups.into_iter().collect())
+    Ok(serde_json::from_slice::<FileContent>(text)?.groups.into_iter().collect())
 }
 
 /// Writes the groups durably.
@@ -48,7 +48,7 @@ fn parse(text: &[u8]) -> anyhow::Result<Groups> {
 /// # Errors
 /// The file cannot be written. Its previous content is then unchanged.
 pub fn write(path: &Path, groups: Groups) -> anyhow::Result<()> {
-    let text = serde_json::to_vec(&Written { version: VERSION, groups: groups.into_iter().collect() })?;
+    let text = serde_json::to_vec(&FileContent { version: VERSION, groups: groups.into_iter().collect() })?;
     state_file::write(path, &text).with_context(|| format!("write `{}`", path.display()))
 }
 
@@ -58,7 +58,7 @@ mod tests {
     use crate::metadata::rules::read::group;
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn rule_groups_round_trip_through_the_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("rules.json");
         assert_eq!(read(&path).unwrap(), Groups::new());
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_understood_is_an_error() {
+    fn an_invalid_file_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("rules.json");
         for text in ["", "{", r#"{"version":2,"groups":[]}"#, r#"{"version":1}"#, r#"{"groups":[]}"#] {

@@ -88,7 +88,7 @@ mod tests {
     use super::{STREAMS_MAX, Spans, add};
 
     #[test]
-    fn too_many_streams_become_any_stream() {
+    fn too_many_late_streams_collapse_into_a_wildcard() {
         let mut spans = Spans::new();
         for n in 0..2 * STREAMS_MAX as i64 {
             add(&mut spans, Some([("app".to_owned(), n.to_string())].into()), (n, n));

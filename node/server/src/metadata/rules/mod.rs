@@ -158,7 +158,7 @@ impl Rules {
     pub async fn set(&self, tenant: &str, namespace: &str, group: Group) -> Result<Name, RulesError> {
         let name = Name { tenant: tenant.into(), namespace: namespace.into(), group: group.name.clone() };
         // Loki counts the new group toward the limit even if it replaces an existing one.
-        self.keep(name, group, true).await
+        self.store_group(name, group, true).await
     }
 
     /// Like `set`, for groups from rule files: replacing a group does not count as adding one.
@@ -166,10 +166,10 @@ impl Rules {
     /// # Errors
     /// As [`Self::set`].
     pub async fn replace(&self, name: Name, group: Group) -> Result<Name, RulesError> {
-        self.keep(name, group, false).await
+        self.store_group(name, group, false).await
     }
 
-    async fn keep(&self, name: Name, group: Group, counts_twice: bool) -> Result<Name, RulesError> {
+    async fn store_group(&self, name: Name, group: Group, counts_twice: bool) -> Result<Name, RulesError> {
         self.validate(&name.tenant, &group)?;
         self.change(|groups, now| {
             self.check_limits(groups, &name, &group, counts_twice)?;

@@ -116,7 +116,7 @@ fn write_rule(out: &mut String, rule: &Rule, column: usize) {
 
 /// Formats a string as a YAML scalar. A multi-line string becomes a block at the column `block`, if that is allowed.
 fn scalar(text: &str, block: Option<usize>) -> String {
-    let marks = Marks::of(text);
+    let marks = ScalarStyles::of(text);
     match block {
         Some(column) if text.contains('\n') && marks.block => literal(text, column),
         _ if text.contains('\n') => double_quoted(text),
@@ -128,13 +128,13 @@ fn scalar(text: &str, block: Option<usize>) -> String {
 }
 
 /// The scalar styles that can represent a string.
-struct Marks {
+struct ScalarStyles {
     plain: bool,
     single: bool,
     block: bool,
 }
 
-impl Marks {
+impl ScalarStyles {
     fn of(text: &str) -> Self {
         let characters: Vec<char> = text.chars().collect();
         let is_blank = |at: usize| characters.get(at).is_none_or(|c| matches!(c, ' ' | '\t' | '\n' | '\r'));
@@ -161,7 +161,7 @@ impl Marks {
         let edge = |c: Option<&char>| matches!(c, Some(' ' | '\n'));
         let edges = edge(characters.first()) || edge(characters.last());
         let broken = space_break || tab || special;
-        Marks {
+        ScalarStyles {
             plain: !(indicators || edges || broken || break_space || text.contains('\n')),
             single: !(broken || break_space),
             block: !(space_break || special || text.ends_with(' ') || text.starts_with([' ', '\n'])),
@@ -272,7 +272,7 @@ mod tests {
     const SECOND: i64 = 1_000_000_000;
 
     #[test]
-    fn texts_stand_as_gos_library_writes_them() {
+    fn strings_are_quoted_as_by_the_go_yaml_library() {
         for (text, expected) in [
             ("up", "up"),
             ("", "\"\""),
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_of_several_lines_stand_as_blocks() {
+    fn multiline_strings_are_printed_as_block_scalars() {
         for (text, expected) in [
             ("a\nb", "|-\n        a\n        b"),
             ("a\nb\n", "|\n        a\n        b"),
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_indented_as_lokis() {
+    fn groups_are_indented_as_in_loki() {
         let rule = Rule {
             alert: "High".into(),
             expr: r#"sum(rate({app="a"}[1m])) > 0"#.into(),
@@ -399,7 +399,7 @@ ns:
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_again(group in group()) {
+        fn printed_groups_parse_back(group in group()) {
             let text = super::group(&group);
             let read = read::group(&text).unwrap_or_else(|error| panic!("{error}: {text}"));
             prop_assert_eq!(read, group, "{}", text);

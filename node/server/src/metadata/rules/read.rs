@@ -58,13 +58,13 @@ pub fn strangers(text: &str) -> Vec<String> {
     for group in group_nodes(text).unwrap_or_default() {
         let Node::Map(pairs) = &group else { continue };
         let name = name_among(pairs, &["name"]);
-        strange(pairs, &GROUP_FIELDS, &format!("group `{name}`"), &mut found);
+        collect_unknown_fields(pairs, &GROUP_FIELDS, &format!("group `{name}`"), &mut found);
         for (_, rules) in pairs.iter().filter(|(name, _)| name == "rules") {
             let Node::List(rules) = rules else { continue };
             for rule in rules {
                 let Node::Map(pairs) = rule else { continue };
                 let name = name_among(pairs, &["alert", "record"]);
-                strange(pairs, &RULE_FIELDS, &format!("rule `{name}`"), &mut found);
+                collect_unknown_fields(pairs, &RULE_FIELDS, &format!("rule `{name}`"), &mut found);
             }
         }
     }
@@ -72,7 +72,7 @@ pub fn strangers(text: &str) -> Vec<String> {
 }
 
 /// The most unknown fields that are reported for one file.
-const STRANGERS_MAX: usize = 1000;
+const UNKNOWN_FIELDS_MAX: usize = 1000;
 /// Longer names are shortened in those reports.
 const NAME_CHARACTERS_MAX: usize = 200;
 
@@ -102,8 +102,8 @@ fn shortened(name: &str) -> &str {
     name.char_indices().nth(NAME_CHARACTERS_MAX).map_or(name, |(end, _)| &name[..end])
 }
 
-fn strange(pairs: &[(String, Node)], known: &[&str], place: &str, found: &mut Vec<String>) {
-    let room = STRANGERS_MAX.saturating_sub(found.len());
+fn collect_unknown_fields(pairs: &[(String, Node)], known: &[&str], place: &str, found: &mut Vec<String>) {
+    let room = UNKNOWN_FIELDS_MAX.saturating_sub(found.len());
     for (name, _) in pairs.iter().filter(|(name, _)| !known.contains(&name.as_str())).take(room) {
         let name = shortened(name);
         let meant = match name {
@@ -122,14 +122,14 @@ fn group_nodes(text: &str) -> Result<Vec<Node>> {
         yaml::read_all_within(text, &mut allowance)?.into_iter().filter(|document| *document != Node::Null);
     let (mut groups, mut is_empty) = (Vec::new(), true);
     for document in documents {
-        collect(document, MANIFESTS_DEEP, &mut groups, &mut allowance)?;
+        collect(document, MANIFEST_DEPTH_MAX, &mut groups, &mut allowance)?;
         is_empty = false;
     }
     if is_empty { Err(ReadError::NoGroups) } else { Ok(groups) }
 }
 
 /// The maximum nesting of manifests around the groups: a list of config maps of files.
-const MANIFESTS_DEEP: usize = 3;
+const MANIFEST_DEPTH_MAX: usize = 3;
 
 fn collect(node: Node, deep: usize, groups: &mut Vec<Node>, allowance: &mut Allowance) -> Result<()> {
     let Node::Map(pairs) = node else { return Err(ReadError::NoGroups) };
@@ -252,7 +252,7 @@ mod tests {
     use super::{file, group, strangers};
 
     #[test]
-    fn a_file_has_groups_of_different_names() {
+    fn group_names_in_a_file_must_be_unique() {
         let groups = file("groups:\n- name: a\n  rules: [{alert: b}]\n- name: c\n").unwrap();
         assert_eq!(groups.iter().map(|group| group.name.as_str()).collect::<Vec<_>>(), ["a", "c"]);
         for (text, expected) in [
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_found_where_others_put_them() {
+    fn groups_are_found_in_multi_document_files_and_kubernetes_manifests() {
         let names = |text: &str| {
             let groups = file(text).unwrap();
             groups.into_iter().map(|group| group.name).collect::<Vec<_>>().join(" ")
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_that_mean_nothing_are_named() {
+    fn unknown_fields_are_reported() {
         let text = "groups:\n- name: a\n  evaluation_delay: 1m\n  intervall: 1m\n  rules:\n\
                     \x20 - {alert: B, expr: c, label: {d: e}, severity: high}\n";
         let found = strangers(text);
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn any_scalar_is_a_text_and_unknown_fields_are_passed_over() {
+    fn any_scalar_is_read_as_a_string_and_unknown_fields_are_ignored() {
         let text = "name: 5\nsource: x\nlimit: 3\ninterval: 1h30m\nlabels: {a: true, b: ~}\nrules:\n\
                     - {alert: 1.5, expr: yes, for: 0, more: [1]}\n-\n";
         let group = group(text).unwrap();
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_of_another_kind_is_refused() {
+    fn values_of_the_wrong_type_are_rejected() {
         for text in [
             "text",
             "[1]",

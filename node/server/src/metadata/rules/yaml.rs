@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_map_takes_in_what_it_names_as_common() {
+    fn merge_keys_are_resolved() {
         let yaml = "x: &x {a: 1, b: 2}\ny: &y {b: 3, c: 4}\nz: {<<: [*x, *y], c: 5}\nw: {d: 6, <<: *x}\n";
         let Node::Map(pairs) = read(yaml).unwrap() else { panic!("it is a map") };
         let shown = |name: &str| {
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_document_or_too_large_is_refused() {
+    fn invalid_or_oversized_documents_are_rejected() {
         let bomb = |levels: usize| {
             let level = |n: usize| format!("a{n}: &a{n} [{}]\n", vec![format!("*a{}", n - 1); 10].join(","));
             format!("a0: &a0 [x]\n{}", (1..levels).map(level).collect::<String>())
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn aliases_count_with_their_text_and_their_depth() {
+    fn aliases_count_toward_the_size_and_depth_limits() {
         let aliases =
             |count| format!("x: &a {}\ny: [{}]\n", "x".repeat(200_000), vec!["*a"; count].join(","));
         read(&aliases(20)).unwrap();
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_map_with_many_names_is_read_whole() {
+    fn a_map_with_many_keys_is_parsed_completely() {
         let names: String = (0..30_000).map(|n| format!("  k{n}: 1\n")).collect();
         let Node::Map(pairs) = read(&format!("<<:\n{names}k0: 2\n")).unwrap() else { panic!("it is a map") };
         assert_eq!((pairs.len(), &pairs[0].1), (30_000, &text("2", true)));
@@ -269,7 +269,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_makes_the_reader_panic(text in r#"[-:&*\[\]{}'"|>#,a0 \n!?%@]{0,60}"#) {
+        fn parsing_arbitrary_text_never_panics(text in r#"[-:&*\[\]{}'"|>#,a0 \n!?%@]{0,60}"#) {
             let _ = read(&text);
         }
     }

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_member_holds_is_forgotten_when_it_comes_back_or_the_ring_changes() {
+    fn confirmations_are_forgotten_when_a_node_restarts_or_the_ring_changes() {
         let [a, b]: [NodeId; 2] = ["a", "b"].map(|name| name.parse().unwrap());
         let mut confirmed = Confirmed::default();
         let see = |confirmed: &mut Confirmed, members: &[(&str, u64, u64)]| {

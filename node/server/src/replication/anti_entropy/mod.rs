@@ -43,16 +43,16 @@ use super::placement::Placement;
 use super::replicas::ReplicaState;
 
 /// How often confirmations are broadcast.
-const NEWS: Duration = Duration::from_millis(200);
+const BROADCAST_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval of anti-entropy rounds.
-const ROUND: Duration = Duration::from_secs(2);
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// The timeout of one request.
-const CALL_MAX: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of fragments in one request.
-pub(crate) const PLACES_MAX: usize = 20_000;
+pub(crate) const FRAGMENTS_MAX: usize = 20_000;
 /// The maximum number of fragments checked with one node in a round. It limits memory after a long outage of
 /// that node.
-pub(crate) const PLACES_IN_ROUND_MAX: usize = 200_000;
+pub(crate) const FRAGMENTS_PER_ROUND_MAX: usize = 200_000;
 /// The maximum number of repair pushes in flight to one node.
 const SENDS_MAX: usize = 16;
 /// Maximum bytes of pushes sent to one node in one round. The rest is sent in later rounds.
@@ -68,13 +68,13 @@ pub(crate) type Fragment = (PushId, HeadKey);
 /// confirmations of newer ones are still in flight.
 type UnconfirmedByNode = BTreeMap<NodeId, BTreeSet<PushId>>;
 
-fn in_doubt(doubts: &BTreeMap<NodeId, UnconfirmedFragments>) -> UnconfirmedByNode {
+fn unconfirmed_by_node(doubts: &BTreeMap<NodeId, UnconfirmedFragments>) -> UnconfirmedByNode {
     doubts.iter().map(|(member, doubts)| (member.clone(), doubts.pushes().collect())).collect()
 }
 
 /// Where the data that this node releases is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Elsewhere {
+pub(crate) enum StoredAt {
     /// In packs that another node has indexed.
     InPacks,
     /// In the heads of all its replicas. If this node becomes a replica before the flush, it must accept the
@@ -122,12 +122,12 @@ pub(crate) struct AntiEntropy {
 
 impl AntiEntropy {
     /// Broadcasts, several times a second, which nodes hold the pushes that this node coordinated.
-    pub(crate) async fn tell_news(&self) {
-        let mut ticks = interval(NEWS);
+    pub(crate) async fn broadcast_confirmations(&self) {
+        let mut ticks = interval(BROADCAST_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let news = self.owners.take_news();
+            let news = self.owners.take_confirmations();
             if news.held.is_empty() {
                 continue;
             }
@@ -136,14 +136,18 @@ impl AntiEntropy {
             // A lost confirmation is made up for by a later comparison.
             let Ok(body) = encode(&message) else { continue };
             let placement = self.owners.placement();
-            let told = placement.live_peers().map(|peer| self.tell(peer, body.clone()));
+            let told = placement.live_peers().map(|peer| self.send_confirmations(peer, body.clone()));
             futures_util::future::join_all(told).await;
         }
     }
 
-    async fn tell(&self, peer: &Peer, body: Bytes) {
-        let told =
-            self.owners.cluster.peers().call(peer.address, COMPARE, body, Instant::now() + NEWS * 5).await;
+    async fn send_confirmations(&self, peer: &Peer, body: Bytes) {
+        let told = self
+            .owners
+            .cluster
+            .peers()
+            .call(peer.address, COMPARE, body, Instant::now() + BROADCAST_INTERVAL * 5)
+            .await;
         if let Err(error) = told {
             tracing::debug!(peer = %peer.id, %error, "failed to send replication confirmations to a node");
         }
@@ -152,17 +156,17 @@ impl AntiEntropy {
     /// Runs anti-entropy rounds with every node.
     pub(crate) async fn compare_all(&self) {
         let before = Mutex::default();
-        self.worker.keep(Rhythm::every(ROUND), || self.compare_once(&before)).await;
+        self.worker.keep(Rhythm::every(ROUND_INTERVAL), || self.compare_once(&before)).await;
     }
 
     async fn compare_once(&self, before: &Mutex<UnconfirmedByNode>) -> anyhow::Result<()> {
         let placement = self.owners.placement();
         let mut doubts = self.doubts(&placement).await;
-        let before = std::mem::replace(&mut *lock(before), in_doubt(&doubts));
+        let before = std::mem::replace(&mut *lock(before), unconfirmed_by_node(&doubts));
         for (member, doubts) in &mut doubts {
             doubts.keep(before.get(member).unwrap_or(&BTreeSet::new()));
         }
-        let asked = in_doubt(&doubts);
+        let asked = unconfirmed_by_node(&doubts);
         let deficit: usize = doubts.values().map(|doubts| doubts.atoms.len()).sum();
         self.metrics.replica_deficit.set(deficit as i64);
         let (mut outcome, mut done) = (Ok(()), 0);
@@ -170,14 +174,14 @@ impl AntiEntropy {
             if let Some(doubts) = doubts.remove(&peer.id) {
                 self.worker.progress(done as u64, deficit as u64);
                 done += doubts.atoms.len();
-                let settled = self.settle(placement.ring().hash(), peer, doubts).await;
+                let settled = self.repair_peer(placement.ring().hash(), peer, doubts).await;
                 outcome = outcome
                     .and(settled.with_context(|| format!("anti-entropy with node `{}` failed", peer.id)));
             }
         }
         self.worker.progress(done as u64, deficit as u64);
         self.note_lag(&placement, &asked);
-        self.let_go_of_others(&placement).await;
+        self.release_foreign_streams(&placement).await;
         outcome
     }
 
@@ -206,7 +210,7 @@ impl AntiEntropy {
             for push in head.pushes() {
                 for owner in owners.iter().filter(|owner| !confirmed.has(owner, push)) {
                     let doubts = doubts.entry((*owner).clone()).or_default();
-                    if doubts.atoms.len() < PLACES_IN_ROUND_MAX || doubts.atoms.contains_key(&push) {
+                    if doubts.atoms.len() < FRAGMENTS_PER_ROUND_MAX || doubts.atoms.contains_key(&push) {
                         doubts.atoms.entry(push).or_default().insert(key.clone());
                     }
                 }
@@ -216,7 +220,7 @@ impl AntiEntropy {
     }
 
     /// Asks a node which of these pushes it is missing, and sends them.
-    pub(crate) async fn settle(
+    pub(crate) async fn repair_peer(
         &self,
         ring: RingHash,
         peer: &Peer,
@@ -229,10 +233,10 @@ impl AntiEntropy {
             .collect();
         let mut missing: BTreeMap<PushId, BTreeSet<HeadKey>> = BTreeMap::new();
         let mut packed: BTreeMap<HeadKey, PushSet> = BTreeMap::new();
-        for page in atoms.chunks(PLACES_MAX) {
+        for page in atoms.chunks(FRAGMENTS_MAX) {
             let fates = self.ask(peer, page).await.map_err(anyhow::Error::msg)?;
-            for ((push, key), fate) in page.iter().zip(fates) {
-                match fate {
+            for ((push, key), fragment_status) in page.iter().zip(fates) {
+                match fragment_status {
                     ReplicaStatus::Held => {}
                     ReplicaStatus::Missing if planted::is(Bug::ForgetsRepairs) => {}
                     ReplicaStatus::Packed => packed.entry(key.clone()).or_default().insert(*push),
@@ -255,10 +259,10 @@ impl AntiEntropy {
         let placement = self.owners.placement();
         let (own, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
             packed.into_iter().partition(|(key, _)| placement.keeps(placement.me(), key.id));
-        self.let_go(others, Elsewhere::InPacks).await;
+        self.release(others, StoredAt::InPacks).await;
         let days: BTreeSet<Day> = own.keys().map(|key| key.day).collect();
         for day in days {
-            if let Err(error) = self.learner.learn_packs(peer, day).await {
+            if let Err(error) = self.learner.sync_packs(peer, day).await {
                 let error = format!("{error:#}");
                 tracing::info!(peer = %peer.id, %day, error, "failed to sync packs from a node; retrying");
             }
@@ -281,7 +285,7 @@ impl AntiEntropy {
         }
         let message = CompareRequest { held: Vec::new(), ring: 0, atoms: question };
         let body = encode(&message).map_err(|error| error.to_string())?;
-        let deadline = Instant::now() + CALL_MAX;
+        let deadline = Instant::now() + CALL_TIMEOUT;
         let answer = self.owners.cluster.peers().call(peer.address, COMPARE, body, deadline).await;
         let CompareResponse { fates } =
             decode(&answer.map_err(|error| error.to_string())?).map_err(|e| e.to_string())?;
@@ -300,8 +304,11 @@ impl AntiEntropy {
     ) -> anyhow::Result<()> {
         let (ingester, cache) = (self.ingester.clone(), self.cache.clone());
         let count = missing.len();
-        let found =
-            self.env.exec.run(Lane::Disk, move || of_log(ingester.wal_contents(), &missing, &cache)).await;
+        let found = self
+            .env
+            .exec
+            .run(Lane::Disk, move || read_from_wal(ingester.wal_contents(), &missing, &cache))
+            .await;
         let found = found.inspect_err(|error| {
             tracing::warn!(%error, "failed to read the write-ahead log to repair other replicas");
         })?;
@@ -312,7 +319,7 @@ impl AntiEntropy {
         let calls = bodies.into_iter().map(move |body| {
             let peers = peers.clone();
             async move {
-                let (size, deadline) = (body.len() as u64, Instant::now() + CALL_MAX);
+                let (size, deadline) = (body.len() as u64, Instant::now() + CALL_TIMEOUT);
                 peers.call(address, REPLICATE, body, deadline).await.map(|_| size)
             }
         });
@@ -330,14 +337,14 @@ impl AntiEntropy {
                 }
             }
         }
-        lock(&self.owners.confirmed).add(ring, &peer.id, found.whole_after(sent).map(run_of));
+        lock(&self.owners.confirmed).add(ring, &peer.id, found.complete_after(sent).map(run_of));
         self.metrics.repaired_pushes.inc_by(sent as u64);
         tracing::info!(peer = %peer.id, pushes = count, sent, bytes, "sent missing pushes to a replica");
         outcome
     }
 
     /// Releases the data of streams of which this node is not a replica, once all replicas have it.
-    async fn let_go_of_others(&self, placement: &Arc<Placement>) {
+    async fn release_foreign_streams(&self, placement: &Arc<Placement>) {
         let mut gone: BTreeMap<HeadKey, PushSet> = BTreeMap::new();
         for (key, head) in self.ingester.heads().all() {
             let owners: Vec<&NodeId> = placement.owners(key.id).collect();
@@ -351,23 +358,23 @@ impl AntiEntropy {
                 gone.insert(key, pushes);
             }
         }
-        self.let_go(gone, Elsewhere::InHeads).await;
+        self.release(gone, StoredAt::InHeads).await;
     }
 
     /// Releases data that is stored elsewhere, and marks the WAL so that the next start does not replay it.
-    pub(crate) async fn let_go(&self, safe: BTreeMap<HeadKey, PushSet>, elsewhere: Elsewhere) {
+    pub(crate) async fn release(&self, safe: BTreeMap<HeadKey, PushSet>, elsewhere: StoredAt) {
         if safe.is_empty() {
             return;
         }
         // If a query needs these pushes here after all, they must be fetched again.
         lock(&self.owners.caught_up).forget();
-        if elsewhere == Elsewhere::InPacks {
+        if elsewhere == StoredAt::InPacks {
             self.owners.handoffs.on_unindexed_pushes(self.ingester.covered().turn());
         }
         let (ingester, index, clock) = (self.ingester.clone(), self.index.clone(), self.env.clock.clone());
         let work = move || {
             for (key, pushes) in safe {
-                if elsewhere == Elsewhere::InPacks {
+                if elsewhere == StoredAt::InPacks {
                     ingester.on_covered(&key, &pushes, clock.now());
                 }
                 let Some(head) = ingester.heads().get(&key) else { continue };
@@ -391,17 +398,17 @@ impl AntiEntropy {
 
 /// The requested pushes, as read from the WAL.
 #[derive(Debug, Default)]
-pub(crate) struct OfLog {
+pub(crate) struct WalPushes {
     /// The pushes as messages. A push that arrived in several parts has several messages.
     pub pushes: Vec<(PushId, Bytes)>,
     /// Whether the size limit was reached.
     pub is_cut: bool,
 }
 
-impl OfLog {
+impl WalPushes {
     /// The pushes whose parts are all among the first messages. If the list was truncated, this is not known
     /// for any push.
-    fn whole_after(&self, messages: usize) -> impl Iterator<Item = PushId> {
+    fn complete_after(&self, messages: usize) -> impl Iterator<Item = PushId> {
         let (sent, rest) = self.pushes.split_at(messages);
         let rest: BTreeSet<PushId> = rest.iter().map(|(push, _)| *push).collect();
         let sent = sent.iter().map(|(push, _)| *push);
@@ -410,12 +417,12 @@ impl OfLog {
 }
 
 /// Reads the requested fragments from the WAL and encodes them as messages, up to the limit of one round.
-pub(crate) fn of_log(
+pub(crate) fn read_from_wal(
     log: &wal::Contents,
     wanted: &BTreeMap<PushId, BTreeSet<HeadKey>>,
     cache: &StreamCache,
-) -> Result<OfLog, wal::WalError> {
-    let mut found = OfLog::default();
+) -> Result<WalPushes, wal::WalError> {
+    let mut found = WalPushes::default();
     let mut bytes = 0;
     log.scan(&wanted.keys().copied().collect(), |record| {
         let Ok(kept) = Kept::decode(&record) else { return true };
@@ -481,7 +488,7 @@ impl AntiEntropy {
                 let tenant: Arc<str> = tenant.into();
                 for (day, stream) in places {
                     let key = HeadKey { tenant: tenant.clone(), day: Day(day), id: StreamId(stream) };
-                    fates.push(fate(&ingester, &key, push));
+                    fates.push(fragment_status(&ingester, &key, push));
                 }
             }
             CompareResponse { fates }
@@ -492,7 +499,7 @@ impl AntiEntropy {
 }
 
 /// The local status of a fragment.
-pub(crate) fn fate(ingester: &Ingester, key: &HeadKey, push: PushId) -> ReplicaStatus {
+pub(crate) fn fragment_status(ingester: &Ingester, key: &HeadKey, push: PushId) -> ReplicaStatus {
     // The head is checked first, because entries are marked as flushed before they leave it.
     if ingester.heads().get(key).is_some_and(|head| head.holds(push)) {
         ReplicaStatus::Held
@@ -508,15 +515,15 @@ mod tests {
     use bytes::Bytes;
     use grapevine_storage::push_id::PushId;
 
-    use super::OfLog;
+    use super::WalPushes;
 
     #[test]
-    fn a_push_is_held_once_all_its_parts_were_sent() {
+    fn a_push_is_confirmed_once_all_its_fragments_were_sent() {
         let push = |sequence| PushId { origin: 1, sequence };
         let pushes = [1, 2, 1, 3].map(|n| (push(n), Bytes::new())).to_vec();
         let check = |is_cut, messages, whole: &[u64]| {
-            let found = OfLog { pushes: pushes.clone(), is_cut };
-            let found: Vec<u64> = found.whole_after(messages).map(|push| push.sequence).collect();
+            let found = WalPushes { pushes: pushes.clone(), is_cut };
+            let found: Vec<u64> = found.complete_after(messages).map(|push| push.sequence).collect();
             assert_eq!(found, whole, "{messages}");
         };
         check(false, 0, &[]);

@@ -43,7 +43,7 @@ impl CleanStop {
         let peers = self.successors(&placement, &stopped)?;
         let hand_over = async {
             self.promises.close(&peers).await?;
-            self.comparer.settle_except(HANDOVER_MAX, &stopped).await?;
+            self.comparer.repair_except(HANDOVER_MAX, &stopped).await?;
             for peer in &peers {
                 while !self.has_all_packs(peer, &placement).await? {
                     sleep(RETRY).await;

@@ -40,14 +40,14 @@ const PROBLEM: &str = "waiting_to_rejoin";
 const ADMIT_MAX: Duration = Duration::from_secs(10);
 /// The wait is reported after this long.
 const REPORT_AFTER: Duration = Duration::from_secs(30);
-const CALL_MAX: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(100);
 const BOUND: &str =
     "this node was stopped cleanly, and rejects pushes until it has reached a node that stayed up";
 
 /// The content of the file. Once a promise is withdrawn, it names no nodes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Saved {
+struct PromiseFile {
     period_seconds: u64,
     /// The nodes that may hold the promise.
     nodes: BTreeSet<String>,
@@ -136,7 +136,7 @@ impl Promises {
         self.state.send_replace(State::Stopping);
         drop(self.writes.write().await);
         for peer in peers {
-            let response = self.call(peer, &Message::List, Instant::now() + CALL_MAX).await?;
+            let response = self.call(peer, &Message::List, Instant::now() + CALL_TIMEOUT).await?;
             ensure!(response.accepts_pushes, "node `{}` is stopping or has not rejoined", peer.id);
         }
         Ok(())
@@ -145,11 +145,14 @@ impl Promises {
     /// Saves the promise and sends it to `peers`.
     pub(crate) async fn make(&self, peers: &[&Peer], period: Duration) -> Result<()> {
         let (cluster, period_seconds) = (&self.owners.cluster, period.as_secs());
-        self.save(Saved { period_seconds, nodes: peers.iter().map(|peer| peer.id.to_string()).collect() })
-            .await?;
+        self.save(PromiseFile {
+            period_seconds,
+            nodes: peers.iter().map(|peer| peer.id.to_string()).collect(),
+        })
+        .await?;
         let (node, incarnation) = (cluster.me().to_string(), cluster.life());
         let message = Message::Make { node, incarnation, period_seconds, held: to_wire(self.held()) };
-        let calls = peers.iter().map(|peer| self.call(peer, &message, Instant::now() + CALL_MAX));
+        let calls = peers.iter().map(|peer| self.call(peer, &message, Instant::now() + CALL_TIMEOUT));
         join_all(calls).await.into_iter().try_for_each(|response| response.map(drop))
     }
 
@@ -158,7 +161,7 @@ impl Promises {
         let cluster = &self.owners.cluster;
         let path = self.env.data_dir.join(FILE);
         let load = move || {
-            state_file::load(&path, FILE_BYTES_MAX, |bytes| Ok(serde_json::from_slice::<Saved>(bytes)?))
+            state_file::load(&path, FILE_BYTES_MAX, |bytes| Ok(serde_json::from_slice::<PromiseFile>(bytes)?))
         };
         let saved = match self.env.exec.run(Lane::Disk, load).await {
             Ok(saved) => saved.filter(|saved| !saved.nodes.is_empty()),
@@ -169,7 +172,7 @@ impl Promises {
                     .into_iter()
                     .chain(cluster.view().peers().keys().cloned().collect::<Vec<_>>());
                 let nodes = known.filter(|node| node != cluster.me()).map(|node| node.to_string()).collect();
-                Some(Saved {
+                Some(PromiseFile {
                     period_seconds: cluster.stopped().period().unwrap_or_default().as_secs(),
                     nodes,
                 })
@@ -180,7 +183,7 @@ impl Promises {
                 self.await_withdrawal(saved).await;
             }
             // If this fails, the next start only withdraws the promise again.
-            let _ = self.save(Saved::default()).await;
+            let _ = self.save(PromiseFile::default()).await;
         }
         self.state.send_if_modified(|state| {
             let was_bound = *state == State::Bound;
@@ -189,7 +192,7 @@ impl Promises {
         });
     }
 
-    async fn await_withdrawal(&self, Saved { period_seconds, mut nodes }: Saved) {
+    async fn await_withdrawal(&self, PromiseFile { period_seconds, mut nodes }: PromiseFile) {
         let (cluster, began) = (&self.owners.cluster, Instant::now());
         let period = Duration::from_secs(period_seconds).saturating_add(ADMIT_MAX);
         let message = Message::Withdraw { node: cluster.me().to_string(), incarnation: cluster.life() };
@@ -197,7 +200,7 @@ impl Promises {
             let placement = self.owners.placement();
             let peers: Vec<&Peer> =
                 placement.live_peers().filter(|peer| nodes.contains(peer.id.as_str())).collect();
-            let calls = peers.iter().map(|peer| self.call(peer, &message, Instant::now() + CALL_MAX));
+            let calls = peers.iter().map(|peer| self.call(peer, &message, Instant::now() + CALL_TIMEOUT));
             for (peer, response) in peers.iter().zip(join_all(calls).await) {
                 match response {
                     Ok(Response { accepts_pushes: false, .. }) => drop(nodes.remove(peer.id.as_str())),
@@ -228,7 +231,7 @@ impl Promises {
         }
     }
 
-    async fn save(&self, saved: Saved) -> Result<()> {
+    async fn save(&self, saved: PromiseFile) -> Result<()> {
         let (path, bytes) = (self.env.data_dir.join(FILE), serde_json::to_vec(&saved)?);
         Ok(self.env.exec.run(Lane::Disk, move || state_file::write(&path, &bytes)).await?)
     }

@@ -14,13 +14,13 @@ use super::{MetadataSync, ReplicatedSet};
 use crate::metadata::rules::alerts::KnownAlerts;
 
 /// The timeout for syncing with a node.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl ReplicatedSet for KnownAlerts {
     type Item = (Key, Fact);
 
     const METHOD: Method = ALERTS;
-    const WHAT: &'static str = "alerts";
+    const DESCRIPTION: &'static str = "alerts";
 
     fn bytes((_, fact): &(Key, Fact)) -> usize {
         100 + fact.bytes()
@@ -52,11 +52,11 @@ impl MetadataSync {
     pub(crate) async fn sync_with_live<C: ReplicatedSet>(&self, set: &C) -> bool {
         let (placement, cluster, began) = (self.owners.placement(), &self.owners.cluster, Instant::now());
         let swaps = placement.live_peers().map(|peer| async move {
-            let swap = timeout(ANSWER_MAX, self.swap(set, peer));
+            let sync_set = timeout(SYNC_TIMEOUT, self.sync_set(set, peer));
             let has_answered =
-                matches!(cluster.pulse().while_alive(peer.address, swap).await, Ok(Ok(Ok(()))));
+                matches!(cluster.pulse().while_alive(peer.address, sync_set).await, Ok(Ok(Ok(()))));
             if !has_answered {
-                tracing::debug!(peer = %peer.id, "failed to sync {} with a node", C::WHAT);
+                tracing::debug!(peer = %peer.id, "failed to sync {} with a node", C::DESCRIPTION);
             }
             usize::from(has_answered)
         });
@@ -67,6 +67,6 @@ impl MetadataSync {
 
     /// See [`crate::replication::Replication::tell_alerts`].
     pub(crate) async fn tell_alerts(&self, news: Vec<(Key, Fact)>) {
-        self.tell_all::<KnownAlerts>(news).await;
+        self.broadcast::<KnownAlerts>(news).await;
     }
 }

@@ -13,7 +13,7 @@ impl ReplicatedSet for Deletes {
     type Item = DeleteRequest;
 
     const METHOD: Method = DELETES;
-    const WHAT: &'static str = "delete requests";
+    const DESCRIPTION: &'static str = "delete requests";
 
     fn bytes(request: &DeleteRequest) -> usize {
         request.query.len() + request.tenant.len() + 100 + 100 * request.processed.len()
@@ -39,7 +39,7 @@ impl ReplicatedSet for Deletes {
 impl MetadataSync {
     /// See [`crate::replication::Replication::tell_delete`].
     pub(crate) async fn tell_delete(&self, tenant: &str, id: &str) {
-        self.tell_all::<Deletes>(self.deletes.find(tenant, id).into_iter().collect()).await;
+        self.broadcast::<Deletes>(self.deletes.find(tenant, id).into_iter().collect()).await;
     }
 
     /// Updates the list of nodes that must process delete requests. A returning node may have entries that all others

@@ -41,7 +41,7 @@ impl<M: ReplicatedMap> ReplicatedSet for M {
     type Item = (M::Key, M::Value);
 
     const METHOD: Method = M::SYNC_METHOD;
-    const WHAT: &'static str = M::NAME;
+    const DESCRIPTION: &'static str = M::NAME;
 
     fn bytes((key, value): &Self::Item) -> usize {
         M::entry_bytes(key, value)
@@ -69,7 +69,7 @@ impl MetadataSync {
     pub(crate) async fn send_entries<M: ReplicatedMap>(&self, store: &M, keys: &[M::Key]) -> usize {
         let map = store.snapshot();
         let entries = keys.iter().filter_map(|key| Some((key.clone(), map.get(key)?.clone()))).collect();
-        self.tell_all::<M>(entries).await
+        self.broadcast::<M>(entries).await
     }
 }
 

@@ -36,9 +36,9 @@ use crate::metadata::rules::alerts::KnownAlerts;
 use crate::metadata::searches::Searches;
 
 /// The timeout for sending changes to a node.
-const TELL_MAX: Duration = Duration::from_secs(5);
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for each request of a full sync.
-const SWAP_MAX: Duration = Duration::from_secs(60);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
 /// The size at which items are split into another message.
 const BATCH_BYTES: usize = 1 << 20;
 /// Maximum number of items accepted from one node. No node stores this many.
@@ -52,7 +52,7 @@ pub(crate) trait ReplicatedSet: Send + Sync + 'static {
     /// The RPC method that syncs the set.
     const METHOD: Method;
     /// The name of the set in logs and errors.
-    const WHAT: &'static str;
+    const DESCRIPTION: &'static str;
 
     /// The approximate size of an encoded item.
     fn bytes(item: &Self::Item) -> usize;
@@ -92,7 +92,7 @@ pub(crate) struct MetadataSync {
 
 impl MetadataSync {
     /// Sends local changes to all live nodes. Returns how many have stored them.
-    pub(crate) async fn tell_all<C: ReplicatedSet>(&self, items: Vec<C::Item>) -> usize {
+    pub(crate) async fn broadcast<C: ReplicatedSet>(&self, items: Vec<C::Item>) -> usize {
         let placement = self.owners.placement();
         let mut stored = placement.live_peers().count();
         for items in batches::<C>(items) {
@@ -100,13 +100,13 @@ impl MetadataSync {
             let telling = placement.live_peers().map(|peer| {
                 let told = &told;
                 async move {
-                    let result = self.ask_common::<C>(peer, told, TELL_MAX).await;
+                    let result = self.send_delta::<C>(peer, told, SEND_TIMEOUT).await;
                     // A node that does not support this set is logged by the full sync instead.
                     if let Err(error) = &result
                         && !is_unsupported(error)
                     {
                         let error = format!("{error:#}");
-                        tracing::warn!(peer = %peer.id, error, "failed to sync {} with a node; retrying", C::WHAT);
+                        tracing::warn!(peer = %peer.id, error, "failed to sync {} with a node; retrying", C::DESCRIPTION);
                     }
                     usize::from(result.is_ok())
                 }
@@ -120,26 +120,26 @@ impl MetadataSync {
     ///
     /// # Errors
     /// The node is unreachable, or one of the files cannot be written.
-    pub(crate) async fn swap_all(&self, peer: &Peer) -> Result<()> {
+    pub(crate) async fn sync_all_sets(&self, peer: &Peer) -> Result<()> {
         Box::pin(self.sync_sessions(peer)).await;
-        self.swap(&*self.deletes, peer).await?;
-        self.swap(&*self.rules, peer).await?;
-        self.swap(&*self.alerts, peer).await?;
-        self.swap(&*self.searches, peer).await?;
+        self.sync_set(&*self.deletes, peer).await?;
+        self.sync_set(&*self.rules, peer).await?;
+        self.sync_set(&*self.alerts, peer).await?;
+        self.sync_set(&*self.searches, peer).await?;
         self.sync_stores(peer).await
     }
 
-    pub(crate) async fn swap<C: ReplicatedSet>(&self, common: &C, peer: &Peer) -> Result<()> {
-        let swapped = self.swap_known(common, peer).await;
-        swapped.with_context(|| format!("failed to sync {} with node `{}`", C::WHAT, peer.id))
+    pub(crate) async fn sync_set<C: ReplicatedSet>(&self, common: &C, peer: &Peer) -> Result<()> {
+        let swapped = self.exchange_items(common, peer).await;
+        swapped.with_context(|| format!("failed to sync {} with node `{}`", C::DESCRIPTION, peer.id))
     }
 
-    async fn swap_known<C: ReplicatedSet>(&self, common: &C, peer: &Peer) -> Result<()> {
+    async fn exchange_items<C: ReplicatedSet>(&self, common: &C, peer: &Peer) -> Result<()> {
         let question = MetadataDelta { items: Vec::new(), digest: Some(common.digest()) };
-        let theirs = match self.ask_common::<C>(peer, &question, SWAP_MAX).await {
+        let theirs = match self.send_delta::<C>(peer, &question, SYNC_TIMEOUT).await {
             Err(error) if is_unsupported(&error) => {
                 let error = format!("{error:#}");
-                tracing::info!(peer = %peer.id, error, "a node does not support syncing {}", C::WHAT);
+                tracing::info!(peer = %peer.id, error, "a node does not support syncing {}", C::DESCRIPTION);
                 common.note_member(&peer.id, false);
                 return Ok(());
             }
@@ -149,13 +149,13 @@ impl MetadataSync {
         let Some(theirs) = theirs else { return Ok(()) };
         common.learn(theirs.clone()).await?;
         for items in batches::<C>(common.news(&theirs)) {
-            self.ask_common::<C>(peer, &MetadataDelta { items, digest: None }, SWAP_MAX).await?;
+            self.send_delta::<C>(peer, &MetadataDelta { items, digest: None }, SYNC_TIMEOUT).await?;
         }
         Ok(())
     }
 
     /// Sends a delta to a node. Returns the node's set, or `None` if the response is empty.
-    async fn ask_common<C: ReplicatedSet>(
+    async fn send_delta<C: ReplicatedSet>(
         &self,
         peer: &Peer,
         told: &MetadataDelta<C::Item>,
@@ -167,10 +167,10 @@ impl MetadataSync {
         let mut theirs: Option<Vec<C::Item>> = None;
         while let Some(item) = items.next().await? {
             let more: Vec<C::Item> =
-                decode(&item).with_context(|| format!("failed to decode the node's {}", C::WHAT))?;
+                decode(&item).with_context(|| format!("failed to decode the node's {}", C::DESCRIPTION))?;
             let theirs = theirs.get_or_insert_default();
             theirs.extend(more);
-            ensure!(theirs.len() <= THEIRS_MAX, "the node sent more than {THEIRS_MAX} {}", C::WHAT);
+            ensure!(theirs.len() <= THEIRS_MAX, "the node sent more than {THEIRS_MAX} {}", C::DESCRIPTION);
         }
         Ok(theirs)
     }

@@ -53,7 +53,7 @@ impl MetadataSync {
     /// Syncs the sessions with a node. A failure is only logged, so that it does not delay pack sync.
     pub(super) async fn sync_sessions(&self, peer: &Peer) {
         let Some(sessions) = self.sessions.get() else { return };
-        if let Err(error) = self.swap(&**sessions, peer).await {
+        if let Err(error) = self.sync_set(&**sessions, peer).await {
             tracing::warn!(error = format!("{error:#}"), "failed to sync login sessions; retrying");
         }
     }
@@ -64,7 +64,7 @@ impl MetadataSync {
         let Some(sessions) = self.sessions.get().filter(|sessions| !sessions.is_synced()) else { return };
         let placement = self.owners.placement();
         let syncs =
-            placement.live_peers().map(|peer| timeout(CATCH_UP_TIMEOUT, self.swap(&**sessions, peer)));
+            placement.live_peers().map(|peer| timeout(CATCH_UP_TIMEOUT, self.sync_set(&**sessions, peer)));
         if join_all(syncs).await.iter().any(|result| matches!(result, Ok(Ok(())))) {
             sessions.mark_synced();
         }

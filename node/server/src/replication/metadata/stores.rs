@@ -21,7 +21,7 @@ pub(crate) trait SharedStore: Send + Sync + std::fmt::Debug {
 #[async_trait]
 impl<E: ReplicatedEntry> SharedStore for Store<E> {
     async fn sync(&self, metadata: &MetadataSync, peer: &Peer) -> Result<()> {
-        if self.known().is_empty() { Ok(()) } else { metadata.swap(self, peer).await }
+        if self.known().is_empty() { Ok(()) } else { metadata.sync_set(self, peer).await }
     }
 }
 

@@ -37,9 +37,9 @@ use crate::replication::placement::Placement;
 use crate::replication::replicas::ReplicaState;
 
 /// How often unacknowledged announcements are retried.
-const AGAIN: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout of an announcement, including the time that the receiver needs to fetch the pack.
-const CALL_MAX: Duration = Duration::from_secs(120);
+const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Sends pack announcements to the replicas.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl Announcer {
                 worker.wake();
             }
         };
-        tokio::join!(wake, worker.keep(Rhythm::every(AGAIN), || self.announce_due()));
+        tokio::join!(wake, worker.keep(Rhythm::every(RETRY_INTERVAL), || self.announce_due()));
     }
 
     /// Sends the announcements that are due. A failure becomes the worker's error, and is retried.
@@ -87,7 +87,7 @@ impl Announcer {
             return Ok(());
         };
         let placement = self.owners.placement();
-        let owners = concerned(&placement, &keys, &streams);
+        let owners = recipients(&placement, &keys, &streams);
         let Ok(body) = encode(&announce) else {
             tracing::error!(%pack, "a pack announcement is too large to send; the replicas will find the pack through \
                  anti-entropy");
@@ -109,15 +109,15 @@ impl Announcer {
         // A node that is down gets the announcement when it returns, unless it has left the cluster by then. A node
         // that became a replica in the meantime gets it in the next round.
         let placement = self.owners.placement();
-        let owners = concerned(&placement, &keys, &streams);
-        self.announcing.on_heard((day, pack), is_shipped, told, |heard| {
+        let owners = recipients(&placement, &keys, &streams);
+        self.announcing.on_acknowledged((day, pack), is_shipped, told, |heard| {
             owners.iter().all(|owner| heard.contains(owner))
         });
         outcome
     }
 
     async fn announce_to<'a>(&self, peer: &'a Peer, body: Bytes) -> (&'a NodeId, Result<()>) {
-        let deadline = Instant::now() + CALL_MAX;
+        let deadline = Instant::now() + CALL_TIMEOUT;
         let heard = self.owners.cluster.peers().call(peer.address, ANNOUNCE, body, deadline).await;
         if heard.is_err() {
             self.metrics.announce_failures.inc();
@@ -161,7 +161,7 @@ struct Announcement {
 
 /// The recipients of an announcement: the nodes that keep any of the streams, and the primaries of the pack and of the
 /// packs that it replaced, which are responsible for deleting them.
-fn concerned<'a>(placement: &'a Placement, keys: &[String], streams: &[StreamId]) -> BTreeSet<&'a NodeId> {
+fn recipients<'a>(placement: &'a Placement, keys: &[String], streams: &[StreamId]) -> BTreeSet<&'a NodeId> {
     let of = |stream: &StreamId| placement.keepers(*stream).chain(placement.holders(*stream));
     let primaries = keys.iter().filter_map(|key| pack_primary(placement, key));
     let owners = streams.iter().flat_map(of).chain(primaries);
@@ -222,10 +222,10 @@ mod tests {
     use grapevine_gossip::ring::Token;
     use grapevine_storage::stream::StreamId;
 
-    use super::{Placement, concerned};
+    use super::{Placement, recipients};
 
     #[test]
-    fn who_looks_after_a_pack_hears_of_it_although_it_keeps_none_of_its_streams() {
+    fn a_pack_is_announced_to_its_primary_even_if_it_keeps_none_of_its_streams() {
         let peer = |(name, token): (&str, u64)| Peer {
             id: name.parse().unwrap(),
             incarnation: 1,
@@ -238,7 +238,7 @@ mod tests {
         let placement = Placement::new("a".parse().unwrap(), 1, Arc::new(view));
         let stream = StreamId(0x0001_8000 << 96);
         let told = |key: &str| {
-            let told = concerned(&placement, &[key.to_owned()], &[stream]).into_iter();
+            let told = recipients(&placement, &[key.to_owned()], &[stream]).into_iter();
             told.map(|id| id.as_str().to_owned()).collect::<Vec<_>>()
         };
         assert_eq!(told(&format!("t/2026-11-26/0001-0001/{:032x}.gz", 77)), ["b", "c"]);

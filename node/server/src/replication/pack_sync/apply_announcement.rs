@@ -55,7 +55,7 @@ pub(crate) struct AnnouncementApplier {
     pub(crate) ingester: Arc<Ingester>,
     pub(crate) index: Arc<Index>,
     /// Fetches packs that this node cannot read locally.
-    pub(crate) finder: Arc<PackLocator>,
+    pub(crate) locator: Arc<PackLocator>,
 }
 
 impl AnnouncementApplier {
@@ -63,7 +63,7 @@ impl AnnouncementApplier {
     ///
     /// # Errors
     /// The pack cannot be fetched or read, or the index fails. No entries were released then.
-    pub(crate) async fn hear(&self, announce: Announce, from: SocketAddr) -> Result<ApplyOutcome> {
+    pub(crate) async fn apply(&self, announce: Announce, from: SocketAddr) -> Result<ApplyOutcome> {
         let name = PackName::parse(&announce.object_key).context("invalid pack name")?;
         let (tenant, day, id) = (name.tenant.to_owned(), name.day, PackId(name.content_hash));
         let covers = announce
@@ -74,7 +74,7 @@ impl AnnouncementApplier {
         let replaces = announce.replaces.iter().map(|id| PackId(*id)).collect();
         let (action, replaces) = self.action_for(day, id, replaces).await?;
         let new = match action {
-            Action::Index => match self.finder.find_pack(&announce.object_key, Some(from)).await? {
+            Action::Index => match self.locator.find_pack(&announce.object_key, Some(from)).await? {
                 Some((summary, state)) => {
                     Some(NewPack::of_summary(name.tenant, &announce.object_key, state, &summary, Vec::new()))
                 }
@@ -83,7 +83,7 @@ impl AnnouncementApplier {
             _ => None,
         };
         let placement = self.owners.placement();
-        self.take_note(AnnouncedPack { tenant, day, id, covers, replaces, new, placement }).await?;
+        self.index_and_release(AnnouncedPack { tenant, day, id, covers, replaces, new, placement }).await?;
         // A fetched pack must be uploaded to this node's chunk store.
         self.ingester.wake_shipper();
         Ok(ApplyOutcome::Noted)
@@ -111,7 +111,7 @@ impl AnnouncementApplier {
     }
 
     /// Indexes a pack and releases the entries that it covers, as one atomic step.
-    async fn take_note(&self, noted: AnnouncedPack) -> Result<()> {
+    async fn index_and_release(&self, noted: AnnouncedPack) -> Result<()> {
         let (ingester, owners) = (self.ingester.clone(), self.owners.clone());
         let (index, now) = (self.index.clone(), self.env.clock.now());
         let work = move || {
@@ -138,7 +138,7 @@ impl AnnouncementApplier {
                     open.replace_packs(&replaces, &pack, now)
                 }
                 // Other nodes repeat announcements, and a pack that is already recorded needs no write.
-                None if marks.is_empty() && is_noted(&open, id, &replaces, &covers)? => Ok(()),
+                None if marks.is_empty() && is_recorded(&open, id, &replaces, &covers)? => Ok(()),
                 None => {
                     open.raise_marks(&tenant, &marks)?;
                     open.set_gone(&replaces, Some(id), now)?;
@@ -163,7 +163,12 @@ impl AnnouncementApplier {
 }
 
 /// Whether a day's index already records these replacements and covers for a pack.
-fn is_noted(day: &DayIndex, pack: PackId, replaces: &[PackId], covers: &[Cover]) -> Result<bool, IndexError> {
+fn is_recorded(
+    day: &DayIndex,
+    pack: PackId,
+    replaces: &[PackId],
+    covers: &[Cover],
+) -> Result<bool, IndexError> {
     let gone: BTreeSet<PackId> = day.gone()?.into_iter().map(|(id, _)| id).collect();
     if !replaces.iter().all(|id| gone.contains(id)) {
         return Ok(false);
@@ -182,7 +187,7 @@ impl Handler for AnnounceHandler {
         Box::pin(async move {
             let announce: Announce = decode(&request.body)?;
             let key = announce.object_key.clone();
-            let refused = match self.0.hear(announce, request.peer).await {
+            let refused = match self.0.apply(announce, request.peer).await {
                 Ok(ApplyOutcome::Noted) => return Ok(reply.send(Bytes::new()).await?),
                 // The pack was just written, and the announcing node will retry.
                 Ok(ApplyOutcome::Nowhere) => {

@@ -38,7 +38,7 @@ pub(crate) struct LastHolders {
 impl LastHolders {
     /// Records that pack sync with these nodes is complete. If any former node is gone, the chunk store is
     /// scanned. If too many are gone, queries warn until that scan has finished.
-    pub(crate) async fn on_learnt_from(&self, members: Members) -> Result<()> {
+    pub(crate) async fn on_synced_with(&self, members: Members) -> Result<()> {
         if self.owners.cluster.is_cut_off() {
             // A node that has just started has seen no other node yet, and its queries warn.
             return Ok(());
@@ -65,7 +65,7 @@ impl LastHolders {
         let is_any_gone = former.difference(&members).next().is_some();
         lock(&self.owners.placements.learnt).last_holders = Some(members);
         if is_any_gone {
-            self.background.look_through_store();
+            self.background.request_store_scan();
         }
         Ok(())
     }
@@ -74,7 +74,7 @@ impl LastHolders {
     /// Other nodes then have the data that it was to take over, although gossip may not report them as alive
     /// yet.
     pub(crate) async fn knows_nothing_yet(&self) -> Result<bool> {
-        let from_nobody = lock(&self.owners.placements.learnt).is_from_nobody();
+        let from_nobody = lock(&self.owners.placements.learnt).has_no_synced_peer();
         Ok(from_nobody && self.owners.cluster.knew_others() && self.former_holders().await?.is_empty())
     }
 
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_lacks_holders_once_as_many_are_gone_as_held_it() {
+    fn a_range_may_be_lost_once_as_many_nodes_are_gone_as_it_had_replicas() {
         let former = members(&["a", "b", "c", "d", "e"]);
         assert!(!may_lack_holders(&former, &members(&["a", "b", "c"]), 3));
         assert!(may_lack_holders(&former, &members(&["a", "b"]), 3));
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_there_is_known_after_a_restart() {
+    fn former_holders_are_remembered_across_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("heirs");
         assert_eq!(read(&path).unwrap(), members(&[]));

@@ -29,7 +29,7 @@ use crate::compactor::catalog::pack_footer::{FooterReader, tail_bytes};
 use crate::replication::replicas::ReplicaState;
 
 /// How long a node may take to report whether it has a tombstone for a pack.
-const ASK_MAX: Duration = Duration::from_secs(3);
+const TOMBSTONE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Locates packs, and fetches them from other nodes if necessary.
 #[derive(Debug)]
@@ -112,7 +112,7 @@ impl PackLocator {
     /// # Errors
     /// A node does not respond, or the index fails.
     pub(crate) async fn note_lost(&self, object_key: &str) -> Result<()> {
-        if self.is_known_to_be_given_up(object_key).await? {
+        if self.has_tombstone_on_peer(object_key).await? {
             return Ok(());
         }
         let name = PackName::parse(object_key).context("invalid pack name")?;
@@ -139,9 +139,9 @@ impl PackLocator {
         Ok(())
     }
 
-    async fn is_known_to_be_given_up(&self, object_key: &str) -> Result<bool> {
+    async fn has_tombstone_on_peer(&self, object_key: &str) -> Result<bool> {
         let (placement, peers) = (self.owners.placement(), self.owners.cluster.peers());
-        let (deadline, body) = (Instant::now() + ASK_MAX, encode(&object_key.to_owned())?);
+        let (deadline, body) = (Instant::now() + TOMBSTONE_TIMEOUT, encode(&object_key.to_owned())?);
         let ask = async |peer: &Peer| {
             let answer = peers.call(peer.address, GIVEN_UP, body.clone(), deadline).await;
             match answer.map_err(anyhow::Error::from) {
@@ -161,8 +161,8 @@ impl PackLocator {
     ///
     /// # Errors
     /// A node did not respond. The remaining packs are queued again.
-    pub(crate) async fn seek_missing(&self) -> Result<()> {
-        let mut sought = self.announcing.take_sought();
+    pub(crate) async fn fetch_missing(&self) -> Result<()> {
+        let mut sought = self.announcing.take_missing_packs();
         while let Some(key) = sought.pop_first() {
             match self.fetch_from_any(&key, None).await {
                 Ok(true) => self.on_found(&key).await?,

@@ -43,31 +43,31 @@ use super::replicas::ReplicaState;
 use crate::catalog::replacements::replaced_by;
 
 /// The timeout for syncing the packs of one day.
-const LEARN_MAX: Duration = Duration::from_secs(300);
+const DAY_SYNC_TIMEOUT: Duration = Duration::from_secs(300);
 /// The timeout for listing a node's days.
 const DAYS_MAX: Duration = Duration::from_secs(10);
 /// How often the membership is checked and a failed sync is retried.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval of the periodic sync of recent days.
-const AGAIN: Duration = Duration::from_secs(60);
+const SYNC_INTERVAL: Duration = Duration::from_secs(60);
 /// How many of the most recent days the periodic sync covers.
 const RECENT_DAYS: usize = 2;
 /// A day that never has packs. Requesting it checks that the other node agrees on stream placement.
 pub(crate) const NO_DAY: Day = Day(0);
 
 /// The progress of a round. One step is one day of one node.
-struct Steps<'a> {
+struct RoundProgress<'a> {
     worker: &'a Worker,
     done: u64,
     total: u64,
 }
 
-impl<'a> Steps<'a> {
+impl<'a> RoundProgress<'a> {
     fn of(worker: &'a Worker) -> Self {
-        Steps { worker, done: 0, total: 0 }
+        RoundProgress { worker, done: 0, total: 0 }
     }
 
-    fn are_known(&mut self, more: usize) {
+    fn add_steps(&mut self, more: usize) {
         self.total += more as u64;
         self.worker.progress(self.done, self.total);
     }
@@ -85,13 +85,13 @@ pub(crate) struct PackSync {
     pub(crate) owners: Arc<ReplicaState>,
     pub(crate) index: Arc<Index>,
     /// Finds packs that are missing from this node's chunk store.
-    pub(crate) finder: Arc<PackLocator>,
+    pub(crate) locator: Arc<PackLocator>,
     /// Indexes the packs of other nodes.
-    pub(crate) listener: Arc<AnnouncementApplier>,
+    pub(crate) applier: Arc<AnnouncementApplier>,
     /// Syncs the replicated metadata.
     pub(crate) exchange: Arc<MetadataSync>,
     /// Reindexes known packs for newly assigned token ranges.
-    pub(crate) widener: RangeReindexer,
+    pub(crate) reindexer: RangeReindexer,
     /// Detects when some packs may no longer be in any node's index.
     pub(crate) last_holders: LastHolders,
     /// The queue of days to request from other nodes.
@@ -104,14 +104,14 @@ pub(crate) struct PackSync {
 impl PackSync {
     /// Runs pack sync at startup, after every change of the ring, and periodically. The node becomes active
     /// after the first complete sync.
-    pub(crate) async fn keep_learning(&self) {
+    pub(crate) async fn run_sync_loop(&self) {
         let last = Mutex::new(Instant::now());
-        self.worker.keep(Rhythm::every(LOOK), || self.learn_once(&last)).await;
+        self.worker.keep(Rhythm::every(CHECK_INTERVAL), || self.sync_once(&last)).await;
     }
 
     /// Runs one check; `last` is the time of the last complete sync.
-    async fn learn_once(&self, last: &Mutex<Instant>) -> Result<()> {
-        self.finder.seek_missing().await?;
+    async fn sync_once(&self, last: &Mutex<Instant>) -> Result<()> {
+        self.locator.fetch_missing().await?;
         let placement = self.owners.placement();
         let is_placed = placement.ring().member(placement.me()).is_some_and(|me| !me.tokens.is_empty());
         // A node that has just started is alone in its ring, and would reindex every pack for all streams.
@@ -129,17 +129,17 @@ impl PackSync {
             learnt.kept = learnt.kept.take().map(|learnt| learnt.and(kept));
             learnt.ring != Some(hash) || !learnt.covers(kept)
         };
-        if !is_new && lock(last).elapsed() < AGAIN {
-            return self.learn_from_newcomers(&[]).await;
+        if !is_new && lock(last).elapsed() < SYNC_INTERVAL {
+            return self.sync_with_new_peers(&[]).await;
         }
-        self.learn_all(&placement, if is_new { usize::MAX } else { RECENT_DAYS }).await?;
+        self.sync_with_all(&placement, if is_new { usize::MAX } else { RECENT_DAYS }).await?;
         if self.owners.placement().hash() != placement.hash() || self.last_holders.knows_nothing_yet().await?
         {
             return Ok(());
         }
         // This must happen before the node serves queries, so that they warn about packs that may be in no index.
         self.last_holders
-            .on_learnt_from(placement.ring().members().iter().map(|member| member.id.clone()).collect())
+            .on_synced_with(placement.ring().members().iter().map(|member| member.id.clone()).collect())
             .await?;
         *lock(last) = Instant::now();
         {
@@ -147,17 +147,17 @@ impl PackSync {
             (learnt.ring, learnt.kept) = (Some(hash), Some(kept.clone()));
         }
         self.owners.cluster.set_active().await;
-        self.finder.forget_parts().await
+        self.locator.forget_parts().await
     }
 
     /// Syncs the `days` most recent days, and the queued ones, with all live nodes.
-    pub(crate) async fn learn_all(&self, placement: &Placement, days: usize) -> Result<()> {
-        let asked = self.announcing.take_asked();
-        let mut steps = Steps::of(&self.worker);
+    pub(crate) async fn sync_with_all(&self, placement: &Placement, days: usize) -> Result<()> {
+        let asked = self.announcing.take_queued_days();
+        let mut steps = RoundProgress::of(&self.worker);
         for peer in placement.live_peers() {
-            self.learn_from(peer, days, &asked, &mut steps).await?;
+            self.sync_with(peer, days, &asked, &mut steps).await?;
         }
-        self.widener.widen_all(placement).await
+        self.reindexer.reindex_all(placement).await
     }
 
     /// Syncs with every live node that has not been synced yet. `doubts` may reveal that a node has restarted
@@ -165,7 +165,7 @@ impl PackSync {
     ///
     /// # Errors
     /// A node is unreachable, or a pack cannot be fetched.
-    pub(crate) async fn learn_from_newcomers(&self, doubts: &[Unconfirmed]) -> Result<()> {
+    pub(crate) async fn sync_with_new_peers(&self, doubts: &[Unconfirmed]) -> Result<()> {
         let placement = self.owners.placement();
         let view = placement.view();
         let known = |id| view.peer(id).map_or(0, |peer| peer.incarnation);
@@ -177,40 +177,40 @@ impl PackSync {
                 *latest = life.max(*latest);
             }
         }
-        lives.retain(|id, life| !lock(&self.owners.placements.learnt).knows_life(id, *life));
+        lives.retain(|id, life| !lock(&self.owners.placements.learnt).has_incarnation(id, *life));
         if lives.is_empty() {
             return Ok(());
         }
         // Only one sync runs at a time. A caller that had to wait finds the work done.
         let _turn = self.turn.lock().await;
         self.exchange.note_members(&placement).await;
-        let mut steps = Steps::of(&self.worker);
+        let mut steps = RoundProgress::of(&self.worker);
         for (id, life) in lives {
-            if !lock(&self.owners.placements.learnt).knows_life(id, life) {
+            if !lock(&self.owners.placements.learnt).has_incarnation(id, life) {
                 let peer =
                     view.peer(id).with_context(|| format!("node `{id}` is no longer in the cluster"))?;
                 let peer = Peer { incarnation: life, ..peer.clone() };
-                self.learn_from(&peer, usize::MAX, &BTreeSet::new(), &mut steps).await?;
+                self.sync_with(&peer, usize::MAX, &BTreeSet::new(), &mut steps).await?;
             }
         }
         Ok(())
     }
 
-    async fn learn_from(
+    async fn sync_with(
         &self,
         peer: &Peer,
         days: usize,
         asked: &BTreeSet<Day>,
-        steps: &mut Steps<'_>,
+        steps: &mut RoundProgress<'_>,
     ) -> Result<()> {
         if planted::is(Bug::ReadsUnlearnt) {
             return Ok(());
         }
         // Metadata comes first, because the synced packs may contain deleted entries.
-        self.exchange.swap_all(peer).await?;
+        self.exchange.sync_all_sets(peer).await?;
         // Check the placement before listing days. A node that does not see this node's tokens yet would not announce
         // new packs to it. If that node has no packs so far, no request for a day would reveal the disagreement.
-        let alike = self.learn_packs(peer, NO_DAY).await;
+        let alike = self.sync_packs(peer, NO_DAY).await;
         alike
             .with_context(|| format!("failed to check that node `{}` agrees on stream placement", peer.id))?;
         let theirs = self
@@ -221,9 +221,9 @@ impl PackSync {
         let latest = theirs.into_iter().rev().enumerate().skip(forgotten);
         let wanted = latest.filter(|(at, day)| *at < days || asked.contains(day));
         let wanted: Vec<Day> = wanted.map(|(_, day)| day).collect();
-        steps.are_known(wanted.len());
+        steps.add_steps(wanted.len());
         for day in wanted {
-            let learnt = self.learn_packs(peer, day).await;
+            let learnt = self.sync_packs(peer, day).await;
             learnt.with_context(|| format!("failed to sync the packs of {day} from node `{}`", peer.id))?;
             steps.is_done();
         }
@@ -254,27 +254,29 @@ impl PackSync {
     ///
     /// # Errors
     /// The node is unreachable, or a pack cannot be fetched. Progress so far is kept.
-    pub(crate) async fn learn_packs(&self, peer: &Peer, day: Day) -> Result<()> {
+    pub(crate) async fn sync_packs(&self, peer: &Peer, day: Day) -> Result<()> {
         // A node that has joined or restarted may have a missing pack; the others were already asked. It is also asked
         // once for the full details of every pack.
         let is_new = !lock(&self.owners.placements.learnt).from(peer);
         let (index, placement, teller) = (self.index.clone(), self.owners.placement(), peer.id.clone());
         let hash = placement.hash().0;
         let look = move || match index.day(day)? {
-            Some(day) => Ok((known_of(&day, &placement, (!is_new).then_some(&teller))?, day.lost()?)),
+            Some(day) => {
+                Ok((local_pack_digests(&day, &placement, (!is_new).then_some(&teller))?, day.lost()?))
+            }
             None => Ok::<_, IndexError>((Vec::new(), Vec::new())),
         };
         let (known, lost) = self.env.exec.run(Lane::Disk, look).await?;
         let lost: BTreeSet<String> = lost.into_iter().map(|(_, key)| key).filter(|_| !is_new).collect();
         let body = encode(&PackListRequest { day: Some(day.0), known, placement: hash })?;
-        let deadline = Instant::now() + LEARN_MAX;
+        let deadline = Instant::now() + DAY_SYNC_TIMEOUT;
         let mut items = self.owners.cluster.peers().stream(peer.address, PACK_SETS, body, deadline).await?;
         let mut outcome = Ok(());
         while let Some(item) = items.next().await? {
             let heard = match decode(&item)? {
                 PackListItem::Pack(announce) if lost.contains(&announce.object_key) => Ok(()),
-                PackListItem::Pack(announce) => self.hear_or_miss(announce, peer).await,
-                PackListItem::Gone(packs) => self.let_packs_go(day, packs).await,
+                PackListItem::Pack(announce) => self.index_or_mark_missing(announce, peer).await,
+                PackListItem::Gone(packs) => self.release_packs(day, packs).await,
                 PackListItem::Days(_) => Ok(()),
             };
             outcome = outcome.and(heard);
@@ -283,11 +285,11 @@ impl PackSync {
     }
 
     /// Indexes a pack. One that is found nowhere is recorded as missing, or the sync could never finish.
-    async fn hear_or_miss(&self, announce: Announce, peer: &Peer) -> Result<()> {
+    async fn index_or_mark_missing(&self, announce: Announce, peer: &Peer) -> Result<()> {
         let key = announce.object_key.clone();
-        match self.listener.hear(announce, peer.address).await? {
+        match self.applier.apply(announce, peer.address).await? {
             ApplyOutcome::Noted => Ok(()),
-            ApplyOutcome::Nowhere => self.finder.note_lost(&key).await,
+            ApplyOutcome::Nowhere => self.locator.note_lost(&key).await,
         }
     }
 
@@ -331,7 +333,7 @@ impl PackSync {
         Ok(news)
     }
 
-    async fn let_packs_go(&self, day: Day, packs: Vec<u128>) -> Result<()> {
+    async fn release_packs(&self, day: Day, packs: Vec<u128>) -> Result<()> {
         let (index, now) = (self.index.clone(), self.env.clock.now());
         let packs: Vec<PackId> = packs.into_iter().map(PackId).collect();
         let remove = move || match index.day(day)? {
@@ -344,7 +346,7 @@ impl PackSync {
 
 /// This node's packs of a day, each with a digest of its details, limited to the streams that `teller` also has.
 /// Without a `teller` the digests are zero, which requests all details.
-pub(crate) fn known_of(
+pub(crate) fn local_pack_digests(
     day: &DayIndex,
     placement: &Placement,
     teller: Option<&NodeId>,

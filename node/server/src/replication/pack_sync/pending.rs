@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// How long a pack may wait for upload before it is announced anyway. The replicas then fetch it from this node.
-const UNSHIPPED_MAX: Duration = Duration::from_secs(20);
+const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(20);
 /// Maximum number of queued announcements. Beyond it the oldest are dropped, and anti-entropy finds those packs.
 const PENDING_MAX: usize = 4096;
 
@@ -23,9 +23,9 @@ const PENDING_MAX: usize = 4096;
 pub struct Pending {
     packs: Mutex<BTreeMap<(Day, PackId), Waiting>>,
     /// Days whose pack lists must be requested from the other nodes.
-    asked: Mutex<BTreeSet<Day>>,
+    queued_days: Mutex<BTreeSet<Day>>,
     /// Packs that are missing from this node's chunk store, and that other nodes may have.
-    sought: Mutex<BTreeSet<String>>,
+    missing_packs: Mutex<BTreeSet<String>>,
     wake: Notify,
 }
 
@@ -33,13 +33,13 @@ pub struct Pending {
 struct Waiting {
     /// When the pack may be announced even if it is not uploaded. `None` once it is uploaded.
     not_before: Option<Instant>,
-    heard: BTreeSet<NodeId>,
+    acknowledged_by: BTreeSet<NodeId>,
 }
 
 impl Pending {
     /// Queues the announcement of a pack that is durable on this node.
     pub fn on_packed(&self, day: Day, pack: PackId) {
-        let waiting = Waiting { not_before: Some(Instant::now() + UNSHIPPED_MAX), ..Waiting::default() };
+        let waiting = Waiting { not_before: Some(Instant::now() + UPLOAD_WAIT_MAX), ..Waiting::default() };
         let mut packs = lock(&self.packs);
         packs.entry((day, pack)).or_insert(waiting);
         while packs.len() > PENDING_MAX {
@@ -58,19 +58,19 @@ impl Pending {
 
     /// Queues a pack sync of a day for which this node may have missed announcements.
     pub fn ask_about(&self, day: Day) {
-        lock(&self.asked).insert(day);
+        lock(&self.queued_days).insert(day);
     }
 
     /// Removes and returns the days that are queued for pack sync.
-    pub(crate) fn take_asked(&self) -> BTreeSet<Day> {
-        std::mem::take(&mut *lock(&self.asked))
+    pub(crate) fn take_queued_days(&self) -> BTreeSet<Day> {
+        std::mem::take(&mut *lock(&self.queued_days))
     }
 
     /// The announcements that are due, each with the nodes that have acknowledged it.
     pub(crate) fn due(&self, now: Instant) -> Vec<((Day, PackId), BTreeSet<NodeId>)> {
         let packs = lock(&self.packs);
         let due = packs.iter().filter(|(_, waiting)| waiting.not_before.is_none_or(|at| at <= now));
-        due.map(|(key, waiting)| (*key, waiting.heard.clone())).collect()
+        due.map(|(key, waiting)| (*key, waiting.acknowledged_by.clone())).collect()
     }
 
     /// The days with announcements that a node has not acknowledged.
@@ -78,7 +78,7 @@ impl Pending {
         let packs = lock(&self.packs);
         packs
             .iter()
-            .filter(|(_, waiting)| !waiting.heard.contains(member))
+            .filter(|(_, waiting)| !waiting.acknowledged_by.contains(member))
             .map(|((day, _), _)| *day)
             .collect()
     }
@@ -86,7 +86,7 @@ impl Pending {
     /// Records acknowledgements. The announcement is removed once they are `enough` and the pack is uploaded.
     /// `is_shipped` is the pack's state in the index, which is needed because an upload can finish before the pack is
     /// queued here.
-    pub(crate) fn on_heard(
+    pub(crate) fn on_acknowledged(
         &self,
         pack: (Day, PackId),
         is_shipped: bool,
@@ -95,9 +95,9 @@ impl Pending {
     ) {
         let mut packs = lock(&self.packs);
         let Some(waiting) = packs.get_mut(&pack) else { return };
-        waiting.heard.extend(told);
+        waiting.acknowledged_by.extend(told);
         waiting.not_before.take_if(|_| is_shipped);
-        if enough(&waiting.heard) && waiting.not_before.is_none() {
+        if enough(&waiting.acknowledged_by) && waiting.not_before.is_none() {
             packs.remove(&pack);
         }
     }
@@ -109,12 +109,12 @@ impl Pending {
 
     /// Queues packs that are missing from this node's chunk store, to be requested from the other nodes.
     pub fn seek(&self, object_keys: impl IntoIterator<Item = String>) {
-        lock(&self.sought).extend(object_keys);
+        lock(&self.missing_packs).extend(object_keys);
     }
 
     /// Removes and returns the packs that must be requested from the other nodes.
-    pub(crate) fn take_sought(&self) -> BTreeSet<String> {
-        std::mem::take(&mut *lock(&self.sought))
+    pub(crate) fn take_missing_packs(&self) -> BTreeSet<String> {
+        std::mem::take(&mut *lock(&self.missing_packs))
     }
 
     /// Waits until there is something to announce.
@@ -141,35 +141,35 @@ mod tests {
     use grapevine_storage::index::{Day, PackId};
     use tokio::time::Instant;
 
-    use super::{Pending, UNSHIPPED_MAX};
+    use super::{Pending, UPLOAD_WAIT_MAX};
 
     const PACK: (Day, PackId) = (Day(1), PackId(7));
 
-    fn all_hear(pending: &Pending, is_shipped: bool) {
+    fn acknowledge_all(pending: &Pending, is_shipped: bool) {
         let told: BTreeSet<NodeId> = ["a".parse().unwrap()].into();
-        pending.on_heard(PACK, is_shipped, told, |heard| heard.len() == 1);
+        pending.on_acknowledged(PACK, is_shipped, told, |acknowledged_by| acknowledged_by.len() == 1);
     }
 
     #[test]
-    fn a_pack_waits_until_all_have_heard_of_it_and_it_is_stored() {
+    fn a_pack_is_pending_until_all_nodes_acknowledge_it_and_it_is_uploaded() {
         let pending = Pending::default();
         pending.on_packed(PACK.0, PACK.1);
         assert_eq!(pending.due(Instant::now()).len(), 0, "it is not in the store yet");
-        assert_eq!(pending.due(Instant::now() + UNSHIPPED_MAX).len(), 1);
-        all_hear(&pending, false);
+        assert_eq!(pending.due(Instant::now() + UPLOAD_WAIT_MAX).len(), 1);
+        acknowledge_all(&pending, false);
         assert_eq!(pending.len(), 1, "others may have to fetch it from here");
         pending.on_shipped(PACK.0, PACK.1);
         assert_eq!(pending.due(Instant::now()).len(), 1);
-        all_hear(&pending, false);
+        acknowledge_all(&pending, false);
         assert!(pending.is_empty());
     }
 
     #[test]
-    fn a_pack_that_was_shipped_before_it_was_known_of_waits_no_longer_than_others_do() {
+    fn a_pack_uploaded_before_it_was_registered_does_not_stay_pending() {
         let pending = Pending::default();
         pending.on_shipped(PACK.0, PACK.1);
         pending.on_packed(PACK.0, PACK.1);
-        all_hear(&pending, true);
+        acknowledge_all(&pending, true);
         assert!(pending.is_empty());
     }
 }

@@ -24,7 +24,7 @@ pub(crate) struct RangeReindexer {
     pub(crate) env: Env,
     pub(crate) index: Arc<Index>,
     /// Reads packs from the chunk store, the spool or another node.
-    pub(crate) finder: Arc<PackLocator>,
+    pub(crate) locator: Arc<PackLocator>,
 }
 
 impl RangeReindexer {
@@ -32,7 +32,7 @@ impl RangeReindexer {
     ///
     /// # Errors
     /// A pack cannot be read, or the index fails. Progress so far is kept.
-    pub(crate) async fn widen_all(&self, placement: &Placement) -> Result<()> {
+    pub(crate) async fn reindex_all(&self, placement: &Placement) -> Result<()> {
         let index = self.index.clone();
         let days = self.env.exec.run(Lane::Disk, move || index.days()).await?;
         for day in days {
@@ -67,7 +67,7 @@ impl RangeReindexer {
         loop {
             for (id, record) in &packs {
                 if !new.and(&span(&record.object_key)).is_empty() {
-                    self.add_anew(day, record, new.arcs()).await?;
+                    self.reindex_pack(day, record, new.arcs()).await?;
                 }
                 seen.insert(*id);
             }
@@ -81,11 +81,11 @@ impl RangeReindexer {
     }
 
     /// Reads the directory of an indexed pack, and indexes its streams within the given token ranges.
-    async fn add_anew(&self, day: Day, record: &PackRecord, within: TokenRanges) -> Result<()> {
+    async fn reindex_pack(&self, day: Day, record: &PackRecord, within: TokenRanges) -> Result<()> {
         let RangeReindexer { env, index, .. } = self;
         let key = &record.object_key;
         let found = self
-            .finder
+            .locator
             .find_pack(key, None)
             .await
             .with_context(|| format!("failed to read the pack `{key}`"))?;
@@ -93,8 +93,8 @@ impl RangeReindexer {
         if location != Some(PackState::Shipped) {
             let observation = Observation::NotInStore { has_spooled_copy: location.is_some() };
             match decide(record.state.into(), observation) {
-                Action::UploadAgain => self.finder.on_found(key).await?,
-                Action::ReportMissing => self.finder.note_lost(key).await?,
+                Action::UploadAgain => self.locator.on_found(key).await?,
+                Action::ReportMissing => self.locator.note_lost(key).await?,
                 _ => {}
             }
         }

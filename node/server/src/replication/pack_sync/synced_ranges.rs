@@ -34,15 +34,15 @@ impl SyncedRanges {
 
     /// Whether pack sync with the node's current incarnation is complete.
     pub(crate) fn from(&self, peer: &Peer) -> bool {
-        self.knows_life(&peer.id, peer.incarnation)
+        self.has_incarnation(&peer.id, peer.incarnation)
     }
 
     /// Whether no live node is synced.
-    pub(crate) fn is_from_nobody(&self) -> bool {
+    pub(crate) fn has_no_synced_peer(&self) -> bool {
         self.peers.is_empty()
     }
 
-    pub(crate) fn knows_life(&self, id: &NodeId, life: u64) -> bool {
+    pub(crate) fn has_incarnation(&self, id: &NodeId, life: u64) -> bool {
         self.peers.get(id) == Some(&life)
     }
 }

@@ -26,7 +26,7 @@ use crate::replication::message::FetchPackRequest;
 /// The size of each piece of a transfer.
 const ITEM_BYTES: usize = 1 << 20;
 /// The timeout of one request for a pack. The data received so far is kept, and the rest is requested again.
-const FETCH_MAX: Duration = Duration::from_secs(100);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(100);
 
 /// A partial download: its file, its length and its running hash.
 pub(crate) struct Incoming {
@@ -78,7 +78,7 @@ impl PackLocator {
         let before = incoming.bytes;
         let body = encode(&FetchPackRequest { object_key: object_key.to_owned(), from: incoming.bytes })?;
         let mut items =
-            self.owners.cluster.peers().stream(from, PACK, body, Instant::now() + FETCH_MAX).await?;
+            self.owners.cluster.peers().stream(from, PACK, body, Instant::now() + FETCH_TIMEOUT).await?;
         while let Some(item) = items.next().await? {
             let length = item.len() as u64;
             self.metrics.fetched_bytes.inc_by(length);
@@ -115,7 +115,7 @@ impl PackLocator {
 
     /// Sends a pack from offset `from`, reading it from this node's chunk store, which may be remote and not shared
     /// with the caller. If the pack does not exist the response is empty, which no pack is.
-    async fn give_stored(&self, object_key: &str, from: u64, reply: &mut Reply) -> Result<(), Refusal> {
+    async fn send_stored(&self, object_key: &str, from: u64, reply: &mut Reply) -> Result<(), Refusal> {
         let failed = |error: StoreError| Refusal::new(RefusalCode::Failed, error.to_string());
         let bytes = match self.store.head(object_key).await {
             Err(error) if error.kind == ErrorKind::NotFound => return Ok(()),
@@ -153,7 +153,7 @@ impl Handler for FetchPackHandler {
             let paths = self.0.pack_paths(&object_key);
             let open = move || paths.into_iter().find_map(|path| File::open(path).ok());
             let Some(mut file) = exec.run(Lane::Disk, open).await else {
-                return self.0.give_stored(&object_key, from, reply).await;
+                return self.0.send_stored(&object_key, from, reply).await;
             };
             let mut at = from;
             loop {
@@ -182,7 +182,7 @@ mod tests {
     use super::{ITEM_BYTES, Incoming, pieces};
 
     #[test]
-    fn pieces_follow_one_another_from_where_the_asker_is() {
+    fn pieces_are_contiguous_from_the_requested_offset() {
         let (item, bytes) = (ITEM_BYTES as u64, 2 * ITEM_BYTES as u64 + 77);
         let of = |from| pieces(from..bytes).collect::<Vec<_>>();
         assert_eq!(of(0), [0..item, item..2 * item, 2 * item..bytes]);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_of_a_pack_before_is_taken_up_and_hashes_as_if_it_had_come_at_once() {
+    fn a_resumed_transfer_has_the_same_hash_as_an_uninterrupted_one() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("pack");
         let bytes: Vec<u8> = (0..2 * ITEM_BYTES + 77).map(|n| (n * 7 % 251) as u8).collect();

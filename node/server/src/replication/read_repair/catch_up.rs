@@ -30,16 +30,16 @@ use tokio::time::{Instant, timeout_at};
 
 use super::single_flight::SingleFlight;
 use crate::replication::anti_entropy::confirmed::run_of;
-use crate::replication::anti_entropy::{OfLog, of_log};
+use crate::replication::anti_entropy::{WalPushes, read_from_wal};
 use crate::replication::message::{CatchUpRequest, CatchUpSummary};
 use crate::replication::pack_sync::{NO_DAY, PackSync};
 use crate::replication::replicas::ReplicaState;
 use crate::replication::write::replica::ReplicaWriter;
 
 /// How long a query waits for pack sync. A result with a warning is better than no result.
-const LEARN_MAX: Duration = Duration::from_secs(1);
+const PACK_SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many fetched pushes are written concurrently, so that they share a WAL sync.
-const TAKEN_AT_ONCE: usize = 16;
+const CONCURRENT_WRITES: usize = 16;
 
 /// Fetches the data that this node is missing before it serves a subquery.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ pub(crate) struct CatchUp {
     /// Syncs packs.
     pub(crate) learner: Arc<PackSync>,
     /// Writes the fetched pushes.
-    pub(crate) taker: Arc<ReplicaWriter>,
+    pub(crate) replica_writer: Arc<ReplicaWriter>,
     /// Deduplicates concurrent fetches.
     pub(crate) fetching: SingleFlight,
 }
@@ -58,7 +58,7 @@ impl CatchUp {
     /// or than its disk has room for.
     pub(crate) fn behind(&self, unconfirmed: &[Unconfirmed]) -> Option<String> {
         let me = self.owners.cluster.me();
-        let (caught_up, delivered) = (lock(&self.owners.caught_up), lock(&self.taker.delivered));
+        let (caught_up, delivered) = (lock(&self.owners.caught_up), lock(&self.replica_writer.delivered));
         let lacks = |one: &Unconfirmed| match one.doubt {
             // Most delivered pushes are here, and are unconfirmed only because the ring changed. If one
             // replica has repaired a push, the others may still have to send their fragments.
@@ -68,15 +68,15 @@ impl CatchUp {
             _ => None,
         };
         let lacking: BTreeSet<PushId> = unconfirmed.iter().filter_map(lacks).collect();
-        let most = if self.taker.disk.closed().is_some() { 0 } else { FETCHED_MAX };
+        let most = if self.replica_writer.disk.closed().is_some() { 0 } else { FETCHED_MAX };
         (lacking.len() > most).then(|| format!("the node is missing {} pushes", lacking.len()))
     }
 
     /// Fetches those of these pushes that this node is missing. Returns warnings about what could not be
     /// fetched.
     pub(crate) async fn catch_up(&self, unconfirmed: &[Unconfirmed], deadline: Instant) -> Vec<String> {
-        let (mut warnings, learnt_by) = (Vec::new(), deadline.min(Instant::now() + LEARN_MAX));
-        if let Err(error) = in_time(learnt_by, self.learner.learn_from_newcomers(unconfirmed)).await {
+        let (mut warnings, learnt_by) = (Vec::new(), deadline.min(Instant::now() + PACK_SYNC_TIMEOUT));
+        if let Err(error) = with_deadline(learnt_by, self.learner.sync_with_new_peers(unconfirmed)).await {
             warnings.push(format!("results may be missing entries from a node that rejoined: {error:#}"));
         }
         let others = unconfirmed.iter().filter(|one| one.holder != *self.owners.cluster.me());
@@ -91,7 +91,7 @@ impl CatchUp {
                 // Pack sync above has covered what it announced in an earlier incarnation.
                 UnconfirmedItem::Before(moment) => drop(moments.insert(&one.holder, moment)),
                 UnconfirmedItem::Packs(day) => {
-                    if let Err(error) = in_time(learnt_by, self.learn_day_from(&one.holder, day)).await {
+                    if let Err(error) = with_deadline(learnt_by, self.sync_day_with(&one.holder, day)).await {
                         let holder = &one.holder;
                         warnings.push(format!(
                             "results may be missing packs of {day} that node `{holder}` wrote: {error:#}"
@@ -122,7 +122,7 @@ impl CatchUp {
     }
 
     /// Syncs a holder's packs of a day, or waits for another sync that began after this call.
-    async fn learn_day_from(&self, holder: &NodeId, day: Day) -> Result<()> {
+    async fn sync_day_with(&self, holder: &NodeId, day: Day) -> Result<()> {
         let asked = Instant::now();
         let fetching = self.fetching.from(holder);
         let _turn = fetching.turn.lock().await;
@@ -132,7 +132,7 @@ impl CatchUp {
         let began = Instant::now();
         let placement = self.owners.placement();
         let peer = placement.view().peer(holder).context("the node is no longer in the cluster")?;
-        self.learner.learn_packs(peer, day).await?;
+        self.learner.sync_packs(peer, day).await?;
         lock(&fetching.learnt).insert(day, began);
         Ok(())
     }
@@ -164,7 +164,7 @@ impl CatchUp {
         let sources: Vec<&Peer> = if is_unindexed { placement.live_peers().collect() } else { vec![peer] };
         for day in days.into_iter().map(Day) {
             for source in &sources {
-                let synced = in_time(deadline, self.learner.learn_packs(source, day)).await;
+                let synced = with_deadline(deadline, self.learner.sync_packs(source, day)).await;
                 synced.with_context(|| {
                     format!("failed to sync the packs of {day} from node `{}`", source.id)
                 })?;
@@ -194,16 +194,16 @@ impl CatchUp {
             let push = last.replace(item);
             async move {
                 let Some(push) = push else { return Ok(()) };
-                Ok(self.taker.take(&push).await?)
+                Ok(self.replica_writer.take(&push).await?)
             }
         };
-        pushes.boxed().try_for_each_concurrent(TAKEN_AT_ONCE, take).await?;
+        pushes.boxed().try_for_each_concurrent(CONCURRENT_WRITES, take).await?;
         Ok(decode(&last.context("the node sent an empty response")?)?)
     }
 }
 
-async fn in_time(deadline: Instant, learning: impl Future<Output = Result<()>>) -> Result<()> {
-    let until = deadline.min(Instant::now() + LEARN_MAX);
+async fn with_deadline(deadline: Instant, learning: impl Future<Output = Result<()>>) -> Result<()> {
+    let until = deadline.min(Instant::now() + PACK_SYNC_TIMEOUT);
     timeout_at(until, learning).await.context("pack sync timed out")?
 }
 
@@ -235,13 +235,13 @@ impl Handler for CatchUpHandler {
                     }
                 }
                 if places.is_empty() {
-                    Ok(OfLog::default())
+                    Ok(WalPushes::default())
                 } else {
-                    of_log(ingester.wal_contents(), &places, &cache)
+                    read_from_wal(ingester.wal_contents(), &places, &cache)
                 }
             };
             let found = self.env.exec.run(Lane::Disk, look).await;
-            let OfLog { pushes, is_cut } =
+            let WalPushes { pushes, is_cut } =
                 found.map_err(|error| Refusal::new(RefusalCode::Failed, error.to_string()))?;
             for (_, body) in pushes {
                 reply.send(body).await?;

@@ -38,7 +38,7 @@ use grapevine_storage::stream::StreamId;
 use tokio::time::{Instant, timeout_at};
 
 use self::handoff::may_overlap;
-use self::verify_unconfirmed::{Held, SpotChecks};
+use self::verify_unconfirmed::{Held, RecentChecks};
 use super::Replication;
 use super::message::{TimedUnconfirmedResponse, UnconfirmedRequest, UnconfirmedResponse};
 use super::pack_sync::pending::Pending;
@@ -91,7 +91,7 @@ impl ReadRepair for ClusterReadRepair {
         if is_alone && readers.iter().all(|(reader, _)| reader == self.0.owners.cluster.me()) {
             return UnconfirmedSet::default();
         }
-        self.0.confirmer.doubted_everywhere(tenants, range, readers, deadline).await
+        self.0.unconfirmed_collector.collect_from_all(tenants, range, readers, deadline).await
     }
 
     async fn unconfirmed_for(
@@ -101,7 +101,7 @@ impl ReadRepair for ClusterReadRepair {
         reader: (NodeId, TokenRangeSet),
         deadline: Instant,
     ) -> Option<UnconfirmedSet> {
-        Some(self.0.confirmer.doubted_everywhere(tenants, range, vec![reader], deadline).await)
+        Some(self.0.unconfirmed_collector.collect_from_all(tenants, range, vec![reader], deadline).await)
     }
 
     async fn catch_up(
@@ -111,7 +111,7 @@ impl ReadRepair for ClusterReadRepair {
         deadline: Instant,
     ) -> Vec<String> {
         let mut warnings = self.0.catch_up.catch_up(unconfirmed, deadline).await;
-        warnings.extend(self.0.confirmer.strange(share));
+        warnings.extend(self.0.unconfirmed_collector.foreign_shard_warning(share));
         warnings
     }
 
@@ -120,7 +120,7 @@ impl ReadRepair for ClusterReadRepair {
     }
 
     fn unreadable(&self, share: &TokenRangeSet) -> Option<String> {
-        self.0.confirmer.unlearnt(share)
+        self.0.unconfirmed_collector.unsynced_reason(share)
     }
 
     fn behind(&self, unconfirmed: &[Unconfirmed]) -> Option<String> {
@@ -136,14 +136,14 @@ pub(crate) struct UnconfirmedCollector {
     pub(crate) ingester: Arc<Ingester>,
     /// The pending pack announcements.
     pub(crate) announcing: Arc<Pending>,
-    pub(crate) spot_checks: SpotChecks,
+    pub(crate) spot_checks: RecentChecks,
     /// Peers that do not know [`UNCONFIRMED_TIMED`], with the incarnation that refused it.
     pub(crate) untimed: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 impl UnconfirmedCollector {
     /// Collects the unconfirmed data from all live nodes, including this one.
-    async fn doubted_everywhere(
+    async fn collect_from_all(
         self: &Arc<Self>,
         tenants: &[Arc<str>],
         range: TimeRange,
@@ -161,7 +161,7 @@ impl UnconfirmedCollector {
         let peers = placement.live_or_unplaced_peers().collect();
         let (own, theirs) = self.collect(message, peers, deadline, &mut found.warnings).await;
         let theirs = join_all(theirs.into_iter().map(|(peer, answer)| async move {
-            let is_gone = answer.is_ok() && self.has_fallen_silent(peer, deadline).await;
+            let is_gone = answer.is_ok() && self.has_become_unreachable(peer, deadline).await;
             (
                 peer,
                 if is_gone {
@@ -263,7 +263,7 @@ impl UnconfirmedCollector {
         for peer in peers {
             calls.push(async move {
                 let response = match body {
-                    Ok(body) => self.ask(peer, body.clone(), deadline).await,
+                    Ok(body) => self.request_list(peer, body.clone(), deadline).await,
                     Err(error) => Err(error.to_string()),
                 };
                 let has_handoff = response.as_ref().is_ok_and(|(_, age)| age.map_or(is_first, overlaps));
@@ -277,12 +277,14 @@ impl UnconfirmedCollector {
 
     /// Returns true if a peer that already responded became unreachable while we waited for the others. A
     /// replica that was told to fetch from it would have to detect that again.
-    pub(crate) async fn has_fallen_silent(&self, peer: &Peer, deadline: Instant) -> bool {
-        timeout_at(deadline, self.owners.cluster.pulse().turns_out_silent(peer.address)).await.unwrap_or(true)
+    pub(crate) async fn has_become_unreachable(&self, peer: &Peer, deadline: Instant) -> bool {
+        timeout_at(deadline, self.owners.cluster.pulse().proves_unresponsive(peer.address))
+            .await
+            .unwrap_or(true)
     }
 
     /// Requests a node's list of unconfirmed data. The error says why there is none.
-    async fn ask(&self, peer: &Peer, body: Bytes, deadline: Instant) -> Result<Response, String> {
+    async fn request_list(&self, peer: &Peer, body: Bytes, deadline: Instant) -> Result<Response, String> {
         let liveness = self.owners.cluster.pulse();
         let wait = if liveness.is_spared(peer) { LIST_TIMEOUT_CATCHING_UP } else { LIST_TIMEOUT };
         let call = self.call(peer, body, deadline.min(Instant::now() + wait));
@@ -312,17 +314,17 @@ impl UnconfirmedCollector {
     /// This node's list, and the age of its last handoff of anything that the request covers.
     async fn timed(self: &Arc<Self>, request: UnconfirmedRequest) -> (UnconfirmedResponse, Duration) {
         let with_pushes = !request.tenants.is_empty();
-        let doubtful = self.doubted(request).await;
+        let doubtful = self.local_unconfirmed(request).await;
         (doubtful, self.owners.handoffs.age(with_pushes))
     }
 
     /// The local pushes that a reading replica is not confirmed to have, and the days with packs whose
     /// announcement it has not acknowledged.
-    async fn doubted(self: &Arc<Self>, question: UnconfirmedRequest) -> UnconfirmedResponse {
+    async fn local_unconfirmed(self: &Arc<Self>, question: UnconfirmedRequest) -> UnconfirmedResponse {
         let look = |held| {
             let (this, question) = (self.clone(), question.clone());
             // Heads may list many pushes, so this must not block the threads that serve requests.
-            self.env.exec.run(Lane::Disk, move || this.look_for_doubts(question, &held))
+            self.env.exec.run(Lane::Disk, move || this.find_unconfirmed(question, &held))
         };
         let doubtful = look(BTreeMap::new()).await;
         if doubtful.pushes.len() <= UNCONFIRMED_USUAL {
@@ -339,7 +341,7 @@ impl UnconfirmedCollector {
         look(join_all(checks).await.into_iter().collect()).await
     }
 
-    fn look_for_doubts(
+    fn find_unconfirmed(
         &self,
         question: UnconfirmedRequest,
         held: &BTreeMap<NodeId, Held>,
@@ -354,7 +356,7 @@ impl UnconfirmedCollector {
         let placement = self.owners.placement();
         // Read before the heads: entries that leave a head after this point may not be found there later.
         let turn = self.ingester.covered().turn();
-        let (mut doubted, mut beyond) = (BTreeSet::new(), BTreeSet::new());
+        let (mut local_unconfirmed, mut beyond) = (BTreeSet::new(), BTreeSet::new());
         for tenant in tenants {
             for (key, head) in
                 self.ingester.heads().within(&tenant, Day::of(first)..=Day::of(last), &StreamId::ALL)
@@ -371,11 +373,11 @@ impl UnconfirmedCollector {
                     let held = held.get(reader).and_then(|held| held.get(&key));
                     let has =
                         |push| confirmed.has(reader, push) || held.is_some_and(|held| held.contains(push));
-                    doubted.extend(pushes.filter(|push| !has(*push)));
+                    local_unconfirmed.extend(pushes.filter(|push| !has(*push)));
                 } else {
                     beyond.extend(pushes);
                 }
-                if doubted.len() + beyond.len() >= most as usize {
+                if local_unconfirmed.len() + beyond.len() >= most as usize {
                     break;
                 }
             }
@@ -385,13 +387,13 @@ impl UnconfirmedCollector {
         let days = readers.iter().flat_map(|(reader, _)| self.announcing.unheard_by(reader));
         let days: BTreeSet<i32> = days.filter(|day| wanted.contains(day)).map(|day| day.0).collect();
         let (beyond, pushes): (Vec<_>, Vec<_>) =
-            (beyond.into_iter().collect(), doubted.into_iter().collect());
+            (beyond.into_iter().collect(), local_unconfirmed.into_iter().collect());
         let moment = Moment { life: self.owners.cluster.life(), turn };
         UnconfirmedResponse { pushes, beyond, days: days.into_iter().collect(), moment }
     }
 
     /// The reason why this node cannot serve a shard: pack sync is unfinished for some of its token ranges.
-    fn unlearnt(&self, share: &TokenRangeSet) -> Option<String> {
+    fn unsynced_reason(&self, share: &TokenRangeSet) -> Option<String> {
         let owned = share.and(self.owners.placement().kept());
         let is_unlearnt = !lock(&self.owners.placements.learnt).covers(&owned);
         is_unlearnt.then(|| "the node has not finished pack sync".to_owned())
@@ -399,7 +401,7 @@ impl UnconfirmedCollector {
 
     /// The warning for a shard with streams that this node does not keep. That happens if their replicas are
     /// down, or if the querying node has a different membership view.
-    fn strange(&self, share: &TokenRangeSet) -> Option<String> {
+    fn foreign_shard_warning(&self, share: &TokenRangeSet) -> Option<String> {
         let placement = self.owners.placement();
         let me = placement.me();
         (!placement.kept().covers(share)).then(|| {

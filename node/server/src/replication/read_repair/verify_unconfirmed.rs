@@ -16,7 +16,7 @@ use grapevine_storage::push_id::PushSet;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::replication::anti_entropy::{AntiEntropy, Fragment, PLACES_IN_ROUND_MAX, PLACES_MAX};
+use crate::replication::anti_entropy::{AntiEntropy, FRAGMENTS_MAX, FRAGMENTS_PER_ROUND_MAX, Fragment};
 use crate::replication::message::ReplicaStatus;
 use crate::replication::placement::Placement;
 
@@ -24,14 +24,14 @@ use crate::replication::placement::Placement;
 const WAIT_MAX: Duration = Duration::from_millis(700);
 /// How long the result is kept, during which no new check starts. By then anti-entropy has the same
 /// information.
-const KEPT: Duration = Duration::from_secs(10);
+const RESULT_TTL: Duration = Duration::from_secs(10);
 
 /// The pushes that a node has reported in its heads or packs.
 pub(crate) type Held = Arc<BTreeMap<HeadKey, PushSet>>;
 
 /// A node, its incarnation and the ring. While these are unchanged, the node releases nothing of its own
 /// streams.
-type Checked = (NodeId, u64, RingHash);
+type CheckKey = (NodeId, u64, RingHash);
 
 #[derive(Clone, Debug)]
 struct Check {
@@ -41,14 +41,14 @@ struct Check {
 
 /// The recent checks.
 #[derive(Debug)]
-pub(crate) struct SpotChecks {
+pub(crate) struct RecentChecks {
     comparer: Arc<AntiEntropy>,
-    checks: Arc<Mutex<BTreeMap<Checked, Check>>>,
+    checks: Arc<Mutex<BTreeMap<CheckKey, Check>>>,
 }
 
-impl SpotChecks {
+impl RecentChecks {
     pub(crate) fn new(comparer: Arc<AntiEntropy>) -> Self {
-        SpotChecks { comparer, checks: Arc::default() }
+        RecentChecks { comparer, checks: Arc::default() }
     }
 
     /// The unconfirmed pushes that a node turns out to have; none if it does not respond in time.
@@ -60,7 +60,7 @@ impl SpotChecks {
             let (checks, checked) = (self.checks.clone(), checked.clone());
             tokio::spawn(async move {
                 found.send_replace(Some(asking.await));
-                sleep(KEPT).await;
+                sleep(RESULT_TTL).await;
                 lock(&checks).remove(&checked);
             });
             Check { began: Instant::now(), held }
@@ -74,7 +74,7 @@ impl SpotChecks {
 
 async fn ask(comparer: Arc<AntiEntropy>, placement: Arc<Placement>, peer: Peer) -> Held {
     let (ingester, owners, member) = (comparer.ingester.clone(), comparer.owners.clone(), peer.id.clone());
-    let doubted = move || {
+    let local_unconfirmed = move || {
         let owned = ingester.heads().all().into_iter().filter(|(key, _)| placement.owns(&member, key.id));
         let atoms = owned.flat_map(|(key, head)| {
             let mut pushes = head.pushes();
@@ -82,14 +82,16 @@ async fn ask(comparer: Arc<AntiEntropy>, placement: Arc<Placement>, peer: Peer) 
             pushes.retain(|push| !confirmed.has(&member, *push));
             pushes.into_iter().map(move |push| (push, key.clone()))
         });
-        atoms.take(PLACES_IN_ROUND_MAX).collect()
+        atoms.take(FRAGMENTS_PER_ROUND_MAX).collect()
     };
-    let atoms: Vec<Fragment> = comparer.env.exec.run(Lane::Disk, doubted).await;
+    let atoms: Vec<Fragment> = comparer.env.exec.run(Lane::Disk, local_unconfirmed).await;
     let mut held: BTreeMap<HeadKey, PushSet> = BTreeMap::new();
-    for page in atoms.chunks(PLACES_MAX) {
+    for page in atoms.chunks(FRAGMENTS_MAX) {
         // Pushes without a response stay unconfirmed.
         let Ok(fates) = comparer.ask(&peer, page).await else { break };
-        for ((push, key), _) in page.iter().zip(fates).filter(|(_, fate)| *fate != ReplicaStatus::Missing) {
+        for ((push, key), _) in
+            page.iter().zip(fates).filter(|(_, fragment_status)| *fragment_status != ReplicaStatus::Missing)
+        {
             held.entry(key.clone()).or_default().insert(*push);
         }
     }

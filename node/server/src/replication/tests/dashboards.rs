@@ -33,7 +33,7 @@ async fn conflicting_edits_both_reach_a_node_that_had_no_dashboards() {
     let replication = trio.bed(2).node.replication.as_ref().unwrap();
     let placement = replication.placement();
     for peer in placement.live_peers().chain(placement.live_peers()) {
-        replication.exchange.swap_all(peer).await.unwrap();
+        replication.exchange.sync_all_sets(peer).await.unwrap();
     }
     trio.until("every node has both edits", |node| {
         has(node, "left") && has(node, "right") && !has(node, "base")

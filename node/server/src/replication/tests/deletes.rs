@@ -22,7 +22,7 @@ const REQUEST: [(&str, &str); 2] = [("query", r#"{app=~".+"} |= "line 1 of""#), 
 impl Trio {
     /// Runs the delete workers on all running nodes, advancing the clock by some minutes each round, until a condition
     /// is true on all of them.
-    async fn tidy_until(&self, now: &mut i64, what: &str, holds: impl Fn(&Node) -> bool) {
+    async fn run_deletes_until(&self, now: &mut i64, what: &str, holds: impl Fn(&Node) -> bool) {
         let tidying = async {
             while !self.nodes.iter().flatten().all(|bed| holds(&bed.node)) {
                 *now += 10 * 60 * SECOND;
@@ -34,7 +34,7 @@ impl Trio {
                     bed.flush().await;
                 }
                 // Like the periodic pack sync, but only for the queued days.
-                self.learn(0).await;
+                self.sync_all(0).await;
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
@@ -49,12 +49,12 @@ impl Trio {
     }
 
     /// Makes all nodes sync their delete requests, and the packs of recent and queued days.
-    async fn learn(&self, days: usize) {
+    async fn sync_all(&self, days: usize) {
         for bed in self.nodes.iter().flatten() {
             let replication = bed.node.replication.as_ref().unwrap();
             // Pack sync fails until all nodes agree on the membership.
             let learning = async {
-                while replication.learner.learn_all(&replication.placement(), days).await.is_err() {
+                while replication.learner.sync_with_all(&replication.placement(), days).await.is_err() {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
             };
@@ -109,7 +109,7 @@ async fn id_of(bed: &Testbed) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_made_or_taken_back_on_one_node_is_known_to_all() {
+async fn creating_or_cancelling_a_delete_request_reaches_all_nodes() {
     let mut trio = Trio::new(true).await;
     trio.push(0, 1).await;
     trio.push(0, 2).await;
@@ -122,12 +122,12 @@ async fn a_request_made_or_taken_back_on_one_node_is_known_to_all() {
     assert_eq!(trio.bed(0).call("DELETE", &uri, None).await.0, StatusCode::NO_CONTENT);
     trio.start(2, left).await;
     trio.until("who was away hears that it was taken back", |node| statuses(node).is_empty()).await;
-    trio.learn(0).await;
+    trio.sync_all(0).await;
     assert_eq!(trio.found().await, [(STREAMS, STREAMS); 3], "and nobody brings the request up again");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_deleted_is_in_no_pack_and_a_node_that_was_away_for_long_does_not_bring_it_back() {
+async fn deleted_lines_are_in_no_pack_and_a_long_absent_node_does_not_restore_them() {
     let mut trio = Trio::new(true).await;
     trio.push(0, 1).await;
     trio.push(0, 2).await;
@@ -137,9 +137,9 @@ async fn what_is_deleted_is_in_no_pack_and_a_node_that_was_away_for_long_does_no
     trio.request().await;
     assert_eq!(trio.found().await, [(0, STREAMS); 2]);
     let mut now = NOW + 25 * HOUR;
-    trio.tidy_until(&mut now, "both that live have carried it out", is_done_here).await;
+    trio.run_deletes_until(&mut now, "both that live have carried it out", is_done_here).await;
     assert!(!trio.stores("line 1 of") && trio.stores("line 2 of"));
-    trio.learn(0).await;
+    trio.sync_all(0).await;
     trio.until("it waits for who is away", |node| statuses(node) == [Status::Received]).await;
     // Advance past the time for which covered pushes and delete requests are kept. The other nodes no longer count the
     // stopped node, and could have dropped both.
@@ -154,8 +154,8 @@ async fn what_is_deleted_is_in_no_pack_and_a_node_that_was_away_for_long_does_no
     trio.until("who was away hears of it", |node| statuses(node).len() == 1).await;
     assert_eq!(trio.found().await, [(0, STREAMS); 3]);
     let is_settled = |node: &Node| is_done_here(node) && in_heads(node) == 0;
-    trio.tidy_until(&mut now, "all have carried it out", is_settled).await;
-    trio.learn(0).await;
+    trio.run_deletes_until(&mut now, "all have carried it out", is_settled).await;
+    trio.sync_all(0).await;
     trio.until("it is done", |node| statuses(node) == [Status::Processed]).await;
     assert!(!trio.stores("line 1 of") && trio.stores("line 2 of"));
     assert!(
@@ -170,12 +170,12 @@ async fn what_is_deleted_is_in_no_pack_and_a_node_that_was_away_for_long_does_no
     // A node that joins empty has nothing to scan, and causes no scan on the others.
     let joiner = trio.join_at(now).await;
     assert_eq!(statuses(&trio.bed(joiner).node), [Status::Processed]);
-    trio.learn(0).await;
+    trio.sync_all(0).await;
     assert!(is_over(&trio));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_pack_is_rewritten_once_whoever_leaves_meanwhile_and_all_hear_of_it_however_old_its_day_is() {
+async fn each_pack_is_rewritten_once_and_announced_despite_departures_and_its_age() {
     let mut trio = Trio::new(true).await;
     trio.push(0, 1).await;
     trio.until("each node holds all lines", |node| in_heads(node) == STREAMS as u64).await;
@@ -190,14 +190,14 @@ async fn each_pack_is_rewritten_once_whoever_leaves_meanwhile_and_all_hear_of_it
     trio.stop(2).await;
     let mut now = NOW + 25 * HOUR;
     let is_done = |node: &Node| statuses(node) == [Status::Processed] && in_packs(node) == 0;
-    trio.tidy_until(&mut now, "no index knows a pack", is_done).await;
+    trio.run_deletes_until(&mut now, "no index knows a pack", is_done).await;
     assert_eq!(text_of(trio.store.path()), "");
     let erased = trio.nodes.iter().flatten().map(|bed| bed.node.metrics.packs_erased.get());
     assert_eq!(erased.sum::<u64>(), packs);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pack_that_others_gave_up_and_that_turns_up_again_is_given_up_by_who_never_heard_of_it() {
+async fn a_deleted_pack_that_reappears_is_marked_for_deletion_by_a_node_that_never_knew_it() {
     let trio = Trio::new(true).await;
     trio.push(0, 1).await;
     trio.until("each node holds all lines", |node| in_heads(node) == STREAMS as u64).await;
@@ -213,6 +213,6 @@ async fn a_pack_that_others_gave_up_and_that_turns_up_again_is_given_up_by_who_n
     trio.bed(2).node.housekeeper.reconcile().await.unwrap();
     assert_eq!(in_packs(&trio.bed(2).node), STREAMS as u64);
     // Like the periodic pack sync, but only for the queued days.
-    trio.learn(0).await;
+    trio.sync_all(0).await;
     assert!(in_packs(&trio.bed(2).node) < STREAMS as u64);
 }

@@ -8,7 +8,7 @@ use grapevine_storage::push_id::PushId;
 use super::{STREAMS, Trio, in_heads, in_packs};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flush_packs_what_has_not_reached_its_primary_yet() {
+async fn a_flush_includes_pushes_that_have_not_reached_their_primary() {
     let trio = Trio::new(true).await;
     for n in 0..3 {
         trio.push_to_one(n, n as i64).await;
@@ -23,7 +23,7 @@ async fn a_flush_packs_what_has_not_reached_its_primary_yet() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_a_member_cannot_bring_others_what_they_lack_nothing_is_packed_and_it_is_named() {
+async fn nothing_is_flushed_if_a_node_cannot_repair_the_others_and_the_error_names_it() {
     let trio = Trio::new(true).await;
     trio.push(0, 1).await;
     trio.until("each node holds all lines", |node| in_heads(node) == STREAMS as u64).await;
@@ -41,7 +41,7 @@ async fn where_a_member_cannot_bring_others_what_they_lack_nothing_is_packed_and
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_does_not_take_what_it_lacks_is_told_by_name() {
+async fn a_replica_that_rejects_repair_is_named_in_the_error() {
     let trio = Trio::new(true).await;
     trio.bed(2).node.cluster.as_ref().unwrap().methods().clear();
     trio.push_to_one(0, 1).await;
@@ -52,6 +52,6 @@ async fn who_does_not_take_what_it_lacks_is_told_by_name() {
             || lock(&replication.owners.confirmed).has(&other, push)
     })
     .await;
-    let error = replication.comparer.settle_all(Duration::ZERO).await.unwrap_err().to_string();
+    let error = replication.comparer.repair_all(Duration::ZERO).await.unwrap_err().to_string();
     assert_eq!(error, "timed out sending missing pushes to `n2`");
 }

@@ -18,7 +18,7 @@ use grapevine_storage::push_id::PushId;
 use tokio::time::Instant;
 
 use super::{NOW, SOON, STREAMS, Trio, in_heads, in_packs};
-use crate::replication::anti_entropy::Elsewhere;
+use crate::replication::anti_entropy::StoredAt;
 use crate::replication::read_repair::{ClusterReadRepair, UnconfirmedHandler};
 use crate::replication::write::replica::IncomingPush;
 use crate::testbed::SECOND;
@@ -30,7 +30,7 @@ impl Trio {
     }
 
     /// The data that the reading replicas may be missing when node `passed` is skipped, as collected by node `n`.
-    async fn doubts_without(&self, passed: usize, n: usize) -> UnconfirmedSet {
+    async fn unconfirmed_without(&self, passed: usize, n: usize) -> UnconfirmedSet {
         let cluster = self.bed(n).node.cluster.clone().unwrap();
         let mut spread = ShardAssigner::new(cluster.me().clone(), &cluster.view(), 3);
         let passed = self.bed(passed).node.cluster.as_ref().unwrap().me();
@@ -40,7 +40,7 @@ impl Trio {
     }
 
     /// Pauses background repair on all nodes.
-    pub(super) fn hold_still(&self) {
+    pub(super) fn pause_repair(&self) {
         for bed in self.nodes.iter().flatten() {
             for worker in ["repair", "announce", "learn"] {
                 bed.node.workers.get(worker).unwrap().pause();
@@ -50,9 +50,9 @@ impl Trio {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_push_that_has_left_for_a_pack_since_it_was_doubted_is_found_in_the_pack() {
+async fn an_unconfirmed_push_that_was_flushed_meanwhile_is_found_in_the_pack() {
     let trio = Trio::new(true).await;
-    trio.hold_still();
+    trio.pause_repair();
     trio.push_to_one(0, 0).await;
     let (key, _) = trio.bed(0).node.ingester.heads().all().remove(0);
     let duty = |n: &usize| trio.bed(*n).node.replication.as_ref().unwrap().placement().is_primary(key.id);
@@ -60,7 +60,7 @@ async fn a_push_that_has_left_for_a_pack_since_it_was_doubted_is_found_in_the_pa
     let reader = (primary + 1) % 3;
     trio.push_to_one(primary, 1).await;
     // Simulate a change of the stream's primary.
-    let UnconfirmedSet { unconfirmed, warnings } = trio.doubts_without(primary, reader).await;
+    let UnconfirmedSet { unconfirmed, warnings } = trio.unconfirmed_without(primary, reader).await;
     assert_eq!(warnings, [""; 0]);
     trio.bed(primary).flush().await;
     assert_eq!((in_heads(&trio.bed(primary).node), in_packs(&trio.bed(reader).node)), (0, 0));
@@ -70,7 +70,7 @@ async fn a_push_that_has_left_for_a_pack_since_it_was_doubted_is_found_in_the_pa
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_member_had_in_an_earlier_life_is_said_to_be_missing() {
+async fn pushes_of_an_earlier_incarnation_are_reported_as_missing() {
     let trio = Trio::new(true).await;
     let holder = trio.bed(1).node.cluster.as_ref().unwrap();
     let doubt = |doubt| Unconfirmed { doubt, holder: holder.me().clone() };
@@ -86,7 +86,7 @@ async fn what_a_member_had_in_an_earlier_life_is_said_to_be_missing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_is_told_to_catch_up_fetches_hundreds_of_pushes() {
+async fn read_repair_fetches_hundreds_of_pushes() {
     let trio = Trio::new(true).await;
     let holder = trio.bed(1).node.cluster.as_ref().unwrap();
     let pushes =
@@ -98,12 +98,12 @@ async fn a_replica_that_is_told_to_catch_up_fetches_hundreds_of_pushes() {
 }
 
 /// Announces that one node is stopping while another node's response is outstanding.
-struct TakesLeave {
+struct AnnounceStopHandler {
     member: Arc<Cluster>,
     from: SocketAddr,
 }
 
-impl Handler for TakesLeave {
+impl Handler for AnnounceStopHandler {
     fn serve<'a>(&'a self, _: Request, _: &'a mut Reply) -> Served<'a> {
         Box::pin(async {
             self.member.pulse().take_leave([self.from]).await;
@@ -113,23 +113,24 @@ impl Handler for TakesLeave {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_reader_is_sent_to_a_holder_that_has_fallen_silent_since_it_answered() {
+async fn read_repair_avoids_a_holder_that_became_unresponsive_after_responding() {
     let trio = Trio::new(true).await;
-    trio.hold_still();
+    trio.pause_repair();
     trio.push_to_one(1, 0).await;
     let [here, holder, other] = [0, 1, 2].map(|n| trio.bed(n).node.cluster.clone().unwrap());
     let names_holder =
         |found: &UnconfirmedSet| found.unconfirmed.iter().any(|one| one.holder == *holder.me());
-    assert!(names_holder(&trio.doubts_without(1, 0).await));
-    let leaves = Arc::new(TakesLeave { member: holder.clone(), from: here.address() });
+    assert!(names_holder(&trio.unconfirmed_without(1, 0).await));
+    let leaves = Arc::new(AnnounceStopHandler { member: holder.clone(), from: here.address() });
     holder.methods().clear();
-    holder
-        .methods()
-        .register(&[UNCONFIRMED_TIMED], Arc::new(UnconfirmedHandler(trio.fresh(1).0.confirmer.clone())));
+    holder.methods().register(
+        &[UNCONFIRMED_TIMED],
+        Arc::new(UnconfirmedHandler(trio.fresh(1).0.unconfirmed_collector.clone())),
+    );
     holder.methods().register(&[ALIVE], leaves.clone());
     other.methods().clear();
     other.methods().register(&[UNCONFIRMED_TIMED], leaves);
-    let found = trio.doubts_without(1, 0).await;
+    let found = trio.unconfirmed_without(1, 0).await;
     assert!(!names_holder(&found));
     assert!(
         found.warnings.iter().any(|text| text.starts_with("node `n1` is unreachable")),
@@ -139,29 +140,29 @@ async fn no_reader_is_sent_to_a_holder_that_has_fallen_silent_since_it_answered(
 }
 
 /// Never responds.
-struct Stalls;
+struct StallingHandler;
 
-impl Handler for Stalls {
+impl Handler for StallingHandler {
     fn serve<'a>(&'a self, _: Request, _: &'a mut Reply) -> Served<'a> {
         Box::pin(std::future::pending())
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_whose_sign_of_life_is_overdue_at_the_deadline_is_not_waited_for() {
+async fn a_node_whose_probe_is_overdue_at_the_deadline_is_not_awaited() {
     let trio = Trio::new(true).await;
     let [here, mute] = [0, 1].map(|n| trio.bed(n).node.cluster.clone().unwrap());
-    let (confirmer, view) = (trio.fresh(0).0.confirmer.clone(), here.view());
+    let (unconfirmed_collector, view) = (trio.fresh(0).0.unconfirmed_collector.clone(), here.view());
     let peer = &view.peers()[mute.me()];
-    assert!(!confirmer.has_fallen_silent(peer, Instant::now()).await);
+    assert!(!unconfirmed_collector.has_become_unreachable(peer, Instant::now()).await);
     mute.methods().clear();
-    mute.methods().register(&[ALIVE], Arc::new(Stalls));
+    mute.methods().register(&[ALIVE], Arc::new(StallingHandler));
     let overdue = async {
         while !here.pulse().is_doubtful(peer.address) {
             tokio::task::yield_now().await;
         }
         // The node counts as alive during the wait, because its packets still arrive.
-        assert!(confirmer.has_fallen_silent(peer, Instant::now()).await);
+        assert!(unconfirmed_collector.has_become_unreachable(peer, Instant::now()).await);
     };
     tokio::select! {
         silence = here.pulse().while_alive(peer.address, std::future::pending::<()>()) => panic!("{silence:?}"),
@@ -170,9 +171,9 @@ async fn a_member_whose_sign_of_life_is_overdue_at_the_deadline_is_not_waited_fo
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_passed_a_push_on_takes_it_again_once_it_is_to_read_it() {
+async fn a_node_that_released_a_push_fetches_it_again_for_a_read() {
     let trio = Trio::new(true).await;
-    trio.hold_still();
+    trio.pause_repair();
     trio.push_to_one(1, 0).await;
     let holder = trio.bed(1).node.cluster.as_ref().unwrap();
     let doubt = |doubt| Unconfirmed { doubt, holder: holder.me().clone() };
@@ -187,16 +188,16 @@ async fn who_passed_a_push_on_takes_it_again_once_it_is_to_read_it() {
     let (key, head) = trio.bed(0).node.ingester.heads().all().remove(0);
     // Simulate a node that is not a replica of the stream.
     let pushes = [(key, head.pushes().into_iter().collect())].into();
-    trio.bed(0).node.replication.as_ref().unwrap().comparer.let_go(pushes, Elsewhere::InHeads).await;
+    trio.bed(0).node.replication.as_ref().unwrap().comparer.release(pushes, StoredAt::InHeads).await;
     assert_eq!(in_heads(&trio.bed(0).node), 0);
     assert_eq!(catch_up().await, (vec![], 1));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_lacks_much_leaves_the_answer_to_an_owner_that_has_it() {
+async fn a_lagging_replica_leaves_the_query_to_an_up_to_date_one() {
     const MANY: i64 = 280;
     let trio = Trio::new(true).await;
-    trio.hold_still();
+    trio.pause_repair();
     for number in 0..MANY {
         trio.push_to_one(0, number).await;
     }
@@ -212,14 +213,14 @@ async fn who_lacks_much_leaves_the_answer_to_an_owner_that_has_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_has_parts_of_many_pushes_by_repair_lets_others_read() {
+async fn a_replica_with_many_partly_repaired_pushes_reports_that_it_is_behind() {
     let trio = Trio::new(true).await;
     let catch_up = &trio.bed(0).node.replication.as_ref().unwrap().catch_up;
     for (origin, is_news) in [(1, true), (2, false)] {
         let mut doubts = Vec::new();
         for push in (0..300).map(|sequence| PushId { origin, sequence }) {
             let brought = IncomingPush { tenant: "fake".into(), push, whole_by: None, is_news };
-            catch_up.taker.hold(brought, PushBatch::default()).await.unwrap();
+            catch_up.replica_writer.hold(brought, PushBatch::default()).await.unwrap();
             doubts.push(Unconfirmed { doubt: UnconfirmedItem::Push(push), holder: "n1".parse().unwrap() });
         }
         assert_eq!(catch_up.behind(&doubts).is_none(), is_news);
@@ -227,9 +228,9 @@ async fn who_has_parts_of_many_pushes_by_repair_lets_others_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_many_pushes_that_nobody_has_confirmed_a_reader_is_told_those_that_it_lacks() {
+async fn a_replica_is_sent_only_the_unconfirmed_push_ids_that_it_is_missing() {
     let trio = Trio::new(true).await;
-    trio.hold_still();
+    trio.pause_repair();
     for (number, n) in (0..100).flat_map(|number| [(number, 0), (number, 1)]) {
         trio.push_line(n, number, "s1", "with both").await;
     }
@@ -248,9 +249,9 @@ async fn of_many_pushes_that_nobody_has_confirmed_a_reader_is_told_those_that_it
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reader_fetches_nothing_of_the_many_pushes_that_another_lacks() {
+async fn a_replica_does_not_fetch_pushes_that_only_another_is_missing() {
     let trio = Trio::new(true).await;
-    trio.hold_still();
+    trio.pause_repair();
     trio.push_to_one(0, 0).await;
     let (key, _) = trio.bed(0).node.ingester.heads().all().remove(0);
     let duty = |n: &usize| trio.bed(*n).node.replication.as_ref().unwrap().placement().is_primary(key.id);
@@ -268,7 +269,7 @@ async fn a_reader_fetches_nothing_of_the_many_pushes_that_another_lacks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_may_have_to_stand_in_unpacks_that_share_and_no_other() {
+async fn a_standby_replica_decodes_only_the_shard_that_it_may_have_to_read() {
     let trio = Trio::new(true).await;
     trio.push(0, 1).await;
     trio.until("each node holds all lines", |node| in_heads(node) == STREAMS as u64).await;

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 use super::{NOW, SOON, Trio, batch, in_heads, in_packs};
-use crate::replication::anti_entropy::Elsewhere;
+use crate::replication::anti_entropy::StoredAt;
 use crate::replication::read_repair::UnconfirmedHandler;
 
 /// Counts requests, and holds them back until it is opened.
@@ -44,7 +44,7 @@ impl Trio {
     fn gate(&self, n: usize, is_old: bool) -> Arc<Gate> {
         let cluster = self.bed(n).node.cluster.clone().unwrap();
         let gate = Arc::new(Gate {
-            handler: UnconfirmedHandler(self.fresh(n).0.confirmer.clone()),
+            handler: UnconfirmedHandler(self.fresh(n).0.unconfirmed_collector.clone()),
             requests: AtomicUsize::new(0),
             arrived: Notify::new(),
             is_open: watch::Sender::new(false),
@@ -76,7 +76,7 @@ impl Trio {
 async fn a_pack_that_is_written_after_its_writer_responded_and_before_the_holder_does_is_listed() {
     for is_old in [false, true] {
         let trio = Trio::new(true).await;
-        trio.hold_still();
+        trio.pause_repair();
         let [writer, holder, reader] = trio.roles();
         trio.push_line(holder, 0, "s1", "moves").await;
         let gate = trio.gate(holder, is_old);
@@ -89,7 +89,7 @@ async fn a_pack_that_is_written_after_its_writer_responded_and_before_the_holder
             let replication = trio.fresh(holder).0;
             let placement = replication.placement();
             let peer = placement.view().peer(&format!("n{writer}").parse().unwrap()).unwrap();
-            replication.learner.learn_packs(peer, Day::of(NOW)).await.unwrap();
+            replication.learner.sync_packs(peer, Day::of(NOW)).await.unwrap();
             assert_eq!(in_heads(&trio.bed(holder).node), 0);
             gate.is_open.send_replace(true);
         };
@@ -106,7 +106,7 @@ async fn a_pack_that_is_written_after_its_writer_responded_and_before_the_holder
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_handoff_each_node_is_asked_once_unless_one_runs_an_older_release() {
     let trio = Trio::new(true).await;
-    trio.hold_still();
+    trio.pause_repair();
     trio.push_to_one(1, 0).await;
     for (is_old, requests) in [(false, 1), (true, 2)] {
         let gate = trio.gate(1, is_old);
@@ -121,15 +121,15 @@ async fn a_push_that_a_fallback_replica_released_after_listing_it_is_found_in_th
     let trio = Trio::new(true).await;
     let [writer, holder, reader] = trio.roles();
     // From here on the reader has no reason of its own to ask for packs.
-    trio.fresh(reader).0.learner.learn_from_newcomers(&[]).await.unwrap();
-    trio.hold_still();
+    trio.fresh(reader).0.learner.sync_with_new_peers(&[]).await.unwrap();
+    trio.pause_repair();
     trio.push_line(holder, 0, "s1", "moves").await;
     let found = trio.list_for(reader, reader).await;
     trio.push_line(writer, 0, "s1", "moves").await;
     trio.bed(writer).flush().await;
     let (key, head) = trio.bed(holder).node.ingester.heads().all().remove(0);
     let pushes = [(key, head.pushes().into_iter().collect())].into();
-    trio.fresh(holder).0.comparer.let_go(pushes, Elsewhere::InPacks).await;
+    trio.fresh(holder).0.comparer.release(pushes, StoredAt::InPacks).await;
     let warnings =
         trio.fresh(reader).catch_up(&TokenRangeSet::all(), &found.unconfirmed, Instant::now() + SOON).await;
     assert_eq!((warnings, in_packs(&trio.bed(reader).node)), (vec![], 1));

@@ -5,10 +5,10 @@ use grapevine_storage::index::{Cover, Day, PackId};
 use grapevine_storage::push_id::{PushId, PushSet};
 
 use super::{NOW, STREAMS, Trio, in_heads, in_packs, packs};
-use crate::replication::pack_sync::known_of;
+use crate::replication::pack_sync::local_pack_digests;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_is_told_of_a_pack_until_it_has_heard_all_of_it() {
+async fn pack_sync_lists_a_pack_until_the_requester_has_all_its_details() {
     let trio = Trio::new(true).await;
     trio.push(0, 1).await;
     // A push is acknowledged when two replicas have it. The third would not flush a line that arrives later.
@@ -27,7 +27,7 @@ async fn a_member_is_told_of_a_pack_until_it_has_heard_all_of_it() {
         by.learner.packs_for(day, &known, keeps, |_| false).unwrap().len()
     };
     let index = hearer.index.day(day).unwrap().unwrap();
-    let known = |teller: Option<&NodeId>| known_of(&index, &placement, teller).unwrap();
+    let known = |teller: Option<&NodeId>| local_pack_digests(&index, &placement, teller).unwrap();
     let of_teller = by.placement().me().clone();
     assert_eq!(told(known(Some(&of_teller))), 0, "it has heard all there is to say");
     assert_eq!(told(known(None)), packs(hearer).len(), "whom it has not heard before tells all");

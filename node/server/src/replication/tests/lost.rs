@@ -29,7 +29,7 @@ fn stored(node: &Node) -> Vec<(String, PathBuf)> {
     packs.into_iter().map(|(_, record)| place(record.object_key)).collect()
 }
 
-fn is_shipped(node: &Node) -> bool {
+fn is_uploaded(node: &Node) -> bool {
     let packs = node.index.day(Day::of(NOW)).unwrap().unwrap().read(|snapshot| snapshot.packs()).unwrap();
     packs.iter().all(|(_, record)| record.state == PackState::Shipped)
 }
@@ -49,7 +49,7 @@ fn missing(node: &Node) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_joiner_does_not_wait_for_packs_that_are_nowhere_and_says_what_it_lacks() {
+async fn a_joining_node_does_not_wait_for_lost_packs_and_reports_them() {
     let mut trio = packed(true).await;
     let gone = stored(&trio.bed(0).node);
     let aside = tempfile::tempdir().unwrap();
@@ -69,7 +69,7 @@ async fn a_joiner_does_not_wait_for_packs_that_are_nowhere_and_says_what_it_lack
     for (n, (_, path)) in gone.iter().enumerate() {
         std::fs::rename(aside.path().join(n.to_string()), path).unwrap();
     }
-    bed.node.housekeeper.look_again().await.unwrap();
+    bed.node.housekeeper.rescan_missing().await.unwrap();
     assert_eq!((lost(&bed.node), missing(&bed.node)), (0, 0));
     let whole = answer(bed).await;
     assert!(whole.get("warnings").is_none(), "{whole}");
@@ -77,10 +77,10 @@ async fn a_joiner_does_not_wait_for_packs_that_are_nowhere_and_says_what_it_lack
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pack_that_is_gone_from_a_members_own_store_comes_back_from_another() {
+async fn a_pack_missing_from_a_nodes_own_store_is_fetched_from_another_node() {
     let trio = packed(false).await;
     let node = &trio.bed(0).node;
-    trio.until("each store has all packs, and the index knows", is_shipped).await;
+    trio.until("each store has all packs, and the index knows", is_uploaded).await;
     let (key, path) = stored(node).remove(0);
     let bytes = std::fs::read(&path).unwrap();
     std::fs::remove_file(&path).unwrap();
@@ -93,12 +93,12 @@ async fn a_pack_that_is_gone_from_a_members_own_store_comes_back_from_another() 
     elsewhere.iter().for_each(|path| replace(path, &damaged));
     let replication = node.replication.as_ref().unwrap();
     assert_eq!(
-        replication.learner.finder.find_pack(&key, None).await.unwrap(),
+        replication.learner.locator.find_pack(&key, None).await.unwrap(),
         None,
         "it was sent, and is not what its name says"
     );
     assert!(node.metrics.fetched_bytes.get() >= bytes.len() as u64);
-    assert!(!replication.learner.finder.spool.path(&key).exists() && !path.exists());
+    assert!(!replication.learner.locator.spool.path(&key).exists() && !path.exists());
     elsewhere.iter().for_each(|path| replace(path, &bytes));
     node.housekeeper.reconcile().await.unwrap();
     assert_eq!(missing(node), 1);
@@ -109,14 +109,14 @@ async fn a_pack_that_is_gone_from_a_members_own_store_comes_back_from_another() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pack_that_is_nowhere_is_not_lost_where_a_member_knows_that_it_was_replaced() {
+async fn an_absent_pack_is_not_lost_if_a_node_knows_that_it_was_replaced() {
     let trio = packed(true).await;
     let day = trio.bed(0).node.index.day(Day::of(NOW)).unwrap().unwrap();
     day.set_gone(&[PackId(7)], Some(PackId(8)), NOW).unwrap();
     let node = &trio.bed(1).node;
     for (pack, expected) in [(7, 0), (9, 1)] {
         let key = format!("fake/{}/0000-ffff/{pack:032x}.gz", Day::of(NOW));
-        node.replication.as_ref().unwrap().learner.finder.note_lost(&key).await.unwrap();
+        node.replication.as_ref().unwrap().learner.locator.note_lost(&key).await.unwrap();
         assert_eq!(lost(node), expected, "{pack}");
     }
 }
@@ -138,13 +138,13 @@ fn saved(folder: &std::path::Path) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_a_store_that_was_rolled_back_to_before_a_merge_every_line_is_found_again() {
+async fn all_lines_are_recovered_from_a_store_rolled_back_to_before_a_compaction() {
     let trio = packed(true).await;
     trio.push(1, 2).await;
     trio.until("each node holds all new lines", |node| in_heads(node) == STREAMS as u64).await;
     trio.bed(0).node.replication.as_ref().unwrap().flush_everywhere().await.unwrap();
     trio.until("nothing is left in heads", |node| in_heads(node) == 0).await;
-    trio.until("each index knows that all is stored", is_shipped).await;
+    trio.until("each index knows that all is stored", is_uploaded).await;
     let before = saved(trio.store.path());
     let beds = || trio.nodes.iter().flatten();
     beds().for_each(|bed| bed.set_clock(NOW + 3 * 86_400 * SECOND));
@@ -154,7 +154,7 @@ async fn of_a_store_that_was_rolled_back_to_before_a_merge_every_line_is_found_a
     }
     let first = &trio.bed(0).node;
     trio.until("all know the same packs, and fewer", |node| {
-        stored(node) == stored(first) && stored(node).len() < before.len() && is_shipped(node)
+        stored(node) == stored(first) && stored(node).len() < before.len() && is_uploaded(node)
     })
     .await;
     saved(trio.store.path()).iter().for_each(|(path, _)| std::fs::remove_file(path).unwrap());
@@ -167,7 +167,7 @@ async fn of_a_store_that_was_rolled_back_to_before_a_merge_every_line_is_found_a
         }
     }
     trio.until("what was merged is stored again", |node| {
-        is_shipped(node) && stored(node).iter().all(|(_, path)| path.is_file())
+        is_uploaded(node) && stored(node).iter().all(|(_, path)| path.is_file())
     })
     .await;
     for bed in beds() {
@@ -182,7 +182,7 @@ async fn of_a_store_that_was_rolled_back_to_before_a_merge_every_line_is_found_a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pack_on_its_way_from_this_nodes_spool_is_not_lost_although_nobody_else_is_there() {
+async fn a_pack_awaiting_upload_is_not_lost_even_if_no_other_node_is_up() {
     let mut trio = packed(true).await;
     for n in [1, 2] {
         trio.stop(n).await;
@@ -194,13 +194,13 @@ async fn a_pack_on_its_way_from_this_nodes_spool_is_not_lost_although_nobody_els
     let node = &trio.bed(0).node;
     let (key, path) = stored(node).remove(0);
     let replication = node.replication.as_ref().unwrap();
-    std::fs::rename(&path, replication.learner.finder.spool.path(&key)).unwrap();
-    let found = replication.learner.finder.find_pack(&key, None).await.unwrap();
+    std::fs::rename(&path, replication.learner.locator.spool.path(&key)).unwrap();
+    let found = replication.learner.locator.find_pack(&key, None).await.unwrap();
     assert_eq!(found.map(|(_, state)| state), Some(PackState::Spooled));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_all_who_knew_of_packs_may_be_gone_answers_say_so_until_the_store_is_looked_through() {
+async fn queries_warn_until_the_store_is_scanned_if_all_holders_of_packs_may_be_gone() {
     let mut trio = packed(true).await;
     let (dir, flags) = trio.stop(2).await;
     let heirs = dir.path().join("cluster/heirs");
@@ -223,7 +223,7 @@ async fn where_all_who_knew_of_packs_may_be_gone_answers_say_so_until_the_store_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_cannot_take_note_of_packs_shows_where_they_are_announced() {
+async fn a_node_that_cannot_index_packs_shows_as_an_error_of_the_announce_worker() {
     let trio = Trio::new(false).await;
     trio.push(0, 1).await;
     trio.until("each node holds all lines", |node| in_heads(node) == STREAMS as u64).await;

@@ -203,7 +203,7 @@ fn stored(dir: &std::path::Path) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn owners_hold_a_push_once_each_and_one_of_them_packs_it_for_all() {
+async fn each_replica_stores_a_push_once_and_one_flushes_it_for_all() {
     let trio = Trio::new(true).await;
     trio.push(0, 1).await;
     trio.push(1, 2).await;
@@ -222,7 +222,7 @@ async fn owners_hold_a_push_once_each_and_one_of_them_packs_it_for_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_owner_that_was_away_gets_what_it_missed_from_heads_and_packs() {
+async fn a_returning_replica_is_repaired_from_heads_and_packs() {
     let mut trio = Trio::new(true).await;
     trio.push(0, 1).await;
     let left = trio.stop(2).await;
@@ -254,7 +254,7 @@ async fn an_owner_that_was_away_gets_what_it_missed_from_heads_and_packs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lone_survivor_takes_pushes_and_the_others_get_them_when_they_come_back() {
+async fn a_lone_survivor_accepts_pushes_and_repairs_the_others_when_they_return() {
     let mut trio = Trio::new(true).await;
     let left = [trio.stop(1).await, trio.stop(2).await];
     let began = Instant::now();
@@ -274,7 +274,7 @@ async fn a_lone_survivor_takes_pushes_and_the_others_get_them_when_they_come_bac
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn owners_with_stores_of_their_own_each_keep_the_packs() {
+async fn replicas_with_separate_stores_each_keep_the_packs() {
     let trio = Trio::new(false).await;
     trio.push(0, 1).await;
     trio.until("each node holds all lines", |node| in_heads(node) == STREAMS as u64).await;
@@ -297,7 +297,7 @@ async fn owners_with_stores_of_their_own_each_keep_the_packs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_query_finds_what_only_one_owner_holds_whoever_is_asked() {
+async fn a_query_on_any_node_finds_data_that_only_one_replica_has() {
     let trio = Trio::new(true).await;
     trio.push(0, 1).await;
     trio.until("each node holds all lines", |node| in_heads(node) == STREAMS as u64).await;
@@ -310,7 +310,7 @@ async fn a_query_finds_what_only_one_owner_holds_whoever_is_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn small_packs_are_merged_by_one_member_and_the_others_follow() {
+async fn one_node_compacts_small_packs_and_the_others_apply_the_result() {
     let trio = Trio::new(true).await;
     for round in 1..=2 {
         trio.push(0, round).await;
@@ -338,7 +338,7 @@ async fn small_packs_are_merged_by_one_member_and_the_others_follow() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_joiner_takes_over_its_part_of_index_and_heads_and_no_pack_moves() {
+async fn a_joining_node_takes_over_its_part_of_index_and_heads_without_moving_packs() {
     const MANY: usize = 400;
     let mut trio =
         Trio::with(true, &[("cluster.replication_factor", "1"), ("cluster.write_acks", "1")]).await;
@@ -392,7 +392,7 @@ async fn mostly_expired() -> Trio {
 
 /// Runs the compactor on these nodes three days later. Of the packs whose primary they are, only the one with the
 /// unexpired line remains.
-async fn keep_house(trio: &Trio, members: std::ops::Range<usize>) {
+async fn run_compactor(trio: &Trio, members: std::ops::Range<usize>) {
     for bed in trio.nodes.iter().flatten() {
         bed.set_clock(NOW + 3 * 86_400 * SECOND);
     }
@@ -412,18 +412,18 @@ async fn keep_house(trio: &Trio, members: std::ops::Range<usize>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pack_that_has_mostly_expired_is_written_anew_and_one_that_has_whole_is_given_up() {
-    keep_house(&mostly_expired().await, 0..3).await;
+async fn a_mostly_expired_pack_is_rewritten_and_a_fully_expired_one_is_marked_for_deletion() {
+    run_compactor(&mostly_expired().await, 0..3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_takes_over_from_a_member_that_left_carries_out_retention_for_it() {
+async fn the_successor_of_a_decommissioned_node_applies_retention_to_its_packs() {
     let mut trio = mostly_expired().await;
     let leaver = trio.bed(2).node.replication.clone().unwrap();
     leaver.hand_over(SOON, |_| {}).await.unwrap();
     drop(leaver);
     trio.stop(2).await;
-    keep_house(&trio, 0..2).await;
+    run_compactor(&trio, 0..2).await;
 }
 
 fn packs(node: &Node) -> Vec<grapevine_storage::index::PackId> {
@@ -432,7 +432,7 @@ fn packs(node: &Node) -> Vec<grapevine_storage::index::PackId> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_leaves_takes_nothing_with_it() {
+async fn decommissioning_a_node_loses_no_data() {
     let mut trio = Trio::new(true).await;
     trio.push(0, 1).await;
     trio.until("each node holds all lines", |node| in_heads(node) == STREAMS as u64).await;
@@ -459,7 +459,7 @@ async fn a_member_that_leaves_takes_nothing_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_cannot_hand_over_in_time_says_what_is_left_and_keeps_it() {
+async fn a_handoff_that_times_out_reports_and_keeps_the_remaining_data() {
     let trio = Trio::new(true).await;
     // The other nodes stop serving requests, so none can take over.
     (0..2).for_each(|n| trio.bed(n).node.cluster.as_ref().unwrap().methods().clear());
@@ -475,7 +475,7 @@ async fn a_member_that_cannot_hand_over_in_time_says_what_is_left_and_keeps_it()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_comes_to_own_more_finds_it_in_packs_that_were_known_in_part() {
+async fn a_node_that_gains_ranges_reindexes_partly_indexed_packs() {
     let mut trio = Trio::with(true, &[("cluster.replication_factor", "2")]).await;
     trio.push(0, 1).await;
     trio.until("each push is with its owners", |node| node.metrics.replica_deficit.get() == 0).await;
@@ -494,7 +494,7 @@ async fn who_comes_to_own_more_finds_it_in_packs_that_were_known_in_part() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_last_member_cannot_leave() {
+async fn the_last_node_cannot_leave() {
     let mut trio = Trio::new(true).await;
     trio.stop(1).await;
     trio.stop(2).await;
@@ -507,7 +507,7 @@ async fn the_last_member_cannot_leave() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn parts_of_a_push_that_overlap_are_held_once() {
+async fn overlapping_fragments_of_a_push_are_stored_once() {
     let trio = Trio::new(true).await;
     let node = &trio.bed(0).node;
     let part = |streams: [u8; 2]| {
@@ -526,7 +526,7 @@ async fn parts_of_a_push_that_overlap_are_held_once() {
     };
     let replication = node.replication.as_ref().unwrap();
     for streams in [[1, 2], [2, 3], [1, 3]] {
-        replication.deliverer.taker.take(&part(streams)).await.unwrap();
+        replication.write_coordinator.replica_writer.take(&part(streams)).await.unwrap();
     }
     assert_eq!(in_heads(node), 3);
 }

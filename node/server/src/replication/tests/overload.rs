@@ -12,12 +12,13 @@ use crate::replication::write::coordinator::{LAG_BYTES_MAX, LAG_UNIT};
 
 /// Uses up the first node's limit on in-flight bytes to another node.
 async fn lag_of(trio: &Trio, member: &str) -> OwnedSemaphorePermit {
-    let lag = trio.bed(0).node.replication.as_ref().unwrap().deliverer.lag_of(&member.parse().unwrap());
+    let lag =
+        trio.bed(0).node.replication.as_ref().unwrap().write_coordinator.lag_of(&member.parse().unwrap());
     lag.acquire_many_owned((LAG_BYTES_MAX / LAG_UNIT) as u32).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_owner_that_is_slow_holds_up_nobody_and_gets_what_it_missed() {
+async fn a_slow_replica_does_not_delay_pushes_and_is_repaired() {
     let trio = Trio::new(true).await;
     let lag = lag_of(&trio, "n2").await;
     // Every push is acknowledged.
@@ -28,7 +29,7 @@ async fn an_owner_that_is_slow_holds_up_nobody_and_gets_what_it_missed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pushes_that_too_few_owners_keep_up_with_are_refused_with_a_time_to_come_again() {
+async fn pushes_are_rejected_with_retry_after_when_too_few_replicas_keep_up() {
     let trio = Trio::new(true).await;
     let lags = [lag_of(&trio, "n1").await, lag_of(&trio, "n2").await];
     let push = || {

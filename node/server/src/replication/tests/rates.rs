@@ -47,7 +47,7 @@ async fn rate(trio: &Trio, member: usize) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_share_a_global_rate_and_each_has_the_whole_burst() {
+async fn nodes_share_a_global_rate_and_each_has_the_whole_burst() {
     let mut trio = trio("global").await;
     for member in 0..3 {
         assert_eq!(push(&trio, member, member as i64, KIB * KIB).await, Ok(()), "the burst is each member's");
@@ -65,7 +65,7 @@ async fn members_share_a_global_rate_and_each_has_the_whole_burst() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_local_rate_is_each_members_own() {
+async fn a_local_rate_limit_applies_to_each_node_separately() {
     let trio = trio("local").await;
     push(&trio, 2, 1, KIB * KIB).await.unwrap();
     assert_eq!(rate(&trio, 2).await, 3 * KIB * KIB);

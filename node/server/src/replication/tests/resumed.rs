@@ -42,7 +42,7 @@ fn part_bytes(data_dir: &Path) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_joiner_that_is_started_anew_fetches_only_what_it_has_not_fetched() {
+async fn a_restarted_joining_node_resumes_its_transfer() {
     // Every node is a replica of every stream, and has its own chunk store.
     let keys = [("cluster.replication_factor", "4"), ("cluster.write_acks", "1")];
     let mut trio = Trio::with(false, &keys).await;

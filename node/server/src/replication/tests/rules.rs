@@ -17,7 +17,7 @@ fn names(trio: &Trio, n: usize) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_written_or_taken_away_on_one_node_is_so_on_all() {
+async fn saving_or_deleting_a_rule_group_reaches_all_nodes() {
     let mut trio = Trio::new(true).await;
     trio.write(0, "n", "a").await;
     trio.write(1, "n", "b").await;

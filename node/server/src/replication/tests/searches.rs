@@ -6,7 +6,7 @@ use serde_json::json;
 use super::Trio;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_search_saved_or_forgotten_on_one_node_is_so_on_all() {
+async fn saving_or_deleting_a_search_reaches_all_nodes() {
     let mut trio = Trio::new(true).await;
     let names = |trio: &Trio, n: usize| -> Vec<String> {
         let known = trio.bed(n).node.searches.known();

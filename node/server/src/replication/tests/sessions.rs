@@ -38,6 +38,6 @@ async fn a_node_without_openid_connect_joins_and_does_not_fail_the_sync() {
     let replication = trio.bed(0).node.replication.as_ref().unwrap();
     let (placement, sync) = (replication.placement(), &replication.exchange);
     for peer in placement.live_peers() {
-        sync.swap(&**sync.sessions.get().unwrap(), peer).await.unwrap();
+        sync.sync_set(&**sync.sessions.get().unwrap(), peer).await.unwrap();
     }
 }

@@ -14,7 +14,7 @@ async fn follow(trio: &Trio, n: usize) -> TailSubscription {
 }
 
 /// Receives the next `count` lines.
-async fn hear(tail: &mut TailSubscription, count: usize) -> Vec<String> {
+async fn receive(tail: &mut TailSubscription, count: usize) -> Vec<String> {
     let mut heard = Vec::new();
     while heard.len() < count {
         let Some(TailEvent::Lines(lines, missed)) = tail.next().await else { panic!("a member hears lines") };
@@ -33,7 +33,7 @@ fn lines(rounds: std::ops::RangeInclusive<i64>) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_owner_missed_and_gets_later_is_no_news_to_who_follows() {
+async fn repaired_entries_are_not_sent_to_tails_again() {
     let mut trio = Trio::new(true).await;
     let mut tail = follow(&trio, 0).await;
     let left = trio.stop(2).await;
@@ -46,6 +46,6 @@ async fn what_an_owner_missed_and_gets_later_is_no_news_to_who_follows() {
     let before = 2 * STREAMS as u64;
     trio.until("who was away has all", |node| in_heads(node) + in_packs(node) >= before).await;
     trio.push(0, 3).await;
-    assert_eq!(hear(&mut later, STREAMS).await, lines(3..=3));
-    assert_eq!(hear(&mut tail, 3 * STREAMS).await, lines(1..=3));
+    assert_eq!(receive(&mut later, STREAMS).await, lines(3..=3));
+    assert_eq!(receive(&mut tail, 3 * STREAMS).await, lines(1..=3));
 }

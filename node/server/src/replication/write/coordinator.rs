@@ -35,12 +35,12 @@ use crate::replication::placement::Placement;
 use crate::replication::replicas::ReplicaState;
 
 /// How long a client waits for the write quorum. It is longer than gossip takes to detect a failure.
-const SAFE_MAX: Duration = Duration::from_secs(15);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a node that has just started or was paused waits for the nodes that it has not seen yet. If they
 /// are all down, pushes are delayed by this long.
-const COMPANY_MAX: Duration = Duration::from_secs(5);
+const PEERS_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The timeout of one replica write.
-const DELIVERY_MAX: Duration = Duration::from_secs(30);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often failed nodes are retried while a push has no quorum.
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -51,14 +51,14 @@ pub(crate) const LAG_BYTES_MAX: usize = 64 << 20;
 pub(crate) const LAG_UNIT: usize = 1024;
 
 /// A node's response to a replica write.
-struct Answered {
+struct ReplicaResponse {
     member: NodeId,
     /// The attempt that it belongs to.
     turn: u32,
     held: Result<(), WriteFailure>,
 }
 
-type Sending = BoxFuture<'static, Answered>;
+type PendingWrite = BoxFuture<'static, ReplicaResponse>;
 
 /// Why a node did not store a push.
 #[derive(Clone, Debug)]
@@ -70,7 +70,7 @@ struct WriteFailure {
 
 /// A push in progress.
 struct Delivery {
-    deliverer: Arc<WriteCoordinator>,
+    write_coordinator: Arc<WriteCoordinator>,
     push: PushId,
     tenant: Arc<str>,
     streams: BTreeSet<StreamId>,
@@ -79,7 +79,7 @@ struct Delivery {
     /// The ring by which the push was split, or `None` if the ring has changed since.
     ring: Option<RingHash>,
     turns: BTreeMap<NodeId, Turn>,
-    sending: FuturesUnordered<Sending>,
+    sending: FuturesUnordered<PendingWrite>,
     last: Option<WriteFailure>,
 }
 
@@ -107,7 +107,7 @@ pub(crate) struct WriteCoordinator {
     pub(crate) env: Env,
     pub(crate) owners: Arc<ReplicaState>,
     /// Writes this node's own part.
-    pub(crate) taker: Arc<ReplicaWriter>,
+    pub(crate) replica_writer: Arc<ReplicaWriter>,
     pub(crate) metrics: Arc<Metrics>,
     /// The origin in the IDs of this process's pushes.
     pub(crate) origin: u64,
@@ -137,7 +137,7 @@ impl WriteCoordinator {
         let exec = &self.env.exec;
         let (whole, batch) = exec.run(Lane::Decode, move || (batch.to_wal(), batch)).await;
         let mut delivery = Delivery {
-            deliverer: self.clone(),
+            write_coordinator: self.clone(),
             push,
             tenant,
             streams,
@@ -181,7 +181,7 @@ impl WriteCoordinator {
     /// acknowledge a push alone, and live tails on other nodes would miss it.
     fn members(&self) -> usize {
         let cluster = &self.owners.cluster;
-        let is_settled = cluster.awake_for() >= COMPANY_MAX && !cluster.is_stranger();
+        let is_settled = cluster.awake_for() >= PEERS_WAIT_MAX && !cluster.is_stranger();
         if is_settled { 1 } else { cluster.size() }
     }
 }
@@ -197,7 +197,7 @@ impl Delivery {
         if sends.is_empty() {
             return;
         }
-        let me = self.deliverer.owners.cluster.me().clone();
+        let me = self.write_coordinator.owners.cluster.me().clone();
         let mut beginners = BTreeSet::new();
         for member in sends.keys() {
             let turn = self.turns.entry(member.clone()).or_default();
@@ -215,8 +215,8 @@ impl Delivery {
             whole_by: self.ring.map(|ring| ring.0),
             beginners,
         };
-        let cache = self.deliverer.taker.cache.clone();
-        let exec = self.deliverer.env.exec.clone();
+        let cache = self.write_coordinator.replica_writer.cache.clone();
+        let exec = self.write_coordinator.env.exec.clone();
         let encoded = exec.run(Lane::Decode, move || encoding.parts(&me, sends, batch, &cache)).await;
         let Encoded { own, theirs } = match encoded {
             Ok(encoded) => encoded,
@@ -236,16 +236,16 @@ impl Delivery {
 
     /// Writes this node's part. `ring` is the ring under which these are all of its streams.
     fn send_here(&mut self, batch: PushBatch, ring: Option<RingHash>) {
-        let me = self.deliverer.owners.cluster.me().clone();
+        let me = self.write_coordinator.owners.cluster.me().clone();
         let (tenant, push) = (self.tenant.clone(), self.push);
-        let taker = self.deliverer.taker.clone();
+        let replica_writer = self.write_coordinator.replica_writer.clone();
         let turn = self.turn(&me);
         let sending = async move {
             let brought = IncomingPush { tenant, push, whole_by: ring.map(|ring| ring.0), is_news: true };
-            let held = taker.hold(brought, batch).await;
+            let held = replica_writer.hold(brought, batch).await;
             let held =
                 held.map_err(|error| WriteFailure { full: is_full(&error), reason: error.to_string() });
-            Answered { member: me, turn, held }
+            ReplicaResponse { member: me, turn, held }
         };
         self.sending.push(sending.boxed());
     }
@@ -256,23 +256,23 @@ impl Delivery {
 
     fn send(&mut self, member: NodeId, body: Bytes) {
         let turn = self.turn(&member);
-        let lag = self.deliverer.lag_of(&member);
+        let lag = self.write_coordinator.lag_of(&member);
         let units = u32::try_from(body.len().div_ceil(LAG_UNIT)).unwrap_or(u32::MAX);
         let Ok(room) = lag.try_acquire_many_owned(units) else {
-            self.deliverer.metrics.replica_lags.inc();
+            self.write_coordinator.metrics.replica_lags.inc();
             let reason = format!("node `{member}` is slow and has too much data in flight");
             let held = Err(WriteFailure { full: true, reason });
-            self.sending.push(std::future::ready(Answered { member, turn, held }).boxed());
+            self.sending.push(std::future::ready(ReplicaResponse { member, turn, held }).boxed());
             return;
         };
-        let owners = self.deliverer.owners.clone();
+        let owners = self.write_coordinator.owners.clone();
         let address = owners.placement().view().peer(&member).map(|peer| peer.address);
         let sending = async move {
             let Some(address) = address else {
                 let reason = format!("node `{member}` is no longer in the cluster");
-                return Answered { member, turn, held: Err(WriteFailure { full: false, reason }) };
+                return ReplicaResponse { member, turn, held: Err(WriteFailure { full: false, reason }) };
             };
-            let deadline = Instant::now() + DELIVERY_MAX;
+            let deadline = Instant::now() + DELIVERY_TIMEOUT;
             let cluster = &owners.cluster;
             let call = cluster.peers().call(address, REPLICATE, body, deadline);
             let held = match cluster.pulse().while_alive(address, call).await {
@@ -282,7 +282,7 @@ impl Delivery {
                 Err(reason) => Err(WriteFailure { full: false, reason }),
             };
             drop(room);
-            Answered { member, turn, held }
+            ReplicaResponse { member, turn, held }
         };
         self.sending.push(sending.boxed());
     }
@@ -290,7 +290,7 @@ impl Delivery {
     /// Runs until every node has responded. `done` receives the outcome as soon as the quorum is decided.
     async fn run(mut self, done: oneshot::Sender<Result<(), PushError>>) {
         let mut done = Some(done);
-        let give_up = Instant::now() + SAFE_MAX;
+        let give_up = Instant::now() + QUORUM_TIMEOUT;
         let mut retry = interval(RETRY);
         retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
         retry.reset();
@@ -298,8 +298,8 @@ impl Delivery {
             if self.quorum.is_safe()
                 && let Some(done) = done.take()
             {
-                if self.quorum.shortest().0 == 1 && self.deliverer.owners.cluster.write_acks() > 1 {
-                    self.deliverer.taker.ingester.mark_sole_copy().await;
+                if self.quorum.shortest().0 == 1 && self.write_coordinator.owners.cluster.write_acks() > 1 {
+                    self.write_coordinator.replica_writer.ingester.mark_sole_copy().await;
                 }
                 let _ = done.send(Ok(())); // A client that has gone need not be told.
             }
@@ -307,8 +307,8 @@ impl Delivery {
                 return;
             }
             tokio::select! {
-                Some(answered) = self.sending.next() => self.on_answer(answered).await,
-                _ = retry.tick(), if done.is_some() => self.again().await,
+                Some(answered) = self.sending.next() => self.on_response(answered).await,
+                _ = retry.tick(), if done.is_some() => self.retry_failed().await,
                 () = sleep_until(give_up), if done.is_some() => {
                     let _ = done.take().map(|done| done.send(Err(self.refusal())));
                 }
@@ -316,7 +316,7 @@ impl Delivery {
         }
     }
 
-    async fn on_answer(&mut self, Answered { member, turn, held }: Answered) {
+    async fn on_response(&mut self, ReplicaResponse { member, turn, held }: ReplicaResponse) {
         let known = self.turns.entry(member.clone()).or_default();
         if known.number != turn {
             return;
@@ -327,13 +327,13 @@ impl Delivery {
                 if known.open == 0 {
                     self.quorum.on_held(&member);
                     if let Some(ring) = self.ring {
-                        self.deliverer.owners.on_held(ring, &member, self.push);
+                        self.write_coordinator.owners.on_held(ring, &member, self.push);
                     }
                 }
             }
             Err(why) => {
                 *known = known.next();
-                self.deliverer.metrics.replica_failures.inc();
+                self.write_coordinator.metrics.replica_failures.inc();
                 tracing::debug!(%member, push = ?self.push, reason = why.reason, "a node did not accept a push");
                 self.quorum.on_failed(&member);
                 self.last = Some(why);
@@ -344,13 +344,13 @@ impl Delivery {
 
     /// Retries failed nodes, adds a fallback for nodes with an overdue probe, and applies the current
     /// membership.
-    async fn again(&mut self) {
-        let placement = self.deliverer.owners.placement();
+    async fn retry_failed(&mut self) {
+        let placement = self.write_coordinator.owners.placement();
         self.ring = self.ring.filter(|ring| *ring == placement.ring().hash());
         self.quorum.on_candidates(candidates(&placement));
-        self.quorum.on_members(self.deliverer.members());
+        self.quorum.on_members(self.write_coordinator.members());
         self.quorum.retry();
-        let pulse = self.deliverer.owners.cluster.pulse();
+        let pulse = self.write_coordinator.owners.cluster.pulse();
         for (member, _) in self.turns.iter().filter(|(_, turn)| turn.open > 0) {
             if placement.view().peer(member).is_some_and(|peer| pulse.is_doubtful(peer.address)) {
                 self.quorum.on_doubtful(member);

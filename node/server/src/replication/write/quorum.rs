@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn each_member_gets_the_streams_it_is_to_hold_and_two_make_a_push_safe() {
+    fn each_replica_gets_its_streams_and_two_acks_make_a_quorum() {
         let mut quorum = quorum("abcd", "bcda");
         assert_eq!(text(&quorum.poll_sends()), "a1 b12 c12 d2 ");
         assert_eq!(text(&quorum.poll_sends()), "");
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_candidate_takes_the_place_of_one_that_failed() {
+    fn the_next_candidate_replaces_a_failed_replica() {
         let mut quorum = quorum("abcd", "abcd");
         quorum.poll_sends();
         quorum.on_failed(&id("b"));
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn one_copy_is_not_enough_while_others_are_thought_to_live() {
+    fn one_copy_is_not_a_quorum_while_other_replicas_are_considered_alive() {
         let mut quorum = quorum("abc", "abc");
         quorum.poll_sends();
         quorum.on_held(&id("a"));
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn one_copy_is_not_enough_as_long_as_others_may_only_not_have_been_heard() {
+    fn one_copy_is_not_a_quorum_while_other_nodes_are_still_expected() {
         let mut quorum = quorum("a", "a");
         quorum.on_members(3);
         quorum.poll_sends();
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_strict_quorum_is_not_lowered_when_the_other_members_turn_out_to_be_gone() {
+    fn a_strict_quorum_is_not_lowered_when_the_other_nodes_turn_out_to_be_gone() {
         let mut quorum = quorum("abc", "abc");
         quorum.make_strict();
         assert_eq!(quorum.too_few_candidates(), None);
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_push_that_nobody_took_is_never_safe() {
+    fn a_push_that_no_node_stored_never_reaches_quorum() {
         let mut quorum = quorum("", "");
         assert_eq!(text(&quorum.poll_sends()), "");
         assert!(!quorum.is_safe());

@@ -20,14 +20,14 @@ use grapevine_storage::stream::StreamId;
 
 use super::keyed_lock::KeyedLock;
 use crate::replication::anti_entropy::confirmed::run_of;
-use crate::replication::anti_entropy::fate;
+use crate::replication::anti_entropy::fragment_status;
 use crate::replication::clean_stop::promise::Promises;
 use crate::replication::message::{ReplicaStatus, Replicate};
 use crate::replication::replicas::ReplicaState;
 
 /// The maximum number of runs of written pushes to remember. Beyond it all are forgotten, and some are
 /// fetched again, which is harmless.
-const TAKEN_RUNS_MAX: usize = 65_536;
+const WRITTEN_RUNS_MAX: usize = 65_536;
 
 /// The metadata of an incoming push.
 pub(crate) struct IncomingPush {
@@ -73,15 +73,15 @@ pub(crate) struct ReplicaWriter {
 impl ReplicaWriter {
     /// The streams of a push that are not stored here yet. The lookup is skipped for a push that was never
     /// seen.
-    fn lacking(&self, tenant: &Arc<str>, push: PushId, batch: &PushBatch) -> BTreeSet<StreamId> {
+    fn missing_streams(&self, tenant: &Arc<str>, push: PushId, batch: &PushBatch) -> BTreeSet<StreamId> {
         let is_new = !lock(&self.taken).contains(push);
         let is_missing = |id, day| {
             let key = HeadKey { tenant: tenant.clone(), day, id };
-            fate(&self.ingester, &key, push) == ReplicaStatus::Missing
+            fragment_status(&self.ingester, &key, push) == ReplicaStatus::Missing
         };
         let lacks = |stream: &PushStream| batch.day_runs(stream).any(|run| is_missing(stream.id(), run.day));
-        let lacking = batch.streams().iter().filter(|stream| is_new || lacks(stream));
-        lacking.map(PushStream::id).collect()
+        let missing_streams = batch.streams().iter().filter(|stream| is_new || lacks(stream));
+        missing_streams.map(PushStream::id).collect()
     }
 
     /// Decodes and writes a replicated push.
@@ -111,13 +111,13 @@ impl ReplicaWriter {
     pub(crate) async fn hold(&self, brought: IncomingPush, batch: PushBatch) -> Result<(), AppendError> {
         let IncomingPush { tenant, push, whole_by, is_news } = brought;
         if batch.is_empty() {
-            self.on_taken(push, whole_by, is_news);
+            self.on_written(push, whole_by, is_news);
             return Ok(());
         }
         let _turn = self.taking.begin(push).await;
-        let lacking = self.lacking(&tenant, push, &batch);
+        let missing_streams = self.missing_streams(&tenant, push, &batch);
         let ingester = &self.ingester;
-        let held = if batch.streams().iter().all(|stream| lacking.contains(&stream.id())) {
+        let held = if batch.streams().iter().all(|stream| missing_streams.contains(&stream.id())) {
             match is_news {
                 true => ingester.push(tenant, Some(push), batch).await,
                 false => ingester.repair(tenant, push, batch).await,
@@ -125,8 +125,8 @@ impl ReplicaWriter {
         } else {
             let (owner, cache) = (tenant.clone(), self.cache.clone());
             let cut = move || {
-                let rest = (!lacking.is_empty()).then(|| {
-                    let payload = batch.encode_streams(|id| lacking.contains(&id));
+                let rest = (!missing_streams.is_empty()).then(|| {
+                    let payload = batch.encode_streams(|id| missing_streams.contains(&id));
                     PushBatch::from_wal(&owner, payload.to_vec().into(), &cache)
                 });
                 (rest.transpose(), batch)
@@ -143,11 +143,11 @@ impl ReplicaWriter {
             }
             held
         };
-        held.inspect(|()| self.on_taken(push, whole_by, is_news))
+        held.inspect(|()| self.on_written(push, whole_by, is_news))
     }
 
     /// Records a written push. `whole_by` is the ring under which it had all of this node's streams.
-    fn on_taken(&self, push: PushId, whole_by: Option<u64>, is_news: bool) {
+    fn on_written(&self, push: PushId, whole_by: Option<u64>, is_news: bool) {
         if let Some(ring) = whole_by {
             let me = self.owners.cluster.me();
             self.owners.placement();
@@ -155,7 +155,7 @@ impl ReplicaWriter {
         }
         for pushes in std::iter::once(&self.taken).chain(is_news.then_some(&self.delivered)) {
             let mut pushes = lock(pushes);
-            if pushes.run_count() > TAKEN_RUNS_MAX {
+            if pushes.run_count() > WRITTEN_RUNS_MAX {
                 *pushes = PushSet::default();
             }
             pushes.insert(push);

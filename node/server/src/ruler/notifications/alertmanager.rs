@@ -24,7 +24,7 @@ use crate::ruler::Ruler;
 
 /// How long an alert fires in Alertmanager if it was already resolved when it could be sent, and how long a test alert does,
 /// ns. It is longer than Alertmanager's default `group_wait`.
-const BRIEFLY: i64 = 60 * SECOND;
+const BRIEF_FIRING_DURATION: i64 = 60 * SECOND;
 const PATH: &str = "/api/v2/alerts";
 
 /// The name of an Alertmanager in logs and problems. It has no credentials or query.
@@ -34,7 +34,7 @@ pub(crate) fn name_of(url: &Url) -> String {
 
 impl Ruler {
     /// Sends each Alertmanager the groups that this node evaluates.
-    pub(crate) fn tell_alertmanagers(self: &Arc<Self>, tasks: &mut JoinSet<()>) {
+    pub(crate) fn notify_alertmanagers(self: &Arc<Self>, tasks: &mut JoinSet<()>) {
         // The configuration has been validated.
         let urls = self.parts.config.alertmanagers().unwrap_or_default();
         let (wall, now, groups) = (self.parts.env.clock.now(), Instant::now(), self.parts.rules.known());
@@ -54,7 +54,7 @@ impl Ruler {
                         own.entry(name).or_default();
                     }
                 }
-                own.retain(|name, _| self.is_mine(name));
+                own.retain(|name, _| self.is_responsible_for(name));
                 for name in own.keys() {
                     received.entry((url.clone(), (*name).clone())).or_default();
                 }
@@ -136,7 +136,7 @@ impl Ruler {
         let group = groups.get(&batch.name).and_then(|kept| kept.group.as_ref());
         let lifetime = group.map_or(0, |group| self.interval(group)).max(nanos(RESEND)).saturating_mul(4);
         let mut all = Vec::new();
-        for (alerts, lifetime) in [(&batch.current, lifetime), (&batch.missed, BRIEFLY)] {
+        for (alerts, lifetime) in [(&batch.current, lifetime), (&batch.missed, BRIEF_FIRING_DURATION)] {
             let exported: Vec<Alert> =
                 alerts.iter().map(|alert| self.exported(alert, &batch.name.tenant)).collect();
             let valid_until = now.saturating_add(lifetime);
@@ -166,7 +166,8 @@ impl Ruler {
             if wanted.is_some_and(|wanted| wanted != name) {
                 continue;
             }
-            let body = for_alertmanager(alerts.iter(), external_url, now.saturating_add(BRIEFLY));
+            let body =
+                for_alertmanager(alerts.iter(), external_url, now.saturating_add(BRIEF_FIRING_DURATION));
             let sent = self.post_alerts(&url, tenant, body).await;
             self.record_attempt(&name, Attempt::test(now), &sent);
             results.push((name, sent.map_err(|failure| failure.error)));

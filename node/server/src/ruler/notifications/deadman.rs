@@ -26,7 +26,7 @@ impl Ruler {
         let Some(deadman) = &receivers.deadman else { return };
         let (mut state, now) = (lock(&self.deadman), Instant::now());
         let is_due = state.called_at.is_none_or(|at| now - at >= deadman.every.0);
-        if !self.is_evaluating(&mut state, now) || !is_due || !self.is_mine(&"deadman") {
+        if !self.is_evaluating(&mut state, now) || !is_due || !self.is_responsible_for(&"deadman") {
             return;
         }
         state.called_at = Some(now);

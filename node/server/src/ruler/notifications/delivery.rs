@@ -49,8 +49,8 @@ impl Ruler {
 
     async fn may_continue(&self, tenant: &str, is_overdue: bool) -> bool {
         let asked_at = self.parts.env.clock.now();
-        let has_lease = self.ask_others().await && self.has_lease(tenant, asked_at);
-        (has_lease || is_overdue) && self.is_teller(tenant)
+        let has_lease = self.sync_with_peers().await && self.has_lease(tenant, asked_at);
+        (has_lease || is_overdue) && self.is_notifier(tenant)
     }
 
     /// Returns whether a notification has left the queue.
@@ -126,7 +126,7 @@ impl Ruler {
     pub(crate) fn own_queues<'f>(&self, facts: &'f Facts) -> impl Iterator<Item = (QueueId<'f>, Queue<'f>)> {
         facts
             .queues()
-            .filter(|(id, queue)| queue.notifications().next().is_some() && self.is_teller(id.tenant))
+            .filter(|(id, queue)| queue.notifications().next().is_some() && self.is_notifier(id.tenant))
     }
 
     /// Applies changes to the queues. They are computed under a lock, so that no other change gets lost.

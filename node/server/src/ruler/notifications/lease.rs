@@ -22,8 +22,8 @@ fn key(tenant: &str) -> Key {
 
 impl Ruler {
     /// Whether this node notifies a tenant's receivers, according to its view of the ring.
-    pub(crate) fn is_teller(&self, tenant: &str) -> bool {
-        self.is_mine(&("tell", tenant))
+    pub(crate) fn is_notifier(&self, tenant: &str) -> bool {
+        self.is_responsible_for(&("tell", tenant))
     }
 
     /// The facts that claim the leases which this node should hold and does not.
@@ -33,8 +33,9 @@ impl Ruler {
         }
         let (groups, at) = (self.parts.rules.known(), self.parts.env.clock.now());
         let tenants: BTreeSet<&str> = groups.keys().map(|name| name.tenant.as_str()).collect();
-        let wanted =
-            tenants.into_iter().filter(|tenant| self.claimed_at(tenant).is_none() && self.is_teller(tenant));
+        let wanted = tenants
+            .into_iter()
+            .filter(|tenant| self.claimed_at(tenant).is_none() && self.is_notifier(tenant));
         wanted.map(|tenant| (key(tenant), What::Told(Told { at, ..Told::default() }))).collect()
     }
 

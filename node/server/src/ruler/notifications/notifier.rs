@@ -19,41 +19,45 @@ use tokio::time::{Instant, sleep};
 use super::destination::Destination;
 use crate::metadata::rules::kept::{Groups, Name};
 use crate::ruler::identity::with_states;
-use crate::ruler::{HELD_MAX, Ruler, TICK};
+use crate::ruler::{PEERS_WAIT_MAX, Ruler, TICK};
 
 /// How long the loop waits for further changes after an alert has changed.
-const GATHER: Duration = Duration::from_millis(200);
+const BATCH_DELAY: Duration = Duration::from_millis(200);
 
 /// The queues that are not empty, by destination and tenant.
 type Queues<'f> = BTreeMap<(&'f str, &'f str), Vec<(QueueId<'f>, Queue<'f>)>>;
 
 impl Ruler {
-    pub(crate) async fn keep_telling(self: Arc<Self>) {
+    pub(crate) async fn run_notifier(self: Arc<Self>) {
         // Deliveries end when this future is dropped.
         let (mut tasks, mut last, mut held_since) = (JoinSet::new(), 0, None);
         loop {
-            self.ask_after_sleep(&mut last).await;
+            self.sync_after_suspend(&mut last).await;
             while tasks.try_join_next().is_some() {}
             let (ruler, claims) = (self.clone(), self.claims());
             if !claims.is_empty() {
                 tasks.spawn(async move { ruler.note(claims).await });
             }
-            let is_overdue = held_since.is_some_and(|since: Instant| since.elapsed() >= HELD_MAX);
-            let is_held = self.tell_receivers(&mut tasks, is_overdue).await;
+            let is_overdue = held_since.is_some_and(|since: Instant| since.elapsed() >= PEERS_WAIT_MAX);
+            let is_held = self.notify_receivers(&mut tasks, is_overdue).await;
             held_since = is_held.then(|| held_since.unwrap_or_else(Instant::now));
-            self.tell_alertmanagers(&mut tasks);
+            self.notify_alertmanagers(&mut tasks);
             self.call_deadman(&mut tasks);
             self.report_delivery_problems();
             tokio::select! {
                 () = sleep(TICK) => {}
-                () = self.parts.alerts.changed() => sleep(GATHER).await,
+                () = self.parts.alerts.changed() => sleep(BATCH_DELAY).await,
             }
         }
     }
 
     /// Queues what is due and starts deliveries. Returns whether something waits for the lease, which is not needed if it
     /// `is_overdue`.
-    pub(crate) async fn tell_receivers(self: &Arc<Self>, tasks: &mut JoinSet<()>, is_overdue: bool) -> bool {
+    pub(crate) async fn notify_receivers(
+        self: &Arc<Self>,
+        tasks: &mut JoinSet<()>,
+        is_overdue: bool,
+    ) -> bool {
         let (receivers, asked_at) = (self.receivers(), self.parts.env.clock.now());
         let destinations = receivers.destinations();
         lock(&self.jumps).observe(asked_at, Instant::now());
@@ -67,11 +71,11 @@ impl Ruler {
             return false;
         }
         // Another node may have sent the notifications already.
-        let is_heard = self.ask_others().await;
+        let is_heard = self.sync_with_peers().await;
         let mut is_held = false;
         let mut may_act = |tenant: &str| {
             let may_act =
-                (is_overdue || is_heard && self.has_lease(tenant, asked_at)) && self.is_teller(tenant);
+                (is_overdue || is_heard && self.has_lease(tenant, asked_at)) && self.is_notifier(tenant);
             is_held |= !may_act;
             may_act
         };
@@ -109,7 +113,7 @@ impl Ruler {
             queues.entry((id.destination, id.tenant)).or_default().push((id, queue));
         }
         let mut changes = Vec::new();
-        for (tenant, alerts) in tenants.into_iter().filter(|(tenant, _)| self.is_teller(tenant)) {
+        for (tenant, alerts) in tenants.into_iter().filter(|(tenant, _)| self.is_notifier(tenant)) {
             for destination in destinations.iter().filter(|destination| destination.wants(tenant)) {
                 let queues = queues.get(&(destination.name.as_str(), tenant)).map_or(&[][..], Vec::as_slice);
                 changes.extend(self.plan_for((destination, tenant), &alerts, queues, facts, now));

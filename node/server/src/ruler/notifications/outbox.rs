@@ -21,7 +21,7 @@ use super::redact::redact;
 use super::smtp;
 
 /// The timeout for an HTTP request, and for connecting to a mail server.
-const PATIENCE: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long one SMTP transaction may take.
 const MAIL_TIMEOUT: Duration = Duration::from_secs(30);
 const USER_AGENT: &str = concat!("grapevine/", env!("CARGO_PKG_VERSION"));
@@ -156,7 +156,7 @@ impl SystemOutbox {
         // Do not follow redirects: the request must reach only the configured URL.
         let redirect = reqwest::redirect::Policy::none();
         let http = grapevine_agent::send::push::client_builder().user_agent(USER_AGENT);
-        let http = http.timeout(PATIENCE).redirect(redirect).build();
+        let http = http.timeout(REQUEST_TIMEOUT).redirect(redirect).build();
         let http = http.map_err(|error| SendError::later(format!("set up HTTP: {error}")))?;
         Ok(self.http.get_or_init(|| http))
     }
@@ -207,7 +207,7 @@ impl Outbox for SystemOutbox {
             Some(username) => Some(Credentials::new(username.clone(), secret(&server.password_file)?)),
         };
         let sending =
-            smtp::send((&server.host, server.port, tls), credentials, &envelope, &message, PATIENCE);
+            smtp::send((&server.host, server.port, tls), credentials, &envelope, &message, REQUEST_TIMEOUT);
         let timed_out =
             |_| SendError::later(format!("the mail server did not respond within {MAIL_TIMEOUT:?}"));
         let accepted = timeout(MAIL_TIMEOUT, sending).await.map_err(timed_out)?.map_err(|error| {

@@ -137,10 +137,10 @@ pub struct Deadman {
 #[serde(default)]
 struct Written {
     #[serde(flatten)]
-    rhythm: RhythmWritten,
-    mail: Option<MailWritten>,
-    deadman: Option<DeadmanWritten>,
-    receivers: BTreeMap<String, ReceiverWritten>,
+    rhythm: RawGrouping,
+    mail: Option<RawMail>,
+    deadman: Option<RawDeadman>,
+    receivers: BTreeMap<String, RawReceiver>,
     /// Unknown settings, which are rejected.
     #[serde(flatten)]
     unknown: BTreeMap<String, toml::Value>,
@@ -148,14 +148,14 @@ struct Written {
 
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
-struct RhythmWritten {
+struct RawGrouping {
     group_by: Option<Vec<String>>,
     group_wait: Option<Period>,
     group_interval: Option<Period>,
     repeat_interval: Option<Period>,
 }
 
-impl RhythmWritten {
+impl RawGrouping {
     fn over(self, base: &Rhythm) -> Rhythm {
         let or = |period: Option<Period>, base: i64| period.map_or(base, Period::nanos);
         Rhythm {
@@ -169,7 +169,7 @@ impl RhythmWritten {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct MailWritten {
+struct RawMail {
     server: String,
     from: String,
     tls: Option<MailTls>,
@@ -182,7 +182,7 @@ struct MailWritten {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct DeadmanWritten {
+struct RawDeadman {
     url: Option<Secret>,
     url_file: Option<PathBuf>,
     every: Option<Period>,
@@ -190,7 +190,7 @@ struct DeadmanWritten {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct ReceiverWritten {
+struct RawReceiver {
     mail: Vec<String>,
     webhook: Option<Secret>,
     webhook_file: Option<PathBuf>,
@@ -204,7 +204,7 @@ struct ReceiverWritten {
     tenants: Vec<String>,
     firing_only: bool,
     #[serde(flatten)]
-    rhythm: RhythmWritten,
+    rhythm: RawGrouping,
     /// Unknown settings, which are rejected.
     #[serde(flatten)]
     unknown: BTreeMap<String, toml::Value>,
@@ -247,11 +247,11 @@ impl Receivers {
             let at = error.span().map_or(0, |span| text[..span.start].matches('\n').count() + 1);
             anyhow::anyhow!("line {at}: {}", error.message())
         })?;
-        known(&written.unknown)?;
+        reject_unknown_keys(&written.unknown)?;
         ensure!(written.receivers.len() <= RECEIVERS_MAX, "there are more than {RECEIVERS_MAX} receivers");
         let rhythm = written.rhythm.over(&Rhythm::default());
         let mail = written.mail.map(|mail| mail_server(mail, dir)).transpose().context("[mail]")?;
-        let receiver = |(name, written): (String, ReceiverWritten)| {
+        let receiver = |(name, written): (String, RawReceiver)| {
             let receiver = receiver(written, &rhythm, mail.as_ref(), dir);
             receiver.map(|receiver| (name.clone(), receiver)).with_context(|| format!("[receivers.{name}]"))
         };
@@ -267,7 +267,7 @@ impl Receivers {
     }
 }
 
-fn known(unknown: &BTreeMap<String, toml::Value>) -> Result<()> {
+fn reject_unknown_keys(unknown: &BTreeMap<String, toml::Value>) -> Result<()> {
     match unknown.keys().next() {
         Some(name) => bail!("unknown key `{name}`"),
         None => Ok(()),
@@ -275,18 +275,18 @@ fn known(unknown: &BTreeMap<String, toml::Value>) -> Result<()> {
 }
 
 fn receiver(
-    written: ReceiverWritten,
+    written: RawReceiver,
     rhythm: &Rhythm,
     mail: Option<&MailServer>,
     dir: &Path,
 ) -> Result<Receiver> {
-    known(&written.unknown)?;
+    reject_unknown_keys(&written.unknown)?;
     let webhook = address(written.webhook, written.webhook_file, dir)?;
     let way = match (webhook, &written.mail[..]) {
         (Some(url), []) => {
             let body = written.body.as_deref().map(Body::new).transpose()?;
             let content_type = written.content_type.unwrap_or_else(|| "application/json".into());
-            let authorization_file = found(&written.authorization_file, dir);
+            let authorization_file = resolve_path(&written.authorization_file, dir);
             Way::Webhook(Webhook {
                 url,
                 form: written.form.unwrap_or_default(),
@@ -316,14 +316,14 @@ fn address(written: Option<Secret>, file: Option<PathBuf>, dir: &Path) -> Result
     let address = match (written, file) {
         (Some(_), Some(_)) => bail!("set either the URL or the file that contains it, not both"),
         (Some(url), None) => Address::Written(url),
-        (None, Some(file)) => Address::File(found(&file, dir)),
+        (None, Some(file)) => Address::File(resolve_path(&file, dir)),
         (None, None) => return Ok(None),
     };
     address.read()?;
     Ok(Some(address))
 }
 
-fn mail_server(written: MailWritten, dir: &Path) -> Result<MailServer> {
+fn mail_server(written: RawMail, dir: &Path) -> Result<MailServer> {
     let (host, port) = match written.server.rsplit_once(':') {
         Some((host, port)) => (host, Some(port.parse().with_context(|| format!("invalid port `{port}`"))?)),
         None => (written.server.as_str(), None),
@@ -344,15 +344,15 @@ fn mail_server(written: MailWritten, dir: &Path) -> Result<MailServer> {
         host: host.trim_matches(['[', ']']).to_owned(),
         port: port.unwrap_or(usual),
         tls,
-        ca_cert: found(&written.ca_cert, dir),
+        ca_cert: resolve_path(&written.ca_cert, dir),
         from: written.from.parse().with_context(|| format!("invalid mail address `{}`", written.from))?,
         username: written.username,
-        password_file: found(&written.password_file, dir),
+        password_file: resolve_path(&written.password_file, dir),
     })
 }
 
 /// Resolves a relative path in the credentials directory if the file exists there, and otherwise in `dir`.
-fn found(path: &Path, dir: &Path) -> PathBuf {
+fn resolve_path(path: &Path, dir: &Path) -> PathBuf {
     if path.as_os_str().is_empty() || path.is_absolute() {
         return path.to_owned();
     }
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_named_without_its_secrets() {
+    fn invalid_receivers_are_reported_without_their_secrets() {
         for (text, expected) in [
             ("[receivers.a]\nwebhook = 'hush'", "[receivers.a]: invalid URL in the receivers file"),
             ("[receivers.a]\nwebhook = 'http://a/hush'\nfrom = 1", "unknown key `from`"),

@@ -41,14 +41,14 @@ pub(crate) struct DeadmanState {
 
 /// The destinations that are busy or have failed, by name.
 #[derive(Debug, Default)]
-pub(crate) struct Sending {
+pub(crate) struct DestinationStates {
     busy: BTreeSet<String>,
     pub(crate) outages: BTreeMap<String, Outage>,
     /// How many notifications were dropped, and when the last one was.
     pub(crate) dropped: BTreeMap<String, (u64, Instant)>,
 }
 
-impl Sending {
+impl DestinationStates {
     /// Whether a destination may be called now.
     pub(crate) fn is_ready(&self, destination: &str, now: Instant) -> bool {
         !self.busy.contains(destination)
@@ -119,7 +119,7 @@ mod tests {
 
     use tokio::time::Instant;
 
-    use super::Sending;
+    use super::DestinationStates;
     use crate::ruler::notifications::outbox::{Failure, SendError};
 
     fn failure(status: u16) -> Failure {
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn retry_after_pauses_the_whole_destination_and_no_other() {
-        let (mut sending, now) = (Sending::default(), Instant::now());
+        let (mut sending, now) = (DestinationStates::default(), Instant::now());
         let minute = Duration::from_secs(60);
         sending.on_failure("a", &Failure { retry_after: Some(2 * minute), ..failure(429) }, now);
         assert_eq!([minute, 2 * minute].map(|later| sending.is_ready("a", now + later)), [false, true]);
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn only_a_notification_that_is_rejected_while_others_are_accepted_is_dropped() {
-        let (mut sending, now, queued) = (Sending::default(), Instant::now(), [true, true, false]);
+        let (mut sending, now, queued) = (DestinationStates::default(), Instant::now(), [true, true, false]);
         for _ in 0..100 {
             assert_eq!(sending.choose("a", &queued), 0, "an outage keeps the order");
             assert!(!sending.on_failure("a", &failure(503), now));

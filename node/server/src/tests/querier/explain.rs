@@ -94,7 +94,7 @@ async fn check_instant(bed: &Testbed, query: &str, at: i64, expected: &[&str]) {
 }
 
 #[tokio::test]
-async fn lines_are_counted_on_each_level_they_are_skipped_on() {
+async fn explain_counts_skipped_data_at_each_level() {
     let range = (YESTERDAY + 500 * SECOND, NOW - 2000 * SECOND);
     check_range(
         &bed().await,
@@ -117,7 +117,7 @@ async fn lines_are_counted_on_each_level_they_are_skipped_on() {
 }
 
 #[tokio::test]
-async fn counts_by_timestamp_read_no_text_and_say_how_many_lines_count() {
+async fn counts_by_timestamp_read_no_text_and_report_the_matched_lines() {
     let bed = bed().await;
     let youngest = [
         "filters pushed down to the block scan: none",
@@ -142,7 +142,7 @@ async fn counts_by_timestamp_read_no_text_and_say_how_many_lines_count() {
 }
 
 #[tokio::test]
-async fn lines_pass_once_all_stages_have_let_them_through() {
+async fn lines_count_as_matched_only_after_all_stages() {
     let bed = bed().await;
     let (text, end) = ("blocks read: 2 (40000 bytes of text)", TODAY + 209 * SECOND);
     let cached = "blocks read: 2 (0 bytes of text, 0 bytes compressed)";
@@ -156,7 +156,7 @@ async fn lines_pass_once_all_stages_have_let_them_through() {
 }
 
 #[tokio::test]
-async fn what_came_twice_is_read_twice_and_dropped_once() {
+async fn a_duplicate_line_is_scanned_twice_and_dropped_once() {
     let bed = Testbed::new(NOW, &[]).await;
     for numbers in [0..LINES, 10..10 + LINES] {
         push_lines(&bed, "z", TODAY, numbers, "walrus").await;
@@ -175,7 +175,7 @@ async fn what_came_twice_is_read_twice_and_dropped_once() {
 }
 
 #[tokio::test]
-async fn blocks_that_a_full_answer_leaves_closed_are_not_counted() {
+async fn blocks_left_unread_after_the_limit_is_reached_are_not_counted() {
     let bed = Testbed::new(NOW, &[]).await;
     // Each block overlaps the previous one in time, so they are merged.
     for from in [0, 15, 30] {
@@ -193,7 +193,7 @@ async fn blocks_that_a_full_answer_leaves_closed_are_not_counted() {
 }
 
 #[tokio::test]
-async fn of_several_tenants_only_those_that_a_matcher_chooses_are_counted() {
+async fn only_tenants_that_a_matcher_selects_are_counted() {
     let flags = [("tenancy", "header"), ("limits.discover_log_levels", "false")];
     let bed = Testbed::new(NOW, &flags).await;
     for (tenant, blocks) in [("a", 1), ("b", 2)] {

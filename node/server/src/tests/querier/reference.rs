@@ -31,7 +31,7 @@ pub(crate) enum Event {
     /// A push. Each line has a stream, a second, a kind, and a flag for metadata.
     Push(Vec<(usize, i64, u8, bool)>),
     /// Resends a number of earlier lines, starting at a position.
-    Again(usize, usize),
+    Resend(usize, usize),
     Seal,
     Flush,
     Restart,
@@ -48,7 +48,7 @@ pub(crate) fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
         4 => prop::collection::vec(line, 1..60).prop_map(Event::Push).boxed(),
         3 => near.boxed(),
-        2 => (any::<usize>(), 1..40usize).prop_map(|(from, count)| Event::Again(from, count)).boxed(),
+        2 => (any::<usize>(), 1..40usize).prop_map(|(from, count)| Event::Resend(from, count)).boxed(),
         2 => Just(Event::Seal).boxed(),
         2 => Just(Event::Flush).boxed(),
         1 => Just(Event::Restart).boxed(),
@@ -181,11 +181,11 @@ async fn build(events: Vec<Event>) -> (Testbed, Vec<Stored>) {
                 push(&bed, &lines).await;
                 all.extend(lines);
             }
-            Event::Again(from, count) if !all.is_empty() => {
+            Event::Resend(from, count) if !all.is_empty() => {
                 let from = from % all.len();
                 push(&bed, &all[from..all.len().min(from + count)]).await;
             }
-            Event::Again(..) => {}
+            Event::Resend(..) => {}
             Event::Seal => bed.seal(),
             Event::Flush => bed.flush().await,
             Event::Restart => bed = bed.restart().await,
@@ -304,7 +304,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, max_shrink_iters: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_querier_answers_as_the_reference_does(
+    fn query_results_match_the_reference_implementation(
         events in prop::collection::vec(event(), 1..16),
         windows in prop::collection::vec(window(), LOG_QUERIES.len()),
         steps in prop::collection::vec(steps(), METRIC_QUERIES.len()),

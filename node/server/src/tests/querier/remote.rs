@@ -92,7 +92,7 @@ async fn bed() -> (Testbed, Arc<Counting>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_lies_side_by_side_in_a_pack_comes_in_few_requests() {
+async fn adjacent_chunks_are_fetched_in_few_requests() {
     let (bed, counting) = bed().await;
     let requests = async |query: &str, expected: &str| {
         counting.gets.store(0, Ordering::Relaxed);

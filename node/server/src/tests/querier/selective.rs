@@ -62,7 +62,7 @@ async fn fill(bed: &Testbed, quiet: usize) -> BTreeSet<(i64, String)> {
     all
 }
 
-async fn ask(bed: &Testbed, stage: &str, forward: bool) -> QueryResult {
+async fn run_query(bed: &Testbed, stage: &str, forward: bool) -> QueryResult {
     let query = format!(r#"{{app=~".+"}} {stage}"#);
     let Expr::Log(log) = Querier::parse(&query).unwrap() else { panic!("{query} asks for lines") };
     let asked = LogQuery { log, start: START, end: NOW, limit: 100_000, forward, interval: 0 };
@@ -72,7 +72,7 @@ async fn ask(bed: &Testbed, stage: &str, forward: bool) -> QueryResult {
 }
 
 async fn found(bed: &Testbed, stage: &str, forward: bool) -> BTreeSet<(i64, String)> {
-    let answer = ask(bed, stage, forward).await;
+    let answer = run_query(bed, stage, forward).await;
     let Value::Lines(lines) = answer.value else { panic!("lines were asked for") };
     lines.into_iter().map(|line| (line.timestamp, String::from_utf8(line.line).unwrap())).collect()
 }
@@ -131,19 +131,19 @@ async fn find_needles(bed: &Testbed, all: &BTreeSet<(i64, String)>) {
 }
 
 #[tokio::test]
-async fn needles_of_every_shape_are_found_wherever_they_are() {
+async fn search_terms_of_every_kind_are_found_wherever_they_are_stored() {
     let bed = Testbed::new(NOW, &[]).await;
     find_needles(&bed, &fill(&bed, QUIET).await).await;
     // Group filters exclude nearly all low-volume streams before any is read.
-    let absent = ask(&bed, r#"|= "certificate expired""#, true).await;
+    let absent = run_query(&bed, r#"|= "certificate expired""#, true).await;
     assert!(absent.stats.streams < 100, "{} streams were looked at", absent.stats.streams);
 }
 
 #[tokio::test]
-async fn quiet_streams_share_filters_after_a_merge_and_after_a_deletion() {
+async fn low_volume_streams_share_bloom_filters_after_compaction_and_deletion() {
     let bed = Testbed::new(NOW, &[]).await;
     fill(&bed, QUIET).await;
-    let looked_at = async || ask(&bed, r#"|= "certificate expired""#, true).await.stats.streams;
+    let looked_at = async || run_query(&bed, r#"|= "certificate expired""#, true).await.stats.streams;
     bed.set_clock(NOW + DAY);
     bed.node.housekeeper.compact().await.unwrap();
     assert_eq!(bed.node.metrics.packs_merged.get(), 2);
@@ -157,10 +157,10 @@ async fn quiet_streams_share_filters_after_a_merge_and_after_a_deletion() {
 }
 
 #[tokio::test]
-async fn sliced_filters_spare_chunks_change_no_answer_and_follow_their_packs() {
+async fn bit_sliced_filters_skip_chunks_change_no_result_and_follow_their_packs() {
     let bed = Testbed::new(NOW, &[]).await;
     let (all, housekeeper) = (fill(&bed, 40).await, &bed.node.housekeeper);
-    let looked_at = async || ask(&bed, r#"|= "certificate expired""#, true).await.stats.chunks;
+    let looked_at = async || run_query(&bed, r#"|= "certificate expired""#, true).await.stats.chunks;
     let folder = bed.dir.path().join(format!("index/{}/sliced", Day::of(NOW)));
     let files = || Vec::from_iter(std::fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path()));
     housekeeper.slice(1 << 20).await.unwrap();
@@ -185,7 +185,7 @@ async fn sliced_filters_spare_chunks_change_no_answer_and_follow_their_packs() {
 }
 
 #[tokio::test]
-async fn inverted_indexes_leave_short_needles_the_chunks_that_hold_them_and_follow_their_packs() {
+async fn inverted_indexes_prune_chunks_for_short_terms_and_follow_their_packs() {
     let bed = Testbed::new(NOW, &[]).await;
     let (mut all, housekeeper, mut random) = (BTreeSet::new(), &bed.node.housekeeper, Random(13));
     for (app, own) in [("a", "a gnu"), ("b", "order 917283"), ("c", ""), ("d", "")] {
@@ -200,7 +200,7 @@ async fn inverted_indexes_leave_short_needles_the_chunks_that_hold_them_and_foll
     let looked_at = async || {
         let mut chunks = Vec::new();
         for stage in [r#"|= "gnu""#, r#"|= "917283""#, r#"|~ "(?i)GNU|917283""#, r#"|= "emu""#] {
-            chunks.push(ask(&bed, stage, true).await.stats.chunks);
+            chunks.push(run_query(&bed, stage, true).await.stats.chunks);
         }
         chunks
     };
@@ -230,7 +230,7 @@ async fn inverted_indexes_leave_short_needles_the_chunks_that_hold_them_and_foll
 }
 
 #[tokio::test]
-async fn the_first_or_last_lines_of_many_days_ask_no_more_days_than_it_takes() {
+async fn a_limited_query_reads_only_as_many_days_as_it_needs() {
     let bed = Testbed::new(NOW, &[]).await;
     let midnight = *Day::of(NOW).timestamps().start();
     let times: Vec<i64> = (-8..=0).flat_map(|day| [midnight + day * DAY - 1, midnight + day * DAY]).collect();
@@ -274,7 +274,7 @@ fn json_lines<'a>(labels: &'a [(&'a str, &'a str)], own: &str, metadata: &[(&str
 }
 
 #[tokio::test]
-async fn a_parsed_label_is_looked_for_in_the_chunks_that_may_give_it() {
+async fn a_parsed_label_filter_reads_only_chunks_that_may_match() {
     let bed = Testbed::new(NOW, &[]).await;
     let plain = r#"{"user":"nobody"}"#;
     let others: Vec<String> = ('f'..='u').map(String::from).collect();
@@ -300,7 +300,7 @@ async fn a_parsed_label_is_looked_for_in_the_chunks_that_may_give_it() {
     }
     bed.flush().await;
     let look = async |label: &str| {
-        let answer = ask(&bed, &format!(r#"| json | {label}="visitor-84711""#), true).await;
+        let answer = run_query(&bed, &format!(r#"| json | {label}="visitor-84711""#), true).await;
         let Value::Lines(lines) = answer.value else { panic!("lines were asked for") };
         let app = |line: &LogLine| line.labels.stream.iter().find(|(name, _)| name == "app").cloned();
         let apps: BTreeSet<String> = lines.iter().filter_map(app).map(|(_, app)| app).collect();

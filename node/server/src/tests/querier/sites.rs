@@ -95,7 +95,7 @@ async fn push<'a>(
     bed.push(&entries).await;
 }
 
-async fn ask_with(bed: &Testbed, route: &str, query: &str, headers: &[(&str, &str)]) -> Json {
+async fn run_query_with(bed: &Testbed, route: &str, query: &str, headers: &[(&str, &str)]) -> Json {
     let (query, start, end) = (query.replace("ALL", ALL), START.to_string(), NOW.to_string());
     let params = [
         ("query", &*query),
@@ -115,8 +115,8 @@ async fn ask_with(bed: &Testbed, route: &str, query: &str, headers: &[(&str, &st
     body
 }
 
-async fn ask(bed: &Testbed, route: &str, query: &str) -> Json {
-    ask_with(bed, route, query, &[]).await
+async fn run_query(bed: &Testbed, route: &str, query: &str) -> Json {
+    run_query_with(bed, route, query, &[]).await
 }
 
 struct Fleet {
@@ -151,8 +151,8 @@ impl Fleet {
 
     async fn assert_same(&self, route: &str, query: &str) {
         assert_eq!(
-            ask(&self.hub, route, query).await,
-            ask(&self.whole, route, query).await,
+            run_query(&self.hub, route, query).await,
+            run_query(&self.whole, route, query).await,
             "{route} {query}"
         );
     }
@@ -162,7 +162,7 @@ impl Fleet {
         for _ in 0..2 {
             for query in QUERIES {
                 // The site's own queries must not leave results with its own labels in the caches.
-                ask(&self.sites[0], "query_range", query).await;
+                run_query(&self.sites[0], "query_range", query).await;
                 self.assert_same("query_range", query).await;
             }
             for route in
@@ -217,9 +217,9 @@ async fn scattered_losses_are_counted_exactly_or_cause_a_warning() {
     let lines: Vec<Line> = (0..3_000).map(line).collect();
     push(&hub, &lines, |labels| of_copy(labels, "north")).await;
     push(&site, lines.iter().step_by(2), Labels::clone).await;
-    let few = ask(&hub, "query", "sum(count_over_time(ALL[2000s]))").await;
+    let few = run_query(&hub, "query", "sum(count_over_time(ALL[2000s]))").await;
     assert_eq!((&few["data"][0]["value"][1], &few["warnings"]), (&json!("2000"), &Json::Null));
-    let many = ask(&hub, "query", "sum(count_over_time(ALL[3000s]))").await;
+    let many = run_query(&hub, "query", "sum(count_over_time(ALL[3000s]))").await;
     assert!(many["warnings"][0].as_str().unwrap().contains("some of them are not counted"), "{many}");
 }
 
@@ -230,7 +230,10 @@ async fn a_lost_line_and_a_late_one_do_not_cancel_out() {
     let line = |second: i64| Line { labels: Labels::new([("app", "pos")]), second, text: "paid".into() };
     push(&hub, &[line(20)], |labels| of_copy(labels, "north")).await;
     push(&site, &[line(10)], Labels::clone).await;
-    assert_eq!(ask(&hub, "query", "sum(count_over_time(ALL[1000s]))").await["data"][0]["value"][1], "2");
+    assert_eq!(
+        run_query(&hub, "query", "sum(count_over_time(ALL[1000s]))").await["data"][0]["value"][1],
+        "2"
+    );
 }
 
 #[tokio::test]
@@ -242,20 +245,20 @@ async fn copies_from_an_earlier_rule_count_once() {
 async fn a_delete_request_at_a_site_sees_the_labels_that_the_site_stores() {
     let fleet = Fleet::new(|_| true, |line| line.labels.get("app") == Some("pos")).await;
     let query = r#"{site="north", exported_site="inner"}"#;
-    assert_ne!(ask(&fleet.hub, "query_range", query).await["data"], json!([]));
+    assert_ne!(run_query(&fleet.hub, "query_range", query).await["data"], json!([]));
     fleet.sites[0].node.deletes.create("fake", r#"{app="web"} | site="inner""#, 0, NOW).await.unwrap();
-    assert_eq!(ask(&fleet.hub, "query_range", query).await["data"], json!([]));
+    assert_eq!(run_query(&fleet.hub, "query_range", query).await["data"], json!([]));
 }
 
 #[tokio::test]
-async fn every_absent_site_is_named_and_asked_once_and_its_copies_are_used() {
+async fn every_absent_site_is_reported_and_queried_once_and_its_copies_are_used() {
     let fleet = Fleet::new(|_| true, |_| true).await;
     fleet.links.set("north", Behavior::Fails(SiteError::Silent));
     (10..40).for_each(|n| fleet.links.set(&format!("ship-{n}"), Behavior::Fails(SiteError::Offline)));
     for query in ["ALL", "sum(bytes_over_time(ALL[100s])) / sum(count_over_time(ALL[100s]))"] {
         fleet.links.calls.lock().unwrap().clear();
-        let found = ask(&fleet.hub, "query_range", query).await;
-        assert_eq!(found["data"], ask(&fleet.whole, "query_range", query).await["data"]);
+        let found = run_query(&fleet.hub, "query_range", query).await;
+        assert_eq!(found["data"], run_query(&fleet.whole, "query_range", query).await["data"]);
         assert_eq!(found["warnings"].as_array().unwrap().len(), 31);
         assert_eq!(
             found["warnings"][0],
@@ -268,18 +271,18 @@ async fn every_absent_site_is_named_and_asked_once_and_its_copies_are_used() {
 }
 
 #[tokio::test]
-async fn selectors_and_policies_decide_which_sites_are_asked() {
+async fn selectors_and_policies_decide_which_sites_are_queried() {
     let fleet = Fleet::new(|_| true, Line::is_forwarded).await;
     let policy = [("X-Prom-Label-Policy", r#"fake:{site="south"%2Cexported_site=""}"#)];
     for query in ["ALL", COUNT] {
         assert_eq!(
-            ask_with(&fleet.hub, "query_range", query, &policy).await,
-            ask_with(&fleet.whole, "query_range", query, &policy).await
+            run_query_with(&fleet.hub, "query_range", query, &policy).await,
+            run_query_with(&fleet.whole, "query_range", query, &policy).await
         );
     }
     fleet.assert_same("query_range", r#"{app="web", site!="north"}"#).await;
-    let copies = ask(&fleet.hub, "query_range", r#"{app="pos", __forwarded__="true"}"#).await;
-    assert_eq!(copies, ask(&fleet.whole, "query_range", r#"{app="pos"}"#).await);
+    let copies = run_query(&fleet.hub, "query_range", r#"{app="pos", __forwarded__="true"}"#).await;
+    assert_eq!(copies, run_query(&fleet.whole, "query_range", r#"{app="pos"}"#).await);
     assert!(fleet.links.calls.lock().unwrap().iter().all(|site| site == "south"));
 }
 
@@ -306,8 +309,8 @@ async fn a_query_of_several_tenants_labels_the_streams_of_each() {
     let both = [("X-Scope-OrgID", "one|two")];
     for query in ["ALL", "count_over_time(ALL[100s])", r#"{app="a", __tenant_id__="two"}"#] {
         assert_eq!(
-            ask_with(&hub, "query_range", query, &both).await,
-            ask_with(&whole, "query_range", query, &both).await
+            run_query_with(&hub, "query_range", query, &both).await,
+            run_query_with(&whole, "query_range", query, &both).await
         );
     }
 }
@@ -331,8 +334,8 @@ async fn a_site_that_lies_or_floods_adds_a_warning_and_nothing_else() {
             ("label/site/values", ALL),
             ("index/volume", of_sites),
         ] {
-            let found = ask(&fleet.hub, route, query).await;
-            assert_eq!(found["data"], ask(&fleet.whole, route, query).await["data"], "{route}");
+            let found = run_query(&fleet.hub, route, query).await;
+            assert_eq!(found["data"], run_query(&fleet.whole, route, query).await["data"], "{route}");
             let warning = found["warnings"][0].as_str().unwrap();
             assert!(
                 warning.starts_with("site `evil` failed") && warning.contains(reason) && warning.len() < 1000,
@@ -347,7 +350,7 @@ async fn a_site_that_never_finishes_leaves_time_for_a_partial_result() {
     let hub = Testbed::new(NOW, &[]).await;
     TestLinks::of(&hub).set("slow", Behavior::Hangs);
     push(&hub, &lines(1), |labels| of_copy(labels, "slow")).await;
-    let found = ask(&hub, "query_range", COUNT).await;
+    let found = run_query(&hub, "query_range", COUNT).await;
     assert_eq!(found["data"][0]["metric"], json!({"site": "slow"}));
     assert!(
         found["warnings"][0].as_str().unwrap().contains("did not respond within `query_timeout`"),

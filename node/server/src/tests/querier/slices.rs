@@ -37,7 +37,7 @@ pub(super) fn each_second(seconds: i64) -> Steps {
     Steps::range(START + SECOND, START + seconds * SECOND, SECOND).unwrap()
 }
 
-pub(super) async fn ask(
+pub(super) async fn run_query(
     bed: &Testbed,
     limits: EvalLimits,
     query: &str,
@@ -78,7 +78,7 @@ async fn ten_times_the_range_is_answered_within_the_same_budget() {
     for seconds in [200, 2000] {
         let steps = each_second(seconds);
         let query = || async {
-            let result = ask(&bed, LIMITS, PER_LINE, &steps).await.unwrap();
+            let result = run_query(&bed, LIMITS, PER_LINE, &steps).await.unwrap();
             (result, budget::current().unwrap().used())
         };
         let run = env.exec.budget().run(admission(env, Duration::from_secs(3600)), query);
@@ -105,15 +105,15 @@ async fn ten_times_the_range_is_answered_within_the_same_budget() {
 async fn a_query_fails_only_if_one_step_or_the_result_exceeds_a_limit() {
     let (bed, steps) = (bed_with(&requests(30), &[]).await, each_second(30));
     let limits = EvalLimits { leaf_series_max: 10, answer_series_max: 30, ..LIMITS };
-    assert_per_line(&ask(&bed, limits, PER_LINE, &steps).await.unwrap(), &steps);
-    let error = async |limits: EvalLimits, query: &str| match ask(&bed, limits, query, &steps).await {
+    assert_per_line(&run_query(&bed, limits, PER_LINE, &steps).await.unwrap(), &steps);
+    let error = async |limits: EvalLimits, query: &str| match run_query(&bed, limits, query, &steps).await {
         Err(QueryError::Evaluation(error)) => error,
         other => panic!("{other:?}"),
     };
     let tight = EvalLimits { leaf_series_max: 9, ..limits };
     assert_eq!(error(tight, PER_LINE).await, EvalError::TooManyGroups { limit: 9 });
     let top = r#"topk(1, count_over_time({app=~".+"} | logfmt [1s]))"#;
-    assert_eq!(matrix(&ask(&bed, limits, top, &steps).await.unwrap()).len(), 30);
+    assert_eq!(matrix(&run_query(&bed, limits, top, &steps).await.unwrap()).len(), 30);
     let few = EvalLimits { answer_series_max: 29, ..limits };
     assert_eq!(error(few, top).await, EvalError::TooManySeries { limit: 29 });
     assert_eq!(error(limits, &format!("approx_{top}")).await, EvalError::ApproxTopKOverRange);
@@ -126,7 +126,7 @@ async fn one_window_may_have_more_than_a_hundred_thousand_series() {
     push(&bed, &(0..101_000).map(line).collect::<Vec<Stored>>()).await;
     let limits = QueryContext::of(&bed.node.limits, &["fake".into()]).limits;
     let query = r#"count(sum by (id) (count_over_time({app=~".+"} | logfmt [1m])))"#;
-    let result = ask(&bed, limits, query, &Steps::instant(NOW)).await.unwrap();
+    let result = run_query(&bed, limits, query, &Steps::instant(NOW)).await.unwrap();
     let Value::Numbers(QueryValue::Vector(samples)) = &result.value else { panic!("{result:?}") };
     assert_eq!(samples[0].value, 101_000.0);
 }
@@ -165,9 +165,9 @@ fn query() -> impl Strategy<Value = String> {
 
 /// Compares a query under ever lower limits with its whole evaluation. Returns whether a split query succeeded.
 async fn compare(bed: &Testbed, query: &str, steps: &Steps, lower: fn(usize) -> EvalLimits) -> bool {
-    let (whole, mut was_split) = (ask(bed, LIMITS, query, steps).await, false);
+    let (whole, mut was_split) = (run_query(bed, LIMITS, query, steps).await, false);
     for limits in [256, 64, 16, 4].map(lower) {
-        match (&whole, ask(bed, limits, query, steps).await) {
+        match (&whole, run_query(bed, limits, query, steps).await) {
             (Ok(whole), Ok(sliced)) => {
                 let same = |(a, b): (&Series, &Series)| {
                     let close = a.points.iter().zip(&b.points).all(|(a, b)| a.0 == b.0 && near(a.1, b.1));
@@ -181,7 +181,7 @@ async fn compare(bed: &Testbed, query: &str, steps: &Steps, lower: fn(usize) -> 
             (Ok(_), Err(error)) => {
                 let mut fits = true;
                 for step in 0..steps.count() {
-                    fits = fits && ask(bed, limits, query, &steps.slice(step, 1)).await.is_ok();
+                    fits = fits && run_query(bed, limits, query, &steps.slice(step, 1)).await.is_ok();
                 }
                 assert!(!fits, "each step fits: {query} {steps:?} {limits:?} {error}");
                 break;

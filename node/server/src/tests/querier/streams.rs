@@ -47,7 +47,7 @@ async fn assert_counted(bed: &Testbed, lines: &[(usize, i64)]) {
 }
 
 #[tokio::test]
-async fn each_line_counts_once_in_its_step_wherever_it_lies_and_none_that_is_deleted() {
+async fn each_undeleted_line_counts_once_in_its_step_wherever_it_is_stored() {
     let (bed, mut random) = (Testbed::new(NOW, &[]).await, Random(1));
     let mut at = |from: i64, seconds: u64| START + (from + random.below(seconds) as i64) * SECOND + 1;
     // Some blocks are within a step, some cross its end, and some precede the first step.
@@ -73,7 +73,7 @@ async fn each_line_counts_once_in_its_step_wherever_it_lies_and_none_that_is_del
 }
 
 #[tokio::test]
-async fn a_pack_that_is_gone_is_named_where_its_streams_are_counted_in_place() {
+async fn a_missing_pack_is_reported_when_streams_are_counted_during_the_index_scan() {
     let bed = Testbed::new(NOW, &[]).await;
     push(&bed, &Vec::from_iter((0..2_000).flat_map(|n| [(n, START + 1), (n, NOW - 1)]))).await;
     bed.flush().await;

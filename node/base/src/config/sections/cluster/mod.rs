@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_named_with_a_way_out() {
+    fn invalid_cluster_settings_are_reported_with_a_fix() {
         check("peer_listen", "localhost", "such as `0.0.0.0:3101`");
         check("name", "a b", "invalid node name `a b`");
         check("zone", "ü", "invalid zone `ü`");
@@ -200,13 +200,13 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_is_none_is_refused_and_not_repeated() {
+    fn an_invalid_token_is_rejected_without_being_revealed() {
         let error = load("join", "hush@a:1").unwrap_err();
         assert!(error.contains("`cluster.join`: invalid join token") && !error.contains("hush"), "{error}");
     }
 
     #[test]
-    fn a_token_is_read_and_hidden_in_what_is_in_effect() {
+    fn a_token_is_parsed_and_redacted_in_the_effective_configuration() {
         let token = format!("{}@a:1,b:2", ClusterKey::from_bytes([7; 32]).expose());
         let config = load("join", &token).unwrap();
         assert_eq!(config.cluster.meant().unwrap().join.unwrap().seeds, ["a:1", "b:2"]);

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn late_faults_read_as_in_lokis_ingester() {
+    fn ingester_rejections_have_lokis_messages() {
         let ignored =
             |entries| Ignored { tenant: "t".into(), stream: stream("a"), entries, ignored: 1, total: 2 };
         let error = ignored(vec![(

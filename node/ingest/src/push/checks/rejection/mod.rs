@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_reads_as_in_loki() {
+    fn each_rejection_has_lokis_message() {
         let short = Fault::LineTooLong { len: 3, limit: 2 };
         check(
             &[("a", short)],
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints_that_read_alike_are_counted() {
+    fn identical_rejections_are_counted_together() {
         let old = |timestamp| Fault::TooOld { timestamp, oldest: 0 };
         let text = |n| {
             format!(
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_bounded() {
+    fn the_size_of_the_error_response_is_limited() {
         let mut complaints = Complaints::default();
         for n in 0..1000 {
             complaints.add(&stream("a"), Fault::LineTooLong { len: n, limit: 1 });
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn reasons_have_names_of_their_own() {
+    fn rejection_reasons_have_unique_names() {
         let names: std::collections::BTreeSet<_> = Reason::ALL.iter().map(|reason| reason.as_str()).collect();
         assert_eq!(names.len(), Reason::ALL.len());
     }

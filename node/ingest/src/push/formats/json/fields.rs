@@ -56,13 +56,13 @@ impl Fields {
 
 /// The first unknown fields of an object that hold an array, an object and a string.
 #[derive(Debug, Default)]
-pub(super) struct Odd {
+pub(super) struct UnknownFields {
     array: Option<String>,
     object: Option<String>,
     text: Option<String>,
 }
 
-impl Odd {
+impl UnknownFields {
     /// Records an unknown field, given the JSON text of its value.
     pub(super) fn note(&mut self, key: &[u8], value: &[u8]) {
         let is_empty = value.len() <= 2 || value[1..value.len() - 1].trim_ascii().is_empty();

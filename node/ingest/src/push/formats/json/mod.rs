@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use self::fields::{Field, Fields, Odd};
-use self::reader::{Inside, Reader, Str};
+use self::fields::{Field, Fields, UnknownFields};
+use self::reader::{Container, Reader, Str};
 use crate::push::batch::{BatchBuilder, PushBatch, Span};
 use crate::push::body::charset::BYTE_ORDER_MARK;
 use crate::push::checks::time_units;
@@ -53,7 +53,7 @@ pub fn decode(
     if decoder.json.peek()?.is_none() {
         return Err(PushError::invalid("EOF"));
     }
-    let (mut has_streams, mut odd) = (false, Odd::default());
+    let (mut has_streams, mut odd) = (false, UnknownFields::default());
     if !decoder.json.null()? {
         decoder.push(shape, &mut has_streams, &mut odd)?;
         // Accept a file with one push per line. Any other trailing data is ignored, as in Loki.
@@ -80,7 +80,12 @@ struct Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    fn push(&mut self, shape: Shape, has_streams: &mut bool, odd: &mut Odd) -> Result<(), PushError> {
+    fn push(
+        &mut self,
+        shape: Shape,
+        has_streams: &mut bool,
+        odd: &mut UnknownFields,
+    ) -> Result<(), PushError> {
         let mut object = self.json.open(b'{', "an object")?;
         while let Some(key) = self.key(&mut object)? {
             if key.eq_ignore_ascii_case(b"streams") {
@@ -108,7 +113,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// The next key of an object.
-    fn key(&mut self, object: &mut Inside) -> Result<Option<Cow<'a, [u8]>>, PushError> {
+    fn key(&mut self, object: &mut Container) -> Result<Option<Cow<'a, [u8]>>, PushError> {
         if !self.json.item(object)? {
             return Ok(None);
         }
@@ -120,7 +125,7 @@ impl<'a> Decoder<'a> {
     /// Reads a stream and returns its labels, which may follow the entries.
     fn stream(&mut self, shape: Shape) -> Result<String, PushError> {
         let mut object = self.json.open(b'{', "a stream object")?;
-        let (mut labels, mut has_entries, mut odd) = (None, false, Odd::default());
+        let (mut labels, mut has_entries, mut odd) = (None, false, UnknownFields::default());
         while let Some(key) = self.key(&mut object)? {
             match Field::of(&key) {
                 Field::Labels if self.json.null()? => {}
@@ -141,7 +146,7 @@ impl<'a> Decoder<'a> {
 
     /// Skips an unknown field, and records the type of its value.
     #[cold]
-    fn odd(&mut self, key: &[u8], odd: &mut Odd) -> Result<(), PushError> {
+    fn odd(&mut self, key: &[u8], odd: &mut UnknownFields) -> Result<(), PushError> {
         self.json.peek()?;
         let start = self.json.at();
         self.json.skip_value()?;
@@ -269,7 +274,7 @@ impl<'a> Decoder<'a> {
         let mark = self.builder.metadata_mark();
         let (mut timestamp, mut line) = (0, Span::default());
         let mut object = self.json.open(b'{', "an entry object")?;
-        let (mut has_line, mut odd) = (false, Odd::default());
+        let (mut has_line, mut odd) = (false, UnknownFields::default());
         while let Some(key) = self.key(&mut object)? {
             match &*key {
                 b"ts" | b"timestamp" => timestamp = self.rfc3339()?,
@@ -401,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn the_old_shape_is_read() {
+    fn the_legacy_format_is_parsed() {
         check(
             &values(
                 r#"{"ts":"1","line":"x","structuredMetadata":{"k":"v"}},{"ts":"2","metadata":null,"line":"y"}"#,
@@ -415,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_to_report_is_no_error() {
+    fn an_empty_stream_list_is_not_an_error() {
         for body in [
             r#"{"streams":[]}"#,
             r#"{"streams":null}"#,
@@ -428,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_any_kind_are_taken_as_their_text() {
+    fn values_of_any_json_type_are_accepted_as_text() {
         check(
             &values(
                 r#"["1","x",{"n":5.5,"t":true,"o":{"city":"Ghent"},"l":[1,"a"],"nothing":null,"s":"v"}]"#,
@@ -444,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_may_be_those_of_the_other_shape_and_begin_with_a_capital() {
+    fn field_names_of_either_format_and_capitalized_ones_are_accepted() {
         check(r#"{"Streams":[{"Stream":{"a":"b"},"Values":[["1","x"]]}]}"#, r#"{a="b"} 1 "x""#);
         check(
             r#"{"streams":[{"labels":{"a":"b"},"entries":[["1","x"],{"ts":"2","line":"y"}]}]}"#,
@@ -454,13 +459,13 @@ mod tests {
     }
 
     #[test]
-    fn pushes_may_follow_one_another() {
+    fn concatenated_pushes_are_accepted() {
         let [first, second] = [r#"["1","x"]"#, r#"["2","y"]"#].map(values);
         check(&format!("{first}\n{second}\n"), "{a=\"b\"} 1 \"x\"\n{a=\"b\"} 2 \"y\"");
     }
 
     #[test]
-    fn a_time_in_another_form_is_refused_with_the_one_to_write() {
+    fn a_timestamp_in_the_wrong_format_is_rejected_with_a_correction() {
         let nanoseconds = "1797710854250000000";
         for time in [r#""1797710854.25""#, "1797710854.25", "1797710854250", r#""2026-12-19T20:07:34.25Z""#] {
             let error = read(&values(&format!(r#"[{time},"x"]"#)), Shape::V1).unwrap_err();
@@ -473,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused() {
+    fn malformed_pushes_are_rejected() {
         for (body, status) in [
             ("{}", 422),
             ("null", 422),
@@ -514,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn nesting_costs_no_stack() {
+    fn deep_nesting_does_not_overflow_the_stack() {
         let deep = format!(r#"{{"x":{}"#, "[".repeat(1 << 20));
         assert!(read(&deep, Shape::V1).is_err());
     }
@@ -537,7 +542,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_kind_of_value_costs_a_line(line in json(), value in json(), label in json()) {
+        fn no_json_value_type_causes_a_line_to_be_lost(line in json(), value in json(), label in json()) {
             let body = serde_json::json!({"streams": [
                 {"stream": {"a": "b", "c": label}, "values": [["1", "neighbour"], ["2", line, {"k": value}]]},
             ]});
@@ -547,13 +552,13 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_read_or_refused(body in "[\\[\\]{}\",:0-9 \\\\untraslev\u{e9}]{0,60}") {
+        fn any_text_is_parsed_or_rejected(body in "[\\[\\]{}\",:0-9 \\\\untraslev\u{e9}]{0,60}") {
             let _ = read(&body, Shape::V1);
             let _ = read(&body, Shape::V0);
         }
 
         #[test]
-        fn a_damaged_push_is_read_or_refused(at in 0usize..90, with in "[\\[\\]{}\",:\\\\\u{e9}x]?") {
+        fn a_damaged_push_is_parsed_or_rejected(at in 0usize..90, with in "[\\[\\]{}\",:\\\\\u{e9}x]?") {
             let mut body = values(r#"["1","x\u00e9\n",{"k":"v"}],["2","y"]"#);
             if body.is_char_boundary(at) && at < body.len() {
                 body.replace_range(at..at + 1, &with);

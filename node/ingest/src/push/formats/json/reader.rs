@@ -26,7 +26,7 @@ impl<'a> Str<'a> {
 }
 
 /// An object or array that is being read.
-pub(in crate::push) struct Inside {
+pub(in crate::push) struct Container {
     close: u8,
     first: bool,
 }
@@ -89,16 +89,16 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    pub(in crate::push) fn open(&mut self, bracket: u8, what: &str) -> Result<Inside, PushError> {
+    pub(in crate::push) fn open(&mut self, bracket: u8, what: &str) -> Result<Container, PushError> {
         if self.peek()? != Some(bracket) {
             return Err(self.error(&format!("expected {what}")));
         }
         self.at += 1;
-        Ok(Inside { close: if bracket == b'{' { b'}' } else { b']' }, first: true })
+        Ok(Container { close: if bracket == b'{' { b'}' } else { b']' }, first: true })
     }
 
     /// Moves to the next item; `false` when the closing bracket has been read.
-    pub(in crate::push) fn item(&mut self, inside: &mut Inside) -> Result<bool, PushError> {
+    pub(in crate::push) fn item(&mut self, inside: &mut Container) -> Result<bool, PushError> {
         let first = std::mem::replace(&mut inside.first, false);
         match self.peek()? {
             Some(byte) if byte == inside.close => {

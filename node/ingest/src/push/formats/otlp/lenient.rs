@@ -146,11 +146,11 @@ mod tests {
     }
 
     /// Removes the fields that protobuf's JSON mapping omits.
-    fn leave_out(value: &mut Json) {
+    fn remove_default_fields(value: &mut Json) {
         match value {
-            Json::Array(items) => items.iter_mut().for_each(leave_out),
+            Json::Array(items) => items.iter_mut().for_each(remove_default_fields),
             Json::Object(fields) => {
-                fields.values_mut().for_each(leave_out);
+                fields.values_mut().for_each(remove_default_fields);
                 let is_empty = |name: &str, value: &Json| match value {
                     Json::Null => true,
                     Json::Array(items) => items.is_empty(),
@@ -169,7 +169,7 @@ mod tests {
             let attributes = vec![KeyValue { key: "a".into(), value: Some(attribute), ..KeyValue::default() }];
             let record = LogRecord { body: Some(body), attributes, time_unix_nano: 5, ..LogRecord::default() };
             let mut written = serde_json::to_value(&record).unwrap();
-            leave_out(&mut written);
+            remove_default_fields(&mut written);
             complete(&mut written);
             let read = LogRecord::deserialize(written.clone());
             prop_assert!(read.is_ok(), "{}: {:?}", written, read);

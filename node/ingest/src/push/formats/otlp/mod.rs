@@ -50,13 +50,13 @@ impl OtlpFormat {
 /// # Errors
 /// The encoding is not supported, or the body is corrupt or exceeds a limit.
 pub fn unpack(body: &Bytes, content_encoding: Option<&str>) -> Result<Bytes, PushError> {
-    content::check_packed(body)?;
+    content::check_compressed_size(body)?;
     let name = content_encoding.unwrap_or_default().trim();
     if name.eq_ignore_ascii_case("snappy") && Codec::of(body) != Some(Codec::Snappy) {
         return content::snappy_block(body);
     }
     match Encoding::of(Some(name)) {
-        Ok(Encoding::Plain) => content::unnamed(body),
+        Ok(Encoding::Plain) => content::decompress_undeclared(body),
         Ok(encoding) => content::unpack(body, encoding, Format::Json),
         Err(_) => Err(PushError::invalid(format!(
             "unsupported content encoding {name}: use gzip, zstd, lz4, snappy, deflate, bzip2 or xz"
@@ -172,7 +172,7 @@ mod tests {
     /// Python's `MessageToJson` writes IDs in base64 and severities by name. Scripts compute timestamps by multiplying
     /// seconds.
     #[test]
-    fn ids_times_and_severities_are_read_as_programs_write_them() {
+    fn ids_times_and_severities_are_parsed_in_the_formats_that_clients_send() {
         let check = |record: &str, expected: &str| {
             let body = format!(r#"{{"resourceLogs":[{{"scopeLogs":[{{"logRecords":[{{{record}}}]}}]}}]}}"#);
             let batch = read(body.as_bytes(), OtlpFormat::Json, "")
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelt_field_is_refused_at_every_level_that_would_lose_something() {
+    fn a_misspelt_field_is_rejected_at_every_level_that_would_lose_something() {
         let body = r#"{"resourceLogs":[{"resource":{"attributes":[{"key":"a","value":{"stringValue":"b"}}]},"scopeLogs":[{"logRecords":[
             {"timeUnixNano":"1","body":{"stringValue":"x"}}]}]}]}"#;
         read(body.as_bytes(), OtlpFormat::Json, "").unwrap();
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_in_the_schemas_of_earlier_years_are_read() {
+    fn older_otlp_schemas_are_accepted() {
         let body = r#"{"resourceLogs":[{"instrumentationLibraryLogs":[{"instrumentationLibrary":{"name":"n"},
             "logs":[{"timeUnixNano":"1","body":{"stringValue":"x"}}]}]}]}"#;
         let batch = read(body.as_bytes(), OtlpFormat::Json, "").unwrap();
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_in_any_script_cost_no_line() {
+    fn attributes_in_any_script_cause_no_line_to_be_lost() {
         let record = r#"{"timeUnixNano":"1","attributes":[{"key":"Москва","value":{"stringValue":"123"}}]}"#;
         check("", EMPTY, EMPTY, record, r#"{service_name="unknown_service"} 1  Moskva=123"#);
     }
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_drop_and_index() {
+    fn attribute_rules_drop_attributes_or_make_them_labels() {
         let config = r#"
             resource_attributes.attributes_config = [{ action = "drop", attributes = ["secret"] }]
             log_attributes = [{ action = "index_label", attributes = ["env"] }]
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_request_is_refused() {
+    fn an_invalid_request_is_rejected() {
         let record =
             |record: &str| format!(r#"{{"resourceLogs":[{{"scopeLogs":[{{"logRecords":[{record}]}}]}}]}}"#);
         for (body, status) in [
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn two_types_are_taken_however_they_are_written() {
+    fn only_json_and_protobuf_content_types_are_accepted_in_any_spelling() {
         for json in
             ["application/json", "application/json; charset=utf-8", "Application/JSON", "application/json;"]
         {
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_the_collector_packs_with_is_taken() {
+    fn every_compression_of_the_collector_is_accepted() {
         let text = b"\x0Atext text text text";
         for (name, packing) in [
             ("gzip", Codec::Gzip),
@@ -397,7 +397,7 @@ mod tests {
             let plain = unpack(&Bytes::from_static(b"text that is not packed"), Some(name));
             assert_eq!(plain.unwrap_err().code.status(), 400, "{name}");
         }
-        let block = content::pack_snappy(text).into();
+        let block = content::compress_snappy(text).into();
         assert_eq!(unpack(&block, Some("snappy")).as_deref(), Ok(&text[..]));
         assert_eq!(unpack(&Bytes::from_static(text), None).as_deref(), Ok(&text[..]));
         let refused = unpack(&Bytes::new(), Some("br")).unwrap_err().message;
@@ -406,7 +406,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_body_is_read_or_refused(body in prop::collection::vec(any::<u8>(), 0..150)) {
+        fn any_body_is_parsed_or_rejected(body in prop::collection::vec(any::<u8>(), 0..150)) {
             let _ = read(&body, OtlpFormat::Protobuf, "");
             let _ = read(&body, OtlpFormat::Json, "");
             for encoding in ["gzip", "zstd", "lz4"] {
@@ -415,7 +415,7 @@ mod tests {
         }
 
         #[test]
-        fn a_damaged_request_is_read_or_refused(at in 0usize..200, to in any::<u8>()) {
+        fn a_damaged_request_is_parsed_or_rejected(at in 0usize..200, to in any::<u8>()) {
             let json = r#"{"resourceLogs":[{"resource":{"attributes":[{"key":"service.name","value":{"stringValue":"w"}}]},"scopeLogs":[{"scope":{"name":"s"},"logRecords":[{"timeUnixNano":"1","body":{"arrayValue":{"values":[{"intValue":"1"}]}},"attributes":[{"key":"a","value":{"boolValue":true}}]}]}]}]}"#;
             let request: ExportLogsServiceRequest = serde_json::from_str(json).unwrap();
             for (mut body, format) in [(request.encode_to_vec(), OtlpFormat::Protobuf), (json.as_bytes().to_vec(), OtlpFormat::Json)] {

@@ -61,17 +61,17 @@ pub(super) fn misspelt(value: &Json) -> Option<(String, &'static str)> {
 
 /// Whether the text may use snake_case field names or severity names. Any record that does has a timestamp, a value or
 /// a severity in that form.
-pub(super) fn may_be_others(text: &str) -> bool {
+pub(super) fn may_need_normalizing(text: &str) -> bool {
     ["_unix_nano\"", "_value\"", "\"SEVERITY_NUMBER_"].iter().any(|part| text.contains(part))
 }
 
 /// Converts names to their standard form. Attribute names are values in OTLP, and are not changed.
-pub(super) fn make_usual(value: &mut Json) {
+pub(super) fn normalize_names(value: &mut Json) {
     match value {
-        Json::Array(values) => values.iter_mut().for_each(make_usual),
+        Json::Array(values) => values.iter_mut().for_each(normalize_names),
         Json::Object(fields) => {
             for (name, mut value) in std::mem::take(fields) {
-                make_usual(&mut value);
+                normalize_names(&mut value);
                 let name = camel_case(&name);
                 if name == "severityNumber"
                     && let Some(number) = value.as_str().and_then(severity)
@@ -111,10 +111,10 @@ fn severity(name: &str) -> Option<usize> {
 mod tests {
     use serde_json::json;
 
-    use super::{make_usual, may_be_others, misspelt, severity};
+    use super::{may_need_normalizing, misspelt, normalize_names, severity};
 
     #[test]
-    fn fields_that_are_nearly_known_are_misspelt_and_others_are_news() {
+    fn only_fields_similar_to_known_ones_count_as_misspelled() {
         let attribute = |value: &str| json!({"attributes": [{"key": "a", value: {"stringValue": "x"}}]});
         assert_eq!(misspelt(&attribute("vlaue")), Some(("vlaue".to_owned(), "value")));
         assert_eq!(misspelt(&attribute("value")), None);
@@ -138,18 +138,18 @@ mod tests {
     }
 
     #[test]
-    fn names_of_fields_become_usual_and_those_of_attributes_stay() {
+    fn field_names_are_normalized_and_attribute_names_are_unchanged() {
         let mut record = json!({
             "time_unix_nano": "1", "severity_number": "SEVERITY_NUMBER_ERROR",
             "attributes": [{"key": "a_b", "value": {"string_value": "c_d"}}],
         });
-        assert!(may_be_others(&record.to_string()));
-        make_usual(&mut record);
+        assert!(may_need_normalizing(&record.to_string()));
+        normalize_names(&mut record);
         let usual = json!({
             "timeUnixNano": "1", "severityNumber": 17,
             "attributes": [{"key": "a_b", "value": {"stringValue": "c_d"}}],
         });
         assert_eq!(record, usual);
-        assert!(!may_be_others(&usual.to_string()));
+        assert!(!may_need_normalizing(&usual.to_string()));
     }
 }

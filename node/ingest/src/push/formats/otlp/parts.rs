@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_have_old_names_and_are_missed_under_wrong_ones() {
+    fn legacy_field_names_are_accepted_and_wrong_ones_are_reported() {
         check(r#"{"scope":{},"logRecords":[1]}"#, [Some("{}"), Some("[1]")], None);
         check(r#"{"log_records":[1],"x":[2],"schemaUrl":"u"}"#, [None, Some("[1]")], None);
         check(r#"{"logs":[1],"scope":null}"#, [None, Some("[1]")], None);

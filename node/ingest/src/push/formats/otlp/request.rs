@@ -96,7 +96,7 @@ pub(super) fn json(body: &[u8], mapping: &mut Mapping<'_>) -> Result<(), PushErr
         return Err(PushError::new(ErrorCode::NoStreams, format!("{}: {lost}", PushError::no_streams())));
     }
     for_each_item(logs, |logs| {
-        let [resource, logs] = known(logs, [RESOURCE, SCOPE_LOGS])?;
+        let [resource, logs] = checked_parts(logs, [RESOURCE, SCOPE_LOGS])?;
         let resource = match resource {
             None => Resource::default(),
             Some(text) => {
@@ -107,7 +107,7 @@ pub(super) fn json(body: &[u8], mapping: &mut Mapping<'_>) -> Result<(), PushErr
         };
         mapping.resource(&resource)?;
         for_each_item(logs, |logs| {
-            let [scope, records] = known(logs, [SCOPE, LOG_RECORDS])?;
+            let [scope, records] = checked_parts(logs, [SCOPE, LOG_RECORDS])?;
             mapping.scope(&scope.map_or_else(|| Ok(InstrumentationScope::default()), small_part)?)?;
             for_each_item(records, |text| {
                 let record: LogRecord = small_part(text)?;
@@ -120,7 +120,7 @@ pub(super) fn json(body: &[u8], mapping: &mut Mapping<'_>) -> Result<(), PushErr
 }
 
 /// Returns the parts of an object, and fails if data in an unknown field would be lost.
-fn known<'a, const N: usize>(
+fn checked_parts<'a, const N: usize>(
     text: &'a RawValue,
     names: [&'static [&'static str]; N],
 ) -> Result<[Option<&'a RawValue>; N], PushError> {
@@ -214,14 +214,14 @@ fn object<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, PushError> {
 
 fn small_part<T: DeserializeOwned>(text: &RawValue) -> Result<T, PushError> {
     check_size(text.get().len())?;
-    if !names::may_be_others(text.get())
+    if !names::may_need_normalizing(text.get())
         && let Ok(read) = part(text)
     {
         return Ok(read);
     }
     // The generated deserializers require every field, in its standard form.
     let mut value: Json = part(text)?;
-    names::make_usual(&mut value);
+    names::normalize_names(&mut value);
     lenient::complete(&mut value);
     T::deserialize(value).map_err(|error| invalid(&error))
 }

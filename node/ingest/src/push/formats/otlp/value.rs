@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nests_prints_as_json() {
+    fn nested_values_print_as_json() {
         let array = ArrayValue { values: vec![any(Value::IntValue(1)), AnyValue { value: None }] };
         check(Value::ArrayValue(array.clone()), "[1,null]");
         let list = KeyValueList {

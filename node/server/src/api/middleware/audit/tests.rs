@@ -324,7 +324,7 @@ async fn eviction_spares_the_trail_unless_it_takes_much_of_the_space() {
             fill_day(&bed, NOW + day * DAY, line).await;
         }
         for _ in 0..6 {
-            bed.node.housekeeper.relieve().await.unwrap();
+            bed.node.housekeeper.evict_if_full().await.unwrap();
         }
         assert_eq!(counts(&bed).await, expected);
     }

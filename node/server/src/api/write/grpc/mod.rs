@@ -20,7 +20,7 @@ use hyper::body::Frame;
 use prost::Message;
 use tonic::{Code, Status};
 
-use super::ingest::{Service, admit_body, refuse};
+use super::ingest::{Service, admit_body, rejection_response};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::header::{org_id, text};
 use crate::distributor::PushHeaders;
@@ -58,7 +58,7 @@ async fn call(service: &Service, endpoint: Endpoint, request: Request) -> Respon
         }
         // An empty request is valid, and the operator may have chosen to drop a tenant's pushes.
         ErrorCode::NoStreams | ErrorCode::Blocked(200..300) => success(&[]),
-        _ => refuse(service, &error, ErrorShape::Text),
+        _ => rejection_response(service, &error, ErrorShape::Text),
     }
 }
 
@@ -78,7 +78,7 @@ async fn store(service: &Service, endpoint: Endpoint, request: Request) -> Resul
         let message = otlp::unpack(&message, content_encoding.as_deref())?;
         Ok((protobuf::decode(message, context.naming(), context.cache)?, ()))
     };
-    service.distributor.take_records(tenant, decode).await?.into_result()
+    service.distributor.ingest_records(tenant, decode).await?.into_result()
 }
 
 /// Whether the message in a request body is compressed, and the message.

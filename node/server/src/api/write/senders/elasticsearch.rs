@@ -22,7 +22,7 @@ use super::paths::ELASTICSEARCH;
 use super::receive::{Counters, json_response, receive, retry_error};
 use super::translate::{Client, error_type};
 use crate::api::codec::header::text;
-use crate::api::write::ingest::{Service, admit_body, refuse};
+use crate::api::write::ingest::{Service, admit_body, rejection_response};
 use crate::node::Node;
 
 /// Maximum length of an index in the URL, as in Elasticsearch. It is repeated in every item of the response.
@@ -75,7 +75,7 @@ pub(super) async fn handle(
         // A successful status without items would be an invalid response.
         let is_success = error.code.status() < 300;
         let code = if is_success { ErrorCode::Blocked(403) } else { error.code };
-        refuse(&service, &PushError { code, ..error }, ErrorShape::Text)
+        rejection_response(&service, &PushError { code, ..error }, ErrorShape::Text)
     })
 }
 

@@ -9,7 +9,7 @@ use grapevine_ingest::push::formats::records;
 use grapevine_ingest::push::formats::records::options::Protocol;
 
 use super::receive::{Counters, receive, retry_error};
-use crate::api::write::ingest::{Service, refuse};
+use crate::api::write::ingest::{Service, rejection_response};
 
 /// `POST /ingest/jsonl`
 pub(super) async fn push(
@@ -20,6 +20,6 @@ pub(super) async fn push(
     let receipt = receive(&service, &counters, Protocol::JsonLines, request, records::decode).await;
     match receipt.and_then(|receipt| retry_error(&receipt).map_or(receipt.into_result(), Err)) {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
-        Err(error) => refuse(&service, &error, ErrorShape::Text),
+        Err(error) => rejection_response(&service, &error, ErrorShape::Text),
     }
 }

@@ -45,7 +45,7 @@ pub(super) async fn receive<T: Send + 'static>(
     let decode = move |context: &Context<'_>| {
         decode(&records::body::text(&body, encoding.as_deref(), content_type.as_deref())?, &options, context)
     };
-    service.distributor.take_records(owner, decode).await
+    service.distributor.ingest_records(owner, decode).await
 }
 
 /// The error that makes a sender repeat its request, if some records exceeded a rate limit. It takes precedence over the

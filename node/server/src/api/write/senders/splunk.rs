@@ -22,7 +22,7 @@ use super::receive::{Counters, json_response, receive, retry_error};
 use crate::api::codec::body::read_body;
 use crate::api::codec::error::ApiError;
 use crate::api::transport::listen::Peer;
-use crate::api::write::ingest::{Service, refuse};
+use crate::api::write::ingest::{Service, rejection_response};
 use crate::listeners::syslog::intake::report_loss;
 use crate::node::Node;
 
@@ -107,9 +107,13 @@ async fn collect(
         }
         // All clients retry after Splunk's "server is busy", but not all after a 429.
         Err(error) if error.code.is_retryable() => {
-            return refuse(service, &PushError { code: ErrorCode::Unavailable, ..error }, ErrorShape::Text);
+            return rejection_response(
+                service,
+                &PushError { code: ErrorCode::Unavailable, ..error },
+                ErrorShape::Text,
+            );
         }
-        Err(error) => return refuse(service, &error, ErrorShape::Text),
+        Err(error) => return rejection_response(service, &error, ErrorShape::Text),
     }
     if has_channel {
         // Microseconds do not repeat after a restart, and are exact as numbers in JavaScript.

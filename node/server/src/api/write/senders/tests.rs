@@ -179,7 +179,7 @@ async fn a_full_disk_is_retryable_in_each_protocol() {
 }
 
 #[tokio::test]
-async fn a_splunk_sender_is_told_of_malformed_events() {
+async fn malformed_events_are_reported_to_a_splunk_sender() {
     let (bed, request) = (Testbed::new(NOW, &[]).await, format!("POST {HEC}"));
     for (body, code) in [("", 5), ("{bad", 6), (r#"{"host":"a"}"#, 6), (r#"{"event":""}"#, 6)] {
         let (status, response) = call(&bed, &request, &[], body).await;

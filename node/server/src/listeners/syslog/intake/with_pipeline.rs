@@ -51,7 +51,7 @@ impl Intake {
             let decode = move |context: &Context<'_>| {
                 Ok((lines::batch(&streams, context.naming(), context.cache)?, ()))
             };
-            let (verdicts, cause) = match self.distributor.take_records(self.tenant.clone(), decode).await {
+            let (verdicts, cause) = match self.distributor.ingest_records(self.tenant.clone(), decode).await {
                 Ok(Receipt { error: None, .. }) => continue,
                 Ok(Receipt { verdicts, error: Some(cause), .. }) => (verdicts, cause),
                 Err(cause) if is_stream_limit(&cause) => (vec![Verdict::RateLimited; count], cause),

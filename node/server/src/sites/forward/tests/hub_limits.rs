@@ -34,7 +34,7 @@ fn compare(windows: Vec<(Window, u8)>, digests: usize) -> Bytes {
 }
 
 #[tokio::test]
-async fn lines_that_the_hub_can_never_take_are_reported_and_block_nothing() {
+async fn lines_that_the_hub_can_never_accept_are_reported_and_block_nothing() {
     let site = Testbed::new(NOW, &[("limits.max_line_size", "5MB")]).await;
     let hub = Hub::new(&[
         ("limits.max_line_size", "1KB"),

@@ -7,7 +7,7 @@ use grapevine_logql::series::QueryValue;
 use grapevine_querier::Querier;
 use grapevine_querier::response::result::Value;
 
-use super::tails::{follow, hear};
+use super::tails::{follow, receive};
 use super::{TestCluster, everything, id, texts};
 use crate::tests::querier::reference::{LABELS, NOW, START, asker};
 
@@ -24,7 +24,7 @@ async fn queries_and_tails_find_a_value_on_every_node() {
         cluster.beds[cluster.owners(stream)[0]].push(&entries).await;
     }
     let expected = [&b"in 4bf92f35"[..], b"metadata"].map(|line| vec![line; LABELS.len()]).concat();
-    assert_eq!(hear(&mut tail, expected.len()).await, expected);
+    assert_eq!(receive(&mut tail, expected.len()).await, expected);
     let count = Querier::parse(&format!("sum(count_over_time({query} [1d]))")).unwrap();
     for n in 0..3 {
         let result = cluster.querier(n).lines(&asker(), everything(query, 100)).await.unwrap();

@@ -49,14 +49,14 @@ use crate::testbed::{SECOND, Testbed};
 
 /// A cluster view that the test sets directly, without gossip.
 #[derive(Debug)]
-struct Told {
+struct TestView {
     me: NodeId,
     view: Arc<watch::Sender<Arc<View>>>,
     replicas: usize,
     peers: Peers,
 }
 
-impl ClusterView for Told {
+impl ClusterView for TestView {
     fn me(&self) -> NodeId {
         self.me.clone()
     }
@@ -131,7 +131,7 @@ impl TestCluster {
             methods.register(&SubqueryHandler::METHODS, Arc::new(SubqueryHandler::new(&bed.node.querier)));
             let socket = bind_udp(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
             let peers = Peers::open(socket, &identity, time, methods).unwrap();
-            let told = Told { me: id(n), view: view.clone(), replicas, peers: peers.clone() };
+            let told = TestView { me: id(n), view: view.clone(), replicas, peers: peers.clone() };
             bed.node.querier.join(Arc::new(told), freshness(n));
             let tokens = tokens.iter().map(|token| Token(*token)).collect();
             let profile = Profile { state: State::Active, tokens, ..Profile::default() };
@@ -209,7 +209,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 10, max_shrink_iters: 60, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_split_query_gives_the_answer_of_an_unsplit_one(
+    fn a_sharded_query_returns_the_same_result_as_an_unsharded_one(
         (tokens, replicas) in ring(),
         events in prop::collection::vec((event(), prop::option::of(0..3usize)), 1..8),
         windows in prop::collection::vec(window(), LOG_QUERIES.len()),
@@ -222,12 +222,12 @@ proptest! {
                 let bed = &cluster.beds[n % cluster.beds.len()];
                 match event {
                     Event::Push(lines) => cluster.push(lines.into_iter().map(stored).collect(), stray).await,
-                    Event::Again(from, count) if !cluster.all.is_empty() => {
+                    Event::Resend(from, count) if !cluster.all.is_empty() => {
                         let from = from % cluster.all.len();
                         let again = cluster.all[from..cluster.all.len().min(from + count)].to_vec();
                         cluster.push(again, stray).await;
                     }
-                    Event::Again(..) => {}
+                    Event::Resend(..) => {}
                     Event::Seal => bed.seal(),
                     Event::Flush | Event::Restart => bed.flush().await,
                 }
@@ -244,7 +244,7 @@ proptest! {
 }
 
 #[tokio::test]
-async fn what_there_is_is_the_same_whoever_is_asked() {
+async fn label_queries_return_the_same_result_on_every_node() {
     let mut cluster = TestCluster::of_three(2).await;
     cluster.push(some_lines(400), Some(1)).await;
     cluster.beds[0].flush().await;
@@ -281,7 +281,7 @@ async fn what_there_is_is_the_same_whoever_is_asked() {
 }
 
 #[tokio::test]
-async fn templates_of_all_shares_are_added_up() {
+async fn patterns_of_all_shards_are_merged() {
     let mut cluster = TestCluster::of_three(2).await;
     let line =
         |n: i64| (n as usize % LABELS.len(), START + n * SECOND, format!("user {n} logged in"), Vec::new());
@@ -300,7 +300,7 @@ async fn templates_of_all_shares_are_added_up() {
 }
 
 #[tokio::test]
-async fn a_reader_that_fails_is_replaced_by_the_next_owner_and_named() {
+async fn a_failed_node_is_replaced_by_the_next_replica_and_reported() {
     let mut cluster = TestCluster::of_three(2).await;
     cluster.push(some_lines(100), None).await;
     let expected =
@@ -328,7 +328,7 @@ async fn a_reader_that_fails_is_replaced_by_the_next_owner_and_named() {
 }
 
 #[tokio::test]
-async fn what_only_the_dead_hold_is_missing_and_they_are_named() {
+async fn data_held_only_by_dead_nodes_is_missing_and_they_are_reported() {
     let mut cluster = TestCluster::of_three(1).await;
     cluster.push(some_lines(100), None).await;
     let dead = cluster.owners(0)[0];
@@ -340,7 +340,7 @@ async fn what_only_the_dead_hold_is_missing_and_they_are_named() {
 }
 
 #[tokio::test]
-async fn answers_of_many_items_arrive_whole_and_in_order() {
+async fn results_with_many_items_arrive_complete_and_in_order() {
     let mut cluster = TestCluster::of_three(1).await;
     let long = |n: i64| {
         (n as usize % LABELS.len(), START + n * SECOND / 4, format!("{n} {}", "x".repeat(20_000)), Vec::new())
@@ -355,7 +355,7 @@ async fn answers_of_many_items_arrive_whole_and_in_order() {
 }
 
 #[tokio::test]
-async fn a_query_at_fault_is_refused_as_one_node_would() {
+async fn an_invalid_query_is_rejected_as_on_a_single_node() {
     let mut cluster = TestCluster::of_three(1).await;
     cluster.push(some_lines(100), None).await;
     let limits = EvalLimits { leaf_series_max: 2, ..EvalLimits::DEFAULT };
@@ -370,7 +370,7 @@ async fn a_query_at_fault_is_refused_as_one_node_would() {
 }
 
 #[tokio::test]
-async fn an_explained_query_says_who_read_what() {
+async fn explain_reports_what_each_node_read() {
     let mut cluster = TestCluster::of_three(3).await;
     cluster.push(some_lines(100), None).await;
     let asker = QueryContext { explain: true, ..asker() };
@@ -443,7 +443,7 @@ async fn hooked(
 }
 
 #[tokio::test]
-async fn every_reader_is_told_what_it_may_lack_before_it_reads() {
+async fn every_replica_gets_the_unconfirmed_pushes_before_it_reads() {
     let (cluster, mut heard, _drops) = hooked(false).await;
     let answer = cluster.querier(0).lines(&asker(), everything(r#"{app=~".+"}"#, 5)).await.unwrap();
     assert_eq!(answer.warnings, ["who knows", "a holder is gone"]);
@@ -456,7 +456,7 @@ async fn every_reader_is_told_what_it_may_lack_before_it_reads() {
 }
 
 #[tokio::test]
-async fn a_query_that_goes_away_is_given_up_by_its_readers() {
+async fn cancelling_a_query_cancels_its_subqueries() {
     let (cluster, mut heard, mut drops) = hooked(true).await;
     let asker = asker();
     let query = cluster.querier(0).lines(&asker, everything(r#"{app=~".+"}"#, 5));
@@ -478,7 +478,7 @@ async fn a_query_that_goes_away_is_given_up_by_its_readers() {
 }
 
 #[tokio::test]
-async fn a_reader_that_hangs_costs_no_more_than_the_askers_time() {
+async fn a_hanging_node_delays_a_query_only_until_its_timeout() {
     let (cluster, ..) = hooked(true).await;
     let asker = QueryContext { timeout: Duration::from_millis(300), ..asker() };
     let error = cluster.querier(0).lines(&asker, everything(r#"{app=~".+"}"#, 5)).await.unwrap_err();
@@ -486,7 +486,7 @@ async fn a_reader_that_hangs_costs_no_more_than_the_askers_time() {
 }
 
 #[tokio::test]
-async fn a_node_that_does_not_serve_yet_asks_the_others() {
+async fn a_node_that_does_not_serve_reads_yet_queries_the_others() {
     let mut cluster = TestCluster::of_three(3).await;
     cluster.push(some_lines(60), None).await;
     cluster.see(|peer| {

@@ -6,7 +6,9 @@ use grapevine_logql::eval_limits::EvalLimits;
 
 use super::{NoReadRepair, TestCluster, id, unreached};
 use crate::tests::querier::reference::LIMITS;
-use crate::tests::querier::slices::{PER_LINE, ask, assert_per_line, each_second, requests, split_reason};
+use crate::tests::querier::slices::{
+    PER_LINE, assert_per_line, each_second, requests, run_query, split_reason,
+};
 
 #[tokio::test]
 async fn a_query_is_split_when_the_budget_of_another_node_is_too_small() {
@@ -21,7 +23,7 @@ async fn a_query_is_split_when_the_budget_of_another_node_is_too_small() {
         cluster.beds[owner].flush().await;
     }
     let steps = each_second(600);
-    let result = ask(&cluster.beds[1 - owner], LIMITS, PER_LINE, &steps).await.unwrap();
+    let result = run_query(&cluster.beds[1 - owner], LIMITS, PER_LINE, &steps).await.unwrap();
     assert_per_line(&result, &steps);
     assert!(split_reason(&result).unwrap().contains("MB of memory"), "{:?}", result.explain);
     assert_eq!((result.warnings.len(), result.stats.lines_passed), (0, 6000));
@@ -35,7 +37,7 @@ async fn a_split_query_replaces_a_failed_node_and_warns_once() {
     let steps = each_second(40);
     for leaf_series_max in [10, 70] {
         let limits = EvalLimits { leaf_series_max, ..LIMITS };
-        let result = ask(&cluster.beds[0], limits, PER_LINE, &steps).await.unwrap();
+        let result = run_query(&cluster.beds[0], limits, PER_LINE, &steps).await.unwrap();
         assert_per_line(&result, &steps);
         assert!(split_reason(&result).is_some());
         assert_eq!((result.warnings, result.stats.lines_passed), (vec![unreached(&id(2))], 400));

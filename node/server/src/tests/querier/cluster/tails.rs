@@ -16,7 +16,7 @@ pub(super) async fn follow(cluster: &TestCluster, n: usize, query: &str) -> Tail
 }
 
 /// Receives the next `count` lines of a tail.
-pub(super) async fn hear(following: &mut TailSubscription, count: usize) -> Vec<Vec<u8>> {
+pub(super) async fn receive(following: &mut TailSubscription, count: usize) -> Vec<Vec<u8>> {
     let mut heard = Vec::new();
     while heard.len() < count {
         match following.next().await.unwrap() {
@@ -32,7 +32,7 @@ pub(super) async fn hear(following: &mut TailSubscription, count: usize) -> Vec<
 }
 
 #[tokio::test]
-async fn a_tail_hears_each_line_once_wherever_it_arrives() {
+async fn a_tail_receives_each_line_once_whichever_node_ingests_it() {
     let mut cluster = TestCluster::of_three(3).await;
     let mut tails = Vec::new();
     for n in 0..3 {
@@ -49,17 +49,17 @@ async fn a_tail_hears_each_line_once_wherever_it_arrives() {
         texts
     };
     for tail in &mut tails {
-        assert_eq!(hear(tail, expected(0).len()).await, expected(0));
+        assert_eq!(receive(tail, expected(0).len()).await, expected(0));
     }
     // There were no duplicates, so the next lines received are the next ones pushed.
     cluster.push(lines(40), None).await;
     for tail in &mut tails {
-        assert_eq!(hear(tail, expected(40).len()).await, expected(40));
+        assert_eq!(receive(tail, expected(40).len()).await, expected(40));
     }
 }
 
 #[tokio::test]
-async fn a_tail_misses_nothing_when_members_go_and_come() {
+async fn a_tail_misses_nothing_when_nodes_leave_and_join() {
     let mut cluster = TestCluster::of_three(3).await;
     let mut tail = follow(&cluster, 0, r#"{app=~".+"}"#).await;
     for n in 0..30 {
@@ -73,12 +73,12 @@ async fn a_tail_misses_nothing_when_members_go_and_come() {
         let lines: Vec<Stored> = (0..4).map(line).collect();
         let expected: Vec<Vec<u8>> = lines.iter().map(|line| line.2.clone().into_bytes()).collect();
         cluster.push(lines, None).await;
-        assert_eq!(hear(&mut tail, 4).await, expected);
+        assert_eq!(receive(&mut tail, 4).await, expected);
     }
 }
 
 #[tokio::test]
-async fn who_no_longer_follows_is_told_nothing_anywhere() {
+async fn a_closed_tail_unsubscribes_from_all_nodes() {
     let cluster = TestCluster::of_three(3).await;
     let tails =
         || -> Vec<usize> { cluster.beds.iter().map(|bed| bed.node.ingester.followers().count()).collect() };

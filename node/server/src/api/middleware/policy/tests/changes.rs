@@ -130,7 +130,7 @@ async fn alert_counts_notifications_and_rule_edits_are_limited_to_permitted_stre
 }
 
 #[tokio::test]
-async fn what_concerns_other_streams_can_be_neither_listed_nor_changed() {
+async fn objects_about_other_streams_can_be_neither_listed_nor_changed() {
     let site = Site::new(&[]).await;
     let streams =
         ["shop", "bank"].map(|app| stream(json!({"app": app}), NOW - SECOND, &format!("{app} line")));
