@@ -1,5 +1,6 @@
 //! `cargo xtask`: the commands that developers and CI share.
 
+mod api;
 #[cfg(feature = "nodes")]
 mod bench;
 mod check;
@@ -13,15 +14,21 @@ mod run;
 mod soak;
 mod tidy;
 mod tools;
+mod version;
 
 use std::process::ExitCode;
 
 const HELP: &str = "\
 usage: cargo xtask COMMAND
 
-  check [--install] [--seeds N]
-                      check formatting, lints, docs, tests and house rules; --install first installs the test
-                      dependencies, and --seeds also runs N simulation seeds twice each in an optimized build
+  test [FILTER...]    run the unit tests, the end-to-end tests that need only the binary, and a few simulator seeds;
+                      it needs no root, and a FILTER selects tests by a part of their name
+  check [--install] [--seeds N] [--skip-quick] [FILTER...]
+                      check formatting, lints, docs, the Rust API and house rules, and run all tests; --install first
+                      installs the test dependencies, --seeds also runs N simulation seeds twice each, --skip-quick
+                      leaves out what `test` runs, and with a FILTER only the matching tests run
+  sim ARGUMENTS...    build the simulator incrementally and run it, as in `cargo xtask sim run three-nodes`
+  api [--record]      compare the public Rust items with the released ones; --record declares them released
   bench [--hard] [--s3] [--cold] [--mb N] [--binary FILE] [--peer URL] [--peer-pid N] [-- SERVE-OPTIONS]
                       push a gigabyte of logs, run six queries and print the resource usage; --hard uses a more
                       demanding load, --s3 stores packs in a local S3 server, --cold repeats the queries with cold
@@ -68,21 +75,22 @@ usage: cargo xtask COMMAND
                       the third node runs that binary, and the backup is not restored
   tidy                check only the house rules and the import order, without compiling the workspace
   tools               install the test dependencies: Debian packages, client libraries, an S3 server, cargo-deny
+  version             copy the version in Cargo.toml to the chart, the manifest, the Compose file and the manual
 ";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let done = match words.as_slice() {
-        ["check"] => check::check(),
-        ["check", "--install"] => tools::install().and_then(|()| check::check()),
-        ["check", "--seeds", seeds] => check::check().and_then(|()| check::simulate(seeds)),
-        ["check", "--install", "--seeds", seeds] => {
-            tools::install().and_then(|()| check::check()).and_then(|()| check::simulate(seeds))
-        }
+        ["test", filters @ ..] => check::test(filters),
+        ["check", options @ ..] => check::check(options),
+        ["sim", arguments @ ..] => check::sim(arguments),
+        ["api"] => check::lint::rust_api(false),
+        ["api", "--record"] => check::lint::rust_api(true),
         ["bench" | "cluster" | "package" | "soak", ..] => with_nodes(&words),
         ["fleet", machines, old @ ..] if old.len() <= 1 => check::fleet(machines, old.first().copied()),
-        ["tidy"] => tidy::check().and_then(|()| order::check()),
+        ["tidy"] => check::lint::house_rules(),
+        ["version"] => version::update(),
         ["tools"] => tools::install(),
         ["help" | "--help" | "-h"] => {
             print!("{HELP}");

@@ -1,5 +1,7 @@
 //! Installs what the tests need beyond the Rust toolchain, and skips what is already installed.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
@@ -11,6 +13,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("python3", "python3"),
     ("zgrep", "gzip"),
     ("curl", "curl"),
+    ("openssl", "openssl"),
     ("node", "nodejs"),
     ("npm", "npm"),
     ("ip", "iproute2"),
@@ -74,6 +77,8 @@ const KUBERNETES: [(&str, &str); 5] = [
 const S3_SERVER: (&str, &str) = ("s3s-fs", "0.14.1");
 /// Checks the licences, bans and sources of `deny.toml`.
 const CARGO_DENY: (&str, &str) = ("cargo-deny", "0.19.0");
+/// Runs each test in a process of its own, and reports its duration.
+const NEXTEST: (&str, &str) = ("cargo-nextest", "0.9.143");
 
 /// Debian packages whose programs the tests start, each with a file that it provides. They are only unpacked, because
 /// installing them would start services that are open to the network.
@@ -101,8 +106,7 @@ const UNPACKED: &[(&str, &str)] = &[
 
 /// Fetches everything.
 pub(crate) fn install() -> Result<()> {
-    let tools = tools_dir();
-    std::fs::create_dir_all(&tools)?;
+    let tools = create_tools_dir()?;
     // Crates are compiled while the other steps wait for the network and the disk.
     std::thread::scope(|scope| {
         let compiled = scope.spawn(|| crates(&tools));
@@ -112,6 +116,28 @@ pub(crate) fn install() -> Result<()> {
         kubernetes(&tools.join("kubernetes"))?;
         compiled.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
+}
+
+/// Creates the tools directory as a link into the user's cache, so that it survives `cargo clean` and serves all checkouts.
+fn create_tools_dir() -> Result<PathBuf> {
+    let tools = tools_dir();
+    let cache = std::env::var_os("XDG_CACHE_HOME")
+        .map(PathBuf::from)
+        .or_else(|| Some(std::env::home_dir()?.join(".cache")));
+    // Other versions of the tools get another directory.
+    let versions = (NODE_PACKAGES, KUBERNETES, S3_SERVER, CARGO_DENY, NEXTEST);
+    let name =
+        format!("grapevine/tools-{:016x}", BuildHasherDefault::<DefaultHasher>::new().hash_one(versions));
+    if tools.is_symlink() {
+        std::fs::remove_file(&tools)?;
+    }
+    match cache.map(|cache| cache.join(name)) {
+        Some(cached) if !tools.exists() && std::fs::create_dir_all(&cached).is_ok() => {
+            symlink(cached, &tools)?
+        }
+        _ => std::fs::create_dir_all(&tools)?,
+    }
+    Ok(tools.canonicalize()?)
 }
 
 /// Installs what is missing, and unpacks into `unpacked` what must not be installed.
@@ -161,13 +187,13 @@ pub(crate) fn bare_debian() -> Result<PathBuf> {
     Ok(root)
 }
 
-/// Without micromamba the directory stays empty, and the tests that need it are skipped.
+/// Without micromamba the directory stays empty, and the tests that need it cannot run.
 fn kubernetes(prefix: &Path) -> Result<()> {
     if KUBERNETES.iter().all(|(program, _)| prefix.join("bin").join(program).is_file()) {
         return Ok(());
     }
     if !present("micromamba") {
-        eprintln!("micromamba is not installed, so the tests with Kubernetes and Compose will be skipped");
+        eprintln!("micromamba is not installed, so the tests with Kubernetes and Compose cannot run");
         return Ok(std::fs::create_dir_all(prefix)?);
     }
     conda_forge(prefix, &KUBERNETES.map(|(_, package)| package))
@@ -178,9 +204,10 @@ fn python_clients(tools: &Path) -> Result<()> {
     if !venv.join("bin/pip").is_file() {
         run(command("python3", &["-m", "venv"]).arg(&venv))?;
     }
-    let pip = venv.join("bin/pip");
-    let arguments = [&["install", "--quiet", "--disable-pip-version-check"], PYTHON_CLIENTS].concat();
-    run(&mut command(&pip.to_string_lossy(), &arguments))
+    let python = venv.join("bin/python");
+    let arguments =
+        [&["-m", "pip", "install", "--quiet", "--disable-pip-version-check"], PYTHON_CLIENTS].concat();
+    run(&mut command(&python.to_string_lossy(), &arguments))
 }
 
 fn node_packages(tools: &Path) -> Result<()> {
@@ -196,33 +223,42 @@ fn node_packages(tools: &Path) -> Result<()> {
     run(command("npm", &arguments).arg("--prefix").arg(&prefix))
 }
 
-/// The `cargo-deny` that `install` built, or else the one on the `PATH`.
-pub(crate) fn cargo_deny() -> Option<PathBuf> {
-    let (name, _) = CARGO_DENY;
+/// A program in the tools directory, or else on the `PATH`.
+fn program(name: &str) -> Option<PathBuf> {
     let built = tools_dir().join("bin").join(name);
     if built.is_file() { Some(built) } else { present(name).then(|| name.into()) }
+}
+
+pub(crate) fn cargo_deny() -> Option<PathBuf> {
+    program(CARGO_DENY.0)
+}
+
+pub(crate) fn nextest() -> PathBuf {
+    program(NEXTEST.0).unwrap_or_else(|| NEXTEST.0.into())
+}
+
+/// Installs the test runner, which needs no root.
+pub(crate) fn install_nextest() -> Result<()> {
+    cargo_plugin(&create_tools_dir()?, NEXTEST)
 }
 
 /// Builds the tools that come as Rust crates.
 fn crates(tools: &Path) -> Result<()> {
     cargo_install(tools, S3_SERVER, &["--features", "binary"])?;
-    if cargo_deny().is_none() && !download_cargo_deny(tools) {
-        cargo_install(tools, CARGO_DENY, &[])?;
-    }
-    Ok(())
+    [CARGO_DENY, NEXTEST].into_iter().try_for_each(|plugin| cargo_plugin(tools, plugin))
 }
 
-/// Tries conda-forge's build of `cargo-deny`, which saves several minutes. Returns whether it is now installed.
-fn download_cargo_deny(tools: &Path) -> bool {
-    let ((name, version), prefix) = (CARGO_DENY, tools.join("cargo-deny"));
+/// Installs a missing plugin. It tries conda-forge's build first, which saves several minutes.
+fn cargo_plugin(tools: &Path, (name, version): (&str, &str)) -> Result<()> {
     let download = || -> Result<()> {
-        conda_forge(&prefix, &[&format!("{name}={version}")])?;
-        Ok(std::os::unix::fs::symlink(
-            Path::new("../cargo-deny/bin").join(name),
-            tools.join("bin").join(name),
-        )?)
+        conda_forge(&tools.join(name), &[&format!("{name}={version}")])?;
+        std::fs::create_dir_all(tools.join("bin"))?;
+        Ok(symlink(format!("../{name}/bin/{name}"), tools.join("bin").join(name))?)
     };
-    present("micromamba") && download().is_ok()
+    if program(name).is_some() || present("micromamba") && download().is_ok() {
+        return Ok(());
+    }
+    cargo_install(tools, (name, version), &[])
 }
 
 /// Installs packages from conda-forge into a new directory.

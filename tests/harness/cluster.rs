@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 use std::process::{Command, Output};
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::net::TcpListener;
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -12,14 +12,13 @@ use super::client::Client;
 use super::node::{GRAPEVINE, Node, Serve};
 use super::until;
 
-/// Numbers the clusters of one process.
-static CLUSTERS: AtomicU8 = AtomicU8::new(1);
-
 /// The data directories, shared chunk store and addresses of a cluster.
 #[derive(Debug)]
 pub struct Site {
     dir: TempDir,
     net: String,
+    /// Keeps other tests, also in other processes, from using the same addresses.
+    _claim: TcpListener,
     token: String,
 }
 
@@ -38,10 +37,10 @@ impl Site {
     /// Initializes a cluster whose first node is number 1.
     pub fn new() -> Self {
         let dir = TempDir::new().unwrap();
-        let (pid, number) = (std::process::id(), CLUSTERS.fetch_add(1, Ordering::Relaxed));
         // Avoid 127.0.0.0/16, which other programs use.
-        let net = format!("127.{}.{number}", 1 + pid % 254);
-        let mut site = Site { dir, net, token: String::new() };
+        let mut nets = (1..=254).map(|number| format!("127.{}.{number}", 1 + std::process::id() % 254));
+        let (claim, net) = nets.find_map(|net| Some((TcpListener::bind(format!("{net}.254:7945")).ok()?, net))).unwrap();
+        let mut site = Site { dir, net, _claim: claim, token: String::new() };
         site.token = printed(&site.command("init", 1));
         site
     }

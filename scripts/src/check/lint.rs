@@ -1,0 +1,73 @@
+//! The checks that run no Rust test.
+
+use anyhow::{Result, ensure};
+
+use super::dependencies;
+use crate::run::{command, root, run, target_dir, tools_dir};
+use crate::{api, order, tidy, tools, version};
+
+/// The checks run from a minimal build of this program, but check it with all features.
+pub(super) const ALL_OF_XTASK: &str = "--features=xtask/nodes";
+
+type Step = (&'static str, fn() -> Result<()>);
+
+/// The steps, the quick ones first.
+pub(super) const STEPS: [Step; 7] = [
+    ("formatting", || cargo(&["fmt", "--all", "--check"])),
+    ("house rules", house_rules),
+    ("dependency graph", dependencies::check),
+    ("licences, bans and sources", deny),
+    ("web UI", page),
+    ("clippy", || {
+        cargo(&["clippy", "--workspace", ALL_OF_XTASK, "--all-targets", "--locked", "--", "-D", "warnings"])
+    }),
+    ("documentation and Rust API", || rust_api(false)),
+];
+
+/// Checks the rules for source files, the order of imports and the version, without compiling the workspace.
+pub(crate) fn house_rules() -> Result<()> {
+    tidy::check()?;
+    order::check()?;
+    version::check()
+}
+
+/// Lints the documentation, and compares the public items with the released ones or records them as released.
+pub(crate) fn rust_api(record: bool) -> Result<()> {
+    let mut doc = command(
+        "cargo",
+        &["doc", "--workspace", ALL_OF_XTASK, "--no-deps", "--locked", "--document-private-items"],
+    );
+    doc.env("RUSTDOC", root().join("scripts/rustdoc-unstable"));
+    run(doc
+        .env("RUSTDOCFLAGS", "-D warnings -Zunstable-options --output-format json --document-hidden-items"))?;
+    let (json, lists) = (target_dir().join("doc"), root().join("tests/library/released"));
+    if record { api::record(&json, &lists) } else { api::check(&json, &lists) }
+}
+
+/// Checks that the embedded web UI matches its source, and runs its tests.
+fn page() -> Result<()> {
+    run(command("node", &["node/page/build.mjs", "--check"]).env("GRAPEVINE_TOOLS", tools_dir()))
+}
+
+fn cargo(arguments: &[&str]) -> Result<()> {
+    run(&mut command("cargo", arguments))
+}
+
+/// Checks licences, bans and sources. Advisories are left out, because they need a database from the network.
+fn deny() -> Result<()> {
+    let Some(program) = tools::cargo_deny() else {
+        let problem = "cargo-deny is not installed; run `cargo xtask tools`";
+        ensure!(!is_ci(), "{problem}");
+        eprintln!("SKIPPED licences, bans and sources: {problem}");
+        return Ok(());
+    };
+    // It reads the manifests of all locked packages, including those that this platform does not build.
+    cargo(&["fetch", "--locked"])?;
+    let arguments = ["--locked", "--offline", "check", "bans", "licenses", "sources"];
+    run(&mut command(&program.to_string_lossy(), &arguments))
+}
+
+/// Whether this is a CI run, in which nothing may be skipped.
+fn is_ci() -> bool {
+    std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()))
+}
