@@ -18,6 +18,9 @@ use grapevine_ruler::late::LABEL;
 use grapevine_server::ruler::notifications::outbox::{Mail, Outbox, Post, SendError};
 use serde::Deserialize;
 
+use crate::invariant::Invariant::{
+    AlertDelivery, AlertLatency, AlertNoDuplicates, AlertTimers, Coverage, RuleEvaluation,
+};
 use crate::member::Nodes;
 use crate::scenario::format::Expect;
 use crate::{det, trace};
@@ -82,14 +85,14 @@ impl Known {
         let all: Vec<&Telling> = all.collect();
         let is_late = |telling: &Telling| telling.is_late;
         if all.is_empty() && !self.told.get(&alarm).into_iter().flatten().any(is_late) {
-            return Some(format!("no notification says that alarm {alarm} {what}"));
+            return Some(format!("{AlertDelivery} no notification says that alarm {alarm} {what}"));
         }
         let twice =
             all.windows(2).find(|pair| !may_repeat && !self.was_unwell(pair[0].node, pair[0].at, UNHEARD))?;
         let [first, second] =
             [twice[0], twice[1]].map(|telling| format!("node {} at {:.1?}", telling.node, telling.at));
         Some(format!(
-            "the receiver was notified twice that alarm {alarm} {what}: by {first}, and by {second}"
+            "{AlertNoDuplicates} the receiver was notified twice that alarm {alarm} {what}: by {first}, and by {second}"
         ))
     }
 }
@@ -123,7 +126,7 @@ impl Alerts {
     /// Reports a pause between two evaluations that is longer than `limit`, once.
     pub(crate) fn stall(&self, limit: Duration) -> Option<String> {
         let since = self.known().evaluated_at.take_if(|at| det::elapsed() - *at > limit)?;
-        Some(format!("no rule was evaluated for {limit:?} after {since:.1?}"))
+        Some(format!("{RuleEvaluation} no rule was evaluated for {limit:?} after {since:.1?}"))
     }
 
     /// The outbox for a node's notifications.
@@ -163,7 +166,7 @@ impl Alerts {
                 let before = known.since.insert((number, alarm), since);
                 if before.is_some_and(|before| before < since) && !known.was_unwell(number, now, UNTOLD) {
                     wrong.push(format!(
-                        "the `for` timer of alarm {alarm} restarted on node {number}, which knew that it was active"
+                        "{AlertTimers} the `for` timer of alarm {alarm} restarted on node {number}, which knew that it was active"
                     ));
                 }
             }
@@ -184,17 +187,19 @@ impl Alerts {
             wrong.extend(known.judge(alarm, false, may_repeat).filter(|_| alarm != CONSTANT));
             let tellings = known.told.get(&alarm).map_or(&[][..], Vec::as_slice);
             if alarm != CONSTANT && tellings.iter().rfind(|one| !one.is_late).is_some_and(|last| last.fires) {
-                wrong.push(format!("the last notification says that alarm {alarm} still fires"));
+                wrong.push(format!(
+                    "{AlertDelivery} the last notification says that alarm {alarm} still fires"
+                ));
             }
             let delay = tellings.first().map(|first| first.at.saturating_sub(acknowledged));
             if let Some(delay) =
                 delay.filter(|delay| expect.alerts_within.is_some_and(|limit| *delay > limit.0))
             {
-                wrong.push(format!("alarm {alarm} was notified after {delay:.1?}"));
+                wrong.push(format!("{AlertLatency} alarm {alarm} was notified after {delay:.1?}"));
             }
         }
         if known.owed.is_empty() {
-            wrong.push("no alarm was acknowledged, so nothing was checked".into());
+            wrong.push(format!("{Coverage} no alarm was acknowledged, so nothing was checked"));
         }
         wrong
     }
@@ -271,7 +276,10 @@ mod tests {
     fn what_nobody_was_told_of_or_twice_is_caught() {
         assert_eq!(wrong(&[(0, 10, true), (1, 100, false)]), [""; 0]);
         assert_eq!(wrong(&[]).len(), 2);
-        assert_eq!(wrong(&[(0, 10, true)])[0], "no notification says that alarm 1 is resolved");
+        assert_eq!(
+            wrong(&[(0, 10, true)])[0],
+            "[AlertDelivery] no notification says that alarm 1 is resolved"
+        );
         assert!(wrong(&[(0, 10, false), (0, 20, true)])[0].contains("still fires"));
         let twice = wrong(&[(0, 10, true), (1, 11, true), (1, 100, false)]);
         assert!(twice.len() == 1 && twice[0].contains("notified twice"), "{twice:?}");

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 
+use crate::invariant::Invariant;
 use crate::scenario::format::Ties;
 use crate::workload::{Entry, Workload};
 
@@ -56,6 +57,18 @@ pub enum Violation {
         /// The line that should have been returned first.
         second: u64,
     },
+}
+
+impl Violation {
+    pub(crate) fn invariant(&self) -> Invariant {
+        match self {
+            Violation::Lost { .. } => Invariant::Completeness,
+            Violation::Miscounted { counted, least, .. } if counted < least => Invariant::Completeness,
+            Violation::Doubled { .. } | Violation::Miscounted { .. } => Invariant::NoDuplicates,
+            Violation::Invented { .. } => Invariant::NoInventedLines,
+            Violation::Disordered { .. } => Invariant::Order,
+        }
+    }
 }
 
 impl fmt::Display for Violation {

@@ -20,6 +20,7 @@ use crate::agent;
 use crate::alerts::Alerts;
 use crate::check::Ledger;
 use crate::det;
+use crate::invariant::Invariant::Coverage;
 use crate::net::address;
 use crate::random::Random;
 use crate::scenario::Scenario;
@@ -229,7 +230,7 @@ impl Clients {
             }
         }
         if nodes.is_empty() {
-            state.tell("no live tail was checked, because every node restarted");
+            state.tell(&format!("{Coverage} no live tail was checked, because every node restarted"));
         }
     }
 

@@ -14,6 +14,7 @@ use grapevine_server::compactor::pack_name::PackName;
 use grapevine_storage::index::PackId;
 
 use crate::client::Clients;
+use crate::invariant::Invariant::{Membership, Replication};
 use crate::member::Nodes;
 use crate::scenario::Scenario;
 use crate::store::FaultyStore;
@@ -24,10 +25,12 @@ use crate::timeline::SLICES;
 pub fn look(nodes: &Nodes, belonging: &[usize]) -> Option<String> {
     let mut rings = Vec::new();
     for number in belonging {
-        let Some(node) = nodes.get(*number) else { return Some(format!("node {number} is not up")) };
+        let Some(node) = nodes.get(*number) else {
+            return Some(format!("{Membership} node {number} is not up"));
+        };
         let Some(cluster) = &node.cluster else { continue };
         if let Some(waiting) = cluster.waiting() {
-            return Some(format!("node {number} has not joined the ring: {waiting}"));
+            return Some(format!("{Membership} node {number} has not joined the ring: {waiting}"));
         }
         let view = cluster.view();
         let live =
@@ -36,18 +39,18 @@ pub fn look(nodes: &Nodes, belonging: &[usize]) -> Option<String> {
         if (live, members) != (belonging.len(), belonging.len()) {
             let count = belonging.len();
             return Some(format!(
-                "node {number} sees {live} of {count} nodes as active, and has {members} in its ring"
+                "{Membership} node {number} sees {live} of {count} nodes as active, and has {members} in its ring"
             ));
         }
         let missing = node.metrics.replica_deficit.get();
         if missing != 0 {
-            return Some(format!("node {number} reports a replica deficit of {missing}"));
+            return Some(format!("{Replication} node {number} reports a replica deficit of {missing}"));
         }
         rings.push((*number, view.ring().hash()));
     }
     let (first, hash) = *rings.first()?;
     let (other, differs) = *rings.iter().find(|(_, other)| *other != hash)?;
-    Some(format!("the rings of nodes {first} and {other} differ: {hash} and {differs}"))
+    Some(format!("{Membership} the rings of nodes {first} and {other} differ: {hash} and {differs}"))
 }
 
 /// A node that has memory reserved for queries, or queries that wait for memory; none if all are idle.

@@ -27,6 +27,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::disk::{Disk, Latency};
+use crate::invariant::Invariant::NoCrashes;
 use crate::net::{LATENCY_MIN, Network};
 use crate::random::Random;
 use crate::{det, trace};
@@ -301,7 +302,7 @@ impl Cluster {
             let network = &self.network;
             let ended = as_host(number, || node.as_itself(|node| node.run(end, network, number, due)));
             if let Some(panic) = PANIC.take() {
-                bail!("node {number} panicked: {panic}");
+                bail!("{NoCrashes} node {number} panicked: {panic}");
             }
             match ended {
                 _ if node.disk.is_dead() => incidents.push((number, Incident::DiskDied)),

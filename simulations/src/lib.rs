@@ -18,6 +18,7 @@ mod forward_rules;
 pub mod health;
 pub mod host;
 pub mod hunt;
+mod invariant;
 pub mod logs;
 pub mod member;
 pub mod net;

@@ -1,5 +1,7 @@
 //! `grapevine-sim`: runs, explains and replays simulations, and searches seeds for failures.
 
+mod injection;
+
 use std::ffi::OsString;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -8,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use grapevine_simulations::canary::Canary;
+use grapevine_base::planted;
 use grapevine_simulations::host::watch_panics;
 use grapevine_simulations::hunt::{EXIT_BROKEN, Hunt, Verdict};
 use grapevine_simulations::logs::Listener;
@@ -22,6 +24,8 @@ use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::{Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
+
+use self::injection::Injection;
 
 /// The exit code if the simulator itself failed, or two runs of a seed differed.
 const EXIT_FAILED: u8 = 3;
@@ -144,7 +148,7 @@ struct What {
     dies_at: Option<u64>,
     /// A bug to inject, which the run must detect.
     #[arg(long, hide = true)]
-    canary: Option<Canary>,
+    canary: Option<Injection>,
 }
 
 impl What {
@@ -182,7 +186,7 @@ impl What {
             events: self.events,
             skip: skip.to_vec(),
             dies_at: self.dies_at,
-            canary: self.canary,
+            canary: self.canary.and_then(Injection::canary),
         })
     }
 
@@ -228,6 +232,9 @@ fn run_one(one: &One) -> Result<(Outcome, ExitCode)> {
         shown.map(|filter| tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_filter(filter));
     tracing_subscriber::registry().with(shown).with(Listener.with_filter(LevelFilter::WARN)).init();
     watch_panics();
+    if let Some(Injection::Mutation(mutation)) = one.what.canary {
+        planted::inject(mutation);
+    }
     let outcome = run::run(scenario, &options, one.trace.as_deref())?;
     let held = outcome.violations.is_empty();
     Ok((outcome, if held { ExitCode::SUCCESS } else { ExitCode::from(EXIT_BROKEN) }))

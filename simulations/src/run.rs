@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use grapevine_base::planted::{self, Mutation};
 
 use crate::agent::Machine;
 use crate::alerts::Alerts;
@@ -30,6 +31,9 @@ use crate::effects::Effects;
 use crate::fleet::Fleet;
 use crate::health::{self, Weight};
 use crate::host::{Cluster, Incident, Order};
+use crate::invariant::Invariant::{
+    Amplification, LogMessages, MemoryRelease, NoCrashes, NoLoopback, Recovery,
+};
 use crate::logs;
 use crate::member::{self, Nodes, Onlookers};
 use crate::net::Network;
@@ -88,7 +92,8 @@ fn run_here(scenario: Scenario, options: &Options, root: &Path) -> Result<Outcom
     violations.extend(ended.as_ref().err().map(|error| format!("{error:#}")));
     violations.extend(run.judge_logs());
     let loops = run.cluster.network().traffic().links.into_keys().filter(|(from, to)| from == to);
-    violations.extend(loops.map(|(node, _)| format!("node {node} sent to itself over the network")));
+    violations
+        .extend(loops.map(|(node, _)| format!("{NoLoopback} node {node} sent to itself over the network")));
     for violation in &violations {
         timeline::mark(Mark::Objection, None, || violation.clone());
     }
@@ -275,7 +280,7 @@ impl Run {
             due,
             members,
             weight: None,
-            is_canary: options.canary.is_some(),
+            is_canary: options.canary.is_some() || Mutation::ALL.iter().copied().any(planted::is),
             look_at,
             watch,
             began: Duration::ZERO,
@@ -343,7 +348,7 @@ impl Run {
         while self.clients.phase() < phase {
             self.step()?;
             let waiting = self.clients.waits_for();
-            ensure!(self.cluster.now() < deadline, "not within {bound:?}: {what} ({waiting})");
+            ensure!(self.cluster.now() < deadline, "{Recovery} not within {bound:?}: {what} ({waiting})");
         }
         Ok(())
     }
@@ -367,7 +372,7 @@ impl Run {
     fn await_released_memory(&mut self, bound: Duration) -> Result<()> {
         let deadline = self.cluster.now() + bound;
         while let Some(reserved) = health::reserved_memory(&self.nodes) {
-            ensure!(self.cluster.now() < deadline, "not within {bound:?}: {reserved}");
+            ensure!(self.cluster.now() < deadline, "{MemoryRelease} not within {bound:?}: {reserved}");
             self.pass(LOOK_EVERY)?;
         }
         Ok(())
@@ -394,7 +399,7 @@ impl Run {
         if factor > most {
             let surplus = surplus.join("; ");
             self.clients.tell(&format!(
-                "the chunk store holds {factor:.3} times the pushed text; the limit is {most}: {surplus}"
+                "{Amplification} the chunk store holds {factor:.3} times the pushed text; the limit is {most}: {surplus}"
             ));
         }
         Ok(())
@@ -457,7 +462,7 @@ impl Run {
             self.members[node] = Member::default();
             return Ok(());
         } else {
-            ensure!(told.is_some(), "node {node} exited unexpectedly");
+            ensure!(told.is_some(), "{NoCrashes} node {node} exited unexpectedly");
             state(Some(node), "has stopped");
         }
         let restart = self.cluster.now() + self.members[node].stays_down.take().unwrap_or(RESTART);
@@ -610,8 +615,8 @@ impl Run {
             }
         }
         let missing = expect.messages.iter().filter(|part| !lines.iter().any(|line| has(line, part)));
-        let missing = missing.map(|part| format!("no node logged `{part}`"));
-        let told = |(text, count)| format!("logged as an error ({count} times): {text}");
+        let missing = missing.map(|part| format!("{LogMessages} no node logged `{part}`"));
+        let told = |(text, count)| format!("{LogMessages} logged as an error ({count} times): {text}");
         unexpected.into_iter().map(told).chain(missing).collect()
     }
 }

@@ -172,6 +172,11 @@ impl Scenario {
         self.nodes.len()
     }
 
+    /// Whether the scenario has more than one node.
+    pub fn is_cluster(&self) -> bool {
+        self.nodes.len() > 1
+    }
+
     /// The site that a node belongs to, if any.
     pub(crate) fn site_of(&self, node: usize) -> Option<usize> {
         self.sites.iter().position(|site| site.nodes.contains(&node))

@@ -11,6 +11,7 @@ use grapevine_querier::tail::cluster::TailEvent;
 use grapevine_server::node::Node;
 
 use crate::det;
+use crate::invariant::Invariant::{TailCompleteness, TailNoDuplicates};
 use crate::workload::Workload;
 
 /// Matches all streams of the workload.
@@ -81,13 +82,13 @@ impl Tails {
         if let Some(first) = lost.first() {
             let count = lost.len();
             wrong.push(format!(
-                "the tail on node {node} lost {count} lines of stream {stream}, the first is {first}"
+                "{TailCompleteness} the tail on node {node} lost {count} lines of stream {stream}, the first is {first}"
             ));
         }
         if let Some(first) = twice.first() {
             let count = twice.len();
             wrong.push(format!(
-                "the tail on node {node} sent {count} lines of stream {stream} more than once, the first is \
+                "{TailNoDuplicates} the tail on node {node} sent {count} lines of stream {stream} more than once, the first is \
                  {first}"
             ));
         }

@@ -7,6 +7,7 @@ use grapevine_gossip::membership::View;
 use grapevine_server::node::Node;
 
 use crate::health;
+use crate::invariant::Invariant::SizeLimits;
 use crate::member::Nodes;
 use crate::scenario::Scenario;
 use crate::timeline::{self, Mark};
@@ -75,7 +76,9 @@ impl Watch {
             if fetched > 0 {
                 moved(format!("fetched {fetched} bytes of packs"));
             }
-            excesses.extend(excess(&node).map(|text| format!("`{}` {text}", scenario.nodes[number].name)));
+            excesses.extend(
+                excess(&node).map(|text| format!("{SizeLimits} `{}` {text}", scenario.nodes[number].name)),
+            );
         }
         excesses
     }

@@ -5,7 +5,7 @@
 //! `is` returns `false` and the compiler removes the code. No setting, flag or environment variable enables
 //! them.
 
-/// A bug that can be injected.
+/// A bug that can be injected. This enum is released and cannot grow, so new bugs belong in [`Mutation`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Bug {
@@ -157,28 +157,102 @@ impl Bug {
 
 const _: () = assert!(Bug::HidesAbsentSites as usize == Bug::ALL.len(), "the last bug is the last of all");
 
+/// Defines [`Mutation`] and the list of its variants.
+macro_rules! mutations {
+    ($($(#[$doc:meta])+ $name:ident,)+) => {
+        /// A bug that can be injected, in addition to those of [`Bug`].
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum Mutation {
+            $($(#[$doc])+ $name,)+
+        }
+
+        impl Mutation {
+            /// All mutations.
+            pub const ALL: &[Mutation] = &[$(Mutation::$name),+];
+        }
+    };
+}
+
+mutations! {
+    /// A replica reads without the packs whose announcements it has missed.
+    IgnoresUnannouncedPacks,
+    /// A replica reads before it has synced the packs of a node that has returned.
+    ReadsBeforePackSync,
+    /// A replica learns only through gossip that another node has restarted, and not from its responses.
+    IgnoresRestarts,
+    /// Read repair fetches a push from only one node, which may not have all of its streams.
+    AsksOneHolder,
+    /// A replica that gets another node's part of a push assumes that it has its own part too.
+    TrustsFallbackWrites,
+    /// A decommissioned node keeps its tokens, and so accepts pushes before it has rejoined.
+    KeepsTokensAfterLeaving,
+    /// A node that shuts down keeps running for as long as its connections take to close.
+    ClosesWithoutTimeout,
+    /// A node of a cluster assumes that its index has all streams.
+    AssumesFullIndex,
+    /// A node that has not seen the others yet assumes that its index has all streams.
+    AssumesFullIndexAtStart,
+    /// Packs count as unreadable after a transient error during their compaction.
+    AbandonsCompactions,
+    /// Concurrent compactions of the same packs give different results, which can replace each other.
+    AllowsReplacementCycles,
+    /// The search for duplicates follows only one of the packs that replaced a pack.
+    FollowsOneReplacement,
+    /// A pack counts as damaged if the index fails while the pack is added.
+    BlamesPacksForIndexErrors,
+    /// Packs are reported as missing although their streams have moved to other nodes.
+    ExpectsMovedPacks,
+    /// Packs are reported as missing before pack sync has shown whether they were replaced.
+    ReportsMissingPacksEarly,
+}
+
+/// A [`Bug`] or a [`Mutation`].
+pub trait Injectable: Copy {
+    /// A number that identifies it among both, and is never 0.
+    fn code(self) -> usize;
+}
+
+impl Injectable for Bug {
+    fn code(self) -> usize {
+        self as usize
+    }
+}
+
+impl Injectable for Mutation {
+    fn code(self) -> usize {
+        Bug::ALL.len() + 1 + self as usize
+    }
+}
+
 /// A limit, and the lower value that replaces it in simulations, which would never reach the real one.
 pub const fn limit(real: usize, simulated: usize) -> usize {
     if cfg!(feature = "planted-bugs") { simulated } else { real }
 }
 
 #[cfg(feature = "planted-bugs")]
-static PLANTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
+static PLANTED: std::sync::atomic::AtomicUsize = std::sync::atomic::AtomicUsize::new(0);
 
 /// Injects a bug into all nodes of this process.
 #[cfg(feature = "planted-bugs")]
 pub fn plant(bug: Bug) {
-    PLANTED.store(bug as u8, std::sync::atomic::Ordering::Relaxed);
+    inject(bug);
+}
+
+/// Like [`plant`], but also accepts a [`Mutation`].
+#[cfg(feature = "planted-bugs")]
+pub fn inject(bug: impl Injectable) {
+    PLANTED.store(bug.code(), std::sync::atomic::Ordering::Relaxed);
 }
 
 /// Whether a bug is injected.
 #[cfg(feature = "planted-bugs")]
-pub fn is(bug: Bug) -> bool {
-    PLANTED.load(std::sync::atomic::Ordering::Relaxed) == bug as u8
+pub fn is(bug: impl Injectable) -> bool {
+    PLANTED.load(std::sync::atomic::Ordering::Relaxed) == bug.code()
 }
 
 /// Whether a bug is injected, which is never the case in this build.
 #[cfg(not(feature = "planted-bugs"))]
-pub const fn is(_: Bug) -> bool {
+pub const fn is(_: impl Injectable) -> bool {
     false
 }

@@ -30,6 +30,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use grapevine_base::config::Config;
 use grapevine_base::config::sections::cluster::Meant;
+use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::env::{CertificateTime, Env, Net};
 use grapevine_base::runtime::exec::{Exec, Lane, lock};
 use grapevine_gossip::endpoint::Peers;
@@ -247,6 +248,9 @@ impl Cluster {
         let others = view.peers().values().filter(|peer| peer.live && peer.id != *self.me());
         self.pulse.take_leave(others.map(|peer| peer.address)).await;
         self.peers.close().await;
+        while planted::is(Mutation::ClosesWithoutTimeout) && self.peers.held_by_quic() > 0 {
+            self.peers.close().await;
+        }
     }
 
     fn end(&self) {

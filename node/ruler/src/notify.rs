@@ -204,8 +204,10 @@ pub(crate) fn message<'a>(
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::{Due, Rhythm, Told, Wish, due};
+    use super::{Due, GroupLabels, Rhythm, Told, Wish, due, groups, is_silenced};
     use crate::evaluate::{Alert, Phase, Proof};
+    use crate::facts::Facts;
+    use crate::queue::{Planner, QueueId, add_open_groups};
     use crate::silence::{Matcher, Silence};
     use crate::{Labels, SECOND};
 
@@ -228,30 +230,70 @@ mod tests {
         }
     }
 
-    /// Checks once a minute and records the notifications: `+a` means firing, and `-a` resolved.
+    /// Describes a notification: `+a` means firing, and `-a` resolved.
+    fn describe(minute: i64, firing: &[&Alert], resolved: &[&Alert]) -> String {
+        let names = |sign: char, alerts: &[&Alert]| -> String {
+            alerts.iter().map(|alert| format!("{sign}{}", alert.labels["app"])).collect()
+        };
+        format!("{minute}{}{}", names('+', firing), names('-', resolved))
+    }
+
+    /// Fills the queues as the node does, and then empties them. Returns the notifications.
+    fn plan_and_deliver(
+        facts: &mut Facts,
+        wish: &Wish,
+        silences: &[&Silence],
+        alerts: &[Alert],
+        minute: i64,
+    ) -> Vec<String> {
+        let (now, external) = (minute * MINUTE, Labels::new());
+        let is_silenced = &|alert: &Alert, time: i64| is_silenced(silences, alert, &external, time);
+        let phase_of =
+            &|labels: &Labels| alerts.iter().find(|alert| alert.labels == *labels).map(|alert| alert.phase);
+        let mut planner = Planner { wish, alerts_max: 100, now, last_number: 0, is_silenced, phase_of };
+        let mut groups = groups(wish, alerts.iter(), &external);
+        add_open_groups(&mut groups, facts.queues());
+        let mut delivered = Vec::new();
+        for (group, live) in &groups {
+            let id = QueueId { tenant: "t", destination: "r", group };
+            let before = id.told(facts).cloned().unwrap_or_default();
+            let planned = planner.plan((id, id.queue(facts)), live, &before, 0);
+            planned.into_iter().flatten().for_each(|(key, what)| facts.put(key, what, now, 1));
+            for notification in id.queue(facts).notifications() {
+                let (mut firing, resolved): (Vec<&Alert>, Vec<&Alert>) =
+                    notification.alerts.values().partition(|alert| alert.phase == Phase::Firing);
+                firing.sort_by_key(|alert| alert.fired_at);
+                delivered.push(describe(minute, &firing, &resolved));
+            }
+            id.remove(facts, 0..=u64::MAX).into_iter().for_each(|(key, what)| facts.put(key, what, now, 1));
+        }
+        delivered
+    }
+
+    /// Runs the planner once a minute, and returns its notifications. The public function `due` must agree with it.
     fn notification_history(
         wish: &Wish,
         silences: &[&Silence],
         minutes: i64,
         alerts: impl Fn(i64) -> Vec<Alert>,
     ) -> Vec<String> {
-        let mut known: BTreeMap<Vec<(String, String)>, Told> = BTreeMap::new();
-        let mut notification_history = Vec::new();
+        let mut facts = Facts::default();
+        let mut records: BTreeMap<GroupLabels, Told> = BTreeMap::new();
+        let (mut planned, mut from_due) = (Vec::new(), Vec::new());
         for minute in 0..minutes {
             let alerts = alerts(minute);
-            let all = due(wish, alerts.iter(), silences, |group| known.get(group).cloned(), minute * MINUTE);
+            planned.extend(plan_and_deliver(&mut facts, wish, silences, &alerts, minute));
+            let all =
+                due(wish, alerts.iter(), silences, |group| records.get(group).cloned(), minute * MINUTE);
             for Due { group, firing, resolved, told } in all {
-                let names = |sign: char, alerts: &[&Alert]| {
-                    alerts.iter().map(|alert| format!("{sign}{}", alert.labels["app"])).collect::<String>()
-                };
-                let text = names('+', &firing) + &names('-', &resolved);
-                if !text.is_empty() {
-                    notification_history.push(format!("{minute}{text}"));
+                if !firing.is_empty() || !resolved.is_empty() {
+                    from_due.push(describe(minute, &firing, &resolved));
                 }
-                known.insert(group, told);
+                records.insert(group, told);
             }
         }
-        notification_history
+        assert_eq!(from_due, planned, "`due` differs from the planner");
+        planned
     }
 
     fn wish(wait: i64, interval: i64, repeat: i64) -> Wish {

@@ -13,6 +13,10 @@ use super::measure::MEASURES;
 use super::{AGAIN, Clients, Phase, State, server, told};
 use crate::agent::ledger::Wrong;
 use crate::det;
+use crate::invariant::Invariant::{
+    AgentCompleteness, AgentNoDuplicates, Backups, JustifiedWarnings, MetricResults, NoInventedLines,
+    QueryLatency,
+};
 use crate::random::Random;
 use crate::timeline::{self, Mark};
 use crate::trace;
@@ -114,11 +118,11 @@ impl Clients {
         let complete = answer.warnings.is_empty();
         let owed = if complete { owed } else { BTreeSet::new() };
         for violation in state.ledger.verify(stream, &owed, &answer.result) {
-            state.tell(&format!("{violation} (query to node {node})"));
+            state.tell(&format!("{} {violation} (query to node {node})", violation.invariant()));
         }
         if let Some(entry) = answer.result.iter().find(|entry| !time.contains(&entry.timestamp)) {
             state.tell(&format!(
-                "{what}: timestamp `{}` is outside the requested range {time:?}",
+                "{NoInventedLines} {what}: timestamp `{}` is outside the requested range {time:?}",
                 entry.timestamp
             ));
         }
@@ -152,7 +156,7 @@ impl Clients {
             return false;
         };
         for violation in state.ledger.verify(stream, lines, result) {
-            state.tell(&format!("{violation} ({what})"));
+            state.tell(&format!("{Backups} {violation} ({what})"));
         }
         true
     }
@@ -167,11 +171,10 @@ impl Clients {
         let Some(answer) = read(response.as_ref(), entries) else { return false };
         match self.collected.verify(answer.result.iter().map(|entry| entry.line.as_str())) {
             None => {}
-            Some(Wrong::Surplus(line)) => {
-                self.tell(&format!("the agent sent `{line}` more often than it was written"))
-            }
+            Some(Wrong::Surplus(line)) => self
+                .tell(&format!("{AgentNoDuplicates} the agent sent `{line}` more often than it was written")),
             Some(Wrong::Missing(line)) => {
-                self.state().waits_for = format!("`{line}` from the agent");
+                self.state().waits_for = format!("{AgentCompleteness} `{line}` from the agent");
                 return false;
             }
         }
@@ -197,7 +200,7 @@ impl Clients {
         let complete = answer.warnings.is_empty();
         let least = if complete { owed } else { 0 };
         if let Some(violation) = state.ledger.verify_count(stream, least, answer.result) {
-            state.tell(&format!("{violation} (query to node {node})"));
+            state.tell(&format!("{} {violation} (query to node {node})", violation.invariant()));
         }
         complete || state.accepts_partial
     }
@@ -235,8 +238,9 @@ impl Clients {
                         return;
                     }
                     let Answer { result, .. } = answer;
-                    state.waits_for =
-                        format!("{what}: got {result:?}, but the reference computed {expected:?}");
+                    state.waits_for = format!(
+                        "{MetricResults} {what}: got {result:?}, but the reference computed {expected:?}"
+                    );
                 }
             }
             sleep(AGAIN).await;
@@ -270,7 +274,7 @@ impl State {
         let Some(within) = clients.scenario.expect.answers_within else { return };
         let took = det::elapsed().saturating_sub(asked);
         if self.was_well(node, asked) && took > within.0 {
-            self.tell(&format!("{what} took {took:.1?}; the limit is {:.1?}", within.0));
+            self.tell(&format!("{QueryLatency} {what} took {took:.1?}; the limit is {:.1?}", within.0));
         }
     }
 
@@ -304,7 +308,7 @@ impl State {
         for warning in &answer.warnings {
             // A node that has just started has not reached its peers yet, so its warnings are not checked.
             if self.was_well(node, asked) && !clients.is_true(self, warning, asked) {
-                self.tell(&format!("{what} had a false warning: {warning}"));
+                self.tell(&format!("{JustifiedWarnings} {what} had a false warning: {warning}"));
             }
         }
         Some(answer)

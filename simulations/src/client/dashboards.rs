@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{AGAIN, Clients, Phase, server};
+use crate::invariant::Invariant::{Coverage, DashboardEdits};
 use crate::random::Random;
 use crate::wire::Client;
 
@@ -66,9 +67,9 @@ impl Clients {
         };
         let mut state = self.state();
         if let Some(lost) = state.panels.iter().find(|title| !listing.contains(*title)).cloned() {
-            state.tell(&format!("the acknowledged panel {lost} is in no dashboard"));
+            state.tell(&format!("{DashboardEdits} the acknowledged panel {lost} is in no dashboard"));
         } else if state.panels.is_empty() {
-            state.tell("no dashboard was checked, because no edit was acknowledged");
+            state.tell(&format!("{Coverage} no dashboard was checked, because no edit was acknowledged"));
         }
     }
 }

@@ -7,6 +7,7 @@ use tokio::time::sleep;
 
 use super::{Clients, Phase};
 use crate::det::{self, EPOCH_NANOS};
+use crate::invariant::Invariant::Retention;
 use crate::random::Random;
 use crate::wire::Client;
 
@@ -77,10 +78,12 @@ impl Clients {
         let Some(count) = self.complete_count(client, node, &target).await else { return };
         if self.true_time() <= expires_at && count != LINES as u64 {
             self.tell(&format!(
-                "node {node} counts {count} of {LINES} lines of {day}, which is within retention"
+                "{Retention} node {node} counts {count} of {LINES} lines of {day}, which is within retention"
             ));
         } else if self.phase() == Phase::LastLook && count != 0 {
-            self.tell(&format!("node {node} counts {count} lines of {day} after that day was deleted"));
+            self.tell(&format!(
+                "{Retention} node {node} counts {count} lines of {day} after that day was deleted"
+            ));
         }
     }
 }

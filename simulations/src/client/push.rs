@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use super::{AGAIN, Clients, Phase, server, told};
 use crate::det;
+use crate::invariant::Invariant::{PushLatency, Quorum};
 use crate::random::Random;
 use crate::timeline::{self, Mark};
 use crate::trace;
@@ -104,7 +105,7 @@ impl Clients {
         let mut state = self.state();
         state.counts.pushes += 1;
         if let Some(most) = self.scenario.expect.pushes_within.filter(|most| det::elapsed() - sent > most.0) {
-            state.tell(&format!("a push to node {node} took longer than {:?}", most.0));
+            state.tell(&format!("{PushLatency} a push to node {node} took longer than {:?}", most.0));
         }
         if status == Some(204) {
             let running = state.ran_at.iter().filter(|at| at.is_some_and(|at| at + STEP_MAX >= sent)).count();
@@ -112,7 +113,7 @@ impl Clients {
             let is_strict = config.get("cluster.strict_quorum").is_some_and(|value| value == "true");
             if is_strict && running < self.scenario.write_acks {
                 state.tell(&format!(
-                    "node {node} acknowledged a push without a quorum: {running} nodes were running"
+                    "{Quorum} node {node} acknowledged a push without a quorum: {running} nodes were running"
                 ));
             }
             parts.iter().for_each(|(stream, sequences)| state.ledger.acknowledge(*stream, sequences.start));

@@ -7,6 +7,7 @@ use tokio::time::sleep;
 
 use super::{AGAIN, Clients, server, told};
 use crate::det::EPOCH_NANOS;
+use crate::invariant::Invariant::SavedState;
 use crate::wire::Client;
 
 /// One saved object.
@@ -71,7 +72,7 @@ impl Clients {
                     }
                     let response = told(response.as_ref());
                     self.state().waits_for =
-                        format!("node {node} has lost or changed `{listed_at}`: {response}");
+                        format!("{SavedState} node {node} has lost or changed `{listed_at}`: {response}");
                     sleep(AGAIN).await;
                 }
             }

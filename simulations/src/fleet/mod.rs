@@ -23,6 +23,7 @@ use self::model::Model;
 use crate::client::{Clients, server, told};
 use crate::forward_rules::ForwardRules;
 use crate::host::{Birth, Program};
+use crate::invariant::Invariant::Recovery;
 use crate::net::{Outage, listen_address};
 use crate::random::Random;
 use crate::scenario::{Scenario, SitePlan};
@@ -171,7 +172,9 @@ impl Fleet {
             match attempt().await {
                 Err(_) if det::elapsed() < deadline => sleep(RETRY_DELAY).await,
                 result => {
-                    return result.with_context(|| format!("not within {limit} (`expect.recovery`): {goal}"));
+                    return result.with_context(|| {
+                        format!("{Recovery} not within {limit} (`expect.recovery`): {goal}")
+                    });
                 }
             }
         }

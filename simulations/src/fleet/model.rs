@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 
 use super::query::{ERROR, Kind, Query, Response};
+use crate::invariant::Invariant::{Completeness, NoDuplicates, NoInventedLines};
 use crate::workload::Entry;
 
 /// A line, with the simulated times of the events in its life.
@@ -94,11 +95,11 @@ impl Model {
         let value = response.values.get(site).copied().unwrap_or(0);
         ensure!(
             value >= least,
-            "lines are missing without a warning: counted {value}, expected at least {least}"
+            "{Completeness} lines are missing without a warning: counted {value}, expected at least {least}"
         );
         ensure!(
             value <= most,
-            "lines are counted twice or invented: counted {value}, expected at most {most}"
+            "{NoDuplicates} lines are counted twice or invented: counted {value}, expected at most {most}"
         );
         Ok(BTreeSet::new())
     }
@@ -111,17 +112,21 @@ impl Model {
     ) -> Result<BTreeSet<usize>> {
         let mut found = BTreeSet::new();
         for (app, entry) in entries {
-            let index = self
-                .index_of(app, entry)
-                .with_context(|| format!("`{}` was returned but never pushed", entry.line))?;
-            ensure!(is_possible(&self.lines[index]), "`{}` does not belong in the result", entry.line);
-            ensure!(found.insert(index), "line {index} was returned twice");
+            let index = self.index_of(app, entry).with_context(|| {
+                format!("{NoInventedLines} `{}` was returned but never pushed", entry.line)
+            })?;
+            ensure!(
+                is_possible(&self.lines[index]),
+                "{NoInventedLines} `{}` does not belong in the result",
+                entry.line
+            );
+            ensure!(found.insert(index), "{NoDuplicates} line {index} was returned twice");
         }
         let is_missing = |index: &usize| is_required(&self.lines[*index]) && !found.contains(index);
         let missing: Vec<usize> = (0..self.lines.len()).filter(is_missing).collect();
         ensure!(
             missing.is_empty(),
-            "{} lines are missing without a warning; the first is {:?}",
+            "{Completeness} {} lines are missing without a warning; the first is {:?}",
             missing.len(),
             self.lines[missing[0]]
         );

@@ -12,6 +12,9 @@ use super::query::{Kind, Query, Response, SECOND};
 use super::{Fleet, REQUEST_TIMEOUT, Site};
 use crate::client::Phase;
 use crate::det;
+use crate::invariant::Invariant::{
+    Availability, Completeness, Forwarding, JustifiedWarnings, MetricResults, NoInventedLines, QueryLatency,
+};
 use crate::net::{Outage, Weather};
 use crate::timeline::{self, Mark};
 
@@ -76,10 +79,10 @@ impl Fleet {
             // Counting is cheaper than reading the lines.
             let count: u64 = self.query(&copies(Kind::Count)).await?.values.values().sum();
             let expected = model.borrow().copies() + model.borrow().backlog().count() as u64;
-            ensure!(count >= expected, "the hub has {count} of {expected} lines");
+            ensure!(count >= expected, "{Forwarding} the hub has {count} of {expected} lines");
             self.read_pages(copies(Kind::Lines(PAGE_LINES))).await?;
             if let Some(line) = model.borrow().backlog().next() {
-                bail!("the hub lacks {line:?}");
+                bail!("{Forwarding} the hub lacks {line:?}");
             }
             Ok(())
         };
@@ -95,7 +98,7 @@ impl Fleet {
             let count = counts.get(&site.name).copied().unwrap_or(0);
             ensure!(
                 count == lines,
-                "site `{}`: counted {count} lines, but log queries return {lines}",
+                "{MetricResults} site `{}`: counted {count} lines, but log queries return {lines}",
                 site.name
             );
         }
@@ -140,12 +143,10 @@ impl Fleet {
             format!("`{}`, sent to `{}` at {began:.3?}", query.logql(), self.scenario.nodes[node].name);
         let report = |error: &anyhow::Error| self.clients.tell(&format!("{subject}: {error:#}"));
         if self.is_hub_reliable(began) {
-            response
-                .as_ref()
-                .err()
-                .or(self.check_wait(query, node, began).err().as_ref())
-                .into_iter()
-                .for_each(report);
+            match &response {
+                Ok(_) => self.check_wait(query, node, began).err().iter().for_each(report),
+                Err(error) => self.clients.tell(&format!("{Availability} {subject}: {error:#}")),
+            }
         }
         let response = response?;
         timeline::mark(Mark::Answered, Some(node), || format!("{subject}: {:?}", response.warnings));
@@ -155,8 +156,9 @@ impl Fleet {
         if let Some(name) =
             response.lines.keys().chain(response.values.keys()).find(|name| !is_selected(name))
         {
-            self.clients
-                .tell(&format!("{subject}: the result has the site `{name}`, which was not selected"));
+            self.clients.tell(&format!(
+                "{NoInventedLines} {subject}: the result has the site `{name}`, which was not selected"
+            ));
         }
         for site in &self.sites {
             if let Err(error) = self.check_site(site, query, began, &response) {
@@ -174,7 +176,7 @@ impl Fleet {
             let had_fault = self.had_fault(&nodes, began, self.scenario.expect.recovery.0);
             ensure!(
                 is_asked && (had_fault || site.plan.link.loss_permille > 0),
-                "no fault explains the warning: {warning}"
+                "{JustifiedWarnings} no fault explains the warning: {warning}"
             );
         }
         if query.selects(name) {
@@ -185,7 +187,10 @@ impl Fleet {
             }
         }
         let is_cut_off = is_asked && site.outage_since(began).is_some();
-        ensure!(!is_cut_off || response.is_absent(name), "the site is missing without a warning");
+        ensure!(
+            !is_cut_off || response.is_absent(name),
+            "{Completeness} the site is missing without a warning"
+        );
         Ok(())
     }
 
@@ -204,7 +209,7 @@ impl Fleet {
         let store = &self.scenario.store;
         let limit = wait + (link + store.latency.0 + store.jitter.0) * HUB_LATENCIES_MAX;
         let took = det::elapsed() - began;
-        ensure!(took <= limit, "the query took {took:.1?}; the limit is {limit:.1?}");
+        ensure!(took <= limit, "{QueryLatency} the query took {took:.1?}; the limit is {limit:.1?}");
         Ok(())
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 
 use super::{Run, state};
+use crate::invariant::Invariant::Backups;
 use crate::scenario::format::StoreKind;
 
 /// How many backups are restored at the end of a run: the first ones and the last.
@@ -61,7 +62,7 @@ impl Run {
                 let waiting = self.clients.waits_for();
                 ensure!(
                     self.cluster.now() < deadline,
-                    "not within {bound:?}: a restore and its queries ({waiting})"
+                    "{Backups} not within {bound:?}: a restore and its queries ({waiting})"
                 );
             }
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use super::{Due, RESTART, Run, state};
+use crate::invariant::Invariant::Retention;
 use crate::timeline::{self, Stretch};
 
 /// How often the chunk stores are searched for expired packs.
@@ -77,11 +78,15 @@ impl Run {
             let (name, day) = (&self.scenario.nodes[node].name, expiring.day);
             ensure!(
                 self.cluster.now() < deadline,
-                "not within {bound}: `{name}` still stores the expired day {day}"
+                "{Retention} not within {bound}: `{name}` still stores the expired day {day}"
             );
             self.pass(EXPIRY_POLL)?;
         }
-        ensure!(self.cluster.now() >= expired, "the day {} was deleted before it expired", expiring.day);
+        ensure!(
+            self.cluster.now() >= expired,
+            "{Retention} the day {} was deleted before it expired",
+            expiring.day
+        );
         state(None, "the expired day is deleted everywhere");
         Ok(())
     }

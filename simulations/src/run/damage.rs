@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 
 use super::{Run, state};
+use crate::invariant::Invariant::Repair;
 use crate::rot::indexed_packs;
 use crate::scenario::format::{StoreKind, Target};
 
@@ -78,7 +79,7 @@ impl Run {
     pub(super) fn await_repair(&mut self) -> Result<()> {
         if let Some(bound) = self.scenario.expect.repair_within {
             while let Some(problem) = self.unrepaired() {
-                ensure!(self.cluster.now() < self.healed + bound.0, "not within {bound}: {problem}");
+                ensure!(self.cluster.now() < self.healed + bound.0, "{Repair} not within {bound}: {problem}");
                 self.pass(REPAIR_POLL)?;
             }
         }

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use super::{Run, state};
 use crate::client::Clients;
+use crate::invariant::Invariant::KeyRotation;
 
 /// The delay before a failed command is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -86,7 +87,7 @@ impl Run {
     pub(super) fn await_rotations(&mut self, bound: Duration) -> Result<()> {
         let deadline = self.cluster.now() + bound;
         while !self.rotations.commands.is_empty() {
-            ensure!(self.cluster.now() < deadline, "not within {bound:?}: a key rotation");
+            ensure!(self.cluster.now() < deadline, "{KeyRotation} not within {bound:?}: a key rotation");
             self.step()?;
         }
         std::mem::take(&mut self.rotations.revoked).into_iter().for_each(|node| self.kill(node, None));
@@ -127,7 +128,7 @@ async fn rotate(cluster: &Cluster, env: &Env, excluded: &Exclusions, clients: &C
         let response =
             intruder.call(address, methods::ALIVE, Bytes::new(), Instant::now() + PROBE_TIMEOUT).await;
         if matches!(response, Ok(_) | Err(CallError::Refused { .. })) {
-            clients.tell(&format!("node `{name}` accepts the earlier key after a rotation"));
+            clients.tell(&format!("{KeyRotation} node `{name}` accepts the earlier key after a rotation"));
         }
     }
     intruder.hang_up();

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use grapevine_base::planted::{self, Mutation};
 use grapevine_gossip::ring::NodeId;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::index::{Day, PackId, TokenRanges};
@@ -56,7 +57,9 @@ impl Ownership for PackOwners {
     /// Never: the current size of the cluster says nothing about its size when a pack was indexed. A node
     /// that has just started has seen few others, and would consider packs of their streams empty.
     fn sees_all(&self) -> bool {
-        false
+        planted::is(Mutation::AssumesFullIndex)
+            || planted::is(Mutation::AssumesFullIndexAtStart)
+                && self.placement.now().ring().members().len() <= 1
     }
 
     /// The other nodes must have been seen, too. Alone in its ring, a node would consider every pack its own.
@@ -67,7 +70,8 @@ impl Ownership for PackOwners {
     }
 
     fn is_informed(&self) -> bool {
-        self.is_settled() && self.placement.is_up_to_date()
+        self.is_settled()
+            && (self.placement.is_up_to_date() || planted::is(Mutation::ReportsMissingPacksEarly))
     }
 
     fn reach(&self) -> Option<TokenRanges> {

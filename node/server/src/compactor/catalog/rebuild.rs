@@ -17,6 +17,7 @@ use std::time::Duration;
 use anyhow::Context;
 use futures_util::future::join_all;
 use grapevine_base::config::limits::retention::Retention;
+use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
@@ -259,7 +260,10 @@ impl Rebuilder {
                     Ok(summary) => match self.add(day, &stored, summary).await {
                         Ok(true) => found.added.push(stored.key),
                         Ok(false) => {}
-                        Err(error) if error.downcast_ref().is_some_and(is_caused_by_pack) => {
+                        Err(error)
+                            if error.downcast_ref().is_some_and(is_caused_by_pack)
+                                || planted::is(Mutation::BlamesPacksForIndexErrors) =>
+                        {
                             found.unreadable.push((stored.key, format!("{error:#}")));
                         }
                         // The whole day is retried soon. Otherwise the pack would count as damaged until the
@@ -434,7 +438,7 @@ impl Rebuilder {
     /// streams have moved to other nodes are left out, because this node is not notified when they are replaced.
     async fn uploaded_keys(&self, day: Day) -> anyhow::Result<BTreeSet<String>> {
         let Some(index) = self.storage.open(day).await? else { return Ok(BTreeSet::new()) };
-        let reach = self.storage.ownership.reach();
+        let reach = self.storage.ownership.reach().filter(|_| !planted::is(Mutation::ExpectsMovedPacks));
         let is_ours = move |stream: StreamId| reach.as_ref().is_none_or(|arcs| holds(arcs, stream.token()));
         let look = move || {
             index.read(|snapshot| {

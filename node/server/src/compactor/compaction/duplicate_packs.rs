@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_storage::index::{Cover, Day, DayIndex, IndexError, KnownCover, PackId, PackState};
 use grapevine_storage::push_id::PushSet;
@@ -63,6 +64,9 @@ pub(crate) fn covers_of(index: &DayIndex, packs: &[PackId]) -> Result<(i64, Vec<
 fn duplicate_pairs(index: &DayIndex, live: &BTreeSet<PackId>) -> Result<Pairs, IndexError> {
     let mut gone = Replacements::new();
     for (id, by) in index.gone()? {
+        if planted::is(Mutation::FollowsOneReplacement) {
+            gone.remove(&id);
+        }
         gone.entry(id).or_default().extend(by);
     }
     Ok(pairs(index.read(|snapshot| snapshot.covers(None))?, &gone, live))

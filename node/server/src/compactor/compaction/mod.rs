@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex};
 use anyhow::Context;
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::disk::{DiskGate, Watermark};
+use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::budget::Background;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
@@ -203,7 +204,9 @@ impl PackCompaction {
                 drop(turn);
                 match merged {
                     // The next round retries.
-                    Err(error) if is_transient(&error) => return Err(error),
+                    Err(error) if is_transient(&error) && !planted::is(Mutation::AbandonsCompactions) => {
+                        return Err(error);
+                    }
                     Err(error) => {
                         let damaged = error.downcast_ref::<DamagedInput>().map(|damaged| vec![damaged.id]);
                         lock(&self.unmergeable).extend(damaged.unwrap_or(ids));
@@ -241,7 +244,7 @@ impl PackCompaction {
         let mut packs = self.storage.env.exec.run(Lane::Disk, move || candidates(&of_day, sees_all)).await?;
         let known = lock(&self.unmergeable).clone();
         packs.retain(|pack| !known.contains(&pack.id));
-        if !sees_all {
+        if !sees_all && !planted::is(Mutation::AllowsReplacementCycles) {
             // Each node learned of the packs in its own order, but the same packs must produce the same result on
             // every node. Otherwise two packs with the same entries would each replace the other.
             packs.iter_mut().for_each(|pack| pack.record.arrival = 0);

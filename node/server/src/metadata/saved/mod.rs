@@ -19,7 +19,7 @@ use grapevine_base::state_file;
 use grapevine_ruler::lww::{self, Deletable};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 /// Maximum size of a name in bytes. It is far more than the web UI needs.
 pub const NAME_BYTES_MAX: usize = 400;
@@ -79,7 +79,6 @@ pub struct Store<E> {
     env: Env,
     path: PathBuf,
     entries: watch::Sender<Arc<Entries<E>>>,
-    written: Notify,
     /// Serializes writes to the file.
     writing: tokio::sync::Mutex<()>,
 }
@@ -106,7 +105,6 @@ impl<E: Entry> Store<E> {
             env,
             path,
             entries: watch::Sender::new(Arc::new(entries)),
-            written: Notify::new(),
             writing: tokio::sync::Mutex::default(),
         })
     }
@@ -121,13 +119,10 @@ impl<E: Entry> Store<E> {
         self.entries.subscribe()
     }
 
-    /// Waits for the first entry. Waiting on [`Self::subscribe`] instead would draw from the runtime's random numbers, and
-    /// so change the simulated runs of nodes that never use the store.
+    /// Waits for the first entry.
     pub(crate) async fn filled(&self) {
-        let written = self.written.notified();
-        if self.known().is_empty() {
-            written.await;
-        }
+        // This cannot fail, because `self` owns the sender.
+        let _ = self.entries.subscribe().wait_for(|entries| !entries.is_empty()).await;
     }
 
     /// A hash of all entries, which is equal on nodes that have the same state.
@@ -178,7 +173,6 @@ impl<E: Entry> Store<E> {
         let (path, written) = (self.path.clone(), entries.clone());
         self.env.exec.run(Lane::Disk, move || write(&path, written)).await?;
         self.entries.send_replace(Arc::new(entries));
-        self.written.notify_waiters();
         Ok(())
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use grapevine_base::planted::{self, Bug};
+use grapevine_base::planted::{self, Bug, Mutation};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::rpc::message::decode;
@@ -102,7 +102,11 @@ impl AnnouncementApplier {
             let status = day.as_ref().map_or(Ok(PackStatus::Unknown), |day| day.pack_status(pack))?;
             // Only a replaced pack can be part of a cycle, so the others need no scan of the tombstones.
             let (replaces, wins_cycle) = match day {
-                Some(day) if status == PackStatus::Replaced => break_cycle(&day.gone()?, pack, replaces),
+                Some(day)
+                    if status == PackStatus::Replaced && !planted::is(Mutation::AllowsReplacementCycles) =>
+                {
+                    break_cycle(&day.gone()?, pack, replaces)
+                }
                 _ => (replaces, false),
             };
             Ok((decide(status, Observation::Announced { wins_cycle }), replaces))

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use grapevine_base::planted::{self, Bug};
+use grapevine_base::planted::{self, Bug, Mutation};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::workers::worker::{Rhythm, Worker};
@@ -172,13 +172,15 @@ impl PackSync {
         let mut lives: BTreeMap<&NodeId, u64> =
             placement.live_peers().map(|peer| (&peer.id, peer.incarnation)).collect();
         for Unconfirmed { doubt, holder } in doubts.iter().filter(|doubt| doubt.holder != *placement.me()) {
-            if let UnconfirmedItem::Before(Moment { life, .. }) = *doubt {
+            if let UnconfirmedItem::Before(Moment { life, .. }) = *doubt
+                && !planted::is(Mutation::IgnoresRestarts)
+            {
                 let latest = lives.entry(holder).or_insert_with(|| known(holder));
                 *latest = life.max(*latest);
             }
         }
         lives.retain(|id, life| !lock(&self.owners.placements.learnt).has_incarnation(id, *life));
-        if lives.is_empty() {
+        if lives.is_empty() || planted::is(Mutation::ReadsBeforePackSync) && !doubts.is_empty() {
             return Ok(());
         }
         // Only one sync runs at a time. A caller that had to wait finds the work done.

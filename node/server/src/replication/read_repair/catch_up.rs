@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures_util::stream::try_unfold;
 use futures_util::{StreamExt, TryStreamExt};
 use grapevine_base::disk::Gate;
+use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_cluster::rpc::message::{decode, encode};
@@ -90,6 +91,7 @@ impl CatchUp {
                 }
                 // Pack sync above has covered what it announced in an earlier incarnation.
                 UnconfirmedItem::Before(moment) => drop(moments.insert(&one.holder, moment)),
+                UnconfirmedItem::Packs(_) if planted::is(Mutation::IgnoresUnannouncedPacks) => {}
                 UnconfirmedItem::Packs(day) => {
                     if let Err(error) = with_deadline(learnt_by, self.sync_day_with(&one.holder, day)).await {
                         let holder = &one.holder;

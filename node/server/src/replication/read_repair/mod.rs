@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use grapevine_base::planted::{self, Bug};
+use grapevine_base::planted::{self, Bug, Mutation};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_cluster::rpc::capabilities::lacks_method;
@@ -196,6 +196,9 @@ impl UnconfirmedCollector {
         }
         let packs =
             packs.into_iter().map(|(holder, day)| Unconfirmed { doubt: UnconfirmedItem::Packs(day), holder });
+        if planted::is(Mutation::AsksOneHolder) {
+            known = BTreeMap::from_iter(known).into_iter().collect();
+        }
         let pushes = known.into_iter().map(|(doubt, holder)| Unconfirmed { doubt, holder });
         let moments = moments
             .into_iter()

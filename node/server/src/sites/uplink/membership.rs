@@ -73,7 +73,7 @@ impl Membership {
         }
     }
 
-    /// Waits until the node may have a token. Like [`Store::filled`], it draws no random numbers.
+    /// Waits until the node may have a token.
     pub(super) async fn first_use(&self) {
         if self.settings().token.is_none() {
             tokio::select! {

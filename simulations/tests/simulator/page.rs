@@ -1,18 +1,11 @@
 //! Tests the HTML page of a run in a real browser.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should say where")]
-#![allow(unreachable_pub, reason = "shared with the tests of the node")]
-
-#[path = "../../tests/harness/browser.rs"]
-mod browser;
-#[path = "../../tests/harness/tools.rs"]
-mod tools;
 
 use std::process::Command;
 
-use browser::look_at;
+use crate::browser::look_at;
 
 #[test]
-fn a_run_drawn_as_a_page_can_be_read_in_a_browser_without_anything_else() {
+fn the_html_timeline_is_self_contained_and_readable() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("run.html");
     let mut command = Command::new(env!("CARGO_BIN_EXE_grapevine-sim"));

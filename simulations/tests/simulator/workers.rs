@@ -1,5 +1,4 @@
 //! Tests of background workers, with a paused clock.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should say where")]
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -37,7 +36,7 @@ fn kept(worker: &Arc<Worker>, fails: usize) -> Arc<Mutex<Vec<u64>>> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rounds_come_by_the_clock_and_whenever_somebody_asks() {
+async fn rounds_run_periodically_and_on_request() {
     let worker = worker();
     let rounds = kept(&worker, 0);
     sleep(seconds(150)).await;
@@ -46,7 +45,7 @@ async fn rounds_come_by_the_clock_and_whenever_somebody_asks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_is_told_what_went_wrong() {
+async fn a_requested_round_returns_its_error() {
     let worker = worker();
     kept(&worker, 2);
     sleep(seconds(1)).await;
@@ -55,7 +54,7 @@ async fn who_asks_is_told_what_went_wrong() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wake_brings_a_round_forward_but_not_one_that_follows_a_failure() {
+async fn a_wakeup_starts_a_round_early_except_during_backoff() {
     let worker = worker();
     let rounds = kept(&worker, 2);
     for _ in 0..2 {
@@ -83,7 +82,7 @@ async fn a_paused_worker_begins_no_round_until_it_is_resumed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bytes_are_waited_for_as_the_rate_says() {
+async fn the_rate_limit_delays_a_worker() {
     let (worker, began) = (worker(), Instant::now());
     worker.spend(u64::MAX).await;
     assert_eq!(began.elapsed(), Duration::ZERO);

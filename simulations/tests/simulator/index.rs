@@ -15,7 +15,7 @@ const OPTIONS: IndexOptions = IndexOptions { map_bytes: 1 << 20 };
 const SOUGHT: &str = "a needle with grams in many bands, 917283";
 
 #[test]
-fn day_made_by_a_try_that_failed_survives_a_power_loss_after_one_that_did_not() {
+fn a_day_created_after_a_failed_attempt_survives_a_power_loss() {
     let day = Day::of(0);
     for seed in 0..8 {
         let dir = tempfile::tempdir().unwrap();
@@ -33,7 +33,7 @@ fn day_made_by_a_try_that_failed_survives_a_power_loss_after_one_that_did_not() 
 }
 
 #[test]
-fn day_that_a_full_disk_left_short_is_made_anew_and_not_taken_for_a_corrupt_one() {
+fn a_day_truncated_by_a_full_disk_is_recreated_and_not_reported_as_corrupt() {
     let day = Day::of(0);
     let mut failed = 0;
     for room in (0..64 << 10).step_by(1000) {
@@ -52,7 +52,6 @@ fn day_that_a_full_disk_left_short_is_made_anew_and_not_taken_for_a_corrupt_one(
 }
 
 /// Sidecars are not synced, so a power loss can leave any part of them. Every chunk here contains the search term.
-#[cfg(test)]
 fn torn_by_a_power_cut(kind: Sidecar, chunks: u32, whole: &[u8]) {
     let sought =
         LineFilter::new(&[Predicate { negated: false, any_of: vec![Needle::Literal(SOUGHT.into())] }])
@@ -79,7 +78,7 @@ fn torn_by_a_power_cut(kind: Sidecar, chunks: u32, whole: &[u8]) {
 }
 
 #[test]
-fn sliced_filters_that_a_power_cut_tore_rule_out_nothing_that_is_there() {
+fn torn_bit_sliced_filters_prune_no_matching_chunk() {
     // A Bloom filter with all bits set, which matches every search term.
     let mut full = [&(1_u32 << 16).to_le_bytes()[..], &[0xff; 1 << 13]].concat();
     full.extend(crc32c::crc32c(&full).to_le_bytes());
@@ -89,7 +88,7 @@ fn sliced_filters_that_a_power_cut_tore_rule_out_nothing_that_is_there() {
 }
 
 #[test]
-fn an_inverted_index_that_a_power_cut_tore_rules_out_nothing_that_is_there() {
+fn a_torn_inverted_index_prunes_no_matching_chunk() {
     let mut text = BlockText::new();
     assert_eq!(
         text.append(&EntryRef { timestamp: 0, line: SOUGHT.as_bytes(), metadata: &[] }),

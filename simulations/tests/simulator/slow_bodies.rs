@@ -1,5 +1,4 @@
 //! Tests of request bodies that arrive slowly, with a paused clock.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should say where")]
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -27,7 +26,7 @@ async fn read(bytes: usize, parts: Option<usize>) -> (u64, Result<usize, (u16, S
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_body_that_trickles_is_cut_off() {
+async fn a_body_below_the_minimum_rate_times_out() {
     let (seconds, answer) = read(1, None).await;
     let (status, message) = answer.unwrap_err();
     assert_eq!((seconds, status), (30, 408), "{message}");
@@ -35,7 +34,7 @@ async fn a_body_that_trickles_is_cut_off() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_body_may_take_its_time_as_long_as_it_keeps_to_the_least_rate() {
+async fn a_body_at_the_minimum_rate_is_accepted() {
     assert_eq!(read(16 << 10, Some(64)).await, (65, Ok(MOST)));
     assert_eq!(read(1, Some(20)).await, (21, Ok(20)), "short ones may dawdle");
     let (seconds, answer) = read(8 << 10, Some(128)).await;
@@ -43,7 +42,7 @@ async fn a_body_may_take_its_time_as_long_as_it_keeps_to_the_least_rate() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_body_beyond_the_most_is_refused_when_it_gets_there() {
+async fn an_oversized_body_is_rejected_when_it_reaches_the_limit() {
     let (seconds, answer) = read(512 << 10, None).await;
     assert_eq!((seconds, answer.unwrap_err().0), (3, 413));
 }

@@ -1,14 +1,13 @@
 //! Runs the commands in the simulator's README exactly as written.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should say where")]
 
 use std::path::Path;
 use std::process::Command;
 
 /// The marker that precedes the commands in the README.
-const MARK: &str = "<!-- syntax: sh -- simulations/tests/readme.rs runs these -->\n```sh\n";
+const MARK: &str = "<!-- syntax: sh -- simulations/tests/simulator/readme.rs runs these -->\n```sh\n";
 
 #[test]
-fn the_readmes_commands_for_the_simulator_do_what_it_says() {
+fn the_example_commands_work() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let readme = std::fs::read_to_string(root.join("simulations/README.md")).unwrap();
     let (_, rest) = readme.split_once(MARK).unwrap();
@@ -28,8 +27,8 @@ fn the_readmes_commands_for_the_simulator_do_what_it_says() {
 }
 
 #[test]
-fn the_readmes_fleet_runs_and_reports_on_each_site() {
-    let (_, rest) = include_str!("../README.md").split_once("```toml\n").unwrap();
+fn the_example_fleet_runs_and_reports_on_each_site() {
+    let (_, rest) = include_str!("../../README.md").split_once("```toml\n").unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, rest.split_once("```").unwrap().0).unwrap();
     let output =

@@ -1,0 +1,87 @@
+//! The names of the invariants. Each violation carries one in brackets, so that tests do not depend on its wording.
+
+use std::fmt;
+
+/// A property that runs are checked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Invariant {
+    /// A result without a warning has every acknowledged line.
+    Completeness,
+    /// No line is returned or counted twice.
+    NoDuplicates,
+    /// A result has only lines that were pushed and that match the query.
+    NoInventedLines,
+    /// Lines are returned in order.
+    Order,
+    /// Metric queries agree with log queries.
+    MetricResults,
+    /// A fault explains each warning.
+    JustifiedWarnings,
+    /// A healthy hub responds to queries.
+    Availability,
+    /// Queries finish in time.
+    QueryLatency,
+    /// Pushes finish in time.
+    PushLatency,
+    /// With a strict quorum, no push is acknowledged by too few nodes.
+    Quorum,
+    /// Requests succeed again after the faults end.
+    Recovery,
+    /// All nodes come up and agree on the ring.
+    Membership,
+    /// In the end, no replica misses a push.
+    Replication,
+    /// Damaged packs are repaired.
+    Repair,
+    /// The chunk store holds lines no more often than they were pushed.
+    Amplification,
+    /// Lines are kept until they expire, and are then deleted.
+    Retention,
+    /// Heads and the WAL stay within their limits.
+    SizeLimits,
+    /// An idle node has no memory reserved for queries.
+    MemoryRelease,
+    /// A complete backup restores every line that was acknowledged before it began.
+    Backups,
+    /// Rule groups, saved searches and delete requests are returned unchanged.
+    SavedState,
+    /// No acknowledged edit of a dashboard is lost.
+    DashboardEdits,
+    /// A key rotation finishes, and the earlier key is then rejected.
+    KeyRotation,
+    /// A live tail sends every line, or a warning.
+    TailCompleteness,
+    /// A live tail sends no line twice.
+    TailNoDuplicates,
+    /// The agent delivers every line.
+    AgentCompleteness,
+    /// The agent delivers no line twice.
+    AgentNoDuplicates,
+    /// Each alert is notified when it fires and when it is resolved.
+    AlertDelivery,
+    /// No notification is repeated.
+    AlertNoDuplicates,
+    /// Alerts are notified in time.
+    AlertLatency,
+    /// A `for` timer survives a failover.
+    AlertTimers,
+    /// Rules keep being evaluated.
+    RuleEvaluation,
+    /// The hub gets every line that matches a forwarding rule.
+    Forwarding,
+    /// No node panics or exits without a reason.
+    NoCrashes,
+    /// No node sends to itself over the network.
+    NoLoopback,
+    /// Nodes log no unexpected errors, and all expected messages.
+    LogMessages,
+    /// The run exercised what its scenario checks.
+    Coverage,
+}
+
+impl fmt::Display for Invariant {
+    /// Writes the name as in `[NoDuplicates]`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "[{self:?}]")
+    }
+}

@@ -1,0 +1,45 @@
+//! Runs the simulator's executable, and checks its verdicts.
+
+use std::ffi::OsStr;
+use std::ops::Range;
+
+use grapevine_simulations::hunt::{Hunt, Verdict};
+
+/// A seed search with one job. `scenario` is a name or a path, and `options` are separated by spaces.
+pub(crate) fn search(scenario: impl AsRef<OsStr>, options: &str) -> Hunt {
+    let mut arguments = vec![scenario.as_ref().to_owned()];
+    arguments.extend(options.split_whitespace().map(Into::into));
+    Hunt { program: env!("CARGO_BIN_EXE_grapevine-sim").into(), arguments, twice: false, jobs: 1 }
+}
+
+/// Asserts that no seed violates an invariant.
+pub(crate) fn assert_holds(search: &Hunt, seeds: Range<u64>) {
+    if let Some((seed, verdict)) = search.run(seeds, false, &|_, _| ()).unwrap().first() {
+        panic!("{:?}, seed {seed}: {verdict}", search.arguments);
+    }
+}
+
+/// Also asserts that two runs of each seed have identical events.
+pub(crate) fn assert_holds_and_replays(search: &Hunt, seeds: Range<u64>) {
+    assert_holds(&Hunt { twice: true, ..search.clone() }, seeds);
+}
+
+/// Whether a run violated the invariant with this name; see `src/invariant.rs`.
+pub(crate) fn violates(verdict: &Verdict, invariant: &str) -> bool {
+    matches!(verdict, Verdict::Broken(output) if output.contains(&format!("[{invariant}]")))
+}
+
+/// Asserts that an injected bug violates an invariant, and stops at the first seed in which it does.
+pub(crate) fn assert_detects(search: &Hunt, seeds: Range<u64>, bug: &str, invariant: &str) {
+    let mut search = search.clone();
+    search.arguments.extend(["--canary".into(), bug.into()]);
+    for seed in seeds {
+        let verdict = search.judge(seed, &[]).unwrap();
+        println!("seed {seed}: {verdict}");
+        assert!(matches!(verdict, Verdict::Held(_) | Verdict::Broken(_)), "the simulator failed");
+        if violates(&verdict, invariant) {
+            return;
+        }
+    }
+    panic!("`{bug}` did not violate {invariant} in any seed");
+}

@@ -1,0 +1,22 @@
+//! The simulator's tests. Each runs one simulation at a time, because the test runner runs tests in parallel.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on should say where")]
+
+#[allow(unreachable_pub, reason = "shared with the tests of the node")]
+#[path = "../../../tests/harness/browser.rs"]
+mod browser;
+#[allow(unreachable_pub, reason = "shared with the tests of the node")]
+#[path = "../../../tests/harness/tools.rs"]
+mod tools;
+
+mod fleets;
+mod harness;
+mod index;
+mod injected_bugs;
+mod lone_node;
+mod page;
+mod readme;
+mod regressions;
+mod scenarios;
+mod slow_bodies;
+mod smoke;
+mod workers;

@@ -1,0 +1,1 @@
+//! Scripted scenarios for bugs that were fixed.
