@@ -4,6 +4,7 @@
 //! the closest name. The rest of the node receives a [`Config`], in which every setting has a value.
 
 pub mod check;
+pub mod extension;
 pub(crate) mod keys;
 pub mod latest;
 pub mod limits;
@@ -19,6 +20,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
+use self::extension::Extension;
 use self::keys::Table as KeyTable;
 use self::sections::audit::{AUDIT_TENANT, Audit, AuditWritten};
 use self::sections::cluster::{Cluster, ClusterWritten};
@@ -50,10 +52,9 @@ pub const FILE_BYTES_MAX: u64 = 4 << 20;
 const TENANTS_MAX: usize = 10_000;
 
 /// The configuration that is meant.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Config {
     /// The node itself.
-    #[serde(flatten)]
     pub server: Server,
     /// The cluster.
     pub cluster: Cluster,
@@ -100,7 +101,6 @@ pub struct Config {
     /// Limits of every tenant.
     pub limits: Limits,
     /// Tenants with limits of their own.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tenants: BTreeMap<String, Tenant>,
 }
 
@@ -188,7 +188,7 @@ fn hint(nearest: &Option<String>) -> String {
 
 /// Every table of keys, in the order of the reference page.
 pub fn tables() -> Vec<KeyTable> {
-    vec![
+    Extension::add_to(vec![
         Server::table(),
         Cluster::table(),
         Http::table(),
@@ -213,7 +213,7 @@ pub fn tables() -> Vec<KeyTable> {
         Limits::table(),
         // It comes after `[limits]`, so that a misplaced `retention_period` is taken to mean the logs.
         Audit::table(),
-    ]
+    ])
 }
 
 impl Config {
@@ -249,14 +249,13 @@ impl Config {
         variables: impl IntoIterator<Item = (String, String)>,
         flags: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {
-        let table = sources::merged(file, variables, flags)?;
-        let written = Value::Table(table)
-            .try_into()
-            .map_err(|error| ConfigError::Value(error.to_string().trim_end().to_owned()))?;
-        Self::meant(written)
+        let mut table = sources::merged(file, variables, flags)?;
+        let invalid = |error: toml::de::Error| ConfigError::Value(error.to_string().trim_end().to_owned());
+        let extension = Extension::extract(&mut table).map_err(invalid)?;
+        Self::meant(Value::Table(table).try_into().map_err(invalid)?, extension)
     }
 
-    fn meant(written: RawConfig) -> Result<Self, ConfigError> {
+    fn meant(written: RawConfig, extension: Extension) -> Result<Self, ConfigError> {
         let server = written.server.over(&Server::default());
         let limits = written.limits.over(&Limits::default_for(server.tenancy));
         if written.tenants.len() > TENANTS_MAX {
@@ -267,7 +266,7 @@ impl Config {
             return Err(ConfigError::Value(text));
         }
         let tenants = written.tenants.into_iter();
-        let config = Config {
+        let mut config = Config {
             server,
             cluster: written.cluster.over(&Cluster::default()),
             http: written.http.over(&Http::default()),
@@ -295,6 +294,7 @@ impl Config {
                 .collect(),
             limits,
         };
+        *Extension::of_mut(&mut config) = extension;
         config.validate()?;
         Ok(config)
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use toml::{Table, Value};
 
 use super::Config;
+use super::extension::Extension;
 use super::sections::rules::Rules;
 
 /// The result of applying a new configuration to a running node.
@@ -32,6 +33,7 @@ impl Config {
         config.site = new.site.clone();
         config.disk = new.disk.clone();
         config.housekeeping = new.housekeeping.clone();
+        Extension::of_mut(&mut config).reload(Extension::of(new));
         let rules = new.rules.clone();
         config.rules = Rules {
             evaluation_interval: rules.evaluation_interval,

@@ -3,8 +3,10 @@
 use std::sync::{Arc, PoisonError};
 
 use grapevine_base::config::Config;
+use grapevine_base::config::extension::Extension;
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::config::reload::Change;
+use grapevine_base::workers::Workers;
 
 use super::Node;
 use crate::sites::settings::Settings;
@@ -32,9 +34,20 @@ impl Node {
         self.housekeeper.reload(&in_effect, &change.config, &retention)?;
         self.ruler.take_over(change.config.rules.clone())?;
         self.uplink.reload(site);
+        // A rate that was set with `grapevine workers` stays until the setting itself changes.
+        if change.taken.iter().any(|name| name == "cluster.rebalance_rate_max") {
+            set_rebalance_rate(&self.workers, &change.config);
+        }
         self.metrics.show_limits(&limits);
         *in_effect = Arc::new(change.config.clone());
         Ok(change)
+    }
+}
+
+/// Applies `cluster.rebalance_rate_max`, if the node has that worker.
+pub(super) fn set_rebalance_rate(workers: &Workers, config: &Config) {
+    if let Some(worker) = workers.get("rebalance") {
+        worker.set_rate(Some(Extension::of(config).cluster.rebalance_rate_max.0));
     }
 }
 

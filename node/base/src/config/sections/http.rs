@@ -17,8 +17,9 @@ table! {
         /// PEM file with the private key for `tls_cert`.
         tls_key: PathBuf = PathBuf::new(),
         /// Users file in TOML, which gives each user credentials, tenants and permissions; `grapevine user` edits it. If it
-        /// is set, every request needs authentication, except for `/ready`, the login routes below `/auth/` and the static
-        /// files of the web UI. The file is reloaded when it changes.
+        /// is set, every request needs authentication, except for `/ready`, the login routes below `/auth/`, the static
+        /// files of the web UI, Splunk's health and `OPTIONS` routes, and `/sites/connect`.
+        /// The file is reloaded when it changes.
         users: PathBuf = PathBuf::new(),
         /// Header in which an authenticating proxy names the user, such as `X-Forwarded-User`. It is honored only from
         /// `trusted_proxies`, and needs `users`.

@@ -41,8 +41,8 @@ table! {
         /// Region of the bucket. If empty, `AWS_REGION` is used, or else `us-east-1`. Many services accept any region;
         /// Garage requires the value of its `s3_region` setting, which defaults to `garage`.
         region: String = String::new(),
-        /// Access key ID. If empty, credentials come from the first available source: `AWS_ACCESS_KEY_ID`, a profile in
-        /// `~/.aws`, the EKS or ECS environment variables, or the role of the instance.
+        /// Access key ID. If empty, credentials come from the first available source: `AWS_ACCESS_KEY_ID`, a web identity
+        /// (EKS), a profile in `~/.aws`, container credentials, or the instance role.
         access_key_id: String = String::new(),
         /// Secret access key. Prefer the environment variable to storing it in the file.
         secret_access_key: Secret = Secret::default(),
@@ -121,7 +121,8 @@ table! {
         spool_size_max: ByteSize = ByteSize::gib(16),
         /// Maximum share of the disk, in percent, for the search index: the sidecars with an inverted index of each pack's
         /// words, numbers and metadata values, and a copy of its Bloom filters. The newest packs are indexed first. The search index takes
-        /// about a sixth of the size of the packs, and shrinks when the disk fills up. 0 turns it off.
+        /// 4 to 13 % of the size of the packs, plus the copy of the Bloom filters, and shrinks when the disk fills up.
+        /// 0 turns it off.
         sliced_filters_percent: u8 = 10,
         /// Maximum share of the disk, in percent, for the column cache: the levels, fields and metadata that queries have
         /// extracted from packs. The oldest columns are deleted first, and the cache shrinks when the disk fills up. 0 turns

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
+
+use crate::config::extension::Extension;
 
 /// The maximum number of entries. Each name can occupy a thread while it is resolved.
 const ENTRIES_MAX: usize = 256;
@@ -11,9 +13,19 @@ const ENTRIES_MAX: usize = 256;
 const HOST_BYTES_MAX: usize = 254;
 
 /// Host names and addresses, each with an optional port.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "TextOrList")]
-pub struct PeerList(String);
+pub struct PeerList {
+    text: String,
+    /// Unrelated to the peers; the `extension` module explains why it is stored here.
+    pub(in crate::config) extension: Extension,
+}
+
+impl Serialize for PeerList {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_newtype_struct("PeerList", &self.text)
+    }
+}
 
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "expected host names, as a list or separated by commas")]
@@ -24,10 +36,11 @@ enum TextOrList {
 
 impl From<TextOrList> for PeerList {
     fn from(written: TextOrList) -> Self {
-        PeerList(match written {
+        let text = match written {
             TextOrList::Text(text) => text,
             TextOrList::List(list) => list.join(","),
-        })
+        };
+        PeerList { text, extension: Extension::default() }
     }
 }
 
@@ -48,7 +61,7 @@ impl PeerList {
     }
 
     fn entries(&self) -> impl Iterator<Item = &str> {
-        self.0.split(',').flat_map(str::split_whitespace)
+        self.text.split(',').flat_map(str::split_whitespace)
     }
 }
 

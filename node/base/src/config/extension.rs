@@ -1,0 +1,182 @@
+//! The home of new settings.
+//!
+//! [`Config`] and its sections are released with only public fields, so another field would break code that constructs them.
+//! Declare a new setting here, under the name of a new or an existing section, and read it with [`Extension::of`]. These types
+//! are not exported by the `grapevine` crate. Top-level and per-tenant settings are not supported.
+//!
+//! The values are stored in a private field of `Config::cluster.peers`, whose type is opaque. They are therefore cloned and
+//! compared with their `Config`, and pass through every released function that takes one. Code that replaces that field
+//! replaces these settings too.
+
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Serialize, Serializer};
+use toml::{Table, Value};
+
+use super::Config;
+use super::keys::{self, table};
+use super::units::ByteSize;
+
+table! {
+    /// More settings of `[cluster]`.
+    "cluster": RawCluster => Cluster {
+        /// Maximum number of bytes per second at which the node splits and releases packs after the ring has changed.
+        /// 0 means no limit. A lower value leaves more disk bandwidth to pushes and queries, but frees disk space later.
+        rebalance_rate_max: ByteSize = ByteSize::mib(64),
+    }
+}
+
+/// Declares [`Extension`] with a field for each section.
+macro_rules! sections {
+    ($($name:ident: $raw:ident => $section:ident,)+) => {
+        /// The settings that are not fields of [`Config`].
+        #[derive(Clone, Debug, Default, PartialEq, Serialize)]
+        #[non_exhaustive]
+        pub struct Extension {
+            $(#[doc = concat!("Settings of `[", stringify!($name), "]`.")] pub $name: $section,)+
+        }
+
+        impl Extension {
+            fn tables() -> Vec<keys::Table> {
+                vec![$($section::table()),+]
+            }
+
+            fn parse(table: Table) -> Result<Self, toml::de::Error> {
+                #[derive(Default, Deserialize)]
+                #[serde(default, deny_unknown_fields)]
+                struct Raw {
+                    $($name: $raw,)+
+                }
+                let raw: Raw = Value::Table(table).try_into()?;
+                Ok(Extension { $($name: raw.$name.over(&$section::default()),)+ })
+            }
+        }
+    };
+}
+
+sections! {
+    cluster: RawCluster => Cluster,
+}
+
+impl Eq for Extension {}
+
+impl Extension {
+    /// The settings that were loaded with `config`.
+    pub fn of(config: &Config) -> &Self {
+        &config.cluster.peers.extension
+    }
+
+    pub(super) fn of_mut(config: &mut Config) -> &mut Self {
+        &mut config.cluster.peers.extension
+    }
+
+    /// Copies the settings that can change without a restart.
+    pub(super) fn reload(&mut self, new: &Self) {
+        self.cluster.rebalance_rate_max = new.cluster.rebalance_rate_max;
+    }
+
+    /// Removes these settings from the merged sources and parses them.
+    pub(super) fn extract(sources: &mut Table) -> Result<Self, toml::de::Error> {
+        let mut own = Table::new();
+        for table in Self::tables() {
+            let Some(Value::Table(section)) = sources.get_mut(table.path) else { continue };
+            let values =
+                table.keys.iter().filter_map(|key| Some((key.name.to_owned(), section.remove(key.name)?)));
+            own.insert(table.path.to_owned(), Value::Table(values.collect()));
+            if section.is_empty() {
+                sources.remove(table.path);
+            }
+        }
+        Self::parse(own)
+    }
+
+    /// Adds the declarations of these settings to the others.
+    pub(super) fn add_to(mut tables: Vec<keys::Table>) -> Vec<keys::Table> {
+        for table in Self::tables() {
+            match tables.iter_mut().find(|existing| existing.path == table.path) {
+                Some(existing) => existing.keys.extend(table.keys),
+                None => tables.push(table),
+            }
+        }
+        tables
+    }
+}
+
+/// Serializes two tables as one.
+#[derive(Serialize)]
+struct Merged<A, B> {
+    #[serde(flatten)]
+    first: A,
+    #[serde(flatten)]
+    second: B,
+}
+
+/// Serializes each section together with its extension.
+struct Sections<'a>(&'a Config);
+
+impl Serialize for Sections<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut added = keys::values(Extension::of(self.0));
+        let mut map = serializer.serialize_map(None)?;
+        macro_rules! entries {
+            ($($name:ident)+) => {$(
+                let section = Merged { first: &self.0.$name, second: added.remove(stringify!($name)) };
+                map.serialize_entry(stringify!($name), &section)?;
+            )+};
+        }
+        entries!(cluster http ldap s3 oidc wal head memory disk housekeeping rules);
+        entries!(ingest syslog gelf grpc agent audit site hub ui log limits);
+        added.iter().try_for_each(|(name, section)| map.serialize_entry(name, section))?;
+        if !self.0.tenants.is_empty() {
+            map.serialize_entry("tenants", &self.0.tenants)?;
+        }
+        map.end()
+    }
+}
+
+impl Serialize for Config {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Merged { first: &self.server, second: Sections(self) }.serialize(serializer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ByteSize, Config, Extension};
+    use crate::config::{check, reference};
+
+    const NAME: &str = "cluster.rebalance_rate_max";
+    const FILE: &str = "[cluster]\npeers = 'a'\nrebalance_rate_max = '1MB'";
+
+    #[test]
+    fn a_new_setting_is_read_from_every_source() {
+        let variable = || [("GRAPEVINE_CLUSTER_REBALANCE_RATE_MAX".to_owned(), "2MB".to_owned())];
+        let configs = [
+            Config::load("", [], []),
+            Config::load(FILE, [], []),
+            Config::load(FILE, variable(), []),
+            Config::load(FILE, variable(), [(NAME.to_owned(), "0".to_owned())]),
+        ];
+        let rates = configs.map(|config| Extension::of(&config.unwrap()).cluster.rebalance_rate_max);
+        assert_eq!(rates, [64, 1, 2, 0].map(ByteSize::mib));
+    }
+
+    #[test]
+    fn a_new_setting_is_shown_and_reloaded() {
+        let config = Config::load(FILE, [], []).unwrap();
+        assert_eq!(Config::load(&config.to_toml(), [], []).unwrap(), config);
+        let change = Config::unsaid().changed_to(&config);
+        assert_eq!(change.taken, [NAME]);
+        assert_eq!(change.restart, ["cluster.peers"]);
+        assert_eq!(change.config.differences_to_toml(), "[cluster]\nrebalance_rate_max = \"1MB\"\n");
+        assert!(reference::markdown().contains(&format!("### `{NAME}`")));
+    }
+
+    #[test]
+    fn mistakes_in_a_new_setting_are_reported() {
+        let error = |file: &str| Config::load(file, [], []).unwrap_err().to_string();
+        assert!(error("cluster.rebalance_rate_mx = 1").contains("did you mean `rebalance_rate_max`?"));
+        let invalid = FILE.replace("1MB", "fast");
+        assert!(error(&invalid).contains("invalid size `fast`"));
+        assert_eq!(check::faults(&invalid, &[], &[]).len(), 1);
+    }
+}
