@@ -1,5 +1,7 @@
 //! Tests the client commands as a shell sees them: arguments, output and exit codes.
 
+mod on_call;
+
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 

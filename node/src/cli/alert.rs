@@ -1,14 +1,17 @@
-//! `grapevine alert`: tests the delivery of alert notifications.
+//! `grapevine alert`: lists the firing alerts, and tests the delivery of notifications.
 
 use std::io::{self, Write};
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::Exit;
+use super::output::{LabelMap, show};
+use super::silence::{print_list, time_cell};
 use super::terminal::Destination;
 
 /// Arguments of `grapevine alert`.
@@ -21,6 +24,14 @@ pub struct AlertArgs {
 /// The subcommands of `grapevine alert`.
 #[derive(Debug, Subcommand)]
 enum AlertCommand {
+    /// List the firing alerts. Use `grapevine silence` to mute them.
+    List {
+        #[command(flatten)]
+        client: ClientArgs,
+        /// Print the alerts as JSON.
+        #[arg(long)]
+        json: bool,
+    },
     /// Send a test notification to each receiver and Alertmanager.
     Test {
         #[command(flatten)]
@@ -42,7 +53,28 @@ struct Outcome {
 /// # Errors
 /// The node cannot be reached, or has no such receiver.
 pub async fn run(args: AlertArgs) -> Result<Exit> {
-    let AlertCommand::Test { client, receiver } = args.command;
+    match args.command {
+        AlertCommand::List { client, json } => {
+            let mut alerts: Vec<Value> =
+                Client::new(&client)?.get("/alertmanager/api/v2/alerts", &[]).await?;
+            alerts.sort_by_cached_key(|alert| {
+                (alert["labels"]["alertname"].to_string(), alert["labels"].to_string())
+            });
+            print_list(&alerts, json, ["ALERT", "STATE", "SINCE", "LABELS"], row)?;
+            Ok(Exit::Done)
+        }
+        AlertCommand::Test { client, receiver } => send_test(client, receiver).await,
+    }
+}
+
+fn row(alert: &Value) -> Result<[String; 4]> {
+    let mut labels = LabelMap::deserialize(&alert["labels"])?;
+    let name = labels.remove("alertname").unwrap_or_default();
+    let state = if alert["status"]["state"] == "suppressed" { "silenced" } else { "firing" };
+    Ok([name, state.to_owned(), time_cell(&alert["startsAt"])?, show(&labels)])
+}
+
+async fn send_test(client: ClientArgs, receiver: Option<String>) -> Result<Exit> {
     let path = match receiver {
         None => "/alerts/test".to_owned(),
         Some(receiver) => {
@@ -61,4 +93,20 @@ pub async fn run(args: AlertArgs) -> Result<Exit> {
     }
     let all = outcomes.iter().all(|outcome| outcome.error.is_none());
     Ok(if all { Exit::Done } else { Exit::Failed })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    #[test]
+    fn a_row_says_whether_the_alert_is_silenced() {
+        for (state, expected) in [("active", "firing"), ("suppressed", "silenced")] {
+            let labels = json!({"alertname": "A", "host": "b"});
+            let alert =
+                json!({"labels": labels, "status": {"state": state}, "startsAt": "2026-01-01T00:00:00Z"});
+            let [name, state, _, labels] = super::row(&alert).unwrap();
+            assert_eq!([name, state, labels], ["A", expected, r#"{host="b"}"#]);
+        }
+    }
 }

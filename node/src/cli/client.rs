@@ -140,7 +140,8 @@ impl Client {
         }
     }
 
-    async fn send(&self, request: RequestBuilder, query: Option<&str>) -> Result<Response> {
+    /// Sends a request, and turns an error response into an error. `query` is the LogQL that it contains.
+    pub(super) async fn send(&self, request: RequestBuilder, query: Option<&str>) -> Result<Response> {
         let answer = request.send().await.map_err(|error| self.unreachable(&error))?;
         let status = answer.status();
         if status.is_success() {

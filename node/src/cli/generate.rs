@@ -3,11 +3,11 @@
 use std::io::Write;
 
 use anyhow::Result;
-use clap::{Args, Command, CommandFactory};
+use clap::{Args, Command};
 use clap_complete::Shell;
 
-use super::Cli;
 use super::exit::Exit;
+use super::extension::definition;
 use super::output::out;
 
 /// Arguments of `grapevine completions`.
@@ -24,7 +24,7 @@ pub struct CompletionsArgs {
 /// Those of standard output.
 pub fn completions(args: &CompletionsArgs) -> Result<Exit> {
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), "grapevine", &mut script);
+    clap_complete::generate(args.shell, &mut definition(), "grapevine", &mut script);
     out().write_all(&script)?;
     Ok(Exit::Done)
 }
@@ -41,7 +41,7 @@ pub fn man() -> Result<Exit> {
 }
 
 fn write_manual(page: &mut Vec<u8>) -> Result<()> {
-    let mut command = Cli::command();
+    let mut command = definition();
     command.build();
     clap_mangen::Man::new(command.clone()).render(page)?;
     write_subcommands(&command, page)
@@ -62,16 +62,14 @@ fn write_subcommands(command: &Command, page: &mut Vec<u8>) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
-    use super::{Cli, write_manual};
+    use super::{definition, write_manual};
 
     #[test]
     fn the_manual_names_every_command_and_the_exit_codes() {
         let mut page = Vec::new();
         write_manual(&mut page).unwrap();
         let page = String::from_utf8(page).unwrap();
-        for command in Cli::command().get_subcommands() {
+        for command in definition().get_subcommands() {
             let title = format!(".SH \"GRAPEVINE {}\"", command.get_name().to_uppercase());
             assert!(page.contains(&title), "{title}");
         }

@@ -2,10 +2,10 @@
 
 use std::io::{Write, stdout};
 
-use clap::{Command, CommandFactory};
+use clap::Command;
 
-use super::Cli;
 use super::exit::{self, Exit};
+use super::extension::definition;
 use crate::manual::text;
 
 /// The number of topics in one row of the list. More would exceed the width of the help.
@@ -44,7 +44,7 @@ fn topic_list(contents: &str) -> String {
 pub fn page(arguments: &[String]) -> Option<Exit> {
     let [_, help, topic] = arguments else { return None };
     let page = text(topic).filter(|_| help == "help")?;
-    let mut command = Cli::command();
+    let mut command = definition();
     command.build();
     let own = command.find_subcommand_mut(topic).map(Command::render_long_help);
     let own = own.map(|help| format!("{help}\n")).unwrap_or_default();

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
+use jiff::tz::TimeZone;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::output::{LabelMap, show_time};
+use super::output::{LabelMap, show_time_in};
 use super::table::aligned;
 use super::terminal::Destination;
 
@@ -22,7 +23,7 @@ struct Series {
 }
 
 /// Returns a table with a column for each label and a row for each sample.
-pub(super) fn metric_table(result_type: &str, result: &Value) -> Result<String> {
+pub(super) fn metric_table(result_type: &str, result: &Value, zone: &TimeZone) -> Result<String> {
     let all: serde_json::Result<Vec<Series>> = match result_type {
         "scalar" => {
             Sample::deserialize(result).map(|one| vec![Series { value: Some(one), ..Series::default() }])
@@ -39,7 +40,7 @@ pub(super) fn metric_table(result_type: &str, result: &Value) -> Result<String> 
     let mut rows: Vec<Vec<String>> = vec![names.iter().copied().chain(["TIME", "VALUE"]).map(cell).collect()];
     for series in &all {
         for (seconds, value) in series.value.iter().chain(&series.values) {
-            let time = show_time(((seconds * 1000.0).round() as i64).saturating_mul(1_000_000));
+            let time = show_time_in(((seconds * 1000.0).round() as i64).saturating_mul(1_000_000), zone);
             let labels = names.iter().map(|name| series.metric.get(*name).map_or("-", String::as_str));
             rows.push(labels.chain([time.as_str(), value.as_str()]).map(cell).collect());
         }
@@ -47,11 +48,28 @@ pub(super) fn metric_table(result_type: &str, result: &Value) -> Result<String> 
     Ok(aligned(&rows))
 }
 
+/// Sorts the series of an instant query by value, largest first and NaN last.
+pub(super) fn sort_by_value(vector: &mut [Value]) {
+    let value = |series: &Value| {
+        let number = series["value"][1].as_str().and_then(|text| text.parse::<f64>().ok());
+        number.filter(|number| !number.is_nan()).unwrap_or(f64::NEG_INFINITY)
+    };
+    vector.sort_by(|a, b| value(b).total_cmp(&value(a)));
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
-    use super::metric_table;
+    use super::{TimeZone, metric_table};
+
+    #[test]
+    fn values_are_sorted_as_numbers() {
+        let series = |value: &str| json!({"value": [0, value]});
+        let mut vector = ["9", "NaN", "10", "+Inf", "222"].map(series);
+        super::sort_by_value(&mut vector);
+        assert_eq!(vector, ["+Inf", "222", "10", "9", "NaN"].map(series));
+    }
 
     #[test]
     fn each_sample_is_a_row_under_the_labels_of_all_series() {
@@ -65,8 +83,16 @@ mod tests {
             r"café\n  -     1970-01-01T00:02:00Z  2.5",
             r"-       a     1970-01-01T00:01:00Z  NaN",
         ];
-        assert_eq!(Vec::from_iter(metric_table("matrix", &matrix).unwrap().lines()), expected);
-        assert!(metric_table("scalar", &json!([0.5, "2"])).unwrap().ends_with("00:00:00.5Z  2\n"));
-        assert_eq!(metric_table("vector", &json!([])).unwrap(), "The result has no series.\n");
+        assert_eq!(
+            Vec::from_iter(metric_table("matrix", &matrix, &TimeZone::UTC).unwrap().lines()),
+            expected
+        );
+        assert!(
+            metric_table("scalar", &json!([0.5, "2"]), &TimeZone::UTC).unwrap().ends_with("00:00:00.5Z  2\n")
+        );
+        assert_eq!(
+            metric_table("vector", &json!([]), &TimeZone::UTC).unwrap(),
+            "The result has no series.\n"
+        );
     }
 }

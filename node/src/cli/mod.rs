@@ -15,8 +15,10 @@ pub mod demo;
 mod departure;
 pub mod doctor;
 pub mod exit;
+mod extension;
 pub mod fsck;
 pub mod generate;
+mod global_flags;
 pub mod hash;
 pub mod help;
 mod hints;
@@ -47,6 +49,7 @@ pub mod rules;
 mod search;
 pub mod serve;
 mod service;
+mod silence;
 pub mod site;
 mod sources;
 mod table;
@@ -130,7 +133,7 @@ pub enum Command {
     Damage(damage::DamageArgs),
     /// List, pause, resume, run or throttle a node's background workers.
     Workers(workers::WorkersArgs),
-    /// Test the delivery of alert notifications.
+    /// List the firing alerts, or test the delivery of notifications.
     Alert(alert::AlertArgs),
     /// Check a rule file and backtest it against stored logs.
     Rules(rules::RulesArgs),

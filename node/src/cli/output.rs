@@ -5,6 +5,7 @@ use std::io::{self, Write};
 
 use anyhow::Context;
 use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use serde_json::json;
 
 use super::arguments::OutputFormat;
@@ -112,21 +113,31 @@ impl Printer {
     /// # Errors
     /// Those of `out`.
     pub fn line(&self, out: &mut impl Write, line: &Line) -> io::Result<()> {
+        self.marked_line(out, line, None)
+    }
+
+    /// Writes one line. Among context lines, `is_match` says whether it matches the query.
+    pub(super) fn marked_line(
+        &self,
+        out: &mut impl Write,
+        line: &Line,
+        is_match: Option<bool>,
+    ) -> io::Result<()> {
         match self.format {
             OutputFormat::Raw => writeln!(out, "{}", self.destination.log_line(&line.text)),
             OutputFormat::Jsonl => {
                 let time = show_time(line.timestamp);
-                let json = json!({"labels": line.labels, "line": line.text, "timestamp": time});
+                let mut json = json!({"labels": line.labels, "line": line.text, "timestamp": time});
+                if let Some(is_match) = is_match {
+                    json["match"] = is_match.into();
+                }
                 writeln!(out, "{}", self.destination.json(&json.to_string()))
             }
             OutputFormat::Default => {
                 let labels = self.show_labels(&line.labels);
-                writeln!(
-                    out,
-                    "{} {labels} {}",
-                    show_time(line.timestamp),
-                    self.destination.log_line(&line.text)
-                )
+                let mark = is_match.map_or("", |is_match| if is_match { "> " } else { "  " });
+                let time = show_time_in(line.timestamp, &zone_of(self.destination));
+                writeln!(out, "{mark}{time} {labels} {}", self.destination.log_entry(&line.text))
             }
         }
     }
@@ -160,6 +171,23 @@ pub fn common<'a>(mut sets: impl Iterator<Item = &'a LabelMap>) -> LabelMap {
 /// RFC 3339 in UTC, as many digits as needed.
 pub fn show_time(ns: i64) -> String {
     Timestamp::from_nanosecond(i128::from(ns)).map_or_else(|_| ns.to_string(), |time| time.to_string())
+}
+
+/// RFC 3339 with the offset of a time zone.
+pub(super) fn show_time_in(ns: i64, zone: &TimeZone) -> String {
+    match Timestamp::from_nanosecond(i128::from(ns)).map(|time| (time, zone.to_offset(time))) {
+        Ok((time, offset)) if offset.seconds() != 0 => time.display_with_offset(offset).to_string(),
+        _ => show_time(ns),
+    }
+}
+
+/// The time zone of standard output: local on a terminal, and otherwise UTC.
+pub(super) fn stdout_zone() -> TimeZone {
+    zone_of(Destination::stdout())
+}
+
+fn zone_of(destination: Destination) -> TimeZone {
+    if destination == Destination::Terminal { TimeZone::system() } else { TimeZone::UTC }
 }
 
 fn own((name, value): (&String, &String)) -> (String, String) {

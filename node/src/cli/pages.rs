@@ -29,6 +29,8 @@ pub struct Pages {
     forward: bool,
     wanted: usize,
     page_max: usize,
+    /// The longest time range of a request, in nanoseconds, if the server has rejected a longer one.
+    length_max: Option<i64>,
     /// How often each line of the edge's timestamp has been seen.
     edge: BTreeMap<String, usize>,
     edge_time: Option<i64>,
@@ -51,6 +53,7 @@ impl Pages {
             forward,
             wanted,
             page_max,
+            length_max: None,
             edge: BTreeMap::new(),
             edge_time: None,
             stuck: false,
@@ -72,7 +75,21 @@ impl Pages {
         }
         let seen: usize = self.edge.values().sum();
         let limit = self.wanted.saturating_add(seen).min(self.page_max);
-        Some(Page { start: self.start, end: self.end, limit, whole: false })
+        let (start, end) = match self.length_max {
+            None => (self.start, self.end),
+            Some(length) if self.forward => (self.start, self.end.min(self.start.saturating_add(length))),
+            Some(length) => (self.start.max(self.end.saturating_sub(length)), self.end),
+        };
+        Some(Page { start, end, limit, whole: false })
+    }
+
+    /// Limits the time range of each request. Returns false if that is not a stricter limit than before.
+    pub(super) fn limit_length(&mut self, length: i64) -> bool {
+        let is_stricter = length > 0 && self.length_max.is_none_or(|old| length < old);
+        if is_stricter {
+            self.length_max = Some(length);
+        }
+        is_stricter
     }
 
     /// Takes the lines of a response in query order, and returns those that are new.
@@ -104,11 +121,13 @@ impl Pages {
             self.pass_moment(page.start);
             return Ok(new);
         }
-        self.done = !full;
+        if !full {
+            self.pass_moment(if self.forward { page.end.saturating_sub(1) } else { page.start });
+            return Ok(new);
+        }
         match new.last().map(|line| line.timestamp) {
             Some(last) => self.move_edge(last, &new),
-            None if full => self.stuck = true,
-            None => {}
+            None => self.stuck = true,
         }
         Ok(new)
     }
@@ -201,6 +220,21 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_split_range_has_the_same_lines(all in lines(), forward in any::<bool>(), page_max in 1..30usize, length in 1..12i64) {
+            let mut pages = Pages::new(0, 100, forward, 0, page_max);
+            assert!(pages.limit_length(length) && !pages.limit_length(length));
+            let mut got = Vec::new();
+            while let Some(page) = pages.poll_next() {
+                assert!(page.end - page.start <= length);
+                got.extend(pages.handle_answer(page, answer(&all, page, forward, true)).unwrap());
+            }
+            if !forward {
+                got.reverse();
+            }
+            assert_eq!(got, all);
+        }
+
         #[test]
         fn pages_together_are_the_whole_answer(all in lines(), forward in any::<bool>(), page_max in 1..9usize, wanted in 0..70usize) {
             let mut whole = all.clone();

@@ -5,16 +5,16 @@
 
 use std::process::ExitCode;
 
-use clap::Parser;
 use grapevine_base::config::Config;
 use grapevine_base::runtime::budget::detect;
 
 use super::exit::{self, Exit};
+use super::extension::{self, Invocation};
 use super::terminal::Destination;
 use super::{
-    Cli, Command, agent, alert, backup, capacity, clock, cluster, config, damage, demo, doctor, fsck,
-    generate, hash, help, import, index, labels, leave, output, pack, pipeline, push, query, replace,
-    restore, ring, rules, serve, site, tail, upgrade, user, workers,
+    Command, agent, alert, backup, capacity, clock, cluster, config, damage, demo, doctor, fsck, generate,
+    hash, help, import, index, labels, leave, output, pack, pipeline, push, query, replace, restore, ring,
+    rules, serve, site, tail, upgrade, user, workers,
 };
 
 /// The maximum number of blocking threads. The blocking pools use far fewer.
@@ -27,9 +27,16 @@ pub fn main() -> ExitCode {
     if let Some(exit) = help::page(&arguments) {
         return exit.into();
     }
-    let command = parse_arguments().command;
+    let invocation =
+        extension::parse(&Vec::from_iter(std::env::args_os())).unwrap_or_else(|error| error.exit());
     // The allocator must know a node's budget before the first thread starts.
-    let config = if let Command::Serve(args) = &command { Some(args.load_config()) } else { None };
+    let config = if let Invocation::Released(command) = &invocation
+        && let Command::Serve(args) = &**command
+    {
+        Some(args.load_config())
+    } else {
+        None
+    };
     let budget = config.iter().flatten().map(|config| config.memory.budget.0).find(|bytes| *bytes > 0);
     let memory = detect::limit();
     grapevine_base::runtime::allocator::set_up(
@@ -51,7 +58,7 @@ pub fn main() -> ExitCode {
             return Exit::Failed.into();
         }
     };
-    let exit = runtime.block_on(run(command, config)).unwrap_or_else(|error| {
+    let exit = runtime.block_on(run(invocation, config)).unwrap_or_else(|error| {
         if output::reader_is_gone(&error) {
             return Exit::Done;
         }
@@ -62,7 +69,11 @@ pub fn main() -> ExitCode {
 }
 
 /// Runs a command. `config` is the configuration of `serve`, if it has been loaded.
-async fn run(command: Command, config: Option<anyhow::Result<Config>>) -> anyhow::Result<Exit> {
+async fn run(invocation: Invocation, config: Option<anyhow::Result<Config>>) -> anyhow::Result<Exit> {
+    let command = match invocation {
+        Invocation::Released(command) => *command,
+        Invocation::Added(command) => return command.run().await,
+    };
     match command {
         Command::Demo(args) => demo::run(args).await,
         Command::Serve(args) => {
@@ -101,15 +112,4 @@ async fn run(command: Command, config: Option<anyhow::Result<Config>>) -> anyhow
         Command::Completions(args) => generate::completions(&args),
         Command::Man => generate::man(),
     }
-}
-
-/// Parses the command line, or exits with the help or a usage error.
-fn parse_arguments() -> Cli {
-    let arguments: Vec<std::ffi::OsString> = std::env::args_os().collect();
-    Cli::try_parse_from(&arguments).unwrap_or_else(|error| {
-        match super::search::with_negated_terms(&arguments) {
-            Some(arguments) => Cli::parse_from(arguments),
-            None => error.exit(),
-        }
-    })
 }

@@ -98,7 +98,7 @@ pub async fn run(args: PushArgs) -> Result<Exit> {
         report.notes.iter().for_each(|note| eprintln!("{note}"));
         is_incomplete |= report.is_incomplete;
     }
-    eprintln!("{} lines sent", sender.sent);
+    eprintln!("{} {} sent", sender.sent, if sender.sent == 1 { "line" } else { "lines" });
     Ok(if is_incomplete { Exit::Incomplete } else { Exit::Done })
 }
 

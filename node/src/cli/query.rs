@@ -1,5 +1,7 @@
 //! `grapevine query`: runs log and metric queries, and paginates past the server's limit.
 
+mod context;
+
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
@@ -10,14 +12,15 @@ use grapevine_logql::quantity::parse_duration;
 use jiff::tz::TimeZone;
 use jiff::{Span, SpanRelativeTo};
 use serde::Deserialize;
-use serde_json::Value;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use super::arguments::{ClientArgs, OutputFormat, RangeArgs};
 use super::client::Client;
 use super::exit::{Exit, ExitError};
-use super::metric_table::metric_table;
-use super::output::{LabelMap, Line, Printer, common, out, print, show, show_time};
+use super::metric_table::{metric_table, sort_by_value};
+use super::output::{LabelMap, Line, Printer, common, out, print, show, show_time, stdout_zone};
 use super::pages::{Page, Pages};
 use super::search::to_logql;
 use super::terminal::{Destination, eprint_row};
@@ -52,6 +55,15 @@ pub struct QueryArgs {
     /// Shorthand for --direction forward.
     #[arg(long)]
     forward: bool,
+    /// Print this many lines of the same stream after each match.
+    #[arg(long, short = 'A', value_name = "LINES", conflicts_with_all = ["instant", "step", "explain"])]
+    after_context: Option<u16>,
+    /// Print this many lines of the same stream before each match.
+    #[arg(long, short = 'B', value_name = "LINES", conflicts_with_all = ["instant", "step", "explain"])]
+    before_context: Option<u16>,
+    /// Print this many lines of the same stream before and after each match.
+    #[arg(long, short = 'C', value_name = "LINES", conflicts_with_all = ["instant", "step", "explain"])]
+    context: Option<u16>,
     /// Interval between the points of a metric query.
     #[arg(long, value_name = "DURATION")]
     step: Option<String>,
@@ -100,8 +112,12 @@ struct Data {
 #[derive(Debug, Deserialize)]
 struct StreamResult {
     stream: LabelMap,
-    values: Vec<(String, String)>,
+    values: Vec<Entry>,
 }
+
+/// A timestamp, a line and, if labels are categorized, those that are not stream labels.
+#[derive(Debug, Deserialize)]
+struct Entry(String, String, #[serde(default)] IgnoredAny);
 
 impl RangeArgs {
     /// Start and end in ns.
@@ -158,6 +174,15 @@ pub async fn run(mut args: QueryArgs) -> Result<Exit> {
     }
     let forward = args.forward || args.direction == Order::Forward;
     let mut pages = Pages::new(start, end, forward, args.limit, args.batch as usize);
+    if args.context.or(args.before_context).or(args.after_context).is_some() {
+        let printing = Box::pin(context::run(&client, &args, &mut pages, forward));
+        let (exit, matches) = waiting(printing, PROGRESS_AFTER, &mut |line| args.tell(line)).await?;
+        args.report_no_match(matches, exit);
+        if !args.quiet && matches > 0 && matches == args.limit {
+            eprint_row(&format!("note: stopped at the limit of {matches} matches; use --limit 0 for all"));
+        }
+        return Ok(exit);
+    }
     let mut printer = Printer::for_stdout(args.output);
     let mut exit = Exit::Done;
     let mut printed = 0;
@@ -165,11 +190,17 @@ pub async fn run(mut args: QueryArgs) -> Result<Exit> {
     while let Some(page) = pages.poll_next() {
         let parameters = args.parameters(page, forward);
         let answer = client.get("/loki/api/v1/query_range", &parameters);
-        let answer: Answer = waiting(answer, PROGRESS_AFTER, &mut |line| args.tell(line)).await?;
+        let answer: Answer = match waiting(answer, PROGRESS_AFTER, &mut |line| args.tell(line)).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                split_range(&mut pages, &args.query, error)?;
+                continue;
+            }
+        };
         exit = warn(&answer.warnings, exit);
         answer.data.explain.iter().for_each(|line| eprint_row(line));
         if answer.data.result_type != "streams" {
-            print_numbers(&answer.data, args.output)?;
+            print_numbers(answer.data, &args)?;
             return Ok(exit);
         }
         let lines = pages.handle_answer(page, lines_of(answer.data.result, forward)?);
@@ -183,10 +214,23 @@ pub async fn run(mut args: QueryArgs) -> Result<Exit> {
             args.tell(&format!("… {printed} lines so far"));
         }
     }
+    args.report_no_match(printed, exit);
     if !args.quiet {
         report_limit(&client, &args, pages, forward).await;
     }
     Ok(exit)
+}
+
+/// Shortens the requests of a log query if `error` says that its time range is too long. Returns any other error.
+fn split_range(pages: &mut Pages, query: &str, error: anyhow::Error) -> Result<()> {
+    let limit = || {
+        let text = error.to_string();
+        let (_, details) = text.split_once("the query time range exceeds the limit")?;
+        parse_duration(details.split_once("limit: ")?.1.split_once(')')?.0)
+    };
+    let is_split =
+        query.trim_start().starts_with('{') && limit().is_some_and(|length| pages.limit_length(length));
+    if is_split { Ok(()) } else { Err(error) }
 }
 
 /// Says on standard error if the limit cut the result. The requested lines are printed, so a failure is not an error.
@@ -211,20 +255,40 @@ async fn has_more(client: &Client, args: &QueryArgs, mut pages: Pages, forward: 
     Ok(is_found)
 }
 
+fn page_parameters(query: &str, page: Page, forward: bool) -> Vec<(&'static str, String)> {
+    let direction = if forward { "forward" } else { "backward" };
+    let mut parameters = vec![
+        ("query", query.to_owned()),
+        ("start", page.start.to_string()),
+        ("end", page.end.to_string()),
+        ("limit", page.limit.to_string()),
+        ("direction", direction.to_owned()),
+    ];
+    parameters.extend(page.whole.then(|| ("cursor", "start".to_owned())));
+    parameters
+}
+
 impl QueryArgs {
     fn parameters(&self, page: Page, forward: bool) -> Vec<(&'static str, String)> {
-        let direction = if forward { "forward" } else { "backward" };
-        let mut parameters = vec![
-            ("query", self.query.clone()),
-            ("start", page.start.to_string()),
-            ("end", page.end.to_string()),
-            ("limit", page.limit.to_string()),
-            ("direction", direction.to_owned()),
-        ];
+        let mut parameters = page_parameters(&self.query, page, forward);
         parameters.extend(self.explain.then(|| ("explain", "true".to_owned())));
         parameters.extend(self.step.clone().map(|step| ("step", step)));
-        parameters.extend(page.whole.then(|| ("cursor", "start".to_owned())));
         parameters
+    }
+
+    /// Suggests a longer time range if a complete result is empty.
+    fn report_no_match(&self, matches: usize, exit: Exit) {
+        if matches > 0 || exit != Exit::Done {
+            return;
+        }
+        let RangeArgs { since, from, to } = &self.range;
+        if from.is_none() && to.is_none() {
+            self.tell(&format!(
+                "note: no lines match in the last {since}; use --since to search further back"
+            ));
+        } else {
+            self.tell("note: no lines match in this time range; use --from and --to to widen it");
+        }
     }
 
     /// Prints a progress message if standard error is a terminal.
@@ -253,7 +317,7 @@ async fn instant(client: &Client, args: &QueryArgs, time: i64) -> Result<Exit> {
     let answer = client.get("/loki/api/v1/query", &parameters);
     let answer: Answer = waiting(answer, PROGRESS_AFTER, &mut |line| args.tell(line)).await?;
     answer.data.explain.iter().for_each(|line| eprint_row(line));
-    print_numbers(&answer.data, args.output)?;
+    print_numbers(answer.data, args)?;
     Ok(warn(&answer.warnings, Exit::Done))
 }
 
@@ -271,7 +335,7 @@ fn lines_of(result: Value, forward: bool) -> Result<Vec<Line>> {
         serde_json::from_value(result).context("parse the streams in the response")?;
     let mut lines = Vec::new();
     for stream in streams {
-        for (time, text) in stream.values {
+        for Entry(time, text, _) in stream.values {
             let timestamp =
                 time.parse().with_context(|| format!("invalid timestamp `{time}` in the response"))?;
             lines.push(Line { timestamp, labels: stream.stream.clone(), text });
@@ -305,9 +369,25 @@ fn print_lines(printer: &Printer, lines: &[Line]) -> Result<()> {
 }
 
 /// Prints a metric result as a table on a terminal, and otherwise as JSON, like logcli.
-fn print_numbers(data: &Data, format: OutputFormat) -> Result<()> {
-    if format == OutputFormat::Default && Destination::stdout() == Destination::Terminal {
-        return print(metric_table(&data.result_type, &data.result)?);
+fn print_numbers(mut data: Data, args: &QueryArgs) -> Result<()> {
+    if args.output == OutputFormat::Default && Destination::stdout() == Destination::Terminal {
+        let is_sorted = args.query.contains("sort(") || args.query.trim_start().starts_with("sort");
+        if data.result_type == "vector"
+            && !is_sorted
+            && let Value::Array(vector) = &mut data.result
+        {
+            sort_by_value(vector);
+        }
+        return print(metric_table(&data.result_type, &data.result, &stdout_zone())?);
+    }
+    if args.output == OutputFormat::Jsonl {
+        let rows = match data.result {
+            Value::Array(series) if data.result_type != "scalar" => series,
+            sample => vec![json!({"metric": {}, "value": sample})],
+        };
+        return rows
+            .iter()
+            .try_for_each(|row| print(format_args!("{}\n", Destination::stdout().json(&row.to_string()))));
     }
     let text = serde_json::to_string_pretty(&data.result).context("print the result")?;
     print(format_args!("{}\n", Destination::stdout().json(&text)))

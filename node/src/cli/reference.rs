@@ -1,9 +1,10 @@
 //! Generates the CLI reference, `manual/cli.md`, from the clap definitions, and checks that the page is current.
 
-use clap::{Arg, Args, Command, CommandFactory};
+use clap::{Arg, Args, Command};
 
+use super::extension::definition;
 use super::sources::ConfigArgs;
-use super::{Cli, ClientArgs, RangeArgs, exit};
+use super::{ClientArgs, RangeArgs, exit};
 
 const INTRODUCTION: &str = "\
 # CLI reference
@@ -124,7 +125,7 @@ fn section(parent: &str, command: &Command, shared: &[SharedOptions]) -> String 
 }
 
 fn markdown() -> String {
-    let mut root = Cli::command();
+    let mut root = definition();
     root.build();
     let shared = [
         SharedOptions::of::<ClientArgs>("Connection options"),

@@ -24,6 +24,7 @@ use super::time;
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
     /// Backup location: a directory or s3://BUCKET/PREFIX.
+    #[arg(value_name = "DESTINATION")]
     place: String,
     /// Snapshot to restore, as shown by `grapevine backup list`. A time, such as 2026-01-31T12:00 or now-2d,
     /// selects each node's last snapshot up to that time [default: the latest snapshot of every node].

@@ -21,6 +21,10 @@ static LOGQL: LazyLock<Regex> = LazyLock::new(|| {
         .expect("the expression is valid")
 });
 
+/// Short flags with a number, without the dash. Unknown ones must fail instead of silently excluding lines.
+static NUMERIC_FLAG: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"^q?([a-zA-Z][0-9]+|[ABC](=[0-9]+)?)$").expect("the expression is valid"));
+
 /// Whether a query is meant as LogQL. `502` and `2026-12-18` are valid arithmetic, but are meant as text.
 fn is_logql(query: &str, is_metric: bool) -> bool {
     let is_sum = query.contains(['+', '*']) || is_metric;
@@ -54,7 +58,7 @@ pub(super) fn with_negated_terms(arguments: &[OsString]) -> Option<Vec<OsString>
         let format = word.trim_start_matches('q').strip_prefix('o').map(|rest| rest.trim_start_matches('='));
         let is_format =
             format.is_some_and(|name| name.is_empty() || OutputFormat::from_str(name, false).is_ok());
-        word.len() > 1 && word != "help" && !is_format
+        word.len() > 1 && word != "help" && !is_format && !NUMERIC_FLAG.is_match(word)
     };
     let protect = |argument: &OsString| match argument.to_str().filter(is_term) {
         Some(term) => format!(" {term}").into(),

@@ -41,6 +41,15 @@ impl Destination {
 
     /// Like [`Self::row`], but colors are kept and end with the line, and a trailing line break is dropped.
     pub(super) fn log_line(self, text: &str) -> Cow<'_, str> {
+        self.styled(text, false)
+    }
+
+    /// Like [`Self::log_line`], but a line break starts an indented row, which cannot pass for another entry.
+    pub(super) fn log_entry(self, text: &str) -> Cow<'_, str> {
+        self.styled(text, true)
+    }
+
+    fn styled(self, text: &str, is_multiline: bool) -> Cow<'_, str> {
         if self.is_safe(text) {
             return text.into();
         }
@@ -52,6 +61,11 @@ impl Destination {
                     out.extend(["\x1b[", &attributes.join(";"), "m"]);
                     has_style = !matches!(attributes[..], ["" | "0"]);
                 }
+                rest = after;
+            } else if is_multiline
+                && let Some(after) = rest.strip_prefix("\r\n").or_else(|| rest.strip_prefix('\n'))
+            {
+                out.push_str("\n    | ");
                 rest = after;
             } else {
                 push_escaped(&mut out, c);
@@ -168,6 +182,13 @@ mod tests {
         }
         assert_eq!(Terminal.row("\x1b[31ma\n"), r"\x1b[31ma\n");
         assert_eq!(Terminal.message("a\r\nb\x07"), "a\n  b\\x07");
+    }
+
+    #[test]
+    fn a_stack_trace_is_indented_only_on_a_terminal() {
+        let text = "failed\r\n\tat a\rb\n\tat c\n";
+        assert_eq!(Terminal.log_entry(text), "failed\n    | \tat a\\rb\n    | \tat c");
+        assert_eq!(Other.log_entry(text), text);
     }
 
     proptest! {

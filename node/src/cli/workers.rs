@@ -4,12 +4,14 @@ use std::io::Write;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
+use grapevine_base::workers::ALIASES;
 use serde::Deserialize;
 
 use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::Exit;
 use super::output::out;
+use super::terminal::Destination;
 
 /// Arguments of `grapevine workers`.
 #[derive(Debug, Args)]
@@ -78,14 +80,22 @@ pub async fn run(args: WorkersArgs) -> Result<Exit> {
             vec![client.order(&format!("/workers/{name}/rate?bytes_per_s={bytes_per_s}")).await?]
         }
     };
-    let text: String = rows.iter().map(show).collect();
+    let text: String = rows.iter().map(|row| show(row, Destination::stdout())).collect();
     out().write_all(text.as_bytes()).context("write to standard output")?;
     Ok(Exit::Done)
 }
 
-fn show(row: &Row) -> String {
+fn show(row: &Row, destination: Destination) -> String {
+    // Scripts keep getting the names that the API and the metrics use.
+    let (name, width) = match destination {
+        Destination::Terminal => {
+            let alias = ALIASES.iter().find(|(_, name)| *name == row.name);
+            (alias.map_or(row.name.as_str(), |(alias, _)| *alias), 14)
+        }
+        Destination::Other => (row.name.as_str(), 10),
+    };
     let state = if row.paused && row.state != "working" { "paused" } else { &row.state };
-    let mut line = format!("{:<10} {state:<8} {:>6} rounds", row.name, row.rounds);
+    let mut line = format!("{name:<width$} {state:<8} {:>6} rounds", row.rounds);
     if row.state == "working" && row.total > 0 {
         line += &format!(", {} of {} steps", row.done, row.total);
     }
@@ -100,14 +110,14 @@ fn show(row: &Row) -> String {
     }
     line += &format!("  {}\n", row.about);
     if let Some(error) = &row.last_error {
-        line += &format!("           last failure: {error}\n");
+        line += &format!("{:width$} last failure: {error}\n", "");
     }
     line
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Row, show};
+    use super::{Destination, Row, show};
 
     #[test]
     fn a_row_says_how_far_it_is_and_what_went_wrong() {
@@ -116,7 +126,7 @@ mod tests {
         let row: Row = serde_json::from_str(json).unwrap();
         let text = "merge      working       7 rounds, 1 of 3 steps, 2 failed, 2.0 MB transferred, limited to 1MB/s  merges\n           \
                     last failure: no room\n";
-        assert_eq!(show(&row), text);
-        assert!(show(&Row { state: "waiting".into(), ..row }).contains("paused"));
+        assert_eq!(show(&row, Destination::Other), text);
+        assert!(show(&Row { state: "waiting".into(), ..row }, Destination::Other).contains("paused"));
     }
 }

@@ -166,7 +166,7 @@ impl BackupMonitor {
         };
         self.metrics.backup_last_success.set(status.last_success.unwrap_or(0));
 
-        let place = if status.place.is_empty() { "PLACE" } else { &status.place };
+        let place = if status.place.is_empty() { "DESTINATION" } else { &status.place };
         let quote = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
         let dir = std::path::absolute(&self.env.data_dir).unwrap_or_default().display().to_string();
         let fix = format!("grapevine backup --data-dir {} {}", quote(&dir), quote(place));
@@ -188,7 +188,7 @@ impl BackupMonitor {
         let half_restored = is_half_restored.then(|| Problem {
             description: "a restore of this node did not finish: lines may be missing".to_owned(),
             fix: format!(
-                "grapevine restore PLACE  # or accept the loss: rm {}/{RESTORE_MARKER}",
+                "grapevine restore DESTINATION  # or accept the loss: rm {}/{RESTORE_MARKER}",
                 quote(&dir)
             ),
         });

@@ -35,6 +35,7 @@ pub(super) enum InspectCommand {
 #[group(skip)]
 pub(super) struct InspectArgs {
     /// Backup location: a directory or s3://BUCKET/PREFIX.
+    #[arg(value_name = "DESTINATION")]
     place: String,
     #[command(flatten)]
     config: ConfigArgs,

@@ -37,7 +37,7 @@ pub struct BackupArgs {
     #[command(subcommand)]
     command: Option<InspectCommand>,
     /// Backup destination: a directory, preferably on another host's disk, or s3://BUCKET/PREFIX.
-    #[arg(required = true)]
+    #[arg(required = true, value_name = "DESTINATION")]
     place: Option<String>,
     /// How long to keep a snapshot after the next one is taken.
     #[arg(long, value_name = "DURATION", default_value = "30d")]

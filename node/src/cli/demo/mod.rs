@@ -270,6 +270,7 @@ The node keeps running and ingesting these logs until you press Ctrl-C. Try this
   {program} labels{addr} job
   curl -sG http://{address}/loki/api/v1/query_range -d since={since} --data-urlencode 'query={grep}'
   find {packs} -name '*.gz' -exec zgrep -h {needle} {{}} +
+Open the web UI at http://{address}
 In Grafana, add a Loki data source with the URL http://{address}
 "
     ))

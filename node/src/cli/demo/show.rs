@@ -150,7 +150,7 @@ impl Questions {
         let took = began.elapsed().as_secs_f64() * 1e3;
         let Summary { total_bytes_processed: bytes, total_lines_processed: lines } =
             answer.data.stats.summary;
-        say(format_args!("\n{title}:\n  {query}\n{}", print(answer.data.result)?))?;
+        say(format_args!("\n{title}:\n  {query}\n{}", fit_terminal(&print(answer.data.result)?)))?;
         say(format_args!("  took {took:.1} ms; scanned {lines} lines, {}\n", megabytes(bytes)))?;
         for warning in answer.warnings {
             say(format_args!("  warning: {warning}\n"))?;
@@ -217,7 +217,18 @@ fn newest_lines(result: Value) -> Result<String> {
     Ok(text)
 }
 
+/// Cuts each row at the width of the terminal, if standard output is one.
+fn fit_terminal(text: &str) -> String {
+    let columns = rustix::termios::tcgetwinsize(std::io::stdout()).map_or(0, |size| usize::from(size.ws_col));
+    let width = if columns == 0 { usize::MAX } else { columns };
+    text.lines().flat_map(|row| row.chars().take(width).chain(['\n'])).collect()
+}
+
+/// Draws a curve. In a long one, each bar shows the highest of several points.
 fn bars(curve: &[f64]) -> String {
+    let points_per_bar = curve.len().div_ceil(POINTS_MAX as usize + 2).max(1);
+    let curve: Vec<f64> =
+        curve.chunks(points_per_bar).map(|points| points.iter().copied().fold(0.0, f64::max)).collect();
     let most = curve.iter().fold(0.0, |most: f64, value| most.max(*value));
     let bar = |value: &f64| match (value / most * BARS.len() as f64).ceil() {
         height if height >= 1.0 => BARS[(height as usize).min(BARS.len()) - 1],
@@ -272,6 +283,13 @@ mod tests {
             assert!(questions.count().contains(&format!("[{step}]")), "{span}");
             assert_eq!(questions.since(24 * hour + 1), "2d");
         }
+    }
+
+    #[test]
+    fn a_curve_of_several_years_stays_short() {
+        let mut weeks = [0.0; 364];
+        (weeks[0], weeks[363]) = (1.0, 2.0);
+        assert_eq!(bars(&weeks), format!("▄{}█", " ".repeat(24)));
     }
 
     #[test]

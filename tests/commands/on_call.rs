@@ -1,0 +1,73 @@
+//! Tests context lines, long time ranges, terminal output and silences.
+
+use std::process::{Command, Stdio};
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::{printed, run};
+use crate::harness::node::{GRAPEVINE, Serve};
+use crate::harness::push::{Form, Push};
+
+const MINUTE: i64 = 60_000_000_000;
+
+#[test]
+fn context_comes_from_the_same_stream_and_long_ranges_are_split() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).set("limits.max_query_length", "2h").start();
+    let start = node.now_ns() - 300 * MINUTE;
+    let texts = ["a", "b", "hit 1", "c", "hit 2", "d", "e", "f", "hit 3"];
+    // Two lines share each timestamp.
+    let lines = (0..).zip(texts).map(|(n, text)| (start + n / 2 * 60 * MINUTE, text.to_owned())).collect();
+    let other = Push::new([("app", "a"), ("pod", "p")], vec![(start + MINUTE, "other".to_owned())]);
+    node.push(Form::Json, &[Push::new([("app", "a")], lines), other]);
+    let query = |arguments: &[&str]| {
+        printed(&node, &[&["query", "--since=9h", "-oraw"], arguments].concat(), "").replace('\n', ",")
+    };
+    assert_eq!(query(&["hit"]), "hit 3,hit 2,hit 1,");
+    assert_eq!(query(&["--forward", "hit"]), "hit 1,hit 2,hit 3,");
+    assert_eq!(query(&["-C1", "hit"]), "b,hit 1,c,hit 2,d,--,f,hit 3,");
+    assert_eq!(query(&["-B", "2", "--limit=1", "hit"]), "e,f,hit 3,");
+    let rewritten = run(&node, &["query", "--since=9h", "-A1", r#"{pod="p"} | line_format "x""#], "");
+    assert_eq!(rewritten.status.code(), Some(5));
+}
+
+#[test]
+fn a_terminal_gets_hints_local_times_and_sorted_values() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).start();
+    assert_eq!(run(&node, &["push", "--label=app=few"], "x\n").stderr, b"1 line sent\n");
+    printed(&node, &["push", "--label=app=many"], "x\ny\n");
+    let on_terminal = |arguments: &str| {
+        let mut script = Command::new("script");
+        script.args(["-qc", &format!(r#""$G" --addr {} {arguments}"#, node.url()), "/dev/null"]);
+        script.envs([("SHELL", "/bin/sh"), ("G", GRAPEVINE), ("TZ", "Asia/Kolkata")]).stdin(Stdio::null());
+        String::from_utf8(script.output().unwrap().stdout).unwrap()
+    };
+    assert!(on_terminal("query nosuchword").contains("no lines match in the last 1h"));
+    assert!(run(&node, &["query", "nosuchword"], "").stderr.is_empty());
+    assert!(on_terminal("query app:few").contains("+05:30 "));
+    assert!(on_terminal("workers").contains("\nsearch-index "));
+    assert!(printed(&node, &["workers"], "").contains("\nslice "));
+    let count = r#"sum by (app) (count_over_time({app=~".+"}[1h]))"#;
+    let table = on_terminal(&format!("query --instant '{count}'"));
+    assert!(table.find("many").unwrap() < table.find("few").unwrap(), "{table}");
+    let rows = printed(&node, &["query", "--instant", "-ojsonl", count], "");
+    let value = |row: &str| serde_json::from_str::<Value>(row).unwrap()["value"][1].clone();
+    assert_eq!(Vec::from_iter(rows.lines().map(value)), ["1", "2"]);
+}
+
+#[test]
+fn a_silence_is_added_listed_and_expired() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).start();
+    let id = printed(&node, &["silence", "add", "DiskFull", "host=~db.*", "--comment=known"], "");
+    let list = printed(&node, &["silence", "list"], "");
+    for part in [id.trim(), "active", r#"alertname="DiskFull" host=~"db.*""#, "known"] {
+        assert!(list.contains(part), "{list}");
+    }
+    printed(&node, &["silence", "expire", id.trim()], "");
+    assert_eq!(printed(&node, &["silence", "list", "--json"], ""), "[]\n");
+    assert_eq!(run(&node, &["silence", "expire", "unknown"], "").status.code(), Some(4));
+    assert_eq!(printed(&node, &["alert", "list"], ""), "ALERT  STATE  SINCE  LABELS\n");
+}
