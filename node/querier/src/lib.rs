@@ -13,10 +13,12 @@ pub mod request;
 pub mod response;
 pub mod scan;
 pub mod select;
+mod sharing;
 pub mod sites;
 pub mod subquery;
 pub mod tail;
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use grapevine_base::policy::Policy;
@@ -41,6 +43,8 @@ pub use self::request::context::{QueryContext, TENANT_LABEL};
 use self::response::error::QueryError;
 use self::scan::lru::Cache;
 use self::scan::packs::Packs;
+use self::sharing::SHARED_BYTES_MIN;
+use self::sharing::named_task::NamedTask;
 use self::sites::links::SiteLinks;
 use self::sites::progress::Progress;
 use self::sites::view::View;
@@ -67,6 +71,10 @@ pub struct Querier {
     sites: Arc<Mutex<Option<Arc<dyn SiteLinks>>>>,
     view: Arc<View>,
     progress: Option<watch::Sender<Progress>>,
+    /// The amount of text from which the replicas of a stream share its scan.
+    shared_bytes_min: Arc<AtomicU64>,
+    /// If set, a subquery scans exactly these tasks for another replica.
+    delegated: Option<Arc<[NamedTask]>>,
 }
 
 /// A log query.
@@ -115,6 +123,8 @@ impl Querier {
             sites: Arc::default(),
             view: Arc::default(),
             progress: None,
+            shared_bytes_min: Arc::new(AtomicU64::new(SHARED_BYTES_MIN)),
+            delegated: None,
         }
     }
 
@@ -123,6 +133,12 @@ impl Querier {
     pub fn with_result_cache(self, bytes: usize) -> Self {
         let results = Arc::new(ResultCache::new(bytes.min(self.env.exec.budget().cache_bytes())));
         Querier { results, ..self }
+    }
+
+    /// Sets the amount of text from which the replicas of a stream share its scan.
+    #[doc(hidden)]
+    pub fn share_scans_from(&self, bytes: u64) {
+        self.shared_bytes_min.store(bytes, Ordering::Relaxed);
     }
 
     /// The column cache, which stores nothing until the compactor gives it room.

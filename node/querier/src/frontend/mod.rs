@@ -4,7 +4,7 @@ pub mod cluster_view;
 pub mod fan_out;
 mod plan;
 pub mod shard_assignment;
-mod shard_reader;
+pub(crate) mod shard_reader;
 mod slice_length;
 mod slices;
 pub mod standby;

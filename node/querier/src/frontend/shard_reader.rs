@@ -12,7 +12,7 @@ use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::ring::NodeId;
-use grapevine_gossip::rpc::{CallError, RefusalCode};
+use grapevine_gossip::rpc::{CallError, Method, RefusalCode};
 use grapevine_storage::index::TimeRange;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -150,8 +150,21 @@ impl ShardReader {
     ) -> Result<(Q::Found, QueryDiagnostics), ShardError> {
         let reader = |error: &dyn ToString| ShardError::Reader(error.to_string());
         let body = encode(&Message::new(piece, question.wire())).map_err(|error| reader(&error))?;
-        let request = querier.restrict_request(&piece.asker.tenants, Q::METHOD, body);
-        let (method, body) = request.map_err(|error| reader(&error))?;
+        self.exchange(querier, address, (Q::METHOD, body), question, piece, receiving).await
+    }
+
+    /// Sends an encoded subquery with the querier's view and restriction, and receives its result.
+    pub(crate) async fn exchange<Q: Subquery>(
+        &self,
+        querier: &Querier,
+        address: SocketAddr,
+        (method, body): (Method, Bytes),
+        question: &Q,
+        piece: &SubqueryContext,
+        receiving: &Semaphore,
+    ) -> Result<(Q::Found, QueryDiagnostics), ShardError> {
+        let request = querier.restrict_request(&piece.asker.tenants, method, body);
+        let (method, body) = request.map_err(|error| ShardError::Reader(error.to_string()))?;
         let call = self.peers.stream(address, method, body, self.deadline).await;
         let mut call = call.map_err(ShardError::from)?;
         let mut found = question.nothing(&piece.asker);

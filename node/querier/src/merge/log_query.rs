@@ -29,10 +29,11 @@ pub use crate::request::pipeline_options::OptionsOf;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::{QueryError, stage_error};
 use crate::response::result::{LineLabels, LogLine, Stats};
-use crate::scan::executor::{Job, Reading, drive, reserve_blocks};
+use crate::scan::executor::{Job, Reading, reserve_blocks};
 use crate::scan::packs::Packs;
 use crate::scan::{Scanner, Span};
 use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
+use crate::sharing::SharedScan;
 use crate::sites::site_label::SiteLabel;
 use crate::sites::subquery::SiteSubquery;
 use crate::subquery::selectors::log_of;
@@ -157,6 +158,16 @@ impl LineJob {
             Some(bound) => Span { first: bound.max(part.first), ..part },
             None => part,
         }
+    }
+
+    /// Adds the lines that another replica found. Their memory moves to the top lines, which release it on truncation.
+    fn add_received(&self, lines: Vec<(StreamId, LogLine)>) -> Result<(), QueryError> {
+        let bytes = lines_bytes(lines.iter().map(|(_, line)| line));
+        budget::release(bytes);
+        let mut best = self.best();
+        best.memory.absorb(budget::reserve(bytes)?);
+        best.add(lines, self.limit, self.span.forward);
+        Ok(())
     }
 
     /// Returns the lines in result order.
@@ -421,10 +432,18 @@ impl Subquery for LogSubquery {
         let job = Arc::new(LineJob { pipeline, filter, parsed_labels, span, limit, options, best });
         let columns = ColumnScan::of_stages(&log.stages, querier.columns.clone(), job.options.clone());
         let scan_job = Arc::new(LogJob { rows: job.clone(), columns });
-        let mut workers =
+        let workers =
             querier.workers(|| LogWorker { scanner: Scanner::new(), columns: querier.column_worker() });
         let (streams_before, mut streams) = (notes.stats.streams, Vec::new());
-        for part in querier.split_span(span).await? {
+        let mut scan = SharedScan::new(querier, (self, piece), &scan_job, workers, Some(limit as u64));
+        let parts = match querier.delegated_tasks(piece, &log.selector).await? {
+            Some(works) => {
+                scan.run_locally(works, &mut notes.warnings).await?;
+                Vec::new()
+            }
+            None => querier.split_span(span).await?,
+        };
+        for part in parts {
             let mut choice = querier.choose(piece, &log.selector, &job.filter, &job.parsed_labels)?;
             while let Some(mut works) = choice.next(job.remaining_span(part), notes).await? {
                 streams.extend(works.iter().filter(|_| part != span).map(|work| work.stream.id));
@@ -432,9 +451,7 @@ impl Subquery for LogSubquery {
                     true => works.sort_by_key(|work| work.first),
                     false => works.sort_by_key(|work| std::cmp::Reverse(work.last)),
                 }
-                workers =
-                    drive(&querier.env.exec, &querier.packs, &scan_job, works, workers, &mut notes.warnings)
-                        .await?;
+                scan.run(works, &choice, &mut notes.warnings, &mut |lines| job.add_received(lines)).await?;
             }
             if part != span {
                 // Count each stream once, even if it has lines in several parts of the span.
@@ -446,6 +463,7 @@ impl Subquery for LogSubquery {
                 break;
             }
         }
+        let workers = scan.finish(notes);
         if piece.asker.explain {
             notes.explain.extend(scan_job.explain(&workers));
         }

@@ -27,12 +27,13 @@ use crate::request::memory::reserve_compiled;
 use crate::request::pipeline_options::OptionsOf;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::{QueryError, stage_error};
-use crate::scan::executor::{Job, Reading, Warnings, drive, reserve_blocks};
+use crate::scan::executor::{Job, Reading, Warnings, reserve_blocks};
 use crate::scan::packs::Packs;
 use crate::scan::{Edges, Scanner, Span};
 use crate::select::PackedChunk;
 use crate::select::batches::{BATCHES_AT_ONCE, InPlace};
 use crate::select::scan_task::{Fetched, ScanTask, Unreadable, count_packed, local_or};
+use crate::sharing::SharedScan;
 use crate::sites::labels::SITE_LABEL;
 use crate::sites::site_label::SiteLabel;
 use crate::sites::subquery::SiteSubquery;
@@ -394,12 +395,11 @@ impl Subquery for MetricSubquery {
             results: querier.results.of_leaf(leaf, &job.options),
             needs_text: job.scan.needs_text(self.options.discover_levels),
         });
-        let (exec, packs) = (&querier.env.exec, &querier.packs);
-        let mut workers = querier.workers(|| MetricWorker::new(local(), querier.column_worker()));
-        let mut choice = querier.choose(piece, &leaf.selector, &job.pushed.filter, &job.parsed_labels)?;
+        let workers = querier.workers(|| MetricWorker::new(local(), querier.column_worker()));
+        let mut scan = SharedScan::new(querier, (self, piece), &scan_job, workers, None);
         let counter = |tenant: &str| Counter {
             job: job.clone(),
-            packs: packs.clone(),
+            packs: querier.packs.clone(),
             options: job.options.of(tenant),
             local: local(),
             warnings: Warnings::default(),
@@ -409,10 +409,18 @@ impl Subquery for MetricSubquery {
             [tenant] if !leaf.reads_text => (0..BATCHES_AT_ONCE).map(|_| counter(tenant)).collect(),
             _ => Vec::new(),
         };
-        while let Some(works) = choice.next_reading(span, notes, &mut counters).await? {
-            counters.iter_mut().find_map(|counter| counter.failed.take()).map_or(Ok(()), Err)?;
-            workers = drive(exec, packs, &scan_job, works, workers, &mut notes.warnings).await?;
+        let mut total = self.nothing(&piece.asker);
+        if let Some(works) = querier.delegated_tasks(piece, &leaf.selector).await? {
+            scan.run_locally(works, &mut notes.warnings).await?;
+        } else {
+            let mut choice = querier.choose(piece, &leaf.selector, &job.pushed.filter, &job.parsed_labels)?;
+            while let Some(works) = choice.next_reading(span, notes, &mut counters).await? {
+                counters.iter_mut().find_map(|counter| counter.failed.take()).map_or(Ok(()), Err)?;
+                scan.run(works, &choice, &mut notes.warnings, &mut |part| self.merge(part, &mut total))
+                    .await?;
+            }
         }
+        let workers = scan.finish(notes);
         if piece.asker.explain {
             notes.explain.extend(scan_job.explain(&workers));
         }
@@ -421,7 +429,6 @@ impl Subquery for MetricSubquery {
             warnings.into_texts().into_iter().for_each(|text| notes.warnings.add(text));
             locals.push(local);
         }
-        let mut total = self.nothing(&piece.asker);
         for local in locals {
             notes.stats.merge(&local.scanner.stats);
             total.merge(local.sums)?;

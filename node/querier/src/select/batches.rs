@@ -93,6 +93,7 @@ enum SelectedStreams {
     Works {
         works: Vec<ScanTask>,
         streams: usize,
+        renamed: Vec<(StreamId, StreamId)>,
         memory: Reservation,
     },
     /// There are too many streams for one batch.
@@ -174,14 +175,16 @@ impl BatchSelector {
         read.dedup();
         read.retain(|id| !selection.contains_key(id));
         let (mut streams, mut works) = (read.len(), Vec::with_capacity(selection.len()));
-        for (id, mut parts) in selection {
+        let mut renamed = Vec::new();
+        for (stored, mut parts) in selection {
             parts.hide(&deletions);
-            if let Some(id) = self.apply_view(&tenant, id, &mut parts) {
+            if let Some(id) = self.apply_view(&tenant, stored, &mut parts) {
+                renamed.extend((id != stored).then_some((id, stored)));
                 streams += 1;
                 add_tasks(&tenant, (id, parts), span, &mut works);
             }
         }
-        Ok(SelectedStreams::Works { streams, works, memory: memory.reservation })
+        Ok(SelectedStreams::Works { streams, works, renamed, memory: memory.reservation })
     }
 
     /// Gives a stream the labels that the query shows, and hides the lines that a site has counted. Returns the ID of the
@@ -224,11 +227,18 @@ pub(crate) struct BatchCursor<'q> {
     exec: &'q Exec,
     chooser: Arc<BatchSelector>,
     batches: VecDeque<Batch>,
+    /// The ID in results and the stored ID of each stream that was returned last, if they differ.
+    renamed: Vec<(StreamId, StreamId)>,
     /// Covers the tasks that were returned last.
     memory: Reservation,
 }
 
 impl BatchCursor<'_> {
+    /// The ID under which a stream that was returned last is stored.
+    pub(crate) fn stored_id(&self, id: StreamId) -> StreamId {
+        self.renamed.iter().find(|(shown, _)| *shown == id).map_or(id, |(_, stored)| *stored)
+    }
+
     /// Returns the scan tasks of the next streams within a span, or `None` if no streams are left.
     pub(crate) async fn next(
         &mut self,
@@ -246,6 +256,7 @@ impl BatchCursor<'_> {
         readers: &mut Vec<R>,
     ) -> Result<Option<Vec<ScanTask>>, QueryError> {
         self.memory = Reservation::default();
+        self.renamed.clear();
         if self.batches.is_empty() {
             return Ok(None);
         }
@@ -260,7 +271,8 @@ impl BatchCursor<'_> {
             readers.extend(reader);
             match chosen? {
                 SelectedStreams::Split(batches) => self.batches.extend(batches),
-                SelectedStreams::Works { works, streams, memory } => {
+                SelectedStreams::Works { works, streams, renamed, memory } => {
+                    self.renamed.extend(renamed);
                     self.memory.absorb(memory);
                     notes.stats.streams += streams as u64;
                     all.extend(works);
@@ -326,6 +338,7 @@ impl Querier {
             exec: &self.env.exec,
             chooser: Arc::new(chooser),
             batches,
+            renamed: Vec::new(),
             memory: Reservation::default(),
         })
     }

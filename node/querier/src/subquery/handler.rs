@@ -12,6 +12,7 @@ use grapevine_gossip::rpc::{Handler, Method, Refusal, RefusalCode, Reply, Reques
 use tokio::time::Instant;
 
 use super::dispatch::{Runner, dispatch};
+use super::selectors::invalid;
 use super::wire::{Frame, Message};
 use super::{Subquery, SubqueryContext};
 use crate::Querier;
@@ -22,6 +23,7 @@ use crate::export::summaries::SummarySubquery;
 use crate::request::memory::naming_the_budget;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
+use crate::sharing::named_task::ScanRequest;
 use crate::sites::subquery::SiteSubquery;
 
 /// The round-trip time from which results are compressed. Between sites, bandwidth costs more than CPU. Within a
@@ -55,12 +57,13 @@ impl SubqueryHandler {
 
     /// The further methods that it handles, which are not part of the public interface.
     #[doc(hidden)]
-    pub const INTERNAL_METHODS: [Method; 5] = [
+    pub const INTERNAL_METHODS: [Method; 6] = [
         methods::RESTRICTED,
         methods::VIEWED,
         methods::BUCKET_COUNTS,
         methods::STREAM_RANGES,
         methods::EXPORT,
+        methods::SCAN_CHUNKS,
     ];
 
     /// Creates a handler that uses this querier.
@@ -74,7 +77,7 @@ impl SubqueryHandler {
     }
 
     async fn respond(&self, request: Request, reply: &mut Reply) -> Result<(), Refusal> {
-        let (querier, request) = self.querier()?.unwrap_request(request)?;
+        let (querier, mut request) = self.querier()?.unwrap_request(request)?;
         if request.method == methods::TAIL {
             return querier.stream_to_peer(decode(&request.body)?, reply).await;
         }
@@ -91,6 +94,14 @@ impl SubqueryHandler {
                 }
                 ExportRequest::Page(selection) => responder.put(PageSubquery(selection), context).await,
             };
+        }
+        if request.method == methods::SCAN_CHUNKS {
+            let ScanRequest { tasks, method: (id, version), body } = decode(&request.body)?;
+            (request.method, request.body) = (Method { id, version }, body.into());
+            if ![methods::READ_LINES, methods::READ_LEAF].contains(&request.method) {
+                return Err(invalid(&"only log and metric subqueries can scan named chunks"));
+            }
+            responder.querier.delegated = Some(tasks.into());
         }
         dispatch(request.method, &request.body, timeout, &mut responder).await
     }
@@ -111,7 +122,8 @@ impl Responder<'_> {
             Ok(read) => read,
             // The node is healthy, but another replica should serve the shard.
             Err(QueryError::Unlearnt(why)) => return Err(Refusal::new(RefusalCode::Busy, why)),
-            Err(error) if error.is_of_one_node() => {
+            // The failure of a helper never ends the query, because the caller scans the tasks itself.
+            Err(error) if error.is_of_one_node() || querier.delegated.is_some() => {
                 return Err(Refusal::new(RefusalCode::Failed, error.to_string()));
             }
             Err(error) => {
@@ -137,9 +149,15 @@ async fn read_within_budget<Q: Subquery>(
 ) -> Result<(Q::Found, QueryDiagnostics, Arc<Account>), QueryError> {
     let attempt = || async {
         let mut notes = QueryDiagnostics::default();
-        let found = querier.read_shard(question, piece, deadline, &mut notes).await;
+        let found = match querier.delegated {
+            // The caller has done the read repair, and has its own copy of a damaged pack.
+            Some(_) => question.read(querier, piece, &mut notes).await,
+            None => querier.read_shard(question, piece, deadline, &mut notes).await,
+        };
         (found, notes)
     };
+    // A helper never waits for memory. Its caller holds memory, so two replicas could wait for each other.
+    let deadline = if querier.delegated.is_some() { Instant::now() } else { deadline };
     let admission = Admission { arrived: piece.now, deadline, is_subquery: true };
     match querier.env.exec.budget().run(admission, attempt).await? {
         ((Ok(found), notes), account) => Ok((found, notes, account)),

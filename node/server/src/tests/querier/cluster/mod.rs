@@ -4,6 +4,7 @@
 
 mod any_value;
 mod memory;
+mod sharing;
 mod slices;
 mod tails;
 
@@ -128,7 +129,9 @@ impl TestCluster {
             let time = Arc::new(CertificateTime(bed.node.env.clock.clone()));
             let identity = Identity::mint(&key, &id(n), time.current_time().unwrap()).unwrap();
             let methods = Arc::new(Dispatch::default());
-            methods.register(&SubqueryHandler::METHODS, Arc::new(SubqueryHandler::new(&bed.node.querier)));
+            let handler = Arc::new(SubqueryHandler::new(&bed.node.querier));
+            methods.register(&SubqueryHandler::METHODS, handler.clone());
+            methods.register(&SubqueryHandler::INTERNAL_METHODS, handler);
             let socket = bind_udp(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
             let peers = Peers::open(socket, &identity, time, methods).unwrap();
             let told = TestView { me: id(n), view: view.clone(), replicas, peers: peers.clone() };
