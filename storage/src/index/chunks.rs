@@ -1,5 +1,7 @@
 //! The chunks of a day: the position of each in its pack, and the data that lets a query skip it.
 
+use std::collections::BTreeMap;
+
 use bincode::{Decode, Encode};
 use heed::RoTxn;
 
@@ -166,6 +168,33 @@ pub(super) fn of_stream(
         }
     }
     Ok(chunks)
+}
+
+/// The pairs of packs that contain the same chunk, each with a stream in which they do.
+pub(super) fn duplicates(
+    table: Table,
+    txn: &RoTxn<'_>,
+) -> Result<BTreeMap<[PackId; 2], StreamId>, IndexError> {
+    /// The tenant, the stream and the first timestamp. Chunks that agree in them are adjacent.
+    fn start(key: &[u8]) -> &[u8] {
+        &key[..key.len().saturating_sub(KEY_TAIL_BYTES - 8)]
+    }
+    let (mut pairs, mut previous) = (BTreeMap::new(), None);
+    for entry in table.iter(txn)? {
+        let (key, value) = entry?;
+        let Some(before) = previous.replace((key, value)).filter(|before| start(before.0) == start(key))
+        else {
+            continue;
+        };
+        let (one, other) = (decode(before.0, before.1)?, decode(key, value)?);
+        if one.pack != other.pack
+            && one.digest == other.digest
+            && let Some(stream) = key[..key.len() - KEY_TAIL_BYTES].last_chunk()
+        {
+            pairs.insert([one.pack, other.pack], StreamId(u128::from_be_bytes(*stream)));
+        }
+    }
+    Ok(pairs)
 }
 
 pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<ChunkRecord, IndexError> {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::IndexError;
 use super::calendar::Day;
-use super::catalog::{missing_packs, recovery_attempts, tombstones};
+use super::catalog::{missing_packs, moved_packs, recovery_attempts, tombstones};
 use super::chunks::{self, ChunkRecord};
 use super::covers::{self, Cover};
 use super::env::Env;
@@ -391,7 +391,7 @@ impl DayIndex {
         self.env.close();
     }
 
-    fn validate(&self, pack: &NewPack) -> Result<(), IndexError> {
+    pub(super) fn validate(&self, pack: &NewPack) -> Result<(), IndexError> {
         let invalid = |reason| Err(IndexError::Invalid { pack: pack.id, reason });
         let day = self.day.timestamps();
         for stream in &pack.streams {
@@ -437,11 +437,11 @@ fn arrival_of(tables: &Tables, txn: &WriteTxn<'_>, old: &[PackId], new: PackId) 
     Ok(replaced.unwrap_or(last + 1))
 }
 
-fn given_up_key(object_key: &str) -> Vec<u8> {
+pub(super) fn given_up_key(object_key: &str) -> Vec<u8> {
     [GIVEN_UP_PREFIX, object_key.as_bytes()].concat()
 }
 
-fn give_up(
+pub(super) fn give_up(
     tables: &Tables,
     txn: &mut WriteTxn<'_>,
     id: PackId,
@@ -458,12 +458,18 @@ fn give_up(
     Ok(true)
 }
 
-fn add(tables: &Tables, txn: &mut WriteTxn<'_>, pack: &NewPack, arrival: u64) -> Result<(), IndexError> {
+pub(super) fn add(
+    tables: &Tables,
+    txn: &mut WriteTxn<'_>,
+    pack: &NewPack,
+    arrival: u64,
+) -> Result<(), IndexError> {
     let tenant = &pack.record.tenant;
     // The same content can be written again, so cancel any pending deletion of this key.
     tables.meta.delete(txn, &given_up_key(&pack.record.object_key))?;
     tombstones::forget(tables, txn, pack.id)?;
     missing_packs::forget(tables, txn, pack.id)?;
+    moved_packs::forget(tables, txn, pack.id)?;
     if let Some(within) = &pack.within {
         indexed_ranges::narrow(tables, txn, within)?;
     }

@@ -65,6 +65,7 @@ use std::path::{Path, PathBuf};
 
 pub use self::calendar::{Day, NotADay};
 pub use self::candidates::CandidateChunks;
+pub use self::catalog::moved_packs::Whereabouts;
 pub use self::catalog::recovery_attempts::RecoveryAttempt;
 pub use self::catalog::status::{DayCatalog, PackStatus};
 pub use self::chunks::{BlockRecord, ChunkRecord, Extent};

@@ -267,6 +267,11 @@ impl Snapshot<'_> {
         Ok(places)
     }
 
+    /// The pairs of packs that contain the same chunk, each with a stream in which they do. It reads all chunk keys.
+    pub fn packs_with_equal_chunks(&self) -> Result<Vec<([PackId; 2], StreamId)>, IndexError> {
+        Ok(chunks::duplicates(self.tables.chunks, self.txn)?.into_iter().collect())
+    }
+
     /// The WAL position up to which a stream is in packs. If nothing was flushed, it is before the first record.
     pub fn flushed(&self, wal_id: WalId, tenant: &str, stream: StreamId) -> Result<Mark, IndexError> {
         flushed::get(self.tables.flushed, self.txn, wal_id, tenant, stream)

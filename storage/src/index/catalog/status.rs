@@ -115,12 +115,12 @@ impl DayIndex {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::PackStatus;
     use crate::index::tests::{DAY, index, labels, pack};
     use crate::index::{NewPack, PackId};
 
-    fn new_pack(id: u128) -> NewPack {
+    pub(in crate::index) fn new_pack(id: u128) -> NewPack {
         let mut pack = pack(id, "t", &[labels(&[("n", "a")])], 0, 10);
         pack.record.object_key = format!("key {id}");
         pack
