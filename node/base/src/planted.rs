@@ -205,6 +205,12 @@ mutations! {
     ExpectsMovedPacks,
     /// Packs are reported as missing before pack sync has shown whether they were replaced.
     ReportsMissingPacksEarly,
+    /// A node releases packs without confirmations from their replicas.
+    ReleasesEarly,
+    /// A node keeps the packs of other replica sets.
+    NeverReleases,
+    /// A replica also scans the chunks that another replica has scanned for it.
+    ScansSharedChunksTwice,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -54,6 +54,7 @@ use self::failures::uptime::Uptime;
 use self::node_state::{NodeSettings, NodeState, NodeStateError};
 use self::reporting::status::StatusCache;
 use self::rpc::methods::{self, Dispatch};
+use self::token_ranges::TokenRangeSet;
 
 /// A node's membership in its cluster.
 #[derive(Debug)]
@@ -71,10 +72,15 @@ pub struct Cluster {
     views: watch::Sender<Arc<View>>,
     running: Mutex<Running>,
     asked: StatusCache,
+    /// Whether a decommission has begun, which the view shows only later. It is held while the state changes.
+    is_leaving: tokio::sync::Mutex<bool>,
     /// Set if the node finds its peers through `cluster.peers`.
     discovery: Option<Arc<Discovery>>,
     /// Whether other nodes were known before this node started.
     knew_others: bool,
+    has_own_store: bool,
+    stored_ranges: TokenRangeSet,
+    is_resuming: AtomicBool,
     /// Whether any other node has been seen since.
     heard: AtomicBool,
     unheard: Arc<Unheard>,
@@ -139,6 +145,13 @@ impl Cluster {
             None => home.seeds().iter().any(|seed| *seed != own),
         };
         let unheard = Arc::new(Unheard::new(home.others().iter().cloned(), meant.forget_after));
+        let (dir, has_tokens) = (env.data_dir.clone(), !home.tokens().is_empty());
+        let stored_ranges =
+            env.exec.run(Lane::Disk, move || node_state::stored_ranges::load(&dir, has_tokens)).await?;
+        let has_own_store = config.server.chunk_store.is_empty();
+        // While a node is joining, the next nodes on the ring keep its streams, for which they would copy its packs.
+        let is_resuming =
+            has_own_store && !stored_ranges.is_empty() && home.others().len() >= meant.replication_factor;
         let settings = Settings {
             id: home.name().clone(),
             incarnation: home.incarnation(),
@@ -146,7 +159,7 @@ impl Cluster {
             cluster: identity.origin().to_owned(),
             seeds: seeds.into_iter().filter(|seed| *seed != advertise).collect(),
             profile: Profile {
-                state: State::Joining,
+                state: if is_resuming { State::Active } else { State::Joining },
                 zone: meant.zone,
                 weight: meant.weight,
                 tokens: home.tokens().to_vec(),
@@ -176,8 +189,12 @@ impl Cluster {
             views: watch::Sender::new(Arc::default()),
             running: Mutex::default(),
             asked: StatusCache::default(),
+            is_leaving: tokio::sync::Mutex::default(),
             discovery,
             knew_others,
+            has_own_store,
+            stored_ranges,
+            is_resuming: AtomicBool::new(is_resuming),
             heard: AtomicBool::new(false),
             unheard,
             awake: Mutex::new(Uptime::new(Instant::now())),
@@ -336,6 +353,8 @@ impl Cluster {
 
     /// Changes this node's state and gossips it.
     pub async fn set_state(&self, state: State) {
+        let mut is_leaving = self.is_leaving.lock().await;
+        *is_leaving = state > State::Active;
         let membership = lock(&self.running).membership.clone();
         if let Some(membership) = membership {
             membership.set_state(state).await;
@@ -402,11 +421,31 @@ impl Cluster {
         self.settings.seeds.iter().all(is_known)
     }
 
+    /// Whether the node stores packs in its data directory. A configured chunk store is assumed to be shared.
+    #[doc(hidden)]
+    pub fn has_own_store(&self) -> bool {
+        self.has_own_store
+    }
+
+    /// The token ranges whose packs the node had before it started.
+    #[doc(hidden)]
+    pub fn stored_ranges_at_start(&self) -> &TokenRangeSet {
+        &self.stored_ranges
+    }
+
+    /// Whether the node has restarted as active, and has not finished its first pack sync. It serves no subquery until then.
+    #[doc(hidden)]
+    pub fn is_resuming(&self) -> bool {
+        self.is_resuming.load(Ordering::Acquire)
+    }
+
     /// Announces that this node has the data of its token ranges and can serve queries.
     pub async fn set_active(&self) {
+        let is_leaving = self.is_leaving.lock().await;
+        self.is_resuming.store(false, Ordering::Release);
         let membership = lock(&self.running).membership.clone();
         let joins = self.own_peer(&self.view()).is_some_and(|me| me.profile.state == State::Joining);
-        if let Some(membership) = membership.filter(|_| joins) {
+        if let Some(membership) = membership.filter(|_| joins && !*is_leaving) {
             membership.set_state(State::Active).await;
         }
     }

@@ -111,6 +111,11 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
         None
     }
 
+    /// Whether this node has released packs of a shard since a moment, so that a read since then may have missed them.
+    fn has_released(&self, _: &TokenRangeSet, _: Instant) -> bool {
+        false
+    }
+
     /// Why this node would respond slowly, if it has too much to fetch first. Another replica is then queried.
     fn behind(&self, _: &[Unconfirmed]) -> Option<String> {
         None

@@ -8,6 +8,7 @@
 
 mod files;
 mod keys;
+pub mod stored_ranges;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -32,6 +32,7 @@ impl Cluster {
         self.key_rejection().or_else(|| self.waiting()).or_else(|| {
             let view = self.view();
             let state = self.own_peer(&view)?.profile.state;
+            let state = if state == State::Active && self.is_resuming() { State::Joining } else { state };
             let is_alone = view.living() == 1 && self.size() > 1;
             let mut running = lock(&self.running);
             let is_stable = running.was_ready || running.changed?.elapsed() >= STABLE_FOR;

@@ -36,6 +36,12 @@ pub fn sends_tail_entry_ids(peer: &Peer) -> bool {
     peer.profile.build != "0.1.0"
 }
 
+/// Whether a node keeps the streams of different replica sets in separate packs. This must also be known of a node that
+/// is down. Release 0.2.0 gossips the version 0.1.1.
+pub fn divides_packs(peer: &Peer) -> bool {
+    !["0.1.0", "0.1.1"].contains(&peer.profile.build.as_str())
+}
+
 /// Whether a call failed because the node does not have the method.
 pub fn lacks_method(error: &CallError) -> bool {
     matches!(error, CallError::Refused { refusal, .. } if refusal.code == RefusalCode::UnknownMethod)

@@ -111,8 +111,28 @@ pub const SITE_RELAY_COMMANDS: Method = first(85);
 pub const EXPORT: Method = first(88);
 /// Returns whether a site's node forwards lines to the hub, or could do so.
 pub const FORWARD_CLAIM: Method = first(89);
+/// Like [`PACK_SETS`], but withholds the packs that the caller should receive only in parts.
+pub const PACK_LIST: Method = first(90);
+/// Confirms that the node has durable copies of packs that the caller wants to release.
+pub const CONFIRM_COPIES: Method = first(91);
+/// Returns the progress of the node's rebalancing, and the settings on which it depends.
+pub const REBALANCE_STATUS: Method = first(92);
+/// Returns which of some packs the node has split or released.
+pub const MOVED_PACKS: Method = first(93);
+/// Scans chunks of packs for the replica that runs a subquery.
+pub const SCAN_CHUNKS: Method = first(94);
+/// Returns the bytes that the node stores, and its largest streams.
+pub const STORAGE_REPORT: Method = first(95);
 
-/// All methods.
+/// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
+const ADDED: &[Method] =
+    &[PACK_LIST, CONFIRM_COPIES, REBALANCE_STATUS, MOVED_PACKS, SCAN_CHUNKS, STORAGE_REPORT];
+
+fn known() -> impl Iterator<Item = Method> {
+    ALL.iter().chain(ADDED).copied()
+}
+
+/// The methods of release 0.2.0.
 pub const ALL: [Method; 49] = [
     REPLICATE,
     COMPARE,
@@ -179,11 +199,11 @@ impl fmt::Debug for Dispatch {
 }
 
 impl Dispatch {
-    /// Registers the handler of these methods. Each must be in [`ALL`] and have no handler yet.
+    /// Registers the handler of these methods. Each must be listed in this module and have no handler yet.
     pub fn register(&self, methods: &[Method], handler: Arc<dyn Handler>) {
         let mut handlers = self.handlers.write().unwrap_or_else(PoisonError::into_inner);
         for method in methods {
-            assert!(ALL.contains(method), "`{method}` is not in the list of methods");
+            assert!(known().any(|known| known == *method), "`{method}` is not in the list of methods");
             let former = handlers.insert(method.id, Arc::clone(&handler));
             assert!(former.is_none(), "`{method}` has two handlers");
         }
@@ -196,7 +216,7 @@ impl Dispatch {
 
     fn handler(&self, method: Method) -> Result<Arc<dyn Handler>, Refusal> {
         let refusal = |code, text| Err(Refusal::new(code, text));
-        let Some(known) = ALL.into_iter().find(|known| known.id == method.id) else {
+        let Some(known) = known().find(|known| known.id == method.id) else {
             return refusal(RefusalCode::UnknownMethod, format!("no handler for method `{method}`"));
         };
         if method.version == 0 || method.version > known.version {

@@ -12,6 +12,11 @@ pub trait Duty: Send + Sync + fmt::Debug {
     /// deduplicated on read. If none does, they stay in memory and in the WAL.
     fn packs(&self, stream: StreamId) -> bool;
 
+    /// Identifies the nodes that store the stream. Only streams with the same value are written to one pack.
+    fn replica_set(&self, _: StreamId) -> u64 {
+        0
+    }
+
     /// Whether pushes have IDs, which replicas need to compare what they hold.
     fn names_pushes(&self) -> bool;
 

@@ -97,7 +97,12 @@ impl Flusher {
         for ((tenant, day), mut heads) in groups {
             heads.sort_by_key(|due| due.head.id);
             self.prepare(&heads).await;
-            for taken in take(&heads) {
+            let mut sets: BTreeMap<u64, Vec<Due>> = BTreeMap::new();
+            heads
+                .into_iter()
+                .for_each(|due| sets.entry(self.duty.replica_set(due.head.id)).or_default().push(due));
+            let packs: Vec<_> = sets.values().flat_map(|heads| take(heads)).collect();
+            for taken in packs {
                 let done = self.pack(&tenant, day, taken).await;
                 outcome = outcome.and(done);
             }

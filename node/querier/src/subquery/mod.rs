@@ -107,14 +107,18 @@ impl Querier {
         deadline: Instant,
         notes: &mut QueryDiagnostics,
     ) -> Result<Q::Found, QueryError> {
-        let freshness = self.freshness();
+        let (freshness, began) = (self.freshness(), Instant::now());
         let why = freshness.unreadable(&piece.share).or_else(|| freshness.behind(&piece.unconfirmed));
         if let Some(why) = why {
             return Err(QueryError::Unlearnt(why));
         }
         let missing = freshness.catch_up(&piece.share, &piece.unconfirmed, deadline).await;
         missing.into_iter().for_each(|text| notes.warnings.add(text));
-        self.read_own(question, piece, notes).await
+        let found = self.read_own(question, piece, notes).await?;
+        if freshness.has_released(&piece.share, began) {
+            return Err(QueryError::Unlearnt("the node handed packs off during the query".to_owned()));
+        }
+        Ok(found)
     }
 
     /// Executes a subquery on the local data, and adds warnings about stored data that may be missing.

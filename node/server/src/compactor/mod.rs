@@ -284,6 +284,11 @@ impl Compactor {
         Compactor { clock_check: Some(clock_check), ..self }
     }
 
+    /// Removes expired data and marked objects, and has access to all packs.
+    pub(crate) fn expiry(&self) -> &Arc<Expiry> {
+        &self.expiry
+    }
+
     /// The task that advances the confirmed time.
     pub(crate) fn clock_check(&self) -> Option<&ClockCheck> {
         self.clock_check.as_ref()

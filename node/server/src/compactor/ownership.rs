@@ -7,10 +7,31 @@ use std::fmt;
 use grapevine_storage::index::{Day, PackId, TokenRanges};
 use grapevine_storage::stream::StreamId;
 
+/// What this node may do with a pack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PackRole {
+    /// Whether this node compacts and rewrites the pack.
+    pub(crate) is_primary: bool,
+    /// Only packs of the same group are compacted together. A pack without one is not compacted.
+    pub(crate) group: Option<u64>,
+}
+
 /// Decides which packs the compactor maintains, and is notified of changes to them.
 pub trait Ownership: Send + Sync + fmt::Debug {
     /// Whether this node is currently the pack's primary, which compacts and rewrites it.
     fn tends(&self, object_key: &str) -> bool;
+
+    /// Like [`Self::tends`], for a caller that knows the pack's indexed streams.
+    #[doc(hidden)]
+    fn role(&self, object_key: &str, _: &[StreamId]) -> PackRole {
+        PackRole { is_primary: self.tends(object_key), group: Some(0) }
+    }
+
+    /// Whether this node is in a cluster and has a chunk store to itself, so that no other node maintains its files.
+    #[doc(hidden)]
+    fn has_own_store(&self) -> bool {
+        false
+    }
 
     /// Whether this node is the stream's primary, which compacts duplicate packs of the stream, whichever node wrote
     /// them.

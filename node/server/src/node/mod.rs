@@ -5,6 +5,7 @@ mod load;
 mod memory;
 mod reload;
 mod running;
+pub(crate) mod storage_report;
 
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
@@ -66,6 +67,7 @@ use crate::replication::duty::OwnersDuty;
 use crate::replication::pack_owners::PackOwners;
 use crate::replication::pack_sync::pending::Pending;
 use crate::replication::read_repair::ClusterReadRepair;
+use crate::replication::rebalance::Rebalancer;
 use crate::replication::recovery::Recovery;
 use crate::replication::{self, Placements, Replication};
 use crate::ruler::status::RulerStatusHandler;
@@ -128,6 +130,8 @@ pub struct Node {
     pub disk: Arc<DiskGate>,
     /// The compactor. The caller runs it beside the loops.
     pub housekeeper: Arc<Compactor>,
+    /// Moves packs after the ring has changed, or `None` on a standalone node.
+    pub(crate) rebalancer: Option<Rebalancer>,
     /// The background workers.
     pub workers: Arc<Workers>,
     /// The damaged data that it has found.
@@ -303,6 +307,9 @@ impl Node {
             uplink,
             access,
             audit,
+            rebalancer: replication
+                .as_ref()
+                .map(|replication| Rebalancer::new(replication, housekeeper.expiry().clone(), &workers)),
             backups: BackupMonitor::new(env.clone(), metrics.clone()),
             housekeeper,
             env,
@@ -328,6 +335,7 @@ impl Node {
             workers,
             damage,
         });
+        reload::set_rebalance_rate(&node.workers, &node.config);
         node.check_backups().await;
         if let Some(cluster) = &node.cluster {
             cluster.methods().register(&[methods::ANNOUNCED], Arc::new(AnnouncedHandler(announcing)));
@@ -350,6 +358,10 @@ impl Node {
     fn join_cluster(self: &Arc<Self>) {
         let Some(cluster) = &self.cluster else { return };
         cluster.methods().register(&[methods::STATUS], Arc::new(StatusHandler(Arc::downgrade(self))));
+        cluster.methods().register(
+            &[methods::STORAGE_REPORT],
+            Arc::new(storage_report::ReportHandler(Arc::downgrade(self))),
+        );
         let subqueries = Arc::new(SubqueryHandler::new(&self.querier));
         cluster.methods().register(&SubqueryHandler::METHODS, subqueries.clone());
         cluster.methods().register(&SubqueryHandler::INTERNAL_METHODS, subqueries);

@@ -27,6 +27,15 @@ pub async fn begin(node: &Arc<Node>, loops: Loops, rounds: Rounds) -> JoinSet<()
     let mut working = JoinSet::new();
     working.spawn(loops.run());
     working.spawn(node.housekeeper.clone().heal(node.ingester.clone()));
+    // A joining node waits for it, so it also runs without timers.
+    working.spawn({
+        let node = node.clone();
+        async move {
+            if let Some(rebalancer) = &node.rebalancer {
+                Box::pin(rebalancer.run(|| node.in_effect())).await;
+            }
+        }
+    });
     working.spawn(node.hub.clone().run());
     working.spawn(node.uplink.clone().run());
     if let Some(trail) = &node.audit {

@@ -30,10 +30,10 @@ impl Placements {
     pub fn new(cluster: Arc<Cluster>) -> Self {
         let latest = Placement::new(cluster.me().clone(), cluster.replication_factor(), cluster.view());
         Placements {
+            learnt: Mutex::new(SyncedRanges::new(cluster.stored_ranges_at_start().clone())),
             cluster,
             since: Instant::now(),
             latest: Mutex::new(Arc::new(latest)),
-            learnt: Mutex::default(),
         }
     }
 
@@ -46,7 +46,9 @@ impl Placements {
     pub fn is_up_to_date(&self) -> bool {
         let placement = self.now();
         let learnt = lock(&self.learnt);
-        placement.is_active(placement.me()) && placement.live_peers().all(|peer| learnt.from(peer))
+        placement.is_active(placement.me())
+            && !self.cluster.is_resuming()
+            && placement.live_peers().all(|peer| learnt.from(peer))
     }
 
     /// Whether this many nodes are at least half of the cluster. Nodes that have not been seen since the
@@ -55,6 +57,14 @@ impl Placements {
         let view = self.cluster.view();
         let stopped = self.cluster.stopped().held(&view).into_keys().filter(|node| view.peer(node).is_some());
         members * 2 + stopped.count() >= self.cluster.size()
+    }
+
+    /// Whether each replica set has its own packs. That saves space only on the nodes' own disks, and needs all nodes
+    /// to take part.
+    pub(crate) fn divides_packs(&self, placement: &Placement) -> bool {
+        self.cluster.has_own_store()
+            && placement.has_several_replica_sets()
+            && placement.outdated_peer().is_none()
     }
 
     /// The current placement.

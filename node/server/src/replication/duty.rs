@@ -24,6 +24,11 @@ impl Duty for OwnersDuty {
         self.placement.now().is_primary(stream)
     }
 
+    fn replica_set(&self, stream: StreamId) -> u64 {
+        let placement = self.placement.now();
+        if self.placement.divides_packs(&placement) { placement.replica_set(stream) } else { 0 }
+    }
+
     fn names_pushes(&self) -> bool {
         true
     }

@@ -4,8 +4,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use grapevine_cluster::rpc::methods::{
-    ALERTS, ANNOUNCE, CATCH_UP, COMPARE, DELETES, FAREWELL, FLUSH, GIVEN_UP, LEARNT, PACK, PACK_RANGES,
-    PACK_SETS, REPLICATE, RULES, SEARCHES, SETTLE, STAND_BY, STOP_PROMISE, UNCONFIRMED, UNCONFIRMED_TIMED,
+    ALERTS, ANNOUNCE, CATCH_UP, COMPARE, DELETES, FAREWELL, FLUSH, GIVEN_UP, LEARNT, PACK, PACK_LIST,
+    PACK_RANGES, PACK_SETS, REPLICATE, RULES, SEARCHES, SETTLE, STAND_BY, STOP_PROMISE, UNCONFIRMED,
+    UNCONFIRMED_TIMED,
 };
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
 use grapevine_querier::frontend::standby::Standby;
@@ -89,6 +90,8 @@ impl Replication {
                 background: background.clone(),
             },
             announcing: announcing.clone(),
+            layout: Arc::default(),
+            recording: tokio::sync::Mutex::default(),
             turn: tokio::sync::Mutex::default(),
             worker: background.learn.clone(),
         });
@@ -144,7 +147,10 @@ impl Replication {
         methods.register(&[PACK], Arc::new(transfer::FetchPackHandler(locator.clone())));
         methods.register(&[PACK_RANGES], Arc::new(ranges));
         methods.register(&[GIVEN_UP], Arc::new(locate::TombstoneHandler(locator)));
-        methods.register(&[PACK_SETS], Arc::new(pack_sync::PackListHandler(learner.clone())));
+        methods.register(
+            &[PACK_SETS, PACK_LIST],
+            Arc::new(pack_sync::listing::PackListHandler(learner.clone())),
+        );
         methods.register(&[DELETES], Arc::new(SyncHandler(exchange.deletes.clone())));
         methods.register(&[RULES], Arc::new(SyncHandler(exchange.rules.clone())));
         methods.register(&[SEARCHES], Arc::new(SyncHandler(exchange.searches.clone())));

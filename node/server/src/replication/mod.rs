@@ -7,6 +7,7 @@
 //! read repair     fetches the pushes that a replica is missing before it serves a query
 //! announcements   tell replicas about a new pack, so that they index it and release its entries
 //! pack sync       indexes the packs that a node missed, or whose streams are newly assigned to it
+//! rebalancing     splits packs by replica set, and releases those of other nodes
 //! recovery        fetches missing and damaged packs, and pushes that the WAL lost
 //! decommission    hands off a node's data before it leaves the cluster
 //! metadata        replicates delete requests, rule groups, saved searches, dashboards and alert state
@@ -29,8 +30,10 @@ pub mod pack_owners;
 pub mod pack_sync;
 pub mod placement;
 pub mod read_repair;
+pub(crate) mod rebalance;
 pub(crate) mod recovery;
 mod replicas;
+pub(crate) mod storage_report;
 pub mod write;
 
 use std::sync::Arc;
@@ -40,8 +43,10 @@ use anyhow::Result;
 use grapevine_access::sessions::Sessions;
 use grapevine_base::disk::DiskGate;
 use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_cluster::Cluster;
+use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_ingest::deletes::Deletes;
 use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::packs::spool::Spool;
@@ -122,6 +127,11 @@ pub struct Replication {
 }
 
 impl Replication {
+    /// The token ranges of which this node has all packs.
+    pub(crate) fn synced_ranges(&self) -> TokenRangeSet {
+        lock(&self.owners.placements.learnt).kept.clone().unwrap_or_else(|| TokenRangeSet::of([]))
+    }
+
     /// Runs the background work of replication until the future is dropped.
     pub async fn run(self: Arc<Self>) {
         tokio::join!(

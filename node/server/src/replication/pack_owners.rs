@@ -1,5 +1,6 @@
 //! Determines which packs this node maintains: those whose first stream has this node as its primary. Any
-//! node can derive this from the pack's name.
+//! node can derive this from the pack's name. Where each replica set has its own packs, one replica maintains all
+//! packs of a set and day instead, so that it can compact them into one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,11 +10,12 @@ use grapevine_gossip::ring::NodeId;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::index::{Day, PackId, TokenRanges};
 use grapevine_storage::stream::StreamId;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::current_placement::Placements;
 use super::pack_sync::pending::Pending;
 use super::placement::Placement;
-use crate::compactor::ownership::Ownership;
+use crate::compactor::ownership::{Ownership, PackRole};
 use crate::compactor::storage::fingerprint;
 
 /// Pack ownership in a cluster.
@@ -40,7 +42,35 @@ pub(crate) fn pack_primary<'a>(placement: &'a Placement, object_key: &str) -> Op
     placement.primary(first_stream(object_key)?)
 }
 
+/// This node's role for a pack in a cluster that divides packs by replica set.
+fn role_in_replica_set(placement: &Placement, object_key: &str, streams: &[StreamId]) -> PackRole {
+    let Some(stream) = streams.first().filter(|_| !placement.is_mixed(streams)) else {
+        // The pack is about to be split or to expire. No particular node is sure to have it, so each maintains its copy.
+        return PackRole { is_primary: true, group: None };
+    };
+    let (set, day) =
+        (placement.replica_set(*stream), PackName::parse(object_key).map_or(0, |name| name.day.0));
+    let able =
+        placement.owners(*stream).filter(|owner| placement.is_live(owner) && placement.is_active(owner));
+    let primary = able.max_by_key(|owner| xxh3_64_with_seed(owner.as_str().as_bytes(), set ^ day as u64));
+    // During a join, the previous replicas of all sources would have to fetch the result.
+    let is_stable = placement.owners(*stream).all(|owner| placement.is_active(owner));
+    PackRole { is_primary: primary == Some(placement.me()), group: is_stable.then_some(set) }
+}
+
 impl Ownership for PackOwners {
+    fn role(&self, object_key: &str, streams: &[StreamId]) -> PackRole {
+        let placement = self.placement.now();
+        if self.is_settled() && self.placement.divides_packs(&placement) {
+            return role_in_replica_set(&placement, object_key, streams);
+        }
+        PackRole { is_primary: self.tends(object_key), group: Some(0) }
+    }
+
+    fn has_own_store(&self) -> bool {
+        !self.shared_store
+    }
+
     fn tends(&self, object_key: &str) -> bool {
         let placement = self.placement.now();
         self.is_settled() && pack_primary(&placement, object_key) == Some(placement.me())
@@ -82,7 +112,12 @@ impl Ownership for PackOwners {
         let placement = self.placement.now();
         let members = placement.ring().members().iter();
         let states = members.map(|member| (placement.is_live(&member.id), placement.is_active(&member.id)));
-        Some(fingerprint((self.is_settled(), placement.hash().0, states.collect::<Vec<_>>())))
+        Some(fingerprint((
+            self.is_settled(),
+            self.placement.divides_packs(&placement),
+            placement.hash().0,
+            states.collect::<Vec<_>>(),
+        )))
     }
 
     fn on_replaced(&self, day: Day, by: PackId) {

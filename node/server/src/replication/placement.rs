@@ -8,11 +8,13 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use grapevine_base::planted::{self, Bug};
+use grapevine_cluster::rpc::capabilities::divides_packs;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::{Peer, State, View};
 use grapevine_gossip::ring::{Member, NodeId, Ring, RingHash, Token};
 use grapevine_querier::frontend::shard_assignment::serves_reads;
 use grapevine_storage::stream::StreamId;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum number of fallback candidates for a stream, so that a write does not try every node of a large
 /// cluster.
@@ -67,6 +69,27 @@ impl Placement {
     /// Whether a node is a replica of the stream.
     pub fn owns(&self, member: &NodeId, stream: StreamId) -> bool {
         self.ring.owners(token(stream), self.replication_factor).contains(member)
+    }
+
+    /// Identifies the stream's replicas, whatever their order.
+    pub(crate) fn replica_set(&self, stream: StreamId) -> u64 {
+        self.owners(stream).fold(0, |set, owner| set ^ xxh3_64(owner.as_str().as_bytes()))
+    }
+
+    /// Whether these streams belong to more than one replica set.
+    pub(crate) fn is_mixed(&self, streams: &[StreamId]) -> bool {
+        let mut sets = streams.iter().map(|stream| self.replica_set(*stream));
+        sets.next().is_some_and(|first| sets.any(|set| set != first))
+    }
+
+    /// Whether the ring has more nodes than a stream has replicas.
+    pub(crate) fn has_several_replica_sets(&self) -> bool {
+        self.ring.members().len() > self.replication_factor
+    }
+
+    /// A node, dead or alive, whose release puts the streams of all replica sets into one pack.
+    pub(crate) fn outdated_peer(&self) -> Option<&Peer> {
+        self.others().find(|peer| !divides_packs(peer))
     }
 
     /// A hash that is equal on nodes that agree on the placement.

@@ -1,15 +1,15 @@
 //! The state that all replication components share: the current placement, and which pushes each replica is
 //! known to hold.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::Cluster;
 use grapevine_gossip::ring::{NodeId, RingHash};
-use grapevine_storage::push_id::{PushId, PushSet};
+use grapevine_storage::push_id::PushId;
 
 use super::anti_entropy::confirmed::{Confirmed, run_of};
+use super::anti_entropy::outbox::Outbox;
 use super::current_placement::Placements;
 use super::placement::Placement;
 use super::read_repair::handoff::Handoffs;
@@ -26,25 +26,7 @@ pub(crate) struct ReplicaState {
     /// node's name: those of which it has all that that node has.
     pub(crate) caught_up: Mutex<Confirmed>,
     pub(crate) handoffs: Handoffs,
-    news: Mutex<PendingConfirmations>,
-}
-
-/// Confirmations for pushes of this origin that have not been broadcast yet.
-#[derive(Debug, Default)]
-pub(crate) struct PendingConfirmations {
-    /// The hash of the ring for which the confirmations are valid.
-    pub(crate) ring: u64,
-    pub(crate) held: BTreeMap<NodeId, PushSet>,
-}
-
-impl PendingConfirmations {
-    fn add(&mut self, ring: RingHash, member: &NodeId, push: PushId) {
-        if self.ring != ring.0 {
-            // Confirmations that were not broadcast are made up for by comparisons.
-            *self = PendingConfirmations { ring: ring.0, held: BTreeMap::new() };
-        }
-        self.held.entry(member.clone()).or_default().insert(push);
-    }
+    pub(crate) outbox: Mutex<Outbox>,
 }
 
 impl ReplicaState {
@@ -57,7 +39,7 @@ impl ReplicaState {
             confirmed: Mutex::default(),
             caught_up: Mutex::default(),
             handoffs: Handoffs::default(),
-            news: Mutex::default(),
+            outbox: Mutex::default(),
         }
     }
 
@@ -75,15 +57,31 @@ impl ReplicaState {
         placement
     }
 
-    /// Records that a node has stored all its fragments, under this ring, of a push that this node
-    /// coordinated.
-    pub(crate) fn on_held(&self, ring: RingHash, member: &NodeId, push: PushId) {
-        lock(&self.confirmed).add(ring, member, [run_of(push)]);
-        lock(&self.news).add(ring, member, push);
+    /// The warning for queries if all disks that hold some packs may have dropped out of the ring.
+    pub(crate) fn lost_replicas_warning(&self) -> Option<String> {
+        let lost = self.cluster.has_own_store().then(|| self.cluster.forgotten())?;
+        let names: Vec<String> = lost.iter().map(|name| format!("`{name}`")).collect();
+        (names.len() >= self.cluster.replication_factor()).then(|| {
+            format!(
+                "the nodes {} dropped out of the ring; results may be missing entries that only they stored",
+                names.join(", ")
+            )
+        })
     }
 
-    /// Takes the confirmations that are to be broadcast.
-    pub(crate) fn take_confirmations(&self) -> PendingConfirmations {
-        std::mem::take(&mut *lock(&self.news))
+    /// Records that a node has stored all its fragments, under this ring, of a push that this node
+    /// coordinated, and queues that for the other nodes to which the push was sent.
+    pub(crate) fn on_held<'a>(
+        &self,
+        ring: RingHash,
+        member: &NodeId,
+        push: PushId,
+        sent_to: impl Iterator<Item = &'a NodeId>,
+    ) {
+        lock(&self.confirmed).add(ring, member, [run_of(push)]);
+        let mut outbox = lock(&self.outbox);
+        for recipient in sent_to.filter(|node| *node != member && *node != self.cluster.me()) {
+            outbox.add(ring, recipient, member, push);
+        }
     }
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use grapevine_storage::index::Day;
+use grapevine_storage::pack::StreamEntry;
 use grapevine_storage::pack::merge::MergeError;
 use grapevine_storage::pack::seal::SealedChunk;
 use grapevine_storage::pack::writer::{PackSummary, PackWriter, WriteError};
@@ -188,6 +189,32 @@ impl Spool {
                 true => merge(packs, keep, output, sealer),
                 false => merge_recompressed(packs, keep, output, sealer),
             })?)
+        })
+    }
+
+    /// Copies some streams of a pack, sorted by ID, to a new durable pack. Nothing is recompressed, so the same streams
+    /// give the same bytes on every node.
+    ///
+    /// # Errors
+    /// As [`Self::merge`].
+    #[doc(hidden)]
+    pub fn extract(
+        &self,
+        tenant: &str,
+        day: Day,
+        source: &PackReader<File>,
+        streams: &[StreamEntry],
+    ) -> Result<PackSummary, SpoolError> {
+        self.written(tenant, day, |output| {
+            let mut pack = PackWriter::new(output);
+            for stream in streams {
+                for chunk in &stream.chunks {
+                    let chunk =
+                        source.chunk(chunk).map_err(|source| MergeError::Read { number: 0, source })?;
+                    pack.chunk(stream.id, &stream.labels, &chunk)?;
+                }
+            }
+            Ok(pack.finish()?)
         })
     }
 

@@ -223,7 +223,7 @@ impl Deleter {
         if left.is_empty() {
             return Ok(true);
         }
-        let is_primary = self.storage.ownership.tends(&record.object_key);
+        let is_primary = self.storage.is_primary_of(day, id, &record.object_key).await?;
         if !is_primary && left.iter().any(|n| self.is_left_to_others(batch, *n, id)) {
             self.storage.ownership.on_awaited(day);
             return Ok(false);

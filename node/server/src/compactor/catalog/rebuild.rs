@@ -478,8 +478,11 @@ impl Rebuilder {
         if self.storage.ownership.is_settled() {
             let reach = self.storage.ownership.reach();
             reach.clone().into_iter().for_each(|arcs| pack.keep_within(arcs));
-            // A pack that contains only other nodes' streams is not indexed.
-            if pack.streams.is_empty() && !self.storage.ownership.sees_all() {
+            // A pack that contains only other nodes' streams is not indexed, unless this node must hand its file off.
+            if pack.streams.is_empty()
+                && !self.storage.ownership.sees_all()
+                && !self.storage.ownership.has_own_store()
+            {
                 lock(&self.foreign).note(reach, name.content_hash);
                 return Ok(false);
             }

@@ -17,6 +17,7 @@ use grapevine_storage::push_id::PushSet;
 use grapevine_storage::stream::StreamId;
 
 use super::{Batch, Candidate, MERGED_BYTES_MAX, PackCompaction, runs};
+use crate::compactor::ownership::PackRole;
 
 /// Pairs of packs that contain the same pushes, each with the first stream in which they do.
 type Pairs = BTreeMap<[PackId; 2], StreamId>;
@@ -30,18 +31,33 @@ impl PackCompaction {
         index: &Arc<DayIndex>,
         day: Day,
         packs: &[Candidate],
+        roles: &BTreeMap<PackId, PackRole>,
     ) -> anyhow::Result<Vec<Batch>> {
         let live: BTreeSet<PackId> = packs.iter().map(|pack| pack.id).collect();
         if lock(&self.single).get(&day) == Some(&live) {
             return Ok(Vec::new());
         }
-        let (of_day, wanted) = (index.clone(), live.clone());
-        let pairs = self.storage.env.exec.run(Lane::Disk, move || duplicate_pairs(&of_day, &wanted)).await?;
+        let (of_day, wanted, by_chunks) =
+            (index.clone(), live.clone(), self.storage.ownership.has_own_store());
+        let pairs = self
+            .storage
+            .env
+            .exec
+            .run(Lane::Disk, move || duplicate_pairs(&of_day, &wanted, by_chunks))
+            .await?;
         if pairs.is_empty() {
             // Rescan only when the set of packs changes, because a scan reads all covers.
             lock(&self.single).insert(day, live);
         }
-        let ours = pairs.into_iter().filter(|(_, stream)| self.storage.ownership.packs(*stream));
+        let group = |id: &PackId| roles.get(id).and_then(|role| role.group);
+        let ours = pairs.into_iter().filter(|([one, other], stream)| {
+            match group(one).filter(|_| group(one) == group(other)) {
+                None => false,
+                Some(0) => self.storage.ownership.packs(*stream),
+                // All packs of a replica set have the same primary.
+                Some(_) => roles[one].is_primary,
+            }
+        });
         Ok(batches(packs, ours.map(|(pair, _)| pair)))
     }
 }
@@ -61,7 +77,9 @@ pub(crate) fn covers_of(index: &DayIndex, packs: &[PackId]) -> Result<(i64, Vec<
     Ok((latest, all.into_iter().map(|(stream, pushes)| Cover { stream, pushes }).collect()))
 }
 
-fn duplicate_pairs(index: &DayIndex, live: &BTreeSet<PackId>) -> Result<Pairs, IndexError> {
+/// Nodes that split a pack under different rings also produce duplicates. Its covers may have expired by then, so
+/// `by_chunks` compares the chunks too.
+fn duplicate_pairs(index: &DayIndex, live: &BTreeSet<PackId>, by_chunks: bool) -> Result<Pairs, IndexError> {
     let mut gone = Replacements::new();
     for (id, by) in index.gone()? {
         if planted::is(Mutation::FollowsOneReplacement) {
@@ -69,7 +87,9 @@ fn duplicate_pairs(index: &DayIndex, live: &BTreeSet<PackId>) -> Result<Pairs, I
         }
         gone.entry(id).or_default().extend(by);
     }
-    Ok(pairs(index.read(|snapshot| snapshot.covers(None))?, &gone, live))
+    let equal =
+        if by_chunks { index.read(|snapshot| snapshot.packs_with_equal_chunks())? } else { Vec::new() };
+    Ok(equal.into_iter().chain(pairs(index.read(|snapshot| snapshot.covers(None))?, &gone, live)).collect())
 }
 
 /// Finds the duplicate pairs among the live packs.

@@ -5,7 +5,7 @@
 //! query sees each entry exactly once. The source objects are deleted later. Chunks that overlap in time are
 //! deduplicated.
 
-mod duplicate_packs;
+pub(crate) mod duplicate_packs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -34,6 +34,7 @@ use grapevine_storage::stream::StreamId;
 use super::catalog::rebuild::is_caused_by_pack;
 use super::retention::expiry_check::ExpiryCache;
 use super::storage::{DamagedInput, Storage, fingerprint};
+use crate::compactor::ownership::PackRole;
 
 /// Packs below this size count as small: the requests to read one cost more than its bytes.
 const SMALL_BYTES: u64 = 64 << 20;
@@ -121,6 +122,11 @@ fn without_large_packs(mut packs: Vec<Candidate>) -> Vec<Candidate> {
 /// Splits packs, in order of arrival, into runs of at most `bytes_max`. A run of one pack is not compacted.
 pub(crate) fn runs(packs: Vec<Candidate>, bytes_max: u64) -> Vec<Batch> {
     runs_within(packs, bytes_max, MERGED_CHUNKS_MAX)
+}
+
+/// The memory that rewriting this many chunks takes.
+pub(crate) fn memory_bytes(chunks: usize) -> usize {
+    BUFFER_BYTES + chunks * CHUNK_MEMORY_BYTES
 }
 
 /// Splits the batches that have more chunks than a compaction has memory for.
@@ -249,17 +255,30 @@ impl PackCompaction {
             // every node. Otherwise two packs with the same entries would each replace the other.
             packs.iter_mut().for_each(|pack| pack.record.arrival = 0);
         }
-        let duplicates = self.duplicates(&index, day, &packs).await?;
+        let role = |pack: &Candidate| {
+            self.storage
+                .ownership
+                .role(&pack.record.object_key, &Vec::from_iter(pack.streams.iter().copied()))
+        };
+        let roles: BTreeMap<PackId, PackRole> = packs.iter().map(|pack| (pack.id, role(pack))).collect();
+        let duplicates = self.duplicates(&index, day, &packs, &roles).await?;
         if !duplicates.is_empty() {
             return Ok(duplicates);
         }
-        packs.retain(|pack| self.storage.ownership.tends(&pack.record.object_key));
+        packs.retain(|pack| roles[&pack.id].is_primary);
         if !sees_all {
             packs.iter_mut().for_each(|pack| pack.live_bytes = self.judged.live_bytes(day, pack.id));
             // The contents of packs with only other nodes' streams are unknown until their expiry has been checked.
             packs.retain(|pack| !pack.streams.is_empty() || (1..u64::MAX).contains(&pack.live_bytes));
         }
-        let batches = plan(packs, is_over(day, self.storage.env.clock.now()));
+        let mut groups: BTreeMap<u64, Vec<Candidate>> = BTreeMap::new();
+        for pack in packs {
+            if let Some(group) = roles[&pack.id].group {
+                groups.entry(group).or_default().push(pack);
+            }
+        }
+        let is_over = is_over(day, self.storage.env.clock.now());
+        let batches = groups.into_values().flat_map(|packs| plan(packs, is_over)).collect();
         Ok(within_memory(batches, self.storage.env.exec.budget().background_bytes()))
     }
 
@@ -282,8 +301,7 @@ impl PackCompaction {
         commit: impl FnOnce(&DayIndex, &Merged) -> anyhow::Result<bool> + Send + 'static,
     ) -> anyhow::Result<()> {
         let chunks: usize = batch.iter().map(|pack| pack.record.chunks as usize).sum();
-        let bytes = BUFFER_BYTES + chunks * CHUNK_MEMORY_BYTES;
-        let _memory = self.storage.env.exec.budget().reserve(Background::Compaction, bytes);
+        let _memory = self.storage.env.exec.budget().reserve(Background::Compaction, memory_bytes(chunks));
         let mut copies = Vec::new();
         let merged = self.merge_copies(day, batch, commit, &mut copies).await;
         let removed = self.storage.remove_copies(copies).await;

@@ -64,8 +64,15 @@ impl Expiry {
             self.storage.env.exec.run(Lane::Disk, move || of_day.read(|snapshot| snapshot.packs())).await?;
         let known: BTreeSet<PackId> = packs.iter().map(|(id, _)| *id).collect();
         lock(&self.judged.0).retain(|(of, id), _| *of != day || known.contains(id));
-        let due = packs.into_iter().filter(|(id, record)| self.is_due(day, *id, record, now));
-        let due: Vec<_> = due.take(PACKS_PER_ROUND).collect();
+        let mut due = Vec::new();
+        for (id, record) in packs {
+            if due.len() < PACKS_PER_ROUND
+                && self.is_due(day, id, &record, now)
+                && self.storage.is_primary_of(day, id, &record.object_key).await?
+            {
+                due.push((id, record));
+            }
+        }
         let mut dead = Vec::new();
         for batch in due.chunks(READS_MAX) {
             let footer_reader = self.storage.footer_reader();
@@ -96,10 +103,7 @@ impl Expiry {
     fn is_due(&self, day: Day, id: PackId, record: &PackRecord, now: i64) -> bool {
         let passed = self.retention.periods_passed(&record.tenant, day, now);
         let judged = || lock(&self.judged.0).get(&(day, id)).is_some_and(|verdict| verdict.passed == passed);
-        passed > 0
-            && record.state == PackState::Shipped
-            && self.storage.ownership.tends(&record.object_key)
-            && !judged()
+        passed > 0 && record.state == PackState::Shipped && !judged()
     }
 
     fn live_bytes(&self, tenant: &str, summary: &PackSummary, day: Day, now: i64) -> u64 {

@@ -60,7 +60,7 @@ impl Expiry {
                 return Ok(());
             }
             self.expire_day(day).await?;
-            self.delete_marked_objects(day).await?;
+            self.delete_marked_objects(day, *self.delete_after).await?;
         }
         self.worker.progress(total, total);
         Ok(())
@@ -176,7 +176,7 @@ impl Expiry {
     }
 
     /// Deletes the objects whose grace period has passed.
-    async fn delete_marked_objects(&self, day: Day) -> anyhow::Result<()> {
+    pub(crate) async fn delete_marked_objects(&self, day: Day, grace: Period) -> anyhow::Result<()> {
         let Some(index) = self.storage.open(day).await? else { return Ok(()) };
         let given_up = {
             let index = index.clone();
@@ -184,7 +184,7 @@ impl Expiry {
         };
         // A pack's primary deletes it, but the primary may know only of the replacement and not of the pack itself.
         // The other nodes therefore delete it later. A missing object counts as deleted.
-        let (now, after) = (self.storage.env.clock.now(), self.delete_after.nanos());
+        let (now, after) = (self.storage.env.clock.now(), grace.nanos());
         let patience =
             |key: &str| if self.storage.ownership.deletes(key) { after } else { after.saturating_mul(2) };
         // The clock may have jumped over the wait, so uptime must show that it has passed.

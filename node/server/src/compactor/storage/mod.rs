@@ -17,7 +17,8 @@ use grapevine_ingest::ingester::damage::verify::{Condition, verify_file};
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::spool::{Spool, SpoolError};
 use grapevine_storage::chunk_store::{ChunkStore, ErrorKind as StoreErrorKind, StoreError};
-use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId, PackRecord};
+use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId, PackRecord, Snapshot};
+use grapevine_storage::stream::StreamId;
 
 pub(crate) use self::unchanged::{DayCache, fingerprint};
 use super::catalog::pack_footer::FooterReader;
@@ -123,6 +124,27 @@ impl Storage {
         self.env.exec.run(Lane::Disk, move || Index::day(&index, day)).await
     }
 
+    /// Whether this node compacts and rewrites an indexed pack.
+    pub(crate) async fn is_primary_of(
+        &self,
+        day: Day,
+        id: PackId,
+        object_key: &str,
+    ) -> Result<bool, IndexError> {
+        let (index, ownership, key) = (self.index.clone(), self.ownership.clone(), object_key.to_owned());
+        if !ownership.has_own_store() {
+            return Ok(ownership.tends(&key));
+        }
+        let look = move || {
+            let Some(day) = index.day(day)? else { return Ok(false) };
+            day.read(|snapshot| {
+                Ok(snapshot.pack(id)?.is_some()
+                    && ownership.role(&key, &streams_of(snapshot, id)?).is_primary)
+            })
+        };
+        self.env.exec.run(Lane::Disk, look).await
+    }
+
     /// Returns a reader for pack footers and directories.
     pub(crate) fn footer_reader(&self) -> FooterReader {
         FooterReader { exec: self.env.exec.clone(), spool: self.spool.clone(), store: self.store.clone() }
@@ -184,6 +206,11 @@ impl Storage {
         let remove = move || copies.iter().try_for_each(|path| remove(path));
         self.env.exec.run(Lane::Disk, remove).await.context("failed to remove temporary copies of packs")
     }
+}
+
+/// The indexed streams of a pack, sorted.
+pub(crate) fn streams_of(snapshot: &Snapshot<'_>, id: PackId) -> Result<Vec<StreamId>, IndexError> {
+    Ok(snapshot.places(id)?.chunk_by(|a, b| a.0 == b.0).map(|run| run[0].0).collect())
 }
 
 fn remove(path: &Path) -> std::io::Result<()> {

@@ -1,12 +1,13 @@
 //! Anti-entropy: replicas compare push IDs and send each other the missing pushes.
 //!
 //! Normally no comparison is needed. The node that coordinated a push collects the replicas' acknowledgements
-//! and broadcasts them several times a second. A push that is still unconfirmed after two rounds (a replica
+//! and passes them on to the other replicas. A push that is still unconfirmed after two rounds (a replica
 //! was down, a message was lost, a node restarted) is checked by ID, and resent from the WAL if it is
 //! missing. A node that holds a stream without being its replica does the same with all replicas, and
 //! releases the pushes that all of them have.
 
 pub mod confirmed;
+pub(super) mod outbox;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -42,7 +43,7 @@ use super::pack_sync::PackSync;
 use super::placement::Placement;
 use super::replicas::ReplicaState;
 
-/// How often confirmations are broadcast.
+/// How often confirmations are sent.
 const BROADCAST_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval of anti-entropy rounds.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
@@ -121,23 +122,30 @@ pub(crate) struct AntiEntropy {
 }
 
 impl AntiEntropy {
-    /// Broadcasts, several times a second, which nodes hold the pushes that this node coordinated.
+    /// Tells the replicas of the pushes that this node coordinated which other nodes hold them.
     pub(crate) async fn broadcast_confirmations(&self) {
         let mut ticks = interval(BROADCAST_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let news = self.owners.take_confirmations();
-            if news.held.is_empty() {
-                continue;
+            let (ring, due) =
+                lock(&self.owners.outbox).tick(self.owners.cluster.replication_factor().saturating_sub(1));
+            let (view, mut calls) = (self.owners.cluster.view(), Vec::new());
+            for (recipient, held) in due {
+                let held = held
+                    .iter()
+                    .map(|(member, pushes)| (member.to_string(), pushes.runs().collect()))
+                    .collect();
+                // A later comparison makes up for a lost confirmation.
+                let body = encode(&CompareRequest { held, ring, atoms: Vec::new() }).ok();
+                calls.extend(
+                    view.peer(&recipient)
+                        .filter(|peer| peer.live)
+                        .zip(body)
+                        .map(|(peer, body)| self.send_confirmations(peer, body)),
+                );
             }
-            let held = news.held.iter().map(|(member, pushes)| (member.to_string(), pushes.runs().collect()));
-            let message = CompareRequest { held: held.collect(), ring: news.ring, atoms: Vec::new() };
-            // A lost confirmation is made up for by a later comparison.
-            let Ok(body) = encode(&message) else { continue };
-            let placement = self.owners.placement();
-            let told = placement.live_peers().map(|peer| self.send_confirmations(peer, body.clone()));
-            futures_util::future::join_all(told).await;
+            futures_util::future::join_all(calls).await;
         }
     }
 

@@ -31,6 +31,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use super::pending::Pending;
 use crate::catalog::replacements::replaced_by;
+use crate::compactor::storage::streams_of;
 use crate::replication::message::Announce;
 use crate::replication::pack_owners::pack_primary;
 use crate::replication::placement::Placement;
@@ -87,7 +88,7 @@ impl Announcer {
             return Ok(());
         };
         let placement = self.owners.placement();
-        let owners = recipients(&placement, &keys, &streams);
+        let owners = self.recipients(&placement, &keys, &streams);
         let Ok(body) = encode(&announce) else {
             tracing::error!(%pack, "a pack announcement is too large to send; the replicas will find the pack through \
                  anti-entropy");
@@ -109,11 +110,25 @@ impl Announcer {
         // A node that is down gets the announcement when it returns, unless it has left the cluster by then. A node
         // that became a replica in the meantime gets it in the next round.
         let placement = self.owners.placement();
-        let owners = recipients(&placement, &keys, &streams);
+        let owners = self.recipients(&placement, &keys, &streams);
         self.announcing.on_acknowledged((day, pack), is_shipped, told, |heard| {
             owners.iter().all(|owner| heard.contains(owner))
         });
         outcome
+    }
+
+    fn recipients<'a>(
+        &self,
+        placement: &'a Placement,
+        keys: &[String],
+        streams: &[StreamId],
+    ) -> BTreeSet<&'a NodeId> {
+        // The primary of a replica set's pack is one of the replicas, whatever the pack's name.
+        recipients(
+            placement,
+            if self.owners.placements.divides_packs(placement) { &[] } else { keys },
+            streams,
+        )
     }
 
     async fn announce_to<'a>(&self, peer: &'a Peer, body: Bytes) -> (&'a NodeId, Result<()>) {
@@ -138,8 +153,7 @@ impl Announcer {
                 let Some(record) = snapshot.pack(pack)? else { return Ok(None) };
                 let keys = keys.into_iter().chain([record.object_key.clone()]).collect();
                 let covers = covers_of(snapshot, pack, &replaces, |_| true)?;
-                let streams =
-                    snapshot.places(pack)?.chunk_by(|a, b| a.0 == b.0).map(|run| run[0].0).collect();
+                let streams = streams_of(snapshot, pack)?;
                 let replaces = replaces.iter().map(|id| id.0).collect();
                 let is_shipped = record.state == PackState::Shipped;
                 let announce = Announce { object_key: record.object_key, covers, replaces };

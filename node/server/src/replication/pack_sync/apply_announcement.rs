@@ -64,6 +64,17 @@ impl AnnouncementApplier {
     /// # Errors
     /// The pack cannot be fetched or read, or the index fails. No entries were released then.
     pub(crate) async fn apply(&self, announce: Announce, from: SocketAddr) -> Result<ApplyOutcome> {
+        self.apply_listed(announce, from, false).await
+    }
+
+    /// Like [`Self::apply`], for an item of a pack list. A pack that `was_known` when the list was requested is not
+    /// indexed again, because this node has split or released it since.
+    pub(crate) async fn apply_listed(
+        &self,
+        announce: Announce,
+        from: SocketAddr,
+        was_known: bool,
+    ) -> Result<ApplyOutcome> {
         let name = PackName::parse(&announce.object_key).context("invalid pack name")?;
         let (tenant, day, id) = (name.tenant.to_owned(), name.day, PackId(name.content_hash));
         let covers = announce
@@ -74,6 +85,7 @@ impl AnnouncementApplier {
         let replaces = announce.replaces.iter().map(|id| PackId(*id)).collect();
         let (action, replaces) = self.action_for(day, id, replaces).await?;
         let new = match action {
+            Action::Index if was_known => return Ok(ApplyOutcome::Noted),
             Action::Index => match self.locator.find_pack(&announce.object_key, Some(from)).await? {
                 Some((summary, state)) => {
                     Some(NewPack::of_summary(name.tenant, &announce.object_key, state, &summary, Vec::new()))

@@ -4,40 +4,45 @@
 pub mod announce;
 pub(super) mod apply_announcement;
 pub(super) mod last_holders;
+pub(crate) mod layout;
+pub(super) mod listing;
 pub(super) mod locate;
 pub mod pending;
 pub(super) mod reindex_ranges;
 pub(super) mod synced_ranges;
 pub(super) mod transfer;
+mod withholding;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use grapevine_base::planted::{self, Bug, Mutation};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::workers::worker::{Rhythm, Worker};
+use grapevine_cluster::node_state::stored_ranges;
 use grapevine_cluster::rpc::message::{decode, encode};
-use grapevine_cluster::rpc::methods::PACK_SETS;
+use grapevine_cluster::rpc::methods::{PACK_LIST, PACK_SETS};
+use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::ring::NodeId;
-use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
+use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_querier::read_repair::{Moment, Unconfirmed, UnconfirmedItem};
 use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId};
-use grapevine_storage::stream::StreamId;
 use tokio::time::Instant;
 
 use self::announce::{covers_of, digest_of};
 use self::apply_announcement::{AnnouncementApplier, ApplyOutcome};
 use self::last_holders::LastHolders;
+use self::layout::Layout;
 use self::locate::PackLocator;
 use self::pending::Pending;
 use self::reindex_ranges::RangeReindexer;
-use super::message::{Announce, PackListItem, PackListRequest};
+use self::withholding::{Caller, Listed, Missing};
+use super::message::{PackListItem, PackListRequest};
 use super::metadata::MetadataSync;
-use super::pack_owners::pack_primary;
 use super::placement::Placement;
 use super::replicas::ReplicaState;
 use crate::catalog::replacements::replaced_by;
@@ -78,7 +83,7 @@ impl<'a> RoundProgress<'a> {
     }
 }
 
-/// Pulls the pack lists of other nodes, and serves this node's list.
+/// Pulls the pack lists of other nodes.
 #[derive(Debug)]
 pub(crate) struct PackSync {
     pub(crate) env: Env,
@@ -96,6 +101,9 @@ pub(crate) struct PackSync {
     pub(crate) last_holders: LastHolders,
     /// The queue of days to request from other nodes.
     pub(crate) announcing: Arc<Pending>,
+    pub(crate) layout: Arc<Layout>,
+    /// Held while the recorded token ranges change, and while packs outside them are released.
+    pub(crate) recording: tokio::sync::Mutex<()>,
     /// Held during a sync with nodes that have joined or restarted.
     pub(crate) turn: tokio::sync::Mutex<()>,
     pub(crate) worker: Arc<Worker>,
@@ -126,7 +134,8 @@ impl PackSync {
         let is_new = {
             let mut learnt = lock(&self.owners.placements.learnt);
             // The node gets no announcements for ranges that it no longer has.
-            learnt.kept = learnt.kept.take().map(|learnt| learnt.and(kept));
+            learnt.limit_to(kept);
+            learnt.syncing = kept.clone();
             learnt.ring != Some(hash) || !learnt.covers(kept)
         };
         if !is_new && lock(last).elapsed() < SYNC_INTERVAL {
@@ -142,12 +151,38 @@ impl PackSync {
             .on_synced_with(placement.ring().members().iter().map(|member| member.id.clone()).collect())
             .await?;
         *lock(last) = Instant::now();
-        {
+        let (is_complete, has_stored) = {
             let mut learnt = lock(&self.owners.placements.learnt);
-            (learnt.ring, learnt.kept) = (Some(hash), Some(kept.clone()));
+            learnt.kept = Some(learnt.syncing.clone());
+            learnt.ring = learnt.covers(kept).then_some(hash);
+            (learnt.covers(kept), learnt.covers(&learnt.stored.and(kept)))
+        };
+        // A node that has restarted serves the ranges that it had, while it waits for the parts of new ones.
+        if is_complete || has_stored && self.owners.cluster.is_resuming() {
+            self.owners.cluster.set_active().await;
         }
-        self.owners.cluster.set_active().await;
+        if is_complete {
+            self.record_ranges(&placement).await?;
+        }
         self.locator.forget_parts().await
+    }
+
+    /// Records on the disk that this node has the packs of exactly the ranges that it keeps. Does nothing unless they
+    /// are synced.
+    pub(crate) async fn record_ranges(&self, placement: &Placement) -> Result<()> {
+        let _turn = self.recording.lock().await;
+        let (ranges, dir) = (placement.kept().clone(), self.env.data_dir.clone());
+        {
+            let synced = lock(&self.owners.placements.learnt);
+            let is_wanted = self.owners.cluster.has_own_store() && placement.has_several_replica_sets();
+            if synced.stored == ranges || !synced.covers(&ranges) || !is_wanted && synced.stored.is_empty() {
+                return Ok(());
+            }
+        }
+        let write = move || stored_ranges::write(&dir, &ranges).map(|()| ranges);
+        let ranges = self.env.exec.run(Lane::Disk, write).await.context("failed to save the token ranges")?;
+        lock(&self.owners.placements.learnt).stored = ranges;
+        Ok(())
     }
 
     /// Syncs the `days` most recent days, and the queued ones, with all live nodes.
@@ -155,7 +190,8 @@ impl PackSync {
         let asked = self.announcing.take_queued_days();
         let mut steps = RoundProgress::of(&self.worker);
         for peer in placement.live_peers() {
-            self.sync_with(peer, days, &asked, &mut steps).await?;
+            let synced = self.sync_with(peer, days, &asked, &mut steps).await;
+            synced.inspect_err(|_| asked.iter().for_each(|day| self.announcing.ask_about(*day)))?;
         }
         self.reindexer.reindex_all(placement).await
     }
@@ -245,97 +281,112 @@ impl PackSync {
         }
     }
 
-    async fn days(&self) -> Result<Vec<Day>, Refusal> {
-        let index = self.index.clone();
-        let days = self.env.exec.run(Lane::Disk, move || index.days()).await;
-        days.map_err(|error| Refusal::new(RefusalCode::Failed, error.to_string()))
-    }
-
     /// Indexes another node's packs of one day that contain streams of this node, and records which pushes
     /// they cover.
     ///
     /// # Errors
     /// The node is unreachable, or a pack cannot be fetched. Progress so far is kept.
     pub(crate) async fn sync_packs(&self, peer: &Peer, day: Day) -> Result<()> {
+        let mut is_repeated = false;
+        while self.apply_list(peer, day, is_repeated).await? {
+            ensure!(!is_repeated, "the node keeps requesting the list of moved packs");
+            is_repeated = true;
+        }
+        Ok(())
+    }
+
+    /// Requests one pack list and applies it. Returns whether the request must be repeated.
+    async fn apply_list(&self, peer: &Peer, day: Day, is_repeated: bool) -> Result<bool> {
         // A node that has joined or restarted may have a missing pack; the others were already asked. It is also asked
         // once for the full details of every pack.
         let is_new = !lock(&self.owners.placements.learnt).from(peer);
         let (index, placement, teller) = (self.index.clone(), self.owners.placement(), peer.id.clone());
-        let hash = placement.hash().0;
-        let look = move || match index.day(day)? {
-            Some(day) => {
-                Ok((local_pack_digests(&day, &placement, (!is_new).then_some(&teller))?, day.lost()?))
-            }
-            None => Ok::<_, IndexError>((Vec::new(), Vec::new())),
-        };
-        let (known, lost) = self.env.exec.run(Lane::Disk, look).await?;
-        let lost: BTreeSet<String> = lost.into_iter().map(|(_, key)| key).filter(|_| !is_new).collect();
-        let body = encode(&PackListRequest { day: Some(day.0), known, placement: hash })?;
-        let deadline = Instant::now() + DAY_SYNC_TIMEOUT;
-        let mut items = self.owners.cluster.peers().stream(peer.address, PACK_SETS, body, deadline).await?;
-        let mut outcome = Ok(());
-        while let Some(item) = items.next().await? {
-            let heard = match decode(&item)? {
-                PackListItem::Pack(announce) if lost.contains(&announce.object_key) => Ok(()),
-                PackListItem::Pack(announce) => self.index_or_mark_missing(announce, peer).await,
-                PackListItem::Gone(packs) => self.release_packs(day, packs).await,
-                PackListItem::Days(_) => Ok(()),
+        let (hash, layout, mut caller) =
+            (placement.hash().0, self.layout.clone(), self.as_caller(&placement, is_repeated));
+        let look = move || {
+            let Some(day) = index.day(day)? else {
+                return Ok::<_, IndexError>((Vec::new(), Vec::new(), caller));
             };
-            outcome = outcome.and(heard);
-        }
-        outcome
-    }
-
-    /// Indexes a pack. One that is found nowhere is recorded as missing, or the sync could never finish.
-    async fn index_or_mark_missing(&self, announce: Announce, peer: &Peer) -> Result<()> {
-        let key = announce.object_key.clone();
-        match self.applier.apply(announce, peer.address).await? {
-            ApplyOutcome::Noted => Ok(()),
-            ApplyOutcome::Nowhere => self.locator.note_lost(&key).await,
-        }
-    }
-
-    /// Builds the pack list of a day for another node. It contains the packs that have streams of that node or whose
-    /// primary it is, except those for which it is up to date. It also names the packs in `known` that were deleted
-    /// without a replacement.
-    pub(crate) fn packs_for(
-        &self,
-        day: Day,
-        known: &BTreeMap<PackId, u64>,
-        keeps: impl Fn(StreamId) -> bool,
-        is_primary_of: impl Fn(&str) -> bool,
-    ) -> Result<Vec<PackListItem>, IndexError> {
-        let Some(day) = self.index.day(day)? else { return Ok(Vec::new()) };
-        let gone = day.gone()?;
-        let mut news = day.read(|snapshot| {
-            let mut news = Vec::new();
-            for (id, record) in snapshot.packs()? {
-                let replaces = replaced_by(&gone, id);
-                let covers = covers_of(snapshot, id, &replaces, &keeps)?;
-                let has_heard = |heard: &u64| covers.is_empty() || *heard == digest_of(&covers, &replaces);
-                if known.get(&id).is_some_and(has_heard) && !replaces.iter().any(|id| known.contains_key(id))
-                {
-                    continue;
-                }
-                if !snapshot.places(id)?.iter().any(|(stream, _)| keeps(*stream))
-                    && !is_primary_of(&record.object_key)
-                {
-                    continue;
-                }
-                let replaces = replaces.iter().map(|id| id.0).collect();
-                news.push(PackListItem::Pack(Announce { object_key: record.object_key, covers, replaces }));
+            // In this order, a pack that is split meanwhile is known either itself or by its parts.
+            if let Some(caller) = &mut caller {
+                let mixed = &layout.of(&day, &placement)?.mixed;
+                caller.splitting =
+                    mixed.keys().filter(|id| !lock(&layout.damaged).contains(id)).map(|id| id.0).collect();
             }
-            Ok(news)
-        })?;
-        let without_successor = gone.iter().filter(|(id, by)| by.is_none() && known.contains_key(id));
-        let gone: Vec<u128> = without_successor.map(|(id, _)| id.0).collect();
-        if !gone.is_empty() {
-            news.push(PackListItem::Gone(gone));
+            let known = local_pack_digests(&day, &placement, (!is_new).then_some(&teller))?;
+            if let Some(Caller { moved: Some(moved), .. }) = &mut caller {
+                moved.extend(day.moved_packs()?.keys().map(|id| id.0));
+            }
+            Ok((known, day.lost()?, caller))
+        };
+        let (known, lost, caller) = self.env.exec.run(Lane::Disk, look).await?;
+        let lost: BTreeSet<String> = lost.into_iter().map(|(_, key)| key).filter(|_| !is_new).collect();
+        let was_known: BTreeSet<u128> =
+            known.iter().map(|(id, _)| *id).filter(|_| caller.is_some()).collect();
+        let request = PackListRequest { day: Some(day.0), known, placement: hash };
+        let (method, body) = match &caller {
+            Some(caller) => (PACK_LIST, encode(&(request, caller.clone()))?),
+            None => (PACK_SETS, encode(&request)?),
+        };
+        let deadline = Instant::now() + DAY_SYNC_TIMEOUT;
+        let mut items = self.owners.cluster.peers().stream(peer.address, method, body, deadline).await?;
+        let (mut outcome, mut must_repeat) = (Ok(()), false);
+        while let Some(item) = items.next().await? {
+            match if caller.is_some() { decode(&item)? } else { Listed::Item(decode(&item)?) } {
+                Listed::Item(PackListItem::Pack(pack)) if !lost.contains(&pack.object_key) => {
+                    let key = pack.object_key.clone();
+                    let is_known =
+                        PackName::parse(&key).is_some_and(|name| was_known.contains(&name.content_hash));
+                    match self.applier.apply_listed(pack, peer.address, is_known).await {
+                        // The node may have split the pack since it made the list.
+                        Ok(ApplyOutcome::Nowhere) if caller.is_some() && !is_repeated => must_repeat = true,
+                        // The sync could never finish unless the pack is recorded as missing.
+                        Ok(ApplyOutcome::Nowhere) => {
+                            outcome = outcome.and(self.locator.note_lost(&key).await)
+                        }
+                        applied => outcome = outcome.and(applied.map(drop)),
+                    }
+                }
+                Listed::Item(PackListItem::Gone(packs)) => {
+                    outcome = outcome.and(self.remove_packs(day, packs).await)
+                }
+                Listed::Item(_) => {}
+                Listed::Withheld(missing) => {
+                    caller.iter().for_each(|caller| self.on_withheld(day, caller, missing))
+                }
+                Listed::NeedsMoved => must_repeat = true,
+            }
         }
-        Ok(news)
+        outcome.map(|()| must_repeat)
     }
 
-    async fn release_packs(&self, day: Day, packs: Vec<u128>) -> Result<()> {
+    /// Describes this node for a request, if the cluster divides packs by replica set.
+    fn as_caller(&self, placement: &Placement, with_moved: bool) -> Option<Caller> {
+        self.owners.placements.divides_packs(placement).then(|| {
+            let synced = lock(&self.owners.placements.learnt);
+            let unsynced = synced.kept.iter().fold(placement.kept().clone(), |all, kept| all.without(kept));
+            Caller {
+                replication_factor: placement.replication_factor() as u8,
+                new: unsynced.without(&synced.stored).arcs(),
+                unsynced: unsynced.arcs(),
+                splitting: Vec::new(),
+                moved: with_moved.then(Vec::new),
+            }
+        })
+    }
+
+    fn on_withheld(&self, day: Day, caller: &Caller, missing: Missing) {
+        self.announcing.ask_about(day);
+        let ranges = match missing {
+            Missing::Nothing => return,
+            Missing::NewRanges => &caller.new,
+            Missing::UnsyncedRanges => &caller.unsynced,
+        };
+        lock(&self.owners.placements.learnt)
+            .limit_to(&TokenRangeSet::all().without(&TokenRangeSet::of_arcs(ranges)));
+    }
+
+    async fn remove_packs(&self, day: Day, packs: Vec<u128>) -> Result<()> {
         let (index, now) = (self.index.clone(), self.env.clock.now());
         let packs: Vec<PackId> = packs.into_iter().map(PackId).collect();
         let remove = move || match index.day(day)? {
@@ -364,38 +415,4 @@ pub(crate) fn local_pack_digests(
         };
         snapshot.packs()?.into_iter().map(|(id, _)| Ok((id.0, heard(id)?))).collect()
     })
-}
-
-/// Serves this node's pack list.
-pub(crate) struct PackListHandler(pub(crate) Arc<PackSync>);
-
-impl Handler for PackListHandler {
-    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move {
-            let PackListRequest { day, known, placement: theirs } = decode(&request.body)?;
-            let Some(day) = day else {
-                let days = self.0.days().await?.into_iter().map(|day| day.0).collect();
-                return Ok(reply.send(encode(&PackListItem::Days(days))?).await?);
-            };
-            let known = known.into_iter().map(|(id, heard)| (PackId(id), heard)).collect();
-            let placement = self.0.owners.placement();
-            let asker = placement.peer_at(request.peer).map(|peer| peer.id.clone());
-            // The placements must agree, so that the caller also receives the announcements of all later packs.
-            let Some(asker) = asker.filter(|_| placement.hash().0 == theirs) else {
-                let text = "the two nodes do not agree on the cluster's membership yet; retry";
-                return Err(Refusal::new(RefusalCode::Unavailable, text));
-            };
-            let this = self.0.clone();
-            let look = move || {
-                let keeps = |stream| placement.keeps(&asker, stream);
-                this.packs_for(Day(day), &known, keeps, |key| pack_primary(&placement, key) == Some(&asker))
-            };
-            let news = self.0.env.exec.run(Lane::Disk, look).await;
-            let news = news.map_err(|error| Refusal::new(RefusalCode::Failed, error.to_string()))?;
-            for announce in news {
-                reply.send(encode(&announce)?).await?;
-            }
-            Ok(())
-        })
-    }
 }

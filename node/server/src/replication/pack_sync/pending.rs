@@ -102,6 +102,11 @@ impl Pending {
         }
     }
 
+    /// Whether a node has yet to acknowledge the announcement of a pack.
+    pub(crate) fn contains(&self, day: Day, pack: PackId) -> bool {
+        lock(&self.packs).contains_key(&(day, pack))
+    }
+
     /// Removes the announcement of a pack.
     pub(crate) fn forget(&self, day: Day, pack: PackId) {
         lock(&self.packs).remove(&(day, pack));

@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_cluster::token_ranges::TokenRangeSet;
+use grapevine_gossip::limits::CALL_TIMEOUT_MAX;
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::ring::{NodeId, RingHash};
+use tokio::time::Instant;
 
 /// The nodes of the last complete pack sync; none before the first one.
 pub(crate) type Members = BTreeSet<NodeId>;
 
 /// The token ranges for which pack sync is complete, so that this node can serve queries for them.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct SyncedRanges {
     pub(crate) ring: Option<RingHash>,
     pub(crate) kept: Option<TokenRangeSet>,
@@ -19,9 +21,45 @@ pub(crate) struct SyncedRanges {
     pub(crate) peers: BTreeMap<NodeId, u64>,
     /// The members that the ring had; none since the start.
     pub(crate) last_holders: Option<Members>,
+    /// The ranges that are recorded on the disk. The node has not released any of their packs.
+    pub(crate) stored: TokenRangeSet,
+    /// The ranges that the running sync will have completed.
+    pub(crate) syncing: TokenRangeSet,
+    /// The ranges that the node kept at each recent release of packs, and when it last released packs outside them.
+    releases: Vec<(TokenRangeSet, Instant)>,
 }
 
 impl SyncedRanges {
+    pub(crate) fn new(stored: TokenRangeSet) -> Self {
+        SyncedRanges {
+            ring: None,
+            kept: None,
+            peers: BTreeMap::new(),
+            last_holders: None,
+            stored,
+            syncing: TokenRangeSet::of([]),
+            releases: Vec::new(),
+        }
+    }
+
+    /// Records that packs outside these ranges may be missing, whatever the running sync finds.
+    pub(crate) fn limit_to(&mut self, ranges: &TokenRangeSet) {
+        self.kept = self.kept.take().map(|kept| kept.and(ranges));
+        self.syncing = self.syncing.and(ranges);
+    }
+
+    /// Records that packs outside these ranges are being released.
+    pub(crate) fn on_release(&mut self, kept: &TokenRangeSet, now: Instant) {
+        self.limit_to(kept);
+        self.releases.retain(|(ranges, at)| ranges != kept && now.duration_since(*at) < CALL_TIMEOUT_MAX);
+        self.releases.push((kept.clone(), now));
+    }
+
+    /// Whether packs of these ranges may have been released since a moment.
+    pub(crate) fn has_released(&self, share: &TokenRangeSet, since: Instant) -> bool {
+        self.releases.iter().any(|(kept, at)| *at >= since && !kept.covers(share))
+    }
+
     /// Whether pack sync is complete for these token ranges.
     pub(crate) fn covers(&self, share: &TokenRangeSet) -> bool {
         share.is_empty() || self.kept.as_ref().is_some_and(|learnt| learnt.covers(share))
@@ -44,5 +82,24 @@ impl SyncedRanges {
 
     pub(crate) fn has_incarnation(&self, id: &NodeId, life: u64) -> bool {
         self.peers.get(id) == Some(&life)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::{Instant, SyncedRanges, TokenRangeSet};
+
+    #[test]
+    fn a_release_invalidates_the_reads_and_the_sync_that_it_overlaps() {
+        let (all, half, began) =
+            (TokenRangeSet::all(), TokenRangeSet::of_arcs(&[(0, u64::MAX / 2)]), Instant::now());
+        let mut synced =
+            SyncedRanges { kept: Some(all.clone()), syncing: all.clone(), ..SyncedRanges::new(half.clone()) };
+        synced.on_release(&half, began + Duration::from_secs(1));
+        assert!(synced.covers(&half) && !synced.covers(&all) && synced.syncing == half);
+        assert!(synced.has_released(&all, began) && !synced.has_released(&half, began));
+        assert!(!synced.has_released(&all, began + Duration::from_secs(2)));
     }
 }

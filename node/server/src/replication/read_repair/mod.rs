@@ -112,6 +112,7 @@ impl ReadRepair for ClusterReadRepair {
     ) -> Vec<String> {
         let mut warnings = self.0.catch_up.catch_up(unconfirmed, deadline).await;
         warnings.extend(self.0.unconfirmed_collector.foreign_shard_warning(share));
+        warnings.extend(self.0.owners.lost_replicas_warning());
         warnings
     }
 
@@ -121,6 +122,10 @@ impl ReadRepair for ClusterReadRepair {
 
     fn unreadable(&self, share: &TokenRangeSet) -> Option<String> {
         self.0.unconfirmed_collector.unsynced_reason(share)
+    }
+
+    fn has_released(&self, share: &TokenRangeSet, since: Instant) -> bool {
+        lock(&self.0.owners.placements.learnt).has_released(share, since)
     }
 
     fn behind(&self, unconfirmed: &[Unconfirmed]) -> Option<String> {

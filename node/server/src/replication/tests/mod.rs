@@ -9,6 +9,7 @@ mod heard;
 mod lost;
 mod overload;
 mod rates;
+mod rebalance;
 mod restricted;
 mod resumed;
 mod rules;

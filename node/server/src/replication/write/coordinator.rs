@@ -328,7 +328,7 @@ impl Delivery {
                 if known.open == 0 {
                     self.quorum.on_held(&member);
                     if let Some(ring) = self.ring {
-                        self.write_coordinator.owners.on_held(ring, &member, self.push);
+                        self.write_coordinator.owners.on_held(ring, &member, self.push, self.turns.keys());
                     }
                 }
             }

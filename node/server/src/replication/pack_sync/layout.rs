@@ -1,0 +1,87 @@
+//! Finds the packs of a day that do not fit the ring: those that must be split, and those that belong to other nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use grapevine_base::runtime::exec::lock;
+use grapevine_gossip::ring::{NodeId, RingHash};
+use grapevine_storage::index::{DayIndex, IndexError, PackId, PackRecord};
+use tokio::sync::Notify;
+
+use crate::compactor::storage::{DayCache, streams_of};
+use crate::replication::placement::Placement;
+
+/// A pack of a replica set to which this node does not belong.
+#[derive(Clone, Debug)]
+pub(crate) struct ForeignPack {
+    pub(crate) id: PackId,
+    pub(crate) record: PackRecord,
+    pub(crate) owners: Vec<NodeId>,
+}
+
+/// The packs of a day that do not fit a placement, judging by their indexed streams.
+#[derive(Debug, Default)]
+pub(crate) struct DayLayout {
+    /// Packs with streams of several replica sets.
+    pub(crate) mixed: BTreeMap<PackId, PackRecord>,
+    pub(crate) foreign: Vec<ForeignPack>,
+    /// Packs that may be either, because some of their streams are not indexed.
+    pub(crate) partly_indexed: Vec<(PackId, PackRecord)>,
+}
+
+/// What pack sync and the rebalancer both need to know about this node's packs.
+#[derive(Debug, Default)]
+pub(crate) struct Layout {
+    pub(crate) days: DayCache<(RingHash, Arc<DayLayout>)>,
+    /// Whether the rebalancer cannot split packs at the moment.
+    pub(crate) is_blocked: AtomicBool,
+    /// The packs that cannot be split because they are damaged.
+    pub(crate) damaged: Mutex<BTreeSet<PackId>>,
+    /// Signals that another node waits for a split.
+    pub(crate) awaited: Notify,
+}
+
+impl Layout {
+    /// Reads the day, unless neither it nor the placement has changed.
+    pub(crate) fn of(&self, day: &DayIndex, placement: &Placement) -> Result<Arc<DayLayout>, IndexError> {
+        let version = self.days.version(day);
+        if let Some((_, layout)) = self.days.get(version).filter(|(hash, _)| *hash == placement.hash()) {
+            return Ok(layout);
+        }
+        let layout = Arc::new(survey(day, placement)?);
+        self.days.put(version, (placement.hash(), layout.clone()));
+        Ok(layout)
+    }
+
+    /// Whether other nodes can expect this node to split a mixed pack soon.
+    pub(crate) fn will_split(&self, id: PackId) -> bool {
+        !self.is_blocked.load(Ordering::Relaxed) && !lock(&self.damaged).contains(&id)
+    }
+}
+
+fn survey(day: &DayIndex, placement: &Placement) -> Result<DayLayout, IndexError> {
+    day.read(|snapshot| {
+        let mut layout = DayLayout::default();
+        for (id, record) in snapshot.packs()? {
+            let streams = streams_of(snapshot, id)?;
+            if placement.is_mixed(&streams) {
+                layout.mixed.insert(id, record);
+                continue;
+            }
+            if snapshot.places(id)?.len() < record.chunks as usize {
+                layout.partly_indexed.push((id, record.clone()));
+            }
+            if let Some(first) = streams.first()
+                && !streams.iter().any(|stream| placement.kept().holds(*stream))
+            {
+                layout.foreign.push(ForeignPack {
+                    id,
+                    record,
+                    owners: placement.owners(*first).cloned().collect(),
+                });
+            }
+        }
+        Ok(layout)
+    })
+}

@@ -1,0 +1,121 @@
+//! Repairs a damaged or missing pack of which the other nodes have only parts left.
+//!
+//! A repair needs a copy with the same name. If another node has split or released its copy, this node instead syncs the
+//! day with all nodes, which brings it the parts of its own streams, and then drops the pack.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::Result;
+use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_cluster::rpc::message::{decode, encode};
+use grapevine_cluster::rpc::methods::MOVED_PACKS;
+use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
+use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_storage::index::{Day, IndexError, PackId};
+use tokio::time::Instant;
+
+use crate::compactor::storage::Storage;
+use crate::replication::pack_sync::PackSync;
+use crate::replication::placement::Placement;
+
+/// How often the other nodes are asked while packs are damaged.
+const RETRY_INTERVAL: Duration = Duration::from_secs(20);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Asks other nodes which packs they have moved, and responds to them.
+#[derive(Debug)]
+pub(super) struct MovedPacks {
+    sync: Arc<PackSync>,
+    storage: Arc<Storage>,
+    next_attempt: Mutex<Instant>,
+}
+
+impl MovedPacks {
+    pub(super) fn new(sync: Arc<PackSync>, storage: Arc<Storage>) -> Self {
+        MovedPacks { sync, storage, next_attempt: Mutex::new(Instant::now()) }
+    }
+
+    /// Replaces the damaged packs that another node has moved. All nodes must be up, because any may have the parts.
+    pub(super) async fn recover(&self, placement: &Placement) -> Result<()> {
+        let mut damaged: BTreeMap<Day, BTreeMap<u128, String>> = BTreeMap::new();
+        for (key, _) in self.storage.damage.retries() {
+            if let Some(name) = PackName::parse(&key) {
+                damaged.entry(name.day).or_default().insert(name.content_hash, key.clone());
+            }
+        }
+        if damaged.is_empty() || !self.is_complete(placement) || Instant::now() < *lock(&self.next_attempt) {
+            return Ok(());
+        }
+        *lock(&self.next_attempt) = Instant::now() + RETRY_INTERVAL;
+        for (day, packs) in damaged {
+            self.recover_day(day, packs, placement).await?;
+        }
+        Ok(())
+    }
+
+    fn is_complete(&self, placement: &Placement) -> bool {
+        let owners = &self.sync.owners;
+        let has_all_nodes = !placement.is_any_away()
+            && owners.cluster.unheard().is_empty()
+            && owners.lost_replicas_warning().is_none();
+        has_all_nodes
+            && placement.outdated_peer().is_none()
+            && owners.placement().hash() == placement.hash()
+            && lock(&owners.placements.learnt).covers(placement.kept())
+    }
+
+    async fn recover_day(
+        &self,
+        day: Day,
+        mut packs: BTreeMap<u128, String>,
+        placement: &Placement,
+    ) -> Result<()> {
+        let (body, mut moved) =
+            (encode(&(day.0, packs.keys().copied().collect::<Vec<u128>>()))?, BTreeSet::new());
+        for peer in placement.live_peers() {
+            let call = self.sync.owners.cluster.peers().call(
+                peer.address,
+                MOVED_PACKS,
+                body.clone(),
+                Instant::now() + CALL_TIMEOUT,
+            );
+            moved.extend(decode::<Vec<u128>>(&call.await?)?);
+        }
+        packs.retain(|id, _| moved.contains(id));
+        let Some(index) = self.storage.open(day).await?.filter(|_| !packs.is_empty()) else { return Ok(()) };
+        let ids: Vec<PackId> = packs.keys().copied().map(PackId).collect();
+        // Other nodes withhold the parts of a pack that this node can split itself.
+        lock(&self.sync.layout.damaged).extend(&ids);
+        for peer in placement.live_peers() {
+            self.sync.sync_packs(peer, day).await?;
+        }
+        if self.is_complete(placement) {
+            let (env, now, keys) =
+                (&self.storage.env, self.storage.env.clock.now(), Vec::from_iter(packs.values().cloned()));
+            // A pack that is too damaged to be indexed has a file, but no record.
+            let release =
+                move || index.release_packs(&ids, now).and_then(|()| index.give_up_objects(&keys, now));
+            self.storage.alone(env.exec.run(Lane::Disk, release)).await?;
+            packs.values().for_each(|key| self.storage.damage.recheck(key));
+            tracing::info!(%day, packs = packs.len(), "replaced damaged packs with their parts from other nodes");
+        }
+        Ok(())
+    }
+}
+
+impl Handler for MovedPacks {
+    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+        Box::pin(async move {
+            let ((day, mut ids), index): ((i32, Vec<u128>), _) =
+                (decode(&request.body)?, self.storage.index.clone());
+            let look =
+                move || index.day(Day(day))?.map_or_else(|| Ok(BTreeMap::new()), |day| day.moved_packs());
+            let moved: Result<_, IndexError> = self.storage.env.exec.run(Lane::Disk, look).await;
+            let moved = moved.map_err(|error| Refusal::new(RefusalCode::Failed, error.to_string()))?;
+            ids.retain(|id| moved.contains_key(&PackId(*id)));
+            Ok(reply.send(encode(&ids)?).await?)
+        })
+    }
+}

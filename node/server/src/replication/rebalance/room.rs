@@ -1,0 +1,86 @@
+//! Keeps splitting from filling the disk. A split needs room for the parts until its source is deleted.
+
+use anyhow::{Result, ensure};
+use grapevine_base::config::Config;
+use grapevine_base::config::sections::server::Disk;
+use grapevine_base::disk::{Usage, Watermark, watermark};
+use grapevine_base::runtime::exec::Lane;
+use grapevine_storage::index::{Index, IndexError};
+
+use crate::compactor::retention::Expiry;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Room {
+    Enough,
+    /// The split would make the node reject pushes until the source is deleted.
+    Tight,
+    /// The split would evict a day or stop all writes.
+    Lacking,
+}
+
+fn room(disk: &Disk, usage: Usage, bytes: u64) -> Room {
+    // The second half is for the index, and for pushes that arrive meanwhile.
+    let after = watermark(disk, Usage { used: usage.used.saturating_add(bytes.saturating_mul(2)), ..usage });
+    match watermark(disk, usage) {
+        _ if after == Watermark::ReadOnly => Room::Lacking,
+        before if before == after => Room::Enough,
+        Watermark::Free if disk.retention_percent > 0 => Room::Lacking,
+        _ => Room::Tight,
+    }
+}
+
+/// Returns whether a pack of this size can be split now. If not, it deletes the marked objects that no query can still
+/// be reading, without waiting for `housekeeping.delete_after`.
+///
+/// # Errors
+/// The disk is too full, and nothing is left to delete.
+pub(super) async fn make(expiry: &Expiry, config: &Config, bytes: u64) -> Result<bool> {
+    let (storage, env) = (&expiry.storage, expiry.storage.env.clone());
+    // The parts pass through the spool, whose limit also rejects pushes.
+    if expiry.metrics.spool_bytes.get().unsigned_abs() > config.disk.spool_size_max.0 / 2 {
+        return Ok(false);
+    }
+    let usage = storage.env.exec.run(Lane::Disk, move || Usage::of(&env.exec, &env.data_dir, 0)).await?;
+    let (room, index) = (room(&config.disk, usage, bytes), storage.index.clone());
+    if room == Room::Enough || !storage.env.exec.run(Lane::Disk, move || has_marked_objects(&index)).await? {
+        ensure!(room != Room::Lacking, "the disk is too full to split a pack of {bytes} bytes");
+        return Ok(true);
+    }
+    let timeouts = config.tenants.values().map(|tenant| tenant.limits.query_timeout);
+    let grace = timeouts.fold(config.limits.query_timeout, Ord::max).min(config.housekeeping.delete_after);
+    for day in storage.days().await? {
+        storage.alone(expiry.delete_marked_objects(day, grace)).await?;
+    }
+    Ok(false)
+}
+
+fn has_marked_objects(index: &Index) -> Result<bool, IndexError> {
+    for day in index.days()? {
+        if let Some(day) = index.day(day)?
+            && !day.given_up()?.is_empty()
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Disk, Room, Usage, room};
+
+    #[test]
+    fn a_nearly_full_disk_has_room_but_a_split_never_evicts_a_day_or_stops_writes() {
+        for (retention_percent, used, bytes, expected) in [
+            (0, 900, 5, Room::Enough),
+            (0, 915, 5, Room::Tight),
+            (0, 930, 5, Room::Enough),
+            (0, 930, 30, Room::Lacking),
+            (80, 795, 5, Room::Lacking),
+        ] {
+            let disk =
+                Disk { retention_percent, refuse_percent: 92, read_only_percent: 97, ..Disk::default() };
+            assert_eq!(room(&disk, Usage { used, total: 1000, spool: 0 }, bytes), expected, "{used} {bytes}");
+        }
+    }
+}
