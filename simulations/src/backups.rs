@@ -18,7 +18,7 @@ use tower::ServiceExt;
 
 use crate::client::Clients;
 use crate::host::{self, Birth, Program};
-use crate::invariant::Invariant::Backups;
+use crate::invariant::Invariant::Backups as BackupInvariant;
 use crate::member;
 use crate::store::FaultyStore;
 use crate::timeline::{self, Mark};
@@ -149,7 +149,7 @@ impl Backups {
         let plan = Box::pin(backup::plan_restore(env, &place, &options)).await.with_context(failed)?;
         let report =
             Box::pin(backup::restore(env, config, store, &place, plan)).await.with_context(failed)?;
-        ensure!(report.is_complete(), "{Backups} the restore of {name} is incomplete: {:?}", report.missing);
+        ensure!(report.is_complete(), "{BackupInvariant} the restore of {name} is incomplete: {:?}", report.missing);
         note(format!("restored {name}: {} lines", report.lines));
         Ok(())
     }

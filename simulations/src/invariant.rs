@@ -31,6 +31,10 @@ pub(crate) enum Invariant {
     Membership,
     /// In the end, no replica misses a push.
     Replication,
+    /// A node deletes its copy of a line only while as many other disks have it as there are replicas.
+    DurableCopies,
+    /// In the end, no line is on more disks than it has replicas.
+    NoSurplusCopies,
     /// Damaged packs are repaired.
     Repair,
     /// The chunk store holds lines no more often than they were pushed.

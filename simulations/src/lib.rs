@@ -10,6 +10,7 @@ mod backups;
 pub mod canary;
 pub mod check;
 pub mod client;
+mod copies;
 pub mod det;
 pub mod disk;
 pub mod effects;

@@ -19,7 +19,7 @@ use grapevine_simulations::report::Outcome;
 use grapevine_simulations::run;
 use grapevine_simulations::scale;
 use grapevine_simulations::scenario::format::Kind;
-use grapevine_simulations::scenario::{Options, SCENARIOS, Scenario, text_of};
+use grapevine_simulations::scenario::{Options, built_in, Scenario, text_of};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::{Layer, SubscriberExt};
@@ -257,7 +257,7 @@ fn list(scenario: Option<&str>) -> Result<ExitCode> {
         print!("{}", text_of(name)?);
         return Ok(ExitCode::SUCCESS);
     }
-    for shipped in SCENARIOS {
+    for shipped in built_in() {
         let scenario = Scenario::load(shipped.name, &Options::default())?;
         println!("{:34} {}", shipped.name, scenario.about);
     }

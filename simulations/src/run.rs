@@ -27,6 +27,7 @@ use crate::alerts::Alerts;
 use crate::backups::Backups;
 use crate::canary::Canary;
 use crate::client::{Clients, Phase};
+use crate::copies::Copies;
 use crate::effects::Effects;
 use crate::fleet::Fleet;
 use crate::health::{self, Weight};
@@ -150,6 +151,7 @@ struct Run {
     /// When to sample the primaries and the nodes' resource usage next.
     look_at: Duration,
     watch: Watch,
+    copies: Copies,
     /// When the cluster had formed. Fault times are relative to this.
     began: Duration,
     /// When the faults ended.
@@ -283,6 +285,7 @@ impl Run {
             is_canary: options.canary.is_some() || Mutation::ALL.iter().copied().any(planted::is),
             look_at,
             watch,
+            copies: Copies::default(),
             began: Duration::ZERO,
             healed: Duration::ZERO,
             rot: Rot::new(seed),
@@ -308,6 +311,7 @@ impl Run {
         self.settle(bound)?;
         self.clients.hold_tails(&self.tails, self.began);
         self.await_expiry()?;
+        self.await_balance()?;
         self.weigh()?;
         self.drill()?;
         self.await_released_memory(bound)?;
@@ -386,6 +390,18 @@ impl Run {
         Ok(())
     }
 
+    /// Steps until each line is on as many disks as it has replicas.
+    fn await_balance(&mut self) -> Result<()> {
+        let Some(bound) = self.scenario.expect.balanced_within else { return Ok(()) };
+        let deadline = self.cluster.now() + bound.0;
+        while let Some(misplaced) = self.copies.misplaced(&self.belonging(), self.scenario.replication_factor)
+        {
+            ensure!(self.cluster.now() < deadline, "not within {bound}: {misplaced}");
+            self.pass(10 * LOOK_EVERY)?;
+        }
+        Ok(())
+    }
+
     /// Waits for the quiet period, then checks the storage amplification.
     fn weigh(&mut self) -> Result<()> {
         let quiet = self.scenario.expect.quiet.0;
@@ -414,6 +430,10 @@ impl Run {
             self.look_at = self.cluster.now() + LOOK_EVERY;
             let excesses = self.watch.look(&self.nodes, &self.scenario);
             excesses.iter().for_each(|excess| self.clients.tell(excess));
+            if self.scenario.expect.balanced_within.is_some() {
+                let lost = self.copies.look(&self.stores, &self.nodes, self.scenario.replication_factor);
+                lost.iter().for_each(|lost| self.clients.tell(lost));
+            }
             if self.scenario.expect.alerts {
                 self.alerts.look(&self.nodes).iter().for_each(|wrong| self.clients.tell(wrong));
                 let stall =

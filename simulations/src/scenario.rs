@@ -1,6 +1,6 @@
 //! Scenarios: the cluster, its faults and its invariants.
 //!
-//! A scenario is a file ([`mod@format`]). It is either built in ([`SCENARIOS`]) or given by its path.
+//! A scenario is a file ([`mod@format`]). It is either built in ([`built_in`]) or given by its path.
 
 pub mod format;
 mod read;
@@ -102,6 +102,14 @@ pub const SCENARIOS: [Shipped; 42] = shipped![
     "fifty-slow-sites",
     "forwarding-cost",
 ];
+
+/// The length of [`SCENARIOS`] is part of the released API, so new scenarios go here.
+const ADDED: &[Shipped] = &shipped!["scale-out"];
+
+/// All built-in scenarios.
+pub fn built_in() -> impl Iterator<Item = Shipped> {
+    SCENARIOS.iter().chain(ADDED).copied()
+}
 
 /// A node of a scenario.
 #[derive(Clone, Debug, PartialEq)]
@@ -220,7 +228,7 @@ impl Scenario {
 /// # Errors
 /// Fails if the name is unknown or the file cannot be read.
 pub fn text_of(name: &str) -> Result<String> {
-    if let Some(shipped) = SCENARIOS.iter().find(|shipped| shipped.name == name) {
+    if let Some(shipped) = built_in().find(|shipped| shipped.name == name) {
         return Ok(shipped.text.to_owned());
     }
     if !name.contains(['/', '.']) {

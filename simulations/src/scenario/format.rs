@@ -485,6 +485,9 @@ pub struct Expect {
     pub alerts: bool,
     /// How long it may take from an alarm's line to its notification. With this, the receiver has no outages.
     pub(crate) alerts_within: Option<Period>,
+    /// With private stores: checks every deletion of a pack, and that each line is on exactly as many disks as it has
+    /// replicas this long after the cluster has recovered.
+    pub(crate) balanced_within: Option<Period>,
     /// How long rules may go without an evaluation.
     pub(crate) evaluations_within: Option<Period>,
     /// Whether an alarm may fire again, as it does when a clock jumps over its line and back.
@@ -531,6 +534,7 @@ impl Default for Expect {
             tails: false,
             alerts: false,
             alerts_within: None,
+            balanced_within: None,
             evaluations_within: None,
             alarms_may_refire: false,
             ties: Ties::default(),

@@ -391,7 +391,7 @@ mod tests {
     use std::time::Duration;
 
     use super::super::format::{File, Kind};
-    use super::super::{Options, SCENARIOS, Scenario};
+    use super::super::{Options, built_in, Scenario};
     use crate::schedule::Fault;
 
     fn read(text: &str, options: &Options) -> anyhow::Result<Scenario> {
@@ -400,7 +400,7 @@ mod tests {
 
     #[test]
     fn every_scenario_that_comes_along_can_be_read() {
-        for shipped in SCENARIOS {
+        for shipped in built_in() {
             let scenario = Scenario::load(shipped.name, &Options::default()).unwrap();
             assert!(!scenario.about.is_empty() && !scenario.nodes.is_empty(), "{}", shipped.name);
         }

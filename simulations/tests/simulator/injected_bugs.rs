@@ -17,6 +17,10 @@ macro_rules! injected_bugs {
 }
 
 injected_bugs! {
+    release_without_confirmation: "releases-early" violates DurableCopies
+        in "scale-out --events 0";
+    surplus_copies_are_kept: "never-releases" violates NoSurplusCopies
+        in "scale-out --events 0 --minutes 0.5";
     ack_before_wal_sync: "answers-unsynced" violates Completeness
         in "all-power-lost --minutes 0.5";
     ack_before_replication: "answers-unheld" violates Completeness

@@ -22,6 +22,7 @@ scenarios! {
     one_rack_loses_power: 10..11,
     rolling_upgrade_at_peak: 10..11,
     grows_and_shrinks: 10..11,
+    scale_out: 10..11,
     partition_and_heal: 10..11,
     restart_behind_a_broken_switch: 10..12,
     leaves_as_a_switch_breaks: 10..12,
