@@ -60,6 +60,8 @@ usage: cargo xtask COMMAND
                       push N streams of ten lines and run three queries
   bench --join NODES [--binary FILE]
                       measure how much data moves when a node joins a cluster of NODES nodes
+  bench --scale [--binary FILE] [-- SERVE-OPTIONS]
+                      grow a cluster on the nodes' own disks to 18 nodes, and print its copies and the cost of a push
   bench --rebuild CHUNKS [--binary FILE]
                       time an index rebuild from a chunk store with CHUNKS chunks
   cluster [--release] start three local nodes for experiments; Ctrl-C stops them
@@ -69,10 +71,10 @@ usage: cargo xtask COMMAND
   package [--only amd64|arm64] [--binary FILE]
                       build a deb, an rpm, a tarball and an OCI image in target/package
   soak [--duration 1h] [--rate 1000] [--seed 1] [--faults LIST] [--binary FILE] [--old FILE] [-- SERVE-OPTIONS]
-                      run three nodes under writes, queries, alerts, retention and random faults; check every
+                      run six nodes under writes, queries, alerts, retention and random faults; check every
                       acknowledged line; print memory, file descriptors and disk use over time. LIST is `none` or some of
-                      kill,restart,pause,flip-pack,flip-index,lose-index,backup (the default) and kill-all; with --old
-                      the third node runs that binary, and the backup is not restored
+                      kill,restart,pause,flip-pack,flip-index,lose-index,backup,leave-join (the default) and kill-all;
+                      with --old the last node runs that binary, and the backup is not restored
   tidy                check only the house rules and the import order, without compiling the workspace
   tools               install the test dependencies: Debian packages, client libraries, an S3 server, cargo-deny
   version             copy the version in Cargo.toml to the chart, the manifest, the Compose file and the manual

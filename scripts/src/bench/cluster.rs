@@ -106,7 +106,8 @@ pub(crate) async fn until_active(servers: &[Server]) -> Result<()> {
 /// A cluster whose nodes start one after the other and share a directory for packs.
 pub(super) struct Cluster<'a> {
     folder: &'a Path,
-    packs: &'a Path,
+    /// The shared chunk store, if there is one.
+    packs: Option<&'a Path>,
     replicas: usize,
     token: Option<String>,
     /// The peer port of each node.
@@ -116,7 +117,12 @@ pub(super) struct Cluster<'a> {
 impl<'a> Cluster<'a> {
     /// Creates a cluster without nodes.
     pub(super) fn new(folder: &'a Path, packs: &'a Path, replicas: usize) -> Self {
-        Cluster { folder, packs, replicas, token: None, ports: Vec::new() }
+        Cluster { packs: Some(packs), ..Self::with_own_disks(folder, replicas) }
+    }
+
+    /// Like `new`, but each node stores packs in its data directory.
+    pub(super) fn with_own_disks(folder: &'a Path, replicas: usize) -> Self {
+        Cluster { folder, packs: None, replicas, token: None, ports: Vec::new() }
     }
 
     /// The data directory of a node. Nodes are numbered from 1.
@@ -135,7 +141,8 @@ impl<'a> Cluster<'a> {
         let data_dir = self.data_dir(number);
         let peer_listen = UdpSocket::bind("127.0.0.1:0")?.local_addr()?;
         self.ports.push(peer_listen.port());
-        let mut extra = vec![store(self.packs), format!("--name=node-{number}")];
+        let mut extra = vec![format!("--name=node-{number}")];
+        extra.extend(self.packs.map(store));
         extra.push(format!("--peer-listen={peer_listen}"));
         extra.push(format!("--replication-factor={}", self.replicas));
         match &self.token {

@@ -16,6 +16,7 @@ mod multiply;
 mod needle;
 mod rebuild;
 mod rules;
+mod scale;
 pub(crate) mod server;
 mod store;
 mod streams;
@@ -70,6 +71,8 @@ struct Options {
     rebuild: Option<usize>,
     /// Measure only the data that moves when a node joins this many nodes.
     join: Option<usize>,
+    /// Measure only clusters of several sizes on the nodes' own disks.
+    scale: bool,
     /// Measure only the effect on clients when a node fails and recovers.
     death: bool,
     /// The lines per second that the clients push during that time.
@@ -145,6 +148,7 @@ pub(crate) fn bench(arguments: &[&str]) -> Result<()> {
             _ if options.upgrade => upgrade::measure(&options).await,
             _ if options.agent => agent::measure(&options).await,
             (Some(chunks), _) => rebuild::measure(&options, chunks).await,
+            (None, None) if options.scale => scale::measure(&options).await,
             (None, Some(nodes)) => join::measure(&options, nodes).await,
             (None, None) if options.cluster => cluster::measure(&options).await,
             (None, None) => measure(&options).await,
@@ -168,6 +172,7 @@ fn read(arguments: &[&str]) -> Result<Options> {
         peer_pid: None,
         rebuild: None,
         join: None,
+        scale: false,
         death: false,
         rate: RATE,
         members: 3,
@@ -210,6 +215,7 @@ fn read(arguments: &[&str]) -> Result<Options> {
             "--mb" => options.text_mb = value()?.parse().context("--mb")?,
             "--peer" => options.peer = Some((*value()?).to_owned()),
             "--rebuild" => options.rebuild = Some(value()?.parse().context("--rebuild")?),
+            "--scale" => options.scale = true,
             "--join" => options.join = Some(value()?.parse().context("--join")?),
             "--binary" => options.binary = Some((*value()?).to_owned()),
             "--peer-pid" => options.peer_pid = Some(value()?.parse().context("--peer-pid")?),
