@@ -272,3 +272,15 @@ fn the_advertised_address_comes_from_the_setting_the_socket_or_the_route() {
     check("127.0.0.2:1", "", "127.0.0.1:9", "127.0.0.2");
     check("0.0.0.0:1", "", "127.0.0.1:9", "127.0.0.1");
 }
+
+#[tokio::test]
+async fn a_pack_sync_that_ends_after_a_decommission_began_does_not_make_the_node_active() {
+    let setup = NodeSetup::founder();
+    let cluster = setup.start().await;
+    let state = |view: &View| view.peer(cluster.me()).map(|me| me.profile.state);
+    sees(&cluster, "itself", |view| state(view) == Some(State::Joining)).await;
+    cluster.set_state(State::Leaving).await;
+    cluster.set_active().await;
+    let view = sees(&cluster, "its new state", |view| state(view) != Some(State::Joining)).await;
+    assert_eq!(state(&view), Some(State::Leaving));
+}

@@ -10,11 +10,13 @@ use grapevine_cluster::capacity::forecast::{Part, a_day, days_left};
 use grapevine_cluster::capacity::{Growth, Member};
 use grapevine_server::api::admin::ring::size;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::Exit;
 use super::output::print;
+use super::ring::RingResponse;
 
 /// The alternative retention periods that are forecast, in days.
 const TRIED: [u32; 3] = [90, 30, 7];
@@ -56,6 +58,9 @@ struct Row {
     days_left_if_kept: BTreeMap<u32, Option<u32>>,
     /// The same if only the lines with this label value had a retention period of at most a week.
     days_left_if_kept_a_week: BTreeMap<String, Option<u32>>,
+    /// The stored bytes, the share and the rebalancing of a cluster node with its own chunk store.
+    #[serde(skip_serializing_if = "Value::is_null")]
+    storage: Value,
 }
 
 /// Runs `grapevine capacity`. Exits with code 5 if a node does not respond.
@@ -67,10 +72,16 @@ pub async fn run(args: CapacityArgs) -> Result<Exit> {
     let members: Vec<Member> = client.get("/capacity", &[]).await?;
     let shares = shares(&client, &args).await?;
     let rows = members.iter().filter_map(|member| Some(row(&member.name, member.growth.as_ref()?, &shares)));
-    let rows: Vec<Row> = rows.collect();
+    let mut rows: Vec<Row> = rows.collect();
+    let mut balance = String::new();
+    if members.len() > 1 {
+        let ring: RingResponse = client.get("/ring", &[("format", "json".to_owned())]).await?;
+        rows.iter_mut().for_each(|row| row.storage = ring.storage["nodes"][&row.name].clone());
+        balance = balance_table(&ring);
+    }
     match args.json {
         true => print(serde_json::to_string_pretty(&rows).context("write JSON")? + "\n")?,
-        false => print(table(&rows, &shares, &args.by))?,
+        false => print(table(&rows, &shares, &args.by) + &balance)?,
     }
     for Row { name, days_measured, .. } in rows.iter().filter(|row| !row.has_forecast) {
         eprintln!(
@@ -102,6 +113,7 @@ fn row(name: &str, growth: &Growth, shares: &[(String, f64)]) -> Row {
     Row {
         name: name.to_owned(),
         room: growth.room,
+        storage: Value::Null,
         days_measured,
         has_forecast: days_measured >= needed,
         a_day: a_day(growth) as u64,
@@ -153,6 +165,21 @@ async fn shares(client: &Client, args: &CapacityArgs) -> Result<Vec<(String, f64
     shares.sort_by(|a, b| b.1.total_cmp(&a.1));
     shares.truncate(args.top);
     Ok(shares)
+}
+
+/// Each node's stored bytes beside its share. It is empty with a shared chunk store.
+fn balance_table(ring: &RingResponse) -> String {
+    if ring.storage.is_null() {
+        return String::new();
+    }
+    let mut text = format!("\n{:24} {:>10} {:>10} {:>8}\n", "NODE", "STORED", "SHARE", "OWNS");
+    for member in &ring.report.members {
+        let node = &ring.storage["nodes"][&member.name];
+        let [stored, share] =
+            ["stored_bytes", "share_bytes"].map(|key| node[key].as_u64().map_or("-".to_owned(), size));
+        text += &format!("{:24} {stored:>10} {share:>10} {:>7.1}%\n", member.name, 100.0 * member.owned);
+    }
+    text + &ring.notices()
 }
 
 fn table(rows: &[Row], shares: &[(String, f64)], label: &str) -> String {

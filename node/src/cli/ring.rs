@@ -5,6 +5,8 @@ use clap::{Args, ValueEnum};
 use grapevine_cluster::reporting::report::{MemberReport, Report};
 use grapevine_gossip::membership::State;
 use grapevine_server::api::admin::ring::{size, transfer_text};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::arguments::ClientArgs;
 use super::client::Client;
@@ -32,16 +34,36 @@ enum RingFormat {
     Json,
 }
 
+/// The response of `GET /ring`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct RingResponse {
+    #[serde(flatten)]
+    pub(super) report: Report,
+    /// Null with a shared chunk store or an older release.
+    #[serde(default, skip_serializing_if = "Value::is_null")]
+    pub(super) storage: Value,
+}
+
+impl RingResponse {
+    /// One line for each notice about missing copies, rebalancing or a large stream.
+    pub(super) fn notices(&self) -> String {
+        let notices = self.storage["notices"].as_array().into_iter().flatten();
+        notices.filter_map(Value::as_str).flat_map(|notice| [notice, "\n"]).collect()
+    }
+}
+
 /// Runs `grapevine ring`.
 ///
 /// # Errors
 /// The node is unreachable or is not in a cluster.
 pub async fn run(args: RingArgs) -> Result<Exit> {
     let client = Client::new(&args.client)?;
-    let report: Report = client.get("/ring", &[("format", "json".to_owned())]).await?;
+    let response: RingResponse =
+        client.get("/ring", &[("format", "json".to_owned()), ("streams", "true".to_owned())]).await?;
+    let report = &response.report;
     let text = match args.output {
-        RingFormat::Json => serde_json::to_string_pretty(&report).context("write JSON")? + "\n",
-        RingFormat::Table => table(&report),
+        RingFormat::Json => serde_json::to_string_pretty(&response).context("write JSON")? + "\n",
+        RingFormat::Table => table(report) + &response.notices(),
     };
     print(text)?;
     let agreed = report.disagreements.is_empty() && !report.members.iter().any(is_missing);

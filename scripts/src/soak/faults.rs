@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::nodes::{Nodes, PATIENCE, POLL_INTERVAL, data_dir, files_below};
 use super::options::Options;
-use super::state::{NODES, State};
+use super::state::{NODES, REPLICAS, State};
 
 /// The ranges, in seconds, of the time between two faults and of the time that a node is down or paused.
 const GAP_S: (u64, u64) = (10, 30);
@@ -35,11 +35,13 @@ pub(super) enum Fault {
     LoseIndex,
     /// A backup, which must succeed. It flushes all nodes.
     Backup,
+    /// A node leaves, and joins with an empty disk some seconds later. The next fault may hit the rebalancing.
+    LeaveJoin,
     /// SIGKILL for all nodes at once.
     KillAll,
 }
 
-const NAMES: [(&str, Fault); 8] = [
+const NAMES: [(&str, Fault); 9] = [
     ("kill", Fault::Kill),
     ("restart", Fault::Restart),
     ("pause", Fault::Pause),
@@ -47,6 +49,7 @@ const NAMES: [(&str, Fault); 8] = [
     ("flip-index", Fault::FlipIndex),
     ("lose-index", Fault::LoseIndex),
     ("backup", Fault::Backup),
+    ("leave-join", Fault::LeaveJoin),
     ("kill-all", Fault::KillAll),
 ];
 
@@ -114,6 +117,11 @@ async fn inject_one(nodes: &mut Nodes<'_>, state: &State, fault: Fault, random: 
             sleep(outage).await;
             nodes.restart(node).await?;
         }
+        Fault::LeaveJoin => {
+            nodes.leave(node).await?;
+            sleep(outage).await;
+            nodes.restart(node).await?;
+        }
         Fault::Pause => {
             nodes.signal(node, Signal::STOP)?;
             sleep(outage).await;
@@ -169,17 +177,18 @@ fn flip(path: &Path, state: &State, random: &mut Random) -> Result<Option<(u64, 
     Ok(Some((offset, byte[0])))
 }
 
-/// Damages a pack that all nodes have, and waits until the node has repaired or deleted it.
+/// Damages a pack that all its replicas have, and waits until the node has repaired or deleted it.
 async fn flip_pack(nodes: &mut Nodes<'_>, state: &State, node: usize, random: &mut Random) -> Result<bool> {
     let own = data_dir(nodes.folder, node);
-    let is_everywhere = |path: &PathBuf| {
+    let is_replicated = |path: &PathBuf| {
         let relative = path.strip_prefix(&own).expect("it was found below this directory");
         !relative.starts_with("spool")
-            && (0..NODES).all(|other| data_dir(nodes.folder, other).join(relative).is_file())
+            && (0..NODES).filter(|other| data_dir(nodes.folder, *other).join(relative).is_file()).count()
+                >= REPLICAS
     };
     let packs =
         files_below(&own).into_iter().filter(|path| path.extension().is_some_and(|ending| ending == "gz"));
-    let Some(path) = pick(packs.filter(is_everywhere).collect(), random) else { return Ok(false) };
+    let Some(path) = pick(packs.filter(is_replicated).collect(), random) else { return Ok(false) };
     let Some((offset, original)) = flip(&path, state, random)? else { return Ok(false) };
     let is_damaged = || {
         let mut byte = [0];

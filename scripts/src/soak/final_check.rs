@@ -60,7 +60,7 @@ pub(super) async fn check(
     for node in 0..NODES {
         nodes.fsck(node).await.unwrap_or_else(|error| state.violation(format!("{error:#}")));
     }
-    // An older release cannot confirm that the first node has all of its packs, so a restore would report a possible gap.
+    // An older release cannot confirm that the other nodes have all of its packs, so a restore would report a possible gap.
     if has_backups && options.old.is_none() {
         state.log("restoring the backup");
         let restored = nodes.folder.join("restored");

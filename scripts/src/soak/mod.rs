@@ -1,4 +1,4 @@
-//! `cargo xtask soak`: three real nodes under steady writes, queries, alerts, retention and random faults.
+//! `cargo xtask soak`: six real nodes under steady writes, queries, alerts, retention and random faults.
 //!
 //! Every response is checked against what was acknowledged, and at the end every line is read once more. Each node has its
 //! own chunk store, so that it can repair a damaged pack from the others. The first node is not restarted (except by

@@ -1,4 +1,4 @@
-//! Starts, stops and watches the three processes of a soak test.
+//! Starts, stops and watches the processes of a soak test.
 
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
@@ -118,6 +118,15 @@ impl<'a> Nodes<'a> {
         self.publish(node)
     }
 
+    /// Decommissions a node and deletes its data, so that it joins as an empty node at its next start.
+    pub(super) async fn leave(&mut self, node: usize) -> Result<()> {
+        self.state.processes.borrow_mut()[node] = None;
+        self.run(Command::new(self.binary(node)).args(["leave", "--addr", self.target(node).url()])).await?;
+        let status = exit_of(|| self.servers[node].exit_status()).await?;
+        ensure!(status.success(), "node {} left with {status}", node + 1);
+        Ok(std::fs::remove_dir_all(data_dir(self.folder, node))?)
+    }
+
     /// Fails if a node has exited by itself.
     pub(super) fn ensure_running(&mut self) -> Result<()> {
         for (number, server) in (1..).zip(&mut self.servers) {
@@ -144,11 +153,22 @@ impl<'a> Nodes<'a> {
         self.folder.join("backup")
     }
 
-    /// Backs up the first node, which holds every stream.
+    /// Backs up every node. A node that has joined again may have fewer lines than before.
     pub(super) async fn back_up(&self) -> Result<()> {
-        let mut backup = Command::new(self.binary(0));
-        backup.args(["backup", "--keep", "10m", "--addr", self.target(0).url(), "--data-dir"]);
-        self.run(backup.arg(data_dir(self.folder, 0)).arg(self.backup_dir())).await
+        for node in 0..NODES {
+            let mut backup = Command::new(self.binary(node));
+            backup.args([
+                "backup",
+                "--keep",
+                "10m",
+                "--allow-smaller",
+                "--addr",
+                self.target(node).url(),
+                "--data-dir",
+            ]);
+            self.run(backup.arg(data_dir(self.folder, node)).arg(self.backup_dir())).await?;
+        }
+        Ok(())
     }
 
     /// Runs `grapevine fsck --deep` on a stopped node.

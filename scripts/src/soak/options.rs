@@ -26,7 +26,7 @@ pub(super) struct Options {
     pub(super) binary: String,
     /// Whether `binary` is the workspace's own, which has to be built first.
     pub(super) builds_binary: bool,
-    /// The binary of the third node, if it runs another release.
+    /// The binary of the last node, if it runs another release.
     pub(super) old: Option<String>,
     /// More options for `grapevine serve`.
     pub(super) extra: Vec<String>,

@@ -10,7 +10,9 @@ use super::ledger::{Progress, SECOND, Schedule, WRITERS};
 use crate::bench::server::Target;
 use crate::bench::wall_now_ns;
 
-pub(super) const NODES: usize = 3;
+pub(super) const NODES: usize = 6;
+/// The default replication factor.
+pub(super) const REPLICAS: usize = 3;
 /// Further violations are only counted.
 const PRINTED_MAX: u64 = 20;
 const PRINTED_CHARS_MAX: usize = 1500;

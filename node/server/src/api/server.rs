@@ -120,7 +120,7 @@ pub(super) fn routes() -> Router<ApiState> {
         .route("/loki/api/v1/format_query", get(query::format).post(query::format))
         .route("/loki/api/v1/status/buildinfo", get(ops::build_info))
         .route("/ready", get(ops::ready_with_disk))
-        .route("/ring", get(ring::ring))
+        .route("/ring", get(ring::with_storage))
         .route("/metrics", get(ops::metrics))
         .route("/config", get(ops::config))
         .route("/flush", post(ops::flush))
@@ -200,7 +200,7 @@ fn ring_routes() -> Router<ApiState> {
         "/pattern/ring",
         "/memberlist",
     ];
-    PATHS.into_iter().fold(Router::new(), |routes, path| routes.route(path, get(ring::ring)))
+    PATHS.into_iter().fold(Router::new(), |routes, path| routes.route(path, get(ring::with_storage)))
 }
 
 fn rule_routes(root: &str) -> Router<ApiState> {

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
+use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::chunk_store::ChunkStore;
 use xxhash_rust::xxh3::xxh3_64;
@@ -22,8 +23,8 @@ use super::manifest::{
 };
 use super::prune::{await_deletions, prune, read_keys};
 use super::source::{
-    ClusterInfo, Inventory, RunningNode, has_indexed_days, has_unflushed_lines, is_data_dir, spooled_packs,
-    wal_losses,
+    ClusterInfo, Inventory, RunningNode, has_indexed_days, has_unflushed_lines, is_data_dir, is_moved,
+    recorded_ranges, spooled_packs, wal_losses,
 };
 use super::state::{self, FILE_NAMES};
 use super::status::{RESTORE_MARKER, SECOND, Status};
@@ -153,6 +154,9 @@ pub async fn back_up(
         secured: BTreeMap::new(),
         faults: BTreeMap::new(),
         failures: ReadFailures::default(),
+        ranges: None,
+        moved: BTreeSet::new(),
+        is_syncing: false,
     };
     let host = key_part(&options.host);
     run.import_lists(&name, &host).await?;
@@ -169,10 +173,12 @@ pub async fn back_up(
     };
     let state = run.copy_state(&mut snapshot).await?;
     let packs = Box::pin(run.copy_packs(node)).await?;
+    snapshot.ranges = run.ranges.as_ref().map(TokenRangeSet::arcs);
+    snapshot.moved_lines = Box::pin(run.moved_lines(&snapshot.node)).await?;
     let manifest = Box::pin(run.commit(Manifest { snapshot, packs, ..Manifest::default() }, &state)).await?;
     run.write_legacy_files(&manifest, state).await?;
 
-    let Run { writer, catalog, mut report, .. } = run;
+    let Run { writer, catalog, mut report, is_syncing, .. } = run;
     let Manifest { snapshot, packs, .. } = manifest;
     let mut history = snapshots(catalog.of(&snapshot.node));
     history.push(&snapshot);
@@ -195,8 +201,9 @@ pub async fn back_up(
             "this node stores only part of the cluster's streams; back up every node to the same location";
         report.warnings.push(warning.to_owned());
     }
-    let may_lag =
-        |cluster: &ClusterInfo| !cluster.is_store_shared && !cluster.is_in_sync && !cluster.others.is_empty();
+    let may_lag = |cluster: &ClusterInfo| {
+        !cluster.is_store_shared && (is_syncing || !cluster.is_in_sync) && !cluster.others.is_empty()
+    };
     // This is not in the manifest, since the snapshots of other nodes can complete this one.
     if snapshot.cluster.as_ref().is_some_and(may_lag) && report.is_complete() {
         let problem = "this node may not have the latest packs of the other nodes";
@@ -297,6 +304,12 @@ struct Run<'a> {
     /// Why the others could not be copied.
     faults: BTreeMap<String, Fault>,
     failures: ReadFailures,
+    /// The token ranges that were synced in every pass.
+    ranges: Option<TokenRangeSet>,
+    /// The last [`Inventory::moved`].
+    moved: BTreeSet<String>,
+    /// Whether the node was fetching the packs of new ranges in any pass.
+    is_syncing: bool,
 }
 
 impl Run<'_> {
@@ -373,11 +386,12 @@ impl Run<'_> {
                 Some(node) => Some(node.inventory().await),
                 None => None,
             };
-            let (Inventory { packs: indexed, lost, replaced }, inventory_error) = match inventory {
-                Some(Ok(inventory)) => (inventory, None),
-                Some(Err(error)) => (Inventory::default(), Some(error)),
-                None => (Inventory::default(), None),
-            };
+            let (Inventory { packs: indexed, lost, replaced, moved, ranges, is_syncing }, inventory_error) =
+                match inventory {
+                    Some(Ok(inventory)) => (inventory, None),
+                    Some(Err(error)) => (Inventory::default(), Some(error)),
+                    None => (Inventory::default(), None),
+                };
             let spooled = spooled_packs(self.env).await?;
             let listed = self
                 .store
@@ -386,8 +400,21 @@ impl Run<'_> {
                 .into_iter()
                 .filter(|object| PackName::parse(&object.key).is_some());
             let listed: BTreeMap<String, u64> = listed.map(|object| (object.key, object.bytes)).collect();
-            let all: BTreeSet<&String> =
-                listed.keys().chain(spooled.keys()).chain(&indexed).chain(&lost).collect();
+            let ranges = match ranges {
+                Some(arcs) => Some(TokenRangeSet::of_arcs(&arcs)),
+                None => recorded_ranges(self.env).await,
+            };
+            self.ranges = self.ranges.take().into_iter().chain(ranges).reduce(|before, now| before.and(&now));
+            self.is_syncing |= is_syncing;
+            // The file of a split or released pack only waits for its deletion.
+            let all: BTreeSet<&String> = listed
+                .keys()
+                .chain(spooled.keys())
+                .filter(|key| !is_moved(&moved, key))
+                .chain(&indexed)
+                .chain(&lost)
+                .collect();
+            self.moved = moved;
             // A compacted pack is only needed if its successor cannot be copied.
             let (compacted, current): (Vec<_>, Vec<_>) =
                 all.into_iter().partition(|key| replaced.contains_key(*key));
@@ -444,6 +471,18 @@ impl Run<'_> {
             }
             return Ok(packs);
         }
+    }
+
+    /// See [`Snapshot::moved_lines`].
+    async fn moved_lines(&self, node: &str) -> Result<u64> {
+        let Some(previous) = self.catalog.of(node).last().filter(|_| !self.moved.is_empty()) else {
+            return Ok(0);
+        };
+        let packs = previous.manifest(self.place).await?.packs.into_iter();
+        Ok(packs
+            .filter(|(key, _)| is_moved(&self.moved, key))
+            .map(|(_, pack)| pack.lines)
+            .fold(0, u64::saturating_add))
     }
 
     /// Makes sure that the backup has a good copy of a pack.

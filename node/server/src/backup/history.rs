@@ -15,15 +15,15 @@ const TRUSTED_SECONDS: i64 = 60;
 /// The positions of the earlier snapshots that the last one is much smaller than, newest first.
 ///
 /// The number of lines must have fallen by more than half in a single step and not have recovered since, so a gradual
-/// decline does not count, and further runs after a loss do not hide it.
+/// decline does not count, and further runs after a loss do not hide it. Lines that rebalancing moved are not lost.
 pub(super) fn before_loss(snapshots: &[&Snapshot]) -> Vec<usize> {
     let Some(last) = snapshots.last() else { return Vec::new() };
-    let is_much_smaller = |later: &Snapshot, earlier: &Snapshot| {
-        later.number > earlier.number && later.lines.saturating_mul(2) < earlier.lines
+    let is_much_smaller = |later: &Snapshot, step: &[&Snapshot]| {
+        later.number > step[0].number
+            && later.lines.saturating_mul(2) < step[0].lines.saturating_sub(step[1].moved_lines)
     };
     let steps = snapshots.windows(2).enumerate().rev().take_while(|(_, pair)| !pair[1].may_be_smaller);
-    let losses =
-        steps.filter(|(_, pair)| is_much_smaller(pair[1], pair[0]) && is_much_smaller(last, pair[0]));
+    let losses = steps.filter(|(_, pair)| is_much_smaller(pair[1], pair) && is_much_smaller(last, pair));
     losses.map(|(position, _)| position).collect()
 }
 
@@ -127,6 +127,13 @@ mod tests {
         for lines in [[1000, 700, 400, 250], [1000, 0, 0, 1000], [0, 0, 0, 0]] {
             assert_eq!(before_loss(&Vec::from_iter(&series((0..).zip(lines)))), [0; 0], "{lines:?}");
         }
+    }
+
+    #[test]
+    fn lines_that_moved_to_other_nodes_are_not_a_loss() {
+        let mut all = series([(0, 1000), (1, 300), (2, 10)]);
+        all[1].moved_lines = 700;
+        assert_eq!(before_loss(&Vec::from_iter(&all)), [1]);
     }
 
     #[test]

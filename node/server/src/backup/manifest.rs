@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_storage::index::TokenRanges;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -40,6 +41,12 @@ pub(super) struct Snapshot {
     pub(super) host: String,
     pub(super) data_dir: String,
     pub(super) cluster: Option<ClusterInfo>,
+    /// The token ranges whose packs the node had throughout the run, if it is in a cluster and they are known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) ranges: Option<TokenRanges>,
+    /// The lines in those packs of the previous snapshot that the node has split or released since.
+    #[serde(default)]
+    pub(super) moved_lines: u64,
     pub(super) lines: u64,
     /// Whether it was converted from a backup without snapshots.
     pub(super) is_imported: bool,

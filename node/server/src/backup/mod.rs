@@ -27,6 +27,7 @@ mod state;
 pub mod status;
 #[cfg(test)]
 mod tests;
+mod trim;
 pub mod verify;
 
 pub use self::catalog::{ListedSnapshot, list};

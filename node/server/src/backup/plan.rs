@@ -6,12 +6,14 @@ use anyhow::{Result, bail, ensure};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::node_state;
+use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::Day;
 
 use super::catalog::{Catalog, Entry, snapshots};
 use super::history::before_loss;
 use super::manifest::{PACKS, Snapshot, pack_key};
+use super::source::recorded_ranges;
 
 /// A node's snapshot does not count toward the coverage of a cluster if it is this much older than the newest one.
 const COVERAGE_SECONDS: i64 = 2 * 86_400;
@@ -63,6 +65,8 @@ pub struct RestorePlan {
     pub(super) earlier_days: BTreeSet<(String, Day)>,
     /// The name and the latest time of the snapshots that the restored node continues.
     pub(super) continues: Option<(String, i64)>,
+    /// The token ranges of the restored node, if it stores only part of its cluster's streams.
+    pub(super) share: Option<TokenRangeSet>,
 }
 
 /// Reads a backup and chooses the snapshots.
@@ -127,9 +131,11 @@ pub async fn plan_restore(env: &Env, place: &ChunkStore, options: &RestoreOption
     }
     // A node that is still in its cluster only needs its own part.
     let dir = env.data_dir.clone();
-    if !env.exec.run(Lane::Disk, move || node_state::key(&dir).is_ok_and(|key| key.is_some())).await {
-        plan.missing.extend(uncovered(&plan.chosen));
-    }
+    let is_member =
+        env.exec.run(Lane::Disk, move || node_state::key(&dir).is_ok_and(|key| key.is_some())).await;
+    plan.share = recorded_ranges(env).await.filter(|share| is_member && !share.is_all());
+    let wanted = plan.share.clone().unwrap_or_else(TokenRangeSet::all);
+    plan.missing.extend(coverage_gap(&plan.chosen, &wanted, is_member));
     Ok(plan)
 }
 
@@ -192,6 +198,40 @@ impl RestorePlan {
     }
 }
 
+/// Says what is missing if the snapshots of nodes with their own packs do not cover the `wanted` token ranges.
+fn coverage_gap(chosen: &[Snapshot], wanted: &TokenRangeSet, is_member: bool) -> Option<String> {
+    let members = || chosen.iter().filter_map(|snapshot| Some((snapshot, snapshot.cluster.as_ref()?)));
+    let (newest, _) = members()
+        .max_by_key(|(snapshot, _)| snapshot.time)
+        .filter(|(_, cluster)| !cluster.is_store_shared)?;
+    let recent =
+        || members().filter(|(snapshot, _)| newest.time.saturating_sub(snapshot.time) <= COVERAGE_SECONDS);
+    let gap = |must_be_in_sync: bool| {
+        let counted = recent().filter(|(_, cluster)| cluster.is_in_sync || !must_be_in_sync);
+        let ranges = counted.filter_map(|(snapshot, _)| snapshot.ranges.as_deref());
+        ranges.fold(wanted.clone(), |gap, arcs| gap.without(&TokenRangeSet::of_arcs(arcs)))
+    };
+    if gap(true).is_empty() {
+        return None;
+    }
+    // Releases up to 0.2.0 and stopped nodes of small clusters record no ranges. They release no packs either, so the
+    // names of the nodes decide.
+    let is_undivided = recent().all(|(snapshot, _)| snapshot.ranges.is_none())
+        || recent().any(|(snapshot, cluster)| {
+            snapshot.ranges.is_none() && (cluster.is_in_sync || !cluster.needs_other_nodes())
+        });
+    let gap = gap(false);
+    if is_undivided || gap.is_empty() {
+        let is_one_node = chosen.iter().all(|snapshot| snapshot.node == newest.node);
+        return uncovered(chosen).filter(|_| !(is_member && is_one_node));
+    }
+    let cause = uncovered(chosen).unwrap_or_else(|| {
+        "the cluster was rebalancing; restore earlier snapshots too, with --at".to_owned()
+    });
+    let percent = (100.0 * gap.fraction() / wanted.fraction()).max(0.1);
+    Some(format!("the snapshots do not cover {percent:.1}% of this node's token ranges: {cause}"))
+}
+
 /// Says which nodes are missing if the snapshots do not cover every stream of a cluster whose nodes have their own packs.
 fn uncovered(chosen: &[Snapshot]) -> Option<String> {
     let members = || chosen.iter().filter_map(|snapshot| Some((snapshot.time, snapshot.cluster.as_ref()?)));
@@ -213,7 +253,7 @@ fn uncovered(chosen: &[Snapshot]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Snapshot, uncovered};
+    use super::{Snapshot, TokenRangeSet, coverage_gap, uncovered};
     use crate::backup::ClusterInfo;
 
     /// The snapshots of the first `count` of `nodes` nodes, with three replicas.
@@ -225,6 +265,18 @@ mod tests {
             Snapshot { cluster: Some(cluster), ..Snapshot::default() }
         };
         (0..count).map(snapshot).collect()
+    }
+
+    #[test]
+    fn snapshots_of_all_nodes_do_not_cover_a_range_that_moved_between_their_runs() {
+        let (mut chosen, all, half) = (cluster(5, 5, true, false), TokenRangeSet::all(), u64::MAX / 2);
+        chosen.iter_mut().for_each(|snapshot| snapshot.ranges = Some(vec![(0, half)]));
+        for is_member in [false, true] {
+            assert!(coverage_gap(&chosen, &all, is_member).unwrap().contains("50.0%"));
+        }
+        assert_eq!(coverage_gap(&chosen, &TokenRangeSet::of_arcs(&[(5, half)]), true), None);
+        chosen[1].ranges = Some(vec![(half, u64::MAX)]);
+        assert_eq!(coverage_gap(&chosen[..2], &all, false), None);
     }
 
     #[test]

@@ -11,6 +11,7 @@ use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::Workers;
+use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_ingest::deletes::Deletes;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::spool::Spool;
@@ -25,6 +26,7 @@ use super::manifest::pack_object;
 use super::merge::{MergeReport, merge_state};
 use super::plan::RestorePlan;
 use super::status::{RESTORE_MARKER, Status};
+use super::trim::trim;
 use crate::compactor::Compactor;
 use crate::compactor::ownership::Everything;
 use crate::compactor::storage::Storage;
@@ -96,7 +98,14 @@ pub async fn restore(
         warnings: [plan.warnings.clone(), warnings].concat(),
         ..RestoreReport::default()
     };
-    let lost = Box::pin(restore_packs(env, store, place, &plan, &mut report)).await?;
+    let share = plan.share.as_ref().filter(|_| config.server.chunk_store.is_empty());
+    report.warnings.extend(share.map(|share| {
+        let percent = 100.0 * share.fraction();
+        format!(
+            "only this node's {percent:.0}% of the ring is restored; to get all streams, restore every node"
+        )
+    }));
+    let lost = Box::pin(restore_packs(env, store, place, &plan, share, &mut report)).await?;
     let retention = Arc::new(Retention::new(&config.tenant_limits())?);
     warn_about_days(env, &retention, &plan, &days, &mut report);
     let days = days.into_values().flatten().collect();
@@ -119,6 +128,7 @@ async fn restore_packs(
     store: &ChunkStore,
     place: &ChunkStore,
     plan: &RestorePlan,
+    share: Option<&TokenRangeSet>,
     report: &mut RestoreReport,
 ) -> Result<Vec<String>> {
     let name = format!("restore-{:x}", xxh3_64(plan.snapshots.concat().as_bytes()));
@@ -134,7 +144,12 @@ async fn restore_packs(
         let copied = writer.copy_pack(Origin::Object(place, &pack_object(key)), key, key, *lines).await?;
         failures.record(copied.as_ref().err())?;
         match copied {
-            Ok(pack) => {
+            Ok(mut pack) => {
+                if let Some(share) = share.filter(|_| !is_present) {
+                    let trimmed = Box::pin(trim(env, store, key, share)).await;
+                    pack.lines =
+                        trimmed.with_context(|| format!("trim the pack `{key}`"))?.unwrap_or(pack.lines);
+                }
                 report.lines = report.lines.saturating_add(pack.lines);
                 *if is_present { &mut report.replaced } else { &mut report.copied } += 1;
             }

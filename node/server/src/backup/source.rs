@@ -14,13 +14,14 @@ use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::state_file;
 use grapevine_cluster::Cluster;
+use grapevine_cluster::node_state::stored_ranges;
 use grapevine_cluster::rpc::methods;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
 use grapevine_ingest::ingester::damage::recorded_wal_losses;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
-use grapevine_storage::index::{Day, Index, IndexError};
+use grapevine_storage::index::{Day, Index, IndexError, PackId, TokenRanges};
 use grapevine_storage::wal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -55,6 +56,20 @@ pub struct Inventory {
     pub lost: BTreeSet<String>,
     /// The packs that wait to be deleted after a compaction, each with the pack that replaced it.
     pub replaced: BTreeMap<String, String>,
+    /// The IDs of the packs that the node has split or released.
+    #[serde(default)]
+    pub(crate) moved: BTreeSet<String>,
+    /// The token ranges for which `packs` is complete, on a cluster node with its own chunk store.
+    #[serde(default)]
+    pub(crate) ranges: Option<TokenRanges>,
+    /// Whether the node is still fetching the packs of other ranges.
+    #[serde(default)]
+    pub(crate) is_syncing: bool,
+}
+
+/// Whether a pack is in [`Inventory::moved`].
+pub(super) fn is_moved(moved: &BTreeSet<String>, key: &str) -> bool {
+    PackName::parse(key).is_some_and(|name| moved.contains(&PackId(name.content_hash).to_string()))
 }
 
 impl Inventory {
@@ -63,6 +78,7 @@ impl Inventory {
         let mut inventory = Inventory { replaced: successors(index)?, ..Inventory::default() };
         for day in index.days()? {
             let Some(day) = index.day(day)? else { continue };
+            inventory.moved.extend(day.moved_packs()?.keys().map(PackId::to_string));
             inventory.lost.extend(day.lost()?.into_iter().map(|(_, key)| key));
             inventory.packs.extend(day.read(|snapshot| {
                 let mut keys = Vec::new();
@@ -236,6 +252,13 @@ impl DirectoryId {
         let start_id = Settings::recorded(dir).and_then(|settings| settings.start_id);
         Ok(DirectoryId { start_id, inode: std::fs::metadata(dir)?.ino() })
     }
+}
+
+/// The token ranges that the node has recorded in its data directory, if any.
+pub(super) async fn recorded_ranges(env: &Env) -> Option<TokenRangeSet> {
+    let dir = env.data_dir.clone();
+    let ranges = env.exec.run(Lane::Disk, move || stored_ranges::read(&dir)).await;
+    (!ranges.is_empty()).then_some(ranges)
 }
 
 fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {

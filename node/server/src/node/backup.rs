@@ -59,7 +59,7 @@ impl RunningNode for Node {
             };
             let is_store_shared = !self.config.server.chunk_store.is_empty();
             // A node that has just started is still fetching the packs that it missed.
-            let is_active = || replication.placement().is_active(cluster.me());
+            let is_active = || replication.placement().is_active(cluster.me()) && !cluster.is_resuming();
             let deadline = Instant::now() + ACTIVE_WAIT;
             while !is_store_shared && !is_active() && Instant::now() < deadline {
                 sleep(Duration::from_millis(100)).await;
@@ -75,9 +75,22 @@ impl RunningNode for Node {
     }
 
     fn inventory(&self) -> BoxFuture<'_, Result<Inventory>> {
-        let share =
-            self.replication.as_ref().map_or_else(TokenRangeSet::all, |own| own.placement().kept().clone());
-        let index = self.index.clone();
-        Box::pin(self.env.exec.run(Lane::Disk, move || Ok(Inventory::of(&index, &share)?)))
+        Box::pin(async {
+            let share = self
+                .replication
+                .as_ref()
+                .map_or_else(TokenRangeSet::all, |own| own.placement().kept().clone());
+            let on_own_disk = self.replication.as_ref().filter(|_| self.config.server.chunk_store.is_empty());
+            let before = on_own_disk.map(|own| own.synced_ranges().and(&share));
+            let (index, kept) = (self.index.clone(), share.clone());
+            let mut inventory = self.env.exec.run(Lane::Disk, move || Inventory::of(&index, &kept)).await?;
+            // Packs may have been released while the index was read.
+            if let Some(synced) =
+                on_own_disk.zip(before).map(|(own, before)| own.synced_ranges().and(&before))
+            {
+                (inventory.ranges, inventory.is_syncing) = (Some(synced.arcs()), !synced.covers(&share));
+            }
+            Ok(inventory)
+        })
     }
 }

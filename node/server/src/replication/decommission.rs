@@ -8,6 +8,7 @@
 //! The node exits only after the other nodes have seen it leave. Otherwise they would treat it as failed, and
 //! queries would warn that it is unreachable.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use grapevine_base::workers::worker::Worker;
 use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_cluster::rpc::methods::{FAREWELL, LEARNT};
 use grapevine_gossip::membership::{Peer, State};
+use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_ingest::ingester::Ingester;
 use tokio::sync::{Notify, watch};
@@ -28,6 +30,7 @@ use super::metadata::MetadataSync;
 use super::pack_sync::pending::Pending;
 use super::placement::Placement;
 use super::replicas::ReplicaState;
+use super::storage_report::of_peers;
 
 /// How often the progress of the handoff is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -103,7 +106,7 @@ impl Decommission {
         if !self.owners.placement().live_peers().any(is_active) {
             bail!("there is no other active node to take over the data");
         }
-        let give_up = Instant::now() + most;
+        let mut give_up = Instant::now() + most;
         told("flushing heads");
         let packed = timeout_at(give_up, self.ingester.flush_all()).await;
         if let Err(error) = packed.context("the flush timed out").flatten() {
@@ -113,12 +116,17 @@ impl Decommission {
         self.owners.cluster.set_state(State::Leaving).await;
         let mut looks = interval(POLL_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut most_left = 0;
+        let (mut most_left, mut least_left, mut moved) = (0, u64::MAX, BTreeMap::new());
         loop {
             looks.tick().await;
             let left = self.remainder().await;
             most_left = left.steps().max(most_left);
             self.worker.progress(most_left - left.steps(), most_left);
+            if left.steps() < least_left
+                || Instant::now() >= give_up && self.are_packs_moving(&mut moved).await
+            {
+                (least_left, give_up) = (least_left.min(left.steps()), Instant::now() + most);
+            }
             if left.is_nothing() {
                 break;
             }
@@ -141,6 +149,18 @@ impl Decommission {
         Ok(())
     }
 
+    /// Whether a node that lacks packs has fetched some, or a node has split some, since `moved` was last updated.
+    async fn are_packs_moving(&self, moved: &mut BTreeMap<String, (u64, u64)>) -> bool {
+        let mut is_moving = false;
+        for (name, report) in of_peers(&self.owners.cluster, false).await {
+            let (status, fetched) = (report.rebalance, report.fetched_bytes);
+            let before = moved.insert(name, (fetched, status.bytes_done)).unwrap_or_default();
+            is_moving |= !status.is_synced && fetched != before.0;
+            is_moving |= status.bytes_to_split > 0 && status.bytes_done != before.1;
+        }
+        is_moving
+    }
+
     /// Whether all live nodes have acknowledged that this node left; gossip informs the rest. False while no
     /// other node is visible.
     async fn is_known_to_have_left(&self) -> bool {
@@ -158,14 +178,22 @@ impl Decommission {
         let placement = self.owners.placement();
         let is_leaving = placement.ring().member(placement.me()).is_none();
         let atoms = self.ingester.heads().all().iter().map(|(_, head)| head.pushes().len()).sum();
-        let is_active = |peer: &&Peer| peer.profile.state == State::Active;
-        let asked = placement.live_peers().filter(is_active).map(|peer| self.is_behind(peer, &placement));
+        let has_own_store = self.owners.cluster.has_own_store();
+        // A joining node may need packs that are only on this disk.
+        let is_awaited = |peer: &&Peer| {
+            peer.profile.state == State::Active
+                || has_own_store && placement.ring().member(&peer.id).is_some()
+        };
+        let asked = placement.live_peers().filter(is_awaited).map(|peer| self.is_behind(peer, &placement));
         let mut behind: Vec<String> =
             futures_util::future::join_all(asked).await.into_iter().flatten().collect();
         if !is_leaving {
             behind.push("gossip".to_owned());
         }
-        if placement.is_cut_off() {
+        if has_own_store {
+            behind.extend(down_replica_sets(&placement).into_iter().map(|name| format!("{name} (down)")));
+        }
+        if placement.is_cut_off() || placement.ring().is_empty() {
             behind.push("another node".to_owned());
         }
         Remainder { atoms, packs: self.announcing.len(), behind }
@@ -185,6 +213,13 @@ impl Decommission {
     }
 }
 
+/// The replicas of the token ranges that have no live replica.
+fn down_replica_sets(placement: &Placement) -> BTreeSet<&NodeId> {
+    let sets = placement.ring().owned_ranges(placement.replication_factor()).map(|(_, owners)| owners);
+    let down = sets.filter(|owners| !owners.iter().any(|owner| placement.is_live(&owner.id)));
+    down.flat_map(|owners| owners.iter()).map(|owner| &owner.id).collect()
+}
+
 /// Reports for which ring this node has completed pack sync, and whether it has synced with the caller.
 pub(crate) struct SyncStatusHandler(pub(crate) Arc<ReplicaState>);
 
@@ -195,7 +230,10 @@ impl Handler for SyncStatusHandler {
             let asker = placement.peer_at(request.peer);
             let learnt = {
                 let learnt = lock(&self.0.placements.learnt);
-                (learnt.ring_hash(), asker.is_some_and(|asker| learnt.from(asker)))
+                // The last sync may be of an equal ring from before the caller joined.
+                let is_current =
+                    learnt.ring == Some(placement.ring().hash()) && learnt.covers(placement.kept());
+                (learnt.ring_hash(), is_current && asker.is_some_and(|asker| learnt.from(asker)))
             };
             Ok(reply.send(encode(&learnt)?).await?)
         })
@@ -218,7 +256,27 @@ impl Handler for LeaveAckHandler {
 
 #[cfg(test)]
 mod tests {
-    use super::Remainder;
+    use grapevine_gossip::membership::{Profile, View};
+    use grapevine_gossip::ring::Token;
+
+    use super::{Arc, Peer, Placement, Remainder, State, down_replica_sets};
+
+    #[test]
+    fn a_range_whose_remaining_replicas_are_all_down_blocks_the_handoff() {
+        let peer = |(name, token, state): (&str, u64, State)| Peer {
+            id: name.parse().unwrap(),
+            incarnation: 1,
+            address: ([127, 0, 0, 1], 1).into(),
+            profile: Profile { state, tokens: vec![Token(token)], ..Profile::default() },
+            live: name != "b",
+        };
+        let view = Arc::new(View::new(
+            [("a", 10, State::Leaving), ("b", 20, State::Active), ("c", 30, State::Active)].map(peer),
+        ));
+        let down =
+            |replicas| down_replica_sets(&Placement::new("a".parse().unwrap(), replicas, view.clone())).len();
+        assert_eq!([down(1), down(2)], [1, 0]);
+    }
 
     #[test]
     fn the_remaining_handoff_work_is_described() {

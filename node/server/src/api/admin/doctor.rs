@@ -9,14 +9,22 @@ use grapevine_base::runtime::env::Env;
 use grapevine_cluster::Cluster;
 use grapevine_cluster::doctor::Doctor;
 
+use super::balance::RingReport;
 use crate::api::codec::respond;
 use crate::node::Node;
 
 /// Returns what [`examine`] finds, and the problems that the nodes themselves have detected.
 pub(crate) async fn diagnose(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response {
     let (doctor, checkup, cluster) = (node.doctor(), node.checkup(), node.cluster.as_deref());
-    let (of_hosts, of_nodes) = tokio::join!(doctor.examine(cluster), checkup.findings(cluster));
-    respond::json(&node.env.exec, &headers, &[of_hosts, of_nodes].concat()).await
+    let large_streams = async {
+        let cluster = cluster
+            .filter(|cluster| cluster.has_own_store() && cluster.size() > cluster.replication_factor())?;
+        Some(Box::pin(RingReport::collect(&node, cluster, true)).await.storage?.large_streams)
+    };
+    let (of_hosts, of_nodes, of_streams) =
+        tokio::join!(doctor.examine(cluster), checkup.findings(cluster), large_streams);
+    respond::json(&node.env.exec, &headers, &[of_hosts, of_nodes, of_streams.unwrap_or_default()].concat())
+        .await
 }
 
 /// Looks at all members of the cluster. It puts a small object into a shared chunk store, and deletes it.

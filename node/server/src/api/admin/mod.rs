@@ -1,11 +1,13 @@
 //! The endpoints for operators.
 
 pub(crate) mod backup;
+pub(crate) mod balance;
 pub mod capacity;
 pub(crate) mod clock;
 pub(crate) mod damage;
 pub mod delete;
 pub mod doctor;
+mod leave_check;
 pub mod ops;
 pub mod ring;
 pub(crate) mod site;

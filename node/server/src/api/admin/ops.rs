@@ -17,6 +17,7 @@ use grapevine_ingest::ingester::Ingester;
 use grapevine_storage::index::Index;
 use serde_json::json;
 
+use super::leave_check::ensure_room;
 use crate::api::codec::error::ApiError;
 use crate::api::codec::header::text;
 use crate::api::codec::params::Params;
@@ -24,6 +25,7 @@ use crate::api::codec::request::{Tenants, UrlParams};
 use crate::api::codec::respond;
 use crate::compactor::catalog::replaced::successors;
 use crate::metadata::rules::Rules;
+use crate::node::Node;
 use crate::replication::Replication;
 
 /// Levels that a client may set.
@@ -189,10 +191,15 @@ pub async fn leave(
 
 /// [`leave`], which with `wait=true` responds only when the decommission has ended, and fails if it did.
 pub(crate) async fn decommission(
+    State(node): State<Arc<Node>>,
     State(config): State<Arc<Config>>,
     State(replication): State<Option<Arc<Replication>>>,
     UrlParams(params): UrlParams,
 ) -> Result<(StatusCode, &'static str), ApiError> {
+    let refusal = |error: anyhow::Error| {
+        ApiError::new(StatusCode::CONFLICT, format!("the node cannot leave: {error:#}\n"))
+    };
+    ensure_room(&node).await.map_err(refusal)?;
     let accepted = leave(State(replication.clone())).await?;
     let Some(replication) = replication.filter(|_| params.get("wait") == Some("true")) else {
         return Ok(accepted);

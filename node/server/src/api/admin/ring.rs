@@ -15,6 +15,7 @@ use grapevine_cluster::rotation::{Exclusions, RotationError};
 use grapevine_gossip::ring::NodeId;
 use serde_json::json;
 
+use super::balance::RingReport;
 use crate::api::codec::error::ApiError;
 use crate::api::codec::header::text;
 use crate::api::codec::params::Params;
@@ -42,7 +43,35 @@ th { font-weight: 600; color: var(--soft); } td.n, th.n { text-align: right; fon
 .bar i { display: block; height: 100%; background: var(--bar); border-radius: 2px; }
 ";
 
-/// `GET /ring`
+/// `GET /ring`. With `streams=true`, the nodes also look for streams that unbalance their disks.
+pub(crate) async fn with_storage(
+    State(node): State<Arc<Node>>,
+    State(config): State<Arc<Config>>,
+    uri: Uri,
+    headers: HeaderMap,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let Some(cluster) = &node.cluster else {
+        let holds: Arc<dyn Holds> = node.clone();
+        return ring(State(None), State(holds), State(config), State(node.env.clone()), uri, headers, params)
+            .await;
+    };
+    let report = Box::pin(RingReport::collect(&node, cluster, params.get("streams") == Some("true"))).await;
+    if wants_html(&headers, &params) {
+        let notices = report.storage.iter().flat_map(|storage| &storage.notices);
+        let notices = notices.fold(String::new(), |html, notice| html + "<p>" + &escaped(notice) + "</p>");
+        let html = page(&report.ring).replace("</body>", &(notices + "</body>"));
+        return Ok(([(header::VARY, "Accept")], Html(html)).into_response());
+    }
+    Ok(respond::json(&node.env.exec, &headers, &report).await)
+}
+
+fn wants_html(headers: &HeaderMap, params: &Params) -> bool {
+    text(headers, header::ACCEPT.as_str()).is_some_and(|kinds| kinds.contains("text/html"))
+        && params.get("format") != Some("json")
+}
+
+/// `GET /ring` without the field `storage`.
 pub async fn ring(
     State(cluster): State<Option<Arc<Cluster>>>,
     State(node): State<Arc<dyn Holds>>,
@@ -61,8 +90,7 @@ pub async fn ring(
     };
     let statuses = statuses(&*node, &cluster).await;
     let report = Report::new(&cluster, &cluster.view(), &statuses);
-    let for_people = text(&headers, header::ACCEPT.as_str()).is_some_and(|kinds| kinds.contains("text/html"));
-    if for_people && params.get("format") != Some("json") {
+    if wants_html(&headers, &params) {
         return Ok(([(header::VARY, "Accept")], Html(page(&report))).into_response());
     }
     Ok(respond::json(&env.exec, &headers, &report).await)

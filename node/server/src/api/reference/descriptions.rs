@@ -48,7 +48,7 @@ pub(super) const SECTIONS: &[Section] = &[
     },
     Section {
         title: "Ingestion in other protocols",
-        introduction: "[Other senders](senders.md) describes the mapping of fields, the parameters and the responses.",
+        introduction: "[Other protocols](senders.md) describes the mapping of fields, the parameters and the responses.",
         routes: &[
             (
                 "POST",
@@ -480,7 +480,8 @@ pub(super) const SECTIONS: &[Section] = &[
                 "POST",
                 "/leave",
                 "Starts to decommission this node and returns 202. The node exits when it has handed off \
-                 its data. With `wait=true`, the response comes at the end: 200, or 500 if the handoff failed.",
+                 its data. With `wait=true`, the response comes at the end: 200, or 500 if the handoff failed. \
+                 Returns 409 if the other nodes lack the disk space.",
             ),
             (
                 "POST",
