@@ -105,6 +105,8 @@ mod readme;
 mod refusals;
 /// Revoking a node and rotating the cluster key.
 mod revocation;
+/// Clusters that divide their packs among the nodes' own disks.
+mod scale_out;
 /// Real clients of Elasticsearch and Splunk HEC.
 mod senders;
 /// A multi-tenant node for the conformance and live tail tests.

@@ -1,9 +1,9 @@
 //! A local cluster. Each node has its own address in 127.0.0.0/8, so that tests do not collide and a restarted node
 //! keeps its address.
 
+use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Command, Output};
-use std::net::TcpListener;
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -39,7 +39,8 @@ impl Site {
         let dir = TempDir::new().unwrap();
         // Avoid 127.0.0.0/16, which other programs use.
         let mut nets = (1..=254).map(|number| format!("127.{}.{number}", 1 + std::process::id() % 254));
-        let (claim, net) = nets.find_map(|net| Some((TcpListener::bind(format!("{net}.254:7945")).ok()?, net))).unwrap();
+        let (claim, net) =
+            nets.find_map(|net| Some((TcpListener::bind(format!("{net}.254:7945")).ok()?, net))).unwrap();
         let mut site = Site { dir, net, _claim: claim, token: String::new() };
         site.token = printed(&site.command("init", 1));
         site

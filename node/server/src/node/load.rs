@@ -62,9 +62,11 @@ impl Node {
     fn transfer(&self) -> Transfer {
         let [learn, repair] = ["learn", "repair"]
             .map(|name| self.workers.get(name).map(|worker| worker.report()).unwrap_or_default());
+        // A round can end without the packs that other nodes are still splitting.
+        let is_waiting = self.rebalancer.as_ref().is_some_and(|own| !own.reporter.status().is_synced);
         Transfer {
             learnt: learn.done,
-            to_learn: learn.total,
+            to_learn: learn.total.max(learn.done + u64::from(is_waiting)),
             lacking: u64::try_from(self.metrics.replica_deficit.get()).unwrap_or_default(),
             bytes: learn.bytes + repair.bytes,
         }
