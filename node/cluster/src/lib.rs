@@ -145,9 +145,13 @@ impl Cluster {
             None => home.seeds().iter().any(|seed| *seed != own),
         };
         let unheard = Arc::new(Unheard::new(home.others().iter().cloned(), meant.forget_after));
-        let (dir, has_tokens) = (env.data_dir.clone(), !home.tokens().is_empty());
-        let stored_ranges =
-            env.exec.run(Lane::Disk, move || node_state::stored_ranges::load(&dir, has_tokens)).await?;
+        let (dir, name, tokens, weight) =
+            (env.data_dir.clone(), home.name().clone(), home.tokens().to_vec(), meant.weight.get());
+        let load = move || {
+            let ranges = node_state::stored_ranges::load(&dir, !tokens.is_empty());
+            ranges.map(|ranges| (ranges, node_state::weight::tokens_for(&dir, &name, tokens, weight)))
+        };
+        let (stored_ranges, tokens) = env.exec.run(Lane::Disk, load).await?;
         let has_own_store = config.server.chunk_store.is_empty();
         // While a node is joining, the next nodes on the ring keep its streams, for which they would copy its packs.
         let is_resuming =
@@ -162,7 +166,7 @@ impl Cluster {
                 state: if is_resuming { State::Active } else { State::Joining },
                 zone: meant.zone,
                 weight: meant.weight,
-                tokens: home.tokens().to_vec(),
+                tokens,
                 build: env!("CARGO_PKG_VERSION").to_owned(),
             },
             replicas: meant.replication_factor,

@@ -9,6 +9,7 @@
 mod files;
 mod keys;
 pub mod stored_ranges;
+pub(crate) mod weight;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
