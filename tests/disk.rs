@@ -2,7 +2,7 @@
 
 use crate::harness::client::{Client, forward};
 use crate::harness::disk::SmallDisk;
-use crate::harness::http::Answer;
+use crate::harness::http::{Answer, Request};
 use crate::harness::node::Serve;
 use crate::harness::push::{Form, request};
 use crate::harness::until;
@@ -110,4 +110,22 @@ fn a_read_only_disk_is_named_and_harms_nothing() {
     assert!(refusal.log.contains("Read-only file system"), "{}", refusal.log);
     disk.set_read_only(false);
     check(&serve(&disk).start(), workload, 2 * BATCH);
+}
+
+#[test]
+fn days_are_evicted_only_when_the_disk_of_the_chunk_store_is_full() {
+    let (Some(data), Some(store)) = (SmallDisk::mount(DISK_MIB), SmallDisk::mount(DISK_MIB)) else { return };
+    let serve = serve(&data).with(format!("--chunk-store=file://{}", store.path().display()));
+    let (node, workload) = (serve.set("disk.retention_percent", "50").start(), Workload { seed: 21 });
+    let client = node.client();
+    push(client, workload, 0).expect(204);
+    client.send(Request::post("/flush", "")).unwrap().expect(204);
+    for (disk, lines) in [(&data, BATCH as usize), (&store, 0)] {
+        std::fs::write(disk.path().join("other"), vec![1; 20 << 20]).unwrap();
+        for worker in ["disk", "relief"] {
+            client.send(Request::post(format!("/workers/{worker}/run").as_str(), "")).unwrap().expect(200);
+        }
+        assert_eq!(client.lines(&forward(r#"{stream="0"}"#, START, END)).all().len(), lines);
+        std::fs::remove_file(disk.path().join("other")).unwrap();
+    }
 }

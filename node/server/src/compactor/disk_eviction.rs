@@ -84,9 +84,24 @@ impl DiskSpace {
         anyhow::bail!(description)
     }
 
-    /// Evicts the oldest day if the last measurement found the disk too full.
+    /// The watermark of the disk that holds the packs, which is where an eviction frees space.
+    async fn store_watermark(&self) -> io::Result<Watermark> {
+        let (env, limits, own) = (self.storage.env.clone(), Disk::clone(&self.limits), self.disk.watermark());
+        let object = self.storage.store.local_path("object").filter(|_| limits.retention_percent > 0);
+        let Some(store) = object.as_deref().and_then(Path::parent).map(Path::to_owned) else {
+            return Ok(own);
+        };
+        let measure =
+            move || match std::fs::metadata(&store)?.dev() == std::fs::metadata(&env.data_dir)?.dev() {
+                true => Ok(own),
+                false => Ok(watermark(&limits, Usage::of(&env.exec, &store, 0)?)),
+            };
+        self.storage.env.exec.run(Lane::Disk, measure).await
+    }
+
+    /// Evicts the oldest day if the disk of the chunk store is too full.
     pub(crate) async fn evict_if_full(&self) -> anyhow::Result<()> {
-        let (watermark, limits) = (self.disk.watermark(), &self.limits);
+        let (watermark, limits) = (self.store_watermark().await?, &self.limits);
         // Evicting packs from a remote store frees no local space.
         let is_local = self.storage.store.is_directory();
         let is_full = limits.retention_percent > 0 && watermark >= Watermark::Retention;
