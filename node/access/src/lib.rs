@@ -75,6 +75,10 @@ pub struct Access {
     throttle: throttle::Throttle,
 }
 
+grapevine_base::thread_safe! {
+    Access: path oidc users key known verifying dummy_hash proxies directory throttle
+}
+
 impl Access {
     /// Reads the users file.
     ///

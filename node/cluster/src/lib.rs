@@ -91,6 +91,12 @@ pub struct Cluster {
     superseded: watch::Sender<Option<String>>,
 }
 
+grapevine_base::thread_safe! {
+    Cluster: settings replication_factor write_acks strict_quorum exec time peers pulse methods home views
+    running asked is_leaving discovery knew_others has_own_store stored_ranges is_resuming heard unheard
+    awake forgotten stopped superseded
+}
+
 /// The state that exists once gossip has started.
 #[derive(Debug, Default)]
 struct Running {

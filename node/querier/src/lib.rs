@@ -77,6 +77,11 @@ pub struct Querier {
     delegated: Option<Arc<[NamedTask]>>,
 }
 
+grapevine_base::thread_safe! {
+    Querier: env ingester index packs columns results summaries deletes metrics neighbours freshness policy
+    sites view progress shared_bytes_min delegated
+}
+
 /// A log query.
 #[derive(Clone, Debug)]
 pub struct LogQuery {

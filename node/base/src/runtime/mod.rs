@@ -4,3 +4,4 @@ pub mod allocator;
 pub mod budget;
 pub mod env;
 pub mod exec;
+mod thread_safe;

@@ -105,6 +105,11 @@ pub struct Ingester {
     started: Instant,
 }
 
+grapevine_base::thread_safe! {
+    Ingester: env options queue heads followers log contents seals flusher shipper metrics covered duty
+    check_policy flushing backpressure started
+}
+
 /// A snapshot of the heads and the WAL size.
 struct Survey {
     heads: Vec<(HeadKey, Arc<Head>)>,

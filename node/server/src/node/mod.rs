@@ -138,6 +138,12 @@ pub struct Node {
     pub(crate) damage: Arc<Damage>,
 }
 
+grapevine_base::thread_safe! {
+    Node: env config in_effect backups clock limits metrics cluster replication index store ingester
+    distributor deletes rules searches dashboards ruler querier hub access audit uplink disk housekeeper
+    rebalancer workers damage
+}
+
 impl Node {
     /// The parts that adapt the lines of syslog and similar senders to the limits.
     #[doc(hidden)]

@@ -126,6 +126,11 @@ pub struct Replication {
     clean_stop: CleanStop,
 }
 
+grapevine_base::thread_safe! {
+    Replication: owners write_coordinator comparer announcer learner exchange unconfirmed_collector catch_up
+    flusher departure promises clean_stop
+}
+
 impl Replication {
     /// The token ranges of which this node has all packs.
     pub(crate) fn synced_ranges(&self) -> TokenRangeSet {

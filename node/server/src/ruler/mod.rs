@@ -143,6 +143,11 @@ pub struct Ruler {
     late: Arc<LateLines>,
 }
 
+grapevine_base::thread_safe! {
+    Ruler: parts receivers outbox evaluating sending history from_files queue_lock alertmanagers deadman
+    jumps remote complained absences late
+}
+
 impl Ruler {
     /// Creates the ruler. It does nothing until it [runs](Ruler::run).
     ///
