@@ -47,7 +47,7 @@ fn skipped_directory_syncs_are_detected() {
 
 #[test]
 fn lost_uploads_are_detected() {
-    assert_detects(&search("lone-node", "--minutes 0.2 --events 3"), 0..2, "puts-lie", "Completeness");
+    assert_detects(&search("lone-node", "--minutes 0.2 --events 3"), 0..2, "puts-lie", "JustifiedWarnings");
 }
 
 #[test]

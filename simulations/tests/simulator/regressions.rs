@@ -1,1 +1,48 @@
-//! Scripted scenarios for bugs that were fixed.
+//! Scripted scenarios for fixed bugs. An injected bug that reverts the fix proves that its scenario still reaches it.
+
+use grapevine_simulations::hunt::Hunt;
+
+use crate::harness::{assert_detects, assert_holds_and_replays, search};
+
+fn scenario(name: &str) -> Hunt {
+    let file = name.replace('_', "-");
+    search(format!("{}/tests/simulator/regressions/{file}.toml", env!("CARGO_MANIFEST_DIR")), "")
+}
+
+/// Defines a module for each scenario, with one test without a bug and one for each injected bug.
+macro_rules! regressions {
+    ($($name:ident { $($bug:ident violates $invariant:ident),* })+) => {$(
+        mod $name {
+            #[test]
+            fn holds() {
+                super::assert_holds_and_replays(&super::scenario(stringify!($name)), 0..1);
+            }
+            $(
+                #[test]
+                fn $bug() {
+                    let (search, bug) = (super::scenario(stringify!($name)), stringify!($bug).replace('_', "-"));
+                    super::assert_detects(&search, 0..8, &bug, stringify!($invariant));
+                }
+            )*
+        }
+    )+};
+}
+
+regressions! {
+    compaction_during_downtime { reports_missing_packs_early violates LogMessages }
+    partial_index { assumes_full_index violates Completeness, assumes_full_index_at_start violates Completeness }
+    rejoin_behind_partition { keeps_tokens_after_leaving violates Completeness }
+    restart_after_streams_moved { expects_moved_packs violates LogMessages }
+    restart_during_pause { ignores_restarts violates Completeness, reads_before_pack_sync violates Completeness }
+
+    // No injected bug proves that these scenarios reach their bugs.
+    concurrent_compactions {}
+    disk_error_during_compaction {}
+    disk_error_during_rebuild {}
+    fallback_write {}
+    missed_announcements {}
+    packet_loss {}
+    pause_before_shutdown {}
+    push_split_across_nodes {}
+    query_before_pack_sync {}
+}

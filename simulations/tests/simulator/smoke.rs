@@ -14,7 +14,7 @@ fn a_cluster_survives_faults_and_replays() {
 
 #[test]
 fn lost_uploads_are_detected() {
-    assert_detects(&search("lone-node", "--minutes 0.1 --events 0"), 0..1, "puts-lie", "Completeness");
+    assert_detects(&search("lone-node", "--minutes 0.1 --events 0"), 0..1, "puts-lie", "JustifiedWarnings");
 }
 
 #[test]
