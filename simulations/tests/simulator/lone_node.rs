@@ -32,13 +32,18 @@ fn a_sweep_detects_an_ack_before_the_wal_sync() {
 
 #[test]
 fn skipped_file_syncs_are_detected() {
-    assert_detects(&search("lone-node", "--minutes 0.2 --events 3"), 0..2, "syncs-lie", "Completeness");
+    assert_detects(
+        &search("lone-node", "--minutes 0.2 --events 3 --faults power"),
+        0..2,
+        "syncs-lie",
+        "Completeness",
+    );
 }
 
 #[test]
 fn skipped_directory_syncs_are_detected() {
     assert_detects(
-        &search("lone-node", "--minutes 0.2 --events 3"),
+        &search("lone-node", "--minutes 0.2 --events 3 --faults power"),
         0..2,
         "folder-syncs-lie",
         "Completeness",
