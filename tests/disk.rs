@@ -74,7 +74,7 @@ fn fill_up(disk: &SmallDisk) {
     let acknowledged = push_until_refused(&node, workload, 2 * BATCH);
     check(&node, workload, acknowledged);
     // A flush fails too, and must not lose its entries.
-    let _ = node.send(crate::harness::http::Request::post("/flush", "")).unwrap();
+    let _ = node.send(Request::post("/flush", "")).unwrap();
     check(&node, workload, acknowledged);
     node.kill();
 

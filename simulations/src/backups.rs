@@ -149,7 +149,11 @@ impl Backups {
         let plan = Box::pin(backup::plan_restore(env, &place, &options)).await.with_context(failed)?;
         let report =
             Box::pin(backup::restore(env, config, store, &place, plan)).await.with_context(failed)?;
-        ensure!(report.is_complete(), "{BackupInvariant} the restore of {name} is incomplete: {:?}", report.missing);
+        ensure!(
+            report.is_complete(),
+            "{BackupInvariant} the restore of {name} is incomplete: {:?}",
+            report.missing
+        );
         note(format!("restored {name}: {} lines", report.lines));
         Ok(())
     }

@@ -19,7 +19,7 @@ use grapevine_simulations::report::Outcome;
 use grapevine_simulations::run;
 use grapevine_simulations::scale;
 use grapevine_simulations::scenario::format::Kind;
-use grapevine_simulations::scenario::{Options, built_in, Scenario, text_of};
+use grapevine_simulations::scenario::{Options, Scenario, built_in, text_of};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::{Layer, SubscriberExt};

@@ -391,7 +391,7 @@ mod tests {
     use std::time::Duration;
 
     use super::super::format::{File, Kind};
-    use super::super::{Options, built_in, Scenario};
+    use super::super::{Options, Scenario, built_in};
     use crate::schedule::Fault;
 
     fn read(text: &str, options: &Options) -> anyhow::Result<Scenario> {

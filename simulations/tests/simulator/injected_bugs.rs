@@ -21,6 +21,8 @@ injected_bugs! {
         in "scale-out --events 0";
     surplus_copies_are_kept: "never-releases" violates NoSurplusCopies
         in "scale-out --events 0 --minutes 0.5";
+    shared_chunks_scanned_twice: "scans-shared-chunks-twice" violates NoDuplicates
+        in "field-queries --events 0 --minutes 1";
     ack_before_wal_sync: "answers-unsynced" violates Completeness
         in "all-power-lost --minutes 0.5";
     ack_before_replication: "answers-unheld" violates Completeness

@@ -63,7 +63,7 @@ impl ReplicaState {
         let names: Vec<String> = lost.iter().map(|name| format!("`{name}`")).collect();
         (names.len() >= self.cluster.replication_factor()).then(|| {
             format!(
-                "the nodes {} dropped out of the ring; results may be missing entries that only they stored",
+                "the nodes {} dropped out of the ring; results may be missing entries that only they stored (see `grapevine doctor`)",
                 names.join(", ")
             )
         })

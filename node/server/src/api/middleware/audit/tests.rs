@@ -49,7 +49,11 @@ async fn bed(flags: &[(&str, &str)]) -> (Testbed, TempDir) {
 fn request(line: &str, authorization: &str, tenant: &str, body: &str) -> Request<Body> {
     let (method, uri) = line.split_once(' ').unwrap();
     let kind = if body.starts_with('{') { "application/json" } else { "application/x-www-form-urlencoded" };
-    let mut request = Request::builder().method(method).uri(uri).extension(Peer([192, 0, 2, 7].into()));
+    let mut request = Request::builder()
+        .extension(crate::testbed::assets())
+        .method(method)
+        .uri(uri)
+        .extension(Peer([192, 0, 2, 7].into()));
     for (name, value) in [("Authorization", authorization), ("X-Scope-OrgID", tenant), ("Content-Type", kind)]
     {
         if !value.is_empty() {
