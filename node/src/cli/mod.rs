@@ -58,6 +58,7 @@ mod terminal;
 mod text;
 pub mod time;
 pub(crate) mod timestamp;
+mod topics;
 pub mod upgrade;
 pub mod user;
 mod words;
@@ -69,7 +70,7 @@ pub use self::arguments::{ClientArgs, OutputFormat, RangeArgs, Source};
 
 /// A Loki-compatible log store in a single binary, for one host or a cluster.
 #[derive(Debug, Parser)]
-#[command(name = "grapevine", version, about, after_help = help::after_help(), max_term_width = 100)]
+#[command(name = "grapevine", version, about, after_help = topics::after_help(), max_term_width = 100)]
 pub struct Cli {
     /// What to do.
     #[command(subcommand)]

@@ -1,6 +1,6 @@
 //! The home of new settings.
 //!
-//! [`Config`] and its sections are released with only public fields, so another field would break code that constructs them.
+//! `Config` and its sections are released with only public fields, so another field would break code that constructs them.
 //! Declare a new setting here, under the name of a new or an existing section, and read it with [`Extension::of`]. These types
 //! are not exported by the `grapevine` crate. Top-level and per-tenant settings are not supported.
 //!
@@ -8,11 +8,9 @@
 //! compared with their `Config`, and pass through every released function that takes one. Code that replaces that field
 //! replaces these settings too.
 
-use serde::ser::SerializeMap;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-use super::Config;
 use super::keys::{self, table};
 use super::units::ByteSize;
 
@@ -28,7 +26,7 @@ table! {
 /// Declares [`Extension`] with a field for each section.
 macro_rules! sections {
     ($($name:ident: $raw:ident => $section:ident,)+) => {
-        /// The settings that are not fields of [`Config`].
+        /// The settings that are not fields of `Config`.
         #[derive(Clone, Debug, Default, PartialEq, Serialize)]
         #[non_exhaustive]
         pub struct Extension {
@@ -60,15 +58,6 @@ sections! {
 impl Eq for Extension {}
 
 impl Extension {
-    /// The settings that were loaded with `config`.
-    pub fn of(config: &Config) -> &Self {
-        &config.cluster.peers.extension
-    }
-
-    pub(super) fn of_mut(config: &mut Config) -> &mut Self {
-        &mut config.cluster.peers.extension
-    }
-
     /// Copies the settings that can change without a restart.
     pub(super) fn reload(&mut self, new: &Self) {
         self.cluster.rebalance_rate_max = new.cluster.rebalance_rate_max;
@@ -101,48 +90,10 @@ impl Extension {
     }
 }
 
-/// Serializes two tables as one.
-#[derive(Serialize)]
-struct Merged<A, B> {
-    #[serde(flatten)]
-    first: A,
-    #[serde(flatten)]
-    second: B,
-}
-
-/// Serializes each section together with its extension.
-struct Sections<'a>(&'a Config);
-
-impl Serialize for Sections<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut added = keys::values(Extension::of(self.0));
-        let mut map = serializer.serialize_map(None)?;
-        macro_rules! entries {
-            ($($name:ident)+) => {$(
-                let section = Merged { first: &self.0.$name, second: added.remove(stringify!($name)) };
-                map.serialize_entry(stringify!($name), &section)?;
-            )+};
-        }
-        entries!(cluster http ldap s3 oidc wal head memory disk housekeeping rules);
-        entries!(ingest syslog gelf grpc agent audit site hub ui log limits);
-        added.iter().try_for_each(|(name, section)| map.serialize_entry(name, section))?;
-        if !self.0.tenants.is_empty() {
-            map.serialize_entry("tenants", &self.0.tenants)?;
-        }
-        map.end()
-    }
-}
-
-impl Serialize for Config {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Merged { first: &self.server, second: Sections(self) }.serialize(serializer)
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{ByteSize, Config, Extension};
-    use crate::config::{check, reference};
+    use super::{ByteSize, Extension};
+    use crate::config::{Config, check, reference};
 
     const NAME: &str = "cluster.rebalance_rate_max";
     const FILE: &str = "[cluster]\npeers = 'a'\nrebalance_rate_max = '1MB'";

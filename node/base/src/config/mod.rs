@@ -11,6 +11,7 @@ pub mod limits;
 pub mod reference;
 pub mod reload;
 pub mod sections;
+mod serialize;
 mod sources;
 pub mod suggest;
 pub mod units;
@@ -102,6 +103,17 @@ pub struct Config {
     pub limits: Limits,
     /// Tenants with limits of their own.
     pub tenants: BTreeMap<String, Tenant>,
+}
+
+impl Extension {
+    /// The settings that were loaded with `config`.
+    pub fn of(config: &Config) -> &Self {
+        &config.cluster.peers.extension
+    }
+
+    fn of_mut(config: &mut Config) -> &mut Self {
+        &mut config.cluster.peers.extension
+    }
 }
 
 /// What is configured for one tenant.

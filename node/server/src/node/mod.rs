@@ -48,6 +48,7 @@ use grapevine_storage::index::{Index, IndexOptions};
 use grapevine_storage::pack::Level;
 
 pub use self::running::{Rounds, begin, run};
+use self::storage_report::StorageReporter;
 use crate::audit::Trail;
 use crate::backup::source::AnnouncedHandler;
 use crate::backup::status::BackupMonitor;
@@ -360,14 +361,24 @@ impl Node {
         Checkup { metrics: self.metrics.clone(), workers: self.workers.clone() }
     }
 
+    /// Describes the packs on the nodes' disks. Returns `None` on a standalone node.
+    pub(crate) fn storage_reporter(&self) -> Option<StorageReporter> {
+        Some(StorageReporter {
+            env: self.env.clone(),
+            index: self.index.clone(),
+            workers: self.workers.clone(),
+            replication: self.replication.clone()?,
+            rebalance: self.rebalancer.as_ref()?.reporter.clone(),
+        })
+    }
+
     /// Registers the RPC handlers and starts taking part in the cluster.
     fn join_cluster(self: &Arc<Self>) {
         let Some(cluster) = &self.cluster else { return };
         cluster.methods().register(&[methods::STATUS], Arc::new(StatusHandler(Arc::downgrade(self))));
-        cluster.methods().register(
-            &[methods::STORAGE_REPORT],
-            Arc::new(storage_report::ReportHandler(Arc::downgrade(self))),
-        );
+        if let Some(reporter) = self.storage_reporter() {
+            cluster.methods().register(&[methods::STORAGE_REPORT], Arc::new(reporter));
+        }
         let subqueries = Arc::new(SubqueryHandler::new(&self.querier));
         cluster.methods().register(&SubqueryHandler::METHODS, subqueries.clone());
         cluster.methods().register(&SubqueryHandler::INTERNAL_METHODS, subqueries);

@@ -1,17 +1,20 @@
 //! Serves `STORAGE_REPORT` for this node, and collects the reports of all nodes.
 
 use std::collections::BTreeMap;
-use std::sync::Weak;
+use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use bytes::Bytes;
+use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
+use grapevine_base::workers::Workers;
 use grapevine_cluster::Cluster;
 use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
 use grapevine_storage::index::{Day, Index, IndexError};
 use grapevine_storage::stream::StreamId;
 
-use super::Node;
+use crate::replication::Replication;
+use crate::replication::rebalance::status::Reporter;
 use crate::replication::storage_report::{
     LargestStream, StorageReport, StorageReports, WITH_STREAM, of_peers,
 };
@@ -19,26 +22,32 @@ use crate::replication::storage_report::{
 /// The number of days in which the largest stream is sought. Every chunk record of those days is read.
 const RECENT_DAYS: usize = 3;
 
-impl Node {
+/// Describes the packs on this node's disk.
+pub(crate) struct StorageReporter {
+    pub(super) env: Env,
+    pub(super) index: Arc<Index>,
+    pub(super) workers: Arc<Workers>,
+    pub(super) replication: Arc<Replication>,
+    pub(super) rebalance: Arc<Reporter>,
+}
+
+impl StorageReporter {
     /// The reports of this node and of all nodes that respond.
-    pub(crate) async fn storage_reports(&self, cluster: &Cluster, with_stream: bool) -> StorageReports {
-        let (mut reports, own) =
-            tokio::join!(of_peers(cluster, with_stream), self.storage_report(with_stream));
+    pub(crate) async fn collect(&self, cluster: &Cluster, with_stream: bool) -> StorageReports {
+        let (mut reports, own) = tokio::join!(of_peers(cluster, with_stream), self.report(with_stream));
         reports.extend(own.ok().map(|own| (cluster.me().to_string(), own)));
         reports
     }
 
-    async fn storage_report(&self, with_stream: bool) -> Result<StorageReport> {
-        let (replication, rebalancer) =
-            self.replication.as_ref().zip(self.rebalancer.as_ref()).context("the node is standalone")?;
+    async fn report(&self, with_stream: bool) -> Result<StorageReport> {
         let sync = self.workers.get("learn").map(|worker| worker.report()).unwrap_or_default();
         let mut report = StorageReport {
-            synced: replication.synced_ranges().arcs(),
-            rebalance: rebalancer.reporter.status(),
+            synced: self.replication.synced_ranges().arcs(),
+            rebalance: self.rebalance.status(),
             fetched_bytes: sync.bytes,
             largest_stream: None,
         };
-        if with_stream && replication.placement().has_several_replica_sets() {
+        if with_stream && self.replication.placement().has_several_replica_sets() {
             let (index, today) = (self.index.clone(), Day::of(self.env.clock.now()));
             report.largest_stream =
                 self.env.exec.run(Lane::Disk, move || largest_stream(&index, today)).await?;
@@ -69,17 +78,10 @@ fn largest_stream(index: &Index, today: Day) -> Result<Option<LargestStream>, In
     Ok(stream.map(|stream| LargestStream { tenant, labels: stream.labels.to_string(), bytes, percent }))
 }
 
-/// Handles `STORAGE_REPORT`. The reference is weak because the node holds its handlers.
-pub(super) struct ReportHandler(pub(super) Weak<Node>);
-
-impl Handler for ReportHandler {
+impl Handler for StorageReporter {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
         Box::pin(async move {
-            let node = self
-                .0
-                .upgrade()
-                .ok_or_else(|| Refusal::new(RefusalCode::Unavailable, "the node is stopping"))?;
-            let report = node.storage_report(request.body == WITH_STREAM).await;
+            let report = self.report(request.body == WITH_STREAM).await;
             let json = report.and_then(|report| Ok(serde_json::to_vec(&report)?));
             let json = json.map_err(|error| Refusal::new(RefusalCode::Failed, format!("{error:#}")))?;
             Ok(reply.send(Bytes::from(json)).await?)

@@ -22,6 +22,7 @@ const MODULES: &[(&str, &str)] = &[
     ("housekeeping", "server::compactor"),
     ("ingester", "ingest::ingester"),
     ("ingester::group_bloom", "ingest::ingester::packs::group_bloom"),
+    ("ingester::upload", "ingest::ingester::packs::upload"),
     ("logging", "base::telemetry::logging"),
     ("node", "server::node"),
     ("querier", "querier"),

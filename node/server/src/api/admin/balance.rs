@@ -52,11 +52,8 @@ struct NodeBalance {
 impl RingReport {
     pub(super) async fn collect(node: &Node, cluster: &Cluster, with_streams: bool) -> Self {
         let reports = async {
-            if cluster.has_own_store() {
-                Some(node.storage_reports(cluster, with_streams).await)
-            } else {
-                None
-            }
+            let reporter = node.storage_reporter().filter(|_| cluster.has_own_store())?;
+            Some(reporter.collect(cluster, with_streams).await)
         };
         let (statuses, reports) = tokio::join!(statuses(node, cluster), reports);
         let placement = Placement::new(cluster.me().clone(), cluster.replication_factor(), cluster.view());
