@@ -22,7 +22,7 @@ pub struct Placements {
     pub(crate) since: Instant,
     latest: Mutex<Arc<Placement>>,
     /// The progress of pack sync for it.
-    pub(crate) learnt: Mutex<SyncedRanges>,
+    pub(crate) synced: Mutex<SyncedRanges>,
 }
 
 impl Placements {
@@ -30,7 +30,7 @@ impl Placements {
     pub fn new(cluster: Arc<Cluster>) -> Self {
         let latest = Placement::new(cluster.me().clone(), cluster.replication_factor(), cluster.view());
         Placements {
-            learnt: Mutex::new(SyncedRanges::new(cluster.stored_ranges_at_start().clone())),
+            synced: Mutex::new(SyncedRanges::new(cluster.stored_ranges_at_start().clone())),
             cluster,
             since: Instant::now(),
             latest: Mutex::new(Arc::new(latest)),
@@ -45,10 +45,15 @@ impl Placements {
     /// Whether this node is active and has completed pack sync with every live node.
     pub fn is_up_to_date(&self) -> bool {
         let placement = self.now();
-        let learnt = lock(&self.learnt);
+        let synced = lock(&self.synced);
         placement.is_active(placement.me())
             && !self.cluster.is_resuming()
-            && placement.live_peers().all(|peer| learnt.from(peer))
+            && placement.live_peers().all(|peer| synced.from(peer))
+    }
+
+    /// Whether pack sync is complete for all token ranges that this node keeps.
+    pub(crate) fn is_synced(&self, placement: &Placement) -> bool {
+        lock(&self.synced).covers(placement.kept())
     }
 
     /// Whether this many nodes are at least half of the cluster. Nodes that have not been seen since the

@@ -208,8 +208,8 @@ impl Decommission {
         }
         let (peers, deadline) = (self.owners.cluster.peers(), Instant::now() + STATUS_TIMEOUT);
         let answer = peers.call(peer.address, LEARNT, Bytes::new(), deadline).await;
-        let learnt = answer.ok().and_then(|answer| decode::<(u64, bool)>(&answer).ok());
-        (learnt != Some((placement.ring().hash().0, true))).then(|| peer.id.to_string())
+        let synced = answer.ok().and_then(|answer| decode::<(u64, bool)>(&answer).ok());
+        (synced != Some((placement.ring().hash().0, true))).then(|| peer.id.to_string())
     }
 }
 
@@ -228,14 +228,14 @@ impl Handler for SyncStatusHandler {
         Box::pin(async move {
             let placement = self.0.placement();
             let asker = placement.peer_at(request.peer);
-            let learnt = {
-                let learnt = lock(&self.0.placements.learnt);
+            let synced = {
+                let synced = lock(&self.0.placements.synced);
                 // The last sync may be of an equal ring from before the caller joined.
                 let is_current =
-                    learnt.ring == Some(placement.ring().hash()) && learnt.covers(placement.kept());
-                (learnt.ring_hash(), is_current && asker.is_some_and(|asker| learnt.from(asker)))
+                    synced.ring == Some(placement.ring().hash()) && synced.covers(placement.kept());
+                (synced.ring_hash(), is_current && asker.is_some_and(|asker| synced.from(asker)))
             };
-            Ok(reply.send(encode(&learnt)?).await?)
+            Ok(reply.send(encode(&synced)?).await?)
         })
     }
 }

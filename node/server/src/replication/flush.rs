@@ -40,14 +40,14 @@ pub(crate) struct Flusher {
     pub(crate) owners: Arc<ReplicaState>,
     pub(crate) ingester: Arc<Ingester>,
     /// Repairs the other replicas.
-    pub(crate) comparer: Arc<AntiEntropy>,
+    pub(crate) anti_entropy: Arc<AntiEntropy>,
 }
 
 impl Flusher {
     /// See [`super::Replication::flush_everywhere`].
     pub(crate) async fn flush_everywhere(&self) -> Result<()> {
         let (own, others) = tokio::join!(
-            self.comparer.repair_all(REPAIR_TIMEOUT),
+            self.anti_entropy.repair_all(REPAIR_TIMEOUT),
             self.call_all(SETTLE, REPAIR_RESPONSE_TIMEOUT, REPAIR_ACTION)
         );
         own.and(others).context("failed to repair the replicas, so nothing was flushed")?;

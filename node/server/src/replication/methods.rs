@@ -75,7 +75,7 @@ impl Replication {
             index: index.clone(),
             locator: locator.clone(),
         });
-        let learner = Arc::new(PackSync {
+        let pack_sync = Arc::new(PackSync {
             env: env.clone(),
             owners: owners.clone(),
             index: index.clone(),
@@ -105,13 +105,13 @@ impl Replication {
             delivered: Mutex::new(held),
             taking: KeyedLock::default(),
         });
-        let comparer = Arc::new(AntiEntropy {
+        let anti_entropy = Arc::new(AntiEntropy {
             env: env.clone(),
             owners: owners.clone(),
             ingester: ingester.clone(),
             index: index.clone(),
             cache: cache.clone(),
-            learner: learner.clone(),
+            pack_sync: pack_sync.clone(),
             metrics: metrics.clone(),
             worker: background.repair.clone(),
         });
@@ -120,7 +120,7 @@ impl Replication {
             owners: owners.clone(),
             ingester: ingester.clone(),
             announcing: announcing.clone(),
-            spot_checks: RecentChecks::new(comparer.clone()),
+            spot_checks: RecentChecks::new(anti_entropy.clone()),
             untimed: Mutex::default(),
         });
         let supplies =
@@ -131,7 +131,7 @@ impl Replication {
         let methods = cluster.methods();
         methods.register(&[STOP_PROMISE], promises.clone());
         methods.register(&[REPLICATE], Arc::new(ReplicateHandler(replica_writer.clone(), promises.clone())));
-        methods.register(&[COMPARE], Arc::new(CompareHandler(comparer.clone())));
+        methods.register(&[COMPARE], Arc::new(CompareHandler(anti_entropy.clone())));
         methods.register(&[ANNOUNCE], Arc::new(apply_announcement::AnnounceHandler(applier)));
         methods.register(&[LEARNT], Arc::new(decommission::SyncStatusHandler(owners.clone())));
         methods.register(&[FAREWELL], Arc::new(decommission::LeaveAckHandler(owners.clone())));
@@ -143,13 +143,13 @@ impl Replication {
         methods
             .register(&[STAND_BY], Arc::new(Standby { exec: env.exec.clone(), ingester: ingester.clone() }));
         methods.register(&[FLUSH], Arc::new(flush::FlushHandler(ingester.clone())));
-        methods.register(&[SETTLE], Arc::new(flush::RepairHandler(comparer.clone())));
+        methods.register(&[SETTLE], Arc::new(flush::RepairHandler(anti_entropy.clone())));
         methods.register(&[PACK], Arc::new(transfer::FetchPackHandler(locator.clone())));
         methods.register(&[PACK_RANGES], Arc::new(ranges));
         methods.register(&[GIVEN_UP], Arc::new(locate::TombstoneHandler(locator)));
         methods.register(
             &[PACK_SETS, PACK_LIST],
-            Arc::new(pack_sync::listing::PackListHandler(learner.clone())),
+            Arc::new(pack_sync::listing::PackListHandler(pack_sync.clone())),
         );
         methods.register(&[DELETES], Arc::new(SyncHandler(exchange.deletes.clone())));
         methods.register(&[RULES], Arc::new(SyncHandler(exchange.rules.clone())));
@@ -159,7 +159,7 @@ impl Replication {
         Arc::new(Replication {
             clean_stop: CleanStop {
                 owners: owners.clone(),
-                comparer: comparer.clone(),
+                anti_entropy: anti_entropy.clone(),
                 announcing: announcing.clone(),
                 promises: promises.clone(),
             },
@@ -183,14 +183,14 @@ impl Replication {
             },
             catch_up: CatchUp {
                 owners: owners.clone(),
-                learner: learner.clone(),
+                pack_sync: pack_sync.clone(),
                 replica_writer,
                 fetching: SingleFlight::default(),
             },
             flusher: Flusher {
                 owners: owners.clone(),
                 ingester: ingester.clone(),
-                comparer: comparer.clone(),
+                anti_entropy: anti_entropy.clone(),
             },
             departure: Decommission {
                 metadata: exchange.clone(),
@@ -202,8 +202,8 @@ impl Replication {
                 outcome: watch::Sender::new(None),
             },
             owners,
-            comparer,
-            learner,
+            anti_entropy,
+            pack_sync,
             exchange,
             unconfirmed_collector,
         })

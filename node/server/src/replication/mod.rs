@@ -114,9 +114,9 @@ pub struct Parts {
 pub struct Replication {
     owners: Arc<ReplicaState>,
     write_coordinator: Arc<WriteCoordinator>,
-    comparer: Arc<AntiEntropy>,
+    anti_entropy: Arc<AntiEntropy>,
     announcer: Announcer,
-    learner: Arc<PackSync>,
+    pack_sync: Arc<PackSync>,
     exchange: Arc<MetadataSync>,
     unconfirmed_collector: Arc<UnconfirmedCollector>,
     catch_up: CatchUp,
@@ -127,23 +127,23 @@ pub struct Replication {
 }
 
 grapevine_base::thread_safe! {
-    Replication: owners write_coordinator comparer announcer learner exchange unconfirmed_collector catch_up
+    Replication: owners write_coordinator anti_entropy announcer pack_sync exchange unconfirmed_collector catch_up
     flusher departure promises clean_stop
 }
 
 impl Replication {
     /// The token ranges of which this node has all packs.
     pub(crate) fn synced_ranges(&self) -> TokenRangeSet {
-        lock(&self.owners.placements.learnt).kept.clone().unwrap_or_else(|| TokenRangeSet::of([]))
+        lock(&self.owners.placements.synced).kept.clone().unwrap_or_else(|| TokenRangeSet::of([]))
     }
 
     /// Runs the background work of replication until the future is dropped.
     pub async fn run(self: Arc<Self>) {
         tokio::join!(
-            self.comparer.broadcast_confirmations(),
-            self.comparer.compare_all(),
+            self.anti_entropy.broadcast_confirmations(),
+            self.anti_entropy.compare_all(),
             self.announcer.announce_all(),
-            self.learner.run_sync_loop(),
+            self.pack_sync.run_sync_loop(),
             self.promises.withdraw()
         );
     }
@@ -189,7 +189,7 @@ impl Replication {
 
     /// Asks every live node for its packs of all days, and fetches those that this node should have.
     pub(crate) async fn fetch_all_packs(&self) -> Result<()> {
-        self.learner.sync_with_all(&self.placement(), usize::MAX).await
+        self.pack_sync.sync_with_all(&self.placement(), usize::MAX).await
     }
 
     /// Sends a new or cancelled delete request to all live nodes.

@@ -75,8 +75,8 @@ impl Ruler {
         let expr = match self.parts.rules.parse_beside(tenant, &spelt_out(&rule.expr, recorded), &names) {
             Ok(expr) => expr,
             Err(error) => {
-                let mend = mend(&rule.expr).map(|mend| format!("; {mend}")).unwrap_or_default();
-                return Trial { problem: format!("{error}{mend}"), ..Trial::default() };
+                let fix = mend(&rule.expr).map(|fix| format!("; {fix}")).unwrap_or_default();
+                return Trial { problem: format!("{error}{fix}"), ..Trial::default() };
             }
         };
         let mut trial = Trial { doubts: self.lint_warnings((group, rule), &expr), ..Trial::default() };

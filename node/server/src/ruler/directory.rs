@@ -393,9 +393,9 @@ impl Ruler {
                 Err(error) => {
                     let is_no_logql =
                         |rule: &&Rule| self.parts.rules.parse(&name.tenant, &rule.expr).is_err();
-                    let mend = group.rules.iter().filter(is_no_logql).find_map(|rule| mend(&rule.expr));
-                    let mend = mend.map(|mend| format!("; {mend}")).unwrap_or_default();
-                    complaints.insert(format!("`{file}`, group `{}`: {error}{mend}", name.group));
+                    let fix = group.rules.iter().filter(is_no_logql).find_map(|rule| mend(&rule.expr));
+                    let fix = fix.map(|fix| format!("; {fix}")).unwrap_or_default();
+                    complaints.insert(format!("`{file}`, group `{}`: {error}{fix}", name.group));
                     rejected.insert(name.group.clone());
                     if brought.contains(&name) {
                         named.insert(name);

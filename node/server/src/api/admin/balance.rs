@@ -89,9 +89,9 @@ impl Balance {
                     "the stream {labels} of tenant `{tenant}` unbalances the disks: it is {percent}% of the recent \
                      data on this node, which stores {stored} for a share of {share}"
                 );
-                let mend = "add a label that divides the stream, or shorten its retention with `limits.retention_stream`";
-                balance.notices.push(format!("{name}: {problem}; {mend}."));
-                balance.large_streams.push(Finding { node: name.clone(), problem, mend: mend.to_owned() });
+                let fix = "add a label that divides the stream, or shorten its retention with `limits.retention_stream`";
+                balance.notices.push(format!("{name}: {problem}; {fix}."));
+                balance.large_streams.push(Finding { node: name.clone(), problem, mend: fix.to_owned() });
             }
             balance.nodes.insert(name.clone(), NodeBalance { stored_bytes, share_bytes, rebalance });
         }

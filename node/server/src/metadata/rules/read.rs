@@ -111,8 +111,8 @@ fn collect_unknown_fields(pairs: &[(String, Node)], known: &[&str], place: &str,
             "evaluation_delay" => Some("query_offset"),
             _ => nearest(name, known.iter().copied()),
         };
-        let mend = meant.map_or_else(|| "remove it".to_owned(), |meant| format!("did you mean `{meant}`?"));
-        found.push(format!("{place}: unknown field `{name}`; {mend}"));
+        let fix = meant.map_or_else(|| "remove it".to_owned(), |meant| format!("did you mean `{meant}`?"));
+        found.push(format!("{place}: unknown field `{name}`; {fix}"));
     }
 }
 

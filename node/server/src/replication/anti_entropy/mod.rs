@@ -116,7 +116,7 @@ pub(crate) struct AntiEntropy {
     pub(crate) index: Arc<Index>,
     pub(crate) cache: Arc<StreamCache>,
     /// Syncs packs that turn out to be unknown.
-    pub(crate) learner: Arc<PackSync>,
+    pub(crate) pack_sync: Arc<PackSync>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) worker: Arc<Worker>,
 }
@@ -270,7 +270,7 @@ impl AntiEntropy {
         self.release(others, StoredAt::InPacks).await;
         let days: BTreeSet<Day> = own.keys().map(|key| key.day).collect();
         for day in days {
-            if let Err(error) = self.learner.sync_packs(peer, day).await {
+            if let Err(error) = self.pack_sync.sync_packs(peer, day).await {
                 let error = format!("{error:#}");
                 tracing::info!(peer = %peer.id, %day, error, "failed to sync packs from a node; retrying");
             }

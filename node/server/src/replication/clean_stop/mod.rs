@@ -30,7 +30,7 @@ const LINGER: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) struct CleanStop {
     pub(crate) owners: Arc<ReplicaState>,
-    pub(crate) comparer: Arc<AntiEntropy>,
+    pub(crate) anti_entropy: Arc<AntiEntropy>,
     pub(crate) announcing: Arc<Pending>,
     pub(crate) promises: Arc<Promises>,
 }
@@ -43,7 +43,7 @@ impl CleanStop {
         let peers = self.successors(&placement, &stopped)?;
         let hand_over = async {
             self.promises.close(&peers).await?;
-            self.comparer.repair_except(HANDOVER_MAX, &stopped).await?;
+            self.anti_entropy.repair_except(HANDOVER_MAX, &stopped).await?;
             for peer in &peers {
                 while !self.has_all_packs(peer, &placement).await? {
                     sleep(RETRY).await;

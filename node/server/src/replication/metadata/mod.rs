@@ -199,8 +199,8 @@ impl<C: ReplicatedSet> Handler for SyncHandler<C> {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
         Box::pin(async move {
             let MetadataDelta { items, digest } = decode::<MetadataDelta<C::Item>>(&request.body)?;
-            let learnt = self.0.learn(items).await;
-            learnt.map_err(|error| Refusal::new(RefusalCode::Failed, format!("{error:#}")))?;
+            let synced = self.0.learn(items).await;
+            synced.map_err(|error| Refusal::new(RefusalCode::Failed, format!("{error:#}")))?;
             if digest.is_none_or(|digest| digest == self.0.digest()) {
                 return Ok(());
             }

@@ -43,7 +43,7 @@ impl LastHolders {
             // A node that has just started has seen no other node yet, and its queries warn.
             return Ok(());
         }
-        let former = lock(&self.owners.placements.learnt).last_holders.clone();
+        let former = lock(&self.owners.placements.synced).last_holders.clone();
         let former = match former {
             Some(former) => former,
             None => self.former_holders().await?,
@@ -63,7 +63,7 @@ impl LastHolders {
             self.env.exec.run(Lane::Disk, write).await.context("failed to save the list of nodes")?;
         }
         let is_any_gone = former.difference(&members).next().is_some();
-        lock(&self.owners.placements.learnt).last_holders = Some(members);
+        lock(&self.owners.placements.synced).last_holders = Some(members);
         if is_any_gone {
             self.background.request_store_scan();
         }
@@ -74,7 +74,7 @@ impl LastHolders {
     /// Other nodes then have the data that it was to take over, although gossip may not report them as alive
     /// yet.
     pub(crate) async fn knows_nothing_yet(&self) -> Result<bool> {
-        let from_nobody = lock(&self.owners.placements.learnt).has_no_synced_peer();
+        let from_nobody = lock(&self.owners.placements.synced).has_no_synced_peer();
         Ok(from_nobody && self.owners.cluster.knew_others() && self.former_holders().await?.is_empty())
     }
 

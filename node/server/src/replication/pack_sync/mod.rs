@@ -127,16 +127,16 @@ impl PackSync {
             return Ok(());
         }
         self.exchange.note_members(&placement).await;
-        lock(&self.owners.placements.learnt).peers.retain(|id, incarnation| {
+        lock(&self.owners.placements.synced).peers.retain(|id, incarnation| {
             placement.live_peers().any(|peer| peer.id == *id && peer.incarnation == *incarnation)
         });
         let (hash, kept) = (placement.ring().hash(), placement.kept());
         let is_new = {
-            let mut learnt = lock(&self.owners.placements.learnt);
+            let mut synced = lock(&self.owners.placements.synced);
             // The node gets no announcements for ranges that it no longer has.
-            learnt.limit_to(kept);
-            learnt.syncing = kept.clone();
-            learnt.ring != Some(hash) || !learnt.covers(kept)
+            synced.limit_to(kept);
+            synced.syncing = kept.clone();
+            synced.ring != Some(hash) || !synced.covers(kept)
         };
         if !is_new && lock(last).elapsed() < SYNC_INTERVAL {
             return self.sync_with_new_peers(&[]).await;
@@ -152,10 +152,10 @@ impl PackSync {
             .await?;
         *lock(last) = Instant::now();
         let (is_complete, has_stored) = {
-            let mut learnt = lock(&self.owners.placements.learnt);
-            learnt.kept = Some(learnt.syncing.clone());
-            learnt.ring = learnt.covers(kept).then_some(hash);
-            (learnt.covers(kept), learnt.covers(&learnt.stored.and(kept)))
+            let mut synced = lock(&self.owners.placements.synced);
+            synced.kept = Some(synced.syncing.clone());
+            synced.ring = synced.covers(kept).then_some(hash);
+            (synced.covers(kept), synced.covers(&synced.stored.and(kept)))
         };
         // A node that has restarted serves the ranges that it had, while it waits for the parts of new ones.
         if is_complete || has_stored && self.owners.cluster.is_resuming() {
@@ -173,7 +173,7 @@ impl PackSync {
         let _turn = self.recording.lock().await;
         let (ranges, dir) = (placement.kept().clone(), self.env.data_dir.clone());
         {
-            let synced = lock(&self.owners.placements.learnt);
+            let synced = lock(&self.owners.placements.synced);
             let is_wanted = self.owners.cluster.has_own_store() && placement.has_several_replica_sets();
             if synced.stored == ranges || !synced.covers(&ranges) || !is_wanted && synced.stored.is_empty() {
                 return Ok(());
@@ -181,7 +181,7 @@ impl PackSync {
         }
         let write = move || stored_ranges::write(&dir, &ranges).map(|()| ranges);
         let ranges = self.env.exec.run(Lane::Disk, write).await.context("failed to save the token ranges")?;
-        lock(&self.owners.placements.learnt).stored = ranges;
+        lock(&self.owners.placements.synced).stored = ranges;
         Ok(())
     }
 
@@ -215,7 +215,7 @@ impl PackSync {
                 *latest = life.max(*latest);
             }
         }
-        lives.retain(|id, life| !lock(&self.owners.placements.learnt).has_incarnation(id, *life));
+        lives.retain(|id, life| !lock(&self.owners.placements.synced).has_incarnation(id, *life));
         if lives.is_empty() || planted::is(Mutation::ReadsBeforePackSync) && !doubts.is_empty() {
             return Ok(());
         }
@@ -224,7 +224,7 @@ impl PackSync {
         self.exchange.note_members(&placement).await;
         let mut steps = RoundProgress::of(&self.worker);
         for (id, life) in lives {
-            if !lock(&self.owners.placements.learnt).has_incarnation(id, life) {
+            if !lock(&self.owners.placements.synced).has_incarnation(id, life) {
                 let peer =
                     view.peer(id).with_context(|| format!("node `{id}` is no longer in the cluster"))?;
                 let peer = Peer { incarnation: life, ..peer.clone() };
@@ -261,12 +261,12 @@ impl PackSync {
         let wanted: Vec<Day> = wanted.map(|(_, day)| day).collect();
         steps.add_steps(wanted.len());
         for day in wanted {
-            let learnt = self.sync_packs(peer, day).await;
-            learnt.with_context(|| format!("failed to sync the packs of {day} from node `{}`", peer.id))?;
+            let synced = self.sync_packs(peer, day).await;
+            synced.with_context(|| format!("failed to sync the packs of {day} from node `{}`", peer.id))?;
             steps.is_done();
         }
         if days == usize::MAX {
-            lock(&self.owners.placements.learnt).peers.insert(peer.id.clone(), peer.incarnation);
+            lock(&self.owners.placements.synced).peers.insert(peer.id.clone(), peer.incarnation);
         }
         Ok(())
     }
@@ -299,7 +299,7 @@ impl PackSync {
     async fn apply_list(&self, peer: &Peer, day: Day, is_repeated: bool) -> Result<bool> {
         // A node that has joined or restarted may have a missing pack; the others were already asked. It is also asked
         // once for the full details of every pack.
-        let is_new = !lock(&self.owners.placements.learnt).from(peer);
+        let is_new = !lock(&self.owners.placements.synced).from(peer);
         let (index, placement, teller) = (self.index.clone(), self.owners.placement(), peer.id.clone());
         let (hash, layout, mut caller) =
             (placement.hash().0, self.layout.clone(), self.as_caller(&placement, is_repeated));
@@ -363,7 +363,7 @@ impl PackSync {
     /// Describes this node for a request, if the cluster divides packs by replica set.
     fn as_caller(&self, placement: &Placement, with_moved: bool) -> Option<Caller> {
         self.owners.placements.divides_packs(placement).then(|| {
-            let synced = lock(&self.owners.placements.learnt);
+            let synced = lock(&self.owners.placements.synced);
             let unsynced = synced.kept.iter().fold(placement.kept().clone(), |all, kept| all.without(kept));
             Caller {
                 replication_factor: placement.replication_factor() as u8,
@@ -382,7 +382,7 @@ impl PackSync {
             Missing::NewRanges => &caller.new,
             Missing::UnsyncedRanges => &caller.unsynced,
         };
-        lock(&self.owners.placements.learnt)
+        lock(&self.owners.placements.synced)
             .limit_to(&TokenRangeSet::all().without(&TokenRangeSet::of_arcs(ranges)));
     }
 

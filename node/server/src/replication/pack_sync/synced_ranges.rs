@@ -62,7 +62,7 @@ impl SyncedRanges {
 
     /// Whether pack sync is complete for these token ranges.
     pub(crate) fn covers(&self, share: &TokenRangeSet) -> bool {
-        share.is_empty() || self.kept.as_ref().is_some_and(|learnt| learnt.covers(share))
+        share.is_empty() || self.kept.as_ref().is_some_and(|synced| synced.covers(share))
     }
 
     /// The hash of the ring of the last complete sync, or zero before the first one.

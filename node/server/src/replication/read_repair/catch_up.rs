@@ -47,7 +47,7 @@ const CONCURRENT_WRITES: usize = 16;
 pub(crate) struct CatchUp {
     pub(crate) owners: Arc<ReplicaState>,
     /// Syncs packs.
-    pub(crate) learner: Arc<PackSync>,
+    pub(crate) pack_sync: Arc<PackSync>,
     /// Writes the fetched pushes.
     pub(crate) replica_writer: Arc<ReplicaWriter>,
     /// Deduplicates concurrent fetches.
@@ -76,8 +76,8 @@ impl CatchUp {
     /// Fetches those of these pushes that this node is missing. Returns warnings about what could not be
     /// fetched.
     pub(crate) async fn catch_up(&self, unconfirmed: &[Unconfirmed], deadline: Instant) -> Vec<String> {
-        let (mut warnings, learnt_by) = (Vec::new(), deadline.min(Instant::now() + PACK_SYNC_TIMEOUT));
-        if let Err(error) = with_deadline(learnt_by, self.learner.sync_with_new_peers(unconfirmed)).await {
+        let (mut warnings, synced_by) = (Vec::new(), deadline.min(Instant::now() + PACK_SYNC_TIMEOUT));
+        if let Err(error) = with_deadline(synced_by, self.pack_sync.sync_with_new_peers(unconfirmed)).await {
             warnings.push(format!("results may be missing entries from a node that rejoined: {error:#}"));
         }
         let others = unconfirmed.iter().filter(|one| one.holder != *self.owners.cluster.me());
@@ -93,7 +93,7 @@ impl CatchUp {
                 UnconfirmedItem::Before(moment) => drop(moments.insert(&one.holder, moment)),
                 UnconfirmedItem::Packs(_) if planted::is(Mutation::IgnoresUnannouncedPacks) => {}
                 UnconfirmedItem::Packs(day) => {
-                    if let Err(error) = with_deadline(learnt_by, self.sync_day_with(&one.holder, day)).await {
+                    if let Err(error) = with_deadline(synced_by, self.sync_day_with(&one.holder, day)).await {
                         let holder = &one.holder;
                         warnings.push(format!(
                             "results may be missing packs of {day} that node `{holder}` wrote: {error:#}"
@@ -128,14 +128,14 @@ impl CatchUp {
         let asked = Instant::now();
         let fetching = self.fetching.from(holder);
         let _turn = fetching.turn.lock().await;
-        if lock(&fetching.learnt).get(&day).is_some_and(|began| *began >= asked) {
+        if lock(&fetching.synced).get(&day).is_some_and(|began| *began >= asked) {
             return Ok(());
         }
         let began = Instant::now();
         let placement = self.owners.placement();
         let peer = placement.view().peer(holder).context("the node is no longer in the cluster")?;
-        self.learner.sync_packs(peer, day).await?;
-        lock(&fetching.learnt).insert(day, began);
+        self.pack_sync.sync_packs(peer, day).await?;
+        lock(&fetching.synced).insert(day, began);
         Ok(())
     }
 
@@ -166,7 +166,7 @@ impl CatchUp {
         let sources: Vec<&Peer> = if is_unindexed { placement.live_peers().collect() } else { vec![peer] };
         for day in days.into_iter().map(Day) {
             for source in &sources {
-                let synced = with_deadline(deadline, self.learner.sync_packs(source, day)).await;
+                let synced = with_deadline(deadline, self.pack_sync.sync_packs(source, day)).await;
                 synced.with_context(|| {
                     format!("failed to sync the packs of {day} from node `{}`", source.id)
                 })?;

@@ -125,7 +125,7 @@ impl ReadRepair for ClusterReadRepair {
     }
 
     fn has_released(&self, share: &TokenRangeSet, since: Instant) -> bool {
-        lock(&self.0.owners.placements.learnt).has_released(share, since)
+        lock(&self.0.owners.placements.synced).has_released(share, since)
     }
 
     fn behind(&self, unconfirmed: &[Unconfirmed]) -> Option<String> {
@@ -403,8 +403,8 @@ impl UnconfirmedCollector {
     /// The reason why this node cannot serve a shard: pack sync is unfinished for some of its token ranges.
     fn unsynced_reason(&self, share: &TokenRangeSet) -> Option<String> {
         let owned = share.and(self.owners.placement().kept());
-        let is_unlearnt = !lock(&self.owners.placements.learnt).covers(&owned);
-        is_unlearnt.then(|| "the node has not finished pack sync".to_owned())
+        let is_unsynced = !lock(&self.owners.placements.synced).covers(&owned);
+        is_unsynced.then(|| "the node has not finished pack sync".to_owned())
     }
 
     /// The warning for a shard with streams that this node does not keep. That happens if their replicas are

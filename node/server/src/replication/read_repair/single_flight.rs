@@ -18,7 +18,7 @@ pub(crate) struct FromHolder {
     /// Locked during a fetch.
     pub(crate) turn: tokio::sync::Mutex<()>,
     /// For each day, when the last successful pack sync began.
-    pub(crate) learnt: Mutex<BTreeMap<Day, Instant>>,
+    pub(crate) synced: Mutex<BTreeMap<Day, Instant>>,
 }
 
 impl SingleFlight {

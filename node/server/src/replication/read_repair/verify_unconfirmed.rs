@@ -42,13 +42,13 @@ struct Check {
 /// The recent checks.
 #[derive(Debug)]
 pub(crate) struct RecentChecks {
-    comparer: Arc<AntiEntropy>,
+    anti_entropy: Arc<AntiEntropy>,
     checks: Arc<Mutex<BTreeMap<CheckKey, Check>>>,
 }
 
 impl RecentChecks {
-    pub(crate) fn new(comparer: Arc<AntiEntropy>) -> Self {
-        RecentChecks { comparer, checks: Arc::default() }
+    pub(crate) fn new(anti_entropy: Arc<AntiEntropy>) -> Self {
+        RecentChecks { anti_entropy, checks: Arc::default() }
     }
 
     /// The unconfirmed pushes that a node turns out to have; none if it does not respond in time.
@@ -56,7 +56,7 @@ impl RecentChecks {
         let checked = (peer.id.clone(), peer.incarnation, placement.ring().hash());
         let begin = || {
             let (found, held) = watch::channel(None);
-            let asking = ask(self.comparer.clone(), placement.clone(), peer.clone());
+            let asking = ask(self.anti_entropy.clone(), placement.clone(), peer.clone());
             let (checks, checked) = (self.checks.clone(), checked.clone());
             tokio::spawn(async move {
                 found.send_replace(Some(asking.await));
@@ -72,8 +72,9 @@ impl RecentChecks {
     }
 }
 
-async fn ask(comparer: Arc<AntiEntropy>, placement: Arc<Placement>, peer: Peer) -> Held {
-    let (ingester, owners, member) = (comparer.ingester.clone(), comparer.owners.clone(), peer.id.clone());
+async fn ask(anti_entropy: Arc<AntiEntropy>, placement: Arc<Placement>, peer: Peer) -> Held {
+    let (ingester, owners, member) =
+        (anti_entropy.ingester.clone(), anti_entropy.owners.clone(), peer.id.clone());
     let local_unconfirmed = move || {
         let owned = ingester.heads().all().into_iter().filter(|(key, _)| placement.owns(&member, key.id));
         let atoms = owned.flat_map(|(key, head)| {
@@ -84,11 +85,11 @@ async fn ask(comparer: Arc<AntiEntropy>, placement: Arc<Placement>, peer: Peer) 
         });
         atoms.take(FRAGMENTS_PER_ROUND_MAX).collect()
     };
-    let atoms: Vec<Fragment> = comparer.env.exec.run(Lane::Disk, local_unconfirmed).await;
+    let atoms: Vec<Fragment> = anti_entropy.env.exec.run(Lane::Disk, local_unconfirmed).await;
     let mut held: BTreeMap<HeadKey, PushSet> = BTreeMap::new();
     for page in atoms.chunks(FRAGMENTS_MAX) {
         // Pushes without a response stay unconfirmed.
-        let Ok(fates) = comparer.ask(&peer, page).await else { break };
+        let Ok(fates) = anti_entropy.ask(&peer, page).await else { break };
         for ((push, key), _) in
             page.iter().zip(fates).filter(|(_, fragment_status)| *fragment_status != ReplicaStatus::Missing)
         {

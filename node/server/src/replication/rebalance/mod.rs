@@ -66,7 +66,7 @@ pub(crate) struct Rebalancer {
 impl Rebalancer {
     /// Registers the worker and the RPC handlers.
     pub(crate) fn new(replication: &Replication, expiry: Arc<Expiry>, workers: &Workers) -> Self {
-        let (sync, storage) = (replication.learner.clone(), expiry.storage.clone());
+        let (sync, storage) = (replication.pack_sync.clone(), expiry.storage.clone());
         let worker = workers
             .add_forgiving("rebalance", "splits packs by replica set, and releases those of other nodes");
         let copies = Arc::new(Copies::new(sync.clone(), storage.clone()));

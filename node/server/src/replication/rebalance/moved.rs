@@ -63,7 +63,7 @@ impl MovedPacks {
         has_all_nodes
             && placement.outdated_peer().is_none()
             && owners.placement().hash() == placement.hash()
-            && lock(&owners.placements.learnt).covers(placement.kept())
+            && owners.placements.is_synced(placement)
     }
 
     async fn recover_day(

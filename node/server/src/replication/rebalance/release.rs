@@ -79,7 +79,7 @@ impl Releaser {
     /// Whether the placement still applies, and this node has indexed and recorded its ranges under it.
     fn is_current(&self, placement: &Placement) -> bool {
         let is_same = self.sync.owners.placement().hash() == placement.hash();
-        let synced = lock(&self.sync.owners.placements.learnt);
+        let synced = lock(&self.sync.owners.placements.synced);
         is_same && synced.covers(placement.kept()) && synced.stored == *placement.kept()
     }
 
@@ -143,7 +143,7 @@ impl Releaser {
         let (env, now) = (&self.storage.env, self.storage.env.clock.now());
         // Reads and syncs that overlap the transaction at either end must notice it.
         let notify =
-            || lock(&self.sync.owners.placements.learnt).on_release(placement.kept(), Instant::now());
+            || lock(&self.sync.owners.placements.synced).on_release(placement.kept(), Instant::now());
         notify();
         let released = env.exec.run(Lane::Disk, move || index.release_packs(&ids, now)).await;
         notify();

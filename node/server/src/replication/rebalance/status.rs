@@ -54,7 +54,7 @@ impl Reporter {
 
     pub(crate) fn status(&self) -> RebalanceStatus {
         let placement = self.owners.placement();
-        let is_synced = lock(&self.owners.placements.learnt).covers(placement.kept());
+        let is_synced = self.owners.placements.is_synced(&placement);
         let (status, idle_at) = lock(&self.state).clone();
         RebalanceStatus { is_synced, seconds: idle_at.elapsed().as_secs(), ..status }
     }

@@ -54,7 +54,7 @@ impl Trio {
             let replication = bed.node.replication.as_ref().unwrap();
             // Pack sync fails until all nodes agree on the membership.
             let learning = async {
-                while replication.learner.sync_with_all(&replication.placement(), days).await.is_err() {
+                while replication.pack_sync.sync_with_all(&replication.placement(), days).await.is_err() {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
             };

@@ -52,6 +52,6 @@ async fn a_replica_that_rejects_repair_is_named_in_the_error() {
             || lock(&replication.owners.confirmed).has(&other, push)
     })
     .await;
-    let error = replication.comparer.repair_all(Duration::ZERO).await.unwrap_err().to_string();
+    let error = replication.anti_entropy.repair_all(Duration::ZERO).await.unwrap_err().to_string();
     assert_eq!(error, "timed out sending missing pushes to `n2`");
 }

@@ -188,7 +188,7 @@ async fn a_node_that_released_a_push_fetches_it_again_for_a_read() {
     let (key, head) = trio.bed(0).node.ingester.heads().all().remove(0);
     // Simulate a node that is not a replica of the stream.
     let pushes = [(key, head.pushes().into_iter().collect())].into();
-    trio.bed(0).node.replication.as_ref().unwrap().comparer.release(pushes, StoredAt::InHeads).await;
+    trio.bed(0).node.replication.as_ref().unwrap().anti_entropy.release(pushes, StoredAt::InHeads).await;
     assert_eq!(in_heads(&trio.bed(0).node), 0);
     assert_eq!(catch_up().await, (vec![], 1));
 }

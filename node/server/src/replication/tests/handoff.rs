@@ -89,7 +89,7 @@ async fn a_pack_that_is_written_after_its_writer_responded_and_before_the_holder
             let replication = trio.fresh(holder).0;
             let placement = replication.placement();
             let peer = placement.view().peer(&format!("n{writer}").parse().unwrap()).unwrap();
-            replication.learner.sync_packs(peer, Day::of(NOW)).await.unwrap();
+            replication.pack_sync.sync_packs(peer, Day::of(NOW)).await.unwrap();
             assert_eq!(in_heads(&trio.bed(holder).node), 0);
             gate.is_open.send_replace(true);
         };
@@ -121,7 +121,7 @@ async fn a_push_that_a_fallback_replica_released_after_listing_it_is_found_in_th
     let trio = Trio::new(true).await;
     let [writer, holder, reader] = trio.roles();
     // From here on the reader has no reason of its own to ask for packs.
-    trio.fresh(reader).0.learner.sync_with_new_peers(&[]).await.unwrap();
+    trio.fresh(reader).0.pack_sync.sync_with_new_peers(&[]).await.unwrap();
     trio.pause_repair();
     trio.push_line(holder, 0, "s1", "moves").await;
     let found = trio.list_for(reader, reader).await;
@@ -129,7 +129,7 @@ async fn a_push_that_a_fallback_replica_released_after_listing_it_is_found_in_th
     trio.bed(writer).flush().await;
     let (key, head) = trio.bed(holder).node.ingester.heads().all().remove(0);
     let pushes = [(key, head.pushes().into_iter().collect())].into();
-    trio.fresh(holder).0.comparer.release(pushes, StoredAt::InPacks).await;
+    trio.fresh(holder).0.anti_entropy.release(pushes, StoredAt::InPacks).await;
     let warnings =
         trio.fresh(reader).catch_up(&TokenRangeSet::all(), &found.unconfirmed, Instant::now() + SOON).await;
     assert_eq!((warnings, in_packs(&trio.bed(reader).node)), (vec![], 1));

@@ -24,7 +24,7 @@ async fn pack_sync_lists_a_pack_until_the_requester_has_all_its_details() {
     let told = |known: Vec<(u128, u64)>| {
         let known = known.into_iter().map(|(id, heard)| (PackId(id), heard)).collect();
         let keeps = |stream| placement.keeps(placement.me(), stream);
-        by.learner.packs_for(day, &known, keeps, |_| false).unwrap().len()
+        by.pack_sync.packs_for(day, &known, keeps, |_| false).unwrap().len()
     };
     let index = hearer.index.day(day).unwrap().unwrap();
     let known = |teller: Option<&NodeId>| local_pack_digests(&index, &placement, teller).unwrap();

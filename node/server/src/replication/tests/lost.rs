@@ -93,12 +93,12 @@ async fn a_pack_missing_from_a_nodes_own_store_is_fetched_from_another_node() {
     elsewhere.iter().for_each(|path| replace(path, &damaged));
     let replication = node.replication.as_ref().unwrap();
     assert_eq!(
-        replication.learner.locator.find_pack(&key, None).await.unwrap(),
+        replication.pack_sync.locator.find_pack(&key, None).await.unwrap(),
         None,
         "it was sent, and is not what its name says"
     );
     assert!(node.metrics.fetched_bytes.get() >= bytes.len() as u64);
-    assert!(!replication.learner.locator.spool.path(&key).exists() && !path.exists());
+    assert!(!replication.pack_sync.locator.spool.path(&key).exists() && !path.exists());
     elsewhere.iter().for_each(|path| replace(path, &bytes));
     node.housekeeper.reconcile().await.unwrap();
     assert_eq!(missing(node), 1);
@@ -116,7 +116,7 @@ async fn an_absent_pack_is_not_lost_if_a_node_knows_that_it_was_replaced() {
     let node = &trio.bed(1).node;
     for (pack, expected) in [(7, 0), (9, 1)] {
         let key = format!("fake/{}/0000-ffff/{pack:032x}.gz", Day::of(NOW));
-        node.replication.as_ref().unwrap().learner.locator.note_lost(&key).await.unwrap();
+        node.replication.as_ref().unwrap().pack_sync.locator.note_lost(&key).await.unwrap();
         assert_eq!(lost(node), expected, "{pack}");
     }
 }
@@ -194,8 +194,8 @@ async fn a_pack_awaiting_upload_is_not_lost_even_if_no_other_node_is_up() {
     let node = &trio.bed(0).node;
     let (key, path) = stored(node).remove(0);
     let replication = node.replication.as_ref().unwrap();
-    std::fs::rename(&path, replication.learner.locator.spool.path(&key)).unwrap();
-    let found = replication.learner.locator.find_pack(&key, None).await.unwrap();
+    std::fs::rename(&path, replication.pack_sync.locator.spool.path(&key)).unwrap();
+    let found = replication.pack_sync.locator.find_pack(&key, None).await.unwrap();
     assert_eq!(found.map(|(_, state)| state), Some(PackState::Spooled));
 }
 
