@@ -197,8 +197,6 @@ mutations! {
     AbandonsCompactions,
     /// Concurrent compactions of the same packs give different results, which can replace each other.
     AllowsReplacementCycles,
-    /// The search for duplicates follows only one of the packs that replaced a pack.
-    FollowsOneReplacement,
     /// A pack counts as damaged if the index fails while the pack is added.
     BlamesPacksForIndexErrors,
     /// Packs are reported as missing although their streams have moved to other nodes.

@@ -10,7 +10,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_storage::index::{Cover, Day, DayIndex, IndexError, KnownCover, PackId, PackState};
 use grapevine_storage::push_id::PushSet;
@@ -82,9 +81,6 @@ pub(crate) fn covers_of(index: &DayIndex, packs: &[PackId]) -> Result<(i64, Vec<
 fn duplicate_pairs(index: &DayIndex, live: &BTreeSet<PackId>, by_chunks: bool) -> Result<Pairs, IndexError> {
     let mut gone = Replacements::new();
     for (id, by) in index.gone()? {
-        if planted::is(Mutation::FollowsOneReplacement) {
-            gone.remove(&id);
-        }
         gone.entry(id).or_default().extend(by);
     }
     let equal =
