@@ -46,7 +46,7 @@ pub enum UnconfirmedItem {
 pub struct Moment {
     /// The holder's incarnation at that time, with which the reading replica must have synced.
     pub life: u64,
-    /// The number of times that entries had been removed from its heads in this incarnation.
+    /// Increases whenever entries leave its heads, or a push in them gains streams.
     pub turn: u64,
 }
 

@@ -142,7 +142,13 @@ impl Covered {
         turns.of_days.insert(key.day, now);
     }
 
-    /// The number of additions since the process started.
+    /// Starts a new turn without an addition, so that readers notice another change of the heads.
+    #[doc(hidden)]
+    pub fn advance_turn(&self) {
+        self.turns().now += 1;
+    }
+
+    /// A counter that increases with every addition.
     pub fn turn(&self) -> u64 {
         self.turns().now
     }

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use grapevine_gossip::membership::View;
 use grapevine_gossip::ring::{NodeId, RingHash};
+use grapevine_querier::read_repair::Moment;
 use grapevine_storage::push_id::{PushId, PushRun, PushSet};
 
 /// The maximum number of runs for one node. Beyond it the set is reset, which only costs extra comparisons.
@@ -28,6 +29,8 @@ struct Member {
     /// other is queried.
     is_cloned: bool,
     pushes: PushSet,
+    /// The incarnation and turn at which read repair fetched `pushes` from the node.
+    moment: Moment,
 }
 
 impl Confirmed {
@@ -43,7 +46,7 @@ impl Confirmed {
         });
         for peer in view.peers().values() {
             let (incarnation, is_cloned) = (peer.incarnation, is_cloned(&peer.id));
-            let member = || Member { incarnation, is_cloned, pushes: PushSet::default() };
+            let member = || Member { incarnation, is_cloned, ..Member::default() };
             self.members.entry(peer.id.clone()).or_insert_with(member);
         }
     }
@@ -51,6 +54,15 @@ impl Confirmed {
     /// Discards all confirmations.
     pub fn forget(&mut self) {
         self.members.values_mut().for_each(|member| member.pushes = PushSet::default());
+    }
+
+    /// Discards what was fetched from a node if it has changed its heads since. Returns whether `moment` is its latest one.
+    pub(crate) fn advance_to(&mut self, holder: &NodeId, moment: Moment) -> bool {
+        let Some(member) = self.members.get_mut(holder) else { return false };
+        if moment > member.moment {
+            (member.moment, member.pushes) = (moment, PushSet::default());
+        }
+        moment == member.moment
     }
 
     /// Whether a node is confirmed to hold its fragments of a push.

@@ -90,7 +90,11 @@ impl CatchUp {
                     from.entry(&one.holder).or_default().push(push)
                 }
                 // Pack sync above has covered what it announced in an earlier incarnation.
-                UnconfirmedItem::Before(moment) => drop(moments.insert(&one.holder, moment)),
+                UnconfirmedItem::Before(moment) => {
+                    // The list has all moments before the first push.
+                    lock(&self.owners.caught_up).advance_to(&one.holder, moment);
+                    moments.insert(&one.holder, moment);
+                }
                 UnconfirmedItem::Packs(_) if planted::is(Mutation::IgnoresUnannouncedPacks) => {}
                 UnconfirmedItem::Packs(day) => {
                     if let Err(error) = with_deadline(synced_by, self.sync_day_with(&one.holder, day)).await {
@@ -173,7 +177,10 @@ impl CatchUp {
             }
         }
         ensure!(!is_cut, "too much data to fetch from the node");
-        lock(&self.owners.caught_up).add(placement.ring().hash(), holder, pushes.into_iter().map(run_of));
+        let mut caught_up = lock(&self.owners.caught_up);
+        if caught_up.advance_to(holder, said) {
+            caught_up.add(placement.ring().hash(), holder, pushes.into_iter().map(run_of));
+        }
         Ok(())
     }
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use grapevine_base::disk::{DiskGate, Gate};
+use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_gossip::ring::RingHash;
@@ -116,6 +117,7 @@ impl ReplicaWriter {
         }
         let _turn = self.taking.begin(push).await;
         let missing_streams = self.missing_streams(&tenant, push, &batch);
+        let extends_push = !missing_streams.is_empty() && lock(&self.taken).contains(push);
         let ingester = &self.ingester;
         let held = if batch.streams().iter().all(|stream| missing_streams.contains(&stream.id())) {
             match is_news {
@@ -143,6 +145,10 @@ impl ReplicaWriter {
             }
             held
         };
+        if extends_push && !planted::is(Mutation::FetchesPushesOnce) {
+            // Replicas that have fetched the earlier fragments from here must fetch the push again.
+            ingester.covered().advance_turn();
+        }
         held.inspect(|()| self.on_written(push, whole_by, is_news))
     }
 
