@@ -1,4 +1,5 @@
 //! Grows a cluster on the nodes' own disks, and measures at each size what it stores and what a push costs.
+#![allow(clippy::disallowed_methods, reason = "this measures real time")]
 
 use std::time::{Duration, Instant};
 

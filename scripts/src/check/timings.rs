@@ -1,4 +1,5 @@
 //! Measures the steps of a check, and prints their durations and the slowest tests at its end.
+#![allow(clippy::disallowed_methods, reason = "this measures real time")]
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;

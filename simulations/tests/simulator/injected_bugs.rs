@@ -109,7 +109,7 @@ injected_bugs! {
         in "backups --events 0";
     dropped_conflicting_edits: "drops-conflicting-edits" violates DashboardEdits
         in "dashboard-edits";
-    key_rotation_without_unreachable_nodes: "rotates-without-dead-nodes" violates Membership
+    key_rotation_without_unreachable_nodes: "rotates-without-dead-nodes" violates Recovery
         in "key-rotation --minutes 0.5";
     retired_key_accepted: "trusts-retired-keys" violates KeyRotation
         in "key-rotation --minutes 0.5";
