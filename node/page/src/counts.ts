@@ -1,10 +1,11 @@
 // Counts the results by time, level and label with metric queries, starting from the newest interval.
 
 import { ask, bounds, hub, instantBefore, isAborted, Refused, type NumbersAnswer, type Series } from "./api";
+import { findMixedLabels } from "./extraction";
 import { overRange, perInterval, type Span } from "./intervals";
 import { tone, type Tone } from "./line";
 import { fetcherOf, type Fetcher } from "./loader";
-import { LEVEL, SERVICE, SITE } from "./query";
+import { LEVEL, SERVICE, SITE, type Source } from "./query";
 import { DAY, HOUR, MINUTE, SECOND } from "./when";
 
 export interface Bar {
@@ -21,6 +22,8 @@ export type Valued = readonly [string, number];
 export interface Facet {
   readonly name: string;
   readonly values: readonly Valued[];
+  /** The kind of filter that finds the lines of a value. */
+  readonly source: Source;
   /** Whether rarer values may have been left out. */
   readonly isTruncated?: boolean;
 }
@@ -137,14 +140,16 @@ export class Counts {
     if (!this.total) return;
     const names = await this.labels(sampleEnd);
     const by = [...new Set([LEVEL, ...(hub.hasSites ? [SITE] : []), ...names])];
+    const mixed = await findMixedLabels(this.fetcher, this.query, by, this);
+    const sourceOf = (name: string): Source => (mixed.includes(name) ? "line" : "label");
     try {
       // One query counts all labels. The node rejects it if there are too many series.
       const series = await overRange(this.fetcher, (window) => `sum by (${by.join(", ")}) (count_over_time(${this.query} ${window}))`, this);
-      this.facets = tidy(by.map((name) => ({ name, values: tally(series, name) })));
+      this.facets = tidy(by.map((name) => ({ name, values: tally(series, name), source: sourceOf(name) })));
     } catch (error) {
       if (!(error instanceof Refused) || error.status !== 400) throw error;
       for (const name of by) {
-        this.facets = [...this.facets, await topValues(this.fetcher, name, this.query, this)];
+        this.facets = [...this.facets, await topValues(this.fetcher, name, sourceOf(name), this.query, this)];
         this.changed();
       }
     }
@@ -173,10 +178,10 @@ export async function countOf(query: string, from: number, to: number, warnings:
 }
 
 /** The most frequent values of a label in the lines of a log query. */
-export async function topValues(fetcher: Fetcher, name: string, query: string, range: Span): Promise<Facet> {
+export async function topValues(fetcher: Fetcher, name: string, source: Source, query: string, range: Span): Promise<Facet> {
   const top = async (limit: number): Promise<Facet> => {
     const series = await overRange(fetcher, (window) => `topk(${limit}, sum by (${name}) (count_over_time(${query} ${window})))`, range);
-    return { name, values: tally(series, name), isTruncated: series.length >= limit };
+    return { name, values: tally(series, name), source, isTruncated: series.length >= limit };
   };
   return top(VALUES_MAX).catch((error: unknown) => (error instanceof Refused && error.status === 400 ? top(VALUES_MIN) : Promise.reject(error)));
 }

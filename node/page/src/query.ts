@@ -77,6 +77,9 @@ function selectorEnds(query: string): number[] {
   return ends;
 }
 
+/** A log query without its pipeline. */
+export const selectorOf = (query: string): string => query.slice(0, (selectorEnds(query)[0] ?? query.length) + 1);
+
 /** The `json` stage needs a line that starts with its JSON, so these stages remove the prefix and then restore it. */
 export const EMBEDDED_JSON = " | regexp `^(?P<_prefix>[^{]+)[{]` | line_format `{{trimPrefix ._prefix __line__}}` | json | line_format `{{._prefix}}{{__line__}}` | drop _prefix";
 export const DROP_ERRORS = " | drop __error__, __error_details__";

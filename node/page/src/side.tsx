@@ -11,7 +11,7 @@ import type { Feed } from "./feed";
 import { oneLine, tone, type Line } from "./line";
 import { fetcherOf, messageOf } from "./loader";
 import { grouped } from "./number";
-import { LEVEL, parsers, SERVICE, type Kept, type Source } from "./query";
+import { LEVEL, parsers, SERVICE, type Kept } from "./query";
 import { similarLines } from "./similar";
 import { withCode } from "./warning";
 import { HOUR, QUERY_LENGTH_MAX, type Range } from "./when";
@@ -28,7 +28,6 @@ const sampleSize = (): number => (hub.hasSites ? 100 : 500);
 const isPath = (value: string): boolean => /^\/.*\//.test(value);
 
 interface ValuesProps extends Facet {
-  readonly source: Source;
   readonly warning?: string;
   keep(kept: Kept): void;
 }
@@ -118,7 +117,7 @@ export class Fields extends Component<FieldsProps, FieldsState> {
       let warning = "";
       const fetcher = fetcherOf(this.leaving.signal, (text) => (warning = text));
       const facet = await findExtraction(fetcher, feed.query, [name], feed)
-        .then(async (source) => ({ ...(await topValues(fetcher, name, `${feed.query}${parsers(source)} | ${name}!=""`, feed)), source, warning }))
+        .then(async (source) => ({ ...(await topValues(fetcher, name, source, `${feed.query}${parsers(source)} | ${name}!=""`, feed)), warning }))
         .catch((error: unknown) => ({ name, values: [], source: "any" as const, warning: messageOf(error) }));
       this.setState(({ values }) => ({ values: { ...values, [name]: facet } }));
     }
@@ -161,7 +160,7 @@ export class Facets extends Component<FacetsProps> {
   }
 
   override render({ facets, keep }: FacetsProps): JSX.Element {
-    return <>{facets.map((facet) => <Values key={facet.name} {...facet} source="label" keep={keep} />)}</>;
+    return <>{facets.map((facet) => <Values key={facet.name} {...facet} keep={keep} />)}</>;
   }
 }
 

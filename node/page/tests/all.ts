@@ -16,3 +16,4 @@ import "./summary";
 import "./patterns";
 import "./sorting";
 import "./manual";
+import "./groups";

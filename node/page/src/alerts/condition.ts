@@ -1,7 +1,7 @@
 // Converts between a rule's LogQL expression and the fields of the rule editor.
 
 import { fieldName, LINE_COUNT, metricQuery, readMeasure, type Measure } from "../charts/measure";
-import type { Extraction } from "../extraction";
+import { dropEmpty, type Extraction } from "../extraction";
 import { isLogQL, isMetric, logql, parsers } from "../query";
 import { DAY, HOUR, MINUTE, SECOND } from "../when";
 
@@ -55,10 +55,14 @@ export const expectsGroups = (condition: Threshold): boolean => condition.functi
 
 const present = (condition: Threshold): string => varyingNames(condition).map((name) => ` | ${name}!=""`).join("");
 
+/** The stages that extract the fields of a condition. Stream labels need none, and are never empty. */
+const fieldStages = (condition: Threshold, extraction: Extraction): string =>
+  parsers(extraction) + (extraction === "line" || expectsGroups(condition) ? "" : dropEmpty(varyingNames(condition)));
+
 export function toExpression(condition: Condition): string {
   if (typeof condition === "string") return condition;
   const { test, threshold, window, extraction } = condition;
-  const lines = logQuery(condition) + parsers(extraction);
+  const lines = logQuery(condition) + fieldStages(condition, extraction);
   const measure = { ...condition, by: namesOf(condition.by).join(", ") };
   if (expectsGroups(condition)) {
     const [now, before] = [`[${window}]`, `[${LOOKBACK}] offset ${window}`].map((range) => metricQuery(lines + present(condition), measure, range));
@@ -87,8 +91,8 @@ export function fromExpression(expr: string): Condition {
   const test = operator === ">" ? "more" : operator ? "fewer" : "none";
   const whole: Threshold = { ...measure, search: expr.slice(bare.indexOf("{"), bare.search(/ \| unwrap | \[/)), test, threshold, window, extraction: "line" };
   const lines = expectsGroups(whole) ? whole.search.slice(0, -present(whole).length) : whole.search;
-  const extraction = (["embedded", "any"] as const).find((one) => lines.endsWith(parsers(one))) ?? "line";
-  const condition: Threshold = { ...whole, search: searchTerms(lines.slice(0, lines.length - parsers(extraction).length)), extraction };
+  const extraction = (["embedded", "any"] as const).find((one) => lines.endsWith(fieldStages(whole, one))) ?? "line";
+  const condition: Threshold = { ...whole, search: searchTerms(lines.slice(0, lines.length - fieldStages(whole, extraction).length)), extraction };
   return durationMs(window) && toExpression(condition) === expr ? condition : expr;
 }
 

@@ -3,7 +3,7 @@
 import { Refused, type Labels, type Series } from "../api";
 import { spoken } from "../complete";
 import { inBars } from "../counts";
-import { findExtraction, type Extraction } from "../extraction";
+import { dropEmpty, findExtraction, type Extraction } from "../extraction";
 import { overRange, perInterval, windowOf, type Windowed } from "../intervals";
 import type { Fetcher } from "../loader";
 import { parsers, quoted } from "../query";
@@ -49,7 +49,7 @@ async function extractionOf(fetcher: Fetcher, { query, measure, range }: DataReq
   return measure.function === "count" ? findExtraction(fetcher, query, [measure.by], range) : findExtraction(fetcher, query, [measure.by, measure.field], range, "any");
 }
 
-const windowed = ({ query, measure }: DataRequest, stages: string): Windowed => (window) => (isMetricQuery(query) ? query : metricQuery(query + stages, measure, window));
+const windowed = ({ query, measure }: DataRequest, stages: string): Windowed => (window) => (isMetricQuery(query) ? query : metricQuery(query + stages + dropEmpty([measure.by]), measure, window));
 
 /** The groups with the highest values over the whole range, in descending order. */
 export async function fetchGroups(fetcher: Fetcher, request: DataRequest, limit: number, known?: Extraction): Promise<{ groups: Group[]; extraction: Extraction }> {

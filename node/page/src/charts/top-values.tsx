@@ -2,7 +2,7 @@
 
 import type { JSX } from "preact";
 import { labelNames, spoken } from "../complete";
-import type { Extraction } from "../extraction";
+import { findMixedLabels, type Extraction } from "../extraction";
 import type { Fetcher } from "../loader";
 import { LEVEL, SERVICE, type Kept, type Source } from "../query";
 import { fetchGroups, seriesName, type DataRequest, type Group } from "./data";
@@ -10,9 +10,11 @@ import { formatValue, FUNCTIONS, isAdditive, isMetricQuery, unitOf } from "./mea
 import { NoData } from "./no-data";
 
 /** The cheapest kind of filter that finds the lines of a group. */
-async function filterSource(name: string, extraction: Extraction): Promise<Source> {
+async function filterSource(fetcher: Fetcher, { query, range, measure: { by: name } }: DataRequest, extraction: Extraction): Promise<Source> {
   if (name === LEVEL) return "line";
-  return name === SERVICE || (extraction === "line" && (await labelNames()).includes(name)) ? "label" : extraction;
+  if (name === SERVICE) return "label";
+  if (extraction !== "line" || isMetricQuery(query) || !(await labelNames()).includes(name)) return extraction;
+  return (await findMixedLabels(fetcher, query, [name], range)).length ? "line" : "label";
 }
 
 /** A click on a value calls `filter`, and a click on its result calls `showLines`. */
@@ -26,7 +28,7 @@ export async function loadTopValues(fetcher: Fetcher, request: DataRequest, limi
   const all = hasShares && isCut ? (await fetchGroups(fetcher, { ...request, measure: { ...measure, by: "" } }, 1)).groups : groups;
   const total = all.reduce((sum, { value }) => sum + value, 0) || 1;
   const largest = Math.max(...groups.map(({ value }) => Math.abs(value) || 0));
-  const source = await filterSource(measure.by, extraction);
+  const source = await filterSource(fetcher, request, extraction);
   const filterOf = ({ labels }: Group): Kept => ({ name: measure.by, value: labels[measure.by] ?? "", not: false, source });
   const resultCell = (group: Group): JSX.Element | string => {
     const text = formatValue(group.value, unitOf(measure));
