@@ -1,7 +1,7 @@
 //! Keeps the confirmed time up to date: compares the wall clock with uptime and with the other nodes, and reports a
 //! jump that holds retention back.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -56,6 +56,8 @@ pub(crate) struct ClockCheck {
     pub(crate) metrics: Arc<Metrics>,
     /// When the state was last stored.
     pub(crate) saved_at: Mutex<Option<Instant>>,
+    /// Whether the node had no data when it first looked for evidence of the time.
+    pub(crate) started_empty: OnceLock<bool>,
 }
 
 impl ClockCheck {
@@ -123,6 +125,11 @@ impl ClockCheck {
             return Some(vouched.min(now));
         }
         let days = self.rebuilder.stored_days().await.ok()?;
+        let agreeing = witnesses.times.iter().filter(|peer| peer.wall.abs_diff(now) <= MINUTE.unsigned_abs());
+        // The first lines of a new cluster may be old, and are then no evidence of the time.
+        if *self.started_empty.get_or_init(|| days.is_empty()) && agreeing.count() == witnesses.others {
+            return Some(now);
+        }
         match days.last() {
             Some(newest) => Some(end_of(*newest).min(now)),
             // A node that joins a cluster is about to be given data that it must not expire by its own clock.

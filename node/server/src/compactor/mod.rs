@@ -231,12 +231,14 @@ impl Compactor {
                 disk,
                 unmergeable: unmergeable.clone(),
                 erasing: Default::default(),
+                postponed: Default::default(),
                 metrics: metrics.clone(),
                 worker: background.delete.clone(),
             },
             slicer: SearchIndexer {
                 storage: storage.clone(),
                 unreadable: unsliceable,
+                metrics: metrics.clone(),
                 worker: background.slice.clone(),
             },
             reconciler: Reconciler {
@@ -280,6 +282,7 @@ impl Compactor {
             delay_max: config.housekeeping.clock_jump_delay.into(),
             metrics: self.expiry.metrics.clone(),
             saved_at: Default::default(),
+            started_empty: Default::default(),
         };
         Compactor { clock_check: Some(clock_check), ..self }
     }

@@ -93,6 +93,11 @@ impl Batch {
     }
 }
 
+/// A rewritten pack takes additional space until its source is deleted.
+#[derive(Debug, thiserror::Error)]
+#[error("the disk is above `disk.read_only_percent`, so only packs that shrink by half are rewritten")]
+struct TooLittleGain;
+
 /// Processes delete requests.
 #[derive(Debug)]
 pub(crate) struct Deleter {
@@ -103,6 +108,8 @@ pub(crate) struct Deleter {
     pub(crate) unmergeable: Arc<Unmergeable>,
     /// The progress of each request, by tenant and ID.
     pub(crate) erasing: Mutex<BTreeMap<(String, String), Progress>>,
+    /// The packs whose rewrite waits for disk space, each with a request that it was tried for.
+    pub(crate) postponed: Mutex<BTreeSet<(PackId, String)>>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) worker: Arc<Worker>,
 }
@@ -110,8 +117,8 @@ pub(crate) struct Deleter {
 impl Deleter {
     /// Runs one round over the requests that are due.
     pub(crate) async fn erase(&self, ingester: &Ingester) -> anyhow::Result<()> {
-        if self.disk.watermark() >= Watermark::ReadOnly {
-            return Ok(());
+        if !self.is_disk_full() {
+            lock(&self.postponed).clear();
         }
         let mut by_tenant: BTreeMap<String, Vec<DeleteRequest>> = BTreeMap::new();
         for request in self.deletes.due() {
@@ -131,15 +138,21 @@ impl Deleter {
         outcome
     }
 
+    fn is_disk_full(&self) -> bool {
+        self.disk.watermark() >= Watermark::ReadOnly
+    }
+
     async fn apply_batch(&self, batch: Batch, ingester: &Ingester, budget: &mut usize) -> anyhow::Result<()> {
         let mut rounds = vec![Round::default(); batch.requests.len()];
+        let mut outcome = Ok(());
         if !batch.in_heads(ingester).is_empty() {
             // Flush all heads, so that the text is removed from the WAL too.
-            ingester.flush_all().await.context("failed to flush the entries to be deleted")?;
+            outcome = ingester.flush_all().await.context("failed to flush the entries to be deleted");
+            // Deleting packs may be what makes room for the flush.
+            rounds.iter_mut().for_each(|round| round.is_pending = outcome.is_err());
             // Entries whose primary is another node stay in the heads until that node announces their pack.
             batch.in_heads(ingester).into_iter().for_each(|n| rounds[n].is_pending = true);
         }
-        let mut outcome = Ok(());
         for day in self.storage.days().await?.into_iter().filter(|day| batch.overlaps_day(*day)) {
             outcome = outcome.and(self.apply_to_day(day, &batch, &mut rounds, budget).await);
         }
@@ -230,7 +243,8 @@ impl Deleter {
         }
         // A spooled pack is processed after its upload, and an unreadable one after the next reconciliation.
         let waits = record.state != PackState::Shipped || lock(&self.unmergeable).contains(&id);
-        if *budget == 0 || waits {
+        let attempts: BTreeSet<_> = left.iter().map(|n| (id, batch.requests[*n].id.clone())).collect();
+        if *budget == 0 || waits || attempts.is_subset(&lock(&self.postponed)) {
             return Ok(false);
         }
         *budget -= 1;
@@ -244,7 +258,9 @@ impl Deleter {
         };
         self.storage.remove_copies(copies).await?;
         let looked = looked.inspect_err(|error| {
-            if !is_transient(error) {
+            if error.is::<TooLittleGain>() {
+                lock(&self.postponed).extend(attempts);
+            } else if !is_transient(error) {
                 lock(&self.unmergeable).push(id);
             }
         });
@@ -306,16 +322,18 @@ impl Deleter {
         let Some(index) = self.storage.open(day).await? else { return Ok(None) };
         let path = self.storage.local_copy(&record, copies).await?;
         let (spool, now) = (self.storage.spool.clone(), self.storage.env.clock.now());
-        let sees_all = self.storage.ownership.sees_all();
+        let (sees_all, is_disk_full) = (self.storage.ownership.sees_all(), self.is_disk_full());
         let work = move || {
             let live = index.read(|snapshot| snapshot.places(id))?;
             let mut live: BTreeSet<StreamId> = live.into_iter().map(|(stream, _)| stream).collect();
             let pack = PackReader::open(File::open(&path)?)?;
+            let all: BTreeSet<StreamId> = pack.directory()?.streams.iter().map(|stream| stream.id).collect();
             if !sees_all {
-                live.extend(pack.directory()?.streams.into_iter().map(|stream| stream.id));
+                live.extend(&all);
             }
             let mut eraser = Eraser::new(&deletions, &live);
-            let holds_any = matches_any_entry(&pack, &mut eraser)?;
+            // The text of expired streams is still in the file.
+            let holds_any = matches_any_entry(&pack, &mut Eraser::new(&deletions, &all))?;
             let written = match holds_any {
                 true => spool.sift(&record.tenant, day, &pack, &mut eraser, Level::default())?,
                 false => None,
@@ -327,6 +345,10 @@ impl Deleter {
                 return Ok::<_, anyhow::Error>((!holds_any).then_some((id, false)));
             };
             let key = object_key(&record.tenant, day, &summary);
+            if is_disk_full && std::fs::metadata(spool.path(&key))?.len() > record.bytes / 2 {
+                spool.remove(&key)?;
+                return Err(TooLittleGain.into());
+            }
             let pack = NewPack::of_summary(&record.tenant, &key, PackState::Spooled, &summary, Vec::new());
             index.put_pack(&[id], &pack, &group_bloom::filters(&spool, &key, &summary), now)?;
             Ok(Some((pack.id, true)))

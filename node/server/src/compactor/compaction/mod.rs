@@ -1,5 +1,4 @@
-//! Compaction: merges the small packs of one tenant and day, and rewrites packs in which more than half of
-//! the text has expired.
+//! Compaction: merges the small packs of one tenant and day, and rewrites packs that have expired streams.
 //!
 //! The new pack is durable in the spool before one index transaction replaces the source packs with it, so a
 //! query sees each entry exactly once. The source objects are deleted later. Chunks that overlap in time are
@@ -79,7 +78,7 @@ pub fn plan(packs: Vec<Candidate>, day_is_over: bool) -> Vec<Batch> {
     let mut by_tenant: BTreeMap<String, Vec<Candidate>> = BTreeMap::new();
     let mut batches = Vec::new();
     for pack in shipped {
-        if is_mostly_expired(&pack) {
+        if has_expired_streams(&pack) {
             batches.push(vec![pack]);
         } else if pack.record.bytes < if day_is_over { SMALL_BYTES } else { HOT_SMALL_BYTES } {
             by_tenant.entry(pack.record.tenant.clone()).or_default().push(pack);
@@ -101,8 +100,8 @@ fn is_over(day: Day, now: i64) -> bool {
     day.timestamps().end().saturating_add(SETTLED_AFTER_NS) < now
 }
 
-fn is_mostly_expired(pack: &Candidate) -> bool {
-    pack.live_bytes.saturating_mul(2) < pack.record.footer().columns_start
+fn has_expired_streams(pack: &Candidate) -> bool {
+    pack.live_bytes < pack.record.footer().columns_start
 }
 
 /// Excludes packs that are larger than all smaller ones together. Otherwise each entry would be rewritten in every
@@ -462,10 +461,10 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn mostly_expired_packs_are_rewritten_and_spooled_packs_wait_for_upload() {
+    fn packs_with_expired_streams_are_rewritten_and_spooled_packs_wait_for_upload() {
         let mostly = Candidate { live_bytes: 40 * MIB, ..pack(1, "a", 100) };
-        let half = Candidate { live_bytes: 50 * MIB, ..pack(2, "a", 100) };
-        check(vec![mostly.clone(), half], false, &[&[1]]);
+        let barely = Candidate { live_bytes: 99 * MIB, ..pack(2, "a", 100) };
+        check(vec![mostly.clone(), barely, pack(3, "a", 100)], false, &[&[1], &[2]]);
         let record = PackRecord { state: PackState::Spooled, ..mostly.record.clone() };
         check(vec![Candidate { record, ..mostly }], true, &[]);
     }

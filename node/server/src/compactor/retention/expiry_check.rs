@@ -82,7 +82,7 @@ impl Expiry {
             for ((id, record), summary) in batch.iter().zip(summaries.await) {
                 // An unreadable pack counts as live. Reconciliation reports it.
                 let live_bytes = match summary? {
-                    Ok(summary) => self.live_bytes(&record.tenant, &summary, day, now),
+                    Ok(summary) => self.live_bytes(record, &summary, day, now),
                     Err(_) => u64::MAX,
                 };
                 if live_bytes == 0 {
@@ -106,9 +106,13 @@ impl Expiry {
         passed > 0 && record.state == PackState::Shipped && !judged()
     }
 
-    fn live_bytes(&self, tenant: &str, summary: &PackSummary, day: Day, now: i64) -> u64 {
+    fn live_bytes(&self, record: &PackRecord, summary: &PackSummary, day: Day, now: i64) -> u64 {
         let streams = summary.directory.streams.iter();
-        let live = streams.filter(|stream| !self.retention.is_expired(tenant, &stream.labels, day, now));
+        let live =
+            streams.filter(|stream| !self.retention.is_expired(&record.tenant, &stream.labels, day, now));
+        if live.clone().count() == summary.directory.streams.len() {
+            return record.footer().columns_start;
+        }
         let blocks = live.flat_map(|stream| &stream.chunks).flat_map(|chunk| &chunk.blocks);
         blocks.map(|block| u64::from(block.member_bytes)).sum()
     }

@@ -11,6 +11,8 @@ use std::sync::{Arc, Mutex};
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::disk::{Usage, cache_allowance};
 use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::telemetry::problems::Problem;
 use grapevine_base::workers::worker::Worker;
 use grapevine_storage::index::{IndexError, PackId, PackRecord, PackState};
 use grapevine_storage::pack::PackSummary;
@@ -31,6 +33,9 @@ const TEXT_BYTES_MIN: u64 = 1 << 20;
 /// A pack with little text still gets a metadata value index if its columns are this large.
 const COLUMN_BYTES_MIN: u64 = 128 << 10;
 
+/// The kind of problem for sidecars that the settings allow, but for which the disk has no room.
+const SKIPPED: &str = "search_index_skipped";
+
 /// Packs that are damaged or missing. They get no sidecars until they are repaired.
 pub(crate) type UnindexablePacks = Mutex<BTreeSet<PackId>>;
 
@@ -39,6 +44,7 @@ pub(crate) type UnindexablePacks = Mutex<BTreeSet<PackId>>;
 pub(crate) struct SearchIndexer {
     pub(crate) storage: Arc<Storage>,
     pub(crate) unreadable: Arc<UnindexablePacks>,
+    pub(crate) metrics: Arc<Metrics>,
     pub(crate) worker: Arc<Worker>,
 }
 
@@ -101,7 +107,8 @@ impl SearchIndexer {
         let (env, storage, disk) = (self.storage.env.clone(), self.storage.clone(), disk.clone());
         let plan =
             move || make_room(candidates(&storage)?, &disk, Usage::of(&env.exec, &env.data_dir, 0)?, least);
-        let mut wanted = self.storage.env.exec.run(Lane::Disk, plan).await?;
+        let (mut wanted, lacks_space) = self.storage.env.exec.run(Lane::Disk, plan).await?;
+        self.report_space(lacks_space);
         wanted.retain(|wanted| !lock(&self.unreadable).contains(&wanted.pack));
         let (total, mut known) = (wanted.len() as u64, None);
         for (done, wanted) in (1..).zip(wanted).take_while(|_| !self.worker.is_paused()) {
@@ -118,6 +125,21 @@ impl SearchIndexer {
             self.worker.progress(done, total);
         }
         Ok(())
+    }
+
+    fn report_space(&self, lacks_space: bool) {
+        let description =
+            "the disk is too full for the search indexes and columns of some packs, so queries are slower";
+        let fix = "grapevine capacity # then free disk space or shorten retention".to_owned();
+        if !lacks_space {
+            self.metrics.problems.clear(SKIPPED, "");
+        } else if self.metrics.problems.report(
+            SKIPPED,
+            "",
+            Problem { description: description.to_owned(), fix },
+        ) {
+            tracing::warn!("{description}");
+        }
     }
 
     /// Builds one sidecar. `known` caches the last pack's summary, because the sidecars of a pack are built
@@ -174,13 +196,14 @@ fn candidates(storage: &Storage) -> anyhow::Result<Vec<Candidate>> {
 }
 
 /// Deletes the sidecars that exceed the budget, and returns those to build. The two thresholds differ by a tenth of
-/// the budget, so that no sidecar is repeatedly built and deleted.
+/// the budget, so that no sidecar is repeatedly built and deleted. Also returns whether an emptier disk would have more of them.
 fn make_room(
     all: Vec<Candidate>,
     disk: &Disk,
     usage: Usage,
     least: u64,
-) -> anyhow::Result<Vec<PlannedSidecar>> {
+) -> anyhow::Result<(Vec<PlannedSidecar>, bool)> {
+    let (unconstrained, mut lacks_space) = (budget(disk, Usage { used: 0, ..usage }, 0), false);
     let budget = budget(disk, usage, all.iter().filter_map(|candidate| candidate.kept).sum());
     let sliced =
         all.iter().map(|candidate| &candidate.wanted).filter(|wanted| wanted.kind == SidecarKind::Sliced);
@@ -191,13 +214,13 @@ fn make_room(
         let Candidate { wanted, kept } = candidate;
         match kept {
             Some(_) if bytes > budget => wanted.directory().remove(wanted.pack)?,
-            None if (slices || wanted.kind != SidecarKind::Sliced) && bytes <= budget / 10 * 9 => {
-                to_make.push(wanted)
-            }
+            None if !slices && wanted.kind == SidecarKind::Sliced => {}
+            None if bytes <= budget / 10 * 9 => to_make.push(wanted),
+            None => lacks_space |= bytes <= unconstrained / 10 * 9,
             _ => {}
         }
     }
-    Ok(to_make)
+    Ok((to_make, lacks_space))
 }
 
 #[cfg(test)]

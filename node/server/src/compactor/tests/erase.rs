@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io::Read;
 
 use flate2::read::MultiGzDecoder;
+use grapevine_base::disk::Watermark;
 use grapevine_base::runtime::env::WallClock;
 use grapevine_ingest::deletes::Status;
 
@@ -154,4 +155,36 @@ async fn a_day_without_delete_requests_is_unchanged() {
     bed.request(r#"{app="a"} |= "two""#).await;
     bed.run_delete_round(tomorrow(), 13).await;
     assert_eq!((bed.objects(), bed.statuses()), (before, vec![Status::Processed; 2]));
+}
+
+#[tokio::test]
+async fn a_processed_request_leaves_no_text_of_an_expired_stream() {
+    let bed =
+        Bed::new(&[("limits.retention_stream", r#"[{ selector = '{app="a"}', period = "1d" }]"#)]).await;
+    bed.push(&["a", "b"], "secret=1").await;
+    bed.request(SECRETS).await;
+    for hour in 1..3 {
+        bed.run_delete_round(Day(DAY.0 + 3), hour).await;
+    }
+    assert_eq!(bed.statuses(), [Status::Processed]);
+    assert_eq!(bed.text(), "secret=1 of b\n");
+}
+
+#[tokio::test]
+async fn a_full_disk_postpones_only_the_rewrites_that_free_little_space() {
+    let bed = Bed::new(&[]).await;
+    bed.push(&["a"], "flood secret=1").await;
+    bed.push(&["a", "b", "c", "d"], "mixed secret=1").await;
+    bed.request(SECRETS).await;
+    bed.node.disk.set(Watermark::ReadOnly, String::new());
+    bed.set_time(tomorrow(), 13);
+    let error = bed.keeper().erase(&bed.node.ingester).await.unwrap_err();
+    assert!(format!("{error:#}").contains("disk.read_only_percent"), "{error:#}");
+    bed.run_delete_round(tomorrow(), 14).await;
+    assert_eq!((bed.text().lines().count(), bed.statuses()), (4, vec![Status::Received]));
+    bed.node.disk.set(Watermark::Free, String::new());
+    for hour in 15..17 {
+        bed.run_delete_round(tomorrow(), hour).await;
+    }
+    assert_eq!((bed.text().lines().count(), bed.statuses()), (3, vec![Status::Processed]));
 }
