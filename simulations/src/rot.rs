@@ -173,11 +173,11 @@ pub(crate) fn indexed_packs(node: &Node) -> BTreeSet<String> {
     packs.map(|(_, record)| record.object_key).collect()
 }
 
-/// The kind of a file, by its path in the data directory. Lock files hold no data.
+/// The kind of a file, by its path in the data directory. Lock and marker files hold no data.
 fn target_of(file: &Path) -> Option<Target> {
     let parts: Vec<&str> = file.iter().filter_map(|part| part.to_str()).collect();
     match parts[..] {
-        [.., "lock.mdb" | "lock"] => None,
+        [.., "lock.mdb" | "lock" | "wal.active"] => None,
         ["wal", ..] => Some(Target::Wal),
         ["spool", ..] => Some(Target::Spool),
         ["index", _, _] => Some(Target::Index),

@@ -71,6 +71,12 @@ impl QueryResult {
         let value = Value::Numbers(QueryValue::Matrix(Vec::new()));
         QueryResult { value, warnings: Vec::new(), stats: Stats::default(), explain: Vec::new() }
     }
+
+    /// The result of an instant query without series.
+    #[doc(hidden)]
+    pub fn empty_vector() -> Self {
+        QueryResult { value: Value::Numbers(QueryValue::Vector(Vec::new())), ..Self::nothing() }
+    }
 }
 
 /// What a query read and skipped. All numbers are exact.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use grapevine_base::runtime::allocator;
 use grapevine_ingest::ingester::Loops;
+use grapevine_ingest::ingester::damage::wal_marker;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -89,6 +90,9 @@ pub async fn run<T>(node: &Arc<Node>, loops: Loops, serve: impl Future<Output = 
     }
     if let Some(cluster) = &node.cluster {
         cluster.stop().await;
+    }
+    if node.ingester.heads().all().iter().all(|(_, head)| head.time_range().is_none()) {
+        wal_marker::set_active(&node.env, false).await;
     }
     served
 }

@@ -3,3 +3,4 @@
 mod ingester;
 pub(crate) mod pipeline;
 pub(crate) mod querier;
+mod safeguards;

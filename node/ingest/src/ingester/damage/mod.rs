@@ -9,6 +9,7 @@ mod packs;
 pub mod replicas;
 pub mod verify;
 mod wal;
+pub mod wal_marker;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -48,6 +49,9 @@ pub struct DamageReport {
 
 /// Describes the open WAL losses that the node of a data directory has recorded. The node need not be running.
 pub fn recorded_wal_losses(data_dir: &Path) -> Vec<String> {
+    if wal_marker::is_directory_lost(data_dir) {
+        return vec!["the directory `wal` has disappeared, with any unflushed entries".to_owned()];
+    }
     match file::read::<DamageReport>(&data_dir.join(FILE)) {
         Ok(report) => {
             let losses = report.unwrap_or_default().wal.into_values();
@@ -80,6 +84,13 @@ impl Damage {
         if let Err(error) = loaded {
             tracing::warn!(%error, "failed to read {FILE}; assuming that it recorded lost WAL records");
             wal.insert(FILE.to_owned(), WalLoss::unknown(env.clock.now()));
+        }
+        let (dir, now) = (env.data_dir.clone(), env.clock.now());
+        if env.exec.run(Lane::Disk, move || wal_marker::is_directory_lost(&dir)).await {
+            tracing::error!(
+                "the directory of the write-ahead log has disappeared, with any unflushed entries"
+            );
+            wal.insert(format!("directory-{now}"), WalLoss::unknown(now));
         }
         let damage = Damage {
             node: Some((env, metrics)),
@@ -114,6 +125,7 @@ impl Damage {
         if let Err(error) = self.save().await {
             tracing::warn!(%error, "failed to write {FILE}; retrying");
         }
+        wal_marker::set_active(env, true).await;
     }
 
     /// The warnings for a query whose time range may contain lost WAL records.

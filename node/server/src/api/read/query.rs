@@ -168,7 +168,11 @@ pub async fn instant(
     let at = Bounds { start: params.time, end: params.time };
     reach::check(&service, &tenants, &expr, at).await?;
     let asker = QueryContext { explain: params.explain, ..asker(&service, &tenants) };
-    let answer = service.querier.numbers(&asker, &expr, &Steps::instant(params.time)).await?;
+    let answer = if guard::look_back(&limits, at, service.env.clock.now()).start > params.time {
+        QueryResult::empty_vector()
+    } else {
+        service.querier.numbers(&asker, &expr, &Steps::instant(params.time)).await?
+    };
     strict::check_answer(&service, &answer)?;
     Ok(json_bytes(&service.env.exec, &headers, encode(&service, answer, false, None).await?).await)
 }

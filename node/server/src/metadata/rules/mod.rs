@@ -290,7 +290,7 @@ impl Rules {
         let (before, now) = (self.known(), self.env.clock.now());
         let mut groups = (*before).clone();
         let outcome = change(&mut groups, now)?;
-        lww::expire_tombstones(&mut groups, now);
+        lww::expire_tombstones(&mut groups, self.env.clock.confirmed());
         if groups == *before {
             return Ok(outcome);
         }

@@ -159,10 +159,10 @@ impl<E: Entry> Store<E> {
 
     /// Merges entries and writes the file. The caller holds `writing`.
     async fn store(&self, delta: Vec<(Name, E)>) -> Result<(), E::Error> {
-        let (before, now) = (self.known(), self.env.clock.now());
+        let before = self.known();
         let mut entries = (*before).clone();
         E::merge(&mut entries, delta);
-        lww::expire_tombstones(&mut entries, now);
+        lww::expire_tombstones(&mut entries, self.env.clock.confirmed());
         quota::limit_tombstones(&mut entries);
         if entries == *before {
             return Ok(());

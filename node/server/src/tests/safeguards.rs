@@ -1,0 +1,51 @@
+//! Tests of a single node's safeguards against lost files, a wrong clock and queries beyond the limits.
+
+use grapevine_base::clock::GuardedClock;
+use serde_json::json;
+
+use crate::metadata::searches::{Name, Searches};
+use crate::replication::tests::NOW;
+use crate::testbed::{SECOND, Testbed};
+
+const DAY: i64 = 86_400 * SECOND;
+
+#[tokio::test]
+async fn queries_warn_about_a_lost_wal_directory_until_the_loss_is_acknowledged() {
+    let bed = Testbed::new(NOW, &[]).await;
+    bed.push(&[(&[("app", "a")], NOW - SECOND, "line".into(), Vec::new())]).await;
+    let (dir, flags) = bed.stop().await;
+    std::fs::remove_dir_all(dir.path().join("wal")).unwrap();
+    let bed = Testbed::open(dir, NOW, flags).await.restart().await;
+    let query = || bed.get("/loki/api/v1/query_range", &[("query", r#"{app="a"}"#)]);
+    assert!(query().await["warnings"].to_string().contains("write-ahead log"));
+    bed.call("POST", "/damage/acknowledge", None).await;
+    assert_eq!(query().await["warnings"], json!(null));
+}
+
+#[tokio::test]
+async fn an_instant_query_before_the_lookback_is_empty() {
+    let bed = Testbed::new(NOW, &[("limits.max_query_lookback", "2d")]).await;
+    bed.push(&[(&[("app", "a")], NOW - SECOND, "line".into(), Vec::new())]).await;
+    let params = [("query", r#"count_over_time({app="a"}[1h])"#), ("time", &NOW.to_string())];
+    for (days, series) in [(1, 1), (3, 0)] {
+        bed.set_clock(NOW + days * DAY);
+        let data = &bed.get("/loki/api/v1/query", &params).await["data"];
+        assert_eq!(
+            (data["resultType"].as_str(), data["result"].as_array().unwrap().len()),
+            (Some("vector"), series)
+        );
+    }
+}
+
+#[tokio::test]
+async fn tombstones_outlast_an_unconfirmed_clock_jump() {
+    let bed = Testbed::new(NOW, &[]).await;
+    let mut env = bed.node.env.clone();
+    GuardedClock::install(&mut env).await.update(NOW, |_, _| ());
+    let searches = Searches::open(env).await.unwrap();
+    let name = |name: &str| Name { tenant: "fake".into(), name: name.into() };
+    searches.set(name("deleted"), None).await.unwrap();
+    bed.set_clock(NOW + 400 * DAY);
+    searches.set(name("new"), Some("q=a".into())).await.unwrap();
+    assert!(searches.known().contains_key(&name("deleted")));
+}
