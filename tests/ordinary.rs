@@ -215,11 +215,6 @@ fn times_without_a_zone_are_the_users_and_mistakes_are_explained() {
     let tls = node.url().replace("http", "https");
     for (arguments, code, part) in [
         (&["query", "{app=zone}"][..], 4, "put the whole query in single quotes"),
-        (
-            &["query", "--since=116d", "--step=1d", r#"count_over_time({app="zone"}[1d])"#],
-            4,
-            "limits.max_query_length",
-        ),
         (&["query", "--from=now", "--to=now-1h", r#"{app="zone"}"#], 2, "invalid time range"),
         (&["labels", "--addr", &tls], 3, "not use TLS"),
         (&["demo", "--logs=/nonexistent"], 2, "is not a directory"),

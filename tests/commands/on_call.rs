@@ -71,3 +71,28 @@ fn a_silence_is_added_listed_and_expired() {
     assert_eq!(run(&node, &["silence", "expire", "unknown"], "").status.code(), Some(4));
     assert_eq!(printed(&node, &["alert", "list"], ""), "ALERT  STATE  SINCE  LABELS\n");
 }
+
+#[test]
+fn split_metric_queries_and_lists_equal_those_without_a_limit() {
+    let [split, whole] = ["2h", "0s"].map(|limit| {
+        let dir = TempDir::new().unwrap();
+        let node = Serve::on(dir.path()).set("limits.max_query_length", limit).start();
+        let push = |n: i64| {
+            Push::new(
+                [("app", ["a", "b", "c"][n as usize / 20])],
+                vec![((29_000_000 + 7 * n) * MINUTE, "x".into())],
+            )
+        };
+        node.push(Form::Json, &(0..60).map(push).collect::<Vec<_>>());
+        let count = r#"count_over_time({app=~".+"}[10m])"#;
+        [
+            &["labels", "app"][..],
+            &["series"],
+            &["query", "-ojsonl", count],
+            &["query", "-ojsonl", "--step=25m", count],
+        ]
+        .map(|command| printed(&node, &[command, &["--from=1739999990", "--to=1740030000"]].concat(), ""))
+    });
+    assert_eq!(split, whole);
+    assert!(whole.iter().all(|text| text.lines().count() == 3), "{whole:?}");
+}

@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn a_letter_with_a_number_is_a_flag_or_an_error() {
-        for flags in ["-q -C3", "-qC3", "-qC 3", "-q -C=3"] {
+        for flags in ["-q -C3", "-qC3", "-qC 3", "-q -C=3", "-q -C1 -C3"] {
             let parsed = parse(&format!("query {flags} x -Cache")).expect(flags);
             assert_eq!(Some(parsed), parse("query --quiet --context 3 x -Cache"));
         }

@@ -27,6 +27,7 @@ pub mod index;
 pub mod labels;
 pub mod leave;
 mod lock;
+mod long_range;
 mod metric_table;
 pub mod notify;
 mod offline;

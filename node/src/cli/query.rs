@@ -1,6 +1,7 @@
 //! `grapevine query`: runs log and metric queries, and paginates past the server's limit.
 
 mod context;
+mod metric_parts;
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -19,6 +20,7 @@ use tokio::time::{Instant, timeout};
 use super::arguments::{ClientArgs, OutputFormat, RangeArgs};
 use super::client::Client;
 use super::exit::{Exit, ExitError};
+use super::long_range::length_limit;
 use super::metric_table::{metric_table, sort_by_value};
 use super::output::{LabelMap, Line, Printer, common, out, print, show, show_time, stdout_zone};
 use super::pages::{Page, Pages};
@@ -56,13 +58,16 @@ pub struct QueryArgs {
     #[arg(long)]
     forward: bool,
     /// Print this many lines of the same stream after each match.
-    #[arg(long, short = 'A', value_name = "LINES", conflicts_with_all = ["instant", "step", "explain"])]
+    #[arg(long, short = 'A', overrides_with = "after_context",
+        value_name = "LINES", conflicts_with_all = ["instant", "step", "explain"])]
     after_context: Option<u16>,
     /// Print this many lines of the same stream before each match.
-    #[arg(long, short = 'B', value_name = "LINES", conflicts_with_all = ["instant", "step", "explain"])]
+    #[arg(long, short = 'B', overrides_with = "before_context",
+        value_name = "LINES", conflicts_with_all = ["instant", "step", "explain"])]
     before_context: Option<u16>,
     /// Print this many lines of the same stream before and after each match.
-    #[arg(long, short = 'C', value_name = "LINES", conflicts_with_all = ["instant", "step", "explain"])]
+    #[arg(long, short = 'C', overrides_with = "context",
+        value_name = "LINES", conflicts_with_all = ["instant", "step", "explain"])]
     context: Option<u16>,
     /// Interval between the points of a metric query.
     #[arg(long, value_name = "DURATION")]
@@ -192,6 +197,11 @@ pub async fn run(mut args: QueryArgs) -> Result<Exit> {
         let answer = client.get("/loki/api/v1/query_range", &parameters);
         let answer: Answer = match waiting(answer, PROGRESS_AFTER, &mut |line| args.tell(line)).await {
             Ok(answer) => answer,
+            Err(error) if !args.query.trim_start().starts_with('{') => {
+                let length = length_limit(&error).ok_or(error)?;
+                let answer = Box::pin(metric_parts::query(&client, &args, page, length));
+                waiting(answer, PROGRESS_AFTER, &mut |line| args.tell(line)).await?
+            }
             Err(error) => {
                 split_range(&mut pages, &args.query, error)?;
                 continue;
@@ -223,13 +233,8 @@ pub async fn run(mut args: QueryArgs) -> Result<Exit> {
 
 /// Shortens the requests of a log query if `error` says that its time range is too long. Returns any other error.
 fn split_range(pages: &mut Pages, query: &str, error: anyhow::Error) -> Result<()> {
-    let limit = || {
-        let text = error.to_string();
-        let (_, details) = text.split_once("the query time range exceeds the limit")?;
-        parse_duration(details.split_once("limit: ")?.1.split_once(')')?.0)
-    };
-    let is_split =
-        query.trim_start().starts_with('{') && limit().is_some_and(|length| pages.limit_length(length));
+    let is_split = query.trim_start().starts_with('{')
+        && length_limit(&error).is_some_and(|length| pages.limit_length(length));
     if is_split { Ok(()) } else { Err(error) }
 }
 

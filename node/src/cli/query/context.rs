@@ -128,7 +128,7 @@ impl Reader<'_> {
         forward: bool,
     ) -> Result<Vec<Line>> {
         let (start, end) = if forward {
-            (time, time.saturating_add(DISTANCE_MAX))
+            (time, time.saturating_add(DISTANCE_MAX + 1))
         } else {
             (time.saturating_sub(DISTANCE_MAX).max(0), time)
         };
