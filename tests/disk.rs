@@ -4,7 +4,7 @@ use crate::harness::client::{Client, forward};
 use crate::harness::disk::SmallDisk;
 use crate::harness::http::{Answer, Request};
 use crate::harness::node::Serve;
-use crate::harness::push::{Form, request};
+use crate::harness::push::{Form, Push, request};
 use crate::harness::until;
 use crate::harness::workload::{END, START, Workload};
 
@@ -128,4 +128,23 @@ fn days_are_evicted_only_when_the_disk_of_the_chunk_store_is_full() {
         assert_eq!(client.lines(&forward(r#"{stream="0"}"#, START, END)).all().len(), lines);
         std::fs::remove_file(disk.path().join("other")).unwrap();
     }
+}
+
+#[test]
+fn search_indexes_that_do_not_fit_are_reported() {
+    let Some(disk) = SmallDisk::mount(100) else { return };
+    std::fs::write(disk.path().join("other"), vec![0; 82 << 20]).unwrap();
+    let node = Serve::on(&disk.path().join("data")).start();
+    let now = node.now_ns();
+    let lines = (0..20_000)
+        .map(|n| (now + n, format!("valve={n} state=open place=boiler-house level=info unit=pump")));
+    node.push(Form::Protobuf, &[Push::new([("app", "a")], lines.collect())]);
+    node.flush();
+    let is_reported = || {
+        node.run(&["workers", "run", "search-index"]);
+        String::from_utf8_lossy(&node.run(&["doctor"]).stdout).contains("too full for the search indexes")
+    };
+    assert!(is_reported());
+    std::fs::remove_file(disk.path().join("other")).unwrap();
+    assert!(!is_reported());
 }

@@ -123,3 +123,46 @@ fn of_two_copies_that_run_at_once_one_stops_and_no_acknowledged_line_goes_missin
     let query = forward(r#"{app=~"app.+"}"#, began, first.now_ns());
     until("all lines", || (first.lines(&query).len() >= acknowledged).then_some(()));
 }
+
+#[test]
+fn rules_stay_until_the_last_node_has_lost_their_file() {
+    let site = Site::new();
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let files = folders.each_ref().map(|folder| folder.path().join("pump.yml"));
+    for file in &files {
+        std::fs::write(file, "groups: [{name: Leak, rules: [{alert: Leak, expr: vector(1)}]}]").unwrap();
+    }
+    let start = |serve: Serve, number: u8| {
+        named(serve, number)
+            .set("rules.directory", folders[usize::from(number) - 1].path().to_str().unwrap())
+            .start()
+    };
+    let (first, second) = (start(site.serve(1), 1), start(site.joining(2), 2));
+    let has_rule = |node: &Client| node.get("/prometheus/api/v1/rules").text().contains("Leak");
+    until("the list of groups", || site.data_dir(1).join("rules-directory.json").exists().then_some(()));
+    std::fs::remove_file(&files[1]).unwrap();
+    second.hang_up();
+    await_finding(&first, "`rules.directory` on `n2` differs");
+    assert!(has_rule(&first) && has_rule(&second));
+
+    assert!(first.stop().success());
+    std::fs::remove_file(&files[0]).unwrap();
+    let first = start(site.serve(1), 1);
+    until("the deletion", || (!has_rule(&first) && !has_rule(&second)).then_some(()));
+}
+
+#[test]
+fn a_new_cluster_does_not_take_the_day_of_old_lines_for_the_time() {
+    let site = Site::new();
+    let peers = format!("{},{}", site.address(2), site.address(3));
+    let serve = |number| {
+        named(site.serve(number), number).set("cluster.key", &"a".repeat(64)).set("cluster.peers", &peers)
+    };
+    let nodes = [2, 3].map(|number| serve(number).start_listening());
+    agreed(&nodes);
+    nodes[0].push(Form::Json, &[Push::new([("app", "a")], vec![(1_740_000_000_000_000_000, "old".into())])]);
+    nodes[0].flush();
+    let confirmed =
+        until("a confirmed time", || nodes[0].get("/clock").json()["confirmed"].as_str().map(str::to_owned));
+    assert!(confirmed.as_str() > "2025-03", "{confirmed}");
+}

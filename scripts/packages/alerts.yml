@@ -36,8 +36,13 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} has damaged data that it cannot repair ({{ $labels.kind }}); run `grapevine damage` to list it"
+      - alert: GrapevineSettingDiffers
+        expr: max by (setting, nodes) (grapevine_cluster_setting_differs) > 0
+        for: 30m
+        annotations:
+          summary: "The cluster-wide setting {{ $labels.setting }} differs on {{ $labels.nodes }}; give all nodes the same value"
       - alert: GrapevineProblem
-        expr: grapevine_problems{kind!~"damaged_pack|damaged_wal|site_offline|site_lagging"} > 0
+        expr: grapevine_problems{kind!~"damaged_pack|damaged_wal|site_offline|site_lagging|differing_setting"} > 0
         for: 15m
         annotations:
           summary: "{{ $labels.instance }} has an unresolved problem ({{ $labels.kind }}); run `grapevine doctor` for the fix"

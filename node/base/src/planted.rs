@@ -211,6 +211,10 @@ mutations! {
     NeverReleases,
     /// A replica also scans the chunks that another replica has scanned for it.
     ScansSharedChunksTwice,
+    /// A node applies its own retention although other nodes have a longer one.
+    FollowsOwnRetention,
+    /// Queries read from a node that has evicted their days, and do not warn.
+    IgnoresEvictions,
 }
 
 /// A [`Bug`] or a [`Mutation`].

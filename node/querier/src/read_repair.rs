@@ -116,6 +116,16 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
         false
     }
 
+    /// The nodes that have evicted days of a time range, starting with the one that lacks the most.
+    fn evicted_by(&self, _: TimeRange) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    /// Warnings about the days of a time range that this node cannot return in full.
+    fn missing_days(&self, _: TimeRange) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Why this node would respond slowly, if it has too much to fetch first. Another replica is then queried.
     fn behind(&self, _: &[Unconfirmed]) -> Option<String> {
         None

@@ -49,7 +49,7 @@ injected_bugs! {
         in "one-of-three-goes-and-comes";
     no_tail_deduplication: "tells-what-was-told" violates TailNoDuplicates
         in "one-of-three-goes-and-comes --minutes 0.2 --events 0";
-    wait_for_partitioned_nodes: "waits-for-the-dead" violates QueryLatency
+    wait_for_partitioned_nodes: "waits-for-the-dead" violates PushLatency
         in "five-are-cut-in-two";
     skipped_read_repair_during_a_join: "doubts-nothing" violates Completeness
         in "cut-off-while-joining";

@@ -31,9 +31,10 @@ macro_rules! regressions {
 regressions! {
     compaction_during_downtime { reports_missing_packs_early violates LogMessages }
     concurrent_compactions { allows_replacement_cycles violates Completeness }
+    differing_retention { follows_own_retention violates Retention }
     disk_error_during_compaction { abandons_compactions violates Amplification }
     disk_error_during_rebuild { blames_packs_for_index_errors violates Recovery }
-    fallback_write { trusts_fallback_writes violates Completeness }
+    fallback_write { trusts_fallback_writes violates Completeness, fetches_pushes_once violates Completeness }
     missed_announcements { ignores_unannounced_packs violates Completeness }
     partial_index { assumes_full_index violates Completeness, assumes_full_index_at_start violates Completeness }
     pause_before_shutdown { closes_without_timeout violates AlertNoDuplicates }
@@ -41,6 +42,7 @@ regressions! {
     rejoin_behind_partition { keeps_tokens_after_leaving violates Completeness }
     restart_after_streams_moved { expects_moved_packs violates LogMessages }
     restart_during_pause { ignores_restarts violates Completeness, reads_before_pack_sync violates Completeness }
+    unequal_disks { ignores_evictions violates Completeness }
 
     // No injected bug proves that these scenarios reach their bugs.
     packet_loss {}

@@ -10,6 +10,7 @@ pub mod latest;
 pub mod limits;
 pub mod reference;
 pub mod reload;
+pub mod scope;
 pub mod sections;
 mod serialize;
 mod sources;

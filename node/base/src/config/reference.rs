@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use super::scope::Scope;
 use super::sources::ALIASES;
 use super::{Key, tables, variable_of};
 
@@ -10,6 +11,8 @@ const INTRODUCTION: &str = "# Settings reference
 Each setting can be given in the TOML configuration file, in an environment variable, or with the flag `--set NAME=VALUE`. Flags
 override environment variables, which override the file. Durations are written as `90s`, `1h30m` or `2w`. Sizes are written as
 `512`, `256KB` or `4MB`, in powers of 1024. `grapevine config --reference` prints this page.
+
+Nodes [compare the settings](cluster.md#settings-that-differ) whose scope is the cluster.
 ";
 
 /// The reference as Markdown, with a section for each table and an entry for each setting.
@@ -30,10 +33,14 @@ pub fn markdown() -> String {
 fn write_key(page: &mut String, table: &str, key: &Key) {
     let path = if table.is_empty() { key.name.to_owned() } else { format!("{table}.{}", key.name) };
     let alias = ALIASES.iter().find(|(_, declared)| *declared == path).map(|(alias, _)| *alias);
+    let scope = Scope::of(&path).map_or("", Scope::description);
     let mut write_entry = |name: &str, doc: &str| {
         let (kind, default, variable) = (type_name(key.kind), &key.default, variable_of(name));
         let _ = write!(page, "\n### `{name}`\n\n{doc}\n\n");
-        let _ = writeln!(page, "Type: {kind}. Default: `{default}`. Environment variable: `{variable}`.");
+        let _ = writeln!(
+            page,
+            "Type: {kind}. Default: `{default}`. Environment variable: `{variable}`. Scope: {scope}."
+        );
     };
     write_entry(alias.unwrap_or(&path), &key.doc);
     // Scripts read the names of the settings from the headings, so a released name keeps its entry.

@@ -50,6 +50,12 @@ impl StreamFilter {
         Ok(())
     }
 
+    /// The streams that both filters allow.
+    pub fn and(mut self, other: Self) -> Self {
+        self.conditions.extend(other.conditions);
+        self
+    }
+
     /// Whether it has no conditions.
     pub fn is_open(&self) -> bool {
         self.conditions.is_empty()

@@ -47,8 +47,9 @@ impl Checkup {
         let calls: Vec<_> = others.map(|peer| request_findings(cluster, peer)).collect();
         for finding in stream::iter(calls).buffered(CALLS_MAX).concat().await {
             // Every node reports the same forgotten nodes, and every node of a hub the same sites.
-            let is_shared =
-                finding.mend.contains(DISMISS) || HUB_FIXES.iter().any(|fix| finding.mend.starts_with(fix));
+            let is_shared = finding.mend.contains(DISMISS)
+                || finding.mend.starts_with(ALIGN_SETTING)
+                || HUB_FIXES.iter().any(|fix| finding.mend.starts_with(fix));
             let is_repeated = is_shared && found.iter().any(|known| known.mend == finding.mend);
             found.extend((!is_repeated).then_some(finding));
         }
@@ -135,6 +136,8 @@ impl Checkup {
     }
 }
 
+/// Begins the fix for a setting that differs, which every node reports.
+pub const ALIGN_SETTING: &str = "grapevine config # on each node; give all the same";
 const DISMISS: &str = "grapevine cluster forget";
 const HUB_FIXES: [&str; 3] = ["grapevine site invite", "grapevine site list", "grapevine site revoke"];
 

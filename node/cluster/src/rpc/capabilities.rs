@@ -42,6 +42,11 @@ pub fn divides_packs(peer: &Peer) -> bool {
     !["0.1.0", "0.1.1"].contains(&peer.profile.build.as_str())
 }
 
+/// Whether a node publishes a record of its settings and its data.
+pub fn publishes_record(peer: &Peer) -> bool {
+    divides_packs(peer)
+}
+
 /// Whether a call failed because the node does not have the method.
 pub fn lacks_method(error: &CallError) -> bool {
     matches!(error, CallError::Refused { refusal, .. } if refusal.code == RefusalCode::UnknownMethod)

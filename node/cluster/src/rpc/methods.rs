@@ -123,10 +123,12 @@ pub const MOVED_PACKS: Method = first(93);
 pub const SCAN_CHUNKS: Method = first(94);
 /// Returns the bytes that the node stores, and its largest streams.
 pub const STORAGE_REPORT: Method = first(95);
+/// Syncs the records that nodes publish about their settings and their data.
+pub const NODE_RECORDS: Method = first(96);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] =
-    &[PACK_LIST, CONFIRM_COPIES, REBALANCE_STATUS, MOVED_PACKS, SCAN_CHUNKS, STORAGE_REPORT];
+    &[PACK_LIST, CONFIRM_COPIES, REBALANCE_STATUS, MOVED_PACKS, SCAN_CHUNKS, STORAGE_REPORT, NODE_RECORDS];
 
 fn known() -> impl Iterator<Item = Method> {
     ALL.iter().chain(ADDED).copied()

@@ -115,6 +115,7 @@ impl Querier {
         let missing = freshness.catch_up(&piece.share, &piece.unconfirmed, deadline).await;
         missing.into_iter().for_each(|text| notes.warnings.add(text));
         let found = self.read_own(question, piece, notes).await?;
+        freshness.missing_days(question.range()).into_iter().for_each(|text| notes.warnings.add(text));
         if freshness.has_released(&piece.share, began) {
             return Err(QueryError::Unlearnt("the node handed packs off during the query".to_owned()));
         }

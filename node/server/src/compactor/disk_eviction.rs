@@ -3,6 +3,7 @@
 //!
 //! Eviction spares the audit trail while it is small. Otherwise anybody who can push could erase it by filling the disk.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -26,11 +27,23 @@ use super::storage::Storage;
 /// evicts more logs in favor of old audit records.
 const AUDIT_PERCENT_MAX: u64 = 10;
 
+/// Coordinates evictions with the other nodes.
+#[async_trait::async_trait]
+pub(crate) trait ClusterEviction: Send + Sync + std::fmt::Debug {
+    /// The limits in effect. In a shared chunk store, they are the highest of all nodes.
+    fn limits(&self, own: Disk) -> Disk;
+
+    /// Tells the other nodes that this one is about to evict a day.
+    async fn announce(&self, day: Day) -> anyhow::Result<()>;
+}
+
 /// Keeps the disk from filling up.
 #[derive(Debug)]
 pub(crate) struct DiskSpace {
     pub(crate) storage: Arc<Storage>,
     pub(crate) limits: Latest<Disk>,
+    /// `None` on a standalone node.
+    pub(crate) cluster: Option<Arc<dyn ClusterEviction>>,
     /// The gate that tells the write path whether the disk has room.
     pub(crate) disk: Arc<DiskGate>,
     /// Drops the evicted days.
@@ -85,23 +98,25 @@ impl DiskSpace {
     }
 
     /// The watermark of the disk that holds the packs, which is where an eviction frees space.
-    async fn store_watermark(&self) -> io::Result<Watermark> {
-        let (env, limits, own) = (self.storage.env.clone(), Disk::clone(&self.limits), self.disk.watermark());
+    async fn store_watermark(&self, limits: Disk) -> io::Result<Watermark> {
+        let (env, own, has_own_limits) =
+            (self.storage.env.clone(), self.disk.watermark(), limits == *self.limits);
         let object = self.storage.store.local_path("object").filter(|_| limits.retention_percent > 0);
         let Some(store) = object.as_deref().and_then(Path::parent).map(Path::to_owned) else {
             return Ok(own);
         };
         let measure =
             move || match std::fs::metadata(&store)?.dev() == std::fs::metadata(&env.data_dir)?.dev() {
-                true => Ok(own),
-                false => Ok(watermark(&limits, Usage::of(&env.exec, &store, 0)?)),
+                true if has_own_limits => Ok(own),
+                _ => Ok(watermark(&limits, Usage::of(&env.exec, &store, 0)?)),
             };
         self.storage.env.exec.run(Lane::Disk, measure).await
     }
 
     /// Evicts the oldest day if the disk of the chunk store is too full.
     pub(crate) async fn evict_if_full(&self) -> anyhow::Result<()> {
-        let (watermark, limits) = (self.store_watermark().await?, &self.limits);
+        let limits = self.cluster.iter().fold(Disk::clone(&self.limits), |own, cluster| cluster.limits(own));
+        let watermark = self.store_watermark(limits.clone()).await?;
         // Evicting packs from a remote store frees no local space.
         let is_local = self.storage.store.is_directory();
         let is_full = limits.retention_percent > 0 && watermark >= Watermark::Retention;
@@ -115,6 +130,10 @@ impl DiskSpace {
         if let Some(&DayContents { day, has_audit, has_logs, .. }) =
             next_eviction(&days, is_full, limits.size_max.0, today)
         {
+            self.storage.check_owner().await?;
+            if let Some(cluster) = &self.cluster {
+                cluster.announce(day).await?;
+            }
             tracing::warn!(%day, ?watermark, "disk usage is above the limit; evicting the oldest day before its retention ends");
             self.expiry.drop_day(day, |tenant| tenant != AUDIT_TENANT || has_audit && !has_logs).await?;
             if has_audit && has_logs {
@@ -175,6 +194,11 @@ pub fn sizes(index: &Index) -> Result<Vec<(Day, u64)>, IndexError> {
         sizes.push((day, open.overview()?.pack_bytes));
     }
     Ok(sizes)
+}
+
+/// The days that have more than audit records.
+pub(crate) fn days_with_logs(index: &Index) -> Result<BTreeSet<i32>, IndexError> {
+    Ok(contents(index)?.iter().filter(|day| day.has_logs).map(|day| day.day.0).collect())
 }
 
 /// What the packs of a day hold.

@@ -60,7 +60,7 @@ use self::catalog::recover::Restorer;
 use self::clock_check::ClockCheck;
 use self::column_eviction::ColumnEviction;
 use self::compaction::{PackCompaction, Unmergeable};
-use self::disk_eviction::DiskSpace;
+use self::disk_eviction::{ClusterEviction, DiskSpace};
 use self::repair::Repairer;
 use self::retention::Expiry;
 use self::retention::expiry_check::ExpiryCache;
@@ -224,6 +224,7 @@ impl Compactor {
                 metrics: metrics.clone(),
                 relief: background.relief.clone(),
                 wal_dir: Default::default(),
+                cluster: None,
             },
             deleter: Deleter {
                 storage: storage.clone(),
@@ -265,6 +266,12 @@ impl Compactor {
     pub(crate) fn with_column_eviction(self, cache: Arc<ColumnCache>, config: &Config) -> Self {
         let eviction = ColumnEviction::new(self.storage.clone(), cache, &config.disk);
         Compactor { column_eviction: Some(Arc::new(eviction)), ..self }
+    }
+
+    /// Coordinates evictions with the other nodes.
+    pub(crate) fn with_cluster_eviction(mut self, cluster: Option<Arc<dyn ClusterEviction>>) -> Self {
+        self.disk_space.cluster = cluster;
+        self
     }
 
     /// Also advances the confirmed time of `clock`.
@@ -381,6 +388,7 @@ impl Compactor {
     /// # Errors
     /// A pack cannot be read or written; the others were compacted.
     pub async fn compact(&self) -> anyhow::Result<()> {
+        self.storage.check_owner().await?;
         self.merger.compact().await
     }
 
@@ -433,10 +441,12 @@ impl Compactor {
     }
 
     pub(crate) async fn expire(&self) -> anyhow::Result<()> {
+        self.storage.check_owner().await?;
         self.expiry.expire().await
     }
 
     pub(crate) async fn erase(&self, ingester: &Ingester) -> anyhow::Result<()> {
+        self.storage.check_owner().await?;
         self.deleter.erase(ingester).await
     }
 

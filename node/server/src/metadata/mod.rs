@@ -1,6 +1,7 @@
-//! What users save on all nodes: rule groups, searches and dashboards.
+//! The state that all nodes store: rule groups, searches, dashboards, and the records of the nodes themselves.
 
 pub(crate) mod dashboards;
+pub(crate) mod nodes;
 pub mod rules;
 pub(crate) mod saved;
 pub mod searches;

@@ -3,6 +3,7 @@
 mod backup;
 mod load;
 mod memory;
+mod policy;
 mod reload;
 mod running;
 pub(crate) mod storage_report;
@@ -14,7 +15,7 @@ use grapevine_access::Access;
 use grapevine_access::oidc::Oidc;
 use grapevine_base::clock::GuardedClock;
 use grapevine_base::config::limits::TenantLimits;
-use grapevine_base::config::limits::retention::Retention;
+use grapevine_base::config::limits::retention::{Retention, RetentionSettings};
 use grapevine_base::config::sections::server::{ChunkStore as StoreConfig, Head, Tenancy};
 use grapevine_base::config::{Config, ConfigError};
 use grapevine_base::disk::DiskGate;
@@ -57,6 +58,7 @@ use crate::compactor::catalog::rebuild;
 use crate::compactor::clock_check::ClockHandler;
 use crate::compactor::ownership::{Everything, Ownership};
 use crate::compactor::storage::Storage;
+use crate::compactor::storage::owner::StoreOwner;
 use crate::distributor::Distributor;
 use crate::listeners::syslog::intake::{Intake, NodeParts};
 use crate::metadata::dashboards::Dashboards;
@@ -69,6 +71,7 @@ use crate::replication::pack_owners::PackOwners;
 use crate::replication::pack_sync::pending::Pending;
 use crate::replication::read_repair::ClusterReadRepair;
 use crate::replication::rebalance::Rebalancer;
+use crate::replication::records::NodeRecords;
 use crate::replication::recovery::Recovery;
 use crate::replication::{self, Placements, Replication};
 use crate::ruler::status::RulerStatusHandler;
@@ -133,6 +136,8 @@ pub struct Node {
     pub housekeeper: Arc<Compactor>,
     /// Moves packs after the ring has changed, or `None` on a standalone node.
     pub(crate) rebalancer: Option<Rebalancer>,
+    /// The records of all nodes, or `None` on a standalone node.
+    pub(crate) records: Option<Arc<NodeRecords>>,
     /// The background workers.
     pub workers: Arc<Workers>,
     /// The damaged data that it has found.
@@ -142,7 +147,7 @@ pub struct Node {
 grapevine_base::thread_safe! {
     Node: env config in_effect backups clock limits metrics cluster replication index store ingester
     distributor deletes rules searches dashboards ruler querier hub access audit uplink disk housekeeper
-    rebalancer workers damage
+    rebalancer records workers damage
 }
 
 impl Node {
@@ -207,7 +212,8 @@ impl Node {
         let deletes = Deletes::open(env.clone(), limits.clone(), retention.clone(), me).await?;
         let deletes = Arc::new(deletes);
         // A standalone node has no other nodes that could have processed requests earlier.
-        if cluster.is_some() && is_empty(&env, &config, &index, &ingester, &store).await? {
+        let started_empty = cluster.is_some() && is_empty(&env, &config, &index, &ingester, &store).await?;
+        if started_empty {
             deletes.begin_empty();
         }
         let rules = Arc::new(Rules::open(env.clone(), limits.clone()).await?);
@@ -232,6 +238,12 @@ impl Node {
             };
             Replication::open(parts, placements, announcing.clone())
         });
+        let mut records = None;
+        if let Some(replication) = &replication {
+            // Nothing expires until the retention of the other nodes is known.
+            retention.set_others(&[RetentionSettings::default()]);
+            records = Some(NodeRecords::open(env.clone(), replication.clone(), started_empty).await?);
+        }
         let distributor = Distributor::new(
             env.clone(),
             limits.clone(),
@@ -289,9 +301,11 @@ impl Node {
         .await?;
         ruler.note_replayed(&ingester);
         let ownership = ownership(placements.as_ref(), &announcing, &config);
+        let owner = StoreOwner::new(cluster.as_ref().map(|cluster| cluster.name().to_owned()));
         let housekeeper = Compactor::over(
             Storage::new(env.clone(), index.clone(), store.clone(), spool, ownership)
-                .with_damage(damage.clone(), replicas),
+                .with_damage(damage.clone(), replicas)
+                .with_owner(Some(owner).filter(|_| !config.server.chunk_store.is_empty())),
             &config,
             retention,
             deletes.clone(),
@@ -299,7 +313,9 @@ impl Node {
             &workers,
             metrics.clone(),
         );
-        let housekeeper = housekeeper.with_column_eviction(querier.column_cache(), &config);
+        let housekeeper = housekeeper
+            .with_column_eviction(querier.column_cache(), &config)
+            .with_cluster_eviction(records.clone().map(|records| records as _));
         let housekeeper = Arc::new(housekeeper.with_clock_check(clock.clone(), cluster.clone(), &config));
         let access = open_access(&env, &config, &metrics).await?;
         let audit = access.is_some().then(|| {
@@ -312,6 +328,7 @@ impl Node {
                 .await?;
         let node = Arc::new(Node {
             uplink,
+            records,
             access,
             audit,
             rebalancer: replication

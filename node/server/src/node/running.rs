@@ -38,7 +38,14 @@ pub async fn begin(node: &Arc<Node>, loops: Loops, rounds: Rounds) -> JoinSet<()
         }
     });
     working.spawn(node.hub.clone().run());
-    working.spawn(node.uplink.clone().run());
+    working.spawn(node.clone().follow_cluster_policy());
+    working.spawn({
+        let node = node.clone();
+        async move {
+            node.await_site_access().await;
+            node.uplink.clone().run().await;
+        }
+    });
     if let Some(trail) = &node.audit {
         working.spawn(trail.clone().run());
     }

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::Cluster;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::pack_sync::synced_ranges::SyncedRanges;
 use super::placement::Placement;
+use crate::metadata::nodes::members::Members;
 
 /// How long after its start a node waits to see the nodes that it knew before. Then it continues with those
 /// that it has seen.
@@ -23,6 +25,8 @@ pub struct Placements {
     latest: Mutex<Arc<Placement>>,
     /// The progress of pack sync for it.
     pub(crate) synced: Mutex<SyncedRanges>,
+    /// The records of the members.
+    pub(crate) members: watch::Sender<Arc<Members>>,
 }
 
 impl Placements {
@@ -32,6 +36,7 @@ impl Placements {
         Placements {
             synced: Mutex::new(SyncedRanges::new(cluster.stored_ranges_at_start().clone())),
             cluster,
+            members: watch::Sender::default(),
             since: Instant::now(),
             latest: Mutex::new(Arc::new(latest)),
         }
@@ -70,6 +75,10 @@ impl Placements {
         self.cluster.has_own_store()
             && placement.has_several_replica_sets()
             && placement.outdated_peer().is_none()
+    }
+
+    pub(crate) fn members(&self) -> Arc<Members> {
+        self.members.borrow().clone()
     }
 
     /// The current placement.

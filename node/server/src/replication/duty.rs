@@ -21,7 +21,13 @@ pub struct OwnersDuty {
 
 impl Duty for OwnersDuty {
     fn packs(&self, stream: StreamId) -> bool {
-        self.placement.now().is_primary(stream)
+        let (placement, full) = (self.placement.now(), self.placement.members().relieved_of_flushing());
+        // A primary with a full disk rejects new entries, so the next replica flushes them.
+        let substitute =
+            || placement.owners(stream).find(|owner| placement.is_live(owner) && !full.contains(*owner));
+        placement.primary(stream).is_some_and(|primary| {
+            primary == placement.me() || full.contains(primary) && substitute() == Some(placement.me())
+        })
     }
 
     fn replica_set(&self, stream: StreamId) -> u64 {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use grapevine_cluster::rpc::capabilities::is_unsupported;
@@ -51,9 +51,15 @@ impl Flusher {
             self.call_all(SETTLE, REPAIR_RESPONSE_TIMEOUT, REPAIR_ACTION)
         );
         own.and(others).context("failed to repair the replicas, so nothing was flushed")?;
+        let full = self.owners.placements.members().relieved_of_flushing();
         let (own, others) =
             tokio::join!(self.ingester.flush_all(), self.call_all(FLUSH, FLUSH_TIMEOUT, FLUSH_ACTION));
-        own.context("failed to flush this node's heads").and(others)
+        own.context("failed to flush this node's heads").and(others)?;
+        ensure!(
+            full.is_subset(&self.owners.placements.members().relieved_of_flushing()),
+            "a node with a full disk took its streams back during the flush; retry"
+        );
+        Ok(())
     }
 
     /// Sends a request without a response body to all live nodes. `what` describes it in the error of a node
@@ -74,22 +80,27 @@ impl Flusher {
 }
 
 impl AntiEntropy {
-    /// Sends all live replicas the local pushes that they are missing, within a time limit.
+    /// Sends all live replicas with disk space the local pushes that they are missing, within a time limit.
     ///
     /// # Errors
     /// Some replicas did not accept them in time.
     pub(crate) async fn repair_all(&self, within: Duration) -> Result<()> {
-        self.repair_except(within, &BTreeSet::new()).await
+        self.repair_except(within, || self.owners.placements.members().relieved_of_flushing()).await
     }
 
-    /// Like [`Self::repair_all`], but skips some nodes that gossip may still report as alive.
-    pub(crate) async fn repair_except(&self, within: Duration, stopped: &BTreeSet<NodeId>) -> Result<()> {
+    /// Like [`Self::repair_all`], but with another choice of live nodes to skip.
+    pub(crate) async fn repair_except(
+        &self,
+        within: Duration,
+        skipped: impl Fn() -> BTreeSet<NodeId>,
+    ) -> Result<()> {
         let give_up = Instant::now() + within;
         let mut wanted: Option<BTreeSet<PushId>> = None;
         loop {
             let placement = self.owners.placement();
             let mut doubts = self.doubts(&placement).await;
-            doubts.retain(|member, _| placement.is_live(member) && !stopped.contains(member));
+            let skipped = skipped();
+            doubts.retain(|member, _| placement.is_live(member) && !skipped.contains(member));
             // Later pushes were not acknowledged before the flush began.
             let wanted = wanted.get_or_insert_with(|| doubts.values().flat_map(|d| d.pushes()).collect());
             doubts.values_mut().for_each(|doubts| doubts.keep(wanted));

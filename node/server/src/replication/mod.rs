@@ -31,6 +31,7 @@ pub mod pack_sync;
 pub mod placement;
 pub mod read_repair;
 pub(crate) mod rebalance;
+pub(crate) mod records;
 pub(crate) mod recovery;
 mod replicas;
 pub(crate) mod storage_report;

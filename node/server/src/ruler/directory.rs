@@ -12,6 +12,7 @@ use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::state_file;
 use grapevine_ingest::tenant::{SINGLE_TENANT, check_name};
+use grapevine_ruler::fingerprint;
 use grapevine_ruler::group::{Group, Rule};
 use grapevine_ruler::promql::mend;
 use grapevine_storage::durable;
@@ -21,6 +22,7 @@ use tokio::time::timeout;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Ruler;
+use crate::metadata::nodes::NodeRecord;
 use crate::metadata::rules::check::{over_limits, problems_beside};
 use crate::metadata::rules::kept::{Kept, Name};
 use crate::metadata::rules::{BYTES_MAX, RulesError, read};
@@ -271,11 +273,12 @@ impl Ruler {
         let mut brought = exec.run(Lane::Disk, move || loaded_groups(&from)).await;
         let mut known = DirectoryScan::default();
         loop {
-            let before = brought.clone();
+            let before = &brought | &*lock(&self.removed_from_files);
             known = self.scan_and_apply(&root, known, &mut brought).await;
-            lock(&self.from_files).clone_from(&brought);
-            if brought != before {
-                let (path, text) = (ours.clone(), serde_json::to_vec(&brought).unwrap_or_default());
+            *lock(&self.from_files) = Some(brought.clone());
+            let tracked = &brought | &*lock(&self.removed_from_files);
+            if tracked != before {
+                let (path, text) = (ours.clone(), serde_json::to_vec(&tracked).unwrap_or_default());
                 if let Err(error) = exec.run(Lane::Disk, move || state_file::write(&path, &text)).await {
                     tracing::warn!(%error, "failed to save the list of rule groups that were loaded from files");
                 }
@@ -294,15 +297,18 @@ impl Ruler {
     ) -> DirectoryScan {
         let (from, has_tenants) = (root.to_owned(), self.parts.has_tenants);
         let found = self.parts.env.exec.run(Lane::Disk, move || scan_directory(&from, has_tenants)).await;
+        // At startup no file is known, although groups may have been loaded.
+        let is_emptied = found.as_ref().is_ok_and(|found| found.files.is_empty()) && !brought.is_empty();
         let mut found = found.unwrap_or_else(|error| DirectoryScan {
             // A failed scan must not delete any group.
             files: known.files.clone(),
             complaints: [format!("{error:#}")].into(),
             rejected: BTreeMap::new(),
         });
-        if found.files != known.files || !known.rejected.is_empty() {
+        if is_emptied || found.files != known.files || !known.rejected.is_empty() {
             self.apply_files(&known, &mut found, brought).await;
         }
+        self.delete_removed_groups(brought).await;
         for complaint in found.complaints.difference(&known.complaints) {
             tracing::warn!(complaint, "found a problem in the rules directory");
         }
@@ -313,7 +319,7 @@ impl Ruler {
         found
     }
 
-    /// Stores the groups of new and changed files, and deletes the groups that are no longer in any file.
+    /// Stores the groups of new and changed files, and notes the groups that are no longer in any file.
     async fn apply_files(
         &self,
         known: &DirectoryScan,
@@ -357,12 +363,45 @@ impl Ruler {
             left = rejected;
         }
         found.rejected = wanted;
-        for gone in brought.difference(&named) {
-            if let Ok(names) = self.parts.rules.remove(&gone.tenant, &gone.namespace, &gone.group).await {
-                self.tell_rules(&names).await;
-            }
-        }
+        lock(&self.removed_from_files).extend(brought.difference(&named).cloned());
         *brought = named;
+    }
+
+    /// Deletes the groups that were removed from this node's files, unless another node may still have them.
+    async fn delete_removed_groups(&self, loaded: &BTreeSet<Name>) {
+        let (members, me) =
+            (self.parts.placements.as_ref().map(|placements| placements.members()), self.me());
+        let is_elsewhere = |name: &Name| {
+            members.as_ref().is_some_and(|members| {
+                let others = members.records.iter().filter(|(node, _)| node.as_str() != me);
+                !members.is_complete
+                    || others
+                        .flat_map(|(_, record)| &record.file_groups)
+                        .any(|groups| groups.contains(&fingerprint(name)))
+            })
+        };
+        lock(&self.removed_from_files).retain(|name| !loaded.contains(name));
+        let unused: Vec<Name> =
+            lock(&self.removed_from_files).iter().filter(|name| !is_elsewhere(name)).cloned().collect();
+        for name in unused {
+            match self.parts.rules.remove(&name.tenant, &name.namespace, &name.group).await {
+                Ok(names) => self.tell_rules(&names).await,
+                Err(RulesError::NoGroup) => {}
+                // The next scan retries.
+                Err(_) => continue,
+            }
+            lock(&self.removed_from_files).remove(&name);
+        }
+    }
+
+    /// Adds the receivers and the rule files to this node's record.
+    pub(crate) fn describe(&self, record: &mut NodeRecord) {
+        record.has_receivers = !self.receivers().list.is_empty();
+        if !self.parts.config.evaluate || self.parts.config.directory.as_os_str().is_empty() {
+            record.file_groups = None;
+        } else if let Some(names) = &*lock(&self.from_files) {
+            record.file_groups = Some(names.iter().map(fingerprint).collect());
+        }
     }
 
     /// Stores the `wanted` groups of a file, or all if that set is empty, and returns the rejected ones. A rejected

@@ -55,6 +55,7 @@ use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_gossip::membership::State;
+use grapevine_gossip::ring::NodeId;
 use grapevine_querier::Querier;
 use grapevine_ruler::facts::{Key, What};
 use grapevine_ruler::{SECOND, fingerprint};
@@ -69,6 +70,7 @@ use self::notifications::receivers::Receivers;
 use self::notifications::retry::{DeadmanState, DestinationStates};
 use self::remote_write::queue::Queue;
 use crate::distributor::Distributor;
+use crate::metadata::nodes::NodeRecord;
 use crate::metadata::rules::Rules;
 use crate::metadata::rules::alerts::KnownAlerts;
 use crate::metadata::rules::kept::Name;
@@ -129,8 +131,10 @@ pub struct Ruler {
     evaluating: Mutex<BTreeSet<Name>>,
     sending: Mutex<DestinationStates>,
     history: Mutex<History>,
-    /// The groups that this node has loaded from `rules.directory`.
-    from_files: Mutex<BTreeSet<Name>>,
+    /// The groups that this node has loaded from `rules.directory`, or `None` before the first scan.
+    from_files: Mutex<Option<BTreeSet<Name>>>,
+    /// The groups that are no longer in its files, and that it deletes once no other node has them.
+    removed_from_files: Mutex<BTreeSet<Name>>,
     /// Held while a notification queue is read and rewritten.
     queue_lock: Mutex<()>,
     alertmanagers: Mutex<BTreeMap<(url::Url, Name), Received>>,
@@ -144,7 +148,7 @@ pub struct Ruler {
 }
 
 grapevine_base::thread_safe! {
-    Ruler: parts receivers outbox evaluating sending history from_files queue_lock alertmanagers deadman
+    Ruler: parts receivers outbox evaluating sending history from_files removed_from_files queue_lock alertmanagers deadman
     jumps remote complained absences late
 }
 
@@ -167,6 +171,7 @@ impl Ruler {
             sending: Mutex::default(),
             history: Mutex::default(),
             from_files: Mutex::default(),
+            removed_from_files: Mutex::default(),
             queue_lock: Mutex::default(),
             alertmanagers: Mutex::default(),
             deadman: Mutex::default(),
@@ -289,8 +294,13 @@ impl Ruler {
         }
     }
 
-    /// Whether this node is responsible for a task that only one node should perform.
-    fn is_responsible_for(&self, what: &impl Hash) -> bool {
+    /// Whether this node evaluates a group, which includes sending its alerts to Alertmanagers.
+    fn is_responsible_for(&self, group: &Name) -> bool {
+        self.is_chosen_for(group, |node| node.settings.has_alertmanager)
+    }
+
+    /// Whether this node performs a task that only one node should. Nodes that are configured for it are preferred.
+    fn is_chosen_for(&self, what: &impl Hash, is_configured: fn(&NodeRecord) -> bool) -> bool {
         let Some(placements) = &self.parts.placements else { return true };
         if !placements.knows_others() {
             return false;
@@ -306,11 +316,16 @@ impl Ruler {
             return false;
         }
         let place = StreamId(u128::from(fingerprint(what)) << 64);
-        let able = placement.candidates(place);
-        let able = able.into_iter().filter(|member| self.parts.alerts.takes_part(member));
-        let mut able: Vec<_> = able.collect();
-        able.sort_by_key(|member| !placement.is_active(member));
-        able.first().is_some_and(|first| *first == placement.me())
+        let (members, preferred) = (placements.members(), placement.candidates(place));
+        let live =
+            placement.ring().members().iter().map(|member| &member.id).filter(|node| placement.is_live(node));
+        let able = preferred.into_iter().chain(live).filter(|node| self.parts.alerts.takes_part(node));
+        // Older releases choose by the ring alone, and all nodes must make the same choice.
+        let record = |node: &NodeId| members.records.get(node).filter(|_| !members.has_older_release);
+        let flaws = |node: &NodeId| {
+            record(node).map_or((false, true), |node| (!node.settings.evaluates_rules, !is_configured(node)))
+        };
+        able.min_by_key(|node| (flaws(node), !placement.is_active(node))) == Some(placement.me())
     }
 
     async fn keep_saving(&self) {

@@ -123,7 +123,7 @@ impl Ruler {
     }
 
     fn local_file_groups(&self, tenant: &str) -> Vec<Name> {
-        lock(&self.from_files).iter().filter(|name| name.tenant == tenant).cloned().collect()
+        lock(&self.from_files).iter().flatten().filter(|name| name.tenant == tenant).cloned().collect()
     }
 
     fn local_receivers(&self, tenant: &str) -> Statuses {

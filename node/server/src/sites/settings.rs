@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 use grapevine_base::config::sections::server::Tenancy;
-use grapevine_base::config::sections::site::{ALL, Site};
+use grapevine_base::config::sections::site::{ALL, PerTenant, Site};
 use grapevine_base::config::{Config, ConfigError};
 use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::tls::trust;
@@ -15,12 +15,13 @@ use grapevine_querier::sites::rules::ForwardRules;
 
 use super::link::Proxy;
 use super::token::Token;
+use crate::metadata::nodes::SiteAccess;
 
 /// Maximum number of a tenant's selectors, and of its forwarding rules. Each stream is checked against all of them.
 const LIST_MAX: usize = 256;
 
 /// The valid settings of a site.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Settings {
     pub(super) site: Site,
     pub(super) tenancy: Tenancy,
@@ -28,7 +29,9 @@ pub struct Settings {
     pub(super) token: Option<Token>,
     pub(super) proxy: Option<Proxy>,
     /// The readable streams by tenant. The key is [`ALL`] if the tenants share one list.
-    streams: BTreeMap<String, StreamFilter>,
+    pub(super) streams: BTreeMap<String, StreamFilter>,
+    /// The settings of the other nodes. The hub gets only what all of them allow.
+    pub(super) others: Vec<Settings>,
 }
 
 /// The name of an invalid setting, and the reason.
@@ -51,8 +54,14 @@ impl Settings {
 
     fn compile(config: &Config) -> (Self, Vec<Invalid>) {
         let (site, tenancy) = (&config.site, config.server.tenancy);
-        let mut own =
-            Settings { site: site.clone(), tenancy, token: None, proxy: None, streams: BTreeMap::new() };
+        let mut own = Settings {
+            site: site.clone(),
+            tenancy,
+            token: None,
+            proxy: None,
+            streams: BTreeMap::new(),
+            others: Vec::new(),
+        };
         let has_ca_file = !site.ca_file.as_os_str().is_empty();
         let results: [(&'static str, Result<()>); 7] = [
             ("site.join", optional(site.join.reveal()).map(|token| own.token = token)),
@@ -75,12 +84,32 @@ impl Settings {
             Tenancy::Single => tenant == SINGLE_TENANT,
             Tenancy::Header => !tenant.is_empty() && tenant::check_name(tenant).is_ok(),
         };
-        exists && self.site.tenants.iter().any(|name| name == ALL || name == tenant)
+        exists
+            && self.site.tenants.iter().any(|name| name == ALL || name == tenant)
+            && self.others.iter().all(|other| other.shares(tenant))
     }
 
     /// The streams of a shared tenant that the hub may read, or `None` if there are none.
     pub(super) fn streams(&self, tenant: &str) -> Option<StreamFilter> {
-        self.streams.get(tenant).or_else(|| self.streams.get(ALL)).cloned()
+        let own = self.streams.get(tenant).or_else(|| self.streams.get(ALL))?.clone();
+        let mut differing = self.others.iter().filter(|other| other.site.selectors != self.site.selectors);
+        differing.try_fold(own, |streams, other| Some(streams.and(other.streams(tenant)?)))
+    }
+
+    /// The settings of a node with another access. Selectors that are invalid here allow nothing.
+    pub(super) fn with_access(&self, (tenants, selectors): SiteAccess) -> Self {
+        let site = Site { tenants, selectors, ..self.site.clone() };
+        let mut other = Settings { site, streams: BTreeMap::new(), others: Vec::new(), ..self.clone() };
+        if other.compile_selectors().is_err() {
+            other.streams.clear();
+        }
+        other
+    }
+
+    /// The access of the other nodes that differs from this node's.
+    pub(super) fn differing_access(&self) -> Vec<(&Vec<String>, &PerTenant)> {
+        let all = self.others.iter().map(|other| (&other.site.tenants, &other.site.selectors));
+        all.filter(|access| *access != (&self.site.tenants, &self.site.selectors)).collect()
     }
 
     fn compile_selectors(&mut self) -> Result<()> {
@@ -211,5 +240,20 @@ mod tests {
         let shown = format!("{} {:?}", config.to_toml(), Settings::new(&config).unwrap());
         assert!(!shown.contains("hush") && !shown.contains("gvsite"), "{shown}");
         assert_eq!(config.changed_to(&load(&Token::example(&["b"]))).taken, ["site.join"]);
+    }
+
+    #[test]
+    fn the_hub_gets_only_what_all_nodes_allow() {
+        let load = |site: &str| {
+            Settings::new(&Config::load(&format!("tenancy = 'header'\n[site]\n{site}"), [], []).unwrap())
+                .unwrap()
+        };
+        let (mut own, other) = (
+            load(r#"selectors = ['{app="a"}']"#),
+            load("tenants = ['shop']\nselectors = ['{env=\"prod\"}']").site,
+        );
+        own.others.push(own.with_access((other.tenants, other.selectors)));
+        assert!(own.shares("shop") && !own.shares("payroll"));
+        assert_eq!(own.streams("shop").unwrap().to_string(), r#"{app="a"}, and also {env="prod"}"#);
     }
 }

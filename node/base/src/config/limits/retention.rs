@@ -4,15 +4,17 @@
 //! therefore kept for at least its period, and at most one day longer. This module does no IO.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use grapevine_logql::parse::parse_matchers;
 use grapevine_storage::index::{Day, Matcher};
 use grapevine_storage::stream::Labels;
+use serde::{Deserialize, Serialize};
 
-use super::{Limits, TenantLimits};
+use super::{Limits, RetentionStream, TenantLimits};
 use crate::config::latest::{Latest, TooOften};
 use crate::config::sections::audit::AUDIT_TENANT;
+use crate::config::units::Period;
 use crate::pushdown::{compile, matches};
 use crate::runtime::env::WallClock;
 
@@ -30,8 +32,40 @@ pub struct BadSelector {
 #[derive(Debug, Default)]
 pub struct Retention {
     by_tenant: Latest<RulesByTenant>,
+    /// The rules of the other nodes. An entry expires only when it has expired under all of them too.
+    others: RwLock<Vec<RulesByTenant>>,
     /// Its confirmed time limits every `now` that is passed in.
     clock: Option<Arc<dyn WallClock>>,
+}
+
+/// The retention settings of a node, as it sends them to the others. The default keeps everything.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetentionSettings {
+    default: TenantSettings,
+    tenants: BTreeMap<String, TenantSettings>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct TenantSettings {
+    period: Option<Period>,
+    streams: Vec<RetentionStream>,
+}
+
+impl RetentionSettings {
+    pub fn new(limits: &TenantLimits) -> Self {
+        let of = |limits: &Limits| TenantSettings {
+            period: Some(limits.retention_period).filter(|period| !period.is_zero()),
+            streams: limits.retention_stream.clone(),
+        };
+        let default = of(limits.everyone());
+        let tenants = limits.with_internal().map(|(tenant, limits)| (tenant.to_owned(), of(limits)));
+        RetentionSettings { tenants: tenants.filter(|(_, own)| *own != default).collect(), default }
+    }
+
+    fn compile(&self) -> Result<RulesByTenant, BadSelector> {
+        let own = self.tenants.iter().map(|(tenant, settings)| Ok((tenant.clone(), Rules::new(settings)?)));
+        Ok(RulesByTenant { everyone: Rules::new(&self.default)?, own: own.collect::<Result<_, _>>()? })
+    }
 }
 
 /// Which rules are whose.
@@ -64,10 +98,14 @@ impl Retention {
     /// # Errors
     /// A selector is invalid.
     pub fn new(limits: &TenantLimits) -> Result<Self, BadSelector> {
-        let own = limits.with_internal().map(|(tenant, limits)| Ok((tenant.to_owned(), Rules::new(limits)?)));
-        let by_tenant =
-            RulesByTenant { everyone: Rules::new(limits.everyone())?, own: own.collect::<Result<_, _>>()? };
-        Ok(Retention { by_tenant: Latest::from(by_tenant), clock: None })
+        Ok(Retention { by_tenant: RetentionSettings::new(limits).compile()?.into(), ..Retention::default() })
+    }
+
+    /// Also keeps whatever these other nodes keep. Settings that this release cannot compile keep everything.
+    #[doc(hidden)]
+    pub fn set_others(&self, others: &[RetentionSettings]) {
+        let compiled = others.iter().map(|settings| settings.compile().unwrap_or_default()).collect();
+        *self.others.write().unwrap_or_else(PoisonError::into_inner) = compiled;
     }
 
     /// Lets nothing expire that has not expired by the confirmed time of `clock`.
@@ -93,29 +131,32 @@ impl Retention {
 
     /// Whether what a stream holds of a day is to be gone at `now`.
     pub fn is_expired(&self, tenant: &str, labels: &Labels, day: Day, now: i64) -> bool {
-        self.of(tenant).period(labels).is_some_and(|period| is_over(day, period, self.confirmed(now)))
+        self.longest(tenant, |rules| rules.period(labels))
+            .is_some_and(|period| is_over(day, period, self.confirmed(now)))
     }
 
     /// The first moment of the oldest day of which a stream's entries are kept at `now`; none if all are.
     pub fn oldest_kept(&self, tenant: &str, labels: &Labels, now: i64) -> Option<i64> {
-        let period = self.of(tenant).period(labels)?;
+        let period = self.longest(tenant, |rules| rules.period(labels))?;
         Some(*Day::of(self.confirmed(now).saturating_sub(period)).timestamps().start())
     }
 
     /// Whether all that a tenant may hold of a day is to be gone at `now`, whatever its streams are.
     pub fn is_day_expired(&self, tenant: &str, day: Day, now: i64) -> bool {
-        self.of(tenant).longest().is_some_and(|period| is_over(day, period, self.confirmed(now)))
+        self.longest(tenant, Rules::longest).is_some_and(|period| is_over(day, period, self.confirmed(now)))
     }
 
     /// Whether anything of a tenant ever expires.
     pub fn is_limited(&self, tenant: &str) -> bool {
-        self.of(tenant).is_limited()
+        self.by_tenant.of(tenant).is_limited()
+            && self.others().iter().all(|other| other.of(tenant).is_limited())
     }
 
     /// How many of a tenant's periods have passed a day: as long as that is the same, no more of the day has expired.
     pub fn periods_passed(&self, tenant: &str, day: Day, now: i64) -> usize {
-        let (rules, now) = (self.of(tenant), self.confirmed(now));
-        let periods = rules.streams.iter().map(|rule| rule.period).chain(rules.period);
+        let (others, now) = (self.others(), self.confirmed(now));
+        let all = others.iter().chain([&*self.by_tenant]).map(|node| node.of(tenant));
+        let periods = all.flat_map(|rules| rules.streams.iter().map(|rule| rule.period).chain(rules.period));
         periods.filter(|period| is_over(day, *period, now)).count()
     }
 
@@ -123,23 +164,34 @@ impl Retention {
         self.clock.as_ref().map_or(now, |clock| clock.confirmed().min(now))
     }
 
+    fn others(&self) -> RwLockReadGuard<'_, Vec<RulesByTenant>> {
+        self.others.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The longest of a period among all nodes. `None` means unlimited.
+    fn longest(&self, tenant: &str, period: impl Fn(&Rules) -> Option<i64>) -> Option<i64> {
+        let own = period(self.by_tenant.of(tenant))?;
+        self.others().iter().try_fold(own, |longest, other| Some(longest.max(period(other.of(tenant))?)))
+    }
+}
+
+impl RulesByTenant {
     fn of(&self, tenant: &str) -> &Rules {
-        let by_tenant: &RulesByTenant = &self.by_tenant;
-        by_tenant.own.get(tenant).unwrap_or(&by_tenant.everyone)
+        self.own.get(tenant).unwrap_or(&self.everyone)
     }
 }
 
 impl Rules {
-    fn new(limits: &Limits) -> Result<Self, BadSelector> {
-        let rule = |rule: &super::RetentionStream| {
+    fn new(settings: &TenantSettings) -> Result<Self, BadSelector> {
+        let rule = |rule: &RetentionStream| {
             let bad = |problem: String| BadSelector { selector: rule.selector.clone(), problem };
             let selector = parse_matchers(&rule.selector).map_err(|error| bad(error.to_string()))?;
             let matchers = compile(&selector).map_err(|error| bad(error.to_string()))?;
             Ok(StreamRule { priority: rule.priority, matchers, period: rule.period.nanos() })
         };
-        let mut streams = limits.retention_stream.iter().map(rule).collect::<Result<Vec<_>, _>>()?;
+        let mut streams = settings.streams.iter().map(rule).collect::<Result<Vec<_>, _>>()?;
         streams.sort_by_key(|rule| std::cmp::Reverse(rule.priority));
-        let period = (!limits.retention_period.is_zero()).then(|| limits.retention_period.nanos());
+        let period = settings.period.map(Period::nanos);
         Ok(Rules { period, streams })
     }
 

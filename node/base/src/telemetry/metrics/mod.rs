@@ -25,6 +25,15 @@ use crate::config::units::{ByteSize, Period};
 use crate::telemetry::problems::{ProblemLabel, Problems};
 use crate::telemetry::version::LOKI_VERSION;
 
+/// Labels of a cluster-wide setting that differs between nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct SettingLabel {
+    /// The name of the setting.
+    pub setting: String,
+    /// The nodes that do not have the most common value, separated by commas.
+    pub nodes: String,
+}
+
 /// Labels of request metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Request {
@@ -433,6 +442,8 @@ metrics! {
     site_rejections: Counter = Counter::default(), "grapevine_hub_rejected_connections";
     /// The value of `hub.alert_after` in seconds, or 0 on a node without sites.
     site_alert_after: Gauge = Gauge::default(), "grapevine_hub_alert_after_seconds";
+    /// 1 for each cluster-wide setting that differs between nodes.
+    differing_settings: Family<SettingLabel, Gauge> = Family::default(), "grapevine_cluster_setting_differs";
     /// Always 0, because a panic ends the process. It exists for Loki's dashboards and alerts.
     panics: Counter = Counter::default(), "loki_panic";
 }

@@ -29,6 +29,9 @@ pub(super) struct RingReport {
     /// Absent with a shared chunk store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) storage: Option<Balance>,
+    /// The cluster-wide settings that differ, each with the nodes that do not have its most common value.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    differing_settings: BTreeMap<String, Vec<String>>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -58,7 +61,16 @@ impl RingReport {
         let (statuses, reports) = tokio::join!(statuses(node, cluster), reports);
         let placement = Placement::new(cluster.me().clone(), cluster.replication_factor(), cluster.view());
         let ring = Report::new(cluster, placement.view(), &statuses);
-        RingReport { storage: reports.map(|reports| Balance::new(&ring, &placement, &reports)), ring }
+        let members = node.records.as_ref().map(|records| records.placements().members()).unwrap_or_default();
+        let differences = members.differences().into_iter();
+        let differing_settings = differences
+            .map(|(name, nodes)| (name.to_owned(), nodes.into_iter().map(str::to_owned).collect()))
+            .collect();
+        RingReport {
+            differing_settings,
+            storage: reports.map(|reports| Balance::new(&ring, &placement, &reports)),
+            ring,
+        }
     }
 }
 

@@ -9,19 +9,23 @@ use grapevine_ingest::ingester::damage::Damage;
 
 use crate::api::codec::error::ApiError;
 use crate::api::state::ApiState;
+use crate::replication::records::NodeRecords;
 
 /// The node's registry of damage.
 #[derive(Clone, Debug)]
-pub(crate) struct Registry(Arc<Damage>);
+pub(crate) struct Registry {
+    damage: Arc<Damage>,
+    records: Option<Arc<NodeRecords>>,
+}
 
 impl FromRef<ApiState> for Registry {
     fn from_ref(state: &ApiState) -> Self {
-        Registry(state.0.damage.clone())
+        Registry { damage: state.0.damage.clone(), records: state.0.records.clone() }
     }
 }
 
 /// `GET /damage`
-pub(crate) async fn list(State(Registry(damage)): State<Registry>) -> Result<Response, ApiError> {
+pub(crate) async fn list(State(Registry { damage, .. }): State<Registry>) -> Result<Response, ApiError> {
     let body =
         serde_json::to_string(&damage.report()).map_err(|error| ApiError::internal(error.to_string()))?;
     Ok(([(header::CONTENT_TYPE, "application/json; charset=UTF-8")], body).into_response())
@@ -29,7 +33,10 @@ pub(crate) async fn list(State(Registry(damage)): State<Registry>) -> Result<Res
 
 /// `POST /damage/acknowledge`: accepts all current damage as permanent, and lists it.
 pub(crate) async fn acknowledge(State(registry): State<Registry>) -> Result<Response, ApiError> {
-    let saved = registry.0.acknowledge().await;
+    let mut saved = registry.damage.acknowledge().await.map_err(anyhow::Error::from);
+    if let Some(records) = &registry.records {
+        saved = saved.and(Box::pin(records.acknowledge()).await);
+    }
     saved.map_err(|error| ApiError::internal(format!("failed to save the acknowledgement: {error}\n")))?;
     list(State(registry)).await
 }

@@ -159,6 +159,7 @@ impl Reconciler {
         let confirmed = self.storage.env.clock.confirmed();
         let due = seen.into_iter().filter(|(_, since)| confirmed.saturating_sub(*since) >= ORPHAN_GRACE);
         for (key, _) in due.filter(|(key, _)| self.storage.ownership.deletes(key)) {
+            self.storage.check_owner().await?;
             tracing::warn!(key, "deleting an object that has not been a valid pack for a week");
             self.storage.store.delete(&key).await?;
         }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use grapevine_base::clock::confirmation::NEGLIGIBLE;
 use grapevine_base::clock::nanos;
 use grapevine_base::config::latest::{Latest, TooOften};
-use grapevine_base::config::limits::retention::Retention;
+use grapevine_base::config::limits::retention::{Retention, RetentionSettings};
 use grapevine_base::config::units::Period;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
@@ -48,6 +48,14 @@ impl Expiry {
         self.judged.forget();
         self.storage.caches.expired.clear();
         self.delete_after.replace(delete_after)
+    }
+
+    /// Applies the retention settings of the other nodes, and checks all packs again.
+    pub(crate) fn set_others(&self, others: &[RetentionSettings]) {
+        self.retention.set_others(others);
+        self.judged.forget();
+        self.storage.caches.expired.clear();
+        self.worker.wake();
     }
 
     /// Runs one round of retention over all days.

@@ -1,6 +1,7 @@
 //! The maintenance workers' access to a node's packs: the index, the spool, the chunk store and pack
 //! ownership.
 
+pub(crate) mod owner;
 mod unchanged;
 
 use std::fs::File;
@@ -20,6 +21,7 @@ use grapevine_storage::chunk_store::{ChunkStore, ErrorKind as StoreErrorKind, St
 use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId, PackRecord, Snapshot};
 use grapevine_storage::stream::StreamId;
 
+use self::owner::StoreOwner;
 pub(crate) use self::unchanged::{DayCache, fingerprint};
 use super::catalog::pack_footer::FooterReader;
 use super::ownership::Ownership;
@@ -55,6 +57,8 @@ pub struct Storage {
     /// Held by the worker that is modifying a day.
     pub(crate) turn: tokio::sync::Mutex<()>,
     pub(crate) caches: DayCaches,
+    /// `None` if the chunk store is in the data directory.
+    owner: Option<StoreOwner>,
 }
 
 /// What the workers remember about days that have not changed.
@@ -98,12 +102,23 @@ impl Storage {
             caches: DayCaches::default(),
             damage: Arc::default(),
             replicas: None,
+            owner: None,
         }
     }
 
     /// Reports damage to a node's registry, and repairs it from `replicas`.
     pub(crate) fn with_damage(self, damage: Arc<Damage>, replicas: Option<Arc<dyn Replicas>>) -> Self {
         Storage { damage, replicas, ..self }
+    }
+
+    pub(crate) fn with_owner(self, owner: Option<StoreOwner>) -> Self {
+        Storage { owner, ..self }
+    }
+
+    /// Fails unless this node may delete in the chunk store.
+    pub(crate) async fn check_owner(&self) -> anyhow::Result<()> {
+        let Some(owner) = &self.owner else { return Ok(()) };
+        Box::pin(owner.check(&self.store, &self.spool, &self.env.exec)).await
     }
 
     /// Runs `work` with exclusive access to modify days.

@@ -54,6 +54,8 @@ pub trait Entry:
     const OVERHEAD_BYTES: usize;
     /// The error for a quota that is reached.
     const FULL: Self::Error;
+    /// Whether the file is only a cache of what nodes publish. The store then keeps working on a full or damaged disk.
+    const IS_CACHE: bool = false;
 
     /// When the entry was written, in nanoseconds.
     fn time(&self) -> i64;
@@ -100,13 +102,24 @@ impl<E: Entry> Store<E> {
         let path = env.data_dir.join(format!("{}.json", E::KEY));
         let from = path.clone();
         let entries = env.exec.run(Lane::Disk, move || read(&from)).await;
-        let entries = entries.with_context(|| format!("failed to load the {}", E::PLURAL))?;
+        let entries = Self::tolerate(entries).with_context(|| format!("failed to load the {}", E::PLURAL))?;
         Ok(Store {
             env,
             path,
             entries: watch::Sender::new(Arc::new(entries)),
             writing: tokio::sync::Mutex::default(),
         })
+    }
+
+    /// Ignores a failure to access the file if that is only a cache.
+    fn tolerate<T: Default>(outcome: anyhow::Result<T>) -> anyhow::Result<T> {
+        match outcome {
+            Err(error) if E::IS_CACHE => {
+                tracing::warn!(error = format!("{error:#}"), "keeping the {} in memory", E::PLURAL);
+                Ok(T::default())
+            }
+            outcome => outcome,
+        }
     }
 
     /// All entries, including tombstones. This is the state that nodes exchange.
@@ -171,7 +184,7 @@ impl<E: Entry> Store<E> {
             return Err(E::FULL);
         }
         let (path, written) = (self.path.clone(), entries.clone());
-        self.env.exec.run(Lane::Disk, move || write(&path, written)).await?;
+        Self::tolerate(self.env.exec.run(Lane::Disk, move || write(&path, written)).await)?;
         self.entries.send_replace(Arc::new(entries));
         Ok(())
     }

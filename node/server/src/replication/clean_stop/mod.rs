@@ -43,7 +43,7 @@ impl CleanStop {
         let peers = self.successors(&placement, &stopped)?;
         let hand_over = async {
             self.promises.close(&peers).await?;
-            self.anti_entropy.repair_except(HANDOVER_MAX, &stopped).await?;
+            self.anti_entropy.repair_except(HANDOVER_MAX, || BTreeSet::clone(&stopped)).await?;
             for peer in &peers {
                 while !self.has_all_packs(peer, &placement).await? {
                     sleep(RETRY).await;

@@ -242,6 +242,7 @@ impl PackSync {
         steps: &mut RoundProgress<'_>,
     ) -> Result<()> {
         if planted::is(Bug::ReadsUnlearnt) {
+            lock(&self.owners.placements.synced).peers.insert(peer.id.clone(), peer.incarnation);
             return Ok(());
         }
         // Metadata comes first, because the synced packs may contain deleted entries.

@@ -128,6 +128,23 @@ impl ReadRepair for ClusterReadRepair {
         lock(&self.0.owners.placements.synced).has_released(share, since)
     }
 
+    fn evicted_by(&self, range: TimeRange) -> Vec<NodeId> {
+        if planted::is(Mutation::IgnoresEvictions) {
+            return Vec::new();
+        }
+        self.0.owners.placements.members().evicted_by(range)
+    }
+
+    fn missing_days(&self, range: TimeRange) -> Vec<String> {
+        let members = self.0.owners.placements.members();
+        let evicted = members.eviction_warning(self.0.owners.cluster.me(), range);
+        evicted
+            .filter(|_| !planted::is(Mutation::IgnoresEvictions))
+            .into_iter()
+            .chain(members.loss_warning(range))
+            .collect()
+    }
+
     fn behind(&self, unconfirmed: &[Unconfirmed]) -> Option<String> {
         self.0.catch_up.behind(unconfirmed)
     }

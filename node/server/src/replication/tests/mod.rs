@@ -8,6 +8,7 @@ mod handoff;
 mod heard;
 mod lost;
 mod overload;
+mod policy;
 mod rates;
 mod rebalance;
 mod restricted;

@@ -26,7 +26,10 @@ impl Ruler {
         let Some(deadman) = &receivers.deadman else { return };
         let (mut state, now) = (lock(&self.deadman), Instant::now());
         let is_due = state.called_at.is_none_or(|at| now - at >= deadman.every.0);
-        if !self.is_evaluating(&mut state, now) || !is_due || !self.is_responsible_for(&"deadman") {
+        if !self.is_evaluating(&mut state, now)
+            || !is_due
+            || !self.is_chosen_for(&"deadman", |node| node.has_receivers)
+        {
             return;
         }
         state.called_at = Some(now);

@@ -23,7 +23,7 @@ fn key(tenant: &str) -> Key {
 impl Ruler {
     /// Whether this node notifies a tenant's receivers, according to its view of the ring.
     pub(crate) fn is_notifier(&self, tenant: &str) -> bool {
-        self.is_responsible_for(&("tell", tenant))
+        self.is_chosen_for(&("tell", tenant), |node| node.has_receivers)
     }
 
     /// The facts that claim the leases which this node should hold and does not.

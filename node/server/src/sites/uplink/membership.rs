@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
 use super::error::MembershipError;
+use crate::metadata::nodes::SiteAccess;
 use crate::metadata::saved::{Entry, Name, Store};
 use crate::replication::{ReplicatedEntry, Replication};
 use crate::sites::settings::Settings;
@@ -68,9 +69,20 @@ impl Membership {
 
     pub(super) fn reload(&self, settings: Settings) {
         if settings.site != self.settings().site {
-            self.settings.send_replace(Arc::new(settings));
+            self.settings.send_modify(|current| {
+                *current = Arc::new(Settings { others: current.others.clone(), ..settings })
+            });
             self.reloaded.notify_one();
         }
+    }
+
+    /// Only a change of the resulting access is announced, because that ends the hub's queries.
+    pub(super) fn set_others(&self, others: Vec<SiteAccess>) {
+        self.settings.send_if_modified(|current| {
+            let others = others.into_iter().map(|access| current.with_access(access)).collect();
+            let new = Arc::new(Settings { others, ..Settings::clone(current) });
+            std::mem::replace(current, new.clone()).differing_access() != new.differing_access()
+        });
     }
 
     /// Waits until the node may have a token.

@@ -35,6 +35,7 @@ use super::forward::Forwarder;
 use super::queries::HubQueries;
 use super::settings::Settings;
 use super::token::Token;
+use crate::metadata::nodes::SiteAccess;
 use crate::replication::Replication;
 
 /// How long a join waits for the link after the hub has accepted the token.
@@ -79,6 +80,11 @@ impl Uplink {
     /// Applies new settings. If they differ, the hub's running queries and tails end.
     pub(crate) fn reload(&self, settings: Settings) {
         self.membership.reload(settings);
+    }
+
+    /// Limits the hub to what the other nodes of the site allow too.
+    pub(crate) fn set_others(&self, others: Vec<SiteAccess>) {
+        self.membership.set_others(others);
     }
 
     /// Joins a hub. With `check`, the hub must first accept the token, and the link is awaited.

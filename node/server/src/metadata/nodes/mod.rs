@@ -1,0 +1,122 @@
+//! The record that each node publishes about its settings and its data. All nodes store all records, so they also know
+//! those of nodes that are down.
+
+pub(crate) mod members;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bincode::{Decode, Encode};
+use grapevine_base::config::Config;
+use grapevine_base::config::limits::retention::RetentionSettings;
+use grapevine_base::config::scope::cluster_wide_hashes;
+use grapevine_base::config::sections::site::PerTenant;
+use grapevine_gossip::ring::NodeId;
+use grapevine_ruler::lww::Deletable;
+use serde::{Deserialize, Serialize};
+
+use super::saved::{Entry, Name};
+
+/// What a node publishes. It is encoded as JSON, so that later releases can add fields.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeRecord {
+    pub(crate) incarnation: u64,
+    pub(crate) settings: NodeSettings,
+    pub(crate) has_receivers: bool,
+    /// Hashes of the names of the groups in `rules.directory`, if the node has one.
+    pub(crate) file_groups: Option<BTreeSet<u64>>,
+    /// Whether the node rejects pushes for lack of disk space.
+    pub(crate) is_full: bool,
+    /// The days of which its own disk has logs.
+    pub(crate) stored_days: BTreeSet<i32>,
+    /// The days that it has deleted to free disk space.
+    pub(crate) evicted_days: BTreeSet<i32>,
+    /// The days that it had before it returned with an empty disk, until other replicas are sure to have restored them.
+    pub(crate) lost_days: BTreeSet<i32>,
+}
+
+/// The cluster-wide settings of a node: hashes of all, and the values of those that have a safe choice.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeSettings {
+    pub(crate) hashes: BTreeMap<String, u64>,
+    pub(crate) retention: RetentionSettings,
+    pub(crate) eviction_percent: u8,
+    pub(crate) eviction_bytes: u64,
+    pub(crate) site_access: Option<SiteAccess>,
+    pub(crate) evaluates_rules: bool,
+    pub(crate) has_alertmanager: bool,
+}
+
+/// `site.tenants` and `site.selectors`.
+pub(crate) type SiteAccess = (Vec<String>, PerTenant);
+
+impl NodeSettings {
+    pub(crate) fn new(config: &Config) -> Self {
+        NodeSettings {
+            hashes: cluster_wide_hashes(config),
+            retention: RetentionSettings::new(&config.tenant_limits()),
+            eviction_percent: config.disk.retention_percent,
+            eviction_bytes: config.disk.size_max.0,
+            site_access: Some((config.site.tenants.clone(), config.site.selectors.clone())),
+            evaluates_rules: config.rules.evaluate,
+            has_alertmanager: !config.rules.alertmanager_url.is_empty(),
+        }
+    }
+}
+
+/// An encoded [`NodeRecord`]. Only its own node writes it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
+pub(crate) struct StoredRecord {
+    pub(crate) at: i64,
+    pub(crate) json: String,
+}
+
+impl StoredRecord {
+    /// The node's name takes the place of the tenant, so that each node has its own quota.
+    pub(crate) fn key(node: &NodeId) -> Name {
+        Name { tenant: node.to_string(), name: String::new() }
+    }
+
+    pub(crate) fn parse(&self) -> Option<NodeRecord> {
+        serde_json::from_str(&self.json).ok()
+    }
+}
+
+/// Why a record was not stored.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RecordError {
+    #[error("the node record is too large; reduce the number of retention rules")]
+    TooLarge,
+    #[error("{0:#}")]
+    Failed(#[from] anyhow::Error),
+}
+
+impl Deletable for StoredRecord {
+    fn deleted_at(&self) -> Option<i64> {
+        None
+    }
+}
+
+impl Entry for StoredRecord {
+    type Error = RecordError;
+
+    const KEY: &'static str = "nodes";
+    const SINGULAR: &'static str = "node record";
+    const PLURAL: &'static str = "node records";
+    const OVERHEAD_BYTES: usize = 100;
+    const FULL: RecordError = RecordError::TooLarge;
+    const IS_CACHE: bool = true;
+
+    fn time(&self) -> i64 {
+        self.at
+    }
+
+    fn with_time(self, at: i64) -> Self {
+        StoredRecord { at, ..self }
+    }
+
+    fn content(&self) -> Option<&str> {
+        Some(&self.json)
+    }
+}

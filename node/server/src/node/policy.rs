@@ -1,0 +1,184 @@
+//! Keeps a node's record current, and applies the records of the other nodes, so that the cluster follows one policy.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_base::config::limits::retention::RetentionSettings;
+use grapevine_base::disk::Gate;
+use grapevine_base::planted::{self, Mutation};
+use grapevine_base::runtime::exec::Lane;
+use grapevine_base::telemetry::metrics::SettingLabel;
+use grapevine_base::telemetry::problems::Problem;
+use grapevine_cluster::Cluster;
+use grapevine_cluster::doctor::checkup::ALIGN_SETTING;
+use grapevine_gossip::membership::State;
+use grapevine_storage::index::TimeRange;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Node;
+use crate::compactor::disk_eviction::days_with_logs;
+use crate::metadata::nodes::members::Members;
+use crate::metadata::nodes::{NodeRecord, NodeSettings};
+use crate::replication::records::NodeRecords;
+
+/// How often the node checks whether its record has changed.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How often the days and the members are listed without a sign of change.
+const LIST_INTERVAL: Duration = Duration::from_secs(30);
+const DIFFERING_SETTING: &str = "differing_setting";
+const LOST_DAYS: &str = "lost_days";
+
+impl Node {
+    /// Runs until it is dropped. It returns at once on a standalone node.
+    pub(super) async fn follow_cluster_policy(self: Arc<Self>) {
+        let Some((records, cluster)) = self.records.as_deref().zip(self.cluster.as_deref()) else { return };
+        // The stored records may be outdated until they have been exchanged once.
+        let is_synced = watch::Sender::new(false);
+        let sync = async {
+            let mut views = cluster.watch();
+            while cluster.waiting().is_some() || !records.placements().knows_others() {
+                let _ = timeout(CHECK_INTERVAL, views.changed()).await;
+            }
+            records.sync().await;
+            is_synced.send_replace(true);
+        };
+        tokio::join!(
+            Box::pin(sync),
+            Box::pin(self.publish_record(records, cluster, &is_synced)),
+            Box::pin(self.apply_records(records, cluster, is_synced.subscribe())),
+        );
+    }
+
+    /// Waits until the node knows what the other nodes of its site let the hub read.
+    pub(super) async fn await_site_access(&self) {
+        let Some((records, cluster)) = self.records.as_deref().zip(self.cluster.as_deref()) else { return };
+        let mut members = records.placements().members.subscribe();
+        // A member that has never been reachable must not keep the site offline, so any other record is enough.
+        let _ = members.wait_for(|members| members.is_complete || members.records.len() > 1).await.map(drop);
+        self.apply_site_access(&records.placements().members(), cluster);
+    }
+
+    fn apply_site_access(&self, members: &Members, cluster: &Cluster) {
+        let others = members.of_others(cluster.me(), |record| &record.settings.site_access);
+        self.uplink.set_others(others.into_iter().flatten().collect());
+    }
+
+    async fn publish_record(
+        &self,
+        records: &NodeRecords,
+        cluster: &Cluster,
+        is_synced: &watch::Sender<bool>,
+    ) {
+        let (mut config, mut views, mut listing) = (self.in_effect(), cluster.watch(), DayListing::default());
+        let mut settings = NodeSettings::new(&config);
+        loop {
+            if !Arc::ptr_eq(&config, &self.in_effect()) {
+                config = self.in_effect();
+                settings = NodeSettings::new(&config);
+            }
+            let (placements, is_synced) = (records.placements(), *is_synced.borrow());
+            if is_synced && cluster.has_own_store() {
+                listing.update(self).await;
+            }
+            let is_leaving =
+                cluster.view().peer(cluster.me()).is_some_and(|me| me.profile.state > State::Active);
+            let is_restored =
+                is_synced && placements.is_up_to_date() && placements.is_synced(&placements.now());
+            let members = placements.members();
+            let update = |record: &mut NodeRecord| {
+                (record.settings, record.is_full) = (settings.clone(), self.disk.closed().is_some());
+                self.ruler.describe(record);
+                if let Some(days) = &listing.days {
+                    record.stored_days = if is_leaving { BTreeSet::new() } else { days.clone() };
+                }
+                // A loss must have been published before the remaining copies can be counted.
+                let published =
+                    members.records.get(cluster.me()).filter(|_| is_restored).map(|own| &own.lost_days);
+                record.lost_days.retain(|day| {
+                    !(published.is_some_and(|days| days.contains(day)) && members.has_copy_of(*day))
+                });
+            };
+            if let Err(error) = records.publish(update).await {
+                tracing::warn!(error = format!("{error:#}"), "failed to publish the node's record; retrying");
+                sleep(LIST_INTERVAL).await;
+            }
+            let _ = timeout(CHECK_INTERVAL, views.changed()).await;
+        }
+    }
+
+    async fn apply_records(
+        &self,
+        records: &NodeRecords,
+        cluster: &Cluster,
+        mut is_synced: watch::Receiver<bool>,
+    ) {
+        let (mut views, mut stored) = (cluster.watch(), records.store.subscribe());
+        let mut applied: Option<Vec<RetentionSettings>> = None;
+        loop {
+            records.refresh();
+            let members = records.placements().members();
+            let retention = match members.is_complete && *is_synced.borrow_and_update() {
+                _ if planted::is(Mutation::FollowsOwnRetention) => Vec::new(),
+                true => members.of_others(cluster.me(), |record| &record.settings.retention),
+                false => vec![RetentionSettings::default()],
+            };
+            if applied.as_ref() != Some(&retention) {
+                self.housekeeper.expiry().set_others(applied.insert(retention));
+            }
+            self.apply_site_access(&members, cluster);
+            self.report_differences(&members);
+            self.report_losses(&members, cluster);
+            tokio::select! {
+                biased;
+                _ = stored.changed() => {}
+                _ = views.changed() => {}
+                _ = is_synced.changed() => {}
+                () = sleep(LIST_INTERVAL) => {}
+            }
+        }
+    }
+
+    fn report_differences(&self, members: &Members) {
+        self.metrics.differing_settings.clear();
+        let problems = members.differences().into_iter().map(|(setting, nodes)| {
+            let label = SettingLabel { setting: setting.to_owned(), nodes: nodes.join(",") };
+            self.metrics.differing_settings.get_or_create(&label).set(1);
+            let description = format!("`{setting}` on `{}` differs from the other nodes", nodes.join("`, `"));
+            (label.setting, Problem { description, fix: format!("{ALIGN_SETTING} {setting}") })
+        });
+        self.metrics.problems.replace(DIFFERING_SETTING, problems);
+    }
+
+    fn report_losses(&self, members: &Members, cluster: &Cluster) {
+        let has_lost = members.records.get(cluster.me()).is_some_and(|own| !own.lost_days.is_empty());
+        let fix = "grapevine damage acknowledge # after the restore, or to accept the loss".to_owned();
+        let description = members.loss_warning(TimeRange::ALL).filter(|_| has_lost);
+        let problem = description.map(|description| (String::new(), Problem { description, fix }));
+        self.metrics.problems.replace(LOST_DAYS, problem.into_iter());
+    }
+}
+
+/// The days that a node stores.
+#[derive(Default)]
+struct DayListing {
+    days: Option<BTreeSet<i32>>,
+    /// The counters of added and removed data at the last listing, and when the next one is due.
+    listed: Option<([u64; 3], Instant)>,
+}
+
+impl DayListing {
+    async fn update(&mut self, node: &Node) {
+        let (metrics, index) = (&node.metrics, node.index.clone());
+        let counters = [metrics.packs_written.get(), metrics.fetched_bytes.get(), metrics.days_dropped.get()];
+        // A counter can change shortly before the index does, so the listing is repeated once.
+        let has_changed = self.listed.is_none_or(|(before, _)| before != counters);
+        if has_changed || self.listed.is_some_and(|(_, due)| Instant::now() >= due) {
+            self.listed =
+                Some((counters, Instant::now() + if has_changed { CHECK_INTERVAL } else { LIST_INTERVAL }));
+            // An unreadable index is reported and rebuilt elsewhere.
+            self.days = node.env.exec.run(Lane::Disk, move || days_with_logs(&index)).await.ok();
+        }
+    }
+}

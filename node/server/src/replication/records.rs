@@ -1,0 +1,169 @@
+//! Publishes this node's record, and keeps the records of the current members in [`Placements`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use anyhow::Result;
+use grapevine_base::config::sections::server::Disk;
+use grapevine_base::runtime::env::Env;
+use grapevine_cluster::rpc::capabilities::publishes_record;
+use grapevine_cluster::rpc::methods::NODE_RECORDS;
+use grapevine_gossip::membership::State;
+use grapevine_gossip::ring::NodeId;
+use grapevine_gossip::rpc::Method;
+use grapevine_storage::index::Day;
+
+use super::{Placements, ReplicatedEntry, Replication};
+use crate::compactor::disk_eviction::ClusterEviction;
+use crate::metadata::nodes::members::Members;
+use crate::metadata::nodes::{NodeRecord, StoredRecord};
+use crate::metadata::saved::Store;
+
+impl ReplicatedEntry for StoredRecord {
+    const SYNC_METHOD: Method = NODE_RECORDS;
+}
+
+/// This node's access to the records of all nodes.
+#[derive(Debug)]
+pub(crate) struct NodeRecords {
+    pub(crate) store: Arc<Store<StoredRecord>>,
+    replication: Arc<Replication>,
+    /// Whether the node had no data when it started.
+    started_empty: bool,
+}
+
+impl NodeRecords {
+    /// Loads the stored records. It must be called before the node starts to gossip.
+    pub(crate) async fn open(
+        env: Env,
+        replication: Arc<Replication>,
+        started_empty: bool,
+    ) -> Result<Arc<Self>> {
+        let store = Arc::new(Store::open(env).await?);
+        replication.share(store.clone());
+        Ok(Arc::new(NodeRecords { store, replication, started_empty }))
+    }
+
+    pub(crate) fn placements(&self) -> &Placements {
+        &self.replication.owners.placements
+    }
+
+    /// Exchanges the records with all live nodes.
+    pub(crate) async fn sync(&self) {
+        self.replication.sync_store(&*self.store).await;
+        self.refresh();
+    }
+
+    /// Changes this node's record, and sends it to the live nodes if it differs.
+    pub(crate) async fn publish(&self, change: impl Fn(&mut NodeRecord)) -> Result<()> {
+        let cluster = &self.replication.owners.cluster;
+        let changed = |mut record: NodeRecord| {
+            if record.incarnation != cluster.life() && self.started_empty && cluster.has_own_store() {
+                record.lost_days.append(&mut record.stored_days);
+            }
+            record.incarnation = cluster.life();
+            change(&mut record);
+            record
+        };
+        if self
+            .placements()
+            .members()
+            .records
+            .get(cluster.me())
+            .is_some_and(|own| changed(own.clone()) == *own)
+        {
+            return Ok(());
+        }
+        let next = |current: Option<&StoredRecord>, now: i64| {
+            let record = changed(current.and_then(StoredRecord::parse).unwrap_or_default());
+            // A node with an empty disk must not overwrite its former record before it has received it.
+            let at = if record.stored_days.is_empty() {
+                current.map_or(0, |old| old.at.saturating_add(1))
+            } else {
+                now
+            };
+            Ok(StoredRecord { at, json: serde_json::to_string(&record).map_err(anyhow::Error::from)? })
+        };
+        let key = StoredRecord::key(cluster.me());
+        self.store.update(key.clone(), next).await?;
+        self.refresh();
+        self.replication.send_entries(&*self.store, &[key]).await;
+        Ok(())
+    }
+
+    /// Accepts that this node's lost and evicted days are restored or gone, which ends the warnings about them.
+    pub(crate) async fn acknowledge(&self) -> Result<()> {
+        let members = self.placements().members();
+        self.publish(|record| {
+            record.lost_days.clear();
+            // Queries must keep avoiding this node for the days that other replicas have.
+            record.evicted_days.retain(|day| members.is_replicated(*day));
+        })
+        .await
+    }
+
+    /// Updates the members after the records or the membership have changed.
+    pub(crate) fn refresh(&self) {
+        self.placements().members.send_if_modified(|current| {
+            let members = Arc::new(self.members());
+            *std::mem::replace(current, members.clone()) != *members
+        });
+    }
+
+    fn members(&self) -> Members {
+        let (cluster, stored) = (&self.replication.owners.cluster, self.store.known());
+        let (view, forgotten) = (cluster.view(), cluster.forgotten());
+        let mut names: BTreeSet<NodeId> =
+            view.peers().keys().chain([cluster.me()]).cloned().chain(cluster.unheard()).collect();
+        names.retain(|name| {
+            name == cluster.me() || view.peer(name).is_none_or(|peer| peer.profile.state != State::Left)
+        });
+        let copies = cluster.replication_factor().min(names.len());
+        let mut members = Members { copies, is_complete: !cluster.is_stranger(), ..Members::default() };
+        // A forgotten node may only be cut off, so its settings count until an operator dismisses it.
+        for name in names.union(&forgotten) {
+            let peer = view.peer(name);
+            if peer.is_some_and(|peer| !publishes_record(peer)) {
+                members.has_older_release = true;
+                continue;
+            }
+            let record = stored.get(&StoredRecord::key(name)).and_then(StoredRecord::parse);
+            let is_current = peer
+                .zip(record.as_ref())
+                .is_some_and(|(peer, record)| peer.live && peer.incarnation == record.incarnation);
+            if names.contains(name) {
+                members.is_complete &= record.is_some();
+                members.unconfirmed.extend((!is_current).then(|| name.clone()));
+            }
+            members.records.extend(record.map(|record| (name.clone(), record)));
+        }
+        members
+    }
+}
+
+#[async_trait::async_trait]
+impl ClusterEviction for NodeRecords {
+    fn limits(&self, mut own: Disk) -> Disk {
+        /// The higher limit, where 0 means none.
+        fn higher<T: Ord + Default>(one: T, other: T) -> T {
+            if one == T::default() || other == T::default() { T::default() } else { one.max(other) }
+        }
+        let (cluster, members) = (&self.replication.owners.cluster, self.placements().members());
+        if cluster.has_own_store() {
+            return own;
+        }
+        let unknown = (!members.is_complete).then(NodeRecord::default);
+        for record in members.records.values().chain(&unknown) {
+            own.retention_percent = higher(own.retention_percent, record.settings.eviction_percent);
+            own.size_max.0 = higher(own.size_max.0, record.settings.eviction_bytes);
+        }
+        own
+    }
+
+    async fn announce(&self, day: Day) -> Result<()> {
+        if !self.replication.owners.cluster.has_own_store() {
+            return Ok(());
+        }
+        self.publish(|record| record.evicted_days.extend([day.0])).await
+    }
+}

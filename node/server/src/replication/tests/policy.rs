@@ -1,0 +1,168 @@
+//! Tests that no single node's settings or disk decide for the cluster.
+
+use grapevine_base::config::Config;
+use grapevine_base::config::units::{ByteSize, Period};
+use grapevine_base::disk::Watermark;
+use grapevine_storage::index::Day;
+
+use super::{NOW, STREAMS, Trio, in_packs, stored};
+use crate::metadata::nodes::members::Members;
+use crate::testbed::{SECOND, Testbed};
+
+const LATER: i64 = NOW + 10 * 86_400 * SECOND;
+
+impl Trio {
+    async fn until_members(&self, what: &str, holds: impl Fn(&Members) -> bool) {
+        self.until(what, |node| holds(&node.records.as_ref().unwrap().placements().members())).await;
+    }
+
+    async fn store_lines(&self) {
+        self.push(0, 0).await;
+        self.bed(0).node.replication.as_ref().unwrap().flush_everywhere().await.unwrap();
+    }
+
+    fn reload(&self, n: usize, change: impl FnOnce(&mut Config)) {
+        let mut config = Config::clone(&self.bed(n).node.in_effect());
+        change(&mut config);
+        self.bed(n).node.reload(&config).unwrap();
+    }
+
+    async fn evict(&self, n: usize) {
+        self.bed(n).set_clock(LATER);
+        self.reload(n, |config| config.disk.size_max = ByteSize(1));
+        self.bed(n).node.housekeeper.evict_if_full().await.unwrap();
+    }
+
+    /// The number of streams that a query finds, and its warnings.
+    async fn result(&self, n: usize) -> (usize, String) {
+        let params =
+            [("query", r#"{app=~".+"}"#), ("start", &NOW.to_string()), ("end", &(NOW + SECOND).to_string())];
+        let body = self.bed(n).get("/loki/api/v1/query_range", &params).await;
+        (
+            body["data"]["result"].as_array().unwrap().len(),
+            body.get("warnings").map(ToString::to_string).unwrap_or_default(),
+        )
+    }
+}
+
+fn storing(members: &Members) -> usize {
+    members.records.values().filter(|record| !record.stored_days.is_empty()).count()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shorter_retention_is_reported_and_applies_once_the_last_node_has_it() {
+    let trio = Trio::new(true).await;
+    trio.store_lines().await;
+    let shorten =
+        |n| trio.reload(n, |config| config.limits.retention_period = "2d".parse::<Period>().unwrap());
+    (0..2).for_each(shorten);
+    trio.until("the report", |node| {
+        let problem = node.metrics.problems.find("differing_setting", "limits.retention_period");
+        problem.is_some_and(|problem| problem.description.contains("on `n2` differs"))
+    })
+    .await;
+    assert_eq!(
+        trio.bed(1).get("/ring", &[]).await["differing_settings"].to_string(),
+        r#"{"limits.retention_period":["n2"]}"#
+    );
+    (0..3).for_each(|n| trio.bed(n).set_clock(LATER));
+    trio.bed(0).node.housekeeper.expire().await.unwrap();
+    assert_eq!(trio.result(2).await, (STREAMS, String::new()));
+    shorten(2);
+    trio.until("the change", |node| {
+        node.housekeeper.expiry().retention.is_day_expired("fake", Day::of(NOW), LATER)
+    })
+    .await;
+    trio.bed(0).node.housekeeper.expire().await.unwrap();
+    assert_eq!(stored(trio.store.path()), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn neither_one_nodes_size_limit_nor_a_foreign_node_empties_a_shared_store() {
+    let trio = Trio::new(true).await;
+    trio.store_lines().await;
+    trio.bed(0).node.housekeeper.expire().await.unwrap();
+    trio.evict(1).await;
+    let flags = [("chunk_store", trio.store.path().to_str().unwrap()), ("limits.retention_period", "2d")];
+    let foreign = Testbed::new(NOW, &flags).await;
+    foreign.node.housekeeper.reconcile().await.unwrap();
+    foreign.set_clock(LATER);
+    assert!(
+        foreign.node.housekeeper.expire().await.unwrap_err().to_string().contains("belongs to the cluster")
+    );
+    assert_eq!(trio.result(0).await, (STREAMS, String::new()));
+    std::fs::remove_file(trio.store.path().join("@cluster")).unwrap();
+    foreign.node.housekeeper.expire().await.unwrap();
+    assert_eq!(stored(trio.store.path()), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_evicted_day_is_complete_or_has_a_warning_or_is_gone() {
+    let trio = Trio::with(false, &[("cluster.replication_factor", "2")]).await;
+    trio.store_lines().await;
+    trio.until_members("the days", |members| storing(members) == 3).await;
+    trio.until("all copies", |_| {
+        (0..3).map(|n| in_packs(&trio.bed(n).node)).sum::<u64>() == 2 * STREAMS as u64
+    })
+    .await;
+    trio.evict(2).await;
+    for n in 0..3 {
+        assert_eq!(trio.result(n).await, (STREAMS, String::new()));
+    }
+    trio.evict(1).await;
+    assert!(trio.result(0).await.1.contains("evicted 2026-11-26"));
+    trio.evict(0).await;
+    trio.until_members("the last eviction", |members| storing(members) == 0).await;
+    assert_eq!(trio.result(0).await, (0, String::new()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn empty_disks_are_reported_only_if_they_may_have_held_all_copies() {
+    let mut trio = Trio::with(false, &[("cluster.replication_factor", "2")]).await;
+    trio.store_lines().await;
+    for (round, emptied) in [(1, &[2][..]), (2, &[1, 2])] {
+        trio.until_members("all days", |members| {
+            let is_whole = members.records.values().all(|record| record.lost_days.is_empty());
+            is_whole && members.unconfirmed.is_empty() && storing(members) == 3
+        })
+        .await;
+        assert!(!trio.result(0).await.1.contains("backup"));
+        let mut stopped = Vec::new();
+        for n in emptied {
+            stopped.push((*n, trio.stop(*n).await.1));
+        }
+        let now = NOW + round * 10 * SECOND;
+        for (n, flags) in stopped {
+            trio.start_at(now, n, (tempfile::tempdir().unwrap(), flags)).await;
+        }
+        trio.until_active(3).await;
+    }
+    trio.until_members("the loss", |members| !members.is_replicated(Day::of(NOW).0)).await;
+    assert!(trio.result(0).await.1.contains("entries of 2026-11-26 may be missing, because `n1`, `n2`"));
+    trio.until("the problem", |_| trio.bed(1).node.metrics.problems.find("lost_days", "").is_some()).await;
+    trio.bed(1).call("POST", "/damage/acknowledge", None).await;
+    trio.until_members("the end of the warning", |members| members.is_replicated(Day::of(NOW).0)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_other_replicas_flush_the_streams_of_a_full_node() {
+    let trio = Trio::new(false).await;
+    trio.bed(2).node.disk.set(Watermark::Refuse, "full".into());
+    trio.store_lines().await;
+    trio.until("all lines in packs", |_| in_packs(&trio.bed(0).node) == STREAMS as u64).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_node_with_receivers_notifies_for_all_tenants() {
+    let trio = Trio::new(true).await;
+    let file = trio.bed(1).dir.path().join("receivers.toml");
+    std::fs::write(&file, "[receivers.pager]\nwebhook = 'http://127.0.0.1:1/'").unwrap();
+    trio.bed(1)
+        .node
+        .ruler
+        .tell_these(crate::ruler::notifications::receivers::Receivers::read(&file).unwrap());
+    trio.until("the choice", |node| {
+        (0..20).all(|tenant| node.ruler.is_notifier(&format!("t{tenant}")) == node.ruler.has_listeners())
+    })
+    .await;
+}
