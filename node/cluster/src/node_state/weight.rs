@@ -9,25 +9,28 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 const FILE: &str = "cluster/weight.json";
-const FILE_BYTES_MAX: u64 = 4096;
+const FILE_BYTES_MAX: u64 = 1 << 16;
 
-/// The weight with which the node joined, and the number of tokens that it got. The number is 0 until the next start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The weight with which the node joined, and the tokens that it got. There are none until the next start.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Baseline {
     weight: u16,
-    tokens: usize,
+    tokens: Vec<u64>,
 }
 
 /// Returns the tokens with which the node starts. The membership task saves them.
-pub(crate) fn tokens_for(data_dir: &Path, name: &NodeId, mut tokens: Vec<Token>, weight: u16) -> Vec<Token> {
+pub(crate) fn tokens_for(data_dir: &Path, name: &NodeId, tokens: Vec<Token>, weight: u16) -> Vec<Token> {
     let path = data_dir.join(FILE);
     let stored: Option<Baseline> =
         state_file::read(&path, FILE_BYTES_MAX, |json| Ok(serde_json::from_slice(json)?)).ok().flatten();
-    let baseline = match stored.filter(|_| !tokens.is_empty()) {
-        Some(stored) if stored.tokens > 0 => stored,
-        stored => Baseline { weight: stored.map_or(weight, |stored| stored.weight), tokens: tokens.len() },
+    let baseline = match stored.clone().filter(|_| !tokens.is_empty()) {
+        Some(stored) if !stored.tokens.is_empty() => stored,
+        stored => Baseline {
+            weight: stored.map_or(weight, |stored| stored.weight),
+            tokens: tokens.iter().map(|token| token.0).collect(),
+        },
     };
-    if stored != Some(baseline)
+    if stored.as_ref() != Some(&baseline)
         && let Err(error) = state_file::write(&path, &serde_json::to_vec(&baseline).unwrap_or_default())
     {
         tracing::info!(%error, "failed to record the weight of this node; keeping its tokens");
@@ -35,6 +38,7 @@ pub(crate) fn tokens_for(data_dir: &Path, name: &NodeId, mut tokens: Vec<Token>,
     }
     let count = baseline
         .tokens
+        .len()
         .saturating_mul(weight.into())
         .div_ceil(baseline.weight.max(1).into())
         .min(TOKENS_PER_MEMBER_MAX);
@@ -44,21 +48,18 @@ pub(crate) fn tokens_for(data_dir: &Path, name: &NodeId, mut tokens: Vec<Token>,
             after = count,
             "changed the number of tokens to match the weight"
         );
-        resize(&mut tokens, name, count);
+        return resized(baseline.tokens, name, count);
     }
     tokens
 }
 
-/// Tokens that were added for a higher weight are removed first, because the original ones balance the ring better.
-fn resize(tokens: &mut Vec<Token>, name: &NodeId, count: usize) {
-    let extra: Vec<Token> = (0..TOKENS_PER_MEMBER_MAX as u64)
-        .map(|n| Token(xxh3_64_with_seed(name.as_str().as_bytes(), n)))
-        .collect();
-    tokens.retain(|token| !extra.contains(token));
-    tokens.sort_by_key(|token| xxh3_64(&token.0.to_le_bytes()));
-    tokens.extend(extra);
-    tokens.truncate(count);
+/// The original tokens come first, because they were chosen to balance the ring.
+fn resized(mut original: Vec<u64>, name: &NodeId, count: usize) -> Vec<Token> {
+    original.sort_by_key(|token| xxh3_64(&token.to_le_bytes()));
+    let extra = (0..).map(|n| xxh3_64_with_seed(name.as_str().as_bytes(), n));
+    let mut tokens: Vec<Token> = original.into_iter().chain(extra).take(count).map(Token).collect();
     tokens.sort_unstable();
+    tokens
 }
 
 #[cfg(test)]
@@ -81,5 +82,6 @@ mod tests {
         assert_eq!(start(&doubled, 100), original);
         let halved = start(&original, 50);
         assert!(halved.len() == 32 && halved.iter().all(|token| original.contains(token)));
+        assert_eq!(start(&halved, 100), original);
     }
 }
