@@ -1,6 +1,9 @@
 //! Full and read-only disks: no acknowledged line is lost, and the node always recovers.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
 use crate::harness::client::{Client, forward};
+use crate::harness::cluster::{Site, agreed};
 use crate::harness::disk::SmallDisk;
 use crate::harness::http::{Answer, Request};
 use crate::harness::node::Serve;
@@ -147,4 +150,51 @@ fn search_indexes_that_do_not_fit_are_reported() {
     assert!(is_reported());
     std::fs::remove_file(disk.path().join("other")).unwrap();
     assert!(!is_reported());
+}
+
+#[test]
+fn a_disk_that_is_nine_tenths_full_is_relieved_by_a_new_node_and_keeps_accepting_pushes() {
+    let (Some(disk), site) = (SmallDisk::mount(60), Site::new()) else { return };
+    std::os::unix::fs::symlink(disk.path(), site.data_dir(2)).unwrap();
+    let start = |number: u8| {
+        let serve = Serve::on(&site.data_dir(number)).with(format!("--peer-listen={}", site.address(number)));
+        serve
+            .variable("GRAPEVINE_CLUSTER_JOIN", site.token())
+            .set("cluster.replication_factor", "1")
+            .set("cluster.write_acks", "1")
+            .set("limits.query_timeout", "5s")
+            .start()
+    };
+    let mut nodes = vec![start(1), start(2)];
+    agreed(&nodes);
+    nodes.iter().for_each(|node| drop(node.run(&["workers", "pause", "merge"])));
+    let noise = |seed: i64| {
+        (0..600)
+            .map(|n| format!("{:x}", BuildHasherDefault::<DefaultHasher>::new().hash_one((seed, n))))
+            .collect()
+    };
+    for round in 0..6 {
+        let push = |n: i64| {
+            Push::new(
+                [("app", &n.to_string())],
+                vec![(1_740_000_000_000_000_000 + round, noise(round * 200 + n))],
+            )
+        };
+        nodes[0].push(Form::Protobuf, &(0..200).map(push).collect::<Vec<_>>());
+        nodes[0].flush();
+    }
+    let used = || {
+        let usage = rustix::fs::statvfs(disk.path()).unwrap();
+        (usage.f_blocks - usage.f_bfree) * usage.f_frsize
+    };
+    std::fs::write(disk.path().join("other"), vec![0; ((54 << 20) - used()) as usize]).unwrap();
+    nodes.push(start(3));
+    agreed(&nodes);
+    nodes[1].run(&["workers", "resume", "merge"]);
+    until("free space", || {
+        assert!(used() < (60 << 20) * 92 / 100, "{} bytes are in use", used());
+        (used() < (54 << 20) - (400 << 10)).then_some(())
+    });
+    let all = forward(r#"{app=~".+"}"#, 1_740_000_000_000_000_000, 1_740_000_001_000_000_000);
+    assert_eq!(nodes[2].lines(&all).all().len(), 1200);
 }

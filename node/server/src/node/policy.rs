@@ -21,6 +21,7 @@ use super::Node;
 use crate::compactor::disk_eviction::days_with_logs;
 use crate::metadata::nodes::members::Members;
 use crate::metadata::nodes::{NodeRecord, NodeSettings};
+use crate::replication::rebalance::Rebalancer;
 use crate::replication::records::NodeRecords;
 
 /// How often the node checks whether its record has changed.
@@ -89,6 +90,7 @@ impl Node {
             let members = placements.members();
             let update = |record: &mut NodeRecord| {
                 (record.settings, record.is_full) = (settings.clone(), self.disk.closed().is_some());
+                record.needs_room = self.rebalancer.as_ref().is_some_and(Rebalancer::needs_room);
                 self.ruler.describe(record);
                 if let Some(days) = &listing.days {
                     record.stored_days = if is_leaving { BTreeSet::new() } else { days.clone() };

@@ -62,7 +62,13 @@ impl Ownership for PackOwners {
     fn role(&self, object_key: &str, streams: &[StreamId]) -> PackRole {
         let placement = self.placement.now();
         if self.is_settled() && self.placement.divides_packs(&placement) {
-            return role_in_replica_set(&placement, object_key, streams);
+            let role = role_in_replica_set(&placement, object_key, streams);
+            // Every replica stores a compacted pack beside its sources for a while.
+            let replicas = streams.iter().take(1).flat_map(|stream| placement.owners(*stream));
+            return PackRole {
+                group: role.group.filter(|_| !self.placement.members().any_needs_room(replicas)),
+                ..role
+            };
         }
         PackRole { is_primary: self.tends(object_key), group: Some(0) }
     }
@@ -111,7 +117,14 @@ impl Ownership for PackOwners {
     fn version(&self) -> Option<u64> {
         let placement = self.placement.now();
         let members = placement.ring().members().iter();
-        let states = members.map(|member| (placement.is_live(&member.id), placement.is_active(&member.id)));
+        let records = self.placement.members();
+        let states = members.map(|member| {
+            (
+                placement.is_live(&member.id),
+                placement.is_active(&member.id),
+                records.any_needs_room(std::iter::once(&member.id)),
+            )
+        });
         Some(fingerprint((
             self.is_settled(),
             self.placement.divides_packs(&placement),

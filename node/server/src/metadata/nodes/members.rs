@@ -56,6 +56,13 @@ impl Members {
         found
     }
 
+    /// Whether a live node among these has asked to pause compaction.
+    pub(crate) fn any_needs_room<'a>(&self, mut nodes: impl Iterator<Item = &'a NodeId>) -> bool {
+        nodes.any(|node| {
+            !self.unconfirmed.contains(node) && self.records.get(node).is_some_and(|record| record.needs_room)
+        })
+    }
+
     /// The live nodes that reject pushes, as long as every stream has a replica that can flush for them.
     pub(crate) fn relieved_of_flushing(&self) -> BTreeSet<NodeId> {
         let full =

@@ -27,6 +27,8 @@ pub(crate) struct NodeRecord {
     pub(crate) file_groups: Option<BTreeSet<u64>>,
     /// Whether the node rejects pushes for lack of disk space.
     pub(crate) is_full: bool,
+    /// Whether its disk has no room for the packs that other nodes would compact.
+    pub(crate) needs_room: bool,
     /// The days of which its own disk has logs.
     pub(crate) stored_days: BTreeSet<i32>,
     /// The days that it has deleted to free disk space.

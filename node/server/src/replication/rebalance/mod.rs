@@ -15,13 +15,14 @@ mod room;
 mod split;
 pub(crate) mod status;
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Result;
 use grapevine_base::config::Config;
 use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::telemetry::problems::Problem;
 use grapevine_base::workers::Workers;
 use grapevine_base::workers::worker::{Rhythm, Worker};
 use grapevine_cluster::rpc::methods::{CONFIRM_COPIES, MOVED_PACKS, REBALANCE_STATUS};
@@ -45,6 +46,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// How long the ring must be unchanged before packs are released, unless `housekeeping.delete_after` is shorter. A
 /// subquery that began under the previous ring and takes longer is repeated on another replica.
 const RELEASE_AFTER: Duration = Duration::from_secs(60);
+/// The kind of problem for a pack that cannot be split.
+const BLOCKED: &str = "rebalancing_blocked";
 
 /// The days of the index, each with its packs that do not fit the ring.
 type Survey = Vec<(Arc<DayIndex>, Arc<DayLayout>)>;
@@ -60,6 +63,7 @@ pub(crate) struct Rebalancer {
     pub(crate) reporter: Arc<Reporter>,
     /// The placement of the last round, and since when it applies.
     stable: Mutex<(RingHash, Instant)>,
+    needs_room: AtomicBool,
     worker: Arc<Worker>,
 }
 
@@ -80,12 +84,18 @@ impl Rebalancer {
             splitter: Splitter::new(sync.clone(), expiry.clone()),
             releaser: Releaser { sync: sync.clone(), storage, copies, worker: worker.clone() },
             stable: Mutex::new((RingHash(0), Instant::now())),
+            needs_room: AtomicBool::new(false),
             sync,
             expiry,
             moved,
             reporter,
             worker,
         }
+    }
+
+    /// Whether the disk has no room for compacted packs beside their sources.
+    pub(crate) fn needs_room(&self) -> bool {
+        self.needs_room.load(Ordering::Relaxed)
     }
 
     /// Runs until the future is dropped. `config` returns the current configuration.
@@ -115,6 +125,9 @@ impl Rebalancer {
         let recovered = Box::pin(self.moved.recover(&placement)).await;
         let has_work =
             survey.iter().any(|(_, layout)| !layout.mixed.is_empty() || !layout.foreign.is_empty());
+        let needs_room = owners.placements.divides_packs(&placement)
+            && Box::pin(room::is_needed(&self.expiry, &config, has_work)).await?;
+        self.needs_room.store(needs_room, Ordering::Relaxed);
         let obstacle = if has_work { self.reporter.obstacle(&placement).await? } else { None };
         self.set_blocked(obstacle.clone());
         if obstacle.is_some() {
@@ -126,6 +139,14 @@ impl Rebalancer {
         if let Err(error) = &split {
             self.set_blocked(Some(format!("{error:#}")));
         }
+        let problem = split.as_ref().err().map(|error| Problem {
+            description: format!("rebalancing is blocked: {error:#}"),
+            fix: "grapevine capacity # then free disk space".to_owned(),
+        });
+        self.expiry
+            .metrics
+            .problems
+            .replace(BLOCKED, problem.map(|problem| (String::new(), problem)).into_iter());
         split.and(released).and(recovered)
     }
 

@@ -9,6 +9,9 @@ use grapevine_storage::index::{Index, IndexError};
 
 use crate::compactor::retention::Expiry;
 
+/// A disk is nearly full within this many percentage points of a watermark.
+const HEADROOM_PERCENT: u64 = 5;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Room {
     Enough,
@@ -19,8 +22,9 @@ enum Room {
 }
 
 fn room(disk: &Disk, usage: Usage, bytes: u64) -> Room {
-    // The second half is for the index, and for pushes that arrive meanwhile.
-    let after = watermark(disk, Usage { used: usage.used.saturating_add(bytes.saturating_mul(2)), ..usage });
+    // The extra quarter is for the index, and for pushes that arrive meanwhile.
+    let after =
+        watermark(disk, Usage { used: usage.used.saturating_add(bytes.saturating_add(bytes / 4)), ..usage });
     match watermark(disk, usage) {
         _ if after == Watermark::ReadOnly => Room::Lacking,
         before if before == after => Room::Enough,
@@ -46,12 +50,31 @@ pub(super) async fn make(expiry: &Expiry, config: &Config, bytes: u64) -> Result
         ensure!(room != Room::Lacking, "the disk is too full to split a pack of {bytes} bytes");
         return Ok(true);
     }
+    delete_early(expiry, config).await?;
+    Ok(false)
+}
+
+/// Frees what it can on a nearly full disk. Returns whether the node still needs its remaining room, because it has packs
+/// to move or files to delete.
+pub(super) async fn is_needed(expiry: &Expiry, config: &Config, has_work: bool) -> Result<bool> {
+    let (storage, env, index) = (&expiry.storage, expiry.storage.env.clone(), expiry.storage.index.clone());
+    let usage = storage.env.exec.run(Lane::Disk, move || Usage::of(&env.exec, &env.data_dir, 0)).await?;
+    let used = usage.used.saturating_add(usage.total / 100 * HEADROOM_PERCENT);
+    if watermark(&config.disk, Usage { used, ..usage }) == Watermark::Free {
+        return Ok(false);
+    }
+    delete_early(expiry, config).await?;
+    Ok(has_work || storage.env.exec.run(Lane::Disk, move || has_marked_objects(&index)).await?)
+}
+
+async fn delete_early(expiry: &Expiry, config: &Config) -> Result<()> {
+    let storage = &expiry.storage;
     let timeouts = config.tenants.values().map(|tenant| tenant.limits.query_timeout);
     let grace = timeouts.fold(config.limits.query_timeout, Ord::max).min(config.housekeeping.delete_after);
     for day in storage.days().await? {
         storage.alone(expiry.delete_marked_objects(day, grace)).await?;
     }
-    Ok(false)
+    Ok(())
 }
 
 fn has_marked_objects(index: &Index) -> Result<bool, IndexError> {
@@ -75,7 +98,8 @@ mod tests {
             (0, 900, 5, Room::Enough),
             (0, 915, 5, Room::Tight),
             (0, 930, 5, Room::Enough),
-            (0, 930, 30, Room::Lacking),
+            (0, 900, 50, Room::Tight),
+            (0, 930, 35, Room::Lacking),
             (80, 795, 5, Room::Lacking),
         ] {
             let disk =
