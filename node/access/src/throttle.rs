@@ -262,7 +262,7 @@ impl Throttle {
 }
 
 impl Access {
-    /// Like [`Access::authenticate`], but rejects a client that has failed too often.
+    /// Like `Access::authenticate`, but rejects a client that has failed too often.
     #[doc(hidden)]
     pub async fn authenticate_throttled(
         &self,

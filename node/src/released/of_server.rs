@@ -339,3 +339,6 @@ pub mod housekeeping {
     #[deprecated(note = "it has no public items")]
     pub mod expire {}
 }
+
+// A blanket implementation provides this released one, and `cargo xtask api` does not expand those.
+const _: fn(&std::sync::Arc<node::Node>) -> crate::config::server::Tenancy = axum::extract::FromRef::from_ref;

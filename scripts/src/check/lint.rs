@@ -37,7 +37,7 @@ pub(crate) fn rust_api(record: bool) -> Result<()> {
         "cargo",
         &["doc", "--workspace", ALL_OF_XTASK, "--no-deps", "--locked", "--document-private-items"],
     );
-    doc.env("RUSTDOC", root().join("scripts/rustdoc-unstable"));
+    doc.arg("--features=grapevine/planted-bugs").env("RUSTDOC", root().join("scripts/rustdoc-unstable"));
     run(doc
         .env("RUSTDOCFLAGS", "-D warnings -Zunstable-options --output-format json --document-hidden-items"))?;
     let (json, lists) = (target_dir().join("doc"), root().join("tests/library/released"));

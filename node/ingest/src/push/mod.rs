@@ -1,7 +1,7 @@
 //! Decodes and validates pushes, from the HTTP body to the batch that an ingester appends.
 //!
-//! This module is synchronous and does no IO. The decoders ([`protobuf`], [`json`], [`otlp`], `records`) feed one
-//! [`batch::BatchBuilder`]. [`validate`] and [`admit`] remove what the tenant's limits reject, and [`wal`] encodes the rest for
+//! This module is synchronous and does no IO. The decoders (`protobuf`, `json`, `otlp`, `records`) feed one
+//! [`batch::BatchBuilder`]. `validate` and `admit` remove what the tenant's limits reject, and [`wal`] encodes the rest for
 //! the WAL. [`request`] runs these steps in order.
 
 pub mod batch;

@@ -21,14 +21,14 @@ mod manifest;
 mod merge;
 mod plan;
 mod prune;
-pub mod restore;
+mod restore;
 pub mod source;
 mod state;
 pub mod status;
 #[cfg(test)]
 mod tests;
 mod trim;
-pub mod verify;
+mod verify;
 
 pub use self::catalog::{ListedSnapshot, list};
 pub use self::create::{BackupOptions, BackupReport, back_up};

@@ -1,8 +1,8 @@
 //! The link between a site and its hub: one WebSocket that carries concurrent calls in both directions.
 //!
 //! A call has one request and a stream of responses. `session` is the protocol as a sans-IO state machine, `driver` does
-//! its I/O, and [`Link`] is the handle for callers. The site opens the connection with [`dial()`], and the hub completes
-//! the handshake with [`accept`].
+//! its I/O, and `Link` is the handle for callers. The site opens the connection with `dial`, and the hub completes
+//! the handshake with `accept`.
 //!
 //! The multiplexer is our own because h2 and yamux have no priorities and fill the socket's send buffer. At 64 kbit/s, a
 //! query would then wait behind many seconds of forwarded lines.

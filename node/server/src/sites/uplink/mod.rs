@@ -136,7 +136,7 @@ impl Uplink {
     }
 }
 
-/// Like [`Uplink::join`], for a node that is not running. The caller holds the lock of its data directory.
+/// Like `Uplink::join`, for a node that is not running. The caller holds the lock of its data directory.
 pub async fn join_stopped(
     env: Env,
     settings: Settings,
@@ -147,7 +147,7 @@ pub async fn join_stopped(
     store_token(&membership, &Dialer::new(env, None), token, check).await.map(drop)
 }
 
-/// Like [`Uplink::leave`], for a node that is not running. Returns whether it had a token.
+/// Like `Uplink::leave`, for a node that is not running. Returns whether it had a token.
 pub async fn leave_stopped(env: Env, settings: Settings) -> Result<bool, MembershipError> {
     let membership = Membership::open(&env, settings, None).await?;
     membership.check_change(None)?;

@@ -1,6 +1,6 @@
 //! Turns JSON documents and lines of text into entries, for JSON lines, Elasticsearch bulk and Splunk HEC.
 //!
-//! A document is scanned once ([`document`]). Its well-known fields ([`roles`]) become the line, the timestamp and the labels, and
+//! A document is scanned once (`document`). Its well-known fields (`roles`) become the line, the timestamp and the labels, and
 //! the others become structured metadata. A document that has no message, or more fields than the limits allow, is stored as a
 //! line of JSON. Input that is not JSON is stored as text, so no record is invalid.
 
