@@ -178,7 +178,7 @@ async function files(page, site) {
   await field(page, "Name").fill("Shop");
   await submit(page, "Rename");
   await button(page, "Import").click();
-  for (const [content, error] of [["{", "not valid JSON"], ["{\"uid\":1}", "unknown field `uid`"], [exported.replace("Mine", "Other"), "already exists"]]) {
+  for (const [content, error] of [["{", "not valid JSON"], ["{\"uid\":1}", "unknown field uid"], [exported.replace("Mine", "Other"), "already exists"]]) {
     await field(page, "JSON file").setInputFiles({ name: "Shop.json", mimeType: "application/json", buffer: Buffer.from(content) });
     await button(page.locator("dialog"), "Import").click();
     await shows(page, error);

@@ -80,7 +80,7 @@ async function reading(page, site) {
 async function views(page, site) {
   step("a new pattern has the time of its first line");
   await open(page, site, "view=patterns&zone=UTC");
-  await page.getByRole("row", { name: new RegExp(`^1 new, [^≈]*${new Date(ONSET).toISOString().slice(11, 19)} error checkout failed`) }).waitFor();
+  await page.getByRole("row", { name: new RegExp(`^3 new, [^≈]*${new Date(ONSET).toISOString().slice(11, 19)} error checkout failed`) }).waitFor();
   await page.getByRole("row", { name: /^1 new.*pool is closed.*\+\d+ lines/ }).waitFor();
   await screenshot(page, "patterns");
   await fitsPhone(page, "patterns");

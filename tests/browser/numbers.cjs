@@ -117,16 +117,37 @@ async function patterns(page, all) {
   // Patterns cover the 30 days up to the newest line.
   const lines = all.filter(({ t }) => t / ns(1) > all.at(-1).t / ns(1) - BigInt(30 * DAY));
   await button(page, "Patterns").click();
-  const [groups, rows] = [groupBy(lines, ({ level, format }) => `${format} ${level}`), page.locator(".patterns tbody tr")];
+  // Structured lines, which have a route, share a row whatever their level.
+  const levelsOf = (format) => [...new Set(lines.filter((line) => line.format === format).map(({ level }) => level))].sort().join(", ");
+  const [groups, rows] = [groupBy(lines, ({ level, format, route }) => `${format} ${route ? levelsOf(format) : level}`), page.locator(".patterns tbody tr")];
   const formatOf = (pattern) => [/^order/, /^served/, /^job <_>$/, /^job <_> timeout$/, /^timeout in/].findIndex((start) => start.test(pattern));
-  const read = async () => (await cells(rows, ".n", "td:nth-child(3)", ".fill")).map((row) => row.replace(/^(\d+) (\w+) (.*)/, (_, count, level, pattern) => `${formatOf(pattern)} ${level} ${count}`));
+  const read = async () => (await cells(rows, ".n", "td:nth-child(3)", ".fill")).map((row) => row.replace(/^(\d+) (\w+(?:, \w+)*) (.*)/, (_, count, level, pattern) => `${formatOf(pattern)} ${level} ${count}`));
   await becomes(async () => (await read()).sort(), tally(groups));
   const [key, expected] = pick([...groups]);
   await leadsTo(page, rows.nth((await read()).indexOf(`${key} ${expected.length}`)).locator(".code"), expected);
 }
 
+async function messagePatterns(page, site) {
+  step("structured lines have one pattern for each message, whatever their level and other fields");
+  const patterns = ["order <_> placed", "order <_> placed again", "user <_> logged in", "cannot open \"C:\\tmp\" (job <_>)", "sent order <_> placed"];
+  const paths = ["/a", "/A", "/a*", "x \"y\"", "C:\\t", "", undefined];
+  const start = Date.now() - MINUTE;
+  const lines = Array.from({ length: 203 }, (_, at) => {
+    const [id, kind] = [`n${1000 + at}`, at % patterns.length];
+    const message = patterns[kind].replace("<_>", id);
+    const fields = { level: ["info", "warn", "error"][at % 3], [kind === 3 ? "message" : "msg"]: message, took: at % 50, path: paths[at % paths.length] };
+    return { id, pattern: patterns[kind], text: kind === 4 ? message : JSON.stringify(fields) };
+  });
+  await push(site, [[{ app: "messages" }, lines.map(({ text }, at) => [start + at, text])]]);
+  await page.goto(`${site.url}#view=patterns&is=app:messages`);
+  const groups = groupBy(lines, ({ pattern }) => pattern);
+  await becomes(async () => (await cells(page.locator(".patterns tbody tr"), ".fill", ".n")).sort(), tally(groups));
+  for (const [pattern, expected] of groups) await leadsTo(page, button(page, pattern), expected.toReversed());
+}
+
 void run({}, async ({ site, newPage }) => {
   const page = await newPage(TALL);
+  await messagePatterns(page, site);
   for (const [round, [length, width]] of SIZES.entries()) {
     const from = (Math.floor(Date.now() / DAY) - 45) * DAY + below(DAY);
     const [to, app, [search, matches]] = [from + length, `round${round}`, SEARCHES[(SEED + round) % SEARCHES.length]];

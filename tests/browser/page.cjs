@@ -190,7 +190,7 @@ async function manualLinks(page, site) {
 async function otherWays(page, site) {
   step("patterns, values, charts, the cluster, the manual and the keys can be read");
   for (const [address, says] of [
-    ["#view=patterns&t=1h", "Failed password for root port <_>"], ["#view=values&by=host&t=1h", "500"], ["#view=chart&t=1h", "service shop"],
+    ["#view=patterns&t=1h", "Failed password for root port <_>"], ["#view=values&by=host&t=1h", /^\d+\.\d%$/], ["#view=chart&t=1h", "service shop"],
     [`#t=1h&q=${encodeURIComponent("sum by (host) (rate({app=~\".+\"}[5m]))")}`, "host web"], ["#view=cluster", "Single node"], ["#view=alerts", "ManyLogins"], ["#view=manual&page=page", "Web UI"],
   ]) {
     await page.goto(site.url + address);
@@ -283,6 +283,17 @@ async function memberDies(browser) {
     await page.setViewportSize(PHONE.viewport);
     await accessible(page, "a cluster on a phone");
     assert.ok(await page.locator("main td").evaluateAll((all) => all.every((cell) => cell.getBoundingClientRect().right <= innerWidth)));
+
+    step("a cluster whose settings differ is not called healthy");
+    const ring = await (await fetch(`${site.url}ring?format=json`)).json();
+    const healthy = { ...ring, storage: undefined, members: ring.members.map((member) => ({ ...member, live: true, error: null, load: null })) };
+    for (const [differing_settings, name] of [[undefined, "All 3 nodes are up and healthy"], [{ "cluster.replication_factor": ["n1", "n2"] }, "All 3 nodes are up"]]) {
+      await page.route(/\/ring\?/, (route) => route.fulfill({ json: { ...healthy, differing_settings } }));
+      await page.reload();
+      await page.getByRole("heading", { name, exact: true }).waitFor();
+    }
+    await shows(page, "The setting cluster.replication_factor differs on n1, n2.");
+    await accessible(page, "differing settings on a phone");
     await page.close();
   } finally {
     site.close();

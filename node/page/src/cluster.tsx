@@ -32,6 +32,8 @@ interface Ring {
   disagreements: { name: string; ring_hash: string }[];
   /** Absent with a shared chunk store. */
   storage?: { under_replicated: number; notices: string[] };
+  /** The cluster-wide settings that differ, each with the nodes that do not have its most common value. */
+  differing_settings?: Record<string, string[]>;
 }
 
 interface Worker {
@@ -155,12 +157,14 @@ export class Cluster extends Component<{ search(query: string, range: Range): vo
     const moving = ring.members.filter((member) => member.live && state(member)[1]);
     const versions = new Set(ring.members.map((member) => member.build));
     const count = ring.members.length;
+    const differing = Object.entries(ring.differing_settings ?? {});
     return (
       <>
-        <h1>{silent.length ? `${count - silent.length} of ${count} nodes are up` : `All ${count} nodes are up${moving.length || ring.storage?.under_replicated ? "" : " and healthy"}`}</h1>
+        <h1>{silent.length ? `${count - silent.length} of ${count} nodes are up` : `All ${count} nodes are up${moving.length || differing.length || ring.storage?.under_replicated ? "" : " and healthy"}`}</h1>
         <p>The replication factor is {ring.replication_factor}.{silent.length > 0 && ` ${silent.map((one) => one.name).join(", ")} cannot be reached. Queries miss any lines that have no other replica.`}
           {ring.disagreements.length > 0 && ` The ring differs on ${ring.disagreements.map((one) => one.name).join(", ")}. If this persists, check for a network partition.`}
           {versions.size > 1 && " Nodes run different versions. New features become available once all nodes are upgraded."}</p>
+        {differing.map(([setting, nodes]) => <p key={setting} class="warn">The setting <code>{setting}</code> differs on {nodes.join(", ")}. Set the same value on all nodes.</p>)}
         {ring.storage?.notices.map((notice) => <p key={notice}>{notice}</p>)}
         <table class="stacked">
           <thead><tr><th scope="col">node</th><th scope="col">state</th><th scope="col">disk used</th><th scope="col" class="n">full in</th><th scope="col" class="n">stored</th><th scope="col" class="n">ring ownership</th><th scope="col">zone</th><th scope="col">version</th></tr></thead>

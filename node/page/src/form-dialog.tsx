@@ -3,6 +3,7 @@
 import type { ComponentChildren, JSX } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { messageOf } from "./loader";
+import { withCode } from "./warning";
 
 interface Props {
   readonly title: string;
@@ -29,7 +30,7 @@ export function FormDialog({ title, action, children, submit, close }: Props): J
         <h2>{title}</h2>
         {children}
         <div class="form-buttons">
-          {error && <p class="error" role="alert">{error}</p>}
+          {error && <p class="error" role="alert">{withCode(error)}</p>}
           <button type="button" class="button" onClick={() => dialog.current?.close()}>Cancel</button>
           <button type="submit" class="button primary" aria-disabled={isBusy}>{action}</button>
         </div>

@@ -62,7 +62,7 @@ function AroundHead({ around }: { around: Around }): JSX.Element {
   return (
     <>
       <h1><span role="status">{found ? "Log context" : page.error ? "Context unavailable" : "Loading context…"}</span></h1>
-      <small>counts cover {AROUND_MS / SECOND} seconds before and after</small>
+      <small class="count-window">counts cover {AROUND_MS / SECOND} seconds before and after</small>
       <OrderButton />
       <button type="button" class="do" onClick={() => page.go({ around: undefined })}>Back to results</button>
       <nav aria-label="Context scope">

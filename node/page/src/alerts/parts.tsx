@@ -32,7 +32,7 @@ export function LogLines({ lines }: { lines: readonly LogLine[] }): JSX.Element 
 }
 
 export function ErrorText({ text }: { text: string | undefined }): JSX.Element | null {
-  return text ? <p class="error" role="alert">{text}</p> : null;
+  return text ? <p class="error" role="alert">{withCode(text)}</p> : null;
 }
 
 export function Warnings({ texts }: { texts: readonly string[] }): JSX.Element {

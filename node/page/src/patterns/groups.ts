@@ -1,6 +1,6 @@
 // Turns the patterns that the node mined into rows that do not repeat each other, each with the filter that selects its lines.
 
-import { LEVEL, quoted } from "../query";
+import { escaped, LEVEL, quoted } from "../query";
 
 export interface Mined {
   readonly pattern: string;
@@ -10,7 +10,8 @@ export interface Mined {
   readonly first: number;
 }
 
-export interface Group extends Mined {
+export interface Group extends Omit<Mined, "level"> {
+  readonly levels: readonly string[];
   /** LogQL stages. */
   readonly filter: string;
 }
@@ -20,6 +21,7 @@ const ANY = "<_>";
 const WORD = /(<_>|[\w.+-]+(?:(?<=\d)[:,/]\d[\w.+-]*)*)/;
 
 interface Template extends Mined {
+  readonly levels: readonly string[];
   /** Separators and words, in turn. */
   readonly parts: readonly string[];
 }
@@ -44,30 +46,42 @@ function covers(pattern: string, other: string): boolean {
   });
 }
 
-/** Each node mines its own lines, so a value can be constant in one pattern and a placeholder in another. */
-function merged(mined: readonly Mined[]): Template[] {
+/** Each node mines its own lines, so a value can be constant in one pattern and a placeholder in another.
+ * The most specific template comes first. */
+function merged(mined: readonly Mined[], acrossLevels: boolean): Template[] {
   let templates: Template[] = [];
   for (const one of mined) {
-    let next: Template = { ...one, parts: one.pattern.split(WORD) };
+    let next: Template = { ...one, levels: [one.level], parts: one.pattern.split(WORD) };
     templates = templates.filter((other) => {
-      const parts = other.level === next.level && unified(other, next);
+      const parts = (acrossLevels || other.level === next.level) && unified(other, next);
       if (!parts || constants(parts) < 0.6 * Math.max(constants(other.parts), constants(next.parts))) return true;
-      next = { pattern: parts.join("").replace(/(<_>)+/g, ANY), parts, level: next.level, count: other.count + next.count, first: Math.min(other.first, next.first) };
+      const levels = [...new Set([...other.levels, ...next.levels])].sort();
+      next = { pattern: parts.join("").replace(/(<_>)+/g, ANY), parts, level: next.level, levels, count: other.count + next.count, first: Math.min(other.first, next.first) };
       return false;
     });
     templates.push(next);
   }
-  return templates;
+  const length = ({ pattern }: Mined): number => pattern.replaceAll(ANY, "").length;
+  return templates.sort((one, other) => length(other) - length(one));
 }
+
+const overlaps = (one: Template, other: Template): boolean => covers(one.pattern, other.pattern) || unified(one, other) !== undefined;
 
 /** A line that fits two patterns belongs to the more specific one. */
 export function groupsOf(mined: readonly Mined[]): Group[] {
-  const length = ({ pattern }: Mined): number => pattern.replaceAll(ANY, "").length;
-  const templates = merged(mined).sort((one, other) => length(other) - length(one));
+  const templates = merged(mined, false);
   return templates.map((one, place) => {
-    const overlaps = (other: Template): boolean => covers(one.pattern, other.pattern) || unified(one, other) !== undefined;
-    const excluded = templates.slice(0, place).filter((other) => other.level === one.level && overlaps(other)).map(({ pattern }) => ` !> ${quoted(pattern)}`);
-    const needsLevel = templates.some((other) => other.level !== one.level && (overlaps(other) || covers(other.pattern, one.pattern)));
+    const excluded = templates.slice(0, place).filter((other) => other.level === one.level && overlaps(one, other)).map(({ pattern }) => ` !> ${quoted(pattern)}`);
+    const needsLevel = templates.some((other) => other.level !== one.level && (overlaps(one, other) || covers(other.pattern, one.pattern)));
     return { ...one, filter: ` |> ${quoted(one.pattern)}${excluded.join("")}${needsLevel ? ` | ${LEVEL}=${quoted(one.level)}` : ""}` };
+  });
+}
+
+/** The same for the patterns of a message field. A message has one row for all levels. */
+export function messageGroupsOf(mined: readonly Mined[], field: string): Group[] {
+  const expression = ({ pattern }: Template): string => quoted(`(?s)^${pattern.split(ANY).map(escaped).join(".+")}$`);
+  return merged(mined, true).map((one, place, templates) => {
+    const excluded = templates.slice(0, place).filter((other) => overlaps(one, other) || covers(other.pattern, one.pattern));
+    return { ...one, filter: ` | ${field}=~${expression(one)}${excluded.map((other) => ` | ${field}!~${expression(other)}`).join("")}` };
   });
 }

@@ -13,7 +13,8 @@ import { page } from "../page";
 import { logql } from "../query";
 import { withCode } from "../warning";
 import { brief, QUERY_LENGTH_MAX, SECOND, zone, type Range } from "../when";
-import { groupsOf, type Group } from "./groups";
+import type { Group } from "./groups";
+import { groupsByMessage, messageFields, messageStages } from "./messages";
 
 /** The node returns at most this many. */
 const PATTERNS_MAX = 300;
@@ -78,7 +79,7 @@ function Table({ rows, range, isCheap }: { readonly rows: readonly Row[]; readon
             <tr key={row.filter}>
               <td class="n" data-label="lines"><button type="button" class="count" onClick={open}>{count === undefined && "≈ "}{grouped(count ?? row.count)}</button></td>
               <td data-label="first seen">{row.isNew ? <b class="new">new, {first === undefined && "≈ "}{brief(first ?? row.first)}</b> : "earlier"}</td>
-              <td class={tone(row.level)}>{row.level !== "unknown" && row.level}</td>
+              <td>{row.levels.filter((level) => level !== "unknown").map((level, at) => <>{at > 0 && ", "}<span class={tone(level)}>{level}</span></>)}</td>
               <td class="fill"><button type="button" class="code" title={row.pattern.slice(0, 2000)} onClick={open}><ShortLine line={{ text: readable(row.pattern) }} /></button></td>
             </tr>
           );
@@ -97,11 +98,14 @@ async function loadPatterns(fetcher: Fetcher, range: Range, warn: (text: string)
   const from = Math.max(range.from, to - QUERY_LENGTH_MAX);
   if (from > range.from) warn(`lines before ${brief(from)} are not included`);
   const step = Math.max(10, Math.ceil((to - from) / SECOND / 60));
-  const { data, stats } = await fetcher<PatternsResponse>("patterns", { query, ...bounds(from, to), step, min_lines: 1 });
+  const mine = (stages: string): Promise<PatternsResponse> => fetcher("patterns", { query: query + stages, ...bounds(from, to), step, min_lines: 1 });
+  const ofLines = await mine("");
+  const fields = messageFields(ofLines.data.map(({ pattern }) => pattern));
+  const { data, stats } = fields.names.length ? await mine(messageStages(fields)) : ofLines;
   if (!data.length) return <p role="status">No patterns in this time range.</p>;
-  const groups = groupsOf(data.map(({ pattern, level, samples }) => ({
+  const groups = groupsByMessage(data.map(({ pattern, level, samples }) => ({
     pattern, level, count: samples.reduce((sum, [, count]) => sum + count, 0), first: Math.min(...samples.map(([at]) => at)) * SECOND,
-  })));
+  })), fields);
   // This is relative to the oldest line, because otherwise all patterns of a new node would be new.
   const begin = groups.reduce((earliest, { first }) => Math.min(earliest, first), to);
   const rows = groups.map((group): Row => {
