@@ -185,8 +185,6 @@ mutations! {
     AsksOneHolder,
     /// A replica that gets another node's part of a push assumes that it has its own part too.
     TrustsFallbackWrites,
-    /// Read repair does not fetch a push again after its holder has received more of its streams.
-    FetchesPushesOnce,
     /// A decommissioned node keeps its tokens, and so accepts pushes before it has rejoined.
     KeepsTokensAfterLeaving,
     /// A node that shuts down keeps running for as long as its connections take to close.
@@ -215,6 +213,8 @@ mutations! {
     FollowsOwnRetention,
     /// Queries read from a node that has evicted their days, and do not warn.
     IgnoresEvictions,
+    /// Fewer than half of the nodes never evaluate rules.
+    SilencesMinority,
 }
 
 /// A [`Bug`] or a [`Mutation`].

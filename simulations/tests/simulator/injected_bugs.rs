@@ -83,8 +83,6 @@ injected_bugs! {
         in "needles-in-many-streams --events 0";
     missing_columns_counted_as_empty: "trusts-missing-columns" violates Completeness
         in "field-queries --events 0 --minutes 0.5";
-    result_cache_shared_across_packs: "caches-across-packs" violates Completeness
-        in "field-queries --events 0 --minutes 1";
     skipped_index_checksum: "skips-index-checksum" violates Completeness
         in "bit-rot-on-one-node --faults rot-index";
     skipped_state_checksum: "skips-state-checksum" violates SavedState

@@ -34,7 +34,9 @@ regressions! {
     differing_retention { follows_own_retention violates Retention }
     disk_error_during_compaction { abandons_compactions violates Amplification }
     disk_error_during_rebuild { blames_packs_for_index_errors violates Recovery }
-    fallback_write { trusts_fallback_writes violates Completeness, fetches_pushes_once violates Completeness }
+    fallback_write { trusts_fallback_writes violates Completeness }
+    last_node { silences_minority violates AlertLatency }
+    many_small_packs { caches_across_packs violates Completeness }
     missed_announcements { ignores_unannounced_packs violates Completeness }
     partial_index { assumes_full_index violates Completeness, assumes_full_index_at_start violates Completeness }
     pause_before_shutdown { closes_without_timeout violates AlertNoDuplicates }

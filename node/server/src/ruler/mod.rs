@@ -51,8 +51,9 @@ use std::time::Duration;
 use grapevine_base::config::latest::{Latest, TooOften};
 use grapevine_base::config::limits::TenantLimits;
 use grapevine_base::config::sections::rules::Rules as RulesConfig;
-use grapevine_base::planted::{self, Bug};
+use grapevine_base::planted::{self, Bug, Mutation};
 use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_gossip::membership::State;
 use grapevine_gossip::ring::NodeId;
@@ -60,7 +61,7 @@ use grapevine_querier::Querier;
 use grapevine_ruler::facts::{Key, What};
 use grapevine_ruler::{SECOND, fingerprint};
 use grapevine_storage::stream::StreamId;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use self::notifications::clock_jumps::Jumps;
 use self::notifications::history::History;
@@ -145,11 +146,12 @@ pub struct Ruler {
     complained: AtomicBool,
     absences: sites::Absences,
     late: Arc<LateLines>,
+    minority_since: Mutex<Option<Instant>>,
 }
 
 grapevine_base::thread_safe! {
     Ruler: parts receivers outbox evaluating sending history from_files removed_from_files queue_lock alertmanagers deadman
-    jumps remote complained absences late
+    jumps remote complained absences late minority_since
 }
 
 impl Ruler {
@@ -180,6 +182,7 @@ impl Ruler {
             complained: AtomicBool::new(false),
             absences: sites::Absences::default(),
             late,
+            minority_since: Mutex::default(),
         }))
     }
 
@@ -263,10 +266,13 @@ impl Ruler {
         }
     }
 
-    /// Syncs the state of alerts with the other nodes. Returns whether enough of them responded.
+    /// Syncs the state of alerts with the other nodes. Returns whether enough of them responded, or the wait for them is over.
     async fn sync_with_peers(&self) -> bool {
         match &self.parts.replication {
-            Some(replication) => replication.swap_alerts().await,
+            Some(replication) => {
+                replication.swap_alerts().await
+                    || self.time_in_minority().is_some_and(|time| time >= PEERS_WAIT_MAX)
+            }
             None => true,
         }
     }
@@ -309,10 +315,7 @@ impl Ruler {
             return true;
         }
         let placement = placements.now();
-        let members = placement.view().peers().values().filter(|peer| peer.profile.state != State::Left);
-        // A minority partition leaves the work to the majority. Equal halves both continue, because a duplicate
-        // notification is better than none.
-        if !placements.are_half(members.filter(|peer| placement.is_live(&peer.id)).count()) {
+        if self.time_in_minority().is_some_and(|time| time < PEERS_WAIT_MAX) {
             return false;
         }
         let place = StreamId(u128::from(fingerprint(what)) << 64);
@@ -326,6 +329,20 @@ impl Ruler {
             record(node).map_or((false, true), |node| (!node.settings.evaluates_rules, !is_configured(node)))
         };
         able.min_by_key(|node| (flaws(node), !placement.is_active(node))) == Some(placement.me())
+    }
+
+    /// For how long fewer than half of the nodes have been live. A minority leaves the work to the others at first. It cannot
+    /// tell whether they still run, so it then continues alone: a duplicate notification is better than none.
+    fn time_in_minority(&self) -> Option<Duration> {
+        let placements = self.parts.placements.as_ref()?;
+        let placement = placements.now();
+        let members = placement.view().peers().values().filter(|peer| peer.profile.state != State::Left);
+        let is_minority = !placements.are_half(members.filter(|peer| placement.is_live(&peer.id)).count());
+        let mut since = lock(&self.minority_since);
+        *since = is_minority.then(|| since.unwrap_or_else(Instant::now));
+        since.map(
+            |since| if planted::is(Mutation::SilencesMinority) { Duration::ZERO } else { since.elapsed() },
+        )
     }
 
     async fn keep_saving(&self) {

@@ -50,6 +50,8 @@ impl Ruler {
         let (mut evaluations, mut held_since) = (JoinSet::new(), None);
         loop {
             while evaluations.try_join_next().is_some() {}
+            // The time also counts while no group is due.
+            self.time_in_minority();
             self.end_rules().await;
             let mut due = self.due();
             let mut is_held = false;

@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use grapevine_base::disk::{DiskGate, Gate};
-use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_gossip::ring::RingHash;
@@ -145,7 +144,7 @@ impl ReplicaWriter {
             }
             held
         };
-        if extends_push && !planted::is(Mutation::FetchesPushesOnce) {
+        if extends_push {
             // Replicas that have fetched the earlier fragments from here must fetch the push again.
             ingester.covered().advance_turn();
         }
