@@ -347,6 +347,7 @@ async fn sites_are_restored_and_a_revoked_one_stays_revoked() {
     let (same, _) = place.restore_into(bed, At::Latest).await;
     let (new, report) = place.restore_new(At::Latest).await;
     assert_eq!(report.state, ["sites: 2"]);
+    assert!(report.warnings.iter().any(|text| text.contains("site revoke")), "{report:?}");
     for (bed, expected) in [(same, ["revoked", "revoked"]), (new, ["revoked", "invited"])] {
         let sites = &bed.get("/sites", &[]).await["sites"];
         assert_eq!([&sites[0]["state"], &sites[1]["state"]], expected);
