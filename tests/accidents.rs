@@ -100,6 +100,7 @@ fn the_chunk_store_alone_brings_back_all_that_was_flushed() {
     kill_all(&mut fleet);
     (1..=3).for_each(|node| fleet.empty(node));
     fleet.found_again();
+    std::fs::remove_file(fleet.packs().join("@cluster")).unwrap();
     load.during_reads(&clients, || start_all(&mut fleet));
     load.check_all(&clients);
 }

@@ -163,6 +163,7 @@ fn a_disk_that_is_nine_tenths_full_is_relieved_by_a_new_node_and_keeps_accepting
             .set("cluster.replication_factor", "1")
             .set("cluster.write_acks", "1")
             .set("limits.query_timeout", "5s")
+            .set("housekeeping.delete_after", "20s")
             .start()
     };
     let mut nodes = vec![start(1), start(2)];

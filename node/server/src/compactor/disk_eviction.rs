@@ -118,7 +118,7 @@ impl DiskSpace {
         let limits = self.cluster.iter().fold(Disk::clone(&self.limits), |own, cluster| cluster.limits(own));
         let watermark = self.store_watermark(limits.clone()).await?;
         // Evicting packs from a remote store frees no local space.
-        let is_local = self.storage.store.is_directory();
+        let is_local = self.storage.store.is_directory() || self.storage.ownership.has_own_store();
         let is_full = limits.retention_percent > 0 && watermark >= Watermark::Retention;
         let is_lost = self.metrics.problems.find(DATA_DIR_LOST, "").is_some();
         if is_lost || !is_local || !is_full && limits.size_max.0 == 0 {

@@ -138,7 +138,7 @@ impl SearchIndexer {
             "",
             Problem { description: description.to_owned(), fix },
         ) {
-            tracing::warn!("{description}");
+            tracing::info!("{description}");
         }
     }
 

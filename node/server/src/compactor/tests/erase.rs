@@ -180,7 +180,9 @@ async fn a_full_disk_postpones_only_the_rewrites_that_free_little_space() {
     bed.set_time(tomorrow(), 13);
     let error = bed.keeper().erase(&bed.node.ingester).await.unwrap_err();
     assert!(format!("{error:#}").contains("disk.read_only_percent"), "{error:#}");
-    bed.run_delete_round(tomorrow(), 14).await;
+    bed.set_time(tomorrow(), 14);
+    bed.keeper().expire().await.unwrap();
+    bed.keeper().erase(&bed.node.ingester).await.unwrap();
     assert_eq!((bed.text().lines().count(), bed.statuses()), (4, vec![Status::Received]));
     bed.node.disk.set(Watermark::Free, String::new());
     for hour in 15..17 {

@@ -77,6 +77,9 @@ async fn idle_workers_open_no_day_and_still_notice_time_and_missing_packs() {
     for (day, kept) in [(2, 3), (3, 2)] {
         bed.set_time(Day(DAY.0 + day), 13);
         round().await;
+        // The source of a rewritten pack is deleted after its grace period.
+        bed.set_time(Day(DAY.0 + day), 14);
+        round().await;
         round().await;
         assert_eq!(short(), kept);
         (0..20).for_each(|_| bed.node.index.tick());

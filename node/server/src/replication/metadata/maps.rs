@@ -26,6 +26,8 @@ pub(crate) trait ReplicatedMap: Send + Sync + 'static {
     const SYNC_METHOD: Method;
     /// The name of the entries in log messages.
     const NAME: &'static str;
+    /// See [`ReplicatedSet::IS_AUTOMATIC`].
+    const IS_CACHE: bool = false;
 
     /// The approximate size of an entry in a message.
     fn entry_bytes(key: &Self::Key, value: &Self::Value) -> usize;
@@ -42,6 +44,7 @@ impl<M: ReplicatedMap> ReplicatedSet for M {
 
     const METHOD: Method = M::SYNC_METHOD;
     const DESCRIPTION: &'static str = M::NAME;
+    const IS_AUTOMATIC: bool = M::IS_CACHE;
 
     fn bytes((key, value): &Self::Item) -> usize {
         M::entry_bytes(key, value)
@@ -114,6 +117,7 @@ impl<E: ReplicatedEntry> ReplicatedMap for Store<E> {
 
     const SYNC_METHOD: Method = E::SYNC_METHOD;
     const NAME: &'static str = E::PLURAL;
+    const IS_CACHE: bool = E::IS_CACHE;
 
     fn entry_bytes(name: &saved::Name, value: &E) -> usize {
         quota::bytes(name, value)

@@ -53,6 +53,8 @@ pub(crate) trait ReplicatedSet: Send + Sync + 'static {
     const METHOD: Method;
     /// The name of the set in logs and errors.
     const DESCRIPTION: &'static str;
+    /// Whether nodes change the set on their own, also while others stop. A change that is not delivered is then no warning.
+    const IS_AUTOMATIC: bool = false;
 
     /// The approximate size of an encoded item.
     fn bytes(item: &Self::Item) -> usize;
@@ -103,7 +105,7 @@ impl MetadataSync {
                     let result = self.send_delta::<C>(peer, told, SEND_TIMEOUT).await;
                     // A node that does not support this set is logged by the full sync instead.
                     if let Err(error) = &result
-                        && !is_unsupported(error)
+                        && !is_unsupported(error) && !C::IS_AUTOMATIC
                     {
                         let error = format!("{error:#}");
                         tracing::warn!(peer = %peer.id, error, "failed to sync {} with a node; retrying", C::DESCRIPTION);

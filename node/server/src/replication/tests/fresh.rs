@@ -284,3 +284,19 @@ async fn a_standby_replica_decodes_only_the_shard_that_it_may_have_to_read() {
     standby.alert(node.cluster.as_deref().unwrap(), readers.into(), &["fake".into()], TimeRange::ALL).await;
     assert_eq!([parked(0), parked(1)], [&before[0][1..], &before[1][1..]]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_push_is_fetched_again_after_its_holder_has_received_more_of_its_streams() {
+    let trio = Trio::new(true).await;
+    trio.pause_repair();
+    let (holder, push) = (&trio.bed(1).node, PushId { origin: 7, sequence: 7 });
+    for (lines, app) in [(1, "first"), (2, "second")] {
+        let incoming = IncomingPush { tenant: "fake".into(), push, whole_by: None, is_news: true };
+        let writer = &holder.replication.as_ref().unwrap().catch_up.replica_writer;
+        writer.hold(incoming, super::batch(holder, 0, app, "line")).await.unwrap();
+        let unconfirmed = trio.unconfirmed_without(1, 0).await.unconfirmed;
+        let warnings =
+            trio.fresh(0).catch_up(&TokenRangeSet::all(), &unconfirmed, Instant::now() + SOON).await;
+        assert_eq!((warnings, in_heads(&trio.bed(0).node)), (vec![], lines));
+    }
+}
