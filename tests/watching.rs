@@ -143,6 +143,8 @@ fn every_alert_that_is_shipped_is_silent_until_its_fault_and_fires_then() {
         1,
         "one alert for all nodes"
     );
+    let _different = site.joining(4).listing("").start_listening();
+    prometheus.fires(&["SettingDiffers"], || ());
 
     let shipped = ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).map(str::to_owned);
     assert_eq!(prometheus.proven, shipped.collect());

@@ -528,7 +528,7 @@ mod tests {
         let alerts = include_str!("../../../../../scripts/packages/alerts.yml");
         let dashboard = include_str!("../../../../../scripts/packages/dashboard.json");
         serde_json::from_str::<serde_json::Value>(dashboard).unwrap();
-        assert!((1..=16).contains(&alerts.matches("- alert: ").count()), "nobody heeds more");
+        assert!((1..=17).contains(&alerts.matches("- alert: ").count()), "nobody heeds more");
         // Families that have no member yet are not in the text.
         let there_are = include_str!("mod.rs");
         let metric = regex::Regex::new("(grapevine|loki)_[a-z_]+").unwrap();
