@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use grapevine_base::config::Config;
+use grapevine_base::disk::Watermark;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_base::workers::Workers;
@@ -208,9 +209,12 @@ impl Rebalancer {
     }
 
     async fn split_all(&self, survey: &Survey, placement: &Arc<Placement>, config: &Config) -> Result<()> {
+        let mut baseline = Watermark::Free;
         for (index, layout) in survey {
             for (id, record) in &layout.mixed {
-                if self.is_interrupted(placement) || !room::make(&self.expiry, config, record.bytes).await? {
+                if self.is_interrupted(placement)
+                    || !room::make(&self.expiry, config, &mut baseline, record.bytes).await?
+                {
                     return Ok(());
                 }
                 if self.splitter.split(index, *id, record, placement).await? {

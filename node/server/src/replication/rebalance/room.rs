@@ -21,33 +21,40 @@ enum Room {
     Lacking,
 }
 
-fn room(disk: &Disk, usage: Usage, bytes: u64) -> Room {
+/// `baseline` is the watermark without the files that wait for deletion.
+fn room(disk: &Disk, usage: Usage, baseline: Watermark, bytes: u64) -> Room {
     // The extra quarter is for the index, and for pushes that arrive meanwhile.
     let after =
         watermark(disk, Usage { used: usage.used.saturating_add(bytes.saturating_add(bytes / 4)), ..usage });
     match watermark(disk, usage) {
         _ if after == Watermark::ReadOnly => Room::Lacking,
-        before if before == after => Room::Enough,
+        before if before == after && (after < Watermark::Refuse || baseline == after) => Room::Enough,
         Watermark::Free if disk.retention_percent > 0 => Room::Lacking,
         _ => Room::Tight,
     }
 }
 
 /// Returns whether a pack of this size can be split now. If not, it deletes the marked objects that no query can still
-/// be reading, without waiting for `housekeeping.delete_after`.
+/// be reading, without waiting for `housekeeping.delete_after`. The calls of one round share `baseline`.
 ///
 /// # Errors
 /// The disk is too full, and nothing is left to delete.
-pub(super) async fn make(expiry: &Expiry, config: &Config, bytes: u64) -> Result<bool> {
+pub(super) async fn make(
+    expiry: &Expiry,
+    config: &Config,
+    baseline: &mut Watermark,
+    bytes: u64,
+) -> Result<bool> {
     let (storage, env) = (&expiry.storage, expiry.storage.env.clone());
     // The parts pass through the spool, whose limit also rejects pushes.
     if expiry.metrics.spool_bytes.get().unsigned_abs() > config.disk.spool_size_max.0 / 2 {
         return Ok(false);
     }
     let usage = storage.env.exec.run(Lane::Disk, move || Usage::of(&env.exec, &env.data_dir, 0)).await?;
-    let (room, index) = (room(&config.disk, usage, bytes), storage.index.clone());
+    let (room, index) = (room(&config.disk, usage, *baseline, bytes), storage.index.clone());
     if room == Room::Enough || !storage.env.exec.run(Lane::Disk, move || has_marked_objects(&index)).await? {
         ensure!(room != Room::Lacking, "the disk is too full to split a pack of {bytes} bytes");
+        *baseline = watermark(&config.disk, usage);
         return Ok(true);
     }
     delete_early(expiry, config).await?;
@@ -90,7 +97,7 @@ fn has_marked_objects(index: &Index) -> Result<bool, IndexError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Disk, Room, Usage, room};
+    use super::{Disk, Room, Usage, Watermark, room};
 
     #[test]
     fn a_nearly_full_disk_has_room_but_a_split_never_evicts_a_day_or_stops_writes() {
@@ -104,7 +111,17 @@ mod tests {
         ] {
             let disk =
                 Disk { retention_percent, refuse_percent: 92, read_only_percent: 97, ..Disk::default() };
-            assert_eq!(room(&disk, Usage { used, total: 1000, spool: 0 }, bytes), expected, "{used} {bytes}");
+            assert_eq!(
+                room(&disk, Usage { used, total: 1000, spool: 0 }, Watermark::Refuse, bytes),
+                expected,
+                "{used} {bytes}"
+            );
         }
+    }
+
+    #[test]
+    fn a_split_that_made_the_node_reject_pushes_is_not_followed_by_another() {
+        let usage = Usage { used: 925, total: 1000, spool: 0 };
+        assert_eq!(room(&Disk::default(), usage, Watermark::Free, 5), Room::Tight);
     }
 }
