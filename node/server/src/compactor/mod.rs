@@ -175,6 +175,7 @@ impl Compactor {
             retention: retention.clone(),
             delete_after: config.housekeeping.delete_after.into(),
             unconfirmed_since: Default::default(),
+            marked_ahead: Default::default(),
             judged: judged.clone(),
             metrics: metrics.clone(),
             worker: background.retention.clone(),

@@ -4,7 +4,7 @@
 
 pub(super) mod expiry_check;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use grapevine_base::clock::confirmation::NEGLIGIBLE;
@@ -35,6 +35,8 @@ pub(crate) struct Expiry {
     pub(crate) delete_after: Latest<Period>,
     /// Since when the wall clock has been ahead of the confirmed time.
     pub(crate) unconfirmed_since: Mutex<Option<Instant>>,
+    /// The objects that were marked while the clock was ahead, each with the moment at which that was noticed.
+    pub(crate) marked_ahead: Mutex<BTreeMap<String, Instant>>,
     /// The expiry results for packs that also contain other nodes' streams.
     pub(crate) judged: Arc<ExpiryCache>,
     pub(crate) metrics: Arc<Metrics>,
@@ -183,6 +185,14 @@ impl Expiry {
         since.map(|since| nanos(since.elapsed()))
     }
 
+    /// The time since an object was marked, in nanoseconds. After the clock was set back, only uptime can measure it.
+    fn age_of_mark(&self, key: &str, marked: i64, now: i64) -> i64 {
+        if marked.saturating_sub(now) <= NEGLIGIBLE {
+            return now.saturating_sub(marked);
+        }
+        nanos(lock(&self.marked_ahead).entry(key.to_owned()).or_insert_with(Instant::now).elapsed())
+    }
+
     /// Deletes the objects whose grace period has passed.
     pub(crate) async fn delete_marked_objects(&self, day: Day, grace: Period) -> anyhow::Result<()> {
         let Some(index) = self.storage.open(day).await? else { return Ok(()) };
@@ -197,12 +207,13 @@ impl Expiry {
             |key: &str| if self.storage.ownership.deletes(key) { after } else { after.saturating_mul(2) };
         // The clock may have jumped over the wait, so uptime must show that it has passed.
         let waited = self.unconfirmed_for(now).unwrap_or(i64::MAX);
-        let is_due = |key: &str, when: i64| now.saturating_sub(when).min(waited) >= patience(key);
+        let is_due = |key: &str, when: i64| self.age_of_mark(key, when, now).min(waited) >= patience(key);
         let due = given_up.into_iter().filter(|(key, when)| is_due(key, *when));
         let due: Vec<String> = due.map(|(key, _)| key).collect();
         for key in &due {
             tracing::debug!(key, "deleting an object that is no longer needed");
             self.storage.store.delete(key).await?;
+            lock(&self.marked_ahead).remove(key);
         }
         if due.is_empty() {
             return Ok(());

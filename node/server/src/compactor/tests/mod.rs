@@ -388,3 +388,20 @@ async fn an_orphan_is_deleted_after_a_week_despite_daily_restarts() {
     }
     assert!(object.is_file());
 }
+
+#[tokio::test]
+async fn objects_that_were_marked_while_the_clock_was_ahead_are_deleted_after_their_grace_period() {
+    let bed = Bed::new(&[("housekeeping.delete_after", "1s")]).await;
+    for line in ["one", "two"] {
+        bed.push(&["a"], line).await;
+    }
+    bed.set_time(Day(DAY.0 + 400), 12);
+    bed.keeper().compact().await.unwrap();
+    bed.node.ingester.flush_all().await.unwrap();
+    bed.set_time(DAY, 13);
+    for objects in [3, 1] {
+        bed.keeper().expire().await.unwrap();
+        assert_eq!(bed.objects().len(), objects);
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    }
+}
