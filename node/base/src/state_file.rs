@@ -5,14 +5,18 @@
 //! mistaken for a damaged one. The copy is `NAME.copy`. A missing file means that there is no state, whatever the copy
 //! holds: that is how an operator discards it.
 
-use std::fs;
-use std::io;
+use std::borrow::Borrow;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use grapevine_storage::durable;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::planted::{self, Bug};
+use crate::runtime::env::Env;
+use crate::runtime::exec::Lane;
 
 /// Length of the checksum line, with the line breaks before and after it.
 const TRAILER_BYTES: usize = 130;
@@ -26,6 +30,72 @@ pub enum StateError {
     /// The content is damaged or invalid, and there is no usable copy.
     #[error("{0:#}")]
     Invalid(anyhow::Error),
+}
+
+/// The declaration of a state file that holds a `T`.
+#[derive(Debug)]
+pub struct StateFile<T> {
+    /// The path within the data directory.
+    pub name: &'static str,
+    /// A larger file is rejected.
+    pub bytes_max: u64,
+    pub decode: fn(&[u8]) -> anyhow::Result<T>,
+    pub encode: fn(&T) -> io::Result<Vec<u8>>,
+}
+
+impl<T> Clone for StateFile<T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T> Copy for StateFile<T> {}
+
+impl<T: Serialize + DeserializeOwned> StateFile<T> {
+    /// Declares a file in JSON.
+    pub const fn json(name: &'static str, bytes_max: u64) -> Self {
+        StateFile {
+            name,
+            bytes_max,
+            decode: |text| Ok(serde_json::from_slice(text)?),
+            encode: |value| Ok(serde_json::to_vec(value)?),
+        }
+    }
+}
+
+impl<T: Send + 'static> StateFile<T> {
+    /// See [`read`].
+    pub fn read_blocking(self, data_dir: &Path) -> Result<Option<T>, StateError> {
+        read(&data_dir.join(self.name), self.bytes_max, self.decode)
+    }
+
+    /// See [`load`].
+    pub fn load_blocking(self, data_dir: &Path) -> Result<Option<T>, StateError> {
+        load(&data_dir.join(self.name), self.bytes_max, self.decode)
+    }
+
+    /// See [`write()`].
+    pub fn write_blocking(self, data_dir: &Path, value: &T) -> io::Result<()> {
+        write(&data_dir.join(self.name), &(self.encode)(value)?)
+    }
+
+    /// See [`read`].
+    pub async fn read(self, env: &Env) -> Result<Option<T>, StateError> {
+        let data_dir = env.data_dir.clone();
+        env.exec.run(Lane::Disk, move || self.read_blocking(&data_dir)).await
+    }
+
+    /// See [`load`].
+    pub async fn load(self, env: &Env) -> Result<Option<T>, StateError> {
+        let data_dir = env.data_dir.clone();
+        env.exec.run(Lane::Disk, move || self.load_blocking(&data_dir)).await
+    }
+
+    /// See [`write()`].
+    pub async fn write(self, env: &Env, value: impl Borrow<T> + Send + 'static) -> io::Result<()> {
+        let data_dir = env.data_dir.clone();
+        env.exec.run(Lane::Disk, move || self.write_blocking(&data_dir, value.borrow())).await
+    }
 }
 
 /// Reads and parses a state file, or its copy if the file is damaged. Returns `None` if there is no file. It writes

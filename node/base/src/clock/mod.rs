@@ -16,17 +16,16 @@ use self::confirmation::Confirmation;
 use crate::planted::{self, Bug};
 use crate::runtime::env::{Env, WallClock};
 use crate::runtime::exec::{Exec, Lane, lock};
-use crate::state_file::{self, StateError};
+use crate::state_file::StateFile;
 
-const FILE: &str = "clock.json";
-const FILE_BYTES_MAX: u64 = 4096;
+const FILE: StateFile<Confirmation> = StateFile::json("clock.json", 4096);
 
 /// A wall clock whose [`WallClock::confirmed`] time does not follow jumps.
 #[derive(Debug)]
 pub struct GuardedClock {
     wall: Arc<dyn WallClock>,
     exec: Exec,
-    path: PathBuf,
+    data_dir: PathBuf,
     /// The state and when it was last updated. There is none until there is evidence of the time; nothing expires then.
     state: Mutex<Option<(Confirmation, Instant)>>,
     is_trusted: AtomicBool,
@@ -37,15 +36,14 @@ pub struct GuardedClock {
 impl GuardedClock {
     /// Reads the stored confirmed time, and makes `env` use the guarded clock.
     pub async fn install(env: &mut Env) -> Arc<Self> {
-        let path = env.data_dir.join(FILE);
-        let stored = read(env).await.unwrap_or_else(|error| {
-            tracing::warn!(%error, file = FILE, "failed to read the confirmed time; deriving it from the stored data");
+        let stored = FILE.read(env).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, file = FILE.name, "failed to read the confirmed time; deriving it from the stored data");
             None
         });
         let clock = Arc::new(GuardedClock {
             wall: env.clock.clone(),
             exec: env.exec.clone(),
-            path,
+            data_dir: env.data_dir.clone(),
             state: Mutex::new(stored.map(|state| (state, Instant::now()))),
             is_trusted: AtomicBool::new(planted::is(Bug::TrustsTheClock)),
             saving: tokio::sync::Mutex::default(),
@@ -79,8 +77,8 @@ impl GuardedClock {
     pub async fn save(&self) -> io::Result<()> {
         let _one_at_a_time = self.saving.lock().await;
         let Some(state) = self.state() else { return Ok(()) };
-        let (path, text) = (self.path.clone(), serde_json::to_vec(&state)?);
-        self.exec.run(Lane::Disk, move || state_file::write(&path, &text)).await
+        let data_dir = self.data_dir.clone();
+        self.exec.run(Lane::Disk, move || FILE.write_blocking(&data_dir, &state)).await
     }
 }
 
@@ -99,15 +97,9 @@ impl WallClock for GuardedClock {
     }
 }
 
-async fn read(env: &Env) -> Result<Option<Confirmation>, StateError> {
-    let path = env.data_dir.join(FILE);
-    let read = move || state_file::read(&path, FILE_BYTES_MAX, |text| Ok(serde_json::from_slice(text)?));
-    env.exec.run(Lane::Disk, read).await
-}
-
 /// The confirmed time that is stored in the data directory, if it can be read.
 pub async fn stored_time(env: &Env) -> Option<i64> {
-    Some(read(env).await.ok()??.confirmed())
+    Some(FILE.read(env).await.ok()??.confirmed())
 }
 
 /// Makes `confirmed` the confirmed time of a stopped node, unless it has an earlier one.
@@ -115,8 +107,7 @@ pub async fn restore_time(env: &Env, confirmed: i64) -> io::Result<()> {
     if stored_time(env).await.is_some_and(|own| own <= confirmed) {
         return Ok(());
     }
-    let (path, text) = (env.data_dir.join(FILE), serde_json::to_vec(&Confirmation::starting_at(confirmed))?);
-    env.exec.run(Lane::Disk, move || state_file::write(&path, &text)).await
+    FILE.write(env, Confirmation::starting_at(confirmed)).await
 }
 
 /// A duration in ns. It saturates at 292 years.

@@ -5,25 +5,20 @@
 use std::io;
 use std::path::Path;
 
-use grapevine_base::state_file;
+use grapevine_base::state_file::StateFile;
 
 use crate::token_ranges::TokenRangeSet;
 
-const FILE: &str = "cluster/ranges.json";
-/// A node has at most a few thousand ranges.
-const FILE_BYTES_MAX: u64 = 4 << 20;
+const FILE: StateFile<Vec<(u64, u64)>> = StateFile::json("cluster/ranges.json", 4 << 20);
 
 /// Reads the ranges. They are empty if the file is missing or damaged, which only makes the node sync like a new one.
 pub fn read(data_dir: &Path) -> TokenRangeSet {
-    let arcs = state_file::read(&data_dir.join(FILE), FILE_BYTES_MAX, |json| {
-        Ok(serde_json::from_slice::<Vec<(u64, u64)>>(json)?)
-    });
-    TokenRangeSet::of_arcs(&arcs.ok().flatten().unwrap_or_default())
+    TokenRangeSet::of_arcs(&FILE.read_blocking(data_dir).ok().flatten().unwrap_or_default())
 }
 
 /// Replaces the ranges durably.
 pub fn write(data_dir: &Path, ranges: &TokenRangeSet) -> io::Result<()> {
-    state_file::write(&data_dir.join(FILE), &serde_json::to_vec(&ranges.arcs())?)
+    FILE.write_blocking(data_dir, &ranges.arcs())
 }
 
 /// Reads the ranges at a start. Those of a node without tokens are from an earlier membership, and are cleared.

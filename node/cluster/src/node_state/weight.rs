@@ -2,14 +2,13 @@
 
 use std::path::Path;
 
-use grapevine_base::state_file;
+use grapevine_base::state_file::StateFile;
 use grapevine_gossip::limits::TOKENS_PER_MEMBER_MAX;
 use grapevine_gossip::ring::{NodeId, Token};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-const FILE: &str = "cluster/weight.json";
-const FILE_BYTES_MAX: u64 = 1 << 16;
+const FILE: StateFile<Baseline> = StateFile::json("cluster/weight.json", 1 << 16);
 
 /// The weight with which the node joined, and the tokens that it got. There are none until the next start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,9 +19,7 @@ struct Baseline {
 
 /// Returns the tokens with which the node starts. The membership task saves them.
 pub(crate) fn tokens_for(data_dir: &Path, name: &NodeId, tokens: Vec<Token>, weight: u16) -> Vec<Token> {
-    let path = data_dir.join(FILE);
-    let stored: Option<Baseline> =
-        state_file::read(&path, FILE_BYTES_MAX, |json| Ok(serde_json::from_slice(json)?)).ok().flatten();
+    let stored = FILE.read_blocking(data_dir).ok().flatten();
     let baseline = match stored.clone().filter(|_| !tokens.is_empty()) {
         Some(stored) if !stored.tokens.is_empty() => stored,
         stored => Baseline {
@@ -31,7 +28,7 @@ pub(crate) fn tokens_for(data_dir: &Path, name: &NodeId, tokens: Vec<Token>, wei
         },
     };
     if stored.as_ref() != Some(&baseline)
-        && let Err(error) = state_file::write(&path, &serde_json::to_vec(&baseline).unwrap_or_default())
+        && let Err(error) = FILE.write_blocking(data_dir, &baseline)
     {
         tracing::info!(%error, "failed to record the weight of this node; keeping its tokens");
         return tokens;

@@ -5,12 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
 
 use anyhow::{Context, Result};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
-use grapevine_base::state_file;
 use grapevine_ingest::deletes;
 use grapevine_ingest::deletes::request::Requests;
 use grapevine_ruler::facts::{Facts, Key, What};
@@ -19,17 +17,16 @@ use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::durable;
 use grapevine_storage::index::Day;
 
-use super::copy::SMALL_BYTES_MAX;
 use super::plan::RestorePlan;
 use super::state::{self, ALERTS, DASHBOARDS, DELETES, FILE_NAMES, RULES, RULES_FROM_FILES, SEARCHES, SITES};
 use super::status::RESTORE_ID_FILE;
 use crate::metadata::dashboards::Revision;
-use crate::metadata::rules;
 use crate::metadata::rules::alerts::KnownAlerts;
+use crate::metadata::rules::file::FROM_DIRECTORY;
 use crate::metadata::rules::kept::{self, Groups};
 use crate::metadata::saved::sites::Registration;
 use crate::metadata::saved::{Entries, Entry, Store};
-use crate::metadata::searches;
+use crate::metadata::{rules, searches};
 
 /// The folder in which a snapshot's files are placed, so that the node's own code can read them.
 const UNPACKED: &str = "restore.tmp";
@@ -114,7 +111,7 @@ impl BackedUp {
                 lww::merge(&mut self.groups, groups);
             }
             RULES_FROM_FILES => {
-                self.groups_from_files.extend(env.exec.run(Lane::Disk, move || read_names(&path)).await?)
+                self.groups_from_files.extend(FROM_DIRECTORY.read(env).await?.unwrap_or_default())
             }
             SEARCHES => read_saved(env, &mut self.searches).await?,
             DASHBOARDS => read_saved(env, &mut self.dashboards).await?,
@@ -136,11 +133,6 @@ async fn read_saved<E: Entry>(env: &Env, all: &mut Entries<E>) -> Result<()> {
     let entries = Store::<E>::open(env.clone()).await?.known();
     E::merge(all, (*entries).clone());
     Ok(())
-}
-
-fn read_names(path: &Path) -> Result<BTreeSet<kept::Name>> {
-    let names = state_file::read(path, SMALL_BYTES_MAX, |content| Ok(serde_json::from_slice(content)?))?;
-    Ok(names.unwrap_or_default())
 }
 
 /// Moves a state file that cannot be read out of the way, so that the one from the backup can replace it.
@@ -192,8 +184,7 @@ async fn merge_groups(
     from_files: BTreeSet<kept::Name>,
     report: &mut MergeReport,
 ) -> Result<()> {
-    let path = env.data_dir.join(RULES);
-    let from = path.clone();
+    let from = env.data_dir.join(RULES);
     let mut own = match env.exec.run(Lane::Disk, move || rules::file::read(&from)).await {
         Ok(own) => own,
         Err(error) => set_aside(env, RULES, error, report).await.map(|()| Groups::new())?,
@@ -216,17 +207,13 @@ async fn merge_groups(
     if restored.is_empty() {
         return Ok(());
     }
-    let names_path = env.data_dir.join(RULES_FROM_FILES);
-    let write = move || {
-        rules::file::write(&path, own)?;
-        if !restored.is_disjoint(&from_files) {
-            let mut names = read_names(&names_path).unwrap_or_default();
-            names.extend(restored.intersection(&from_files).cloned());
-            state_file::write(&names_path, &serde_json::to_vec(&names)?)?;
-        }
-        Ok(())
-    };
-    env.exec.run(Lane::Disk, write).await
+    rules::file::FILE.write(env, own).await?;
+    if !restored.is_disjoint(&from_files) {
+        let mut names = FROM_DIRECTORY.read(env).await.ok().flatten().unwrap_or_default();
+        names.extend(restored.intersection(&from_files).cloned());
+        FROM_DIRECTORY.write(env, names).await?;
+    }
+    Ok(())
 }
 
 async fn open_saved<E: Entry>(env: &Env, file: &str, report: &mut MergeReport) -> Result<Store<E>> {

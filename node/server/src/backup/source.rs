@@ -13,6 +13,7 @@ use grapevine_base::config::Config;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::state_file;
+use grapevine_base::state_file::StateFile;
 use grapevine_cluster::Cluster;
 use grapevine_cluster::node_state::stored_ranges;
 use grapevine_cluster::rpc::methods;
@@ -32,7 +33,7 @@ use crate::compactor::catalog::replaced::successors;
 use crate::replication::pack_sync::pending::Pending;
 
 /// The file in which a node records its [`Settings`].
-const SETTINGS_FILE: &str = "storage.settings";
+const SETTINGS_FILE: StateFile<Settings> = StateFile::json("storage.settings", FILE_BYTES_MAX);
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// How long a backup waits for the packs that other nodes have just flushed.
 const ANNOUNCEMENTS_MAX: Duration = Duration::from_secs(30);
@@ -186,7 +187,7 @@ impl Settings {
 
     /// The settings with which the node of a data directory was last started.
     pub fn recorded(data_dir: &Path) -> Option<Self> {
-        read_json(&data_dir.join(SETTINGS_FILE))
+        SETTINGS_FILE.read_blocking(data_dir).ok()?
     }
 
     /// Records the settings of a node that starts to listen on `address`. A failure does not stop the node.
@@ -200,15 +201,15 @@ impl Settings {
         let scheme = if config.http.has_tls() { "https" } else { "http" };
         let url = format!("{scheme}://{address}{}", config.http.path_prefix);
         let settings = Settings { url, start_id: Some(xxh3_64(&seed.to_le_bytes())), ..Self::of(config) };
-        let path = config.server.data_dir.join(SETTINGS_FILE);
-        if let Err(error) = state_file::write(&path, &serde_json::to_vec(&settings).unwrap_or_default()) {
+
+        if let Err(error) = SETTINGS_FILE.write_blocking(&config.server.data_dir, &settings) {
             tracing::info!(%error, "failed to record the storage settings; backups of the stopped node need them as flags");
             let recorded = Self::recorded(&config.server.data_dir);
             if recorded
                 .is_some_and(|recorded| Settings { start_id: settings.start_id, ..recorded } != settings)
             {
                 // Outdated settings would be worse than none.
-                let _ = std::fs::remove_file(path);
+                let _ = std::fs::remove_file(config.server.data_dir.join(SETTINGS_FILE.name));
             }
         }
     }

@@ -24,6 +24,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::Ruler;
 use crate::metadata::nodes::NodeRecord;
 use crate::metadata::rules::check::{over_limits, problems_beside};
+use crate::metadata::rules::file::FROM_DIRECTORY;
 use crate::metadata::rules::kept::{Kept, Name};
 use crate::metadata::rules::{BYTES_MAX, RulesError, read};
 
@@ -246,11 +247,11 @@ impl RuleFile {
 }
 
 /// The groups that were loaded from files before the last restart.
-fn loaded_groups(path: &Path) -> BTreeSet<Name> {
-    let loaded = state_file::load(path, FILE_BYTES_MAX, |content| Ok(serde_json::from_slice(content)?));
+fn loaded_groups(data_dir: &Path) -> BTreeSet<Name> {
+    let loaded = FROM_DIRECTORY.load_blocking(data_dir);
     let loaded = loaded.unwrap_or_else(|error| {
         tracing::warn!(
-            path = %path.display(),
+            file = FROM_DIRECTORY.name,
             %error,
             "failed to read the list of rule groups that were loaded from files; groups whose files were \
              removed while the node was stopped must be deleted through the API"
@@ -268,8 +269,7 @@ impl Ruler {
             return;
         }
         let exec = &self.parts.env.exec;
-        let ours = self.parts.env.data_dir.join("rules-directory.json");
-        let from = ours.clone();
+        let from = self.parts.env.data_dir.clone();
         let mut brought = exec.run(Lane::Disk, move || loaded_groups(&from)).await;
         let mut known = DirectoryScan::default();
         loop {
@@ -277,11 +277,10 @@ impl Ruler {
             known = self.scan_and_apply(&root, known, &mut brought).await;
             *lock(&self.from_files) = Some(brought.clone());
             let tracked = &brought | &*lock(&self.removed_from_files);
-            if tracked != before {
-                let (path, text) = (ours.clone(), serde_json::to_vec(&tracked).unwrap_or_default());
-                if let Err(error) = exec.run(Lane::Disk, move || state_file::write(&path, &text)).await {
-                    tracing::warn!(%error, "failed to save the list of rule groups that were loaded from files");
-                }
+            if tracked != before
+                && let Err(error) = FROM_DIRECTORY.write(&self.parts.env, tracked).await
+            {
+                tracing::warn!(%error, "failed to save the list of rule groups that were loaded from files");
             }
             // Both outcomes start the next scan.
             let _ = timeout(SCAN_INTERVAL, RESCAN.notified()).await;
@@ -480,7 +479,7 @@ mod tests {
         let names = BTreeSet::from([name]);
         state_file::write(&path, &serde_json::to_vec(&names).unwrap()).unwrap();
         fs::write(&path, fs::read_to_string(&path).unwrap().replace("shop", "ship")).unwrap();
-        assert_eq!(loaded_groups(&path), names);
+        assert_eq!(loaded_groups(dir.path()), names);
     }
 
     #[tokio::test]

@@ -4,7 +4,6 @@
 //! suspect, repairs it from a replica if necessary, and records the verdict. Damage that remains is saved in
 //! `damage.json` and reported as a problem until it is repaired or an operator acknowledges it.
 
-pub mod file;
 mod packs;
 pub mod replicas;
 pub mod verify;
@@ -18,6 +17,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::state_file::StateFile;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_base::workers::worker::Worker;
@@ -32,7 +32,7 @@ use self::packs::PackStates;
 pub use self::packs::Verdict;
 pub(crate) use self::wal::WalLoss;
 
-const FILE: &str = "damage.json";
+const FILE: StateFile<DamageReport> = StateFile::json("damage.json", 32 << 20);
 /// The kind of problem for a pack that is damaged, unreadable or missing, and that no replica could replace.
 const DAMAGED_PACK: &str = "damaged_pack";
 /// The kind of problem for acknowledged WAL records that are lost.
@@ -52,7 +52,7 @@ pub fn recorded_wal_losses(data_dir: &Path) -> Vec<String> {
     if wal_marker::is_directory_lost(data_dir) {
         return vec!["the directory `wal` has disappeared, with any unflushed entries".to_owned()];
     }
-    match file::read::<DamageReport>(&data_dir.join(FILE)) {
+    match FILE.read_blocking(data_dir) {
         Ok(report) => {
             let losses = report.unwrap_or_default().wal.into_values();
             losses.filter(WalLoss::is_open).map(|loss| loss.description()).collect()
@@ -77,13 +77,12 @@ pub struct Damage {
 impl Damage {
     /// Loads the damage that earlier runs recorded.
     pub async fn open(env: Env, metrics: Arc<Metrics>) -> Arc<Self> {
-        let path = env.data_dir.join(FILE);
-        let loaded = env.exec.run(Lane::Disk, move || file::load::<DamageReport>(&path)).await;
+        let loaded = FILE.load(&env).await;
         let saved = loaded.as_ref().ok().cloned().flatten().unwrap_or_default();
         let mut wal = saved.wal.clone();
         if let Err(error) = loaded {
-            tracing::warn!(%error, "failed to read {FILE}; assuming that it recorded lost WAL records");
-            wal.insert(FILE.to_owned(), WalLoss::unknown(env.clock.now()));
+            tracing::warn!(%error, "failed to read damage.json; assuming that it recorded lost WAL records");
+            wal.insert(FILE.name.to_owned(), WalLoss::unknown(env.clock.now()));
         }
         let (dir, now) = (env.data_dir.clone(), env.clock.now());
         if env.exec.run(Lane::Disk, move || wal_marker::is_directory_lost(&dir)).await {
@@ -123,7 +122,7 @@ impl Damage {
             metrics.wal_corruptions.inc_by(wal.values().filter(|loss| loss.is_open()).count() as u64);
         }
         if let Err(error) = self.save().await {
-            tracing::warn!(%error, "failed to write {FILE}; retrying");
+            tracing::warn!(%error, "failed to write damage.json; retrying");
         }
         wal_marker::set_active(env, true).await;
     }
@@ -253,8 +252,8 @@ impl Damage {
         let mut saved = self.saved.lock().await;
         let content = self.content();
         if content != *saved {
-            let path = env.data_dir.join(FILE);
-            *saved = env.exec.run(Lane::Disk, move || file::save(&path, &content).map(|()| content)).await?;
+            FILE.write(env, content.clone()).await?;
+            *saved = content;
         }
         Ok(())
     }

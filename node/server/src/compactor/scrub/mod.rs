@@ -13,9 +13,9 @@ use anyhow::{Context, ensure};
 use grapevine_base::config::sections::server::Housekeeping;
 use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::state_file::StateFile;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
-use grapevine_ingest::ingester::damage::file;
 use grapevine_ingest::ingester::damage::verify::{Condition, verify_file, verify_object};
 use grapevine_storage::index::{Day, DayIndex, IndexError, PackId, PackRecord, PackState};
 use grapevine_storage::pack::reader::FixedFile;
@@ -30,7 +30,7 @@ use self::schedule::{Cursor, Schedule};
 use super::catalog::rebuild::Rebuilder;
 use super::storage::Storage;
 
-const FILE: &str = "scrub.json";
+const FILE: StateFile<Schedule> = StateFile::json("scrub.json", 32 << 20);
 /// How long the scrub works before it saves its progress. A scheduled round ends then, so that a request can be served.
 const STEP: Duration = Duration::from_secs(30);
 /// How long a requested pass waits for the repairs that it caused.
@@ -110,10 +110,9 @@ impl Scrubber {
     }
 
     async fn load(&self) -> ScrubState {
-        let path = self.storage.env.data_dir.join(FILE);
-        let loaded = self.storage.env.exec.run(Lane::Disk, move || file::load::<Schedule>(&path)).await;
+        let loaded = FILE.load(&self.storage.env).await;
         let loaded = loaded.unwrap_or_else(|error| {
-            tracing::info!(%error, "failed to read {FILE}; the scrub starts over");
+            tracing::info!(%error, "failed to read scrub.json; the scrub starts over");
             None
         });
         let schedule = match loaded {
@@ -129,9 +128,8 @@ impl Scrubber {
 
     /// Returns whether the file was written. The scrub also works on a full disk.
     async fn save(&self, schedule: &Schedule) -> bool {
-        let (path, schedule) = (self.storage.env.data_dir.join(FILE), schedule.clone());
-        let saved = self.storage.env.exec.run(Lane::Disk, move || file::save(&path, &schedule)).await;
-        saved.inspect_err(|error| tracing::info!(%error, "failed to write {FILE}; retrying")).is_ok()
+        let saved = FILE.write(&self.storage.env, schedule.clone()).await;
+        saved.inspect_err(|error| tracing::info!(%error, "failed to write scrub.json; retrying")).is_ok()
     }
 
     /// Continues the current pass, if there is one, for about [`STEP`].

@@ -1,16 +1,23 @@
 //! The file that stores the rule groups: versioned JSON that is replaced as a whole.
 
+use std::collections::BTreeSet;
+use std::io;
 use std::path::Path;
 
 use anyhow::Context;
 use grapevine_base::state_file;
+use grapevine_base::state_file::StateFile;
 use serde::{Deserialize, Serialize};
 
 use super::kept::{Groups, Kept, Name};
 
 const VERSION: u32 = 1;
-/// The maximum size of the file, in bytes. It is well above the limit for all groups.
-const FILE_BYTES_MAX: u64 = 1 << 28;
+/// The limit of its size is well above the limit for all groups.
+pub(crate) const FILE: StateFile<Groups> =
+    StateFile { name: "rules.json", bytes_max: 1 << 28, decode: parse, encode };
+/// The names of the rule groups that came from `rules.directory`.
+pub(crate) const FROM_DIRECTORY: StateFile<BTreeSet<Name>> =
+    StateFile::json("rules-directory.json", 16 << 20);
 
 #[derive(Deserialize)]
 struct Version {
@@ -30,7 +37,7 @@ struct FileContent {
 /// The file is unreadable, damaged, or from a newer release.
 pub fn read(path: &Path) -> anyhow::Result<Groups> {
     let failed = || format!("read `{}`; restore it from a backup, or move it away", path.display());
-    Ok(state_file::load(path, FILE_BYTES_MAX, parse).with_context(failed)?.unwrap_or_default())
+    Ok(state_file::load(path, FILE.bytes_max, parse).with_context(failed)?.unwrap_or_default())
 }
 
 fn parse(text: &[u8]) -> anyhow::Result<Groups> {
@@ -43,12 +50,16 @@ fn parse(text: &[u8]) -> anyhow::Result<Groups> {
     Ok(serde_json::from_slice::<FileContent>(text)?.groups.into_iter().collect())
 }
 
+fn encode(groups: &Groups) -> io::Result<Vec<u8>> {
+    Ok(serde_json::to_vec(&FileContent { version: VERSION, groups: groups.clone().into_iter().collect() })?)
+}
+
 /// Writes the groups durably.
 ///
 /// # Errors
 /// The file cannot be written. Its previous content is then unchanged.
 pub fn write(path: &Path, groups: Groups) -> anyhow::Result<()> {
-    let text = serde_json::to_vec(&FileContent { version: VERSION, groups: groups.into_iter().collect() })?;
+    let text = encode(&groups)?;
     state_file::write(path, &text).with_context(|| format!("write `{}`", path.display()))
 }
 

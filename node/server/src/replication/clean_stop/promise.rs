@@ -18,6 +18,7 @@ use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::state_file;
+use grapevine_base::state_file::StateFile;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_cluster::failures::stopped::Promised;
@@ -33,8 +34,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::replication::replicas::ReplicaState;
 
-const FILE: &str = "promise.json";
-const FILE_BYTES_MAX: u64 = 1 << 20;
+const FILE: StateFile<PromiseFile> = StateFile::json("promise.json", 1 << 20);
 const PROBLEM: &str = "waiting_to_rejoin";
 /// How long a push waits for the promise to be withdrawn.
 const ADMIT_MAX: Duration = Duration::from_secs(10);
@@ -145,10 +145,10 @@ impl Promises {
     /// Saves the promise and sends it to `peers`.
     pub(crate) async fn make(&self, peers: &[&Peer], period: Duration) -> Result<()> {
         let (cluster, period_seconds) = (&self.owners.cluster, period.as_secs());
-        self.save(PromiseFile {
-            period_seconds,
-            nodes: peers.iter().map(|peer| peer.id.to_string()).collect(),
-        })
+        FILE.write(
+            &self.env,
+            PromiseFile { period_seconds, nodes: peers.iter().map(|peer| peer.id.to_string()).collect() },
+        )
         .await?;
         let (node, incarnation) = (cluster.me().to_string(), cluster.life());
         let message = Message::Make { node, incarnation, period_seconds, held: to_wire(self.held()) };
@@ -159,14 +159,10 @@ impl Promises {
     /// Withdraws the promise of an earlier incarnation, if there is one, and then admits writes.
     pub(crate) async fn withdraw(&self) {
         let cluster = &self.owners.cluster;
-        let path = self.env.data_dir.join(FILE);
-        let load = move || {
-            state_file::load(&path, FILE_BYTES_MAX, |bytes| Ok(serde_json::from_slice::<PromiseFile>(bytes)?))
-        };
-        let saved = match self.env.exec.run(Lane::Disk, load).await {
+        let saved = match FILE.load(&self.env).await {
             Ok(saved) => saved.filter(|saved| !saved.nodes.is_empty()),
             Err(error) => {
-                tracing::warn!(%error, "failed to read {FILE}; assuming that this node was stopped cleanly");
+                tracing::warn!(%error, "failed to read promise.json; assuming that this node was stopped cleanly");
                 let known = cluster
                     .unheard()
                     .into_iter()
@@ -183,7 +179,7 @@ impl Promises {
                 self.await_withdrawal(saved).await;
             }
             // If this fails, the next start only withdraws the promise again.
-            let _ = self.save(PromiseFile::default()).await;
+            let _ = FILE.write(&self.env, PromiseFile::default()).await;
         }
         self.state.send_if_modified(|state| {
             let was_bound = *state == State::Bound;
@@ -229,11 +225,6 @@ impl Promises {
         if self.metrics.problems.report(PROBLEM, "", Problem { description: description.clone(), fix }) {
             tracing::warn!("{description}");
         }
-    }
-
-    async fn save(&self, saved: PromiseFile) -> Result<()> {
-        let (path, bytes) = (self.env.data_dir.join(FILE), serde_json::to_vec(&saved)?);
-        Ok(self.env.exec.run(Lane::Disk, move || state_file::write(&path, &bytes)).await?)
     }
 
     async fn call(&self, peer: &Peer, message: &Message, deadline: Instant) -> Result<Response> {

@@ -4,21 +4,25 @@
 //!
 //! The list is stored in a file, because nodes can go while this node is down.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
-use grapevine_base::state_file;
+use grapevine_base::state_file::StateFile;
 use grapevine_storage::index::Index;
 
 use super::synced_ranges::Members;
 use crate::replication::background::Background;
 use crate::replication::replicas::ReplicaState;
 
-/// Maximum size of the file. It fits far more names than a cluster can have nodes.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+/// One name per line. An invalid name is skipped, because no node can have it.
+const FILE: StateFile<Members> = StateFile {
+    name: "cluster/heirs",
+    bytes_max: 1 << 20,
+    decode: |text| Ok(String::from_utf8_lossy(text).lines().filter_map(|name| name.parse().ok()).collect()),
+    encode: |members| Ok(members.iter().flat_map(|name| format!("{name}\n").into_bytes()).collect()),
+};
 
 /// Whether all replicas of some range may be among the nodes that are gone.
 fn may_lack_holders(former: &Members, now: &Members, replicas: usize) -> bool {
@@ -58,9 +62,7 @@ impl LastHolders {
             self.env.exec.run(Lane::Disk, move || index.want_search()).await?;
         }
         if former != members {
-            let (path, names) = (self.holders_path(), members.clone());
-            let write = move || state_file::write(&path, &text(&names));
-            self.env.exec.run(Lane::Disk, write).await.context("failed to save the list of nodes")?;
+            FILE.write(&self.env, members.clone()).await.context("failed to save the list of nodes")?;
         }
         let is_any_gone = former.difference(&members).next().is_some();
         lock(&self.owners.placements.synced).last_holders = Some(members);
@@ -79,33 +81,17 @@ impl LastHolders {
     }
 
     async fn former_holders(&self) -> Result<Members> {
-        let path = self.holders_path();
-        self.env.exec.run(Lane::Disk, move || read(&path)).await
+        Ok(FILE
+            .load(&self.env)
+            .await
+            .with_context(|| format!("failed to read `{}`", FILE.name))?
+            .unwrap_or_default())
     }
-
-    fn holders_path(&self) -> PathBuf {
-        // The file name is kept for compatibility with the first release.
-        self.env.data_dir.join("cluster/heirs")
-    }
-}
-
-/// Encodes the list with one name per line.
-fn text(members: &Members) -> Vec<u8> {
-    members.iter().flat_map(|name| format!("{name}\n").into_bytes()).collect()
-}
-
-fn read(path: &Path) -> Result<Members> {
-    // An invalid name is skipped, because no node can have it.
-    let parse = |text: &[u8]| {
-        Ok(String::from_utf8_lossy(text).lines().filter_map(|name| name.parse().ok()).collect())
-    };
-    let members = state_file::load(path, FILE_BYTES_MAX, parse);
-    Ok(members.with_context(|| format!("failed to read `{}`", path.display()))?.unwrap_or_default())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Members, may_lack_holders, read, text};
+    use super::{FILE, Members, may_lack_holders};
 
     fn members(names: &[&str]) -> Members {
         names.iter().map(|name| name.parse().unwrap()).collect()
@@ -123,10 +109,11 @@ mod tests {
     #[test]
     fn former_holders_are_remembered_across_a_restart() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("heirs");
-        assert_eq!(read(&path).unwrap(), members(&[]));
+        let path = dir.path().join(FILE.name);
+        std::fs::create_dir(path.parent().unwrap()).unwrap();
+        assert_eq!(FILE.load_blocking(dir.path()).unwrap(), None);
         let all = members(&["a", "b-2"]);
-        grapevine_storage::durable::replace(&path, &text(&all)).unwrap();
-        assert_eq!(read(&path).unwrap(), all);
+        grapevine_storage::durable::replace(&path, &(FILE.encode)(&all).unwrap()).unwrap();
+        assert_eq!(FILE.load_blocking(dir.path()).unwrap(), Some(all));
     }
 }

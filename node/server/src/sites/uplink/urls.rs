@@ -1,15 +1,13 @@
 //! The URLs of the hub: those in the token, and those that the hub announced, which a state file keeps across restarts.
 
 use grapevine_base::runtime::env::Env;
-use grapevine_base::runtime::exec::Lane;
-use grapevine_base::state_file;
+use grapevine_base::state_file::StateFile;
 use serde::{Deserialize, Serialize};
 
 use crate::sites::link::HubUrl;
 use crate::sites::token::{Token, URLS_MAX};
 
-const FILE: &str = "hub-urls.json";
-const FILE_BYTES_MAX: u64 = 1 << 20;
+const FILE: StateFile<FileContent> = StateFile::json("hub-urls.json", 1 << 20);
 
 #[derive(Serialize, Deserialize)]
 struct FileContent {
@@ -32,13 +30,12 @@ impl HubUrls {
     }
 
     pub(super) async fn load(env: &Env, token: &Token) -> Self {
-        let (mut urls, path) = (HubUrls::new(token), env.data_dir.join(FILE));
-        let parse = |bytes: &[u8]| -> anyhow::Result<FileContent> { Ok(serde_json::from_slice(bytes)?) };
-        match env.exec.run(Lane::Disk, move || state_file::read(&path, FILE_BYTES_MAX, parse)).await {
+        let mut urls = HubUrls::new(token);
+        match FILE.read(env).await {
             Ok(Some(file)) if file.hub_id == urls.hub_id => urls.announced = urls.merged(&file.urls, true),
             Ok(_) => {}
             Err(error) => {
-                tracing::warn!(file = FILE, %error, "failed to read the hub's URLs; using those in the token")
+                tracing::warn!(file = FILE.name, %error, "failed to read the hub's URLs; using those in the token")
             }
         }
         urls
@@ -58,10 +55,8 @@ impl HubUrls {
         let content =
             FileContent { hub_id: self.hub_id, urls: merged.iter().map(HubUrl::to_string).collect() };
         self.announced = merged;
-        let (path, bytes) =
-            (env.data_dir.join(FILE), serde_json::to_vec(&content).expect("strings can be serialized"));
-        if let Err(error) = env.exec.run(Lane::Disk, move || state_file::write(&path, &bytes)).await {
-            tracing::warn!(file = FILE, %error, "failed to save the hub's URLs; using them until the next restart");
+        if let Err(error) = FILE.write(env, content).await {
+            tracing::warn!(file = FILE.name, %error, "failed to save the hub's URLs; using them until the next restart");
         }
     }
 
