@@ -5,15 +5,15 @@
 //! also removes an outdated copy of it.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use bincode::{Decode, Encode};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
-use grapevine_base::state_file;
+use grapevine_base::state_file::StateFile;
+use grapevine_base::state_store::StateStore;
 use grapevine_ruler::lww;
 use serde::{Deserialize, Serialize};
 
@@ -23,8 +23,13 @@ const SESSIONS_MAX: usize = 10_000;
 const SESSIONS_PER_USER_MAX: usize = 50;
 /// Maximum [size](Identity::bytes) of the identity in a session.
 pub(crate) const IDENTITY_BYTES_MAX: usize = 4 << 10;
-/// Maximum size of the file. It is more than the other limits allow.
-const FILE_BYTES_MAX: u64 = 1 << 27;
+/// The limit of its size is more than the other limits allow.
+const FILE: StateFile<SessionMap> = StateFile {
+    name: "sessions.json",
+    bytes_max: 1 << 27,
+    decode: parse,
+    encode: |sessions| Ok(serde_json::to_vec(&SessionFile { version: VERSION, sessions })?),
+};
 const VERSION: u32 = 1;
 
 /// A user as the provider describes them.
@@ -60,10 +65,7 @@ pub type SessionMap = BTreeMap<String, Session>;
 #[derive(Debug)]
 pub struct Sessions {
     env: Env,
-    path: PathBuf,
-    map: RwLock<Arc<SessionMap>>,
-    /// Serializes changes, and holds whether the file is behind the map.
-    is_unsaved: tokio::sync::Mutex<bool>,
+    map: StateStore<SessionMap>,
     /// Whether the sessions were synced with another node since this node started.
     is_synced: AtomicBool,
 }
@@ -77,25 +79,13 @@ struct SessionFile<M> {
 impl Sessions {
     /// Loads the sessions from the data directory. A file that cannot be read is ignored, because users can log in again.
     pub(crate) async fn open(env: Env) -> Self {
-        let path = env.data_dir.join("sessions.json");
-        let from = path.clone();
-        let loaded = env.exec.run(Lane::Disk, move || state_file::load(&from, FILE_BYTES_MAX, parse)).await;
-        let map = loaded.unwrap_or_else(|error| {
-            tracing::warn!(path = %path.display(), %error, "failed to load the login sessions; starting without them");
-            None
-        });
-        Sessions {
-            env,
-            path,
-            map: RwLock::new(Arc::new(map.unwrap_or_default())),
-            is_unsaved: tokio::sync::Mutex::default(),
-            is_synced: AtomicBool::new(false),
-        }
+        let map = StateStore::open_best_effort(&env, FILE, "login sessions").await;
+        Sessions { env, map, is_synced: AtomicBool::new(false) }
     }
 
     /// All sessions, including those that have ended. This is the state that nodes exchange.
     pub fn all(&self) -> Arc<SessionMap> {
-        self.map.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.map.get()
     }
 
     /// Returns a session unless it has ended or expired.
@@ -119,24 +109,15 @@ impl Sessions {
     /// The file cannot be written. The change still applies, so that users can log in and out while the disk is full, and
     /// the next call writes the file again.
     pub async fn store(&self, entries: Vec<(String, Session)>) -> anyhow::Result<()> {
-        let mut is_unsaved = self.is_unsaved.lock().await;
+        let transaction = self.map.begin().await;
         let (before, now) = (self.all(), self.env.clock.confirmed());
         let merging = move || {
             let mut map = (*before).clone();
             lww::merge(&mut map, entries);
             apply_limits(&mut map, now);
-            (map != *before).then(|| Arc::new(map))
+            map
         };
-        if let Some(map) = self.env.exec.run(Lane::Disk, merging).await {
-            *self.map.write().unwrap_or_else(PoisonError::into_inner) = map;
-            *is_unsaved = true;
-        }
-        if *is_unsaved {
-            let (path, map) = (self.path.clone(), self.all());
-            self.env.exec.run(Lane::Disk, move || write(&path, &map)).await?;
-            *is_unsaved = false;
-        }
-        Ok(())
+        transaction.commit(self.env.exec.run(Lane::Disk, merging).await).await
     }
 }
 
@@ -170,11 +151,6 @@ fn parse(text: &[u8]) -> anyhow::Result<SessionMap> {
     let SessionFile { version, sessions } = serde_json::from_slice::<SessionFile<SessionMap>>(text)?;
     ensure!(version == VERSION, "unsupported file version `{version}` (this release reads {VERSION})");
     Ok(sessions)
-}
-
-fn write(path: &Path, sessions: &SessionMap) -> anyhow::Result<()> {
-    let text = serde_json::to_vec(&SessionFile { version: VERSION, sessions })?;
-    state_file::write(path, &text).with_context(|| format!("failed to write `{}`", path.display()))
 }
 
 #[cfg(test)]

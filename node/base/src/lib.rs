@@ -10,6 +10,7 @@ pub mod policy;
 pub mod pushdown;
 pub mod runtime;
 pub mod state_file;
+pub mod state_store;
 pub mod telemetry;
 pub mod tls;
 pub mod workers;

@@ -1,5 +1,6 @@
 //! The file that stores delete requests. It is versioned JSON, and each write replaces it.
 
+use std::io;
 use std::path::Path;
 
 use anyhow::Context;
@@ -11,7 +12,7 @@ use super::request::{DeleteRequest, Requests};
 
 const VERSION: u32 = 2;
 /// The maximum size of the file, which is far more than the maximum number of requests takes.
-const FILE_BYTES_MAX: u64 = 1 << 30;
+pub(super) const FILE_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Deserialize)]
 struct Version {
@@ -58,7 +59,7 @@ pub fn read(path: &Path, me: &str) -> anyhow::Result<Requests> {
     Ok(requests.into_iter().flatten().map(|request| (request.name(), request)).collect())
 }
 
-fn parse_file(text: &[u8], me: &str) -> anyhow::Result<Vec<DeleteRequest>> {
+pub(super) fn parse_file(text: &[u8], me: &str) -> anyhow::Result<Vec<DeleteRequest>> {
     let Version { version } = serde_json::from_slice(text)?;
     match version {
         1 => {
@@ -74,12 +75,16 @@ fn parse_file(text: &[u8], me: &str) -> anyhow::Result<Vec<DeleteRequest>> {
     }
 }
 
+pub(super) fn encode(requests: &Requests) -> io::Result<Vec<u8>> {
+    Ok(serde_json::to_vec(&FileContent { version: VERSION, requests: requests.values().collect() })?)
+}
+
 /// Writes the requests durably.
 ///
 /// # Errors
 /// The file cannot be written. It then keeps its previous content.
 pub fn write(path: &Path, requests: &Requests) -> anyhow::Result<()> {
-    let text = serde_json::to_vec(&FileContent { version: VERSION, requests: requests.values().collect() })?;
+    let text = encode(requests)?;
     state_file::write(path, &text).with_context(|| format!("failed to write `{}`", path.display()))
 }
 

@@ -11,14 +11,15 @@ pub mod request;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, RwLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::Context;
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::config::limits::{DeletionMode, TenantLimits};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
+use grapevine_base::state_file::StateFile;
+use grapevine_base::state_store::{Durability, StateStore};
 use grapevine_logql::quantity::format_go_duration;
 use grapevine_storage::index::{Day, TimeRange};
 use serde::{Deserialize, Serialize};
@@ -80,18 +81,16 @@ pub struct Deletes {
     env: Env,
     limits: Arc<TenantLimits>,
     retention: Arc<Retention>,
-    path: PathBuf,
+
     /// This node's name. Empty on a standalone node.
     me: String,
     /// How long after a request is processed a replica may still resend its lines, in nanoseconds.
     late: i64,
     /// The start time of this process, if the node had no data then.
     began_empty: OnceLock<i64>,
-    state: RwLock<State>,
+    state: StateStore<State>,
     /// The percentage of each request's packs that are done.
     progress: Mutex<BTreeMap<Name, u8>>,
-    /// Serializes writes to the file.
-    writing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -102,6 +101,25 @@ struct State {
     /// The requests that queries apply, by tenant.
     active: BTreeMap<String, Vec<ActiveDeletion>>,
 }
+
+/// Only the requests are stored.
+impl PartialEq for State {
+    fn eq(&self, other: &Self) -> bool {
+        self.requests == other.requests
+    }
+}
+
+/// The name of the file in the data directory.
+pub const FILE_NAME: &str = "deletes.json";
+const FILE: StateFile<State> = StateFile {
+    name: FILE_NAME,
+    bytes_max: file::FILE_BYTES_MAX,
+    decode: |text| {
+        let requests = file::parse_file(text, "")?.into_iter().map(|request| (request.name(), request));
+        Ok(State { requests: requests.collect(), ..State::default() })
+    },
+    encode: |state| file::encode(&state.requests),
+};
 
 #[derive(Clone, Debug)]
 struct ActiveDeletion {
@@ -122,16 +140,15 @@ impl Deletes {
         retention: Arc<Retention>,
         me: Option<&str>,
     ) -> anyhow::Result<Self> {
-        let path = env.data_dir.join("deletes.json");
         let late = me.map_or(0, |_| covered::MEMORY.as_nanos() as i64);
         let me = me.unwrap_or_default().to_owned();
-        let (from, name) = (path.clone(), me.clone());
+        let (from, name) = (env.data_dir.join(FILE_NAME), me.clone());
         let requests = env.exec.run(Lane::Disk, move || file::read(&from, &name)).await?;
         let state = State::of(requests, [me.clone()].into(), late, env.clock.now(), &limits);
         let state = state.context("failed to load the delete requests")?;
-        let (state, writing) = (RwLock::new(state), tokio::sync::Mutex::default());
+        let state = StateStore::new(&env, FILE, Durability::Required, state);
         let (progress, began_empty) = (Mutex::default(), OnceLock::new());
-        Ok(Deletes { env, limits, retention, path, me, late, began_empty, state, progress, writing })
+        Ok(Deletes { env, limits, retention, me, late, began_empty, state, progress })
     }
 
     /// Records that the node has no data, so that it can skip the requests that other nodes finished earlier.
@@ -164,7 +181,7 @@ impl Deletes {
             processed: BTreeMap::new(),
         };
         self.compile(&request).map_err(DeleteError::Query)?;
-        let members = self.state.read().expect(POISON).members.clone();
+        let members = self.state.get().members.clone();
         self.change(|requests| {
             if requests.values().filter(|request| self.is_listed(request, &members)).count() >= REQUESTS_MAX {
                 return Err(DeleteError::TooMany);
@@ -225,7 +242,7 @@ impl Deletes {
 
     /// A tenant's requests, in order of creation.
     pub fn list(&self, tenant: &str) -> Vec<DeleteRequest> {
-        let state = self.state.read().expect(POISON);
+        let state = self.state.get();
         let own = state.requests.values().filter(|request| request.tenant == tenant);
         let own = own.filter(|request| self.is_listed(request, &state.members));
         let mut own: Vec<DeleteRequest> = own.cloned().collect();
@@ -239,7 +256,7 @@ impl Deletes {
 
     /// The status of a request. It is processed only once every node has processed it.
     pub fn status(&self, request: &DeleteRequest) -> Status {
-        match request.done_at(&self.state.read().expect(POISON).members) {
+        match request.done_at(&self.state.get().members) {
             Some(_) => Status::Processed,
             None => Status::Received,
         }
@@ -253,7 +270,7 @@ impl Deletes {
     /// The requests whose cancel period has passed and that must be processed, or processed again for late data.
     pub fn due(&self) -> Vec<DeleteRequest> {
         let (now, confirmed) = (self.env.clock.now(), self.env.clock.confirmed());
-        let state = self.state.read().expect(POISON);
+        let state = self.state.get();
         let is_due = |request: &&DeleteRequest| {
             now < hides_until(request, &state.members, self.late)
                 && confirmed.saturating_sub(request.created_at) > self.cancel_period(&request.tenant)
@@ -267,26 +284,26 @@ impl Deletes {
         let times = day.timestamps();
         let overlaps =
             |request: &DeleteRequest| request.start <= *times.end() && *times.start() <= request.end;
-        let state = self.state.read().expect(POISON);
+        let state = self.state.get();
         let mut own = state.requests.values().filter(|request| request.tenant == tenant);
         own.any(|request| !request.processed.is_empty() && overlaps(request))
     }
 
     /// All records, including canceled requests. This is the state that nodes exchange.
     pub fn known(&self) -> Requests {
-        self.state.read().expect(POISON).requests.clone()
+        self.state.get().requests.clone()
     }
 
     /// Looks up one request.
     pub fn find(&self, tenant: &str, id: &str) -> Option<DeleteRequest> {
         let name = (tenant.to_owned(), id.to_owned());
-        self.state.read().expect(POISON).requests.get(&name).cloned()
+        self.state.get().requests.get(&name).cloned()
     }
 
     /// A hash that is equal on nodes with the same records.
     pub fn digest(&self) -> u64 {
         let mut hasher = Xxh3::new();
-        self.state.read().expect(POISON).requests.hash(&mut hasher);
+        self.state.get().requests.hash(&mut hasher);
         hasher.finish()
     }
 
@@ -323,14 +340,13 @@ impl Deletes {
     /// # Errors
     /// A previously valid request no longer compiles, or the file cannot be written.
     pub async fn set_members(&self, members: BTreeSet<String>) -> anyhow::Result<()> {
-        if self.state.read().expect(POISON).members == members {
+        if self.state.get().members == members {
             return Ok(());
         }
-        {
-            let _one_at_a_time = self.writing.lock().await;
-            let state = State::of(self.known(), members, self.late, self.env.clock.now(), &self.limits)?;
-            *self.state.write().expect(POISON) = state;
-        }
+        let transaction = self.state.begin().await;
+        transaction
+            .commit(State::of(self.known(), members, self.late, self.env.clock.now(), &self.limits)?)
+            .await?;
         // State may have arrived before the cluster membership was known.
         Ok(self.change(|_| Ok(())).await?)
     }
@@ -371,7 +387,7 @@ impl Deletes {
             return Vec::new();
         }
         let now = self.env.clock.now();
-        let state = self.state.read().expect(POISON);
+        let state = self.state.get();
         let active = state.active.get(tenant).into_iter().flatten();
         let active = active.filter(|hiding| now < hiding.until).map(|hiding| &hiding.deletion);
         active.filter(|deletion| deletion.overlaps(range.first, range.last)).cloned().collect()
@@ -381,23 +397,20 @@ impl Deletes {
         &self,
         change: impl FnOnce(&mut Requests) -> Result<T, DeleteError>,
     ) -> Result<T, DeleteError> {
-        let _one_at_a_time = self.writing.lock().await;
-        let State { requests: before, members, .. } = self.state.read().expect(POISON).clone();
+        let transaction = self.state.begin().await;
+        let State { requests: before, members, .. } = State::clone(&self.state.get());
         let now = self.env.clock.now();
         let mut requests = before.clone();
         let outcome = change(&mut requests)?;
         self.take_over(&mut requests, &members);
-        memory::forget(&mut requests, &members, &self.retention, now, RECORDS_MAX);
+        memory::forget(&mut requests, &members, &self.retention, self.env.clock.confirmed(), RECORDS_MAX);
         if requests == before {
             return Ok(outcome);
         }
         if requests.len() > RECORDS_MAX.max(before.len()) {
             return Err(DeleteError::TooMany);
         }
-        let state = State::of(requests.clone(), members, self.late, now, &self.limits)?;
-        let path = self.path.clone();
-        self.env.exec.run(Lane::Disk, move || file::write(&path, &requests)).await?;
-        *self.state.write().expect(POISON) = state;
+        transaction.commit(State::of(requests, members, self.late, now, &self.limits)?).await?;
         Ok(outcome)
     }
 }

@@ -13,15 +13,19 @@ use serde::de::IgnoredAny;
 use super::copy::{SMALL_BYTES_MAX, read_small};
 use super::legacy::file_key;
 use super::manifest::{STATE, Snapshot, state_object};
+use crate::metadata::dashboards::Revision;
+use crate::metadata::saved::Entry;
+use crate::metadata::saved::sites::Registration;
+use crate::metadata::{rules, searches};
 
-pub(super) const RULES: &str = "rules.json";
+pub(super) const RULES: &str = rules::file::FILE.name;
 /// The names of the rule groups that came from `rules.directory`.
-pub(super) const RULES_FROM_FILES: &str = "rules-directory.json";
-pub(super) const SEARCHES: &str = "searches.json";
-pub(super) const DASHBOARDS: &str = "dashboards.json";
-pub(super) const SITES: &str = "sites.json";
-pub(super) const DELETES: &str = "deletes.json";
-pub(super) const ALERTS: &str = "alerts.bin";
+pub(super) const RULES_FROM_FILES: &str = rules::file::FROM_DIRECTORY.name;
+pub(super) const SEARCHES: &str = searches::Kept::FILE_NAME;
+pub(super) const DASHBOARDS: &str = Revision::FILE_NAME;
+pub(super) const SITES: &str = Registration::FILE_NAME;
+pub(super) const DELETES: &str = grapevine_ingest::deletes::FILE_NAME;
+pub(super) const ALERTS: &str = rules::alerts::FILE.name;
 pub(super) const FILE_NAMES: [&str; 7] =
     [DELETES, RULES, RULES_FROM_FILES, SEARCHES, DASHBOARDS, SITES, ALERTS];
 

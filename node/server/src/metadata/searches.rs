@@ -1,6 +1,8 @@
 //! Saved searches, each a name and the URL fragment of the web UI. All users of a tenant share them, and every node stores all.
 
 use bincode::{Decode, Encode};
+use grapevine_cluster::rpc::methods::SEARCHES;
+use grapevine_gossip::rpc::Method;
 use grapevine_ruler::lww::Deletable;
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +33,8 @@ impl Deletable for Kept {
 impl Entry for Kept {
     type Error = SearchError;
 
-    const KEY: &'static str = "searches";
+    const FILE_NAME: &'static str = "searches.json";
+    const SYNC_METHOD: Method = SEARCHES;
     const SINGULAR: &'static str = "saved search";
     const PLURAL: &'static str = "saved searches";
     const OVERHEAD_BYTES: usize = 100;

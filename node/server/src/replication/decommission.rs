@@ -203,7 +203,7 @@ impl Decommission {
     /// node's packs.
     async fn is_behind(&self, peer: &Peer, placement: &Arc<Placement>) -> Option<String> {
         // A node does not sync its empty stores during its pack sync.
-        if self.metadata.sync_stores(peer).await.is_err() {
+        if self.metadata.sync_all_sets(peer).await.is_err() {
             return Some(peer.id.to_string());
         }
         let (peers, deadline) = (self.owners.cluster.peers(), Instant::now() + STATUS_TIMEOUT);

@@ -4,9 +4,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use grapevine_cluster::rpc::methods::{
-    ALERTS, ANNOUNCE, CATCH_UP, COMPARE, DELETES, FAREWELL, FLUSH, GIVEN_UP, LEARNT, PACK, PACK_LIST,
-    PACK_RANGES, PACK_SETS, REPLICATE, RULES, SEARCHES, SETTLE, STAND_BY, STOP_PROMISE, UNCONFIRMED,
-    UNCONFIRMED_TIMED,
+    ANNOUNCE, CATCH_UP, COMPARE, FAREWELL, FLUSH, GIVEN_UP, LEARNT, PACK, PACK_LIST, PACK_RANGES, PACK_SETS,
+    REPLICATE, SETTLE, STAND_BY, STOP_PROMISE, UNCONFIRMED, UNCONFIRMED_TIMED,
 };
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
 use grapevine_querier::frontend::standby::Standby;
@@ -19,7 +18,7 @@ use super::clean_stop::promise::Promises;
 use super::current_placement::Placements;
 use super::decommission::{self, Decommission};
 use super::flush::{self, Flusher};
-use super::metadata::{MetadataSync, SyncHandler};
+use super::metadata::{MetadataSync, SyncMode};
 use super::pack_sync::announce::Announcer;
 use super::pack_sync::apply_announcement::{self, AnnouncementApplier};
 use super::pack_sync::last_holders::LastHolders;
@@ -52,7 +51,7 @@ impl Replication {
             rules,
             searches,
             alerts,
-            stores: Mutex::default(),
+            registry: Mutex::default(),
             sessions: OnceLock::new(),
         });
         let ranges = RangesHandler { exec: env.exec.clone(), spool: spool.clone(), store: store.clone() };
@@ -151,11 +150,10 @@ impl Replication {
             &[PACK_SETS, PACK_LIST],
             Arc::new(pack_sync::listing::PackListHandler(pack_sync.clone())),
         );
-        methods.register(&[DELETES], Arc::new(SyncHandler(exchange.deletes.clone())));
-        methods.register(&[RULES], Arc::new(SyncHandler(exchange.rules.clone())));
-        methods.register(&[SEARCHES], Arc::new(SyncHandler(exchange.searches.clone())));
-        methods.register(&[ALERTS], Arc::new(SyncHandler(exchange.alerts.clone())));
-
+        exchange.share(exchange.deletes.clone(), SyncMode::Required);
+        exchange.share(exchange.rules.clone(), SyncMode::Required);
+        exchange.share(exchange.alerts.clone(), SyncMode::Required);
+        exchange.share(exchange.searches.clone(), SyncMode::Required);
         Arc::new(Replication {
             clean_stop: CleanStop {
                 owners: owners.clone(),

@@ -64,8 +64,7 @@ use self::clean_stop::promise::Promises;
 pub use self::current_placement::Placements;
 use self::decommission::Decommission;
 use self::flush::Flusher;
-use self::metadata::MetadataSync;
-pub(crate) use self::metadata::ReplicatedEntry;
+use self::metadata::{MetadataSync, SyncMode};
 use self::pack_sync::PackSync;
 use self::pack_sync::announce::Announcer;
 use self::placement::Placement;
@@ -76,7 +75,7 @@ use self::write::coordinator::WriteCoordinator;
 use crate::metadata::rules::Rules;
 use crate::metadata::rules::alerts::KnownAlerts;
 use crate::metadata::rules::kept::Name as RuleName;
-use crate::metadata::saved::{Name as SavedName, Store};
+use crate::metadata::saved::{Entry, Name as SavedName, Store};
 use crate::metadata::searches::Searches;
 
 /// The dependencies of replication.
@@ -209,21 +208,17 @@ impl Replication {
     }
 
     /// Starts replicating a store. It must be called before the node starts to gossip.
-    pub(crate) fn share<E: ReplicatedEntry>(&self, store: Arc<Store<E>>) {
-        self.exchange.share(store);
+    pub(crate) fn share<E: Entry>(&self, store: Arc<Store<E>>) {
+        self.exchange.share(store, SyncMode::UnlessEmpty);
     }
 
     /// Sends changed entries of a [shared](Self::share) store to all live nodes. Returns how many have stored them.
-    pub(crate) async fn send_entries<E: ReplicatedEntry>(
-        &self,
-        store: &Store<E>,
-        names: &[SavedName],
-    ) -> usize {
+    pub(crate) async fn send_entries<E: Entry>(&self, store: &Store<E>, names: &[SavedName]) -> usize {
         self.exchange.send_entries(store, names).await
     }
 
     /// Like [`Self::swap_alerts`], for a [shared](Self::share) store.
-    pub(crate) async fn sync_store<E: ReplicatedEntry>(&self, store: &Store<E>) -> bool {
+    pub(crate) async fn sync_store<E: Entry>(&self, store: &Store<E>) -> bool {
         self.exchange.sync_with_live(store).await
     }
 

@@ -13,15 +13,11 @@ use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::Method;
 use grapevine_storage::index::Day;
 
-use super::{Placements, ReplicatedEntry, Replication};
+use super::{Placements, Replication};
 use crate::compactor::disk_eviction::ClusterEviction;
 use crate::metadata::nodes::members::Members;
 use crate::metadata::nodes::{NodeRecord, StoredRecord};
 use crate::metadata::saved::Store;
-
-impl ReplicatedEntry for StoredRecord {
-    const SYNC_METHOD: Method = NODE_RECORDS;
-}
 
 /// This node's access to the records of all nodes.
 #[derive(Debug)]

@@ -2,6 +2,8 @@
 
 use bincode::{Decode, Encode};
 use grapevine_base::planted::{self, Bug};
+use grapevine_cluster::rpc::methods::DASHBOARDS;
+use grapevine_gossip::rpc::Method;
 use grapevine_ruler::lww::{self, Deletable};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -81,7 +83,8 @@ impl Deletable for Revision {
 impl Entry for Revision {
     type Error = DashboardError;
 
-    const KEY: &'static str = "dashboards";
+    const FILE_NAME: &'static str = "dashboards.json";
+    const SYNC_METHOD: Method = DASHBOARDS;
     const SINGULAR: &'static str = "dashboard";
     const PLURAL: &'static str = "dashboards";
     const OVERHEAD_BYTES: usize = 100 + ANCESTORS_MAX * "4294967295,".len();

@@ -10,7 +10,9 @@ use grapevine_base::config::Config;
 use grapevine_base::config::limits::retention::RetentionSettings;
 use grapevine_base::config::scope::cluster_wide_hashes;
 use grapevine_base::config::sections::site::PerTenant;
+use grapevine_cluster::rpc::methods::NODE_RECORDS;
 use grapevine_gossip::ring::NodeId;
+use grapevine_gossip::rpc::Method;
 use grapevine_ruler::lww::Deletable;
 use serde::{Deserialize, Serialize};
 
@@ -103,7 +105,8 @@ impl Deletable for StoredRecord {
 impl Entry for StoredRecord {
     type Error = RecordError;
 
-    const KEY: &'static str = "nodes";
+    const FILE_NAME: &'static str = "nodes.json";
+    const SYNC_METHOD: Method = NODE_RECORDS;
     const SINGULAR: &'static str = "node record";
     const PLURAL: &'static str = "node records";
     const OVERHEAD_BYTES: usize = 100;

@@ -2,15 +2,15 @@
 //! survive a restart and notifications are not sent twice.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError, RwLock};
+use std::sync::{Mutex, PoisonError};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
 use grapevine_base::runtime::env::Env;
-use grapevine_base::runtime::exec::Lane;
-use grapevine_base::state_file;
+use grapevine_base::state_file::StateFile;
+use grapevine_base::state_store::StateStore;
 use grapevine_gossip::ring::NodeId;
 use grapevine_ruler::facts::{Fact, Facts, Key, What};
 use grapevine_ruler::fingerprint;
@@ -25,21 +25,20 @@ const BYTES_MAX: usize = 128 << 20;
 const CONFIG: Configuration<LittleEndian, Varint, Limit<FILE_BYTES_MAX>> =
     bincode::config::standard().with_limit::<FILE_BYTES_MAX>();
 
+pub(crate) const FILE: StateFile<Facts> =
+    StateFile { name: "alerts.bin", bytes_max: FILE_BYTES_MAX as u64, decode: parse, encode };
+
 /// The replicated state of alerts, notifications and silences.
 #[derive(Debug)]
 pub struct KnownAlerts {
     env: Env,
-    path: PathBuf,
     /// Identifies this node as the writer of facts.
     me: u64,
-    facts: RwLock<Facts>,
+    facts: StateStore<Facts>,
     changed: Notify,
     queue_replicated: Notify,
-    unsaved: AtomicBool,
     /// Whether the unsaved changes include more than new evaluation times.
     urgent: AtomicBool,
-    /// Held while the file is written, to serialize writes.
-    saving: tokio::sync::Mutex<()>,
     /// The nodes whose release does not support alerting.
     others: Mutex<BTreeSet<NodeId>>,
 }
@@ -48,27 +47,17 @@ impl KnownAlerts {
     /// Loads the saved state. If the file is unusable, it logs a warning and starts empty, so that rules are still
     /// evaluated.
     pub async fn open(env: Env) -> Self {
-        let path = env.data_dir.join("alerts.bin");
-        let from = path.clone();
-        let read = env.exec.run(Lane::Disk, move || read(&from)).await;
-        let mut facts = read.unwrap_or_else(|error| {
-            tracing::warn!(
-                error = format!("{error:#}"),
-                "failed to load the state of alerts; starting with an empty state"
-            );
-            Facts::default()
-        });
-        facts.forget(env.clock.confirmed());
+        let facts = StateStore::open_best_effort(&env, FILE, "state of alerts").await;
+        if !facts.with(Facts::is_empty) {
+            facts.modify_unsaved(|facts| facts.forget(env.clock.confirmed()));
+        }
         KnownAlerts {
             me: fingerprint(&env.seed),
             env,
-            path,
-            facts: RwLock::new(facts),
+            facts,
             changed: Notify::new(),
             queue_replicated: Notify::new(),
-            unsaved: AtomicBool::new(false),
             urgent: AtomicBool::new(false),
-            saving: tokio::sync::Mutex::default(),
             others: Mutex::default(),
         }
     }
@@ -80,12 +69,11 @@ impl KnownAlerts {
 
     /// Calls `look` with read access to the facts.
     pub fn look<T>(&self, look: impl FnOnce(&Facts) -> T) -> T {
-        look(&self.facts.read().unwrap_or_else(PoisonError::into_inner))
+        self.facts.with(look)
     }
 
     fn change<T>(&self, is_urgent: bool, change: impl FnOnce(&mut Facts) -> T) -> T {
-        let changed = change(&mut self.facts.write().unwrap_or_else(PoisonError::into_inner));
-        self.unsaved.store(true, Ordering::Release);
+        let changed = self.facts.modify_unsaved(change);
         if is_urgent {
             self.urgent.store(true, Ordering::Release);
             self.changed.notify_one();
@@ -158,29 +146,13 @@ impl KnownAlerts {
     /// # Errors
     /// The file cannot be written.
     pub async fn save(&self) -> Result<()> {
-        let _one_at_a_time = self.saving.lock().await;
-        if !self.unsaved.swap(false, Ordering::AcqRel) {
+        let transaction = self.facts.begin().await;
+        if !self.facts.is_unsaved() {
             return Ok(());
         }
         let was_urgent = self.urgent.swap(false, Ordering::AcqRel);
-        let now = self.env.clock.confirmed();
-        let facts: Vec<(Key, Fact)> = {
-            let mut facts = self.facts.write().unwrap_or_else(PoisonError::into_inner);
-            facts.forget(now);
-            facts.iter().map(|(key, fact)| (key.clone(), fact.clone())).collect()
-        };
-        let path = self.path.clone();
-        let saved = self.env.exec.run(Lane::Disk, move || {
-            let mut bytes = vec![VERSION];
-            bincode::encode_into_std_write(&facts, &mut bytes, CONFIG)?;
-            state_file::write(&path, &bytes).with_context(|| format!("write `{}`", path.display()))
-        });
-        let saved = saved.await;
-        if saved.is_err() {
-            self.unsaved.store(true, Ordering::Release);
-            self.urgent.fetch_or(was_urgent, Ordering::AcqRel);
-        }
-        saved
+        self.facts.modify_unsaved(|facts| facts.forget(self.env.clock.confirmed()));
+        transaction.save().await.inspect_err(|_| _ = self.urgent.fetch_or(was_urgent, Ordering::AcqRel))
     }
 
     /// Records whether a node's release supports alerting.
@@ -199,9 +171,11 @@ impl KnownAlerts {
     }
 }
 
-fn read(path: &std::path::Path) -> Result<Facts> {
-    let facts = state_file::load(path, FILE_BYTES_MAX as u64, parse);
-    Ok(facts.with_context(|| format!("read `{}`", path.display()))?.unwrap_or_default())
+fn encode(facts: &Facts) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![VERSION];
+    bincode::encode_into_std_write(Vec::from_iter(facts.iter()), &mut bytes, CONFIG)
+        .map_err(io::Error::other)?;
+    Ok(bytes)
 }
 
 fn parse(bytes: &[u8]) -> Result<Facts> {

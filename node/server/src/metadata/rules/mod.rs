@@ -12,13 +12,12 @@ pub mod read;
 pub mod yaml;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 
 use anyhow::Context;
 use grapevine_base::config::limits::TenantLimits;
 use grapevine_base::runtime::env::Env;
-use grapevine_base::runtime::exec::Lane;
+use grapevine_base::state_store::StateStore;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_logql::ast::Expr;
 use grapevine_logql::parse::{ParseError, parse};
@@ -72,13 +71,8 @@ pub struct Listed {
 pub struct Rules {
     env: Env,
     limits: Arc<TenantLimits>,
-    path: PathBuf,
-    groups: RwLock<Arc<Groups>>,
-    /// Held while the file is written, to serialize writes.
-    writing: tokio::sync::Mutex<()>,
+    groups: StateStore<Groups>,
 }
-
-const POISON: &str = "no thread panics while it holds the rules lock";
 
 impl Rules {
     /// Loads the stored groups.
@@ -86,11 +80,8 @@ impl Rules {
     /// # Errors
     /// The file cannot be read. Continuing without it would lose its rules at the next change.
     pub async fn open(env: Env, limits: Arc<TenantLimits>) -> anyhow::Result<Self> {
-        let path = env.data_dir.join("rules.json");
-        let from = path.clone();
-        let groups = env.exec.run(Lane::Disk, move || file::read(&from)).await.context("read the rules")?;
-        let (groups, writing) = (RwLock::new(Arc::new(groups)), tokio::sync::Mutex::default());
-        Ok(Rules { env, limits, path, groups, writing })
+        let groups = StateStore::open(&env, file::FILE).await.context("read the rules")?;
+        Ok(Rules { env, limits, groups })
     }
 
     /// A tenant's groups, of one namespace or of all, by namespace and name.
@@ -262,7 +253,7 @@ impl Rules {
 
     /// All groups including tombstones, as they are replicated.
     pub fn known(&self) -> Arc<Groups> {
-        self.groups.read().expect(POISON).clone()
+        self.groups.get()
     }
 
     /// A hash that is equal on nodes that have the same groups.
@@ -286,7 +277,7 @@ impl Rules {
         &self,
         change: impl FnOnce(&mut Groups, i64) -> Result<T, RulesError>,
     ) -> Result<T, RulesError> {
-        let _one_at_a_time = self.writing.lock().await;
+        let transaction = self.groups.begin().await;
         let (before, now) = (self.known(), self.env.clock.now());
         let mut groups = (*before).clone();
         let outcome = change(&mut groups, now)?;
@@ -298,9 +289,7 @@ impl Rules {
         if groups.len() > GROUPS_MAX || bytes > BYTES_MAX {
             return Err(RulesError::Full);
         }
-        let (path, written) = (self.path.clone(), groups.clone());
-        self.env.exec.run(Lane::Disk, move || file::write(&path, written)).await?;
-        *self.groups.write().expect(POISON) = Arc::new(groups);
+        transaction.commit(groups).await?;
         Ok(outcome)
     }
 }

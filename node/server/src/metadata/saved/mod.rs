@@ -8,14 +8,15 @@ pub(crate) mod sites;
 
 use std::collections::BTreeMap;
 use std::hash::Hash;
-use std::path::{Path, PathBuf};
+use std::io;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use bincode::{Decode, Encode};
 use grapevine_base::runtime::env::Env;
-use grapevine_base::runtime::exec::Lane;
-use grapevine_base::state_file;
+use grapevine_base::state_file::StateFile;
+use grapevine_base::state_store::{StateStore, Transaction};
+use grapevine_gossip::rpc::Method;
 use grapevine_ruler::lww::{self, Deletable};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -39,13 +40,26 @@ pub struct Name {
 
 /// A saved item or its tombstone. Of two entries with one name the greater wins, which must be the later write.
 pub trait Entry:
-    Clone + Ord + Hash + Deletable + Serialize + DeserializeOwned + Send + Sync + 'static
+    Clone
+    + std::fmt::Debug
+    + Ord
+    + Hash
+    + Deletable
+    + Serialize
+    + DeserializeOwned
+    + Encode
+    + Decode<()>
+    + Send
+    + Sync
+    + 'static
 {
     /// Why a change fails.
     type Error: From<anyhow::Error> + std::error::Error + Send + Sync + 'static;
 
-    /// The entries are stored in the file `KEY.json`, under this key.
-    const KEY: &'static str;
+    /// The name of the file. Without `.json`, it is also the key of the entries in that file.
+    const FILE_NAME: &'static str;
+    /// The RPC method that syncs the store.
+    const SYNC_METHOD: Method;
     /// What one entry is called in messages.
     const SINGULAR: &'static str;
     /// What several entries are called in messages.
@@ -79,16 +93,13 @@ pub(crate) type Entries<E> = BTreeMap<Name, E>;
 #[derive(Debug)]
 pub struct Store<E> {
     env: Env,
-    path: PathBuf,
-    entries: watch::Sender<Arc<Entries<E>>>,
-    /// Serializes writes to the file.
-    writing: tokio::sync::Mutex<()>,
+    entries: StateStore<Entries<E>>,
 }
 
 #[derive(Serialize, Deserialize)]
 struct FileContent<E> {
     version: u32,
-    /// One list, under [`Entry::KEY`].
+    /// One list, under the stem of [`Entry::FILE_NAME`].
     #[serde(flatten)]
     lists: BTreeMap<String, Vec<(Name, E)>>,
 }
@@ -99,32 +110,19 @@ impl<E: Entry> Store<E> {
     /// # Errors
     /// The file cannot be read. Continuing without it would lose entries at the next write.
     pub async fn open(env: Env) -> anyhow::Result<Self> {
-        let path = env.data_dir.join(format!("{}.json", E::KEY));
-        let from = path.clone();
-        let entries = env.exec.run(Lane::Disk, move || read(&from)).await;
-        let entries = Self::tolerate(entries).with_context(|| format!("failed to load the {}", E::PLURAL))?;
-        Ok(Store {
-            env,
-            path,
-            entries: watch::Sender::new(Arc::new(entries)),
-            writing: tokio::sync::Mutex::default(),
-        })
-    }
-
-    /// Ignores a failure to access the file if that is only a cache.
-    fn tolerate<T: Default>(outcome: anyhow::Result<T>) -> anyhow::Result<T> {
-        match outcome {
-            Err(error) if E::IS_CACHE => {
-                tracing::warn!(error = format!("{error:#}"), "keeping the {} in memory", E::PLURAL);
-                Ok(T::default())
-            }
-            outcome => outcome,
-        }
+        let file = StateFile { name: E::FILE_NAME, bytes_max: FILE_BYTES_MAX, decode: parse, encode };
+        let entries = match E::IS_CACHE {
+            true => StateStore::open_best_effort(&env, file, E::PLURAL).await,
+            false => StateStore::open(&env, file)
+                .await
+                .with_context(|| format!("failed to load the {}", E::PLURAL))?,
+        };
+        Ok(Store { env, entries })
     }
 
     /// All entries, including tombstones. This is the state that nodes exchange.
     pub fn known(&self) -> Arc<Entries<E>> {
-        self.entries.borrow().clone()
+        self.entries.get()
     }
 
     /// Watches the entries. A change is reported once it is durable.
@@ -150,14 +148,14 @@ impl<E: Entry> Store<E> {
         name: Name,
         next: impl FnOnce(Option<&E>, i64) -> Result<E, E::Error>,
     ) -> Result<E, E::Error> {
-        let _one_at_a_time = self.writing.lock().await;
+        let transaction = self.entries.begin().await;
         let entries = self.known();
         let current = entries.get(&name);
         let entry = next(current, lww::write_time(current.map(E::time), self.env.clock.now()))?;
         if !quota::has_room(&entries, &name, &entry) {
             return Err(E::FULL);
         }
-        self.store(vec![(name, entry.clone())]).await?;
+        self.store(transaction, vec![(name, entry.clone())]).await?;
         Ok(entry)
     }
 
@@ -166,12 +164,16 @@ impl<E: Entry> Store<E> {
     /// # Errors
     /// A quota is reached, or the file cannot be written.
     pub async fn learn(&self, delta: Vec<(Name, E)>) -> Result<(), E::Error> {
-        let _one_at_a_time = self.writing.lock().await;
-        self.store(delta).await
+        let transaction = self.entries.begin().await;
+        self.store(transaction, delta).await
     }
 
-    /// Merges entries and writes the file. The caller holds `writing`.
-    async fn store(&self, delta: Vec<(Name, E)>) -> Result<(), E::Error> {
+    /// Merges entries and writes the file.
+    async fn store(
+        &self,
+        transaction: Transaction<'_, Entries<E>>,
+        delta: Vec<(Name, E)>,
+    ) -> Result<(), E::Error> {
         let before = self.known();
         let mut entries = (*before).clone();
         E::merge(&mut entries, delta);
@@ -183,27 +185,32 @@ impl<E: Entry> Store<E> {
         if !quota::can_store(&entries) {
             return Err(E::FULL);
         }
-        let (path, written) = (self.path.clone(), entries.clone());
-        Self::tolerate(self.env.exec.run(Lane::Disk, move || write(&path, written)).await)?;
-        self.entries.send_replace(Arc::new(entries));
+        match transaction.commit(entries).await {
+            Err(error) if E::IS_CACHE => {
+                tracing::warn!(error = format!("{error:#}"), "keeping the {} in memory", E::PLURAL)
+            }
+            written => written?,
+        }
         Ok(())
     }
-}
-
-fn read<E: Entry>(path: &Path) -> anyhow::Result<Entries<E>> {
-    let failed = || format!("failed to read `{}`; restore it from a backup, or move it away", path.display());
-    Ok(state_file::load(path, FILE_BYTES_MAX, parse).with_context(failed)?.unwrap_or_default())
 }
 
 fn parse<E: Entry>(text: &[u8]) -> anyhow::Result<Entries<E>> {
     let FileContent::<E> { version, lists } = serde_json::from_slice(text)?;
     ensure!(version == VERSION, "unsupported file version `{version}` (this release reads {VERSION})");
-    ensure!(lists.keys().eq([E::KEY]), "expected exactly the fields `version` and `{}`", E::KEY);
+    ensure!(
+        lists.keys().eq([list_key::<E>()]),
+        "expected exactly the fields `version` and `{}`",
+        list_key::<E>()
+    );
     Ok(lists.into_values().flatten().collect())
 }
 
-fn write<E: Entry>(path: &Path, entries: Entries<E>) -> anyhow::Result<()> {
-    let lists = BTreeMap::from([(E::KEY.to_owned(), entries.into_iter().collect())]);
-    let text = serde_json::to_vec(&FileContent { version: VERSION, lists })?;
-    state_file::write(path, &text).with_context(|| format!("failed to write `{}`", path.display()))
+fn encode<E: Entry>(entries: &Entries<E>) -> io::Result<Vec<u8>> {
+    let lists = BTreeMap::from([(list_key::<E>().to_owned(), entries.clone().into_iter().collect())]);
+    Ok(serde_json::to_vec(&FileContent::<E> { version: VERSION, lists })?)
+}
+
+fn list_key<E: Entry>() -> &'static str {
+    E::FILE_NAME.trim_end_matches(".json")
 }

@@ -1,6 +1,8 @@
 //! The entries of a hub's registry of sites. They are defined here because backups merge them.
 
 use bincode::{Decode, Encode};
+use grapevine_cluster::rpc::methods::SITES;
+use grapevine_gossip::rpc::Method;
 use grapevine_ruler::lww::Deletable;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -88,7 +90,8 @@ impl Deletable for Registration {
 impl Entry for Registration {
     type Error = RegistryError;
 
-    const KEY: &'static str = "sites";
+    const FILE_NAME: &'static str = "sites.json";
+    const SYNC_METHOD: Method = SITES;
     const SINGULAR: &'static str = "site";
     const PLURAL: &'static str = "sites";
     const OVERHEAD_BYTES: usize = 500;

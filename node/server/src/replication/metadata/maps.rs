@@ -6,19 +6,17 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use bincode::{Decode, Encode};
-use grapevine_cluster::rpc::methods::{DASHBOARDS, RULES, SEARCHES};
+use grapevine_cluster::rpc::methods::RULES;
 use grapevine_gossip::rpc::Method;
 use grapevine_ruler::lww;
 
 use super::{MetadataSync, ReplicatedSet};
-use crate::metadata::dashboards::Revision;
 use crate::metadata::rules::group::Group;
 use crate::metadata::rules::{Rules, kept};
 use crate::metadata::saved::{self, Entries, Store, quota};
-use crate::metadata::searches;
 
 /// A store that holds a last-writer-wins map.
-pub(crate) trait ReplicatedMap: Send + Sync + 'static {
+pub(crate) trait ReplicatedMap: std::fmt::Debug + Send + Sync + 'static {
     type Key: Ord + Hash + Clone + Encode + Decode<()> + Send + Sync + 'static;
     type Value: Ord + Hash + Clone + Encode + Decode<()> + Send + Sync + 'static;
 
@@ -52,6 +50,10 @@ impl<M: ReplicatedMap> ReplicatedSet for M {
 
     fn digest(&self) -> u64 {
         lww::digest(&self.snapshot())
+    }
+
+    fn is_empty(&self) -> bool {
+        self.snapshot().is_empty()
     }
 
     fn known(&self) -> Vec<Self::Item> {
@@ -97,21 +99,7 @@ impl ReplicatedMap for Rules {
     }
 }
 
-/// An entry of a [`Store`] that is replicated.
-pub(crate) trait ReplicatedEntry: saved::Entry + Encode + Decode<()> + std::fmt::Debug {
-    /// The RPC method that syncs the store.
-    const SYNC_METHOD: Method;
-}
-
-impl ReplicatedEntry for searches::Kept {
-    const SYNC_METHOD: Method = SEARCHES;
-}
-
-impl ReplicatedEntry for Revision {
-    const SYNC_METHOD: Method = DASHBOARDS;
-}
-
-impl<E: ReplicatedEntry> ReplicatedMap for Store<E> {
+impl<E: saved::Entry> ReplicatedMap for Store<E> {
     type Key = saved::Name;
     type Value = E;
 

@@ -9,7 +9,6 @@ mod alerts;
 mod deletes;
 mod maps;
 mod sessions;
-mod stores;
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -19,16 +18,15 @@ use bincode::{Decode, Encode};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use grapevine_access::sessions::Sessions;
+use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::rpc::capabilities::is_unsupported;
 use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::ring::NodeId;
-use grapevine_gossip::rpc::{Handler, Method, Refusal, RefusalCode, Reply, Request, Served};
+use grapevine_gossip::rpc::{CallError, Handler, Method, Refusal, RefusalCode, Reply, Request, Served};
 use grapevine_ingest::deletes::Deletes;
 use tokio::time::Instant;
 
-pub(crate) use self::maps::ReplicatedEntry;
-use self::stores::SharedStore;
 use super::message::MetadataDelta;
 use super::replicas::ReplicaState;
 use crate::metadata::rules::Rules;
@@ -45,7 +43,7 @@ const BATCH_BYTES: usize = 1 << 20;
 const THEIRS_MAX: usize = 100_000;
 
 /// A set of metadata that is replicated to all nodes.
-pub(crate) trait ReplicatedSet: Send + Sync + 'static {
+pub(crate) trait ReplicatedSet: std::fmt::Debug + Send + Sync + 'static {
     /// An element of the set.
     type Item: Clone + Encode + Decode<()> + Send + Sync + 'static;
 
@@ -61,6 +59,11 @@ pub(crate) trait ReplicatedSet: Send + Sync + 'static {
 
     /// A hash of the set, which is equal on nodes that have the same state.
     fn digest(&self) -> u64;
+
+    /// Whether the set has no items.
+    fn is_empty(&self) -> bool {
+        self.known().is_empty()
+    }
 
     /// All items.
     fn known(&self) -> Vec<Self::Item>;
@@ -78,6 +81,40 @@ pub(crate) trait ReplicatedSet: Send + Sync + 'static {
     fn note_member(&self, _member: &NodeId, _takes_part: bool) {}
 }
 
+/// How a set takes part in the full sync with a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SyncMode {
+    /// Pack sync waits until the set is synced.
+    Required,
+    /// An empty set sends no request. It is filled when another node syncs with this one.
+    UnlessEmpty,
+    /// A failure is only logged.
+    BestEffort,
+}
+
+/// A set in the registry, without its type.
+#[async_trait::async_trait]
+pub(crate) trait Registered: Send + Sync + std::fmt::Debug {
+    async fn sync(&self, metadata: &MetadataSync, peer: &Peer) -> Result<()>;
+}
+
+#[async_trait::async_trait]
+impl<C: ReplicatedSet> Registered for (Arc<C>, SyncMode) {
+    async fn sync(&self, metadata: &MetadataSync, peer: &Peer) -> Result<()> {
+        let (set, mode) = self;
+        if *mode == SyncMode::UnlessEmpty && set.is_empty() {
+            return Ok(());
+        }
+        match metadata.sync_set(&**set, peer).await {
+            Err(error) if *mode == SyncMode::BestEffort => {
+                tracing::warn!(error = format!("{error:#}"), "failed to sync {}; retrying", C::DESCRIPTION);
+                Ok(())
+            }
+            synced => synced,
+        }
+    }
+}
+
 /// Keeps the metadata of all nodes in sync.
 #[derive(Debug)]
 pub(crate) struct MetadataSync {
@@ -87,12 +124,18 @@ pub(crate) struct MetadataSync {
     pub(crate) searches: Arc<Searches>,
     pub(crate) alerts: Arc<KnownAlerts>,
     /// Filled before the node starts to gossip.
-    pub(crate) stores: Mutex<Vec<Arc<dyn SharedStore>>>,
+    pub(crate) registry: Mutex<Vec<Arc<dyn Registered>>>,
     /// Set only if OpenID Connect is configured.
     pub(crate) sessions: OnceLock<Arc<Sessions>>,
 }
 
 impl MetadataSync {
+    /// Starts replicating a set. It must be called before the node starts to gossip.
+    pub(crate) fn share<C: ReplicatedSet>(&self, set: Arc<C>, mode: SyncMode) {
+        lock(&self.registry).push(Arc::new((set.clone(), mode)));
+        self.owners.cluster.methods().register(&[C::METHOD], Arc::new(SyncHandler(set)));
+    }
+
     /// Sends local changes to all live nodes. Returns how many have stored them.
     pub(crate) async fn broadcast<C: ReplicatedSet>(&self, items: Vec<C::Item>) -> usize {
         let placement = self.owners.placement();
@@ -123,12 +166,16 @@ impl MetadataSync {
     /// # Errors
     /// The node is unreachable, or one of the files cannot be written.
     pub(crate) async fn sync_all_sets(&self, peer: &Peer) -> Result<()> {
-        Box::pin(self.sync_sessions(peer)).await;
-        self.sync_set(&*self.deletes, peer).await?;
-        self.sync_set(&*self.rules, peer).await?;
-        self.sync_set(&*self.alerts, peer).await?;
-        self.sync_set(&*self.searches, peer).await?;
-        self.sync_stores(peer).await
+        let sets = lock(&self.registry).clone();
+        let mut result: Result<()> = Ok(());
+        for set in sets {
+            match set.sync(self, peer).await {
+                // An unreachable node would cost one timeout for each set.
+                Err(error) if error.downcast_ref().is_some_and(CallError::is_retryable) => return Err(error),
+                synced => result = result.and(synced),
+            }
+        }
+        result
     }
 
     pub(crate) async fn sync_set<C: ReplicatedSet>(&self, common: &C, peer: &Peer) -> Result<()> {
@@ -195,7 +242,7 @@ fn batches<C: ReplicatedSet>(items: Vec<C::Item>) -> Vec<Vec<C::Item>> {
 }
 
 /// Merges the caller's items, and responds with the local set if the digests differ.
-pub(crate) struct SyncHandler<C>(pub(crate) Arc<C>);
+struct SyncHandler<C>(Arc<C>);
 
 impl<C: ReplicatedSet> Handler for SyncHandler<C> {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {

@@ -7,12 +7,11 @@ use anyhow::Result;
 use futures_util::future::join_all;
 use grapevine_access::sessions::{Session, SessionMap, Sessions};
 use grapevine_cluster::rpc::methods::SESSIONS;
-use grapevine_gossip::membership::Peer;
 use grapevine_gossip::rpc::{Method, NoMethods};
 use tokio::time::timeout;
 
 use super::maps::ReplicatedMap;
-use super::{MetadataSync, SyncHandler};
+use super::{MetadataSync, SyncMode};
 
 /// How long a request waits for the sessions of other nodes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,21 +39,11 @@ impl ReplicatedMap for Sessions {
 impl MetadataSync {
     /// Registers the handler. A node without sessions responds like a release that lacks the method.
     pub(crate) fn share_sessions(&self, sessions: Option<Arc<Sessions>>) {
-        let methods = self.owners.cluster.methods();
         match sessions {
             Some(sessions) => {
-                let sessions = self.sessions.get_or_init(|| sessions).clone();
-                methods.register(&[SESSIONS], Arc::new(SyncHandler(sessions)));
+                self.share(self.sessions.get_or_init(|| sessions).clone(), SyncMode::BestEffort)
             }
-            None => methods.register(&[SESSIONS], Arc::new(NoMethods)),
-        }
-    }
-
-    /// Syncs the sessions with a node. A failure is only logged, so that it does not delay pack sync.
-    pub(super) async fn sync_sessions(&self, peer: &Peer) {
-        let Some(sessions) = self.sessions.get() else { return };
-        if let Err(error) = self.sync_set(&**sessions, peer).await {
-            tracing::warn!(error = format!("{error:#}"), "failed to sync login sessions; retrying");
+            None => self.owners.cluster.methods().register(&[SESSIONS], Arc::new(NoMethods)),
         }
     }
 

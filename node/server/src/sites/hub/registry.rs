@@ -4,16 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use grapevine_access::hash::{of_token, parse_token};
-use grapevine_cluster::rpc::methods;
-use grapevine_gossip::rpc::Method;
 
 use crate::metadata::saved::sites::{Registration, RegistryError};
 use crate::metadata::saved::{Name, Store};
-use crate::replication::{ReplicatedEntry, Replication};
-
-impl ReplicatedEntry for Registration {
-    const SYNC_METHOD: Method = methods::SITES;
-}
+use crate::replication::Replication;
 
 /// This node's copy of the registry.
 #[derive(Debug)]

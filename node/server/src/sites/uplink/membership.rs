@@ -14,7 +14,7 @@ use tokio::sync::{Notify, watch};
 use super::error::MembershipError;
 use crate::metadata::nodes::SiteAccess;
 use crate::metadata::saved::{Entry, Name, Store};
-use crate::replication::{ReplicatedEntry, Replication};
+use crate::replication::Replication;
 use crate::sites::settings::Settings;
 use crate::sites::token::{Token, TokenError};
 
@@ -132,7 +132,8 @@ impl Deletable for StoredToken {
 
 impl Entry for StoredToken {
     type Error = MembershipError;
-    const KEY: &'static str = "site-token";
+    const FILE_NAME: &'static str = "site-token.json";
+    const SYNC_METHOD: Method = SITE_TOKEN;
     const SINGULAR: &'static str = "site token";
     const PLURAL: &'static str = "site token";
     const OVERHEAD_BYTES: usize = 100;
@@ -149,8 +150,4 @@ impl Entry for StoredToken {
     fn content(&self) -> Option<&str> {
         self.token.as_deref()
     }
-}
-
-impl ReplicatedEntry for StoredToken {
-    const SYNC_METHOD: Method = SITE_TOKEN;
 }

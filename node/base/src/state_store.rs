@@ -1,0 +1,177 @@
+//! A node's copy of a replicated value, in memory and in a state file.
+//!
+//! Rule groups, saved items, alert state, login sessions and delete requests each have their own merge and limits. This
+//! store serializes their changes, writes them and publishes them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::Context;
+use tokio::sync::watch;
+
+use crate::runtime::env::Env;
+use crate::state_file::StateFile;
+
+/// What happens to a change that cannot be written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Durability {
+    /// The change is discarded.
+    Required,
+    /// The change applies in memory, and is written with the next one.
+    BestEffort,
+}
+
+/// The store. The equality of `S` must cover exactly what the file holds.
+#[derive(Debug)]
+pub struct StateStore<S> {
+    env: Env,
+    file: StateFile<S>,
+    durability: Durability,
+    value: watch::Sender<Arc<S>>,
+    is_unsaved: AtomicBool,
+    writing: tokio::sync::Mutex<()>,
+}
+
+/// The exclusive right to replace the value.
+#[derive(Debug)]
+pub struct Transaction<'a, S> {
+    store: &'a StateStore<S>,
+    _writing: tokio::sync::MutexGuard<'a, ()>,
+}
+
+impl<S: Clone + Default + PartialEq + Send + Sync + 'static> StateStore<S> {
+    /// Loads a value that must not be lost.
+    ///
+    /// # Errors
+    /// The file cannot be read. Continuing without it would lose its content at the next write.
+    pub async fn open(env: &Env, file: StateFile<S>) -> anyhow::Result<Self> {
+        let path = env.data_dir.join(file.name);
+        let failed =
+            || format!("failed to read `{}`; restore it from a backup, or move it away", path.display());
+        let value = file.load(env).await.with_context(failed)?;
+        Ok(Self::new(env, file, Durability::Required, value.unwrap_or_default()))
+    }
+
+    /// Loads a value that the node can do without, so that a full or damaged disk does not stop it.
+    pub async fn open_best_effort(env: &Env, file: StateFile<S>, description: &str) -> Self {
+        let value = file.load(env).await.unwrap_or_else(|error| {
+tracing::warn!(file = file.name, %error, "failed to load the {description}; starting with an empty state");
+None
+});
+        Self::new(env, file, Durability::BestEffort, value.unwrap_or_default())
+    }
+
+    /// A store for a value that the caller has loaded.
+    pub fn new(env: &Env, file: StateFile<S>, durability: Durability, value: S) -> Self {
+        let (value, is_unsaved) = (watch::Sender::new(Arc::new(value)), AtomicBool::new(false));
+        StateStore {
+            env: env.clone(),
+            file,
+            durability,
+            value,
+            is_unsaved,
+            writing: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// The current value.
+    pub fn get(&self) -> Arc<S> {
+        self.value.borrow().clone()
+    }
+
+    /// Reads the value in place. Unlike a value from [`Self::get`], this never makes [`Self::modify_unsaved`] copy it.
+    pub fn with<T>(&self, read: impl FnOnce(&S) -> T) -> T {
+        read(&self.value.borrow())
+    }
+
+    /// Watches the value.
+    pub fn subscribe(&self) -> watch::Receiver<Arc<S>> {
+        self.value.subscribe()
+    }
+
+    /// Waits until no other transaction is in progress.
+    pub async fn begin(&self) -> Transaction<'_, S> {
+        Transaction { store: self, _writing: self.writing.lock().await }
+    }
+
+    /// Changes the value in memory, until [`Transaction::save`] writes it. A store that uses this must not use
+    /// [`Transaction::commit`].
+    pub fn modify_unsaved<T>(&self, modify: impl FnOnce(&mut S) -> T) -> T {
+        let mut result: Option<T> = None;
+        self.value.send_modify(|value| result = Some(modify(Arc::make_mut(value))));
+        self.is_unsaved.store(true, Ordering::Release);
+        result.expect("`send_modify` calls its argument")
+    }
+
+    /// Whether the file is behind the value.
+    pub fn is_unsaved(&self) -> bool {
+        self.is_unsaved.load(Ordering::Acquire)
+    }
+
+    async fn write(&self, value: Arc<S>) -> anyhow::Result<()> {
+        let written = self.file.write(&self.env, value).await;
+        written.with_context(|| {
+            format!("failed to write `{}`", self.env.data_dir.join(self.file.name).display())
+        })
+    }
+}
+
+impl<S: Clone + Default + PartialEq + Send + Sync + 'static> Transaction<'_, S> {
+    /// Replaces the value, and writes it if it differs.
+    ///
+    /// # Errors
+    /// The file cannot be written. The store's [`Durability`] says whether the change applies.
+    pub async fn commit(self, next: S) -> anyhow::Result<()> {
+        let (store, next) = (self.store, Arc::new(next));
+        let has_changed = *next != *store.get();
+        match store.durability {
+            _ if !has_changed => {}
+            Durability::Required => store.write(next.clone()).await?,
+            Durability::BestEffort => store.is_unsaved.store(true, Ordering::Release),
+        }
+        store.value.send_if_modified(|value| {
+            *value = next;
+            has_changed
+        });
+        self.save().await
+    }
+
+    /// Writes the value if the file is behind it.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub async fn save(self) -> anyhow::Result<()> {
+        if !self.store.is_unsaved.swap(false, Ordering::AcqRel) {
+            return Ok(());
+        }
+        self.store
+            .write(self.store.get())
+            .await
+            .inspect_err(|_| self.store.is_unsaved.store(true, Ordering::Release))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Durability, StateStore};
+    use crate::runtime::env::Env;
+    use crate::state_file::StateFile;
+
+    const FILE: StateFile<u8> = StateFile::json("folder/number.json", 1024);
+
+    #[tokio::test]
+    async fn a_failed_write_is_discarded_or_retried_according_to_the_durability() {
+        for (durability, value, stored) in
+            [(Durability::Required, 0, None), (Durability::BestEffort, 7, Some(7))]
+        {
+            let dir = tempfile::tempdir().unwrap();
+            let env = Env::system(dir.path().to_owned());
+            let store = StateStore::new(&env, FILE, durability, 0);
+            store.begin().await.commit(7).await.unwrap_err();
+            assert_eq!(*store.get(), value);
+            std::fs::create_dir(dir.path().join("folder")).unwrap();
+            store.begin().await.commit(value).await.unwrap();
+            assert_eq!(FILE.read(&env).await.unwrap(), stored);
+        }
+    }
+}
