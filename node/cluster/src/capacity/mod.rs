@@ -7,23 +7,21 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt, stream};
 use grapevine_base::config::limits::Limits;
 use grapevine_gossip::membership::State;
-use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
+use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_storage::index::Day;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 
 use crate::Cluster;
-use crate::rpc::{message, methods};
+use crate::rpc::methods;
+use crate::rpc::typed::{Rpc, failed, live_others, stopping};
+
+const GROWTH: Rpc<(), Growth> = Rpc::new(methods::GROWTH);
 
 /// The timeout for a node's response. The node scans the index of every day.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
-/// The maximum number of concurrent requests.
-const CALLS_MAX: usize = 32;
 /// The maximum number of days in a response: those that a forecast uses, and older ones that retention may
 /// free.
 const DAYS_MAX: usize = 3650;
@@ -87,13 +85,9 @@ pub trait Grows: Send + Sync + std::fmt::Debug {
 pub struct Teller(pub Weak<dyn Grows>);
 
 impl Handler for Teller {
-    fn serve<'a>(&'a self, _: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async {
-            let gone = || Refusal::new(RefusalCode::Unavailable, "the node is stopping");
-            let node = self.0.upgrade().ok_or_else(gone)?;
-            let growth = node.growth().await;
-            let growth = growth.map_err(|error| Refusal::new(RefusalCode::Failed, format!("{error:#}")))?;
-            Ok(reply.send(message::encode(&growth)?).await?)
+    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+        GROWTH.serve(request, reply, move |()| async move {
+            self.0.upgrade().ok_or_else(stopping)?.growth().await.map_err(failed)
         })
     }
 }
@@ -106,18 +100,12 @@ pub async fn members(node: &dyn Grows, cluster: Option<&Cluster>) -> Vec<Member>
         return vec![Member::new(name, own)];
     };
     let view = cluster.view();
-    let others = view.peers().values().filter(|peer| peer.live && peer.id != *cluster.me());
-    let calls = others.map(|peer| async {
-        let until = Instant::now() + CALL_TIMEOUT;
-        let growth = match cluster.peers().call(peer.address, methods::GROWTH, Bytes::new(), until).await {
-            Ok(answer) => message::decode::<Growth>(&answer).map_err(|error| error.to_string()),
-            Err(error) => Err(error.to_string()),
-        };
-        Member::new(peer.id.to_string(), growth)
-    });
-    // Collected first: the borrow checker does not follow closures through a stream that is awaited.
-    let calls: Vec<_> = calls.collect();
-    let mut members: Vec<Member> = stream::iter(calls).buffer_unordered(CALLS_MAX).collect().await;
+    let responses =
+        GROWTH.call_each(cluster.peers(), live_others(&view, cluster.me()), &(), CALL_TIMEOUT).await;
+    let mut members: Vec<Member> = responses
+        .into_iter()
+        .map(|(peer, growth)| Member::new(peer.id.to_string(), growth.map_err(|error| error.to_string())))
+        .collect();
     let down = view.peers().values().filter(|peer| !peer.live && peer.profile.state != State::Left);
     let down: BTreeSet<_> = down.map(|peer| peer.id.clone()).chain(cluster.unheard()).collect();
     for name in down.iter().filter(|name| *name != cluster.me()).map(ToString::to_string) {

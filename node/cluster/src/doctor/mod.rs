@@ -22,7 +22,10 @@ use tokio::time::Instant;
 
 use self::facts::Facts;
 use crate::Cluster;
-use crate::rpc::{message, methods};
+use crate::rpc::methods;
+use crate::rpc::typed::Rpc;
+
+const FACTS: Rpc<String, Facts> = Rpc::new(methods::FACTS);
 
 /// The timeout for a node's response. Its chunk store may be slow to report a missing object.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -74,10 +77,8 @@ pub struct Doctor {
 
 impl Handler for Doctor {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move {
-            let marker: String = message::decode(&request.body)?;
-            let facts = facts::facts(&self.env, &self.config, &self.store, &marker).await;
-            Ok(reply.send(message::encode(&facts)?).await?)
+        FACTS.serve(request, reply, move |marker| async move {
+            Ok(facts::facts(&self.env, &self.config, &self.store, &marker).await)
         })
     }
 }
@@ -146,15 +147,13 @@ impl Doctor {
         peer: &Peer,
         marker: &str,
     ) -> Result<Option<(Facts, i64)>, String> {
-        let body = message::encode(&marker.to_owned()).map_err(|error| error.to_string())?;
         let sent = self.env.clock.now();
         let until = Instant::now() + CALL_TIMEOUT;
-        let answer = match cluster.peers().call(peer.address, methods::FACTS, body, until).await {
+        let facts = match FACTS.call(cluster.peers(), peer.address, &marker.to_owned(), until).await {
             Err(CallError::Refused { .. }) => return Ok(None),
             answer => answer.map_err(|error| error.to_string())?,
         };
         let received = self.env.clock.now();
-        let facts: Facts = message::decode(&answer).map_err(|error| error.to_string())?;
         // The peer read its clock between `sent` and `received`. Only the offset beyond that interval is certain.
         let ahead = facts.now.saturating_sub(received).max(0);
         let behind = facts.now.saturating_sub(sent).min(0);

@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use bytes::Bytes;
 use futures_util::future::join_all;
 use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::{Exec, Lane, lock};
@@ -21,7 +20,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::node_state::NodeState;
-use crate::rpc::{message, methods};
+use crate::rpc::methods;
+use crate::rpc::typed::Rpc;
+
+const IDENTIFY: Rpc<(), String> = Rpc::new(methods::IDENTIFY);
 
 /// How long the start waits for a response from an earlier address.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,8 +36,8 @@ const ADVICE: &str = "a data directory was copied, for example with a cloned vir
 pub(crate) struct IdentifyHandler(pub(crate) NodeId);
 
 impl Handler for IdentifyHandler {
-    fn serve<'a>(&'a self, _: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move { Ok(reply.send(message::encode(&self.0.to_string())?).await?) })
+    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+        IDENTIFY.serve(request, reply, move |()| async move { Ok(self.0.to_string()) })
     }
 }
 
@@ -44,8 +46,7 @@ impl Handler for IdentifyHandler {
 pub(crate) async fn ensure_not_running(peers: &Peers, me: &NodeId, addresses: &[SocketAddr]) -> Result<()> {
     let is_me = async |address: &SocketAddr| {
         let deadline = Instant::now() + CALL_TIMEOUT;
-        let response = peers.call(*address, methods::IDENTIFY, Bytes::new(), deadline).await.ok()?;
-        (message::decode::<String>(&response).ok()? == me.as_str()).then_some(*address)
+        (IDENTIFY.call(peers, *address, &(), deadline).await.ok()? == me.as_str()).then_some(*address)
     };
     match join_all(addresses.iter().map(is_me)).await.into_iter().flatten().next() {
         Some(address) if !planted::is(Bug::IgnoresClones) => {

@@ -7,19 +7,21 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use grapevine_base::runtime::exec::{Exec, Lane, lock};
 use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::membership::{State, View};
 use grapevine_gossip::ring::NodeId;
-use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
+use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::unheard::Unheard;
 use crate::node_state::NodeState;
 use crate::rpc::capabilities::lacks_method;
-use crate::rpc::{message, methods};
+use crate::rpc::methods;
+use crate::rpc::typed::{Rpc, failed};
+
+const FORGET: Rpc<String, bool> = Rpc::new(methods::FORGET);
 
 /// How often the list is updated while the view is unchanged. Nodes known from before the start expire on a timer.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -99,17 +101,15 @@ impl Forgotten {
         me: &NodeId,
     ) -> anyhow::Result<bool> {
         let mut was_reported = self.dismiss_here(name).await?;
-        let body = message::encode(&name.to_string())?;
+
         let others = view.peers().values().filter(|peer| peer.id != *me && peer.profile.state != State::Left);
-        let calls = others.map(|peer| async {
-            let deadline = Instant::now() + CALL_TIMEOUT;
-            (&peer.id, peers.call(peer.address, methods::FORGET, body.clone(), deadline).await)
-        });
-        for (node, response) in join_all(calls).await {
+        for (node, response) in
+            FORGET.call_each(peers, others.collect(), &name.to_string(), CALL_TIMEOUT).await
+        {
             match response {
-                Ok(response) => was_reported |= message::decode::<bool>(&response)?,
+                Ok(response) => was_reported |= response,
                 Err(error) if lacks_method(&error) => {}
-                Err(error) => anyhow::bail!("failed to notify node `{node}`: {error}"),
+                Err(error) => anyhow::bail!("failed to notify node `{}`: {error}", node.id),
             }
         }
         Ok(was_reported)
@@ -143,13 +143,8 @@ impl Forgotten {
 /// Handles the method `FORGET`.
 impl Handler for Forgotten {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move {
-            let failed = |error: String| Refusal::new(RefusalCode::Failed, error);
-            let name: String = message::decode(&request.body)?;
-            let name = NodeId::new(&name).map_err(|error| failed(error.to_string()))?;
-            let was_reported =
-                self.dismiss_here(&name).await.map_err(|error| failed(format!("{error:#}")))?;
-            Ok(reply.send(message::encode(&was_reported)?).await?)
+        FORGET.serve(request, reply, move |name| async move {
+            self.dismiss_here(&NodeId::new(&name).map_err(failed)?).await.map_err(failed)
         })
     }
 }

@@ -5,23 +5,22 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt, stream};
 use grapevine_gossip::ring::{NodeId, RingHash};
-use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
+use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::Cluster;
-use crate::rpc::{message, methods};
+use crate::rpc::methods;
+use crate::rpc::typed::{Rpc, failed, live_others, stopping};
+
+const STATUS: Rpc<(), Status> = Rpc::new(methods::STATUS);
 
 /// The timeout of a call to one node. It is short because a user is waiting for the report.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long statuses are cached, so that many viewers cause no more load than one.
 const CACHE_TTL: Duration = Duration::from_secs(3);
-/// The maximum number of concurrent calls.
-const CALLS_MAX: usize = 32;
 
 /// The amount of data that a node holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
@@ -104,14 +103,10 @@ pub(crate) struct StatusCache(tokio::sync::Mutex<Option<(Instant, RingHash, Arc<
 pub struct StatusHandler<N>(pub Weak<N>);
 
 impl<N: Holds + 'static> Handler for StatusHandler<N> {
-    fn serve<'a>(&'a self, _: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async {
-            let gone = || Refusal::new(RefusalCode::Unavailable, "the node is stopping");
-            let node = self.0.upgrade().ok_or_else(gone)?;
-            let cluster = node.cluster().ok_or_else(gone)?;
-            let status = measure(&*node, cluster).await;
-            let status = status.map_err(|error| Refusal::new(RefusalCode::Failed, format!("{error:#}")))?;
-            Ok(reply.send(message::encode(&status)?).await?)
+    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+        STATUS.serve(request, reply, move |()| async move {
+            let node = self.0.upgrade().ok_or_else(stopping)?;
+            measure(&*node, node.cluster().ok_or_else(stopping)?).await.map_err(failed)
         })
     }
 }
@@ -132,19 +127,12 @@ pub async fn statuses(node: &dyn Holds, cluster: &Cluster) -> Arc<Statuses> {
     {
         return Arc::clone(statuses);
     }
-    let others = view.peers().values().filter(|peer| peer.live && peer.id != *cluster.me());
-    let calls = others.map(|peer| async {
-        let called =
-            cluster.peers().call(peer.address, methods::STATUS, Bytes::new(), Instant::now() + CALL_TIMEOUT);
-        let status = match called.await {
-            Ok(answer) => message::decode::<Status>(&answer).map_err(|error| error.to_string()),
-            Err(error) => Err(error.to_string()),
-        };
-        (peer.id.clone(), status)
-    });
-    // Collect first, because the borrow checker cannot follow closures through an awaited stream.
-    let calls: Vec<_> = calls.collect();
-    let mut statuses: Statuses = stream::iter(calls).buffer_unordered(CALLS_MAX).collect().await;
+    let responses =
+        STATUS.call_each(cluster.peers(), live_others(&view, cluster.me()), &(), CALL_TIMEOUT).await;
+    let mut statuses: Statuses = responses
+        .into_iter()
+        .map(|(peer, status)| (peer.id.clone(), status.map_err(|error| error.to_string())))
+        .collect();
     let own = measure(node, cluster).await.map_err(|error| format!("{error:#}"));
     statuses.insert(cluster.me().clone(), own);
     let statuses = Arc::new(statuses);

@@ -309,10 +309,7 @@ impl Coordinator<'_> {
                 .await
                 .map_err(|refusal| CallError::Refused { peer, refusal });
         }
-        let invalid = |error: message::MessageError| CallError::Refused { peer, refusal: error.into() };
-        let request = message::encode(step).map_err(invalid)?;
-        let response = self.cluster.peers.call(peer, methods::ROTATE_KEY, request, deadline).await?;
-        message::decode(&response).map_err(invalid)
+        step::ROTATE_KEY.call(&self.cluster.peers, peer, step, deadline).await
     }
 }
 

@@ -12,8 +12,11 @@ use grapevine_gossip::membership::{State, View};
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
 
-use crate::rpc::message;
+use crate::rpc::methods;
+use crate::rpc::typed::{Rpc, stopping};
 use crate::{Cluster, identity};
+
+pub(super) const ROTATE_KEY: Rpc<Step, NodeReport> = Rpc::new(methods::ROTATE_KEY);
 
 /// A request of the method `ROTATE_KEY`. It has no `Debug`, because it contains the new key.
 #[derive(Clone, Encode, Decode)]
@@ -50,11 +53,8 @@ pub struct StepHandler(pub Weak<Cluster>);
 
 impl Handler for StepHandler {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move {
-            let stopping = || Refusal::new(RefusalCode::Unavailable, "the node is stopping");
-            let cluster = self.0.upgrade().ok_or_else(stopping)?;
-            let report = cluster.apply(message::decode(&request.body)?).await?;
-            Ok(reply.send(message::encode(&report)?).await?)
+        ROTATE_KEY.serve(request, reply, move |step| async move {
+            self.0.upgrade().ok_or_else(stopping)?.apply(step).await
         })
     }
 }

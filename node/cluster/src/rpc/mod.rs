@@ -3,3 +3,4 @@
 pub mod capabilities;
 pub mod message;
 pub mod methods;
+pub mod typed;

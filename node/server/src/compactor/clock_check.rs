@@ -4,8 +4,6 @@
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::join_all;
 use grapevine_base::clock::confirmation::{Confirmation, PeerTime, Witnesses};
 use grapevine_base::clock::{GuardedClock, rfc3339};
 use grapevine_base::config::latest::Latest;
@@ -16,7 +14,8 @@ use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_cluster::Cluster;
-use grapevine_cluster::rpc::{message, methods};
+use grapevine_cluster::rpc::methods;
+use grapevine_cluster::rpc::typed::{Rpc, live_others};
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_logql::quantity::format_prometheus_duration;
 use grapevine_storage::index::Day;
@@ -24,6 +23,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::catalog::rebuild::Rebuilder;
+
+const CLOCK: Rpc<(), PeerTime> = Rpc::new(methods::CLOCK);
 
 const PROBLEM: &str = "retention_paused";
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -140,13 +141,9 @@ impl ClockCheck {
     async fn witnesses(&self, ask: bool) -> Witnesses {
         let Some(cluster) = &self.cluster else { return Witnesses::default() };
         let view = cluster.view();
-        let asked = view.peers().values().filter(|peer| ask && peer.live && peer.id != *cluster.me());
-        let calls = asked.map(|peer| async {
-            let deadline = Instant::now() + CALL_TIMEOUT;
-            let response = cluster.peers().call(peer.address, methods::CLOCK, Bytes::new(), deadline).await;
-            message::decode::<PeerTime>(&response.ok()?).ok()
-        });
-        let times = join_all(calls).await.into_iter().flatten().collect();
+        let asked = if ask { live_others(&view, cluster.me()) } else { Vec::new() };
+        let responses = CLOCK.call_each(cluster.peers(), asked, &(), CALL_TIMEOUT).await;
+        let times = responses.into_iter().filter_map(|(_, time)| time.ok()).collect();
         // A node with a wrong clock rejects the certificates of the others, and in time forgets those nodes.
         Witnesses { others: cluster.size() - 1 + cluster.forgotten().len(), times }
     }
@@ -193,10 +190,9 @@ fn end_of(day: Day) -> i64 {
 pub(crate) struct ClockHandler(pub(crate) Arc<GuardedClock>);
 
 impl Handler for ClockHandler {
-    fn serve<'a>(&'a self, _: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move {
-            let time = PeerTime { wall: self.0.now(), confirmed: self.0.state().map(|_| self.0.confirmed()) };
-            Ok(reply.send(message::encode(&time)?).await?)
+    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+        CLOCK.serve(request, reply, move |()| async move {
+            Ok(PeerTime { wall: self.0.now(), confirmed: self.0.state().map(|_| self.0.confirmed()) })
         })
     }
 }

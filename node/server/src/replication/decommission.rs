@@ -14,11 +14,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use bytes::Bytes;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::workers::worker::Worker;
-use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_cluster::rpc::methods::{FAREWELL, LEARNT};
+use grapevine_cluster::rpc::typed::Rpc;
 use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
@@ -31,6 +30,10 @@ use super::pack_sync::pending::Pending;
 use super::placement::Placement;
 use super::replicas::ReplicaState;
 use super::storage_report::of_peers;
+
+const HAS_LEFT: Rpc<(), bool> = Rpc::new(FAREWELL);
+
+pub(super) const SYNC_STATUS: Rpc<(), (u64, bool)> = Rpc::new(LEARNT);
 
 /// How often the progress of the handoff is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -166,10 +169,9 @@ impl Decommission {
     async fn is_known_to_have_left(&self) -> bool {
         let (placement, peers) = (self.owners.placement(), self.owners.cluster.peers());
         let deadline = Instant::now() + STATUS_TIMEOUT;
-        let asked = placement.live_peers().map(async |peer| {
-            let answer = peers.call(peer.address, FAREWELL, Bytes::new(), deadline).await;
-            answer.ok().and_then(|answer| decode::<bool>(&answer).ok()) == Some(true)
-        });
+        let asked = placement
+            .live_peers()
+            .map(async |peer| HAS_LEFT.call(peers, peer.address, &(), deadline).await.unwrap_or(false));
         let heard = futures_util::future::join_all(asked).await;
         !placement.is_cut_off() && heard.into_iter().all(|heard| heard)
     }
@@ -207,8 +209,7 @@ impl Decommission {
             return Some(peer.id.to_string());
         }
         let (peers, deadline) = (self.owners.cluster.peers(), Instant::now() + STATUS_TIMEOUT);
-        let answer = peers.call(peer.address, LEARNT, Bytes::new(), deadline).await;
-        let synced = answer.ok().and_then(|answer| decode::<(u64, bool)>(&answer).ok());
+        let synced = SYNC_STATUS.call(peers, peer.address, &(), deadline).await.ok();
         (synced != Some((placement.ring().hash().0, true))).then(|| peer.id.to_string())
     }
 }
@@ -225,9 +226,10 @@ pub(crate) struct SyncStatusHandler(pub(crate) Arc<ReplicaState>);
 
 impl Handler for SyncStatusHandler {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move {
+        let caller = request.peer;
+        SYNC_STATUS.serve(request, reply, move |()| async move {
             let placement = self.0.placement();
-            let asker = placement.peer_at(request.peer);
+            let asker = placement.peer_at(caller);
             let synced = {
                 let synced = lock(&self.0.placements.synced);
                 // The last sync may be of an equal ring from before the caller joined.
@@ -235,7 +237,7 @@ impl Handler for SyncStatusHandler {
                     synced.ring == Some(placement.ring().hash()) && synced.covers(placement.kept());
                 (synced.ring_hash(), is_current && asker.is_some_and(|asker| synced.from(asker)))
             };
-            Ok(reply.send(encode(&synced)?).await?)
+            Ok(synced)
         })
     }
 }
@@ -245,11 +247,9 @@ pub(crate) struct LeaveAckHandler(pub(crate) Arc<ReplicaState>);
 
 impl Handler for LeaveAckHandler {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move {
-            let placement = self.0.placement();
-            let asker = placement.peer_at(request.peer);
-            let has_left = asker.is_some_and(|asker| asker.profile.state == State::Left);
-            Ok(reply.send(encode(&has_left)?).await?)
+        let caller = request.peer;
+        HAS_LEFT.serve(request, reply, move |()| async move {
+            Ok(self.0.placement().peer_at(caller).is_some_and(|caller| caller.profile.state == State::Left))
         })
     }
 }

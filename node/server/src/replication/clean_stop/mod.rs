@@ -20,6 +20,7 @@ use super::anti_entropy::AntiEntropy;
 use super::pack_sync::pending::Pending;
 use super::placement::Placement;
 use super::replicas::ReplicaState;
+use crate::replication::decommission::SYNC_STATUS;
 
 /// How long the handover may delay a stop.
 const HANDOVER_MAX: Duration = Duration::from_secs(8);
@@ -90,12 +91,8 @@ impl CleanStop {
         if !self.announcing.unheard_by(&peer.id).is_empty() {
             return Ok(false);
         }
-        let call = self.owners.cluster.peers().call(
-            peer.address,
-            LEARNT,
-            Bytes::new(),
-            Instant::now() + HANDOVER_MAX,
-        );
-        Ok(decode::<(u64, bool)>(&call.await?)? == (placement.ring().hash().0, true))
+        let status =
+            SYNC_STATUS.call(self.owners.cluster.peers(), peer.address, &(), Instant::now() + HANDOVER_MAX);
+        Ok(status.await? == (placement.ring().hash().0, true))
     }
 }

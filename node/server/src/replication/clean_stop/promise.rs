@@ -25,6 +25,7 @@ use grapevine_cluster::failures::stopped::Promised;
 use grapevine_cluster::rpc::capabilities::is_unsupported;
 use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_cluster::rpc::methods::STOP_PROMISE;
+use grapevine_cluster::rpc::typed::Rpc;
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
@@ -33,6 +34,8 @@ use tokio::sync::{RwLock, RwLockReadGuard, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::replication::replicas::ReplicaState;
+
+const PROMISE: Rpc<Message, Response> = Rpc::new(STOP_PROMISE);
 
 const FILE: StateFile<PromiseFile> = StateFile::json("promise.json", 1 << 20);
 const PROBLEM: &str = "waiting_to_rejoin";
@@ -229,21 +232,19 @@ impl Promises {
 
     async fn call(&self, peer: &Peer, message: &Message, deadline: Instant) -> Result<Response> {
         let cluster = &self.owners.cluster;
-        let call = cluster.peers().call(peer.address, STOP_PROMISE, encode(message)?, deadline);
-        let response =
-            cluster.pulse().while_alive(peer.address, call).await.map_err(anyhow::Error::msg)??;
-        Ok(decode(&response)?)
+        let call = PROMISE.call(cluster.peers(), peer.address, message, deadline);
+        Ok(cluster.pulse().while_alive(peer.address, call).await.map_err(anyhow::Error::msg)??)
     }
 }
 
 impl Handler for Promises {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move {
+        PROMISE.serve(request, reply, move |message| async move {
             let stopped = self.owners.cluster.stopped();
             let id = |name: &str| {
                 NodeId::new(name).map_err(|_| Refusal::new(RefusalCode::Invalid, "invalid node name"))
             };
-            match decode(&request.body)? {
+            match message {
                 Message::List => {}
                 Message::Make { node, incarnation, period_seconds, held } => {
                     stopped.keep_only(&from_wire(held));
@@ -254,7 +255,7 @@ impl Handler for Promises {
                 }
             }
             let accepts_pushes = *self.state.borrow() == State::Free;
-            Ok(reply.send(encode(&Response { accepts_pushes, held: to_wire(self.held()) })?).await?)
+            Ok(Response { accepts_pushes, held: to_wire(self.held()) })
         })
     }
 }

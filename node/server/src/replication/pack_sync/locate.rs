@@ -12,8 +12,8 @@ use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
 use grapevine_cluster::rpc::capabilities::is_unsupported;
-use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_cluster::rpc::methods::GIVEN_UP;
+use grapevine_cluster::rpc::typed::{Rpc, failed};
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
 use grapevine_ingest::ingester::Ingester;
@@ -27,6 +27,8 @@ use tokio::time::Instant;
 use super::pending::Pending;
 use crate::compactor::catalog::pack_footer::{FooterReader, tail_bytes};
 use crate::replication::replicas::ReplicaState;
+
+const HAS_TOMBSTONE: Rpc<String, bool> = Rpc::new(GIVEN_UP);
 
 /// How long a node may take to report whether it has a tombstone for a pack.
 const TOMBSTONE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -141,12 +143,12 @@ impl PackLocator {
 
     async fn has_tombstone_on_peer(&self, object_key: &str) -> Result<bool> {
         let (placement, peers) = (self.owners.placement(), self.owners.cluster.peers());
-        let (deadline, body) = (Instant::now() + TOMBSTONE_TIMEOUT, encode(&object_key.to_owned())?);
+        let (deadline, key) = (Instant::now() + TOMBSTONE_TIMEOUT, object_key.to_owned());
         let ask = async |peer: &Peer| {
-            let answer = peers.call(peer.address, GIVEN_UP, body.clone(), deadline).await;
+            let answer = HAS_TOMBSTONE.call(peers, peer.address, &key, deadline).await;
             match answer.map_err(anyhow::Error::from) {
                 Err(error) if is_unsupported(&error) => Ok(false),
-                answer => Ok(decode::<bool>(&answer?)?),
+                answer => answer,
             }
         };
         let answers = join_all(placement.live_peers().map(ask)).await;
@@ -212,16 +214,14 @@ pub(crate) struct TombstoneHandler(pub(crate) Arc<PackLocator>);
 
 impl Handler for TombstoneHandler {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move {
-            let object_key: String = decode(&request.body)?;
+        HAS_TOMBSTONE.serve(request, reply, move |object_key| async move {
             let Some(name) = PackName::parse(&object_key) else {
                 return Err(Refusal::new(RefusalCode::Invalid, format!("invalid pack name `{object_key}`")));
             };
             let (index, day, id) = (self.0.index.clone(), name.day, PackId(name.content_hash));
             let look = move || index.day(day)?.map_or(Ok(false), |day| day.is_gone(id));
             let knows: Result<bool, IndexError> = self.0.env.exec.run(Lane::Disk, look).await;
-            let knows = knows.map_err(|error| Refusal::new(RefusalCode::Failed, error.to_string()))?;
-            Ok(reply.send(encode(&knows)?).await?)
+            knows.map_err(failed)
         })
     }
 }

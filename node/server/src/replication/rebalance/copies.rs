@@ -11,13 +11,16 @@ use std::sync::{Arc, Mutex};
 use anyhow::{Result, ensure};
 use bincode::{Decode, Encode};
 use grapevine_base::runtime::exec::{Lane, lock};
-use grapevine_cluster::rpc::message::{decode, encode};
-use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
+use grapevine_cluster::rpc::methods;
+use grapevine_cluster::rpc::typed::{Rpc, failed};
+use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_ingest::ingester::damage::verify::{Condition, verify_object};
 use grapevine_storage::index::{Day, PackId, PackState, Whereabouts};
 
 use crate::compactor::storage::Storage;
 use crate::replication::pack_sync::PackSync;
+
+pub(super) const CONFIRM: Rpc<ConfirmRequest, Vec<u128>> = Rpc::new(methods::CONFIRM_COPIES);
 
 /// The maximum number of packs in a request.
 pub(super) const PACKS_MAX: usize = 256;
@@ -104,11 +107,10 @@ impl Copies {
 
 impl Handler for Copies {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move {
-            let confirmed = self.confirm(decode(&request.body)?).await;
-            let confirmed =
-                confirmed.map_err(|error| Refusal::new(RefusalCode::Failed, format!("{error:#}")))?;
-            Ok(reply.send(encode(&confirmed)?).await?)
-        })
+        CONFIRM.serve(
+            request,
+            reply,
+            move |request| async move { self.confirm(request).await.map_err(failed) },
+        )
     }
 }

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use grapevine_base::runtime::exec::{Lane, lock};
-use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_cluster::rpc::methods::MOVED_PACKS;
-use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
+use grapevine_cluster::rpc::typed::{Rpc, failed};
+use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::index::{Day, IndexError, PackId};
 use tokio::time::Instant;
@@ -19,6 +19,8 @@ use tokio::time::Instant;
 use crate::compactor::storage::Storage;
 use crate::replication::pack_sync::PackSync;
 use crate::replication::placement::Placement;
+
+const MOVED: Rpc<(i32, Vec<u128>), Vec<u128>> = Rpc::new(MOVED_PACKS);
 
 /// How often the other nodes are asked while packs are damaged.
 const RETRY_INTERVAL: Duration = Duration::from_secs(20);
@@ -72,16 +74,12 @@ impl MovedPacks {
         mut packs: BTreeMap<u128, String>,
         placement: &Placement,
     ) -> Result<()> {
-        let (body, mut moved) =
-            (encode(&(day.0, packs.keys().copied().collect::<Vec<u128>>()))?, BTreeSet::new());
-        for peer in placement.live_peers() {
-            let call = self.sync.owners.cluster.peers().call(
-                peer.address,
-                MOVED_PACKS,
-                body.clone(),
-                Instant::now() + CALL_TIMEOUT,
-            );
-            moved.extend(decode::<Vec<u128>>(&call.await?)?);
+        let (request, mut moved) = ((day.0, packs.keys().copied().collect()), BTreeSet::new());
+        let peers = self.sync.owners.cluster.peers();
+        for (_, response) in
+            MOVED.call_each(peers, placement.live_peers().collect(), &request, CALL_TIMEOUT).await
+        {
+            moved.extend(response?);
         }
         packs.retain(|id, _| moved.contains(id));
         let Some(index) = self.storage.open(day).await?.filter(|_| !packs.is_empty()) else { return Ok(()) };
@@ -107,15 +105,14 @@ impl MovedPacks {
 
 impl Handler for MovedPacks {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move {
-            let ((day, mut ids), index): ((i32, Vec<u128>), _) =
-                (decode(&request.body)?, self.storage.index.clone());
+        MOVED.serve(request, reply, move |(day, mut ids)| async move {
+            let index = self.storage.index.clone();
             let look =
                 move || index.day(Day(day))?.map_or_else(|| Ok(BTreeMap::new()), |day| day.moved_packs());
             let moved: Result<_, IndexError> = self.storage.env.exec.run(Lane::Disk, look).await;
-            let moved = moved.map_err(|error| Refusal::new(RefusalCode::Failed, error.to_string()))?;
+            let moved = moved.map_err(failed)?;
             ids.retain(|id| moved.contains_key(&PackId(*id)));
-            Ok(reply.send(encode(&ids)?).await?)
+            Ok(ids)
         })
     }
 }

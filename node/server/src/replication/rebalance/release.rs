@@ -9,8 +9,6 @@ use futures_util::future::join_all;
 use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::workers::worker::Worker;
-use grapevine_cluster::rpc::message::{decode, encode};
-use grapevine_cluster::rpc::methods::CONFIRM_COPIES;
 use grapevine_gossip::ring::NodeId;
 use grapevine_storage::index::{Day, DayIndex, PackId};
 use tokio::time::Instant;
@@ -20,6 +18,7 @@ use crate::compactor::storage::Storage;
 use crate::replication::pack_sync::PackSync;
 use crate::replication::pack_sync::layout::ForeignPack;
 use crate::replication::placement::Placement;
+use crate::replication::rebalance::copies::CONFIRM;
 
 /// A batch ends with the pack that exceeds this size. A replica may have to read all of it within one call.
 const BATCH_BYTES: u64 = 128 << 20;
@@ -123,9 +122,9 @@ impl Releaser {
         let cluster = &self.sync.owners.cluster;
         let address = placement.view().peer(owner).context("the node is no longer in the cluster")?.address;
         let deadline = Instant::now() + if request.verify { VERIFY_TIMEOUT } else { LOOKUP_TIMEOUT };
-        let call = cluster.peers().call(address, CONFIRM_COPIES, encode(request)?, deadline);
+        let call = CONFIRM.call(cluster.peers(), address, request, deadline);
         let response = cluster.pulse().while_alive(address, call).await.map_err(anyhow::Error::msg)??;
-        Ok(decode::<Vec<u128>>(&response)?.into_iter().collect())
+        Ok(response.into_iter().collect())
     }
 
     /// Removes confirmed packs from the index, unless the ring has changed. Returns their bytes.

@@ -7,13 +7,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
-use bytes::Bytes;
-use futures_util::future::join_all;
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::Cluster;
-use grapevine_cluster::rpc::{message, methods};
+use grapevine_cluster::rpc::methods;
+use grapevine_cluster::rpc::typed::{Rpc, live_others};
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use tokio::time::Instant;
+
+const CLAIM: Rpc<(), Option<Claim>> = Rpc::new(methods::FORWARD_CLAIM);
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A claim ends this long after the node last had a link, so that a brief interruption does not move the role.
@@ -43,8 +44,8 @@ impl OwnClaim {
 }
 
 impl Handler for OwnClaim {
-    fn serve<'a>(&'a self, _: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move { Ok(reply.send(message::encode(&self.get())?).await?) })
+    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+        CLAIM.serve(request, reply, move |()| async move { Ok(self.get()) })
     }
 }
 
@@ -78,19 +79,11 @@ impl Election {
             self.claim.set(self.claim.get().unwrap_or(Claim::Candidate));
         }
         let (own, view) = (self.claim.get(), cluster.view());
-        let mut calls = Vec::new();
-        for peer in view.peers().values().filter(|peer| peer.live && peer.id != *cluster.me()) {
-            calls.push(async move {
-                let response = cluster
-                    .peers()
-                    .call(peer.address, methods::FORWARD_CLAIM, Bytes::new(), Instant::now() + CALL_TIMEOUT)
-                    .await;
-                let theirs: Option<Claim> =
-                    response.ok().and_then(|body| message::decode(&body).ok()).flatten();
-                theirs.is_some() && (theirs, cluster.me()) > (own, &peer.id)
-            });
-        }
-        let is_lost = join_all(calls).await.contains(&true);
+        let claims =
+            CLAIM.call_each(cluster.peers(), live_others(&view, cluster.me()), &(), CALL_TIMEOUT).await;
+        let is_lost = claims.into_iter().any(|(peer, theirs)| {
+            theirs.is_ok_and(|theirs| theirs.is_some() && (theirs, cluster.me()) > (own, &peer.id))
+        });
         if is_linked {
             self.claim.set(if is_lost { Claim::Candidate } else { Claim::Forwarding });
         }
