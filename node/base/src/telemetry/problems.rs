@@ -86,6 +86,11 @@ impl Problems {
         self.lock().get(kind)?.get(subject).cloned()
     }
 
+    /// The open problems by kind and subject.
+    pub fn all(&self) -> BTreeMap<&'static str, BTreeMap<String, Problem>> {
+        self.lock().clone()
+    }
+
     /// The open problems, grouped by kind and ordered by subject.
     pub fn by_kind(&self) -> Vec<(&'static str, Vec<Problem>)> {
         let open = self.lock();

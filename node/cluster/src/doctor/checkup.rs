@@ -3,21 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::{StreamExt, stream};
 use grapevine_base::disk::Watermark;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_base::workers::Workers;
 use grapevine_base::workers::worker::State as WorkerState;
 use grapevine_gossip::membership::{Peer, State};
-use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
+use grapevine_gossip::rpc::{CallError, Handler, Reply, Request, Served};
 use tokio::time::{Instant, sleep};
 
-use super::{CALL_TIMEOUT, CALLS_MAX, Finding, host_name};
+use super::{CALL_TIMEOUT, Finding, host_name};
 use crate::Cluster;
 use crate::rpc::capabilities::lacks_method;
-use crate::rpc::{message, methods};
+use crate::rpc::methods;
+use crate::rpc::typed::Rpc;
 
 /// Problems of one kind that are listed for each node; the others are counted.
 const LISTED_MAX: usize = 5;
@@ -27,31 +26,78 @@ const UNFINISHED_ROTATION: &str = "unfinished_key_rotation";
 /// How often forgotten nodes and the state of the key are copied to the list of problems, and so to the metric.
 const FORGOTTEN_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The kinds of problems that all nodes of a cluster or a hub report alike.
+const SHARED_KINDS: [&str; 6] =
+    [FORGOTTEN_NODE, "differing_setting", "site_offline", "site_lagging", "site_clock", "site_duplicate"];
+const PROBLEMS: Rpc<(), Vec<Problem>> = Rpc::new(methods::PROBLEMS);
+const TYPED_PROBLEMS: Rpc<(), Vec<TypedProblem>> = Rpc::new(methods::TYPED_PROBLEMS);
+
+/// A problem with its kind and its subject. Release 0.2.0 sends neither, so they are empty then.
+#[derive(Debug, bincode::Encode, bincode::Decode)]
+struct TypedProblem {
+    kind: String,
+    subject: String,
+    problem: Problem,
+}
+
+impl TypedProblem {
+    fn new(kind: &str, subject: &str, problem: Problem) -> Self {
+        TypedProblem { kind: kind.to_owned(), subject: subject.to_owned(), problem }
+    }
+
+    fn repeats(&self, earlier: &TypedProblem) -> bool {
+        SHARED_KINDS.contains(&earlier.kind.as_str())
+            && match self.kind.is_empty() {
+                true => self.problem.fix == earlier.problem.fix,
+                false => (&self.kind, &self.subject) == (&earlier.kind, &earlier.subject),
+            }
+    }
+}
+
 /// Collects the problems of one node.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Checkup {
     pub metrics: Arc<Metrics>,
     pub workers: Arc<Workers>,
+    /// Counts the missing packs whose loss an operator has accepted.
+    pub accepted_missing_packs: Arc<dyn Fn() -> usize + Send + Sync>,
+}
+
+impl std::fmt::Debug for Checkup {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Checkup").finish_non_exhaustive()
+    }
 }
 
 impl Checkup {
     /// The problems of all nodes and of the cluster as a whole.
     pub async fn findings(&self, cluster: Option<&Cluster>) -> Vec<Finding> {
-        let Some(cluster) = cluster else { return of_node(&host_name(), self.problems()) };
+        let Some(cluster) = cluster else { return of_node(&host_name(), &self.problems()) };
         self.report_membership(cluster);
-        let mut found = of_node(cluster.me().as_str(), self.problems());
+        let mut listed = self.problems();
+        let mut found = of_node(cluster.me().as_str(), &listed);
         let view = cluster.view();
         // Nodes that are down are reported when they are asked for their facts.
         let others = view.peers().values().filter(|peer| peer.live && peer.id != *cluster.me());
         let others = others.filter(|peer| peer.profile.state != State::Left);
-        let calls: Vec<_> = others.map(|peer| request_findings(cluster, peer)).collect();
-        for finding in stream::iter(calls).buffered(CALLS_MAX).concat().await {
-            // Every node reports the same forgotten nodes, and every node of a hub the same sites.
-            let is_shared = finding.mend.contains(DISMISS)
-                || finding.mend.starts_with(ALIGN_SETTING)
-                || HUB_FIXES.iter().any(|fix| finding.mend.starts_with(fix));
-            let is_repeated = is_shared && found.iter().any(|known| known.mend == finding.mend);
-            found.extend((!is_repeated).then_some(finding));
+        for (peer, response) in
+            TYPED_PROBLEMS.call_each(cluster.peers(), others.collect(), &(), CALL_TIMEOUT).await
+        {
+            let response = match response {
+                Err(error) if lacks_method(&error) => untyped_problems(cluster, peer).await,
+                response => response,
+            };
+            let mut problems = response.unwrap_or_else(|error| {
+                let description = format!("failed to get its list of problems: {error}");
+                vec![TypedProblem::new(
+                    "unreachable",
+                    "",
+                    Problem { description, fix: "journalctl -n 20 -u grapevine".to_owned() },
+                )]
+            });
+            problems.retain(|problem| !listed.iter().any(|earlier| problem.repeats(earlier)));
+            found.extend(of_node(peer.id.as_str(), &problems));
+            listed.extend(problems);
         }
         found.extend(of_cluster(cluster));
         found
@@ -96,30 +142,42 @@ impl Checkup {
                 format!("node `{name}` was down for so long that it was forgotten and removed from the ring");
             (
                 name.to_string(),
-                Problem { description, fix: format!("{DISMISS} {name} # if it will not return") },
+                Problem {
+                    description,
+                    fix: format!("grapevine cluster forget {name} # if it will not return"),
+                },
             )
         });
         self.metrics.problems.replace(FORGOTTEN_NODE, problems);
     }
 
-    fn problems(&self) -> Vec<Problem> {
+    fn problems(&self) -> Vec<TypedProblem> {
         let mut all = Vec::new();
-        for (kind, mut problems) in self.metrics.problems.by_kind() {
-            let more = problems.split_off(problems.len().min(LISTED_MAX));
-            all.extend(problems);
-            all.extend(more.first().map(|first| Problem {
-                description: format!("there are {} more problems of the kind `{kind}`", more.len()),
-                fix: first.fix.clone(),
-            }));
+        for (kind, problems) in self.metrics.problems.all() {
+            let mut problems = problems.into_iter();
+            all.extend(
+                problems
+                    .by_ref()
+                    .take(LISTED_MAX)
+                    .map(|(subject, problem)| TypedProblem::new(kind, &subject, problem)),
+            );
+            let description = format!("there are {} more problems of the kind `{kind}`", problems.len());
+            all.extend(
+                problems
+                    .next()
+                    .map(|(_, first)| TypedProblem::new(kind, "", Problem { description, ..first })),
+            );
         }
-        let mut add = |description: String, fix: &str| all.push(Problem { description, fix: fix.to_owned() });
+        let mut add = |description: String, fix: &str| {
+            all.push(TypedProblem::new("node_state", "", Problem { description, fix: fix.to_owned() }))
+        };
         if self.metrics.disk_watermark.get() >= Watermark::Refuse as i64 {
             let percent = self.metrics.disk_used.get() * 100.0;
             let description =
                 format!("pushes are rejected for lack of disk space; the disk is {percent:.0}% full");
             add(description, "grapevine capacity # then free disk space or shorten retention");
         }
-        if let missing @ 1.. = self.metrics.missing_packs.get() {
+        if let missing @ 1.. = self.metrics.missing_packs.get() - (self.accepted_missing_packs)() as i64 {
             add(format!("{missing} packs are missing from the chunk store"), "grapevine help backup");
         }
         for worker in self.workers.list() {
@@ -136,40 +194,30 @@ impl Checkup {
     }
 }
 
-/// Begins the fix for a setting that differs, which every node reports.
-pub const ALIGN_SETTING: &str = "grapevine config # on each node; give all the same";
-const DISMISS: &str = "grapevine cluster forget";
-const HUB_FIXES: [&str; 3] = ["grapevine site invite", "grapevine site list", "grapevine site revoke"];
-
-/// Handles the method `PROBLEMS`.
+/// Handles the methods `PROBLEMS` and `TYPED_PROBLEMS`.
 impl Handler for Checkup {
-    fn serve<'a>(&'a self, _: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move { Ok(reply.send(message::encode(&self.problems())?).await?) })
+    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+        if request.method == methods::TYPED_PROBLEMS {
+            return TYPED_PROBLEMS.serve(request, reply, move |()| async move { Ok(self.problems()) });
+        }
+        PROBLEMS.serve(request, reply, move |()| async move {
+            Ok(self.problems().into_iter().map(|typed| typed.problem).collect())
+        })
     }
 }
 
-async fn request_findings(cluster: &Cluster, peer: &Peer) -> Vec<Finding> {
-    let response = cluster
-        .peers()
-        .call(peer.address, methods::PROBLEMS, Bytes::new(), Instant::now() + CALL_TIMEOUT)
-        .await;
-    let problems = match response {
-        Ok(response) => message::decode(&response).map_err(|error| error.to_string()),
-        // An earlier release keeps no list.
+async fn untyped_problems(cluster: &Cluster, peer: &Peer) -> Result<Vec<TypedProblem>, CallError> {
+    match PROBLEMS.call(cluster.peers(), peer.address, &(), Instant::now() + CALL_TIMEOUT).await {
+        // Releases before 0.2.0 keep no list.
         Err(error) if lacks_method(&error) => Ok(Vec::new()),
-        Err(error) => Err(error.to_string()),
-    };
-    let problems = problems.unwrap_or_else(|error| {
-        let description = format!("failed to get its list of problems: {error}");
-        vec![Problem { description, fix: "journalctl -n 20 -u grapevine".to_owned() }]
-    });
-    of_node(peer.id.as_str(), problems)
+        problems => Ok(problems?.into_iter().map(|problem| TypedProblem::new("", "", problem)).collect()),
+    }
 }
 
-fn of_node(node: &str, problems: Vec<Problem>) -> Vec<Finding> {
+fn of_node(node: &str, problems: &[TypedProblem]) -> Vec<Finding> {
     let finding =
         |Problem { description, fix }| Finding { node: node.to_owned(), problem: description, mend: fix };
-    problems.into_iter().map(finding).collect()
+    problems.iter().map(|typed| finding(typed.problem.clone())).collect()
 }
 
 /// Nodes that are missing or run twice, and too few nodes for the replication factor.

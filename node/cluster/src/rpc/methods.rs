@@ -125,10 +125,20 @@ pub const SCAN_CHUNKS: Method = first(94);
 pub const STORAGE_REPORT: Method = first(95);
 /// Syncs the records that nodes publish about their settings and their data.
 pub const NODE_RECORDS: Method = first(96);
+/// Like [`PROBLEMS`], with the kind and the subject of each problem.
+pub const TYPED_PROBLEMS: Method = first(97);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
-const ADDED: &[Method] =
-    &[PACK_LIST, CONFIRM_COPIES, REBALANCE_STATUS, MOVED_PACKS, SCAN_CHUNKS, STORAGE_REPORT, NODE_RECORDS];
+const ADDED: &[Method] = &[
+    PACK_LIST,
+    CONFIRM_COPIES,
+    REBALANCE_STATUS,
+    MOVED_PACKS,
+    SCAN_CHUNKS,
+    STORAGE_REPORT,
+    NODE_RECORDS,
+    TYPED_PROBLEMS,
+];
 
 fn known() -> impl Iterator<Item = Method> {
     ALL.iter().chain(ADDED).copied()

@@ -375,7 +375,9 @@ impl Node {
 
     /// Collects the problems of this node.
     pub(crate) fn checkup(&self) -> Checkup {
-        Checkup { metrics: self.metrics.clone(), workers: self.workers.clone() }
+        let damage = self.damage.clone();
+        let accepted_missing_packs = Arc::new(move || damage.accepted_missing_packs());
+        Checkup { metrics: self.metrics.clone(), workers: self.workers.clone(), accepted_missing_packs }
     }
 
     /// Describes the packs on the nodes' disks. Returns `None` on a standalone node.
@@ -404,7 +406,7 @@ impl Node {
         let grows: Arc<dyn Grows> = self.clone();
         cluster.methods().register(&[methods::GROWTH], Arc::new(Teller(Arc::downgrade(&grows))));
         cluster.methods().register(&[methods::FACTS], Arc::new(self.doctor()));
-        cluster.methods().register(&[methods::PROBLEMS], Arc::new(self.checkup()));
+        cluster.methods().register(&[methods::PROBLEMS, methods::TYPED_PROBLEMS], Arc::new(self.checkup()));
         cluster
             .methods()
             .register(&[methods::RULER_STATUS], Arc::new(RulerStatusHandler(self.ruler.clone())));

@@ -11,7 +11,6 @@ use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::metrics::SettingLabel;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_cluster::Cluster;
-use grapevine_cluster::doctor::checkup::ALIGN_SETTING;
 use grapevine_gossip::membership::State;
 use grapevine_storage::index::TimeRange;
 use tokio::sync::watch;
@@ -148,7 +147,13 @@ impl Node {
             let label = SettingLabel { setting: setting.to_owned(), nodes: nodes.join(",") };
             self.metrics.differing_settings.get_or_create(&label).set(1);
             let description = format!("`{setting}` on `{}` differs from the other nodes", nodes.join("`, `"));
-            (label.setting, Problem { description, fix: format!("{ALIGN_SETTING} {setting}") })
+            (
+                label.setting,
+                Problem {
+                    description,
+                    fix: format!("grapevine config # on each node; give all the same {setting}"),
+                },
+            )
         });
         self.metrics.problems.replace(DIFFERING_SETTING, problems);
     }

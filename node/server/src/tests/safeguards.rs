@@ -1,6 +1,8 @@
 //! Tests of a single node's safeguards against lost files, a wrong clock and queries beyond the limits.
 
 use grapevine_base::clock::GuardedClock;
+use grapevine_ingest::ingester::damage::verify::Condition;
+use grapevine_ingest::push::receipt::Verdict;
 use serde_json::json;
 
 use crate::metadata::searches::{Name, Searches};
@@ -48,4 +50,20 @@ async fn tombstones_outlast_an_unconfirmed_clock_jump() {
     bed.set_clock(NOW + 400 * DAY);
     searches.set(name("new"), Some("q=a".into())).await.unwrap();
     assert!(searches.known().contains_key(&name("deleted")));
+}
+
+#[tokio::test]
+async fn doctor_stops_reporting_a_missing_pack_once_its_loss_is_acknowledged() {
+    let bed = Testbed::new(NOW, &[]).await;
+    bed.push(&[(&[("app", "a")], NOW - SECOND, "line".into(), Vec::new())]).await;
+    bed.flush().await;
+    bed.lose_packs();
+    bed.node.housekeeper.reconcile().await.unwrap();
+    let (key, _) = bed.node.damage.next_suspect().unwrap();
+    bed.node
+        .damage
+        .resolve(&key, Verdict::Damaged { reason: Condition::Missing.reason(), is_conclusive: true });
+    assert_eq!(bed.node.checkup().findings(None).await.len(), 2);
+    bed.call("POST", "/damage/acknowledge", None).await;
+    assert_eq!(bed.node.checkup().findings(None).await.len(), 0);
 }

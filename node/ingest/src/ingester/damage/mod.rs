@@ -230,6 +230,16 @@ impl Damage {
         report
     }
 
+    /// The number of missing packs whose loss an operator has accepted.
+    pub fn accepted_missing_packs(&self) -> usize {
+        let missing = Some(verify::Condition::Missing.reason());
+        lock(&self.packs)
+            .confirmed()
+            .values()
+            .filter(|pack| pack.acknowledged && pack.reason == missing)
+            .count()
+    }
+
     /// Accepts all current damage as permanent, which clears its problems.
     ///
     /// # Errors
