@@ -4,3 +4,4 @@ pub mod diagnostics;
 pub mod error;
 pub mod explain;
 pub mod result;
+pub mod warnings;

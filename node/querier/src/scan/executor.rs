@@ -15,6 +15,7 @@ use grapevine_storage::scan::LineFilter;
 use super::packs::{ChunkSource, Packs};
 use super::{Scanner, remote};
 use crate::response::error::QueryError;
+pub use crate::response::warnings::Warnings;
 use crate::select::scan_task::{Fetched, ScanTask, Source, Unreadable};
 
 /// The maximum bytes of text to scan in one turn on the pool. Queries take turns, so that a small query does not wait
@@ -26,8 +27,6 @@ const TASKS_PER_TURN: usize = 256;
 const WORKER_BYTES: usize = 384 << 10;
 /// The bytes that one worker fetches at a time from a remote chunk store, unless a single task is larger.
 pub(crate) const FETCH_BYTES: usize = 2 << 20;
-/// The maximum number of warnings of one query. Further ones are only counted.
-const WARNINGS_MAX: usize = 20;
 
 /// The processing that is applied to each scan task.
 pub trait Job: Send + Sync + 'static {
@@ -81,41 +80,6 @@ pub enum Reading {
     InOrder,
     /// In order, until the result is complete.
     UntilEnough,
-}
-
-/// Warnings about data that is missing from a result.
-#[derive(Clone, Debug, Default)]
-pub struct Warnings {
-    texts: Vec<String>,
-    more: usize,
-}
-
-impl Warnings {
-    /// Adds a warning, unless it is already present.
-    pub fn add(&mut self, text: String) {
-        match self.texts.len() < WARNINGS_MAX {
-            _ if self.texts.contains(&text) => {}
-            true => self.texts.push(text),
-            false => self.more += 1,
-        }
-    }
-
-    /// Adds warnings regardless of the limit. The caller bounds their number.
-    pub(crate) fn add_all(&mut self, texts: impl IntoIterator<Item = String>) {
-        self.texts.extend(texts);
-    }
-
-    pub(crate) fn remove(&mut self, text: &str) {
-        self.texts.retain(|other| other != text);
-    }
-
-    /// Returns the warnings as they appear in the response.
-    pub fn into_texts(mut self) -> Vec<String> {
-        if self.more > 0 {
-            self.texts.push(format!("{} more warnings are not shown", self.more));
-        }
-        self.texts
-    }
 }
 
 /// The remaining tasks and the warnings so far.

@@ -27,6 +27,7 @@ use crate::request::context::QueryContext;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::response::result::Stats;
+use crate::response::warnings::WarningKind;
 
 /// The part of a query's remaining time that sites may use. The rest is for returning a partial result.
 const TIME_SHARE: f64 = 0.75;
@@ -190,8 +191,13 @@ impl<'q> SiteFanOut<'q> {
     /// Returns the final diagnostics.
     pub(crate) fn finish(self) -> QueryDiagnostics {
         let mut notes = self.ring.finish();
-        let absent = self.reports.absent.into_values().filter(|_| !planted::is(Bug::HidesAbsentSites));
-        notes.warnings.add_all(absent.chain(self.reports.warnings.into_values().flatten()));
+        let absent = self.reports.absent.into_iter().filter(|_| !planted::is(Bug::HidesAbsentSites));
+        notes.warnings.add_all(absent.map(|(site, text)| (WarningKind::AbsentSite(site), text)));
+        for (site, texts) in self.reports.warnings {
+            notes
+                .warnings
+                .add_all(texts.into_iter().map(|text| (WarningKind::PartialSite(site.clone()), text)));
+        }
         notes
     }
 }

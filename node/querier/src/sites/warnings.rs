@@ -1,4 +1,4 @@
-//! The warnings about sites. Each begins with the name of its site, by which alert rules and the web UI group them.
+//! The warnings about sites. Each begins with the name of its site, by which the web UI groups them.
 
 use grapevine_base::clock::rfc3339;
 use grapevine_ruler::cut;
@@ -38,11 +38,6 @@ pub(crate) fn uncounted(site: &str) -> String {
 /// Attributes a text that a site has sent to that site.
 pub(crate) fn relayed(site: &str, text: &str) -> String {
     format!("{PREFIX}{site}`: {}", printable(text))
-}
-
-/// The site that a warning is about.
-pub fn site_of(warning: &str) -> Option<&str> {
-    Some(warning.strip_prefix(PREFIX)?.split_once('`')?.0)
 }
 
 /// Limits a text from a site, and removes its control characters.

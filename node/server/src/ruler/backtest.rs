@@ -158,9 +158,9 @@ impl Ruler {
         while start <= to {
             let end = to.min(start.saturating_add(step.saturating_mul(i64::from(STEPS_MAX) - 1)));
             let steps = Steps::range(start, end, step).map_err(|error| error.to_string())?;
-            let answer = self.querier(asker).numbers(asker, expr, &steps).await;
-            let answer = answer.map_err(|error| error.to_string())?;
-            missing.add(&answer.warnings);
+            let answer = self.querier(asker).numbers_with_kinds(asker, expr, &steps).await;
+            let (answer, kinds) = answer.map_err(|error| error.to_string())?;
+            missing.add(&kinds);
             if let Value::Numbers(QueryValue::Matrix(matrix)) = answer.value {
                 series.extend(matrix);
             }

@@ -10,6 +10,7 @@ use grapevine_logql::ast::Expr;
 use grapevine_logql::range::Steps;
 use grapevine_logql::series::QueryValue;
 use grapevine_querier::response::result::Value;
+use grapevine_querier::response::warnings::WarningKind;
 use grapevine_querier::sites::labels::SITE_LABEL;
 use grapevine_querier::{LogQuery, Querier, QueryContext};
 use grapevine_ruler::evaluate::{Alert, Context, Phase, Proof, Sample, evaluate_in};
@@ -86,9 +87,9 @@ impl Ruler {
     ) -> Result<Vec<Recorded>, EvaluationError> {
         let asked_at = at.saturating_sub(group.query_offset.unwrap_or(0));
         let asker = QueryContext::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
-        let (mut samples, warnings) = self.samples(&asker, expr, asked_at).await?;
+        let (mut samples, warnings, kinds) = self.samples(&asker, expr, asked_at).await?;
         let mut missing = Missing::default();
-        missing.add(&warnings);
+        missing.add(&kinds);
         if let Some(since) = self.absences.update((&name.tenant, &rule.expr), &missing, asked_at) {
             self.note_returned_site(&name.tenant, since.saturating_sub(self.interval(group)), asked_at);
         }
@@ -184,9 +185,9 @@ impl Ruler {
         asker: &QueryContext,
         expr: &Expr,
         at: i64,
-    ) -> Result<(Vec<Sample>, Vec<String>), EvaluationError> {
-        let answer = self.querier(asker).numbers(asker, expr, &Steps::instant(at)).await;
-        let answer = answer.map_err(|error| EvaluationError::Bad(error.to_string()))?;
+    ) -> Result<(Vec<Sample>, Vec<String>, Vec<WarningKind>), EvaluationError> {
+        let answer = self.querier(asker).numbers_with_kinds(asker, expr, &Steps::instant(at)).await;
+        let (answer, kinds) = answer.map_err(|error| EvaluationError::Bad(error.to_string()))?;
 
         let samples = match answer.value {
             Value::Numbers(QueryValue::Vector(vector)) => {
@@ -203,7 +204,7 @@ impl Ruler {
             }
             Value::Numbers(QueryValue::Matrix(_)) | Value::Lines(_) => Vec::new(),
         };
-        Ok((samples, answer.warnings))
+        Ok((samples, answer.warnings, kinds))
     }
 
     /// The most recent lines of an alert. Returns `None` if they are unavailable; the alert is then sent without them.

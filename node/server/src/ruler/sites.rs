@@ -8,9 +8,9 @@ use std::sync::Mutex;
 
 use grapevine_base::runtime::exec::lock;
 use grapevine_logql::ast::{Expr, Grouping, RangeOp, SampleExpr, VectorOp};
+use grapevine_querier::response::warnings::WarningKind;
 use grapevine_querier::sites::labels::SITE_LABEL;
 use grapevine_querier::sites::site_label::SiteLabel;
-use grapevine_querier::sites::warnings::site_of;
 use grapevine_ruler::{Labels, SECOND};
 
 /// How long the absences of a rule that is no longer evaluated are kept, ns.
@@ -27,11 +27,13 @@ pub(super) struct Missing {
 
 impl Missing {
     /// Adds the warnings of a result.
-    pub(super) fn add(&mut self, warnings: &[String]) {
+    pub(super) fn add(&mut self, warnings: &[WarningKind]) {
         for warning in warnings {
-            match site_of(warning) {
-                Some(site) => drop(self.sites.insert(site.to_owned())),
-                None => self.has_other = true,
+            match warning {
+                WarningKind::AbsentSite(site) | WarningKind::PartialSite(site) => {
+                    self.sites.insert(site.to_string());
+                }
+                WarningKind::MissingData => self.has_other = true,
             }
         }
     }
