@@ -8,9 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use bytes::Bytes;
-use grapevine_cluster::rpc::message::decode;
-use grapevine_cluster::rpc::methods::LEARNT;
 use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::ring::NodeId;
 use tokio::time::{Instant, sleep, timeout};
@@ -61,6 +58,8 @@ impl CleanStop {
         let is_unchanged =
             after.hash() == placement.hash() && lives(&self.successors(&after, &stopped)?) == lives(&peers);
         ensure!(is_unchanged, "the cluster changed during the handover");
+        // Any majority then includes a node without a promise, which lets the others withdraw theirs.
+        ensure!(peers.len() > stopped.len(), "fewer than half of the nodes keep running");
         self.promises.make(&peers, period).await?;
         sleep(LINGER).await;
         Ok(())

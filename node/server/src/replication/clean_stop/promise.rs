@@ -16,14 +16,11 @@ use bincode::{Decode, Encode};
 use futures_util::future::join_all;
 use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
-use grapevine_base::runtime::exec::Lane;
-use grapevine_base::state_file;
 use grapevine_base::state_file::StateFile;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_cluster::failures::stopped::Promised;
 use grapevine_cluster::rpc::capabilities::is_unsupported;
-use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_cluster::rpc::methods::STOP_PROMISE;
 use grapevine_cluster::rpc::typed::Rpc;
 use grapevine_gossip::membership::Peer;
@@ -195,10 +192,12 @@ impl Promises {
         let (cluster, began) = (&self.owners.cluster, Instant::now());
         let period = Duration::from_secs(period_seconds).saturating_add(ADMIT_MAX);
         let message = Message::Withdraw { node: cluster.me().to_string(), incarnation: cluster.life() };
+        // A node that is bound now can become a witness later, so all are asked again.
+        let holders = nodes.clone();
         while !nodes.is_empty() && began.elapsed() < period {
             let placement = self.owners.placement();
             let peers: Vec<&Peer> =
-                placement.live_peers().filter(|peer| nodes.contains(peer.id.as_str())).collect();
+                placement.live_peers().filter(|peer| holders.contains(peer.id.as_str())).collect();
             let calls = peers.iter().map(|peer| self.call(peer, &message, Instant::now() + CALL_TIMEOUT));
             for (peer, response) in peers.iter().zip(join_all(calls).await) {
                 match response {

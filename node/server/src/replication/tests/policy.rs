@@ -166,3 +166,18 @@ async fn the_only_node_with_receivers_notifies_for_all_tenants() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_of_three_nodes_accept_pushes_after_all_were_stopped_in_turn() {
+    let (mut trio, mut stopped) = (Trio::new(false).await, Vec::new());
+    trio.push(0, 0).await;
+    for n in 0..3 {
+        trio.bed(n).node.replication.as_ref().unwrap().prepare_stop().await;
+        stopped.push(trio.stop(n).await);
+    }
+    for (n, node) in stopped.into_iter().take(2).enumerate() {
+        trio.start(n, node).await;
+    }
+    trio.until_active(2).await;
+    trio.push(0, 1).await;
+}
