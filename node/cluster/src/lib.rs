@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use grapevine_base::config::Config;
+use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::cluster::Meant;
 use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::env::{CertificateTime, Env, Net};
@@ -133,7 +134,8 @@ impl Cluster {
         let local = peers.local_addr()?;
         let seeds = resolve(&*env.net, home.seeds(), local).await;
         let names = config.cluster.peers.with_port(local.port()).map_err(anyhow::Error::msg)?;
-        let discovery = Discovery::new(env.net.clone(), names, local);
+        let discovery =
+            Discovery::new(env.net.clone(), names, local, Extension::of(config).cluster.expected_nodes);
         let mut routes = seeds.clone();
         if let Some(discovery) =
             discovery.as_ref().filter(|_| meant.advertise.is_none() && local.ip().is_unspecified())

@@ -20,6 +20,10 @@ table! {
         /// Maximum number of bytes per second at which the node splits and releases packs after the ring has changed.
         /// 0 means no limit. A lower value leaves more disk bandwidth to pushes and queries, but frees disk space later.
         rebalance_rate_max: ByteSize = ByteSize::mib(64),
+        /// Number of nodes that must have found each other through `cluster.peers` before they create a new ring. Set it to
+        /// the size of the cluster, so that new nodes which cannot reach the others never form a second ring. 0 relies on
+        /// DNS alone. It does not affect joining or restarting.
+        expected_nodes: usize = 0,
     }
 }
 

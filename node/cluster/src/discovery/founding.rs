@@ -27,16 +27,25 @@ pub(super) struct Census {
 
 #[derive(Debug, Default)]
 pub(super) struct Founding {
+    /// `cluster.expected_nodes`.
+    expected: usize,
     majority_since: Option<Instant>,
 }
 
 impl Founding {
+    pub(super) fn new(expected: usize) -> Self {
+        Founding { expected, majority_since: None }
+    }
+
     /// Why no ring may be founded now, or `None` if one may.
     pub(super) fn obstacle(&mut self, now: Instant, census: &Census) -> Option<String> {
         let missing = census.unreached.len() + census.unresolved.len();
         self.majority_since = (census.reached.len() > missing).then(|| self.majority_since.unwrap_or(now));
         if self.majority_since.is_some_and(|since| missing == 0 || now >= since + MINORITY_WAIT) {
-            return None;
+            let (reached, expected) = (census.reached.len(), self.expected);
+            return (reached < expected).then(|| {
+                format!("waiting for more nodes: found {reached}, but `cluster.expected_nodes` is {expected}")
+            });
         }
         let unreached = census.unreached.iter().map(|address| format!("failed to reach {address}"));
         let reasons: Vec<String> =
@@ -67,5 +76,15 @@ mod tests {
         assert_eq!([may_found(1, 0, 0), may_found(3, 0, 0)], [[true, true]; 2]);
         assert_eq!([may_found(2, 1, 0), may_found(2, 0, 1)], [[false, true]; 2]);
         assert_eq!([may_found(0, 0, 1), may_found(1, 1, 0), may_found(2, 1, 1)], [[false, false]; 3]);
+    }
+
+    #[test]
+    fn fewer_nodes_than_expected_never_found_a_ring() {
+        let census = Census {
+            reached: [1, 2].map(|port| SocketAddr::from(([10, 0, 0, 1], port))).into(),
+            ..Census::default()
+        };
+        assert_eq!(Founding::new(2).obstacle(Instant::now(), &census), None);
+        assert!(Founding::new(3).obstacle(Instant::now(), &census).unwrap().contains("found 2"));
     }
 }

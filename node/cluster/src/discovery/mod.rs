@@ -35,16 +35,22 @@ pub(super) struct Discovery {
     net: Arc<dyn Net>,
     /// The address that the peer port is bound to.
     local: SocketAddr,
+    expected_nodes: usize,
     /// The latest result for each entry of `cluster.peers`.
     lookups: BTreeMap<String, Mutex<Lookup>>,
 }
 
 impl Discovery {
     /// Returns `None` if there are no names.
-    pub(super) fn new(net: Arc<dyn Net>, names: BTreeSet<String>, local: SocketAddr) -> Option<Arc<Self>> {
+    pub(super) fn new(
+        net: Arc<dyn Net>,
+        names: BTreeSet<String>,
+        local: SocketAddr,
+        expected_nodes: usize,
+    ) -> Option<Arc<Self>> {
         let pending = |name| (name, Mutex::new(Err("no response from DNS yet".to_owned())));
         let lookups: BTreeMap<_, _> = names.into_iter().map(pending).collect();
-        (!lookups.is_empty()).then(|| Arc::new(Self { net, local, lookups }))
+        (!lookups.is_empty()).then(|| Arc::new(Self { net, local, expected_nodes, lookups }))
     }
 
     /// Resolves the names once, and returns the addresses whose routes may be advertised.

@@ -40,7 +40,7 @@ impl Discovery {
     }
 
     async fn keep_contacting(&self, cluster: &Weak<Cluster>, may_found: watch::Sender<bool>) {
-        let (mut founding, mut warned) = (Founding::default(), Instant::now());
+        let (mut founding, mut warned) = (Founding::new(self.expected_nodes), Instant::now());
         for round in 0.. {
             let Some(cluster) = cluster.upgrade() else { return };
             let census = self.census(&cluster);

@@ -7,6 +7,9 @@ metadata: {name: {{ $name }}, namespace: {{ $namespace }}}
 data:
   grapevine.toml: |
     {{- .Values.config | trim | nindent 4 }}
+  {{- with .Values.replicas }}
+  expected-nodes: {{ . | quote }} # In the pod template, a change would restart all nodes.
+  {{- end }}
 ---
 apiVersion: v1
 kind: Service
@@ -103,6 +106,9 @@ spec:
             {{- end }}
             - {name: GRAPEVINE_CLUSTER_KEY_FILE, value: /etc/grapevine/secret/cluster-key}
             - {name: GRAPEVINE_CLUSTER_PEERS, value: {{ $name }}-peers}
+            {{- if .Values.replicas }}
+            - {name: GRAPEVINE_CLUSTER_EXPECTED_NODES, valueFrom: {configMapKeyRef: {name: {{ $name }}, key: expected-nodes}}}
+            {{- end }}
             - {name: GRAPEVINE_CLUSTER_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: GRAPEVINE_CLUSTER_ADVERTISE, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: GRAPEVINE_CLUSTER_EXIT_AFTER_LEAVE, value: "false"} # A restarted container would join again.
