@@ -23,7 +23,6 @@ pub use self::step::StepHandler;
 use self::step::{NodeReport, Step};
 use super::Cluster;
 use super::rpc::capabilities::lacks_method;
-use super::rpc::{message, methods};
 
 /// How long a node has to respond before anything is changed. It is longer than a connection's longest backoff.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(6);
@@ -115,7 +114,8 @@ impl Cluster {
     }
 
     /// Why this node is locked out, once another node has proved that the key was rotated without it.
-    pub(crate) fn key_rejection(&self) -> Option<String> {
+    #[doc(hidden)]
+    pub fn key_rejection(&self) -> Option<String> {
         let remedy = match self.discovery {
             Some(_) => "restarts with the output of `grapevine cluster token` from another node as its key",
             None => "joins again with a new token",

@@ -7,6 +7,7 @@ pub(crate) mod copies;
 pub(crate) mod fan_out;
 pub mod labels;
 pub mod links;
+mod originals;
 pub mod progress;
 pub mod request;
 pub mod rules;

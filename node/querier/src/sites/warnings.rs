@@ -30,8 +30,8 @@ pub(crate) fn returned(site: &str) -> String {
 /// The warning for a site whose lost lines are scattered among those that it still has.
 pub(crate) fn uncounted(site: &str) -> String {
     format!(
-        "{PREFIX}{site}` has lost or deleted lines that it had forwarded, and some of them are not counted; shorten the \
-         time range, or select `__forwarded__=\"true\"` to count the hub's copies"
+        "{PREFIX}{site}` has lost or deleted lines that it had forwarded, and some of them are not counted, unless only its \
+         forwarding rules have changed; shorten the time range, or select `__forwarded__=\"true\"` to count the hub's copies"
     )
 }
 

@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use grapevine_cluster::rotation::Rotation;
 use grapevine_gossip::ring::NodeId;
+use grapevine_server::sites::uplink::json::UplinkReport;
 
 use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
@@ -37,7 +38,8 @@ pub(super) async fn run(revoke: Option<NodeId>, args: RotateArgs) -> Result<Exit
     let path = revoke.as_ref().map_or("/ring/rotate-key".to_owned(), |node| format!("/ring/revoke/{node}"));
     let query: Vec<String> = args.without.iter().map(|node| format!("without={node}")).collect();
     let path = if query.is_empty() { path } else { format!("{path}?{}", query.join("&")) };
-    let Rotation { generation, nodes } = Client::new(&args.client)?.order(&path).await?;
+    let client = Client::new(&args.client)?;
+    let Rotation { generation, nodes } = client.order(&path).await?;
     eprintln!(
         "Rotated the cluster key to generation {generation}. Check that you know each node that has it:\n"
     );
@@ -47,6 +49,11 @@ pub(super) async fn run(revoke: Option<NodeId>, args: RotateArgs) -> Result<Exit
     eprintln!();
     if let Some(node) = revoke {
         eprintln!("Removed `{node}` from the ring. The other nodes take over its streams.");
+        if let Ok(UplinkReport { name: Some(site), .. }) = client.get("/site", &[]).await {
+            eprintln!(
+                "It still has the token of this site. Replace that at the hub: grapevine site invite --replace {site}"
+            );
+        }
     }
     for node in &args.without {
         eprintln!("`{node}` is locked out until you run `grapevine cluster join` on it with a new token.");

@@ -10,7 +10,7 @@
 //! 3. The hub counts its copies in the gaps between those ranges.
 //!
 //! Every line of the site is within its ranges, so none counts twice. The number of ranges is limited, so a copy is left out
-//! if the site has lost it from between close neighbors. The query gets a warning if the numbers of lines prove that.
+//! if the site has lost it from between close neighbors. The query gets a warning if the numbers of lines suggest that.
 
 pub(crate) mod bucket_counts;
 pub(crate) mod ranges;
@@ -44,7 +44,7 @@ pub(super) struct Copies {
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
     pub(super) ranges: RangesByStream,
-    /// The site has certainly lost this many lines, so the ranges should contain as many copies.
+    /// The site seems to have lost this many lines, so the ranges should contain as many copies.
     pub(super) lost_lines: u64,
     pub(super) notes: QueryDiagnostics,
 }
@@ -92,7 +92,16 @@ impl Copies {
         let gaps = |token: &u64| {
             (*token, ranges::subtract(&subquery.within, held.ranges.get(token).map_or(&[], Vec::as_slice)))
         };
-        let lost_lines = copies.iter().sum::<u64>().saturating_sub(held.lines);
+        // Ranges that are not exact can cover a lost line, so lines that match no forwarding rule prove nothing then.
+        let lost_lines = match held.is_exact() {
+            true => copies.iter().sum::<u64>().saturating_sub(held.lines),
+            false => at_hub
+                .lines
+                .iter()
+                .zip(at_site.lines)
+                .map(|(copies, originals)| copies.saturating_sub(originals))
+                .sum(),
+        };
         Ok(Gaps { ranges: at_hub.streams.iter().map(gaps).collect(), lost_lines, notes })
     }
 }

@@ -49,9 +49,14 @@ pub(crate) struct Coverage {
 }
 
 impl Coverage {
+    /// Whether every timestamp is listed.
+    pub(super) fn is_exact(&self) -> bool {
+        self.lines <= EXACT_LINES_MAX as u64
+    }
+
     /// The maximum number of ranges of one stream, which is `share` unless there are few lines.
     fn ranges_max(&self, share: usize) -> usize {
-        if self.lines <= EXACT_LINES_MAX as u64 { EXACT_LINES_MAX } else { share }
+        if self.is_exact() { EXACT_LINES_MAX } else { share }
     }
 
     fn add(

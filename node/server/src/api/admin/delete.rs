@@ -15,6 +15,8 @@ use grapevine_logql::ast::{LineOp, LineOperand, LogExpr, Stage};
 use grapevine_logql::parse::parse_any_log;
 use grapevine_logql::quantity::format_go_duration;
 use grapevine_logql::{any_value, search};
+use grapevine_querier::{Querier, QueryContext};
+use grapevine_storage::index::TimeRange;
 use serde_json::{Value, json};
 
 use crate::api::codec::error::ApiError;
@@ -56,6 +58,7 @@ pub struct Service {
     env: Env,
     has_audit_trail: bool,
     limits: Arc<TenantLimits>,
+    querier: Arc<Querier>,
     replication: Option<Arc<Replication>>,
 }
 
@@ -67,6 +70,7 @@ impl FromRef<Arc<Node>> for Service {
             env: node.env.clone(),
             has_audit_trail: node.audit.is_some(),
             limits: node.limits.clone(),
+            querier: node.querier.clone(),
             replication: node.replication.clone(),
         }
     }
@@ -105,9 +109,29 @@ pub async fn create(
         check_interval(&params, end - start)?;
     }
     check_support(&service, &log).await?;
+    Box::pin(check_sites(&service, &tenant, &log, TimeRange { first: start, last: end })).await?;
     let id = service.deletes.create(&tenant, query, start, end).await?;
     notify_peers(&service, &tenant, &id).await;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Rejects a request whose lines the hub would go on showing, because a hub cannot delete at its sites.
+async fn check_sites(
+    service: &Service,
+    tenant: &Arc<str>,
+    log: &LogExpr,
+    range: TimeRange,
+) -> Result<(), ApiError> {
+    let context = QueryContext::of(&service.limits, std::slice::from_ref(tenant));
+    let sites = service.querier.sites_with_lines(&context, log, range).await?;
+    if sites.is_empty() {
+        return Ok(());
+    }
+    Err(bad(format!(
+        "these sites have matching lines or did not respond: {}; delete the lines there first, or limit the request to \
+         the hub's copies with `__forwarded__=\"true\"` or to its own streams with `site=\"\"`",
+        sites.join(", ")
+    )))
 }
 
 /// Rejects a request with `__any__` unless all nodes support that filter. An older node would treat it as a filter on an

@@ -23,6 +23,9 @@ use crate::sites::token::Token;
 /// A node of the hub announces only the nodes that it has met since its start. After this time, the others are retired.
 const URLS_COMPLETE_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// How often a node checks whether its cluster has revoked it.
+const LOCKOUT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Reports each join, leave and reload.
 struct Changes {
     stored: watch::Receiver<Arc<Entries<StoredToken>>>,
@@ -54,7 +57,7 @@ impl Uplink {
                     tokio::select! {
                         biased;
                         () = self.follow_settings(&token, &mut changes) => {}
-                        () = Box::pin(self.stay_connected(&token)) => {}
+                        () = Box::pin(self.stay_connected_while_member(&token)) => {}
                     }
                 }
                 missing => {
@@ -93,6 +96,23 @@ impl Uplink {
 
     fn access(&self, token: &Token) -> Arc<HubAccess> {
         Arc::new(HubAccess::new(self.membership.settings(), token))
+    }
+
+    /// A node that its cluster has locked out lacks new lines, so it must not respond for the site.
+    async fn stay_connected_while_member(&self, token: &Token) {
+        let rejection = || self.dialer.cluster.as_ref()?.key_rejection();
+        let until = async |is_locked_out: bool| {
+            while rejection().is_some() != is_locked_out {
+                sleep(LOCKOUT_CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = until(true), if self.dialer.cluster.is_some() => {}
+            () = self.stay_connected(token) => {}
+        }
+        self.health.on_failure(&ConnectError::Unreachable(rejection().unwrap_or_default()));
+        until(false).await;
     }
 
     async fn stay_connected(&self, token: &Token) {

@@ -376,3 +376,36 @@ async fn a_tail_follows_a_site_once_it_connects_and_skips_its_copies() {
     let Some(TailEvent::Lines(found, _)) = tail.next().await else { panic!("the tail has ended") };
     assert_eq!(found.iter().map(|line| &line.line[..]).collect::<Vec<_>>(), [b"north web"]);
 }
+
+#[tokio::test]
+async fn lost_lines_among_lines_that_are_not_forwarded_cause_a_warning() {
+    let (hub, site) = (Testbed::new(NOW, &[]).await, Testbed::new(NOW, &[]).await);
+    TestLinks::of(&hub)
+        .set("north", Behavior::Serves(site.node.clone(), "north", &[r#"{app="pos"} |= "error""#]));
+    let line = |n: i64| Line {
+        labels: Labels::new([("app", "pos")]),
+        second: 1_000 - n,
+        text: if n % 4 == 0 { "error" } else { "fine" }.into(),
+    };
+    let (errors, others): (Vec<Line>, Vec<Line>) =
+        (0..3_000).map(line).partition(|line| line.text == "error");
+    push(&hub, &errors, |labels| of_copy(labels, "north")).await;
+    push(&site, &others, Labels::clone).await;
+    let found = run_query(&hub, "query", "sum(count_over_time(ALL[3000s]))").await;
+    assert!(found["warnings"].to_string().contains("not counted"), "{found}");
+}
+
+#[tokio::test]
+async fn a_hub_rejects_a_delete_request_while_a_site_may_have_the_lines() {
+    let (hub, site) = (Testbed::new(NOW, &[]).await, Testbed::new(NOW, &[]).await);
+    let links = TestLinks::of(&hub);
+    links.connect("north", &site);
+    push(&site, &lines(1), Labels::clone).await;
+    let delete = async |bed: &Testbed, query: &str| {
+        let uri = with_params("/loki/api/v1/delete", &[("query", query), ("start", "1000000000")]);
+        bed.call("POST", &uri, None).await.0.as_u16()
+    };
+    assert_eq!([delete(&hub, ALL).await, delete(&site, ALL).await, delete(&hub, ALL).await], [400, 204, 204]);
+    links.set("north", Behavior::Fails(SiteError::Offline));
+    assert_eq!([delete(&hub, ALL).await, delete(&hub, r#"{__forwarded__="true"}"#).await], [400, 204]);
+}
