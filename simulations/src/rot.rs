@@ -9,6 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use grapevine_server::node::Node;
+use grapevine_storage::pack::area::FOOTER_BYTES;
 
 use crate::disk::Disk;
 use crate::random::Random;
@@ -51,15 +52,15 @@ impl Rot {
         !self.packs.is_empty()
     }
 
-    /// Damages one pack, preferably one of `indexed`. Returns what was done, or none if the store has no pack or
-    /// `may_damage` rejects the key of the chosen one.
+    /// Damages one pack, preferably one of `indexed`. Returns what was done, or none if the store has no pack.
+    /// `only_footer` says whether the rest of the chosen pack is spared.
     pub(crate) fn damage_pack(
         &mut self,
         node: usize,
         store: &FaultyStore,
         indexed: &BTreeSet<String>,
         bits: u32,
-        may_damage: impl Fn(&str) -> bool,
+        only_footer: impl Fn(&str) -> bool,
     ) -> Option<String> {
         let mut packs: Vec<(String, Bytes)> = store.objects().into_iter().collect();
         packs.retain(|(key, bytes)| key.ends_with(".gz") && !bytes.is_empty());
@@ -67,10 +68,13 @@ impl Rot {
             packs.retain(|(key, _)| indexed.contains(key));
         }
         let same = packs.iter().find(|(key, _)| Some(key) == self.chosen_pack.as_ref()).cloned();
-        let (key, original) = same.or_else(|| self.choose(packs)).filter(|(key, _)| may_damage(key))?;
+        let (key, original) = same.or_else(|| self.choose(packs))?;
         self.chosen_pack = Some(key.clone());
         let mut bytes = original.to_vec();
-        let offsets = self.flip(node, &mut bytes, Target::Pack, bits);
+        let start = if only_footer(&key) { bytes.len().saturating_sub(FOOTER_BYTES) } else { 0 };
+        let offsets = Vec::from_iter(
+            self.flip(node, &mut bytes[start..], Target::Pack, bits).iter().map(|at| start + at),
+        );
         store.overwrite(&key, bytes.into());
         let text = format!("bits flipped in the pack `{key}` at {offsets:?} of {} bytes", original.len());
         self.packs.entry((node, key)).or_insert(original);

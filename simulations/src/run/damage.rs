@@ -28,14 +28,14 @@ impl Run {
         if down.is_some() {
             self.kill(node, down);
         }
-        // A new pack that no other node has fetched yet could not be repaired.
+        // Without a copy on another node, only the footer of a pack can be repaired.
         let needs_copy =
             self.scenario.expect.repair_within.is_some() && self.scenario.store.kind == StoreKind::Private;
         let copies = |key: &str| self.stores.iter().filter(|store| store.objects().contains_key(key)).count();
         let done = match target {
             Target::Pack => self
                 .rot
-                .damage_pack(node, &self.stores[node], &indexed, bits, |key| !needs_copy || copies(key) > 1),
+                .damage_pack(node, &self.stores[node], &indexed, bits, |key| needs_copy && copies(key) == 1),
             _ => self
                 .rot
                 .damage_file(node, self.cluster.disk(node), target, bits)

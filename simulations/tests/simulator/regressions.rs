@@ -31,6 +31,7 @@ macro_rules! regressions {
 regressions! {
     compaction_during_downtime { reports_missing_packs_early violates LogMessages }
     concurrent_compactions { allows_replacement_cycles violates Completeness }
+    damaged_footer { needs_intact_footers violates Repair }
     differing_retention { follows_own_retention violates Retention }
     disk_error_during_compaction { abandons_compactions violates Amplification }
     disk_error_during_rebuild { blames_packs_for_index_errors violates Recovery }

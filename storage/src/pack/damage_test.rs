@@ -11,6 +11,7 @@ use super::{
     PackWriter, Sealer, verify,
 };
 use crate::entry::EntryRef;
+use crate::pack::Footer;
 use crate::skip_index::BloomFilter;
 use crate::skip_index::bit_sliced::{self, BitSlicedFilters};
 use crate::skip_index::metadata_names::{self, MetadataNamesWriter};
@@ -130,5 +131,18 @@ proptest! {
                 prop_assert_eq!(block.column_bytes(), expected.column_bytes());
             }
         }
+    }
+}
+
+#[test]
+fn the_footer_is_recovered_exactly_if_the_directory_is_intact() {
+    let (summary, bytes) = pack();
+    let directory = summary.footer.directory().file_range();
+    for at in 0..bytes.len() {
+        let mut flipped = bytes.to_vec();
+        flipped[at] ^= 4;
+        let expected = |is_intact: bool| is_intact.then(|| (summary.footer, summary.directory.clone()));
+        assert_eq!(Footer::recover(&flipped[9..], 9), expected(!directory.contains(&(at as u64))), "{at}");
+        assert_eq!(Footer::recover(&bytes[..at], 0), expected(at as u64 >= directory.end), "{at}");
     }
 }

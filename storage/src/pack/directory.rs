@@ -14,7 +14,7 @@
 
 use std::ops::Range;
 
-use super::area::AreaRange;
+use super::area::{AreaRange, Footer};
 use super::cursor::{Cursor, put_string, put_varint, unzigzag, zigzag};
 use super::error::FormatError;
 use super::limits::CHUNK_BLOCKS_MAX;
@@ -136,6 +136,20 @@ impl Directory {
     pub fn stream(&self, id: StreamId) -> Option<&StreamEntry> {
         let at = self.streams.binary_search_by_key(&id, |stream| stream.id).ok()?;
         Some(&self.streams[at])
+    }
+
+    /// The footer of a pack with this directory.
+    pub(super) fn footer(&self, directory_bytes: u32) -> Footer {
+        Footer {
+            columns_start: self.chunks().last().map_or(0, |chunk| chunk.file_range().end),
+            columns_bytes: self.chunks().map(|chunk| u64::from(chunk.columns.length)).sum(),
+            filters_bytes: self
+                .chunks()
+                .filter_map(|chunk| chunk.filter)
+                .map(|filter| u64::from(filter.length))
+                .sum(),
+            directory_bytes,
+        }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

@@ -28,6 +28,7 @@ mod line_ends;
 pub mod merge;
 pub mod metadata;
 pub mod reader;
+mod recover;
 pub mod salvage;
 pub mod seal;
 pub mod sealed;

@@ -141,14 +141,7 @@ impl<R: ReadAt> PackReader<R> {
     /// The directory cannot be read, is damaged, or does not match the footer.
     pub fn directory(&self) -> Result<Directory, PackError> {
         let directory = Directory::parse(&self.area(self.footer.directory())?)?;
-        let columns: u64 = directory.chunks().map(|chunk| u64::from(chunk.columns.length)).sum();
-        let filters: u64 =
-            directory.chunks().filter_map(|chunk| chunk.filter).map(|filter| u64::from(filter.length)).sum();
-        let blocks = directory.chunks().last().map_or(0, |chunk| chunk.file_range().end);
-        let fits = blocks == self.footer.columns_start
-            && columns == self.footer.columns_bytes
-            && filters == self.footer.filters_bytes;
-        if !fits {
+        if directory.footer(self.footer.directory_bytes) != self.footer {
             let start = self.footer.directory().start;
             return Err(FormatError::new("directory", 0, "it does not match the footer")
                 .within(start)

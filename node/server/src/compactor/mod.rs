@@ -23,6 +23,7 @@ pub mod clock_check;
 mod column_eviction;
 pub mod compaction;
 pub mod disk_eviction;
+mod footer_repair;
 pub mod ownership;
 mod repair;
 pub mod retention;

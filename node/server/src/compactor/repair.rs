@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use grapevine_base::planted::{self, Bug};
+use grapevine_base::planted::{self, Bug, Mutation};
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::{Rhythm, Worker};
@@ -21,6 +21,7 @@ use grapevine_storage::index::{Day, IndexError, PackId, PackRecord, PackState, h
 
 use super::catalog::rebuild::Rebuilder;
 use super::compaction::Unmergeable;
+use super::footer_repair::repair_footer;
 use super::search_index::UnindexablePacks;
 use super::storage::Storage;
 
@@ -183,6 +184,15 @@ impl Repairer {
             self.metrics.repaired_packs.inc();
             let reason = condition.reason();
             tracing::warn!(key, reason, "repaired a pack in the chunk store with a copy from another node");
+            return Ok(self.on_intact(id));
+        }
+        if let Some(record) =
+            record.filter(|_| condition == Condition::Corrupted && !planted::is(Mutation::NeedsIntactFooters))
+            && matches!(Box::pin(repair_footer(&self.storage, id, &record)).await, Ok(true))
+        {
+            self.schedule_upload(key, day, id).await?;
+            self.metrics.repaired_packs.inc();
+            tracing::warn!(key, "repaired a pack in the chunk store whose footer was damaged");
             return Ok(self.on_intact(id));
         }
         if matches!(self.look_up(key, day, id).await?, Indexed::Obsolete) {

@@ -1,8 +1,9 @@
 //! Tests of a single node's safeguards against lost files, a wrong clock and queries beyond the limits.
 
 use grapevine_base::clock::GuardedClock;
+use grapevine_ingest::ingester::damage::Verdict;
 use grapevine_ingest::ingester::damage::verify::Condition;
-use grapevine_ingest::push::receipt::Verdict;
+use grapevine_storage::index::Day;
 use serde_json::json;
 
 use crate::metadata::searches::{Name, Searches};
@@ -66,4 +67,16 @@ async fn doctor_stops_reporting_a_missing_pack_once_its_loss_is_acknowledged() {
     assert_eq!(bed.node.checkup().findings(None).await.len(), 2);
     bed.call("POST", "/damage/acknowledge", None).await;
     assert_eq!(bed.node.checkup().findings(None).await.len(), 0);
+}
+
+#[tokio::test]
+async fn a_pack_without_its_footer_is_indexed_again() {
+    let bed = Testbed::new(NOW, &[]).await;
+    bed.push(&[(&[("app", "a")], NOW - SECOND, "line".into(), Vec::new())]).await;
+    bed.flush().await;
+    let pack = bed.node.store.list("fake").await.unwrap().remove(0);
+    let file = std::fs::File::options().write(true).open(bed.node.store.local_path(&pack.key).unwrap());
+    file.unwrap().set_len(pack.bytes - 20).unwrap();
+    assert_eq!(bed.node.housekeeper.rebuild_day(Day::of(NOW)).await.unwrap().added, [pack.key]);
+    assert_eq!(bed.lines(r#"{app="a"}"#, NOW - DAY, NOW).await, ["line"]);
 }

@@ -9,10 +9,14 @@ use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_storage::chunk_store::ChunkStore;
+use grapevine_storage::pack::area::Footer;
 use grapevine_storage::pack::{PackError, PackReader, PackSummary, ReadAt};
 
 /// The size of the first read from the end of a pack. Most directories fit in it.
 const FOOTER_READ_BYTES: u64 = 64 << 10;
+
+/// How much of a pack's end is searched for its directory. This covers about 50,000 streams.
+const RECOVERY_READ_BYTES: u64 = 16 << 20;
 
 /// How many bytes were read to get a pack's summary, or to find that it is invalid. It is at least the size
 /// of the first read, which covers most directories.
@@ -59,6 +63,19 @@ impl FooterReader {
             tail = self.tail(key, total, needed).await?;
         }
         Ok(summary(tail, name.content_hash))
+    }
+
+    /// Like [`Self::summary`], for a stored pack with a damaged footer. Returns `None` if its directory is damaged too.
+    pub(crate) async fn recover(&self, key: &str, bytes: u64) -> anyhow::Result<Option<PackSummary>> {
+        let Some(name) = PackName::parse(key).filter(|_| bytes > 0) else { return Ok(None) };
+        let (end, content_hash) = (self.tail(key, bytes, RECOVERY_READ_BYTES).await?, name.content_hash);
+        let found = self.exec.run(Lane::Disk, move || Footer::recover(&end.bytes, end.start)).await;
+        Ok(found.map(|(footer, directory)| PackSummary {
+            directory,
+            footer,
+            length: footer.pack_bytes(),
+            content_hash,
+        }))
     }
 
     async fn tail(&self, key: &str, total: u64, bytes: u64) -> anyhow::Result<ObjectEnd> {

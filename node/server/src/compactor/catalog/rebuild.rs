@@ -256,9 +256,23 @@ impl Rebuilder {
             let read = summaries.iter().flatten().map(tail_bytes).sum();
             self.reconciling.spend(read).await;
             for (stored, summary) in batch.into_iter().zip(summaries) {
-                match summary? {
+                let mut summary = summary?;
+                let is_damaged = summary.is_err();
+                if let Some(bytes) =
+                    stored.bytes.filter(|_| is_damaged && !planted::is(Mutation::NeedsIntactFooters))
+                    && let Ok(Some(recovered)) =
+                        self.storage.footer_reader().recover(&stored.key, bytes).await
+                {
+                    summary = Ok(recovered);
+                }
+                match summary {
                     Ok(summary) => match self.add(day, &stored, summary).await {
-                        Ok(true) => found.added.push(stored.key),
+                        Ok(true) => {
+                            if is_damaged {
+                                self.storage.damage.recheck(&stored.key);
+                            }
+                            found.added.push(stored.key);
+                        }
                         Ok(false) => {}
                         Err(error)
                             if error.downcast_ref().is_some_and(is_caused_by_pack)
