@@ -215,6 +215,8 @@ mutations! {
     IgnoresEvictions,
     /// Fewer than half of the nodes never evaluate rules.
     SilencesMinority,
+/// Queries do not warn after all replicas have returned with empty disks.
+IgnoresLostDisks,
 /// A pack with a damaged footer is neither indexed nor repaired without another copy.
 NeedsIntactFooters,
 }

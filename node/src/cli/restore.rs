@@ -1,6 +1,7 @@
 //! `grapevine restore`: restores snapshots of a backup into the node on this host.
 
 use std::io::IsTerminal;
+use std::ops::RangeInclusive;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -9,6 +10,7 @@ use grapevine_base::runtime::env::Env;
 use grapevine_server::backup::source::Settings;
 use grapevine_server::backup::{self, At, RestoreOptions, RestorePlan};
 use grapevine_storage::chunk_store::ChunkStore;
+use grapevine_storage::index::Day;
 use jiff::tz::TimeZone;
 
 use super::backup::stores::{self, IfAbsent, complain, usage};
@@ -39,6 +41,16 @@ pub struct RestoreArgs {
     /// Node or host whose rules, silences, saved searches and dashboards are restored [default: all nodes].
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
+    /// Restore only the logs of this tenant, and no rules or other state.
+    #[arg(long, value_name = "TENANT", conflicts_with = "node")]
+    tenant: Option<String>,
+    /// Restore only the logs of these UTC days, and no rules or other state. For example, 2026-01-31 or
+    /// 2026-01-01..2026-01-31, which includes both days.
+    #[arg(long, value_name = "FIRST[..LAST]", value_parser = parse_days, conflicts_with = "node")]
+    days: Option<RangeInclusive<Day>>,
+    /// Confirm that all nodes of the cluster are stopped, and that each is restored before any starts.
+    #[arg(long)]
+    whole_cluster: bool,
     #[command(flatten)]
     config: ConfigArgs,
 }
@@ -69,7 +81,13 @@ pub async fn run(args: RestoreArgs) -> Result<Exit> {
     let place = stores::backup(&node, &env, &args.place, IfAbsent::Fail)?;
     let options = RestoreOptions { at, node: args.node };
     let plan = Box::pin(backup::plan_restore(&env, &place, &options)).await;
-    let plan = plan.with_context(|| format!("read the backup `{}`", args.place))?;
+    let mut plan = plan.with_context(|| format!("read the backup `{}`", args.place))?;
+    if args.tenant.is_some() || args.days.is_some() {
+        plan.limit(args.tenant.as_deref(), args.days.unwrap_or(Day(i32::MIN)..=Day(i32::MAX)))?;
+    }
+    if args.whole_cluster {
+        plan.for_whole_cluster();
+    }
     complain("warning", &plan.shrinkage);
     if !plan.shrinkage.is_empty() && !is_confirmed && !confirms()? {
         bail!(
@@ -77,6 +95,14 @@ pub async fn run(args: RestoreArgs) -> Result<Exit> {
         );
     }
     node.await_stopped(Box::pin(restore(&node, &env, &place, plan))).await
+}
+
+fn parse_days(text: &str) -> Result<RangeInclusive<Day>, &'static str> {
+    let (first, last) = text.split_once("..").unwrap_or((text, text));
+    match (first.parse(), last.parse()) {
+        (Ok(first), Ok(last)) if first <= last => Ok(first..=last),
+        _ => Err("expected a day such as 2026-01-31, or an ascending range such as 2026-01-01..2026-01-31"),
+    }
 }
 
 fn parse_at(text: &str, now: i64, zone: &TimeZone) -> Option<At> {

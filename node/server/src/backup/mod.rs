@@ -22,6 +22,7 @@ mod merge;
 mod plan;
 mod prune;
 mod restore;
+mod revived;
 pub mod source;
 mod state;
 pub mod status;

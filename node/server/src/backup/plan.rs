@@ -1,12 +1,14 @@
 //! Chooses what a restore brings back. Nothing is written, so the node may still be running.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use anyhow::{Result, bail, ensure};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::node_state;
 use grapevine_cluster::token_ranges::TokenRangeSet;
+use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::Day;
 
@@ -67,6 +69,10 @@ pub struct RestorePlan {
     pub(super) continues: Option<(String, i64)>,
     /// The token ranges of the restored node, if it stores only part of its cluster's streams.
     pub(super) share: Option<TokenRangeSet>,
+    /// Whether the restored node belongs to a cluster.
+    pub(super) is_member: bool,
+    /// Whether all nodes of that cluster are stopped and restored together.
+    pub(super) is_whole_cluster: bool,
 }
 
 /// Reads a backup and chooses the snapshots.
@@ -133,6 +139,7 @@ pub async fn plan_restore(env: &Env, place: &ChunkStore, options: &RestoreOption
     let dir = env.data_dir.clone();
     let is_member =
         env.exec.run(Lane::Disk, move || node_state::key(&dir).is_ok_and(|key| key.is_some())).await;
+    plan.is_member = is_member;
     plan.share = recorded_ranges(env).await.filter(|share| is_member && !share.is_all());
     let wanted = plan.share.clone().unwrap_or_else(TokenRangeSet::all);
     plan.missing.extend(coverage_gap(&plan.chosen, &wanted, is_member));
@@ -157,6 +164,26 @@ fn choose(node: &str, entries: &[Entry], at: &At) -> Option<usize> {
 }
 
 impl RestorePlan {
+    /// Declares that all nodes of the cluster are stopped, and that each is restored before any starts.
+    #[doc(hidden)]
+    pub fn for_whole_cluster(&mut self) {
+        self.is_whole_cluster = true;
+    }
+
+    /// Leaves out the packs of other tenants and days, and all state except delete requests.
+    #[doc(hidden)]
+    pub fn limit(&mut self, tenant: Option<&str>, days: RangeInclusive<Day>) -> Result<()> {
+        let is_wanted = |of: &str, day: Day| tenant.is_none_or(|tenant| tenant == of) && days.contains(&day);
+        self.packs.retain(|key, _| PackName::parse(key).is_some_and(|name| is_wanted(name.tenant, name.day)));
+        self.earlier_days.retain(|(tenant, day)| is_wanted(tenant, *day));
+        (self.state_of, self.continues) = (BTreeSet::new(), None);
+        ensure!(
+            !self.packs.is_empty(),
+            "the chosen snapshots have no logs of that tenant and those days; --all searches every snapshot"
+        );
+        Ok(())
+    }
+
     /// Adds the last of a node's snapshots, and those that concurrent runs wrote under the same number.
     async fn add(&mut self, place: &ChunkStore, history: &[Entry], at: &At) -> Result<()> {
         let Some(last) = history.last() else { return Ok(()) };

@@ -25,11 +25,13 @@ use super::copy::{Fault, Origin, ReadFailures, Writer, check};
 use super::manifest::pack_object;
 use super::merge::{MergeReport, merge_state};
 use super::plan::RestorePlan;
+use super::revived::DayBefore;
 use super::status::{RESTORE_MARKER, Status};
 use super::trim::trim;
 use crate::compactor::Compactor;
 use crate::compactor::ownership::Everything;
 use crate::compactor::storage::Storage;
+use crate::metadata::nodes::CLUSTER_RESTORE;
 
 /// The result of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -102,14 +104,26 @@ pub async fn restore(
     report.warnings.extend(share.map(|share| {
         let percent = 100.0 * share.fraction();
         format!(
-            "only this node's {percent:.0}% of the ring is restored; to get all streams, restore every node"
+            "only this node's {percent:.0}% of the ring is restored; to get all streams, restore every node with --whole-cluster"
         )
     }));
     let lost = Box::pin(restore_packs(env, store, place, &plan, share, &mut report)).await?;
     let retention = Arc::new(Retention::new(&config.tenant_limits())?);
     warn_about_days(env, &retention, &plan, &days, &mut report);
     let days = days.into_values().flatten().collect();
-    Box::pin(index_packs(env, config, store, retention, days, lost, &mut report)).await?;
+    Box::pin(index_packs(
+        env,
+        config,
+        store,
+        retention,
+        (days, lost),
+        plan.is_member && !plan.is_whole_cluster,
+        &mut report,
+    ))
+    .await?;
+    if plan.is_member && plan.is_whole_cluster {
+        CLUSTER_RESTORE.write(env, env.seed).await.context("record the restore of the cluster")?;
+    }
 
     let finish = move || {
         if let Some(snapshot) = plan.continues {
@@ -208,8 +222,8 @@ async fn index_packs(
     config: &Config,
     store: &ChunkStore,
     retention: Arc<Retention>,
-    days: BTreeSet<Day>,
-    lost: Vec<String>,
+    (days, lost): (BTreeSet<Day>, Vec<String>),
+    others_keep_indexes: bool,
     report: &mut RestoreReport,
 ) -> Result<()> {
     let dir = env.data_dir.clone();
@@ -227,10 +241,23 @@ async fn index_packs(
     let (disk, workers) = (Arc::new(DiskGate::default()), Workers::new(metrics.clone()));
     let keeper = Compactor::over(storage, config, retention, Arc::new(deletes), disk, &workers, metrics);
     for day in days {
+        let (old, new) = (index.clone(), index.clone());
+        let before = match others_keep_indexes {
+            true => env.exec.run(Lane::Disk, move || DayBefore::read(&old, day)).await,
+            false => None,
+        };
         // The old index would ignore a restored pack that it remembers as expired or compacted.
         let unreadable = keeper.rebuild_day(day).await?.unreadable.into_iter();
         let unreadable = unreadable.filter(|(key, _)| lost.binary_search(key).is_err());
         report.missing.extend(unreadable.map(|(key, why)| format!("pack `{key}` cannot be indexed: {why}")));
+        if let Some(before) = before
+            && env.exec.run(Lane::Disk, move || before.has_revived_streams(&new, day)).await?
+        {
+            report.missing.push(format!(
+                "the cluster has removed streams of {day}, and the other nodes will remove them again; to get them back, \
+                 stop all nodes, run the restore with --whole-cluster on each, and only then start them"
+            ));
+        }
     }
     let record = move || {
         for key in &lost {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use grapevine_base::config::Config;
 use grapevine_base::runtime::env::{Env, WallClock};
 use grapevine_storage::chunk_store::{ChunkStore, StoreLocation, StoreOptions};
+use grapevine_storage::index::Day;
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -473,4 +474,22 @@ async fn a_backup_becomes_stale_only_on_a_node_that_has_had_one() {
     assert_eq!(problems(&bed), ["stale_backup"]);
     place.take(&bed).await;
     assert_eq!(problems(&bed), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_restore_can_be_limited_to_a_tenant_and_days() {
+    let (bed, place) = (node().await, BackupTarget::new());
+    for (day, line) in [(0, "first"), (1, "second"), (2, "third")] {
+        bed.set_clock(NOW + day * DAY);
+        fill(&bed, &[line]).await;
+    }
+    place.take(&bed).await;
+    let empty = node().await;
+    let (env, config, store) = (empty.node.env.clone(), empty.node.config.clone(), empty.node.store.clone());
+    let ((dir, flags), day) = (empty.stop().await, Day::of(NOW + DAY));
+    let mut plan = plan_restore(&env, &place.store, &RestoreOptions::default()).await.unwrap();
+    plan.clone().limit(Some("other"), day..=day).unwrap_err();
+    plan.limit(Some("fake"), day..=day).unwrap();
+    assert!(Box::pin(restore(&env, &config, &store, &place.store, plan)).await.unwrap().is_complete());
+    assert_eq!(lines(&Box::pin(Testbed::open(dir, NOW + 2 * DAY, flags)).await).await, ["second"]);
 }

@@ -159,9 +159,12 @@ impl Node {
     }
 
     fn report_losses(&self, members: &Members, cluster: &Cluster) {
-        let has_lost = members.records.get(cluster.me()).is_some_and(|own| !own.lost_days.is_empty());
+        let own = members.records.get(cluster.me());
+        let has_lost = own.is_some_and(|own| !own.lost_days.is_empty());
+        let unrestored =
+            members.restore_warning().filter(|_| own.is_some_and(|own| !own.awaited_restores.is_empty()));
         let fix = "grapevine damage acknowledge # after the restore, or to accept the loss".to_owned();
-        let description = members.loss_warning(TimeRange::ALL).filter(|_| has_lost);
+        let description = members.loss_warning(TimeRange::ALL).filter(|_| has_lost).or(unrestored);
         let problem = description.map(|description| (String::new(), Problem { description, fix }));
         self.metrics.problems.replace(LOST_DAYS, problem.into_iter());
     }

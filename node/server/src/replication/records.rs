@@ -7,16 +7,14 @@ use anyhow::Result;
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::runtime::env::Env;
 use grapevine_cluster::rpc::capabilities::publishes_record;
-use grapevine_cluster::rpc::methods::NODE_RECORDS;
 use grapevine_gossip::membership::State;
 use grapevine_gossip::ring::NodeId;
-use grapevine_gossip::rpc::Method;
 use grapevine_storage::index::Day;
 
 use super::{Placements, Replication};
 use crate::compactor::disk_eviction::ClusterEviction;
 use crate::metadata::nodes::members::Members;
-use crate::metadata::nodes::{NodeRecord, StoredRecord};
+use crate::metadata::nodes::{CLUSTER_RESTORE, NodeRecord, StoredRecord};
 use crate::metadata::saved::Store;
 
 /// This node's access to the records of all nodes.
@@ -35,9 +33,30 @@ impl NodeRecords {
         replication: Arc<Replication>,
         started_empty: bool,
     ) -> Result<Arc<Self>> {
+        let restore_id = CLUSTER_RESTORE.read(&env).await.ok().flatten();
         let store = Arc::new(Store::open(env).await?);
         replication.share(store.clone());
-        Ok(Arc::new(NodeRecords { store, replication, started_empty }))
+        let records = NodeRecords { store, replication, started_empty };
+        if let Some(id) = restore_id {
+            Box::pin(records.note_restore(id)).await?;
+        }
+        Ok(Arc::new(records))
+    }
+
+    /// After a restore of the whole cluster, records which other nodes must have been restored too.
+    async fn note_restore(&self, id: u64) -> Result<()> {
+        let (members, me) = (self.members(), self.replication.owners.cluster.me());
+        // A node that others wait for completes their restore instead of beginning another.
+        let is_late = members.unrestored().contains(&me.as_str());
+        self.publish(|record| {
+            if std::mem::replace(&mut record.restore_id, id) != id {
+                let others = members.records.iter().filter(|(node, _)| *node != me && !is_late);
+                record.awaited_restores =
+                    others.map(|(node, record)| (node.to_string(), record.restore_id)).collect();
+                record.lost_days.clear();
+            }
+        })
+        .await
     }
 
     pub(crate) fn placements(&self) -> &Placements {
@@ -92,6 +111,7 @@ impl NodeRecords {
         let members = self.placements().members();
         self.publish(|record| {
             record.lost_days.clear();
+            record.awaited_restores.clear();
             // Queries must keep avoiding this node for the days that other replicas have.
             record.evicted_days.retain(|day| members.is_replicated(*day));
         })

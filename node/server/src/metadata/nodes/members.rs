@@ -111,6 +111,23 @@ impl Members {
         ))
     }
 
+    /// The nodes that were left out of a restore of the whole cluster.
+    pub(crate) fn unrestored(&self) -> Vec<&str> {
+        let is_awaited = |(node, record): &(&NodeId, &NodeRecord)| {
+            self.records
+                .values()
+                .any(|other| other.awaited_restores.get(node.as_str()) == Some(&record.restore_id))
+        };
+        self.records.iter().filter(is_awaited).map(|(node, _)| node.as_str()).collect()
+    }
+
+    pub(crate) fn restore_warning(&self) -> Option<String> {
+        let nodes = self.unrestored().join("`, `");
+        (!nodes.is_empty()).then(|| {
+            format!("restored entries may be missing, because the cluster was restored without `{nodes}`")
+        })
+    }
+
     /// Whether too few nodes lack a day to include all replicas of a line.
     pub(crate) fn is_replicated(&self, day: i32) -> bool {
         self.lacking(day).count() < self.copies

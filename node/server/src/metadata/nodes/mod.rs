@@ -10,6 +10,7 @@ use grapevine_base::config::Config;
 use grapevine_base::config::limits::retention::RetentionSettings;
 use grapevine_base::config::scope::cluster_wide_hashes;
 use grapevine_base::config::sections::site::PerTenant;
+use grapevine_base::state_file::StateFile;
 use grapevine_cluster::rpc::methods::NODE_RECORDS;
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::Method;
@@ -17,6 +18,9 @@ use grapevine_ruler::lww::Deletable;
 use serde::{Deserialize, Serialize};
 
 use super::saved::{Entry, Name};
+
+/// A random ID that the last `grapevine restore --whole-cluster` on this node has written.
+pub(crate) const CLUSTER_RESTORE: StateFile<u64> = StateFile::json("cluster/restore.json", 1024);
 
 /// What a node publishes. It is encoded as JSON, so that later releases can add fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -37,6 +41,10 @@ pub(crate) struct NodeRecord {
     pub(crate) evicted_days: BTreeSet<i32>,
     /// The days that it had before it returned with an empty disk, until other replicas are sure to have restored them.
     pub(crate) lost_days: BTreeSet<i32>,
+    /// The content of [`CLUSTER_RESTORE`].
+    pub(crate) restore_id: u64,
+    /// The nodes that must be restored with this one, each with the `restore_id` that it had before.
+    pub(crate) awaited_restores: BTreeMap<String, u64>,
 }
 
 /// The cluster-wide settings of a node: hashes of all, and the values of those that have a safe choice.

@@ -141,7 +141,8 @@ impl ReadRepair for ClusterReadRepair {
         evicted
             .filter(|_| !planted::is(Mutation::IgnoresEvictions))
             .into_iter()
-            .chain(members.loss_warning(range))
+            .chain(members.loss_warning(range).filter(|_| !planted::is(Mutation::IgnoresLostDisks)))
+            .chain(members.restore_warning())
             .collect()
     }
 

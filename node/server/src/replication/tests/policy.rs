@@ -1,11 +1,16 @@
 //! Tests that no single node's settings or disk decide for the cluster.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use grapevine_base::config::Config;
 use grapevine_base::config::units::{ByteSize, Period};
 use grapevine_base::disk::Watermark;
+use grapevine_storage::chunk_store::{ChunkStore, StoreOptions};
 use grapevine_storage::index::Day;
 
 use super::{NOW, STREAMS, Trio, in_packs, stored};
+use crate::backup::{BackupOptions, RestoreOptions};
 use crate::metadata::nodes::members::Members;
 use crate::testbed::{SECOND, Testbed};
 
@@ -178,6 +183,41 @@ async fn two_of_three_nodes_accept_pushes_after_all_were_stopped_in_turn() {
     for (n, node) in stopped.into_iter().take(2).enumerate() {
         trio.start(n, node).await;
     }
-    trio.until_active(2).await;
+    trio.until("the other node", |node| node.replication.as_ref().unwrap().living() == 2).await;
     trio.push(0, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn undoing_a_retention_rule_needs_a_restore_of_every_node_and_says_so() {
+    let mut trio = Trio::new(false).await;
+    trio.store_lines().await;
+    let place = ChunkStore::from_object_store(
+        Arc::new(object_store::memory::InMemory::new()),
+        StoreOptions::default(),
+    );
+    Box::pin(trio.bed(0).node.back_up(&place, &BackupOptions::new("host", Duration::from_secs(86_400))))
+        .await
+        .unwrap();
+    trio.until_members("all records", |members| members.records.len() == 3).await;
+    let day = trio.bed(0).node.index.day(Day::of(NOW)).unwrap().unwrap();
+    let stream = day.read(|snapshot| snapshot.places(snapshot.packs()?[0].0)).unwrap()[0].0;
+    day.hide_streams("fake", &[stream]).unwrap();
+    drop(day);
+    for (n, is_whole_cluster, unrestored) in [(0, false, 0), (0, true, 2), (1, true, 1), (2, true, 0)] {
+        let node = &trio.bed(n).node;
+        let (env, config, store) = (node.env.clone(), node.config.clone(), node.store.clone());
+        let stopped = trio.stop(n).await;
+        let mut plan = crate::backup::plan_restore(&env, &place, &RestoreOptions::default()).await.unwrap();
+        if is_whole_cluster {
+            plan.for_whole_cluster();
+        }
+        let report = Box::pin(crate::backup::restore(&env, &config, &store, &place, plan)).await.unwrap();
+        assert_eq!(report.missing.concat().contains("--whole-cluster"), !is_whole_cluster, "{report:?}");
+        trio.start(n, stopped).await;
+        trio.until_members("the records", |members| {
+            members.unconfirmed.is_empty() && members.unrestored().len() == unrestored
+        })
+        .await;
+        assert_eq!(trio.result(1).await.1.contains("restored without"), unrestored > 0);
+    }
 }
