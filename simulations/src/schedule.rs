@@ -73,7 +73,7 @@ pub enum Fault {
     Revoke { node: usize, through: usize },
     /// The links of these sites fail. Sites are numbered in the order of the scenario.
     Link { sites: Vec<usize>, outage: Outage, length: Duration },
-    /// Sites lose all their disks and chunk stores, and are reinstalled with their tokens.
+    /// Sites lose all their disks and chunk stores, and are reinstalled with their tokens. Without sites, these are nodes.
     Wipe { sites: Vec<usize>, down: Duration },
     /// Each site ingests lines whose timestamps are spread over the past.
     Backfill { sites: Vec<usize>, lines: u64, over: Duration },
@@ -158,7 +158,7 @@ struct Artist {
     actors: Actors,
     /// The nodes in the cluster after the faults drawn so far.
     present: BTreeSet<usize>,
-    /// The one node whose packs and WAL rot, so that other replicas survive.
+    /// The one node whose packs and WAL rot or are wiped, so that other replicas survive.
     rotting: Option<usize>,
     /// The node that was last backed up.
     backed_up: Option<usize>,
@@ -214,6 +214,9 @@ impl Artist {
             Kind::LinkDown => Fault::Link { sites: self.site(), outage: Outage::Down, length: length * 3 },
             Kind::LinkSilent => {
                 Fault::Link { sites: self.site(), outage: Outage::Silent, length: length * 3 }
+            }
+            Kind::Wipe if self.actors.sites == 0 => {
+                Fault::Wipe { sites: vec![*self.rotting.get_or_insert(node)], down }
             }
             Kind::Wipe => Fault::Wipe { sites: self.site(), down },
             Kind::Backup => {

@@ -1,5 +1,6 @@
-//! Bit rot during a run, and the check that it is repaired.
+//! Bit rot and lost disks during a run, and the check that the damage is repaired.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -54,6 +55,22 @@ impl Run {
             }
             if self.scenario.expect.repair_within.is_none() {
                 self.clients.accept_partial_results();
+            }
+        }
+        Ok(())
+    }
+
+    /// Restarts nodes with empty disks. If there are several, results may stay partial, with a warning.
+    pub(super) fn wipe_nodes(&mut self, nodes: Vec<usize>, down: Duration) -> Result<()> {
+        if nodes.len() > 1 {
+            self.clients.accept_partial_results();
+            self.damaged.extend(0..self.members.len());
+        }
+        for node in self.of_those_that_belong(nodes) {
+            self.lose_power(node, 0, Some(down))?;
+            self.cluster.disk(node).wipe().context("failed to wipe a disk")?;
+            if self.scenario.store.kind == StoreKind::Private {
+                self.stores[node].replace_all(BTreeMap::new());
             }
         }
         Ok(())

@@ -70,6 +70,9 @@ impl Run {
             }
             Fault::Revoke { node, through } => self.rotate_key(through, Some(node))?,
             Fault::Link { sites, outage, length } => self.break_links(&sites, outage, now + length),
+            Fault::Wipe { sites: nodes, down } if self.scenario.sites.is_empty() => {
+                self.wipe_nodes(nodes, down)?
+            }
             Fault::Wipe { sites, down } => sites.into_iter().try_for_each(|site| self.wipe(site, down))?,
             Fault::Backfill { sites, lines, over } => {
                 sites.into_iter().for_each(|site| self.fleet.backfill(site, lines, over))

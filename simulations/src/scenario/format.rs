@@ -320,7 +320,7 @@ pub enum Kind {
     LinkDown,
     /// A site's link drops all packets.
     LinkSilent,
-    /// A site loses all its data.
+    /// A site loses all its data. Without sites, a node does.
     Wipe,
 }
 
@@ -447,7 +447,13 @@ pub enum Fault {
     /// Drops all packets between sites and the hub.
     LinkSilent { at: Period, sites: Vec<String>, length: Period },
     /// Destroys all data of sites. After `down`, they start empty with the same tokens.
-    Wipe { at: Period, sites: Vec<String>, down: Period },
+    /// Without sites, this destroys the disks of `nodes` instead.
+    Wipe {
+        at: Period,
+        #[serde(alias = "nodes")]
+        sites: Vec<String>,
+        down: Period,
+    },
     /// Pushes `lines` lines to each site, with timestamps that are spread over the last `over`.
     Backfill { at: Period, sites: Vec<String>, lines: u64, over: Period },
 }

@@ -356,7 +356,8 @@ impl Names<'_> {
                 (at.0, Fault::Link { sites: self.sites(sites)?, outage: Outage::Silent, length: length.0 })
             }
             Written::Wipe { at, sites, down } => {
-                (at.0, Fault::Wipe { sites: self.sites(sites)?, down: down.0 })
+                let sites = if self.1.is_empty() { self.nodes(sites)? } else { self.sites(sites)? };
+                (at.0, Fault::Wipe { sites, down: down.0 })
             }
             Written::Backfill { at, sites, lines, over } => {
                 ensure!(

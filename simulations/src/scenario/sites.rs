@@ -78,9 +78,8 @@ pub(crate) struct SitePlan {
 pub(super) fn check_supported(file: &File, written: &toml::Table, options: &Options) -> Result<()> {
     let drawn = options.kinds.as_ref().unwrap_or(&file.faults.kinds);
     if file.site.is_empty() {
-        let needs_sites =
-            drawn.iter().any(|kind| matches!(kind, Kind::LinkDown | Kind::LinkSilent | Kind::Wipe));
-        ensure!(!needs_sites, "the faults `link-down`, `link-silent` and `wipe` need a `[[site]]`");
+        let needs_sites = drawn.iter().any(|kind| matches!(kind, Kind::LinkDown | Kind::LinkSilent));
+        ensure!(!needs_sites, "the faults `link-down` and `link-silent` need a `[[site]]`");
         return Ok(());
     }
     for (table, valid) in SETTINGS {
@@ -286,6 +285,8 @@ mod tests {
             let error = format!("{:#}", read(&format!("[[site]]\nname = 'a'\n{text}")).unwrap_err());
             assert!(error.contains(reason), "{text}: {error}");
         }
-        assert!(format!("{:#}", read("faults.kinds = ['wipe']").unwrap_err()).contains("need a `[[site]]`"));
+        assert!(
+            format!("{:#}", read("faults.kinds = ['link-down']").unwrap_err()).contains("need a `[[site]]`")
+        );
     }
 }

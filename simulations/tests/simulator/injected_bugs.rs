@@ -17,6 +17,12 @@ macro_rules! injected_bugs {
 }
 
 injected_bugs! {
+    one_nodes_retention_applies: "follows-own-retention" violates Retention
+        in "differing-retention";
+    evictions_are_ignored: "ignores-evictions" violates Completeness
+        in "unequal-disks";
+    lost_disks_are_ignored: "ignores-lost-disks" violates Completeness
+        in "empty-disks";
     release_without_confirmation: "releases-early" violates DurableCopies
         in "scale-out --events 0";
     surplus_copies_are_kept: "never-releases" violates NoSurplusCopies

@@ -32,7 +32,6 @@ regressions! {
     compaction_during_downtime { reports_missing_packs_early violates LogMessages }
     concurrent_compactions { allows_replacement_cycles violates Completeness }
     damaged_footer { needs_intact_footers violates Repair }
-    differing_retention { follows_own_retention violates Retention }
     disk_error_during_compaction { abandons_compactions violates Amplification }
     disk_error_during_rebuild { blames_packs_for_index_errors violates Recovery }
     fallback_write { trusts_fallback_writes violates Completeness }
@@ -45,7 +44,6 @@ regressions! {
     rejoin_behind_partition { keeps_tokens_after_leaving violates Completeness }
     restart_after_streams_moved { expects_moved_packs violates LogMessages }
     restart_during_pause { ignores_restarts violates Completeness, reads_before_pack_sync violates Completeness }
-    unequal_disks { ignores_evictions violates Completeness }
 
     // No injected bug proves that these scenarios reach their bugs.
     packet_loss {}
