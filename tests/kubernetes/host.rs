@@ -44,7 +44,7 @@ impl Host<'_> {
         let spec = &self.get(controller)["spec"]["template"]["spec"];
         let container = &spec["containers"][0];
         let mut options = security_options(&spec["securityContext"], &container["securityContext"]);
-        options.extend(items(&container["env"]).map(|variable| variable_option(variable, pod)));
+        options.extend(items(&container["env"]).map(|variable| variable_option(self, variable, pod)));
         options.extend(items(&container["volumeMounts"]).map(|mount| self.mount_option(spec, mount, pod)));
         options.extend(self.service_options(spec));
         if spec["automountServiceAccountToken"] != false {
@@ -143,7 +143,11 @@ fn security_options(pod: &Value, container: &Value) -> Vec<String> {
     options
 }
 
-fn variable_option(variable: &Value, pod: &str) -> String {
+fn variable_option(host: &Host<'_>, variable: &Value, pod: &str) -> String {
+    if let reference @ Value::Object(_) = &variable["valueFrom"]["configMapKeyRef"] {
+        let map = host.get(&format!("configmap/{}", text(&reference["name"])));
+        return format!("--env={}={}", text(&variable["name"]), text(&map["data"][text(&reference["key"])]));
+    }
     let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
         Some("metadata.name") => pod,
         Some("spec.nodeName") => HOST,
