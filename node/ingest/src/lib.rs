@@ -8,3 +8,4 @@ pub mod journal;
 pub mod pipeline;
 pub mod push;
 pub mod tenant;
+pub mod timestamp;

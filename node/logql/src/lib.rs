@@ -41,6 +41,8 @@ pub mod reservation;
 pub mod search;
 pub mod selector;
 pub mod series;
+#[doc(hidden)]
+pub mod severity;
 mod stage;
 pub mod template;
 pub mod unwrap;

@@ -58,7 +58,6 @@ pub mod tail;
 mod terminal;
 mod text;
 pub mod time;
-pub(crate) mod timestamp;
 mod topics;
 pub mod upgrade;
 pub mod user;

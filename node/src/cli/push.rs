@@ -11,6 +11,8 @@ use anyhow::{Context, Result};
 use clap::Args;
 use encoding_rs::Encoding;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
+use grapevine_ingest::timestamp::format::TimeFormat;
+use grapevine_ingest::timestamp::{LineClock, Timestamp};
 use jiff::tz::TimeZone;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -20,8 +22,6 @@ use super::client::Client;
 use super::exit::{self, Exit, ExitError};
 use super::output::LabelMap;
 use super::text::{self, Lines, NoText};
-use super::timestamp::format::TimeFormat;
-use super::timestamp::{LineClock, Timestamp};
 
 /// The maximum number of lines and bytes in a batch.
 const BATCH_LINES_MAX: usize = 10_000;

@@ -2,12 +2,12 @@
 //! unit.
 
 use grapevine_ingest::push::checks::time_units::{self, NANOSECONDS_FROM};
+use grapevine_ingest::timestamp::LineClock;
 use grapevine_logql::quantity::parse_duration;
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
 
-use super::timestamp::LineClock;
 use super::words;
 
 /// Reads a point in time, ns since 1970. One without a zone is in `zone`; `now` tells which day and which year are meant

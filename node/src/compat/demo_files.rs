@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use flate2::read::MultiGzDecoder;
+use grapevine_ingest::timestamp::LineClock;
 use jiff::tz::TimeZone;
 
 use crate::cli::demo::feed::{Enough, Outlet, Record};
 use crate::cli::output::LabelMap;
-use crate::cli::timestamp::LineClock;
 
 /// Maximum directory depth, and maximum number of files.
 const DEPTH_MAX: usize = 4;

@@ -18,7 +18,7 @@ pub(crate) mod cli {
 
         #[deprecated(note = "the timestamp parser is private to the CLI")]
         pub mod timestamp {
-            pub use crate::cli::timestamp::LineClock;
+            pub use grapevine_ingest::timestamp::LineClock;
         }
     }
 }

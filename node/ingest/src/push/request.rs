@@ -56,6 +56,11 @@ pub struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
+    /// The latest timestamp that the tenant accepts.
+    pub(crate) fn newest_time(&self) -> i64 {
+        self.now.saturating_add(self.limits.creation_grace_period.nanos())
+    }
+
     /// How the tenant's streams are named.
     #[doc(hidden)]
     pub fn naming(&self) -> Naming<'a> {

@@ -13,11 +13,11 @@ use encoding_rs::UTF_8;
 use grapevine_agent::files::disk::{Disk, OpenFile, SystemDisk, read_full};
 use grapevine_agent::files::{Chunk, Target, Tracker, inflate};
 use grapevine_base::runtime::env::{SystemClock, WallClock};
+use grapevine_ingest::timestamp::LineClock;
 use jiff::tz::TimeZone;
 
 use super::feed::{BYTES_MAX, Enough, LINE_BYTES_MAX, LINES_MAX, Outlet, Record};
 use crate::cli::output::LabelMap;
-use crate::cli::timestamp::LineClock;
 
 /// Maximum directory depth, and maximum number of files.
 const DEPTH_MAX: usize = 4;

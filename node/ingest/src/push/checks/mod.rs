@@ -4,5 +4,6 @@ pub mod admit;
 pub mod idempotency;
 pub mod rate_limit;
 pub mod rejection;
-pub mod time_units;
 pub mod validate;
+
+pub use crate::timestamp::units as time_units;

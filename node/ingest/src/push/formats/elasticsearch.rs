@@ -131,7 +131,12 @@ fn parse_action(line: &[u8], implied: &Action) -> Option<Action> {
             _ => {}
         }
     }
-    (!json.item(&mut outer).ok()? && json.peek().ok()?.is_none()).then_some(action)
+    // Some clients add keys of their own. A document with a message is not such an action.
+    while json.item(&mut outer).ok()? {
+        let key = json.string().ok()?.text();
+        json.expect(b':').and_then(|()| json.skip_value()).ok().filter(|()| *key != *b"message")?;
+    }
+    json.peek().ok()?.is_none().then_some(action)
 }
 
 /// The name of an index without its version, date and sequence number, which would create new streams every day.

@@ -7,6 +7,9 @@ use std::fmt;
 use grapevine_ingest::push::checks::time_units;
 use grapevine_ingest::push::formats::lines::Line;
 use grapevine_ingest::push::labeling::metadata::{may_be_data, normal_name};
+use grapevine_ingest::timestamp;
+use grapevine_logql::severity::Severity;
+use jiff::tz::TimeZone;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde_json::value::RawValue;
@@ -18,17 +21,6 @@ const LINE_FIELDS: [&str; 3] = ["short_message", "message", "full_message"];
 /// The metadata that can name the application, in order of preference. Docker sends `container_name`.
 const APP_FIELDS: [&str; 7] =
     ["app", "application_name", "application", "service_name", "service", "container_name", "facility"];
-/// The names of syslog's severities. Those marked `true` share their name with another.
-const LEVELS: [(&str, bool); 8] = [
-    ("critical", true),
-    ("critical", true),
-    ("critical", false),
-    ("error", false),
-    ("warn", false),
-    ("info", true),
-    ("info", false),
-    ("debug", false),
-];
 
 /// A parsed message.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -38,7 +30,7 @@ pub(crate) struct Message {
     /// The timestamp as it was written, and in nanoseconds if it is valid.
     pub(super) time: Option<(String, Option<i64>)>,
     pub(super) metadata: BTreeMap<String, String>,
-    /// For the names in `metadata` that [may be data](may_be_data), their form before normalization.
+    /// For the names in `metadata` that normalization has changed, their earlier form, which the ingest pipeline sees.
     data_names: BTreeMap<String, String>,
 }
 
@@ -50,14 +42,15 @@ impl Message {
             true => format!("it is not a JSON object with at most {FIELDS_MAX} fields"),
             false => error.to_string(),
         })?;
+        let has_line = fields.iter().any(|(name, _)| LINE_FIELDS.contains(&&**name));
         let mut take = |name: &str| {
             let at = fields.iter().position(|(known, value)| known == name && !value.is_empty())?;
             Some(fields.remove(at).1.into_owned())
         };
-        let line = LINE_FIELDS.into_iter().find_map(&mut take);
+        let line = LINE_FIELDS.into_iter().find_map(&mut take).or_else(|| has_line.then(String::new));
         let (host, time, level) = (take("host"), take("timestamp"), take("level"));
         let time = time.map(|written| {
-            let nanos = time_units::read(&written).filter(|nanos| *nanos >= time_units::NANOSECONDS_FROM);
+            let nanos = timestamp::of_value(written.as_bytes(), 0, &TimeZone::UTC);
             (written, nanos)
         });
         let mut message =
@@ -66,7 +59,8 @@ impl Message {
             message.add_level(level);
         }
         for (name, value) in fields {
-            if name != "version" || !["1.0", "1.1"].contains(&&*value) {
+            let is_blank_line = value.is_empty() && LINE_FIELDS.contains(&&*name);
+            if !is_blank_line && (name != "version" || !["1.0", "1.1"].contains(&&*value)) {
                 message.add(name.strip_prefix('_').unwrap_or(&name), value.into_owned());
             }
         }
@@ -95,7 +89,7 @@ impl Message {
             sent = format!("{name}_{number}").into();
             unused = normal_name(&sent).into_owned();
         }
-        if may_be_data(&sent) {
+        if sent != unused {
             self.data_names.insert(unused.clone(), sent.into_owned());
         }
         self.metadata.insert(unused, value);
@@ -111,14 +105,13 @@ impl Message {
     }
 
     fn add_level(&mut self, level: String) {
-        match level.parse().ok().and_then(|number: usize| LEVELS.get(number)) {
-            None => self.add("level", level),
-            Some((name, is_ambiguous)) => {
-                self.add("level", (*name).to_owned());
-                if *is_ambiguous {
-                    self.add("severity_number", level);
-                }
-            }
+        let Some(severity) = level.parse().ok().and_then(Severity::of_syslog) else {
+            return self.add("level", level);
+        };
+        self.add("level", severity.name().to_owned());
+        // These share their name with another severity.
+        if matches!(level.as_str(), "0" | "1" | "5") {
+            self.add("severity_number", level);
         }
     }
 }
@@ -156,6 +149,9 @@ impl<'a> Visitor<'a> for Fields<'a> {
                 return Err(M::Error::custom("too many fields"));
             }
             let json = value.get();
+            if json == "null" {
+                continue;
+            }
             let value = match json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
                 // An escape that is half a surrogate pair stays as it was written.
                 Some(text) if text.contains('\\') => {

@@ -17,6 +17,7 @@ use grapevine_agent::syslog::record::{EMPTY, IMPOSSIBLE_TIMESTAMP, ORIGINAL_TIME
 use grapevine_base::config::sections::collecting::Syslog;
 use grapevine_ingest::push::formats::lines::{Line, StreamLines};
 use grapevine_ingest::push::labeling::metadata::normal_name;
+use grapevine_logql::severity::Severity;
 
 use super::intake::{Input, Intake, Sender};
 
@@ -136,12 +137,7 @@ fn metadata(message: &Message) -> Pairs {
 
 /// Maps a syslog severity to the level name that queries use.
 fn level(severity: &str) -> &str {
-    match severity {
-        "emergency" | "alert" | "critical" => "critical",
-        "warning" => "warn",
-        "notice" | "informational" => "info",
-        other => other,
-    }
+    Severity::of_word(severity.as_bytes()).map_or(severity, |level| level.name())
 }
 
 #[cfg(test)]

@@ -91,6 +91,15 @@ const LOG_RECORDS: &[&str] = &["logRecords", "logs"];
 pub(super) fn json(body: &[u8], mapping: &mut Mapping<'_>) -> Result<(), PushError> {
     let body =
         std::str::from_utf8(body).map_err(|error| PushError::invalid(format!("invalid JSON: {error}")))?;
+    // Some senders put several requests into one body.
+    let mut requests = serde_json::Deserializer::from_str(body).into_iter::<&RawValue>().peekable();
+    if !body.trim_end().contains('\n') || !matches!(requests.peek(), Some(Ok(_))) {
+        return json_request(body, mapping);
+    }
+    requests.try_for_each(|request| json_request(request.map_err(|error| invalid(&error))?.get(), mapping))
+}
+
+fn json_request(body: &str, mapping: &mut Mapping<'_>) -> Result<(), PushError> {
     let ([logs], lost) = parts::parts(body, [RESOURCE_LOGS])?;
     if let Some(lost) = lost {
         return Err(PushError::new(ErrorCode::NoStreams, format!("{}: {lost}", PushError::no_streams())));

@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use grapevine_logql::severity::Severity;
+use jiff::tz::TimeZone;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Order;
@@ -13,11 +15,11 @@ use super::names::{NameId, Names};
 use super::options::{INDEX, Options, SERVICE_NAME, SOURCETYPE};
 use super::roles::Role;
 use super::streams::Streams;
-use super::values::{self, LEVELS};
 use crate::push::batch::{BatchBuilder, PushBatch, Span};
 use crate::push::error::PushError;
 use crate::push::formats::json::reader::Reader;
 use crate::push::request::Context;
+use crate::timestamp;
 
 /// Arrival times run ahead of the clock by at most this many nanoseconds. They are further ahead only after the clock was
 /// set back.
@@ -100,7 +102,7 @@ impl<'a> Collector<'a> {
             extras.push((names.constant("source", &mut builder)?, builder.add_text(source.as_bytes())?));
         }
         let mut add = |text: &str| builder.add_text(text.as_bytes());
-        let levels = LEVELS.into_iter().map(&mut add).collect::<Result<_, _>>()?;
+        let levels = Severity::ALL.map(Severity::name).into_iter().map(&mut add).collect::<Result<_, _>>()?;
         let defaults = options.labels.iter().map(|label| add(label.default.as_deref().unwrap_or_default()));
         let defaults = defaults.collect::<Result<_, _>>()?;
         Ok(Collector {
@@ -115,7 +117,10 @@ impl<'a> Collector<'a> {
             document: Document::default(),
             defaults,
             extras,
-            time: options.time.as_ref().and_then(|time| values::time(time.as_bytes())),
+            time: options
+                .time
+                .as_ref()
+                .and_then(|time| timestamp::of_value(time.as_bytes(), context.now, &TimeZone::UTC)),
             text_stream: None,
             pending: Vec::new(),
             events: 0,
@@ -166,7 +171,11 @@ impl<'a> Collector<'a> {
         }
         self.document.clear(self.options);
         self.add(line)?;
-        self.text_stream = self.pending.last().map(|entry| entry.stream).filter(|_| self.extras.is_empty());
+        self.text_stream = self
+            .pending
+            .last()
+            .map(|entry| entry.stream)
+            .filter(|_| self.extras.is_empty() && !self.options.extracts_time);
         Ok(())
     }
 
@@ -175,12 +184,20 @@ impl<'a> Collector<'a> {
         let (record, stream) = (self.pending.len() as u32, self.stream()? as u32);
         let is_event = |event: Span| !matches!(self.builder.text(event), b"\"\"" | b"null");
         self.events += usize::from(self.document.event.is_some_and(is_event));
-        let timestamp = self.document.chosen(Role::Time).map(|time| time.parsed).or(self.time);
         let (line, start) = (self.choose_form(whole), self.builder.metadata_mark());
+        let timestamp = self.timestamp(line);
         self.layout.write(&self.metadata, &self.names, &mut self.builder)?;
         let metadata = start..self.builder.metadata_mark();
         self.pending.push(Pending { record, stream, timestamp, line, metadata });
         Ok(())
+    }
+
+    fn timestamp(&self, line: Span) -> Option<i64> {
+        self.document.chosen(Role::Time).map(|time| time.parsed).or(self.time).or_else(|| {
+            let text = self.options.extracts_time.then(|| self.builder.text(line))?;
+            timestamp::of_text(text, self.context.now, &TimeZone::UTC)
+                .filter(|time| *time <= self.context.newest_time())
+        })
     }
 
     fn stream(&mut self) -> Result<usize, PushError> {
@@ -222,13 +239,17 @@ impl<'a> Collector<'a> {
     }
 
     fn list_metadata(&mut self, form: Form) {
-        let Collector { document, names, metadata, .. } = self;
+        let Collector { document, names, metadata, builder, .. } = self;
         metadata.clear();
         for (at, field) in document.fields.iter().enumerate().filter(|_| form != Form::Whole) {
             let name = names.get(field.0);
             let is_stored_elsewhere = match name.role {
                 // In the other form, the only message in the envelope is the event, which is the line.
                 Some((Role::Message, _)) if form == Form::Event => true,
+                // Logstash copies each line to this field.
+                None if name.sent() == b"event.original" => document
+                    .chosen(Role::Message)
+                    .is_some_and(|line| builder.text(line.value) == builder.text(field.1)),
                 Some((Role::Level | Role::EventId, _)) | None => false,
                 Some((role, _)) => document.chosen(role).is_some_and(|chosen| chosen.at == at),
             };

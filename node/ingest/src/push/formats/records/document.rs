@@ -1,13 +1,16 @@
 //! Scans a JSON object into a flat list of fields, and finds those that have a role.
 
+use grapevine_logql::severity::Severity;
+use jiff::tz::TimeZone;
+
 use super::names::{NameId, Names};
 use super::options::{Options, Protocol};
 use super::roles::Role;
-use super::values;
 use crate::push::batch::{BatchBuilder, Span};
 use crate::push::error::PushError;
 use crate::push::formats::json::reader::{Reader, Str};
 use crate::push::request::Context;
+use crate::timestamp;
 
 /// Maximum depth to which objects are flattened, which limits the recursion. A deeper object is one field with its JSON text.
 pub(super) const DEPTH_MAX: usize = 16;
@@ -15,6 +18,9 @@ pub(super) const DEPTH_MAX: usize = 16;
 pub(super) const FIELDS_MAX: usize = 1024;
 /// Maximum length of a field's path. A document with a longer one is stored as a line of JSON.
 pub(super) const PATH_BYTES_MAX: usize = 256;
+
+/// Added to the rank of a value that fills its role only if no other does.
+const LAST_RESORT: usize = 100;
 
 /// A field: its name, and its value as an unescaped string or as JSON text.
 pub(super) type Field = (NameId, Span);
@@ -26,7 +32,7 @@ pub(super) struct Chosen {
     /// Its position in [`Document::fields`].
     pub(super) at: usize,
     pub(super) value: Span,
-    /// The timestamp, or the position in [`values::LEVELS`].
+    /// The timestamp, or the position in [`Severity::ALL`].
     pub(super) parsed: i64,
 }
 
@@ -36,6 +42,8 @@ pub(super) struct Document {
     pub(super) fields: Vec<Field>,
     /// Whether `fields` lacks some fields, because a limit was exceeded.
     pub(super) is_incomplete: bool,
+    /// Whether a field for the timestamp has a value that cannot be used.
+    pub(super) has_unusable_time: bool,
     /// The JSON text of the event in Splunk's envelope.
     pub(super) event: Option<Span>,
     /// Indexed by [`Role::index`].
@@ -50,7 +58,7 @@ impl Document {
         self.path.clear();
         self.chosen.clear();
         self.chosen.resize(Role::FIXED + options.labels.len(), None);
-        (self.is_incomplete, self.event) = (false, None);
+        (self.is_incomplete, self.has_unusable_time, self.event) = (false, false, None);
     }
 
     pub(super) fn chosen(&self, role: Role) -> Option<Chosen> {
@@ -123,6 +131,10 @@ impl Scanner<'_> {
 
     /// Lists the field at the current path. `first` is the first byte of its JSON text, which tells its type.
     fn field(&mut self, value: Span, first: u8) -> Result<(), PushError> {
+        // A field that is null is an absent field.
+        if first == b'n' {
+            return Ok(());
+        }
         let Some(id) = self.names.of_path(&self.document.path, self.options, self.builder)? else {
             self.document.is_incomplete = true;
             return Ok(());
@@ -130,9 +142,17 @@ impl Scanner<'_> {
         let at = self.document.fields.len();
         if let Some((role, rank)) = self.names.get(id).role
             && self.document.chosen(role).is_none_or(|chosen| rank < chosen.rank)
-            && let Some(parsed) = self.parse(role, value, first)
         {
-            self.document.chosen[role.index()] = Some(Chosen { rank, at, value, parsed });
+            match self.parse(role, (id, value), first) {
+                Some((parsed, penalty))
+                    if self.document.chosen(role).is_none_or(|chosen| rank + penalty < chosen.rank) =>
+                {
+                    self.document.chosen[role.index()] =
+                        Some(Chosen { rank: rank + penalty, at, value, parsed });
+                }
+                Some(_) => {}
+                None => self.document.has_unusable_time |= role == Role::Time && !value.is_empty(),
+            }
         }
         if at == FIELDS_MAX {
             self.document.is_incomplete = true;
@@ -142,21 +162,20 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    /// Returns `None` if a value cannot fill a role. It then stays an ordinary field.
-    fn parse(&self, role: Role, value: Span, first: u8) -> Option<i64> {
-        if value.is_empty() || matches!(first, b'{' | b'[' | b'n') {
-            return None;
-        }
-        let (text, limits) = (self.builder.text(value), self.context.limits);
+    /// Returns the parsed value and what to add to its rank, or `None` if it cannot fill the role and stays an ordinary field.
+    fn parse(&self, role: Role, (name, value): Field, first: u8) -> Option<(i64, usize)> {
+        let (text, Context { limits, now, .. }) = (self.builder.text(value), *self.context);
         match role {
-            Role::Message => (first == b'"').then_some(0),
-            Role::Time => {
-                let newest = self.context.now.saturating_add(limits.creation_grace_period.nanos());
-                values::time(text).filter(|time| *time <= newest)
-            }
-            Role::Level => values::level(text).map(|level| level as i64),
-            Role::EventId => Some(0),
-            Role::Label(_) => (text.len() <= limits.max_label_value_length).then_some(0),
+            Role::Message => (first == b'"').then_some((0, if text.is_empty() { LAST_RESORT } else { 0 })),
+            _ if text.is_empty() || matches!(first, b'{' | b'[') => None,
+            Role::Time => timestamp::of_value(text, now, &TimeZone::UTC)
+                .filter(|time| *time <= self.context.newest_time())
+                .map(|time| (time, 0)),
+            Role::Level => Severity::of_word(text).map(|level| (level as i64, 0)).or_else(|| {
+                Some((Severity::of_number(self.names.get(name).sent(), text)? as i64, LAST_RESORT))
+            }),
+            Role::EventId => Some((0, 0)),
+            Role::Label(_) => (text.len() <= limits.max_label_value_length).then_some((0, 0)),
         }
     }
 }

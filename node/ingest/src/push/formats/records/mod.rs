@@ -15,7 +15,6 @@ mod roles;
 mod streams;
 #[cfg(test)]
 pub(crate) mod tests;
-mod values;
 
 use bytes::Bytes;
 

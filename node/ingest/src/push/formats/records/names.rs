@@ -21,6 +21,8 @@ pub(super) type NameId = usize;
 pub(super) struct Name {
     /// The keys from the root of the document, joined with dots.
     path: Arc<[u8]>,
+    /// Where the path begins without the prefix of Splunk's envelope.
+    start: usize,
     /// The name as structured metadata.
     pub(super) normal: Span,
     /// The name before normalization, if it [may be data](may_be_data).
@@ -32,6 +34,13 @@ pub(super) struct Name {
     /// The name that followed this one most recently. Documents usually have the same fields in the same order, so this
     /// saves most lookups.
     next: NameId,
+}
+
+impl Name {
+    /// The name as the sender wrote it, after those of its parents.
+    pub(super) fn sent(&self) -> &[u8] {
+        &self.path[self.start..]
+    }
 }
 
 /// The table of names.
@@ -54,6 +63,7 @@ impl Names {
         let (path, normal) = (Arc::from([0xFF_u8]), builder.add_text(name.as_bytes())?);
         self.names.push(Name {
             path,
+            start: 0,
             normal,
             data: None,
             is_renamed: false,
@@ -103,6 +113,7 @@ impl Names {
         let (normal, path, id) = (normal_name(meaning.name), Arc::<[u8]>::from(path), self.names.len());
         self.names.push(Name {
             path: path.clone(),
+            start: text.len() - meaning.name.len(),
             normal: builder.add_text(normal.as_bytes())?,
             data: may_be_data(meaning.name).then(|| builder.add_text(meaning.name.as_bytes())).transpose()?,
             is_renamed: normal != meaning.name,

@@ -54,6 +54,8 @@ pub struct Options {
     pub(super) source: Option<String>,
     /// Splunk's `time` for records that have none.
     pub(super) time: Option<String>,
+    /// Splunk's `auto_extract_timestamp`: records without a time get the one in their text.
+    pub(super) extracts_time: bool,
     /// Keeps the arrival times of concurrent requests apart.
     pub(super) arrivals: Arc<Stamps>,
 }
@@ -77,6 +79,7 @@ impl Options {
             time_field: None,
             source: None,
             time: None,
+            extracts_time: false,
             arrivals,
         };
         let (job, is_splunk) = match protocol {
@@ -93,6 +96,9 @@ impl Options {
                 "message_field" => options.message_field = given(),
                 "time_field" => options.time_field = given(),
                 "source" if is_splunk => options.source = given(),
+                "auto_extract_timestamp" if is_splunk => {
+                    options.extracts_time = value == "1" || value.eq_ignore_ascii_case("true")
+                }
                 "time" if is_splunk => options.time = given(),
                 "host" | "index" | "sourcetype" if is_splunk => {
                     let at = options.position(name)?;

@@ -2,41 +2,27 @@
 //!
 //! Each list is in order of priority. A name with dots matches both a nested field and a key that contains dots.
 
-use super::options::{CHANNEL, HOST, INDEX, Options, Protocol, SERVICE_NAME, SOURCETYPE};
+use grapevine_logql::severity;
 
-const MESSAGE_FIELDS: [&str; 9] =
-    ["message", "msg", "Message", "MESSAGE", "@message", "_msg", "RenderingInfo.Message", "log", "line"];
-const TIME_FIELDS: [&str; 13] = [
-    "@timestamp",
-    "timestamp",
-    "time",
-    "ts",
-    "_time",
-    "@t",
-    "Timestamp",
-    "timereported",
-    "ISODATE",
-    "System.TimeCreated",
-    "TimeCreated",
-    "__REALTIME_TIMESTAMP",
-    "date",
-];
-const LEVEL_FIELDS: [&str; 11] = [
-    "level",
-    "log.level",
-    "severity",
-    "levelname",
-    "lvl",
-    "Level",
-    "@l",
-    "RenderingInfo.Level",
-    "log.syslog.severity.name",
-    "priority",
-    "PRIORITY",
+use super::options::{CHANNEL, HOST, INDEX, Options, Protocol, SERVICE_NAME, SOURCETYPE};
+use crate::timestamp;
+
+const MESSAGE_FIELDS: [&str; 11] = [
+    "message",
+    "msg",
+    "Message",
+    "MESSAGE",
+    "@message",
+    "_msg",
+    "RenderingInfo.Message",
+    "body.text",
+    "Body",
+    "log",
+    "line",
 ];
 const EVENT_ID_FIELDS: [&str; 3] = ["winlog.event_id", "System.EventID", "EventID"];
 /// The computer of a Windows event comes first, because `host.name` may be the collector of forwarded events.
-const HOST_FIELDS: [&str; 10] = [
+const HOST_FIELDS: [&str; 12] = [
     "winlog.computer_name",
     "System.Computer",
     "Computer",
@@ -47,8 +33,10 @@ const HOST_FIELDS: [&str; 10] = [
     "HOST",
     "_HOSTNAME",
     "fromhost",
+    "resource.attributes.host.name",
+    "Resource.host.name",
 ];
-const SERVICE_FIELDS: [&str; 9] = [
+const SERVICE_FIELDS: [&str; 11] = [
     "service_name",
     "service.name",
     "service",
@@ -58,6 +46,8 @@ const SERVICE_FIELDS: [&str; 9] = [
     "kubernetes.container_name",
     "programname",
     "PROGRAM",
+    "resource.attributes.service.name",
+    "Resource.service.name",
 ];
 const CHANNEL_FIELDS: [&str; 3] = ["winlog.channel", "System.Channel", "Channel"];
 
@@ -143,8 +133,8 @@ fn well_known(name: &str, options: &Options) -> Option<(Role, usize)> {
     let has_default_labels = options.label_fields.is_none();
     let lists: [(Role, &[&str], bool); 7] = [
         (Role::Message, &MESSAGE_FIELDS, options.message_field.is_none()),
-        (Role::Time, &TIME_FIELDS, options.time_field.is_none()),
-        (Role::Level, &LEVEL_FIELDS, true),
+        (Role::Time, &timestamp::FIELDS, options.time_field.is_none()),
+        (Role::Level, &severity::FIELDS, true),
         (Role::EventId, &EVENT_ID_FIELDS, true),
         (Role::Label(HOST), &HOST_FIELDS, has_default_labels),
         (Role::Label(SERVICE_NAME), &SERVICE_FIELDS, has_default_labels),

@@ -9,7 +9,8 @@ use std::sync::LazyLock;
 use regex::bytes::{Regex, RegexBuilder};
 
 const CLOCK: &str = r"(?<h>\d{1,2}):(?<m>\d\d):(?<s>\d\d)(?:[.,](?<f>\d{1,9}))?";
-const ZONE: &str = r"\s?(?<z>Z|UTC|GMT|[+-]\d\d:?\d\d\b|[+-]0\d\b|[A-Z]{2,3}T\b|MSK\b)?";
+const ZONE: &str =
+    r"\s?(?<z>Z|(?:UTC|GMT)(?:[+-]\d{1,2}(?::?\d\d)?\b)?|[+-]\d\d:?\d\d\b|[+-]0\d\b|[A-Z]{2,3}T\b|MSK\b)?";
 const MONTH: &str = r"(?<N>(?i:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec))[a-z]{0,6}";
 const UNIX_TIME: &str = r"(?<e>\d{10}(?:\d{3}){0,3})(?:\.(?<f>\d{1,9}))?";
 
@@ -131,11 +132,11 @@ const GO: &[(&str, &str)] = &[
 
 /// A format that the user gave.
 #[derive(Clone, Debug)]
-pub(crate) struct TimeFormat(pub(super) Regex);
+pub struct TimeFormat(pub(super) Regex);
 
 impl TimeFormat {
     /// Parses a strftime format or a Go layout.
-    pub(crate) fn parse(format: &str) -> Result<TimeFormat, String> {
+    pub fn parse(format: &str) -> Result<TimeFormat, String> {
         let format = match format {
             "RFC3339" | "RFC3339Nano" => "2006-01-02T15:04:05Z07:00",
             "Unix" | "UnixMs" | "UnixUs" | "UnixNs" => "%s",

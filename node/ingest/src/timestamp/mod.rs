@@ -1,17 +1,24 @@
-//! Finds the timestamp of each line of a text log.
+//! The one parser of timestamps, for the lines of a text log and for the fields of documents.
 //!
 //! A line without a timestamp follows the line before it, as in a stack trace. Lines before the first timestamp get the
 //! file's modification time. Reading a file again gives the same times, so that its lines are not stored twice.
 
-pub(crate) mod format;
+pub mod format;
+pub mod units;
+mod value;
 mod zone;
+
+use std::collections::BTreeMap;
 
 use grapevine_agent::distinct::DistinctTimes;
 use jiff::civil::DateTime;
 use jiff::tz::{Offset, TimeZone};
 use regex::bytes::{Captures, Regex};
+use serde_json::value::RawValue;
 
 use self::format::{COMMON, DATES, TimeFormat, UNIX};
+pub use self::value::of_value;
+pub(crate) use self::value::{FIELDS, of_text};
 
 /// How much of a line is searched for a timestamp in a format that is recognized automatically.
 const PREFIX_BYTES_MAX: usize = 256;
@@ -53,7 +60,7 @@ enum Style {
 
 /// What a line says about its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Timestamp {
+pub enum Timestamp {
     Usable(i64),
     Future,
     Missing,
@@ -67,12 +74,14 @@ impl LineClock {
     }
 
     /// Prepares for importing a whole file, whose lines may be far out of order.
-    pub(crate) fn for_import(self, format: Option<TimeFormat>) -> Self {
+    #[doc(hidden)]
+    pub fn for_import(self, format: Option<TimeFormat>) -> Self {
         LineClock { format, times: DistinctTimes::with_capacity(IMPORT_TIMES_MAX), ..self }
     }
 
     /// Accepts timestamps up to the current time, whatever the file's modification time is.
-    pub(crate) fn set_now(&mut self, now: i64) {
+    #[doc(hidden)]
+    pub fn set_now(&mut self, now: i64) {
         self.now = Some(now);
     }
 
@@ -87,7 +96,8 @@ impl LineClock {
     }
 
     /// Like [`Self::time_of`], and also returns what the line itself says.
-    pub(crate) fn read(&mut self, line: &str) -> (i64, Timestamp) {
+    #[doc(hidden)]
+    pub fn read(&mut self, line: &str) -> (i64, Timestamp) {
         let timestamp = match self.find(line.as_bytes()) {
             None => Timestamp::Missing,
             Some(time) if time > self.latest() => Timestamp::Future,
@@ -115,7 +125,19 @@ impl LineClock {
         if let Some(TimeFormat(format)) = &self.format {
             return format.captures_iter(line).find_map(|found| self.time(&found));
         }
-        let line = prefix(line);
+        self.in_json_field(line).or_else(|| self.in_text(prefix(line)))
+    }
+
+    /// The time in a JSON line's own field, which counts more than a date in its message.
+    fn in_json_field(&self, line: &[u8]) -> Option<i64> {
+        line.starts_with(b"{").then_some(())?;
+        let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(line).ok()?;
+        FIELDS.iter().find_map(|name| {
+            of_value(fields.get(*name)?.get().trim_matches('"').as_bytes(), self.written, &self.zone)
+        })
+    }
+
+    fn in_text(&mut self, line: &[u8]) -> Option<i64> {
         let dated = |index: usize| {
             self.matched(&DATES[index], line).map(|(start, end, time)| (start, end, time, index))
         };
@@ -190,7 +212,9 @@ impl LineClock {
         let civil =
             DateTime::new(year, month, day, small(hour)?, small(minute)?, second, fraction(found)).ok()?;
         let time = match text(found, "z") {
-            Some(zone) if zone.starts_with(['+', '-']) => offset(zone)?.to_timestamp(civil).ok()?,
+            Some(zone) if zone.contains(['+', '-']) => {
+                offset(zone.trim_start_matches(char::is_alphabetic))?.to_timestamp(civil).ok()?
+            }
             Some(name) => zone::resolve(civil, name, &self.zone)?,
             None => self.zone.to_timestamp(civil).ok()?,
         };
@@ -220,7 +244,7 @@ fn fraction(found: &Captures<'_>) -> i32 {
 
 fn offset(text: &str) -> Option<Offset> {
     let digits: String = text[1..].chars().filter(char::is_ascii_digit).collect();
-    let (hours, minutes) = digits.split_at_checked(2)?;
+    let (hours, minutes) = digits.split_at_checked(2 - digits.len() % 2)?;
     let seconds = hours.parse::<i32>().ok()? * 3600 + minutes.parse::<i32>().unwrap_or(0) * 60;
     Offset::from_seconds(if text.starts_with('-') { -seconds } else { seconds }).ok()
 }

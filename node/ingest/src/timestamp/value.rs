@@ -1,0 +1,90 @@
+//! Reads the timestamps that senders put into documents.
+
+use jiff::tz::TimeZone;
+
+use super::units::{self, NANOSECONDS_FROM};
+use super::{LineClock, prefix};
+
+/// The fields that can hold the timestamp, in order of priority.
+pub(crate) const FIELDS: [&str; 13] = [
+    "@timestamp",
+    "timestamp",
+    "time",
+    "ts",
+    "_time",
+    "@t",
+    "Timestamp",
+    "timereported",
+    "ISODATE",
+    "System.TimeCreated",
+    "TimeCreated",
+    "__REALTIME_TIMESTAMP",
+    "date",
+];
+/// No timestamp is longer. Longer values are not parsed.
+const TIME_BYTES_MAX: usize = 128;
+/// The length of `2026-01-02T03:04`. A date without a time of day is not a timestamp.
+const DATE_AND_TIME_BYTES_MIN: usize = 16;
+
+/// Parses a date and time, which is in `zone` unless it has an offset, or a Unix time in any unit. A time before March 1973
+/// is not accepted: such a number is a duration or a counter, and such a date comes from a clock that was never set.
+pub fn of_value(value: &[u8], now: i64, zone: &TimeZone) -> Option<i64> {
+    let text = std::str::from_utf8(value).ok().filter(|text| text.len() <= TIME_BYTES_MAX)?;
+    let time = match value.get(4) {
+        Some(b'-') => date_and_time(text, zone),
+        _ => seconds_or_integer(text).or_else(|| units::read(text)),
+    };
+    time.or_else(|| of_text(value, now, zone)).filter(|time| *time >= NANOSECONDS_FROM)
+}
+
+/// The first timestamp in a text, in any known format. `now` supplies a missing year.
+pub(crate) fn of_text(text: &[u8], now: i64, zone: &TimeZone) -> Option<i64> {
+    LineClock::new(now, zone.clone()).in_text(prefix(text))
+}
+
+fn date_and_time(text: &str, zone: &TimeZone) -> Option<i64> {
+    let in_zone = || {
+        let civil: jiff::civil::DateTime =
+            text.parse().ok().filter(|_| text.len() >= DATE_AND_TIME_BYTES_MIN)?;
+        zone.to_timestamp(civil).ok()
+    };
+    let time: jiff::Timestamp = text.parse().ok().or_else(in_zone)?;
+    i64::try_from(time.as_nanosecond()).ok()
+}
+
+/// Parses the common forms of a Unix time without allocating: an integer, or ten digits of seconds with a fraction.
+fn seconds_or_integer(text: &str) -> Option<i64> {
+    let Some((seconds, fraction)) = text.split_once('.') else {
+        return text.parse().ok().map(units::meant);
+    };
+    let is_usual =
+        seconds.len() == 10 && fraction.len() <= 9 && fraction.bytes().all(|byte| byte.is_ascii_digit());
+    let (seconds, digits): (i64, i64) = (seconds.parse().ok().filter(|_| is_usual)?, fraction.parse().ok()?);
+    seconds.checked_mul(1_000_000_000)?.checked_add(digits * 10_i64.pow(9 - fraction.len() as u32))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LineClock, TimeZone, of_value};
+
+    #[test]
+    fn fields_and_lines_have_the_same_formats() {
+        let time = 1_790_052_661_000_000_000;
+        for text in [
+            "2026-09-22 04:51:01.000 UTC",
+            "2026-09-22 06:51:01 +0200",
+            "22/Sep/2026:04:51:01 +0000",
+            "Mon Sep 21 2026 23:51:01 GMT-0500 (Eastern Standard Time)",
+            "2026-09-22 10:21:01 UTC+5:30",
+            "1790052661",
+        ] {
+            assert_eq!(of_value(text.as_bytes(), time + 1, &TimeZone::UTC), Some(time), "{text}");
+            for line in [
+                format!("{text} started"),
+                format!(r#"{{"msg":"since 2026-01-01 00:00:00","time":"{text}"}}"#),
+            ] {
+                assert_eq!(LineClock::new(time + 1, TimeZone::UTC).time_of(&line), time, "{line}");
+            }
+        }
+    }
+}
