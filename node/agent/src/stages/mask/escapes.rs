@@ -34,6 +34,10 @@ fn first(text: &str) -> Option<(usize, char)> {
     let c = text.chars().next()?;
     let encoded = || hex(text, 1, 2).filter(|code| *code < 0x80).and_then(char::from_u32);
     Some(match c {
+        // nginx escapes quotes and control characters like this.
+        '\\' if text.starts_with("\\x") => {
+            hex(text, 2, 2).and_then(char::from_u32).map_or((1, c), |c| (4, c))
+        }
         '\\' => backslash(text),
         '%' => encoded().map_or((1, c), |c| (3, c)),
         _ => (c.len_utf8(), c),

@@ -1,7 +1,9 @@
 //! The `mask` stage, which replaces sensitive values in the line, the structured metadata and the label values.
 
 mod escapes;
+mod fields;
 mod patterns;
+mod quotes;
 mod redact;
 #[cfg(test)]
 mod tests;
@@ -12,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use grapevine_logql::re2::{Re2, lossy};
 
+use self::fields::Fields;
 use self::patterns::Pattern;
 use super::stage::{Change, Now, missing};
 use crate::entry::Entry;
@@ -25,6 +28,10 @@ const REPLACEMENT_BYTES_MAX: usize = 64;
 /// Maximum number of matches in one text, each of which takes 16 bytes. A text with more is replaced as a whole.
 const MATCHES_MAX: usize = 1 << 16;
 
+/// How often a string within a string is decoded.
+const DEPTH_MAX: usize = 4;
+/// How often the search of one expression resumes within its last match, which could take quadratic time.
+const RESUMES_MAX: usize = 256;
 const OVERFLOW: Loss = Loss {
     effect: Effect::Altered,
     reason: "mask_overflow",
@@ -67,6 +74,7 @@ impl Matches {
 struct Masker {
     patterns: Vec<Pattern>,
     expressions: Vec<Re2>,
+    fields: Option<Fields>,
     replacement: String,
     /// Whether a text was replaced as a whole since this was last cleared.
     has_overflowed: bool,
@@ -75,15 +83,28 @@ struct Masker {
 impl Masker {
     /// The masked text, or `None` if nothing matches. `name` is set for the value of a label or of metadata.
     fn mask(&mut self, name: Option<&str>, text: &str) -> Option<String> {
-        let mut matches = Matches::default();
-        patterns::find(&self.patterns, text, &mut matches);
-        self.find_expressions(text, 0, &mut matches);
-        // An expression for `password=…` in a line also finds an attribute with that name.
-        if let Some(name) = name.filter(|_| !self.expressions.is_empty()) {
-            self.find_expressions(&format!("{name}={text}"), name.len() + 1, &mut matches);
+        self.mask_nested(name, text, 0)
+    }
+
+    fn mask_nested(&mut self, name: Option<&str>, sent: &str, depth: usize) -> Option<String> {
+        if name.zip(self.fields.as_ref()).is_some_and(|(name, fields)| fields.selects(name)) {
+            return (!sent.is_empty()).then(|| self.replacement.clone());
         }
+        let (rewritten, done) = self.mask_escaped_strings(sent, depth).unzip();
+        let (text, mut matches) = (rewritten.as_deref().unwrap_or(sent), Matches::default());
+        self.find_expressions(text.as_bytes(), &mut matches);
+        self.fields.iter().for_each(|fields| fields.find(text.as_bytes(), &mut matches));
+        // Before decoding, these matches would run over the escaped quotes and line ends.
+        if let Some(done) = done.filter(|_| !matches.is_full()) {
+            matches.ranges.retain(|found| {
+                let around = done.get(done.partition_point(|string| string.end < found.end));
+                around.is_none_or(|string| found.start <= string.start + 1)
+            });
+        }
+        patterns::find(&self.patterns, text, &mut matches);
+        name.into_iter().for_each(|name| self.find_by_name(name, text, &mut matches));
         if matches.ranges.is_empty() {
-            return None;
+            return rewritten;
         }
         let masked = match matches.is_full() {
             true => None,
@@ -93,20 +114,93 @@ impl Masker {
         Some(masked.unwrap_or_else(|| self.replacement.clone()))
     }
 
-    /// Adds the matches of the custom expressions, as ranges of `text[offset..]`.
-    fn find_expressions(&self, text: &str, offset: usize, matches: &mut Matches) {
-        let shift =
-            |range: Range<usize>| range.start.saturating_sub(offset)..range.end.saturating_sub(offset);
-        for expression in
-            self.expressions.iter().filter(|expression| expression.regex().is_match(text.as_bytes()))
+    /// Decodes, masks and encodes the quoted strings that have escapes. Returns the text and the strings that have changed.
+    fn mask_escaped_strings(&mut self, text: &str, depth: usize) -> Option<(String, Vec<Range<usize>>)> {
+        if depth == DEPTH_MAX || self.expressions.is_empty() && self.fields.is_none() || !text.contains('\\')
         {
-            for captures in expression.regex().captures_iter(text.as_bytes()) {
-                let has_groups = captures.iter().skip(1).any(|group| group.is_some());
-                for group in captures.iter().skip(usize::from(has_groups)).flatten() {
-                    matches.add(shift(group.range()));
+            return None;
+        }
+        let (mut out, mut kept, mut done) = (String::new(), 0, Vec::new());
+        for string in quotes::strings(text.as_bytes()).filter(|string| text[string.clone()].contains('\\')) {
+            let Ok(decoded) = serde_json::from_str::<String>(&text[string.clone()]) else { continue };
+            let is_selected_key = self.fields.as_ref().is_some_and(|fields| fields.selects(&decoded));
+            let Some(masked) =
+                self.mask_nested(None, &decoded, depth + 1).or(is_selected_key.then_some(decoded))
+            else {
+                continue;
+            };
+            out.push_str(&text[kept..string.start]);
+            let start = out.len();
+            out.push_str(&serde_json::Value::String(masked).to_string());
+            done.push(start..out.len());
+            kept = string.end;
+        }
+        (kept > 0).then(|| (out + &text[kept..], done))
+    }
+
+    /// Adds the matches that a field would have within a line of logfmt or JSON.
+    fn find_by_name(&self, path: &str, text: &str, matches: &mut Matches) {
+        let key = path.rsplit('.').next().unwrap_or(path);
+        if key.to_ascii_lowercase().ends_with("authorization") {
+            let (prefix, mut found) = ("authorization: ", Matches::default());
+            patterns::find(&self.patterns, &[prefix, text].concat(), &mut found);
+            found.ranges.into_iter().for_each(|range| {
+                matches.add(range.start.saturating_sub(prefix.len())..range.end.saturating_sub(prefix.len()))
+            });
+        }
+        if self.expressions.is_empty() {
+            return;
+        }
+        let stored = path.replace(['.', '-'], "_");
+        let forms = [
+            ["", path, "=", ""],
+            ["", &stored, "=", ""],
+            ["", key, "=\"", "\""],
+            ["\"", key, "\":\"", "\""],
+            ["\"", key, "\": \"", "\""],
+            ["\"", key, "\":", ","],
+        ];
+        let mut field = String::new();
+        for [open, name, separator, close] in forms {
+            field.clear();
+            field.extend([open, name, separator, text, close]);
+            let offset = field.len() - close.len() - text.len();
+            for captures in self
+                .expressions
+                .iter()
+                .filter(|one| one.regex().is_match(field.as_bytes()))
+                .filter_map(|one| one.regex().captures(field.as_bytes()))
+            {
+                let Some(whole) = captures.get(0).filter(|whole| whole.start() < offset) else { continue };
+                for group in masked_groups(&captures).filter(|group| group.end >= offset) {
+                    // The expression ended at a space or a quote only because a line would have quoted the value.
+                    let is_whole_value = group.start <= offset && whole.end() <= group.end + close.len();
+                    let end = if is_whole_value { text.len() } else { text.len().min(group.end - offset) };
+                    matches.add(group.start.saturating_sub(offset)..end);
                 }
-                if matches.is_full() {
-                    return;
+            }
+        }
+    }
+
+    /// Adds the matches of the custom expressions.
+    fn find_expressions(&self, text: &[u8], matches: &mut Matches) {
+        for regex in self.expressions.iter().map(Re2::regex).filter(|regex| regex.is_match(text)) {
+            let (strings, mut at, mut resumes) = (Vec::from_iter(quotes::strings(text)), 0, 0);
+            while at <= text.len()
+                && !matches.is_full()
+                && let Some(captures) = regex.captures_at(text, at)
+            {
+                at = captures.get(0).map_or(0, |whole| whole.end()).max(at + 1);
+                for group in masked_groups(&captures) {
+                    let fitted = if resumes < RESUMES_MAX {
+                        quotes::fit(text, &strings, group.clone())
+                    } else {
+                        group.clone()
+                    };
+                    if fitted.end < group.end {
+                        (at, resumes) = (fitted.end, resumes + 1);
+                    }
+                    matches.add(fitted);
                 }
             }
         }
@@ -117,6 +211,12 @@ impl Masker {
             *text = masked;
         }
     }
+}
+
+/// The capture groups of a match, or the whole match if no group matched.
+fn masked_groups(captures: &regex::bytes::Captures<'_>) -> impl Iterator<Item = Range<usize>> {
+    let has_groups = captures.iter().skip(1).any(|group| group.is_some());
+    captures.iter().skip(usize::from(has_groups)).flatten().map(|group| group.range())
 }
 
 /// The stage.
@@ -144,10 +244,18 @@ impl Mask {
         let compile = |text: &String| Re2::new(text).map_err(|error| wrong(error.to_string()));
         let expressions: Vec<Re2> =
             section.texts("expressions")?.iter().map(compile).collect::<Result<_, _>>()?;
-        if patterns.is_empty() && expressions.is_empty() {
+        let names = section.texts("fields")?;
+        if names.iter().any(String::is_empty) {
+            return Err(wrong("a name in `fields` is empty".to_owned()));
+        }
+        let fields = (!names.is_empty())
+            .then(|| Fields::new(&names))
+            .transpose()
+            .map_err(|error| wrong(error.to_string()))?;
+        if patterns.is_empty() && expressions.is_empty() && fields.is_none() {
             return Err(missing(
                 section,
-                "`patterns`, such as [card_number, email, bearer_token], or `expressions`",
+                "`patterns`, such as [card_number, email, bearer_token], `fields` or `expressions`",
             ));
         }
         let replacement = section.text("replacement")?.unwrap_or_else(|| DEFAULT_REPLACEMENT.to_owned());
@@ -165,7 +273,7 @@ impl Mask {
         }
         let covers = |part: &str| scope.is_empty() || scope.iter().any(|listed| listed == part);
         Ok(Mask {
-            masker: Masker { patterns, expressions, replacement, has_overflowed: false },
+            masker: Masker { patterns, expressions, fields, replacement, has_overflowed: false },
             covers_line: covers("line"),
             covers_metadata: covers("metadata"),
             covers_labels: covers("labels"),

@@ -95,7 +95,7 @@ fn find_cards(text: &[u8], matches: &mut Matches) {
 
 /// The length of the number at the start of a text, if it has these groups with the same separator between them.
 fn grouped_len(text: &[u8], groups: &[usize]) -> Option<usize> {
-    let separator = text.get(groups[0]).filter(|byte| matches!(byte, b' ' | b'-'))?;
+    let separator = text.get(groups[0]).filter(|byte| matches!(byte, b' ' | b'-' | b'+'))?;
     groups[1..].iter().try_fold(groups[0], |end, size| {
         let is_group = text.get(end) == Some(separator) && count_digits(&text[end + 1..]) == *size;
         is_group.then_some(end + 1 + size)
@@ -137,10 +137,18 @@ fn is_card(number: &[u8]) -> bool {
 const NOT_DOMAINS: [&str; 12] =
     ["service", "socket", "slice", "scope", "timer", "mount", "target", "png", "jpg", "gif", "svg", "webp"];
 
+/// Whether a letter belongs to a script whose words adjoin an address without a space, from Thai to Korean.
+fn is_unspaced(c: char) -> bool {
+    matches!(c, '\u{E00}'..='\u{11FF}' | '\u{1780}'..='\u{17FF}' | '\u{2E80}'..='\u{D7FF}' | '\u{F900}'..='\u{FAFF}' | '\u{FF66}'..='\u{FFDC}' | '\u{20000}'..)
+}
+
 fn find_emails(text: &str, matches: &mut Matches) {
-    let is_local = |c: char| c.is_alphanumeric() || matches!(c, '.' | '_' | '+' | '-');
     // Neither part can contain `@`, so each byte is read a constant number of times.
     for at in memchr::memchr_iter(b'@', text.as_bytes()) {
+        let is_unspaced_name = text[..at].ends_with(is_unspaced);
+        let is_local = |c: char| {
+            c.is_alphanumeric() && (is_unspaced_name || !is_unspaced(c)) || matches!(c, '.' | '_' | '+' | '-')
+        };
         let mut start = text[..at].trim_end_matches(is_local).len();
         // The letter of an escape such as `\n` is not part of the address.
         if text[..start].ends_with('\\') {
@@ -155,7 +163,12 @@ fn find_emails(text: &str, matches: &mut Matches) {
 
 /// The length of the domain at the start of a text. It has at least two labels, and the last begins with two letters.
 fn domain_len(text: &str) -> Option<usize> {
-    let len = text.find(|c: char| !c.is_alphanumeric() && !matches!(c, '.' | '-')).unwrap_or(text.len());
+    let is_unspaced_name = text.starts_with(is_unspaced);
+    let len = text
+        .find(|c: char| {
+            is_unspaced(c) && !is_unspaced_name || !c.is_alphanumeric() && !matches!(c, '.' | '-')
+        })
+        .unwrap_or(text.len());
     let (mut start, mut last) = (0, None);
     for label in text[..len].split('.').take_while(|label| !label.is_empty()) {
         if start > 0 && label.chars().take(2).filter(|c| c.is_alphabetic()).count() == 2 {

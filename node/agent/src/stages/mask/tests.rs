@@ -225,3 +225,49 @@ proptest! {
         assert!(!out.contains(['Z', 'Y']), "{out}");
     }
 }
+
+#[test]
+fn fields_are_selected_by_name_at_any_depth() {
+    check(
+        "[mask: {fields: [password, x-api-key]}]",
+        &[
+            r#"{"a":[{"Password": "«one \" two»"}],"password_hint":"cat","old_password":"kept"}"#,
+            r#"{"body":"{\"password\":\"«a b»\",\"user\":\"kim\"}","password":["«a»","«b»"]}"#,
+            r#"{"url":"/in?password=«x»&n=1","dump":"X-Api-Key: «a b»\r\nHost: h"}"#,
+            r#"password="«a b»" db.password=«c» msg="bad password=«d»" {'x_api_key': '«e f»'}"#,
+        ],
+    );
+}
+
+#[test]
+fn an_expression_covers_a_whole_value_and_no_later_field() {
+    let stages = r#"[mask: {expressions: ['password=(\S+)', '"pin":"([^"]*)"']}]"#;
+    check(
+        stages,
+        &[
+            r#"{"url":"/r?password=«Zq»","status":500,"next":"password=«b»","user":"kim"}"#,
+            r#"{"body":"{\"url\":\"password=«Zq»\",\"pin\":\"«1»\",\"n\":1}","pin":"«a\"b»"}"#,
+            r#"password="«a b c»" user=kim"#,
+        ],
+    );
+    let metadata =
+        ["password", "user.pin", "note"].map(|name| (name.to_owned(), "a \"b\" c".to_owned())).into();
+    let masked = process(stages, Entry { metadata, ..line("") }, &Metrics::default()).metadata;
+    assert_eq!(
+        Vec::from_iter(masked.iter().map(|(_, value)| value.as_str())),
+        ["[masked]", "[masked]", "a \"b\" c"]
+    );
+}
+
+#[test]
+fn patterns_know_the_encodings_of_web_logs_and_scripts_without_spaces() {
+    check(
+        ALL,
+        &[
+            "card=«4111+1111+1111+1111»&n=1",
+            r"{\x22card\x22:\x22«4111111111111111»\x22}",
+            "用户«mei@example.com»登录失败",
+            "«ken@example.jp»さん",
+        ],
+    );
+}
