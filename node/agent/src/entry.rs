@@ -49,6 +49,8 @@ pub struct Extracted {
     labels: Option<Arc<Labels>>,
     /// The values extracted so far, latest last. `None` marks a removed value.
     found: Vec<(Arc<str>, Option<Value>)>,
+    /// In a node, the JSON document of which the line is the message. It is empty if the sender had fields in another format.
+    pub(crate) document: Option<String>,
 }
 
 impl Extracted {
@@ -117,6 +119,16 @@ impl Extracted {
         match self.found.iter_mut().find(|(known, _)| known == name) {
             Some((_, known)) => *known = value,
             None => self.found.push((name.clone(), value)),
+        }
+    }
+
+    /// Makes the metadata of an entry available as values, under their stored names.
+    #[doc(hidden)]
+    pub fn of_record(metadata: impl Iterator<Item = (Arc<str>, String)>, document: Option<String>) -> Self {
+        Extracted {
+            labels: None,
+            found: metadata.map(|(name, value)| (name, Some(Value::Text(value)))).collect(),
+            document,
         }
     }
 

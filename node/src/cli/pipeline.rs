@@ -93,7 +93,7 @@ fn open(path: &Path) -> Result<Box<dyn BufRead>> {
 /// Runs the pipeline as a node does, and describes the result.
 fn describe(pipeline: &Pipeline, context: &Context<'_>, stream: StreamLines) -> Result<Vec<String>> {
     let batch = lines::batch(&[stream], context.naming(), context.cache)?;
-    let (batches, report) = pipeline.apply(&batch, context)?;
+    let (batches, report) = pipeline.apply(&batch, &mut Default::default(), context)?;
     let mut rows = Vec::new();
     for (tenant, batch) in &batches {
         for stream in batch.streams() {

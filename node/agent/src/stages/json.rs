@@ -57,6 +57,27 @@ impl Query {
         Ok(path(text).map_or(Query::Other(other), Query::Path))
     }
 
+    /// Looks a path up among the fields that a decoder has turned into metadata, labels and the line.
+    fn find_in_fields(&self, entry: &Entry) -> Option<Value> {
+        let Query::Path(steps) = self else { return None };
+        let names: Option<Vec<&str>> = steps
+            .iter()
+            .map(|step| if let Step::Name(name) = step { Some(name.as_str()) } else { None })
+            .collect();
+        let name = names?.join("_").replace(['.', '-'], "_");
+        let field = entry
+            .extracted
+            .text(&name)
+            .or_else(|| entry.extracted.text(name.strip_prefix('_')?))
+            .map(str::to_owned);
+        let line = || {
+            ["message", "short_message", "body"]
+                .contains(&name.as_str())
+                .then(|| String::from_utf8_lossy(&entry.line).into_owned())
+        };
+        field.or_else(line).map(Value::Text)
+    }
+
     fn find(&self, document: &JsonValue, text: &str) -> Option<Value> {
         match self {
             Query::Path(steps) => {
@@ -216,14 +237,27 @@ impl Stage for Json {
         // The values are collected apart from the entry, because the text is borrowed from it.
         let mut found = std::mem::take(&mut self.found);
         let Some(text) = input(&entry, self.source.as_deref()) else { return next(entry) };
-        let Some(document) = parse_object(&text) else {
+        let (parsed, sent) =
+            (parse_object(&text), entry.extracted.document.as_deref().filter(|_| self.source.is_none()));
+        if parsed.is_none() && sent.is_none() {
             if !self.drops_malformed {
                 return next(entry);
             }
             now.report(&MALFORMED, &entry, &"");
             return now.dropped(entry, "json_stage");
-        };
-        found.extend(self.queries.iter().map(|(_, query)| query.find(&document, &text)));
+        }
+        let document = sent.and_then(parse_object);
+        found.extend(self.queries.iter().map(|(_, query)| {
+            let in_line = parsed.as_ref().and_then(|parsed| query.find(parsed, &text));
+            let Some(sent) = sent.filter(|_| matches!(in_line, None | Some(Value::Null))) else {
+                return in_line;
+            };
+            let in_document = document.as_ref().and_then(|document| query.find(document, sent));
+            in_document
+                .filter(|value| *value != Value::Null)
+                .or_else(|| query.find_in_fields(&entry))
+                .or(in_line)
+        }));
         for ((name, _), value) in self.queries.iter().zip(found.drain(..)) {
             if let Some(value) = value {
                 entry.extracted.set(name, value);

@@ -59,6 +59,23 @@ impl SharedPipeline {
         Ok(SharedPipeline { config: list.clone(), limits, idle, metrics: Metrics::default() })
     }
 
+    /// Whether a stage at any depth has one of these names.
+    #[doc(hidden)]
+    pub fn has_stage(&self, is_wanted: fn(&str) -> bool) -> bool {
+        fn search(list: &Node, is_wanted: fn(&str) -> bool) -> bool {
+            list.items().iter().any(|item| {
+                let Content::Map(pairs) = &item.content else { return false };
+                pairs.iter().any(|(_, name, config)| match &config.content {
+                    Content::Map(settings) if name == "match" => {
+                        settings.iter().any(|(_, key, stages)| key == "stages" && search(stages, is_wanted))
+                    }
+                    _ => is_wanted(name),
+                })
+            })
+        }
+        search(&self.config, is_wanted)
+    }
+
     /// Starts to process a request that arrived at `time`, in nanoseconds since the Unix epoch.
     pub fn start(&self, time: i64) -> Run<'_> {
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();

@@ -127,6 +127,8 @@ pub const STORAGE_REPORT: Method = first(95);
 pub const NODE_RECORDS: Method = first(96);
 /// Like [`PROBLEMS`], with the kind and the subject of each problem.
 pub const TYPED_PROBLEMS: Method = first(97);
+/// Claims the nanoseconds after coarse timestamps, so that equal lines of different requests stay apart.
+pub const CLAIM_TIMES: Method = first(98);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -138,6 +140,7 @@ const ADDED: &[Method] = &[
     STORAGE_REPORT,
     NODE_RECORDS,
     TYPED_PROBLEMS,
+    CLAIM_TIMES,
 ];
 
 fn known() -> impl Iterator<Item = Method> {

@@ -226,17 +226,21 @@ impl Heads {
     /// # Errors
     /// A 429 error for the first stream over the limit. The whole batch must be rejected.
     pub fn admit_streams(&self, batch: &PushBatch, tenant: &str, most: usize) -> Result<(), PushError> {
-        if self.len().saturating_add(batch.streams().len()) <= most {
-            return Ok(());
-        }
-        let mut active: BTreeSet<StreamId> =
-            self.of_tenant(tenant, Day(i32::MIN), Day(i32::MAX)).iter().map(|head| head.id).collect();
+        let Some(mut active) = self.active_near(batch, tenant, most) else { return Ok(()) };
         for stream in batch.streams() {
             if active.insert(stream.id()) && active.len() > most {
                 return Err(stream_limit(tenant, stream.named()));
             }
         }
         Ok(())
+    }
+
+    /// A tenant's active streams, unless they certainly stay within `most` with those of a batch.
+    #[doc(hidden)]
+    pub fn active_near(&self, batch: &PushBatch, tenant: &str, most: usize) -> Option<BTreeSet<StreamId>> {
+        (most < usize::MAX && self.len().saturating_add(batch.streams().len()) > most).then(|| {
+            self.of_tenant(tenant, Day(i32::MIN), Day(i32::MAX)).iter().map(|head| head.id).collect()
+        })
     }
 
     /// The number of heads, which is one for each stream and day.

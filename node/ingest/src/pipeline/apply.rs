@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use grapevine_agent::distinct::DistinctTimes;
-use grapevine_agent::entry::Entry;
+use grapevine_agent::entry::{Entry, Extracted};
 use grapevine_agent::labels::{Labels, TENANT};
 use grapevine_agent::loss::Loss;
 use grapevine_agent::stages::Dropped;
@@ -13,9 +12,11 @@ use grapevine_storage::entry::EntryRef;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Pipeline;
+use crate::push::batch::origin::{Identity, Origin};
 use crate::push::batch::{PushBatch, PushStream};
 use crate::push::error::PushError;
 use crate::push::labeling::labels::Pair;
+use crate::push::labeling::metadata::normal_name;
 use crate::push::labeling::service_name::{self, LOKI_OWN, SERVICE_NAME};
 use crate::push::labeling::stream_cache::{Duplicate, NamedStream, Naming};
 use crate::push::request::{BACKFILL, Context};
@@ -71,11 +72,15 @@ impl Pipeline {
     pub fn apply(
         &self,
         batch: &PushBatch,
+        origin: &mut Origin,
         context: &Context<'_>,
     ) -> Result<(Vec<(String, PushBatch)>, Report), PushError> {
         let mut run = self.stages.start(context.now);
-        let (mut rewriter, mut report, mut times) =
-            (Rewriter::default(), Report::default(), DistinctTimes::default());
+        let (mut rewriter, mut report) = (Rewriter::default(), Report::default());
+        let (reads_values, reads_documents) =
+            (self.stages.has_stage(|name| name != "mask"), self.stages.has_stage(|name| name == "json"));
+        let stored_names: BTreeMap<&str, &str> =
+            origin.paths.iter().map(|(name, path)| (path.as_str(), name.as_str())).collect();
         for stream in batch.streams() {
             // This replaces a label of that name from the sender, who therefore cannot choose the tenant with it.
             let pairs = stream.labels().iter().chain([(TENANT, context.tenant)]);
@@ -85,13 +90,35 @@ impl Pipeline {
             // Consecutive lines usually end up in the same stream.
             let mut previous: Option<(Arc<Labels>, Result<StreamSlot, Violation>)> = None;
             read_entries(batch, stream, context.limits, |ordinal, input| {
-                let mut output = match run.process(to_entry(&labels, &input)) {
+                let mut entry = to_entry(&labels, &input, &origin.paths);
+                if reads_values {
+                    let document = origin
+                        .documents
+                        .get(ordinal as usize)
+                        .filter(|span| reads_documents && !span.is_empty());
+                    let document =
+                        document.map(|span| String::from_utf8_lossy(batch.text(*span)).into_owned());
+                    let values = input
+                        .metadata
+                        .iter()
+                        .map(|(name, value)| (normal_name(name).into(), (*value).to_owned()));
+                    entry.extracted = Extracted::of_record(
+                        values,
+                        document.or_else(|| origin.has_fields.then(String::new)),
+                    );
+                }
+                let mut output = match run.process(entry) {
                     Ok(output) => output,
                     Err(dropped) => {
                         *report.dropped.entry(dropped).or_default() += 1;
                         return Ok(());
                     }
                 };
+                for (name, _) in &mut output.metadata {
+                    if let Some(stored) = stored_names.get(name.as_str()) {
+                        (*stored).clone_into(name);
+                    }
+                }
                 let slot = match previous.take().filter(|(known, _)| *known == output.labels) {
                     Some((_, slot)) => slot,
                     None => match self.destination(stream, &output.labels, context) {
@@ -103,9 +130,20 @@ impl Pipeline {
                 match slot {
                     Ok(slot) => {
                         // Lines that the stages have made equal would be deduplicated.
-                        if output.labels != labels || is_changed(&input, &output) {
-                            let key = xxh3_64_with_seed(&output.line, slot.id.0 as u64);
-                            output.timestamp = times.assign(key, output.timestamp);
+                        if origin.identity == Identity::Entries
+                            && (output.labels != labels || is_changed(&input, &output))
+                        {
+                            let texts = input
+                                .metadata
+                                .iter()
+                                .flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]);
+                            let seed = stream.id().0 as u64 ^ input.timestamp as u64;
+                            origin.sent.insert(
+                                ordinal,
+                                texts
+                                    .chain([input.line])
+                                    .fold(seed, |hash, text| xxh3_64_with_seed(text, hash)),
+                            );
                         }
                         rewriter.entry(slot, ordinal, output.timestamp, &output.line, &output.metadata)
                     }
@@ -158,7 +196,15 @@ impl Pipeline {
     }
 }
 
-fn to_entry(labels: &Arc<Labels>, input: &EntryRef<'_>) -> Entry {
+/// The entry for the stages, in which metadata has the names that the sender wrote.
+fn to_entry(labels: &Arc<Labels>, input: &EntryRef<'_>, paths: &BTreeMap<String, String>) -> Entry {
+    // A name that collided with another has a number as its suffix.
+    let path = |name: &str| {
+        paths.get(name).cloned().or_else(|| {
+            let (stem, number) = name.rsplit_once('_').filter(|(_, number)| number.parse::<u16>().is_ok())?;
+            Some(format!("{}_{number}", paths.get(stem)?))
+        })
+    };
     Entry {
         labels: labels.clone(),
         timestamp: input.timestamp,
@@ -166,7 +212,7 @@ fn to_entry(labels: &Arc<Labels>, input: &EntryRef<'_>) -> Entry {
         metadata: input
             .metadata
             .iter()
-            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .map(|(name, value)| (path(name).unwrap_or_else(|| (*name).to_owned()), (*value).to_owned()))
             .collect(),
         ..Entry::default()
     }

@@ -11,6 +11,7 @@ pub mod error;
 pub mod formats;
 pub mod labeling;
 pub mod receipt;
+pub mod repeats;
 pub mod request;
 pub(crate) mod rewrite;
 pub mod wal;

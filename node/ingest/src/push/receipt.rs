@@ -1,5 +1,9 @@
 //! The result of a push for each of its entries, for protocols whose responses report on each record.
 
+use std::collections::BTreeMap;
+
+use grapevine_agent::loss::Loss;
+
 use super::batch::PushBatch;
 use super::error::PushError;
 
@@ -10,8 +14,12 @@ pub enum Verdict {
     Accepted,
     /// It was rejected, and would be rejected again.
     Invalid,
+    /// It is too far behind its stream or past retention, and would be rejected again.
+    TooLate,
     /// Its stream exceeded a rate limit. The sender should retry it.
     RateLimited,
+    /// Its stream is new, and the tenant is at its stream limit.
+    TooManyStreams,
 }
 
 /// The result of a push that was not rejected as a whole.
@@ -21,6 +29,8 @@ pub struct Receipt<T> {
     pub decoded: T,
     /// The verdict for each entry, in the order in which the decoder added them.
     pub verdicts: Vec<Verdict>,
+    /// The number of entries that were altered, by cause, if the caller must report them.
+    pub losses: BTreeMap<Loss, u64>,
     /// Why entries were rejected, if any were.
     pub error: Option<PushError>,
 }

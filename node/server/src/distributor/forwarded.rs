@@ -10,17 +10,22 @@ use std::time::Duration;
 use grapevine_base::config::limits::Limits;
 use grapevine_base::config::limits::generic_fields::GenericFields;
 use grapevine_base::config::units::Period;
+use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_ingest::push::batch::origin::Origin;
 use grapevine_ingest::push::batch::{PushBatch, PushStream};
 use grapevine_ingest::push::checks::admit::{admit, admit_streams, drop_expired, drop_labeled};
 use grapevine_ingest::push::checks::validate::{Outcome, validate};
 use grapevine_ingest::push::error::PushError;
 use grapevine_ingest::push::formats::lines::{self, StreamLines};
 use grapevine_ingest::push::labeling::stream_cache::Naming;
+use grapevine_ingest::push::receipt::Tracker;
+use grapevine_ingest::push::request::Context;
 use grapevine_ingest::tenant::AUDIT_LABEL;
 use grapevine_storage::index::Day;
 
 use super::Distributor;
+use super::admission::Part;
 
 /// The reason for lines that retention would delete at once.
 pub(crate) const BEYOND_RETENTION: &str = "beyond_retention";
@@ -40,21 +45,15 @@ impl Distributor {
     ) -> Result<BTreeMap<&'static str, u64>, PushError> {
         self.check_writable()?;
         let (this, name, now) = (self.clone(), tenant.to_owned(), self.env.clock.now());
-        let (batch, outcome) =
+        let part =
             self.env.exec.run(Lane::Decode, move || this.admit_forwarded(&name, &streams, now)).await?;
-        let expired = outcome.lines - batch.entry_count() as u64;
-        if !batch.is_empty() {
-            let late = self.late.get().map(|late| (late, late.find(tenant, &batch, now)));
-            let _room = self.in_flight.enter(&self.in_flight.decoded, batch.memory()).await;
-            self.forward(tenant, batch).await?;
-            if let Some((late, spans)) = late {
-                late.note(tenant, spans);
-            }
-        }
-        self.count(tenant, &outcome);
+        let expired = part.outcome.lines - part.batch.entry_count() as u64;
         let invalid =
-            outcome.discarded.iter().map(|(reason, discarded)| (reason.as_str(), discarded.entries));
-        Ok(invalid.chain((expired > 0).then_some((BEYOND_RETENTION, expired))).collect())
+            part.outcome.discarded.iter().map(|(reason, discarded)| (reason.as_str(), discarded.entries));
+        let rejected = invalid.chain((expired > 0).then_some((BEYOND_RETENTION, expired))).collect();
+        let _room = self.in_flight.enter(&self.in_flight.decoded, part.batch.memory()).await;
+        self.store_part(tenant.to_owned(), part).await?;
+        Ok(rejected)
     }
 
     /// Whether retention has passed for all of a tenant's streams on a day.
@@ -62,36 +61,30 @@ impl Distributor {
         self.retention.is_day_expired(tenant, day, self.env.clock.now())
     }
 
-    fn admit_forwarded(
-        &self,
-        tenant: &str,
-        streams: &[StreamLines],
-        now: i64,
-    ) -> Result<(PushBatch, Outcome), PushError> {
-        let mut batch = lines::batch(streams, Naming { tenant, service_name_sources: &[] }, &self.cache)?;
-        let limits = for_forwarded(self.limits.of(tenant), batch.text_len() as u64);
-        let mut outcome = validate(&mut batch, tenant, &limits, now)?;
+    fn admit_forwarded(&self, tenant: &str, streams: &[StreamLines], now: i64) -> Result<Part, PushError> {
+        let batch = lines::batch(streams, Naming { tenant, service_name_sources: &[] }, &self.cache)?;
+        let context =
+            Context { tenant, limits: &for_forwarded(self.limits.of(tenant)), cache: &self.cache, now };
+        let mut part = self.admit(
+            &context,
+            &StreamFilter::default(),
+            batch,
+            &mut Origin::default(),
+            &mut Tracker::off(),
+        )?;
+        if let Some(error) = part.errors.iter().find(|error| error.code.is_retryable()) {
+            self.refund(tenant, &part);
+            return Err(error.clone());
+        }
         for reserved in [AUDIT_LABEL, grapevine_ruler::recorded::LABEL] {
-            drop_labeled(&mut batch, &mut outcome, reserved);
+            drop_labeled(&mut part.batch, &mut part.outcome, reserved);
         }
-        drop_expired(&mut batch, tenant, |stream: &PushStream| {
-            self.retention.oldest_kept(tenant, stream.labels(), now)
-        });
-        if limits.max_global_streams_per_user > 0 {
-            self.ingester.heads().admit_streams(&batch, tenant, limits.max_global_streams_per_user)?;
-        }
-        let mut rates = lock(&self.rates);
-        admit(&outcome, &mut rates.tenants, tenant, &limits, self.nodes_sharing_rate(&limits), now)?;
-        match admit_streams(&mut batch, &mut rates.streams, tenant, &limits, now).first() {
-            Some(limited) => Err(limited.error()),
-            None => Ok((batch, outcome)),
-        }
+        Ok(part)
     }
 }
 
-/// A tenant's limits, without those that would alter a forwarded line or that are the site's concern. The burst sizes
-/// are raised to the size of the batch, which could otherwise never pass.
-fn for_forwarded(limits: &Limits, batch_bytes: u64) -> Limits {
+/// A tenant's limits, without those that would alter a forwarded line or that are the site's concern.
+fn for_forwarded(limits: &Limits) -> Limits {
     let mut limits = limits.clone();
     limits.reject_old_samples = false;
     limits.creation_grace_period = Period(Duration::MAX);
@@ -101,8 +94,6 @@ fn for_forwarded(limits: &Limits, batch_bytes: u64) -> Limits {
     limits.discover_generic_fields = GenericFields::default();
     limits.enforced_labels.clear();
     limits.max_label_names_per_series = limits.max_label_names_per_series.saturating_add(ADDED_LABELS);
-    limits.ingestion_burst_size_mb =
-        limits.ingestion_burst_size_mb.max(batch_bytes as f64 / f64::from(1 << 20));
-    limits.per_stream_rate_limit_burst.0 = limits.per_stream_rate_limit_burst.0.max(batch_bytes);
+    limits.max_out_of_order_age = Period(Duration::ZERO);
     limits
 }

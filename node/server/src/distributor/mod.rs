@@ -2,13 +2,16 @@
 //!
 //! A standalone node passes it to its own ingester, and a cluster node passes it to `replication`.
 
+mod admission;
+mod claims;
 pub(crate) mod forwarded;
-mod with_pipeline;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
+use futures_util::future::join_all;
+use grapevine_agent::labels::to_name_part;
 use grapevine_agent::loss::Warnings;
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::config::limits::{Limits, RateStrategy, TenantLimits};
@@ -16,11 +19,13 @@ pub use grapevine_base::disk::Gate;
 use grapevine_base::policy;
 use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::runtime::env::Env;
-use grapevine_base::runtime::exec::Lane;
-use grapevine_base::telemetry::metrics::{Discard, Metrics, Tenant};
+use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::telemetry::metrics::{Discard, LossLabel, Metrics, PipelineDrop, Tenant};
+use grapevine_cluster::rpc::methods;
 use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::log::AppendError;
 use grapevine_ingest::pipeline::PipelineFile;
+use grapevine_ingest::pipeline::apply::Report;
 use grapevine_ingest::push::batch::{PushBatch, PushStream};
 use grapevine_ingest::push::body::size_limit;
 use grapevine_ingest::push::checks::admit::{
@@ -39,11 +44,11 @@ use grapevine_ingest::tenant::{AUDIT_LABEL, AUDIT_TENANT, check_name};
 use grapevine_storage::stream::StreamId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use self::admission::{Admitted, Part};
+use self::claims::LocalLedger;
 use crate::metadata::rules::late::{LateLines, Spans};
 use crate::replication::Replication;
 
-/// The maximum number of errors about late entries or rate-limited streams in one response.
-const IGNORED_SHOWN_MAX: usize = 10;
 /// A push of this size is accepted whatever the memory budget is: clients send batches of a few MB by default.
 const PUSH_BYTES_MIN: usize = 8 << 20;
 
@@ -64,6 +69,7 @@ pub struct Distributor {
     decoding: Semaphore,
     late: OnceLock<Arc<LateLines>>,
     stored: Stored,
+    ledger: Arc<LocalLedger>,
     /// `cluster.write_acks`, if a strict quorum requires more than the one copy that a node without a cluster can store.
     unreachable_quorum: OnceLock<usize>,
     /// Whether streams with the label of the audit trail are rejected.
@@ -114,14 +120,6 @@ pub struct PushHeaders {
     pub backfill_shard: Option<String>,
 }
 
-/// A push that was decoded.
-struct Decoded {
-    batch: PushBatch,
-    outcome: Outcome,
-    ignored: Vec<Ignored>,
-    late: Spans,
-}
-
 impl Distributor {
     /// Creates a distributor for the local ingester and, in a cluster, those of the other nodes.
     #[expect(clippy::too_many_arguments, reason = "each is a part of the node")]
@@ -138,6 +136,7 @@ impl Distributor {
         let (cache, rates, in_flight) = (Arc::default(), Mutex::default(), InFlight::new(in_flight_bytes));
         let late = OnceLock::new();
         Distributor {
+            ledger: Arc::new(LocalLedger { exec: env.exec.clone(), ledger: Arc::default() }),
             decoding: Semaphore::new(2 * env.exec.parallelism()),
             env,
             limits,
@@ -155,6 +154,14 @@ impl Distributor {
             is_audit_label_reserved: AtomicBool::new(false),
             pipeline: None,
             warnings: Warnings::default(),
+        }
+    }
+
+    /// Starts granting claims on timestamps. A node that had data has forgotten those from before its start.
+    pub(crate) fn open_ledger(&self, started_empty: bool) {
+        lock(&self.ledger.ledger).forgotten_until = if started_empty { 0 } else { self.env.clock.now() };
+        if let Some(replication) = &self.replication {
+            replication.cluster().methods().register(&[methods::CLAIM_TIMES], self.ledger.clone());
         }
     }
 
@@ -332,7 +339,7 @@ impl Distributor {
         self: &Arc<Self>,
         tenant: String,
         pipeline: Option<&PipelineFile>,
-        mut tracker: Tracker,
+        tracker: Tracker,
         decode: impl FnOnce(&Context<'_>) -> Result<(PushBatch, T), PushError> + Send + 'static,
     ) -> Result<Receipt<T>, PushError> {
         if tenant == AUDIT_TENANT {
@@ -340,90 +347,57 @@ impl Distributor {
         }
         self.check_writable()?;
         let writable = policy::current().map(|policy| policy.filter(&tenant)).unwrap_or_default();
-        if let Some(pipeline) = pipeline {
-            return Box::pin(self.enter_pipeline(pipeline.current(), tenant, writable, tracker, decode))
-                .await;
-        }
-        let this = self.clone();
-        let owner = tenant.clone();
+        let (this, owner, pipeline) = (self.clone(), tenant.clone(), pipeline.map(PipelineFile::current));
         let decode = move || {
             size_limit::within(this.push_bytes_max(), || {
                 let (limits, now) = (this.limits.of(&owner), this.env.clock.now());
                 let context = Context { tenant: &owner, limits, cache: &this.cache, now };
                 let (batch, decoded) = decode(&context)?;
-                let admitted = this.admit(&context, &writable, batch, &mut tracker)?;
-                Ok::<_, PushError>((admitted, tracker.finish(), decoded))
+                Ok::<_, PushError>((
+                    this.admit_push(pipeline.as_deref(), &context, &writable, batch, tracker)?,
+                    decoded,
+                ))
             })
         };
         let turn = self.decoding.acquire().await;
-        let (Decoded { batch, outcome, ignored, late }, verdicts, decoded) =
+        let (Admitted { parts, error, report, verdicts, losses }, decoded) =
             self.env.exec.run(Lane::Decode, decode).await?;
-        let stores_some = !batch.is_empty();
-        if stores_some {
-            let _room = self.in_flight.enter(&self.in_flight.decoded, batch.memory()).await;
-            drop(turn);
-            self.forward(&tenant, batch).await?;
+        let memory = parts.iter().map(|(_, part)| part.batch.memory()).sum();
+        let _room = self.in_flight.enter(&self.in_flight.decoded, memory).await;
+        drop(turn);
+        let stored = join_all(parts.into_iter().map(|(tenant, part)| self.store_part(tenant, part))).await;
+        stored.into_iter().collect::<Result<(), PushError>>()?;
+        self.count_report(&tenant, &report);
+        Ok(Receipt { decoded, verdicts, losses, error })
+    }
+
+    async fn store_part(&self, tenant: String, mut part: Part) -> Result<(), PushError> {
+        if !part.claims.list.is_empty() {
+            let offsets = Box::pin(self.ledger.offsets(self.replication.as_deref(), &part.claims.list)).await;
+            part.claims.apply(&mut part.batch, &offsets);
+        }
+        if !part.batch.is_empty() {
+            self.forward(&tenant, part.batch).await?;
             if let Some(known) = self.late.get() {
-                known.note(&tenant, late);
+                known.note(&tenant, part.late);
             }
         }
-        self.count(&tenant, &outcome);
-        let refused = outcome.discarded.values().map(|discarded| discarded.entries).sum();
-        let error = partial_push_error(&outcome, &ignored).map(|error| match error.code {
-            ErrorCode::Invalid if stores_some => PushError { code: ErrorCode::Partial(refused), ..error },
-            _ => error,
-        });
-        Ok(Receipt { decoded, verdicts, error })
+        self.count(&tenant, &part.outcome);
+        Ok(())
     }
 
-    fn admit(
-        &self,
-        context: &Context<'_>,
-        writable: &StreamFilter,
-        mut batch: PushBatch,
-        tracker: &mut Tracker,
-    ) -> Result<Decoded, PushError> {
-        let Context { tenant, limits, now, .. } = *context;
-        tracker.start(&batch);
-        let mut outcome = validate(&mut batch, tenant, limits, now)?;
-        if self.reserves_audit_label() {
-            drop_labeled(&mut batch, &mut outcome, AUDIT_LABEL);
+    fn count_report(&self, tenant: &str, report: &Report) {
+        for (dropped, lines) in &report.dropped {
+            let label = PipelineDrop { reason: to_name_part(&dropped.reason), tenant: tenant.to_owned() };
+            self.metrics.pipeline_dropped_lines.get_or_create(&label).inc_by(*lines);
         }
-        if let Err(error) = drop_forbidden(&mut batch, &mut outcome, writable) {
-            self.count(tenant, &outcome);
-            return Err(error);
+        for (violation, rejected) in &report.rejected {
+            self.discard(tenant, violation.reason(), rejected.ordinals.len() as u64, rejected.bytes);
         }
-        let mut rates = self.rates.lock().expect("a panic with the rates locked ends the process");
-        if let Err(error) =
-            admit(&outcome, &mut rates.tenants, tenant, limits, self.nodes_sharing_rate(limits), now)
-        {
-            self.discard(tenant, "rate_limited", outcome.lines, outcome.line_bytes);
-            return Err(error);
-        }
-        tracker.mark_removed(&batch, Verdict::Invalid);
-        let mut ignored = admit_streams(&mut batch, &mut rates.streams, tenant, limits, now);
-        drop(rates);
-        tracker.mark_removed(&batch, Verdict::RateLimited);
-        let heads = self.ingester.heads();
-        ignored.extend(drop_late(&mut batch, tenant, limits, |stream| heads.newest(tenant, stream)));
-        if self.retention.is_limited(tenant) {
-            let oldest = |stream: &PushStream| self.retention.oldest_kept(tenant, stream.labels(), now);
-            ignored.extend(drop_expired(&mut batch, tenant, oldest));
-        }
-        let most = limits.max_global_streams_per_user;
-        if most > 0 {
-            heads.admit_streams(&batch, tenant, most)?;
-        }
-        let late = self.late.get().map(|late| late.find(tenant, &batch, now)).unwrap_or_default();
-        tracker.mark_removed(&batch, Verdict::Invalid);
-        Ok(Decoded { batch, outcome, ignored, late })
-    }
-
-    /// The number of nodes that share a tenant's rate limit.
-    fn nodes_sharing_rate(&self, limits: &Limits) -> usize {
-        match (limits.ingestion_rate_strategy, &self.replication) {
-            (RateStrategy::Global, Some(replication)) => replication.living(),
-            _ => 1,
+        for (loss, lines) in &report.losses {
+            let label = LossLabel { effect: loss.effect.name(), reason: loss.reason };
+            self.metrics.input_losses.get_or_create(&label).inc_by(*lines);
+            self.warnings.warn(loss, &format!("a push for tenant {tenant}"), *lines, &"");
         }
     }
 
@@ -445,16 +419,6 @@ impl Distributor {
             tracing::warn!(tenant, reason, lines, bytes, "rejected lines (logged at most once per second)");
         }
     }
-}
-
-/// The error for a partially stored push. Validation errors take precedence over others.
-fn partial_push_error(outcome: &Outcome, ignored: &[Ignored]) -> Option<PushError> {
-    if let Some(error) = outcome.complaints.error() {
-        return Some(error);
-    }
-    let first = ignored.first()?.error();
-    let texts: Vec<String> = ignored.iter().take(IGNORED_SHOWN_MAX).map(ToString::to_string).collect();
-    Some(PushError::new(first.code, texts.join("\n")))
 }
 
 fn to_push_error(error: &AppendError) -> PushError {

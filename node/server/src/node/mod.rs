@@ -212,8 +212,8 @@ impl Node {
         let deletes = Deletes::open(env.clone(), limits.clone(), retention.clone(), me).await?;
         let deletes = Arc::new(deletes);
         // A standalone node has no other nodes that could have processed requests earlier.
-        let started_empty = cluster.is_some() && is_empty(&env, &config, &index, &ingester, &store).await?;
-        if started_empty {
+        let started_empty = is_empty(&env, &config, &index, &ingester, &store).await?;
+        if started_empty && cluster.is_some() {
             deletes.begin_empty();
         }
         let rules = Arc::new(Rules::open(env.clone(), limits.clone()).await?);
@@ -256,6 +256,7 @@ impl Node {
         );
         let distributor = Arc::new(distributor.with_pipeline(pipeline));
         distributor.apply_strict_quorum(&config.cluster);
+        distributor.open_ledger(started_empty);
         let replicas = cluster.clone().zip(placements.clone()).map(|(cluster, placements)| {
             let (exec, spool, metrics) = (env.exec.clone(), spool.clone(), metrics.clone());
             let (shared_store, failed) = (!config.server.chunk_store.is_empty(), Default::default());

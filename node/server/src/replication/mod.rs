@@ -153,6 +153,10 @@ impl Replication {
         self.owners.placements.now().view().living().max(1)
     }
 
+    pub(crate) fn cluster(&self) -> &Cluster {
+        &self.owners.cluster
+    }
+
     /// The current stream placement.
     pub fn placement(&self) -> Arc<Placement> {
         self.owners.placement()

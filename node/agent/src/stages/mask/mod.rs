@@ -8,6 +8,7 @@ mod redact;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -105,6 +106,9 @@ impl Masker {
         name.into_iter().for_each(|name| self.find_by_name(name, text, &mut matches));
         if matches.ranges.is_empty() {
             return rewritten;
+        }
+        if name.is_some() && matches.ranges.contains(&(0..text.len())) {
+            return Some(self.replacement.clone());
         }
         let masked = match matches.is_full() {
             true => None,
@@ -302,9 +306,13 @@ impl Change for Mask {
         {
             entry.line = Bytes::from(masked);
         }
+        // An extracted copy of a field can have another name than the one that selects it.
+        let mut replaced: BTreeMap<String, String> = BTreeMap::new();
         if self.covers_metadata {
             for (index, (name, value)) in entry.metadata.iter_mut().enumerate() {
-                self.masker.mask_in_place(Some(name), value);
+                if let Some(masked) = self.masker.mask(Some(name), value) {
+                    replaced.insert(std::mem::replace(value, masked.clone()), masked);
+                }
                 // Of several pairs with the same name, only one would be stored.
                 if let Some(masked) = self.masker.mask(None, name) {
                     *name = format!("{masked}_{index}");
@@ -318,7 +326,11 @@ impl Change for Mask {
             }
         }
         // A later stage could otherwise copy a value that an earlier one extracted back into the entry.
+        entry.extracted.document.iter_mut().for_each(|document| self.masker.mask_in_place(None, document));
         for (name, value) in entry.extracted.texts_mut() {
+            if let Some(masked) = replaced.get(value) {
+                value.clone_from(masked);
+            }
             self.masker.mask_in_place(Some(name), value);
         }
         if std::mem::take(&mut self.masker.has_overflowed) {

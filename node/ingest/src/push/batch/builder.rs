@@ -89,11 +89,6 @@ impl BatchBuilder {
         self.batch.metadata.len()
     }
 
-    /// The names and values of a range of the added pairs.
-    pub(in crate::push) fn metadata_spans(&self, pairs: Range<usize>) -> &[(Span, Span)] {
-        &self.batch.metadata[pairs]
-    }
-
     /// Adds an entry to the open stream. Its metadata is the pairs that were added since the mark.
     ///
     /// # Errors

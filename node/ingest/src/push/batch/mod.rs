@@ -5,6 +5,7 @@
 //! allocates per request rather than per entry, and the ingester copies each line once, into its head.
 
 mod builder;
+pub mod origin;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use grapevine_storage::index::Day;
 use grapevine_storage::stream::{Labels, StreamId};
 
 pub use self::builder::BatchBuilder;
+use self::origin::Origin;
 use super::body::content;
 use super::error::{ErrorCode, PushError};
 use super::labeling::metadata;
@@ -153,6 +155,8 @@ pub struct PushBatch {
     pub(super) times_are_exact: bool,
     /// The client's compressed body, if decoding it again yields this batch. See [`super::wal`].
     pub(super) replayable: Option<ClientBody>,
+    #[doc(hidden)]
+    pub origin: Box<Origin>,
 }
 
 impl PushBatch {
@@ -251,7 +255,7 @@ impl PushBatch {
         }
     }
 
-    pub(super) fn text(&self, span: Span) -> &[u8] {
+    pub(crate) fn text(&self, span: Span) -> &[u8] {
         text(&self.body, &self.added, span)
     }
 

@@ -1,6 +1,7 @@
 //! Admission checks for a valid push: the tenant and stream rate limits, the out-of-order limit and retention. Rejected entries
 //! are reported to the client.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use grapevine_base::config::limits::Limits;
@@ -74,9 +75,48 @@ pub fn admit_streams(
     ignored
 }
 
+/// Returns what an admitted batch was charged, because it is not stored.
+pub fn refund(
+    batch: &PushBatch,
+    outcome: &Outcome,
+    tenant: &str,
+    tenants: &mut RateLimiter<String>,
+    streams: &mut RateLimiter<StreamId>,
+) {
+    tenants.refund(&tenant.to_owned(), outcome.line_bytes);
+    batch.streams.iter().for_each(|stream| streams.refund(&stream.id(), line_bytes(batch, stream)));
+}
+
+fn line_bytes(batch: &PushBatch, stream: &PushStream) -> u64 {
+    batch.entries[stream.entries.clone()].iter().map(|entry| entry.line.len() as u64).sum()
+}
+
+/// The number of entries in a batch, and the size of their lines.
+pub fn size(batch: &PushBatch) -> (u64, u64) {
+    (batch.entry_count() as u64, batch.streams.iter().map(|stream| line_bytes(batch, stream)).sum())
+}
+
+/// Removes the streams that would exceed the tenant's stream limit, and returns the error for the first.
+pub fn drop_excess(
+    batch: &mut PushBatch,
+    outcome: &mut Outcome,
+    tenant: &str,
+    mut active: BTreeSet<StreamId>,
+    limit: usize,
+) -> Option<PushError> {
+    let is_excess = |stream: &PushStream| {
+        !(active.contains(&stream.id()) || active.len() < limit && active.insert(stream.id()))
+    };
+    drop_streams(batch, outcome, Reason::StreamLimit, is_excess)
+        .first()
+        .map(|stream| rejection::stream_limit(tenant, stream.named()))
+}
+
 /// Removes the streams that have a reserved label from the batch, and reports them as invalid.
 pub fn drop_labeled(batch: &mut PushBatch, outcome: &mut Outcome, label: &'static str) {
-    if !drop_streams(batch, outcome, |stream| stream.labels().get(label).is_some()).is_empty() {
+    if !drop_streams(batch, outcome, Reason::InvalidLabels, |stream| stream.labels().get(label).is_some())
+        .is_empty()
+    {
         outcome.complaints.add_streams(format!("streams must not contain the reserved label {label}"));
     }
 }
@@ -90,7 +130,8 @@ pub fn drop_forbidden(
     outcome: &mut Outcome,
     writable: &StreamFilter,
 ) -> Result<(), PushError> {
-    let forbidden = drop_streams(batch, outcome, |stream| !writable.allows(stream.labels()));
+    let forbidden =
+        drop_streams(batch, outcome, Reason::InvalidLabels, |stream| !writable.allows(stream.labels()));
     let Some(first) = forbidden.first() else { return Ok(()) };
     let text = format!(
         "you may write only streams that match {writable}; rejected streams: {}, such as {}",
@@ -108,13 +149,14 @@ pub fn drop_forbidden(
 fn drop_streams(
     batch: &mut PushBatch,
     outcome: &mut Outcome,
-    is_dropped: impl Fn(&PushStream) -> bool,
+    reason: Reason,
+    mut is_dropped: impl FnMut(&PushStream) -> bool,
 ) -> Vec<PushStream> {
     let dropped: Vec<PushStream> = batch.streams.extract_if(.., |stream| is_dropped(stream)).collect();
     if dropped.is_empty() {
         return dropped;
     }
-    let discarded = outcome.discarded.entry(Reason::InvalidLabels).or_default();
+    let discarded = outcome.discarded.entry(reason).or_default();
     for entry in dropped.iter().flat_map(|stream| &batch.entries[stream.entries.clone()]) {
         let bytes = entry.line.len() as u64;
         (discarded.entries, discarded.bytes) = (discarded.entries + 1, discarded.bytes + bytes);
@@ -253,7 +295,9 @@ mod tests {
             r#"{{"stream":{{"a":"1"}},"values":[["{NOW}","12345"],["{NOW}","6"]]}},{{"stream":{{"a":"2"}},"values":[["{NOW}","x"]]}}"#
         ));
         let limits = Limits { per_stream_rate_limit_burst: ByteSize(5), ..Limits::default() };
-        let ignored = admit_streams(&mut batch, &mut RateLimiter::default(), "t", &limits, NOW);
+        let mut limiter = RateLimiter::default();
+        assert!(admit_streams(&mut batch, &mut limiter, "t", &limits, NOW).is_empty());
+        let ignored = admit_streams(&mut batch, &mut limiter, "t", &limits, NOW);
         assert_eq!(left(&batch), [(0, "x".to_owned())]);
         assert_eq!((ignored.len(), ignored[0].ignored, ignored[0].total), (1, 2, 2));
         assert_eq!(ignored[0].error().code.status(), 429);

@@ -1,6 +1,7 @@
 //! Decides which entries of a decoded push are accepted.
 
 pub mod admit;
+pub mod fit;
 pub mod idempotency;
 pub mod rate_limit;
 pub mod rejection;

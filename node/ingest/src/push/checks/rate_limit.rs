@@ -13,7 +13,7 @@ pub const BUCKETS_MAX: usize = 64 * 1024;
 pub struct Rate {
     /// Tokens (bytes) per second.
     pub per_second: f64,
-    /// The capacity of a bucket. A larger request is never allowed.
+    /// The capacity of a bucket. A larger request is allowed once it is half full, and is paid off afterwards.
     pub burst: f64,
 }
 
@@ -57,11 +57,18 @@ impl<K: Ord + Clone> RateLimiter<K> {
         let Some(bucket) = self.buckets.get_mut(key) else { return true };
         bucket.rate = rate;
         bucket.refill(now);
-        let allowed = tokens as f64 <= bucket.tokens;
+        // The bucket of a busy tenant is never quite full.
+        let allowed =
+            bucket.tokens >= if tokens as f64 > rate.burst { rate.burst / 2.0 } else { tokens as f64 };
         if allowed {
             bucket.tokens -= tokens as f64;
         }
         allowed
+    }
+
+    /// Returns tokens that were taken for nothing.
+    pub(super) fn refund(&mut self, key: &K, tokens: u64) {
+        self.buckets.get_mut(key).into_iter().for_each(|bucket| bucket.tokens += tokens as f64);
     }
 
     /// Evicts full buckets. If all buckets are in use, it evicts the first half, which only resets them to full.
@@ -92,13 +99,18 @@ mod tests {
         let mut check = |now: i64, tokens, allowed| {
             assert_eq!(limiter.allow(now, &"t", RATE, tokens), allowed, "{tokens} at {now}");
         };
-        check(0, 21, false);
+
         check(0, 20, true);
         check(0, 1, false);
         check(SECOND / 2, 6, false);
         check(SECOND / 2, 5, true);
         check(100 * SECOND, 20, true);
         check(100 * SECOND, 0, true);
+        // A request above the burst size leaves a debt of 40.
+        check(100 * SECOND, 50, false);
+        check(101 * SECOND, 50, true);
+        check(105 * SECOND, 1, false);
+        check(106 * SECOND, 10, true);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::json::reader::Reader;
 use super::records::options::Options;
 use super::records::{Collector, Order};
+use crate::push::batch::origin::Identity;
 use crate::push::batch::{PushBatch, Span};
 use crate::push::error::{ErrorCode, PushError};
 use crate::push::request::Context;
@@ -194,7 +195,12 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    fn finish(self) -> Result<(PushBatch, Actions), PushError> {
+    fn finish(mut self) -> Result<(PushBatch, Actions), PushError> {
+        self.collector.origin.retries_entries = true;
+        // A document's ID tells it from its equals, also in another batch.
+        if self.actions.iter().all(|action| action.id.as_ref().is_some_and(|id| !id.is_empty())) {
+            self.collector.origin.identity = Identity::Entries;
+        }
         let (batch, order) = self.collector.finish()?;
         Ok((batch, Actions { actions: self.actions, order }))
     }

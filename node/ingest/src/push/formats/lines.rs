@@ -36,6 +36,15 @@ pub fn batch(
     naming: Naming<'_>,
     cache: &StreamCache,
 ) -> Result<PushBatch, PushError> {
+    batch_of(streams.iter(), naming, cache)
+}
+
+/// Like [`batch`], for streams that are not in one slice.
+pub fn batch_of<'a>(
+    streams: impl Iterator<Item = &'a StreamLines>,
+    naming: Naming<'_>,
+    cache: &StreamCache,
+) -> Result<PushBatch, PushError> {
     let mut builder = BatchBuilder::new(Bytes::new());
     for stream in streams {
         for line in &stream.lines {

@@ -13,6 +13,7 @@ use axum::routing::{MethodRouter, post};
 use axum::serve::Listener;
 use grapevine_agent::loss::{Effect, Loss};
 use grapevine_agent::syslog::listen::Splitter;
+use grapevine_ingest::push::batch::origin::Origin;
 use grapevine_ingest::push::error::{ErrorCode, ErrorShape, PushError};
 use grapevine_ingest::push::formats::lines;
 use grapevine_ingest::push::request::Context;
@@ -30,7 +31,7 @@ use crate::api::transport::listen::{self, Peer};
 use crate::listeners::gelf::frames::{Messages, UNPACKED_BYTES_MAX, unpack};
 use crate::listeners::gelf::mapping::Mapping;
 use crate::listeners::gelf::message::Message;
-use crate::listeners::syslog::intake::report_loss;
+use crate::listeners::syslog::intake::{batch_of, report_loss};
 use crate::node::Node;
 
 /// Maximum number of messages in a request.
@@ -100,11 +101,20 @@ async fn store(
         if messages.is_empty() {
             return Err(error.unwrap_or_else(|| PushError::invalid("the request contains no GELF message")));
         }
-        let streams: Vec<_> =
-            mapping.streams(messages, &intake).into_iter().map(|input| intake.fit(input)).collect();
-        Ok((lines::batch(&streams, context.naming(), context.cache)?, error))
+        Ok((
+            batch_of(
+                &mapping.streams(messages, &intake),
+                Origin::of_messages(rand::random(), true),
+                context,
+            )?,
+            error,
+        ))
     };
     let receipt = node.distributor.ingest_records(tenant, decode).await?;
+    receipt
+        .losses
+        .iter()
+        .for_each(|(loss, count)| report_loss(&node.metrics, loss, &sender.to_string(), *count, &""));
     receipt.error.or(receipt.decoded).map_or(Ok(()), Err)
 }
 

@@ -23,14 +23,12 @@ const APPS_MAX: usize = 250;
 pub(crate) struct Mapping {
     stamps: Stamps,
     names: Mutex<Names>,
-    /// Many senders have timestamps in seconds, and equal lines with equal timestamps would be stored once.
-    times: Mutex<DistinctTimes>,
 }
 
 impl Default for Mapping {
     fn default() -> Self {
         let names = Mutex::new(Names::new(HOSTS_MAX, APPS_MAX));
-        Mapping { stamps: Stamps::default(), names, times: Mutex::default() }
+        Mapping { stamps: Stamps::default(), names }
     }
 }
 
@@ -68,8 +66,6 @@ impl Mapping {
         }
         let mut labels = vec![("job".to_owned(), "gelf".to_owned()), ("host".to_owned(), host)];
         labels.extend(app.clone().map(|app| ("app".to_owned(), app)));
-        let key = distinct::key(labels.iter().map(|(name, value)| (name, value)), b"");
-
         let line = |(mut message, mut timestamp): (Message, i64)| {
             if app.is_some() && message.metadata.get("app") == app.as_ref() {
                 message.metadata.remove("app");
@@ -80,7 +76,7 @@ impl Mapping {
             match message.time.take() {
                 None => {}
                 Some((_, Some(time))) if intake.accepts_time(&labels, time, now) => {
-                    timestamp = lock(&self.times).assign(key, time);
+                    timestamp = time;
                 }
                 Some((written, _)) => {
                     intake.report(&IMPOSSIBLE_TIMESTAMP, &source, 1, &format_args!("{written:.40}"));

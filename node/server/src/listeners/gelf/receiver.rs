@@ -56,7 +56,8 @@ struct Decoder {
 }
 
 impl Receiver {
-    pub(super) fn new(intake: Intake, exec: Exec) -> Receiver {
+    pub(super) fn new(mut intake: Intake, exec: Exec) -> Receiver {
+        intake.has_fields = true;
         let decoder = Arc::new(Decoder { intake, mapping: Mapping::default(), chunks: Mutex::default() });
         Receiver { decoder, exec, busy: AtomicUsize::new(0) }
     }

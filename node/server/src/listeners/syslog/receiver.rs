@@ -30,7 +30,6 @@ pub(super) struct Receiver {
     stamps: Stamps,
     keeps_time: bool,
     names: Mutex<Names>,
-    times: Mutex<DistinctTimes>,
 }
 
 impl Receiver {
@@ -40,7 +39,6 @@ impl Receiver {
             stamps: Stamps::default(),
             keeps_time: config.use_incoming_timestamp,
             names: Mutex::new(Names::new(config.max_hosts_per_sender, config.max_apps_per_host)),
-            times: Mutex::default(),
         }
     }
 
@@ -57,8 +55,7 @@ impl Receiver {
         if let Some(written) = written_time.filter(|_| self.keeps_time) {
             if let Some(time) = message.time.filter(|time| self.intake.accepts_time(&labels, *time, arrival))
             {
-                let key = distinct::key(labels.iter().map(|(name, value)| (name, value)), b"");
-                timestamp = self.times.lock().unwrap_or_else(PoisonError::into_inner).assign(key, time);
+                timestamp = time;
             } else {
                 self.report(&IMPOSSIBLE_TIMESTAMP, &sender.to_string(), 1, &written);
                 metadata.push((ORIGINAL_TIMESTAMP.to_owned(), written));

@@ -81,7 +81,7 @@ pub fn decode(
         OtlpFormat::Protobuf => request::protobuf(body, &mut mapping)?,
         OtlpFormat::Json => request::json(body, &mut mapping)?,
     }
-    mapping.finish()
+    mapping.finish(body)
 }
 
 #[cfg(test)]

@@ -11,8 +11,10 @@ use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
 use opentelemetry_proto::tonic::logs::v1::LogRecord;
 use opentelemetry_proto::tonic::resource::v1::Resource;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::value;
+use crate::push::batch::origin::{Fitting, Identity, Origin};
 use crate::push::batch::{BatchBuilder, PushBatch, Span};
 use crate::push::error::PushError;
 use crate::push::labeling::metadata::{may_be_data, normal_name};
@@ -34,6 +36,7 @@ pub(super) struct Mapping<'a> {
     /// The resource's records so far. They are buffered because the entries of a stream must be contiguous, and record
     /// attributes can put adjacent records into different streams.
     pending: Vec<Pending>,
+    origin: Origin,
     streams: BTreeMap<LabelMap, Arc<NamedStream>>,
 }
 
@@ -55,6 +58,7 @@ impl<'a> Mapping<'a> {
             resource: Pairs::new(),
             scope: Pairs::new(),
             pending: Vec::new(),
+            origin: Origin { fitting: Fitting::Metadata, has_fields: true, ..Origin::default() },
             streams: BTreeMap::new(),
         }
     }
@@ -73,11 +77,13 @@ impl<'a> Mapping<'a> {
                 Action::Drop => {}
                 Action::StructuredMetadata => {
                     let (builder, pairs) = (&mut self.builder, &mut self.resource);
-                    flatten(pair, &mut |name, value| add_pair(builder, pairs, &name, &value))?;
+                    flatten(pair, &mut self.origin.paths, &mut |name, value| {
+                        add_pair(builder, pairs, &name, &value)
+                    })?;
                 }
                 Action::IndexLabel => {
                     let (labels, sources) = (&mut self.labels, self.naming.service_name_sources);
-                    flatten(pair, &mut |name, value| {
+                    flatten(pair, &mut self.origin.paths, &mut |name, value| {
                         let name = normal_name(&name).into_owned();
                         if discover && sources.contains(&name) {
                             found = Some(value.clone());
@@ -103,7 +109,9 @@ impl<'a> Mapping<'a> {
         let (builder, pairs) = (&mut self.builder, &mut self.scope);
         for pair in &scope.attributes {
             if self.config.scope(&pair.key) == Action::StructuredMetadata {
-                flatten(pair, &mut |name, value| add_pair(builder, pairs, &name, &value))?;
+                flatten(pair, &mut self.origin.paths, &mut |name, value| {
+                    add_pair(builder, pairs, &name, &value)
+                })?;
             }
         }
         if !scope.name.is_empty() {
@@ -130,9 +138,11 @@ impl<'a> Mapping<'a> {
                 Action::Drop => {}
                 Action::StructuredMetadata => {
                     let builder = &mut self.builder;
-                    flatten(pair, &mut |name, value| add_pair(builder, &mut pairs, &name, &value))?;
+                    flatten(pair, &mut self.origin.paths, &mut |name, value| {
+                        add_pair(builder, &mut pairs, &name, &value)
+                    })?;
                 }
-                Action::IndexLabel => flatten(pair, &mut |name, value| {
+                Action::IndexLabel => flatten(pair, &mut self.origin.paths, &mut |name, value| {
                     labels.insert(normal_name(&name).into_owned(), value);
                     Ok(())
                 })?,
@@ -151,7 +161,10 @@ impl<'a> Mapping<'a> {
             _ => self.builder.add_text(value::text(record.body.as_ref()).as_bytes())?,
         };
         let timestamp = match (record.time_unix_nano, record.observed_time_unix_nano) {
-            (0, 0) => self.now,
+            (0, 0) => {
+                self.origin.has_arrival_times = true;
+                self.now
+            }
             (0, observed) => observed as i64,
             (time, _) => time as i64,
         };
@@ -216,8 +229,9 @@ impl<'a> Mapping<'a> {
         Ok(())
     }
 
-    pub(super) fn finish(self) -> Result<PushBatch, PushError> {
-        self.builder.finish()
+    pub(super) fn finish(self, body: &[u8]) -> Result<PushBatch, PushError> {
+        let origin = Box::new(Origin { identity: Identity::Request(xxh3_64(body)), ..self.origin });
+        Ok(PushBatch { origin, ..self.builder.finish()? })
     }
 }
 
@@ -230,25 +244,38 @@ fn add_pair(builder: &mut BatchBuilder, pairs: &mut Pairs, name: &str, value: &s
 /// Calls `each` with the name and text of an attribute, or of each leaf of one that is a map.
 fn flatten(
     pair: &KeyValue,
+    paths: &mut BTreeMap<String, String>,
     each: &mut dyn FnMut(String, String) -> Result<(), PushError>,
 ) -> Result<(), PushError> {
-    flatten_under("", &pair.key, pair.value.as_ref(), each)
+    flatten_under(("", &pair.key), &pair.key, pair.value.as_ref(), paths, each)
 }
 
 /// Recursion is safe because the decoders limit the nesting depth. The builder limits the total size of the names.
 fn flatten_under(
-    prefix: &str,
+    (prefix, path): (&str, &str),
     key: &str,
     value: Option<&AnyValue>,
+    paths: &mut BTreeMap<String, String>,
     each: &mut dyn FnMut(String, String) -> Result<(), PushError>,
 ) -> Result<(), PushError> {
     let full = if prefix.is_empty() { key.to_owned() } else { format!("{prefix}_{key}") };
     let name = if may_be_data(&full) { full } else { normal_name(&full).into_owned() };
     match value.and_then(|value| value.value.as_ref()) {
-        Some(Value::KvlistValue(list)) => {
-            list.values.iter().try_for_each(|pair| flatten_under(&name, &pair.key, pair.value.as_ref(), each))
+        Some(Value::KvlistValue(list)) => list.values.iter().try_for_each(|pair| {
+            flatten_under(
+                (&name, &format!("{path}.{}", pair.key)),
+                &pair.key,
+                pair.value.as_ref(),
+                paths,
+                each,
+            )
+        }),
+        _ => {
+            if name != path && !paths.contains_key(&name) {
+                paths.insert(name.clone(), path.to_owned());
+            }
+            each(name, value::text(value))
         }
-        _ => each(name, value::text(value)),
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use grapevine_agent::syslog::record::IMPOSSIBLE_TIMESTAMP;
 use grapevine_logql::severity::Severity;
 use jiff::tz::TimeZone;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -15,6 +16,7 @@ use super::names::{NameId, Names};
 use super::options::{INDEX, Options, SERVICE_NAME, SOURCETYPE};
 use super::roles::Role;
 use super::streams::Streams;
+use crate::push::batch::origin::{CHOSEN_LABELS, Fitting, Identity, Origin};
 use crate::push::batch::{BatchBuilder, PushBatch, Span};
 use crate::push::error::PushError;
 use crate::push::formats::json::reader::Reader;
@@ -35,6 +37,8 @@ struct Pending {
     timestamp: Option<i64>,
     line: Span,
     metadata: Range<usize>,
+    /// Its JSON document, or an empty span.
+    document: Span,
 }
 
 /// The text and the metadata of an entry, from the most to the least convenient form.
@@ -77,6 +81,7 @@ pub(crate) struct Collector<'a> {
     /// The stream of lines of text, once it is known and if they have no metadata. They then need no mapping.
     text_stream: Option<u32>,
     pending: Vec<Pending>,
+    pub(in crate::push) origin: Origin,
     /// The number of records that have an event of Splunk which is not blank.
     events: usize,
     /// Buffers for the current record.
@@ -105,7 +110,19 @@ impl<'a> Collector<'a> {
         let levels = Severity::ALL.map(Severity::name).into_iter().map(&mut add).collect::<Result<_, _>>()?;
         let defaults = options.labels.iter().map(|label| add(label.default.as_deref().unwrap_or_default()));
         let defaults = defaults.collect::<Result<_, _>>()?;
+        let is_chosen = |name: &&str| {
+            options.label_fields.is_none()
+                && options.labels.iter().any(|label| label.name == *name && !label.is_constant)
+        };
+        let origin = Origin {
+            identity: Identity::Request(xxh3_64_with_seed(body, options.hash)),
+            fitting: Fitting::Metadata,
+            chosen_labels: CHOSEN_LABELS.into_iter().filter(is_chosen).collect(),
+            may_have_seconds: true,
+            ..Origin::default()
+        };
         Ok(Collector {
+            origin,
             options,
             context,
             builder,
@@ -158,7 +175,9 @@ impl<'a> Collector<'a> {
 
     /// Adds the document that was just scanned, given its position in the body.
     pub(super) fn add_document(&mut self, json: Range<usize>) -> Result<(), PushError> {
-        self.add(Span::new(json.start, json.end))
+        let whole = Span::new(json.start, json.end);
+        let event = self.document.event.filter(|event| self.builder.text(*event).starts_with(b"{"));
+        self.add(whole, event.unwrap_or(whole))
     }
 
     /// Adds a line of text.
@@ -166,11 +185,18 @@ impl<'a> Collector<'a> {
         if let Some(stream) = self.text_stream {
             self.builder.check_entries(self.pending.len() + 1)?;
             let record = self.pending.len() as u32;
-            self.pending.push(Pending { record, stream, timestamp: self.time, line, metadata: 0..0 });
+            self.pending.push(Pending {
+                record,
+                stream,
+                timestamp: self.time,
+                line,
+                metadata: 0..0,
+                document: Span::default(),
+            });
             return Ok(());
         }
         self.document.clear(self.options);
-        self.add(line)?;
+        self.add(line, Span::default())?;
         self.text_stream = self
             .pending
             .last()
@@ -179,16 +205,19 @@ impl<'a> Collector<'a> {
         Ok(())
     }
 
-    fn add(&mut self, whole: Span) -> Result<(), PushError> {
+    fn add(&mut self, whole: Span, document: Span) -> Result<(), PushError> {
         self.builder.check_entries(self.pending.len() + 1)?;
         let (record, stream) = (self.pending.len() as u32, self.stream()? as u32);
         let is_event = |event: Span| !matches!(self.builder.text(event), b"\"\"" | b"null");
         self.events += usize::from(self.document.event.is_some_and(is_event));
         let (line, start) = (self.choose_form(whole), self.builder.metadata_mark());
         let timestamp = self.timestamp(line);
+        if timestamp.is_none() && self.document.has_unusable_time {
+            self.origin.count(IMPOSSIBLE_TIMESTAMP, 1);
+        }
         self.layout.write(&self.metadata, &self.names, &mut self.builder)?;
         let metadata = start..self.builder.metadata_mark();
-        self.pending.push(Pending { record, stream, timestamp, line, metadata });
+        self.pending.push(Pending { record, stream, timestamp, line, metadata, document });
         Ok(())
     }
 
@@ -301,12 +330,11 @@ impl<'a> Collector<'a> {
     /// Builds the batch, which is empty if there were no records.
     pub(in crate::push) fn finish(mut self) -> Result<(PushBatch, Order), PushError> {
         self.stamp_arrivals();
-        let Collector { mut builder, mut pending, streams, events, .. } = self;
+        let Collector { mut builder, mut pending, streams, events, mut origin, names, .. } = self;
         pending.sort_unstable_by_key(|entry| (entry.stream, entry.timestamp, entry.record));
         builder.expect_entries(pending.len());
-        for entries in pending.chunk_by_mut(|a, b| a.stream == b.stream) {
-            separate_repetitions(entries, &builder);
-            for entry in entries.iter() {
+        for entries in pending.chunk_by(|a, b| a.stream == b.stream) {
+            for entry in entries {
                 builder.entry_with(
                     entry.timestamp.unwrap_or_default(),
                     entry.line,
@@ -316,8 +344,10 @@ impl<'a> Collector<'a> {
             builder.stream(streams.named[entries[0].stream as usize].clone())?;
         }
         builder.times_are_exact();
+        origin.documents = pending.iter().map(|entry| entry.document).collect();
+        origin.paths = names.paths(&builder);
         Ok((
-            builder.finish_any(),
+            PushBatch { origin: Box::new(origin), ..builder.finish_any() },
             Order {
                 records: pending.iter().map(|entry| entry.record).collect(),
                 without_event: pending.len() - events,
@@ -331,37 +361,11 @@ impl<'a> Collector<'a> {
         if count == 0 {
             return;
         }
+        self.origin.has_arrival_times = true;
         let (now, first) = (self.context.now, self.options.arrivals.take(self.context.now, count));
         let first = if first.saturating_sub(now) > ARRIVAL_LEAD_MAX { now } else { first };
         for (entry, later) in self.pending.iter_mut().filter(|entry| entry.timestamp.is_none()).zip(0..) {
             entry.timestamp = Some(first.saturating_add(later));
-        }
-    }
-}
-
-/// Moves each repetition of an entry one nanosecond after the previous one, because the store deduplicates equal entries.
-/// The result depends only on the entries, so a retried request is still deduplicated. They must be sorted by time.
-fn separate_repetitions(entries: &mut [Pending], builder: &BatchBuilder) {
-    // The newest timestamp for each hash of an entry's content. Nothing iterates over this map.
-    let mut newest: HashMap<u64, i64> = HashMap::new();
-    let mut moved_to = i64::MIN;
-    for run in entries.chunk_by_mut(|a, b| a.timestamp == b.timestamp) {
-        let time = run[0].timestamp.unwrap_or_default();
-        if run.len() == 1 && time > moved_to {
-            continue;
-        }
-        for entry in run {
-            let texts = builder
-                .metadata_spans(entry.metadata.clone())
-                .iter()
-                .flat_map(|(name, value)| [*name, *value]);
-            let hash =
-                texts.chain([entry.line]).fold(0, |hash, text| xxh3_64_with_seed(builder.text(text), hash));
-            let moved = newest
-                .entry(hash)
-                .and_modify(|last| *last = time.max(last.saturating_add(1)))
-                .or_insert(time);
-            (entry.timestamp, moved_to) = (Some(*moved), moved_to.max(*moved));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The field names of one request. Each is normalized, and its role is looked up, only once.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use super::options::Options;
@@ -55,6 +55,16 @@ pub(super) struct Names {
 impl Names {
     pub(super) fn get(&self, id: NameId) -> &Name {
         &self.names[id]
+    }
+
+    /// The sender's path for each name that normalization has changed.
+    pub(super) fn paths(&self, builder: &BatchBuilder) -> BTreeMap<String, String> {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        self.names
+            .iter()
+            .filter(|name| name.is_renamed)
+            .map(|name| (text(builder.text(name.normal)), text(name.sent())))
+            .collect()
     }
 
     /// Adds the name of metadata that is not a field of a document.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use grapevine_agent::clock::Stamps;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::push::error::PushError;
 use crate::push::labeling::metadata::normal_name;
@@ -56,6 +57,8 @@ pub struct Options {
     pub(super) time: Option<String>,
     /// Splunk's `auto_extract_timestamp`: records without a time get the one in their text.
     pub(super) extracts_time: bool,
+    /// A hash of the parameters that tell requests with the same body and streams apart.
+    pub(super) hash: u64,
     /// Keeps the arrival times of concurrent requests apart.
     pub(super) arrivals: Arc<Stamps>,
 }
@@ -80,6 +83,10 @@ impl Options {
             source: None,
             time: None,
             extracts_time: false,
+            hash: parameters
+                .iter()
+                .filter(|(name, _)| name == "source")
+                .fold(0, |hash, (_, value)| xxh3_64_with_seed(value.as_bytes(), hash)),
             arrivals,
         };
         let (job, is_splunk) = match protocol {

@@ -112,7 +112,10 @@ async fn ingest(
     };
     let receipt = receive(service, counters, Protocol::Elasticsearch, request, decode).await?;
     // rsyslog and Vector retry only whole requests by default.
-    let is_all_limited = receipt.verdicts.iter().all(|verdict| *verdict == Verdict::RateLimited);
+    let is_all_limited = receipt
+        .verdicts
+        .iter()
+        .all(|verdict| matches!(verdict, Verdict::RateLimited | Verdict::TooManyStreams));
     if let Some(error) = retry_error(&receipt).filter(|_| is_all_limited || is_rsyslog) {
         return Err(error);
     }
@@ -171,10 +174,10 @@ fn bulk_response(receipt: &Receipt<Actions>) -> String {
             Some(problem) => Some((StatusCode::BAD_REQUEST, problem)),
             None => match verdicts.next() {
                 None | Some(Verdict::Accepted) => None,
-                Some(Verdict::RateLimited) => {
+                Some(Verdict::RateLimited | Verdict::TooManyStreams) => {
                     Some((StatusCode::TOO_MANY_REQUESTS, "the stream exceeded limits.per_stream_rate_limit"))
                 }
-                Some(Verdict::Invalid) => Some((
+                Some(Verdict::Invalid | Verdict::TooLate) => Some((
                     StatusCode::BAD_REQUEST,
                     details
                         .take()

@@ -7,6 +7,7 @@ use axum::response::{IntoResponse, Response};
 use grapevine_ingest::push::error::ErrorShape;
 use grapevine_ingest::push::formats::records;
 use grapevine_ingest::push::formats::records::options::Protocol;
+use grapevine_ingest::push::receipt::Receipt;
 
 use super::receive::{Counters, receive, retry_error};
 use crate::api::write::ingest::{Service, rejection_response};
@@ -18,7 +19,7 @@ pub(super) async fn push(
     request: Request,
 ) -> Response {
     let receipt = receive(&service, &counters, Protocol::JsonLines, request, records::decode).await;
-    match receipt.and_then(|receipt| retry_error(&receipt).map_or(receipt.into_result(), Err)) {
+    match receipt.and_then(Receipt::into_result) {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
         Err(error) => rejection_response(&service, &error, ErrorShape::Text),
     }

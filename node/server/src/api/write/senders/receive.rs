@@ -48,16 +48,9 @@ pub(super) async fn receive<T: Send + 'static>(
     service.distributor.ingest_records(owner, decode).await
 }
 
-/// The error that makes a sender repeat its request, if some records exceeded a rate limit. It takes precedence over the
-/// error for invalid records, after which the sender would drop the request.
+/// The error that makes a sender repeat its request, if a temporary limit has rejected some records.
 pub(super) fn retry_error<T>(receipt: &Receipt<T>) -> Option<PushError> {
-    receipt.verdicts.contains(&Verdict::RateLimited).then(|| match &receipt.error {
-        Some(error) if error.code == ErrorCode::RateLimited => error.clone(),
-        _ => PushError::new(
-            ErrorCode::RateLimited,
-            "a stream exceeded limits.per_stream_rate_limit; retry later",
-        ),
-    })
+    receipt.error.clone().filter(|error| error.code.is_retryable())
 }
 
 pub(super) fn json_response(status: StatusCode, body: impl ToString) -> Response {

@@ -94,7 +94,7 @@ async fn collect(
         // After an error, clients would drop the stored events too, or send them again.
         (None, Some(error)) if receipt.verdicts.contains(&Verdict::Accepted) => {
             body["rejected"] =
-                receipt.verdicts.iter().filter(|verdict| **verdict == Verdict::Invalid).count().into();
+                receipt.verdicts.iter().filter(|verdict| **verdict != Verdict::Accepted).count().into();
             body["reason"] = error.message.into();
             Ok(())
         }

@@ -1,0 +1,213 @@
+//! The path of every decoded push: the pipeline, each tenant's limits, and the separation of equal events. It does no I/O.
+
+use std::collections::BTreeMap;
+
+use grapevine_agent::loss::Loss;
+use grapevine_base::config::limits::{Limits, RateStrategy};
+use grapevine_base::policy::stream_filter::StreamFilter;
+use grapevine_base::runtime::exec::lock;
+use grapevine_ingest::pipeline::Pipeline;
+use grapevine_ingest::pipeline::apply::Report;
+use grapevine_ingest::push::batch::PushBatch;
+use grapevine_ingest::push::batch::origin::{Fitting, Identity, Origin};
+use grapevine_ingest::push::checks::admit::{
+    admit, admit_streams, drop_excess, drop_expired, drop_forbidden, drop_labeled, drop_late, refund, size,
+};
+use grapevine_ingest::push::checks::fit::{chosen_streams_max, fit_entries, fit_streams};
+use grapevine_ingest::push::checks::rejection::{Ignored, Reason};
+use grapevine_ingest::push::checks::validate::{Outcome, validate};
+use grapevine_ingest::push::error::{ErrorCode, PushError};
+use grapevine_ingest::push::receipt::{Tracker, Verdict};
+use grapevine_ingest::push::repeats::{Claims, may_recur};
+use grapevine_ingest::push::request::Context;
+use grapevine_ingest::tenant::AUDIT_LABEL;
+
+use super::{Distributor, Rates};
+use crate::metadata::rules::late::Spans;
+
+/// The maximum number of errors about late entries or rate-limited streams in one response.
+const IGNORED_SHOWN_MAX: usize = 10;
+
+/// What one tenant stores of a push.
+pub(super) struct Part {
+    pub(super) batch: PushBatch,
+    pub(super) outcome: Outcome,
+    /// Why entries were rejected.
+    pub(super) errors: Vec<PushError>,
+    pub(super) late: Spans,
+    pub(super) claims: Claims,
+}
+
+/// A push after the pipeline and the limits of its tenants.
+pub(super) struct Admitted {
+    pub(super) parts: Vec<(String, Part)>,
+    pub(super) error: Option<PushError>,
+    pub(super) report: Report,
+    pub(super) verdicts: Vec<Verdict>,
+    /// The losses that a listener reports itself, because it knows the senders.
+    pub(super) losses: BTreeMap<Loss, u64>,
+}
+
+impl Distributor {
+    /// Runs the pipeline, and applies each tenant's limits to its part. `writable` applies to the resulting streams of
+    /// all tenants.
+    pub(super) fn admit_push(
+        &self,
+        pipeline: Option<&Pipeline>,
+        context: &Context<'_>,
+        writable: &StreamFilter,
+        mut batch: PushBatch,
+        mut tracker: Tracker,
+    ) -> Result<Admitted, PushError> {
+        let mut origin = std::mem::take(&mut *batch.origin);
+        if matches!(origin.identity, Identity::Request(_)) && may_recur(&batch, &origin) {
+            origin.identity = Identity::Unique(rand::random());
+        }
+        tracker.start(&batch);
+        let (batches, mut report) = match (pipeline, batch) {
+            (Some(pipeline), batch) => pipeline.apply(&batch, &mut origin, context)?,
+            (None, batch) => (vec![(context.tenant.to_owned(), batch)], Report::default()),
+        };
+        let (mut parts, mut errors, mut rejected) = (Vec::new(), Vec::new(), 0);
+        for (violation, entries) in &report.rejected {
+            tracker.mark(&entries.ordinals, Verdict::Invalid);
+            rejected += entries.ordinals.len();
+            errors.push(PushError::invalid(format!(
+                "{}; rejected lines: {}",
+                violation.message(),
+                entries.ordinals.len()
+            )));
+        }
+        let is_whole_push = batches.len() == 1 && report.rejected.is_empty();
+        for (tenant, batch) in batches {
+            let context = Context { tenant: &tenant, limits: self.limits.of(&tenant), ..*context };
+            let entries = batch.entry_count();
+            match self.admit(&context, writable, batch, &mut origin, &mut tracker) {
+                Ok(mut part) => {
+                    rejected += entries.saturating_sub(part.batch.entry_count());
+                    errors.append(&mut part.errors);
+                    parts.push((tenant, part));
+                }
+                Err(error) if is_whole_push => return Err(error),
+                // The operator has chosen to drop this tenant's lines silently.
+                Err(error) if error.code == ErrorCode::Blocked(200) => {}
+                Err(error) => {
+                    tracker.mark_rest(if error.code.is_retryable() {
+                        Verdict::RateLimited
+                    } else {
+                        Verdict::Invalid
+                    });
+                    rejected += entries;
+                    errors.push(error);
+                }
+            }
+        }
+        // The sender must retry if any entry needs it.
+        let error = match errors.into_iter().min_by_key(|error| !error.code.is_retryable()) {
+            Some(error) if error.code.is_retryable() && origin.duplicates_on_retry() => {
+                parts.iter().for_each(|(tenant, part)| self.refund(tenant, part));
+                return Err(error);
+            }
+            Some(error)
+                if !error.code.is_retryable() && parts.iter().any(|(_, part)| !part.batch.is_empty()) =>
+            {
+                Some(PushError { code: ErrorCode::Partial(rejected as u64), ..error })
+            }
+            error => error,
+        };
+        if origin.fitting != Fitting::MetadataAndLines {
+            report.losses.append(&mut origin.losses);
+        }
+        Ok(Admitted { parts, error, report, verdicts: tracker.finish(), losses: origin.losses })
+    }
+
+    /// Applies one tenant's limits, and counts what they reject.
+    pub(super) fn admit(
+        &self,
+        context: &Context<'_>,
+        writable: &StreamFilter,
+        mut batch: PushBatch,
+        origin: &mut Origin,
+        tracker: &mut Tracker,
+    ) -> Result<Part, PushError> {
+        let (Context { tenant, limits, now, .. }, heads) = (*context, self.ingester.heads());
+        let discard =
+            |reason: Reason, (lines, bytes): (u64, u64)| self.discard(tenant, reason.as_str(), lines, bytes);
+        tracker.start(&batch);
+        if let Some(active) = heads.active_near(&batch, tenant, chosen_streams_max(origin, limits)) {
+            fit_streams(&mut batch, origin, context, active)?;
+        }
+        fit_entries(&mut batch, origin, limits)?;
+        tracker.start(&batch);
+        let mut outcome = validate(&mut batch, tenant, limits, now).inspect_err(|error| {
+            if matches!(error.code, ErrorCode::Blocked(_)) {
+                discard(Reason::BlockedIngestion, size(&batch));
+            }
+        })?;
+        if self.reserves_audit_label() {
+            drop_labeled(&mut batch, &mut outcome, AUDIT_LABEL);
+        }
+        drop_forbidden(&mut batch, &mut outcome, writable).inspect_err(|_| self.count(tenant, &outcome))?;
+        tracker.mark_removed(&batch, Verdict::Invalid);
+        let mut errors = Vec::from_iter(outcome.complaints.error());
+
+        let mut left = (outcome.lines, outcome.line_bytes);
+        let mut reject = |ignored: &[Ignored], reason: Reason, batch: &PushBatch| {
+            let error = ignored_error(ignored)?;
+            let before = std::mem::replace(&mut left, size(batch));
+            discard(reason, (before.0 - left.0, before.1 - left.1));
+            Some(error)
+        };
+        let mut late = drop_late(&mut batch, tenant, limits, |stream| heads.newest(tenant, stream));
+        if self.retention.is_limited(tenant) {
+            late.extend(drop_expired(&mut batch, tenant, |stream| {
+                self.retention.oldest_kept(tenant, stream.labels(), now)
+            }));
+        }
+        errors.extend(reject(&late, Reason::TooFarBehind, &batch));
+        tracker.mark_removed(&batch, Verdict::TooLate);
+
+        let limit = Some(limits.max_global_streams_per_user).filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+        if !origin.retries_entries {
+            heads
+                .admit_streams(&batch, tenant, limit)
+                .inspect_err(|_| discard(Reason::StreamLimit, size(&batch)))?;
+        }
+        let mut rates = lock(&self.rates);
+        admit(&outcome, &mut rates.tenants, tenant, limits, self.nodes_sharing_rate(limits), now)
+            .inspect_err(|_| discard(Reason::RateLimited, size(&batch)))?;
+        let too_fast = admit_streams(&mut batch, &mut rates.streams, tenant, limits, now);
+        drop(rates);
+        errors.extend(reject(&too_fast, Reason::PerStreamRateLimit, &batch));
+        tracker.mark_removed(&batch, Verdict::RateLimited);
+        if origin.retries_entries
+            && let Some(active) = heads.active_near(&batch, tenant, limit)
+        {
+            errors.extend(drop_excess(&mut batch, &mut outcome, tenant, active, limit));
+            tracker.mark_removed(&batch, Verdict::TooManyStreams);
+        }
+
+        let late = self.late.get().map(|late| late.find(tenant, &batch, now)).unwrap_or_default();
+        Ok(Part { claims: Claims::separate(&mut batch, origin), batch, outcome, errors, late })
+    }
+
+    /// Returns what a part was charged. Otherwise two limits could take turns rejecting its retries forever.
+    pub(super) fn refund(&self, tenant: &str, part: &Part) {
+        let Rates { tenants, streams } = &mut *lock(&self.rates);
+        refund(&part.batch, &part.outcome, tenant, tenants, streams);
+    }
+
+    /// The number of nodes that share a tenant's rate limit.
+    fn nodes_sharing_rate(&self, limits: &Limits) -> usize {
+        match (limits.ingestion_rate_strategy, &self.replication) {
+            (RateStrategy::Global, Some(replication)) => replication.living(),
+            _ => 1,
+        }
+    }
+}
+
+fn ignored_error(ignored: &[Ignored]) -> Option<PushError> {
+    let code = ignored.first()?.error().code;
+    let texts: Vec<String> = ignored.iter().take(IGNORED_SHOWN_MAX).map(ToString::to_string).collect();
+    Some(PushError::new(code, texts.join("\n")))
+}
