@@ -11,10 +11,13 @@ use grapevine_agent::limits::LINE_BYTES_MAX;
 use grapevine_base::config::limits::Limits;
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_ingest::pipeline::Pipeline;
+use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::push::formats::lines::{self, Line, StreamLines};
+use grapevine_ingest::push::labeling::metadata::normal_name;
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
 use grapevine_ingest::push::request::Context;
 use grapevine_ingest::tenant::SINGLE_TENANT;
+use grapevine_server::dry_run;
 
 use super::exit::{Exit, ExitError};
 use super::output::{self, show_time};
@@ -42,6 +45,10 @@ struct TestArgs {
     /// File with sample lines, or `-` for standard input.
     #[arg(default_value = "-")]
     lines: PathBuf,
+    /// Protocol that the samples arrive in. Each line is one log line for loki, one document for jsonl and bulk, one
+    /// envelope for hec, one request in JSON for otlp, and one message for gelf and syslog.
+    #[arg(long, value_name = "NAME", default_value = "loki", value_parser = dry_run::PROTOCOLS)]
+    protocol: String,
     /// Stream label of the sample lines; can be repeated.
     #[arg(long = "label", short, value_name = "NAME=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
@@ -57,6 +64,14 @@ struct TestArgs {
 pub(super) fn run(args: &PipelineArgs) -> Result<Exit> {
     let PipelineCommand::Test(args) = &args.command;
     let usage = |error: anyhow::Error| ExitError { exit: Exit::Usage, message: format!("{error:#}") };
+    let has_own_labels = ["otlp", "gelf", "syslog"].contains(&args.protocol.as_str());
+    if args.protocol != "loki" && !args.metadata.is_empty() || has_own_labels && !args.labels.is_empty() {
+        return Err(usage(anyhow::anyhow!(
+            "with --protocol {}, put labels and metadata into the samples",
+            args.protocol
+        ))
+        .into());
+    }
     let pipeline = Pipeline::load(&args.file, Tenancy::Header).map_err(usage)?;
     let mut input = open(&args.lines).map_err(usage)?;
     let (limits, cache, mut out) = (Limits::default(), StreamCache::default(), output::out());
@@ -75,7 +90,7 @@ pub(super) fn run(args: &PipelineArgs) -> Result<Exit> {
             Context { tenant: &args.tenant, limits: &limits, cache: &cache, now: SystemClock.now() };
         let line = Line { timestamp: context.now, text, metadata: args.metadata.clone() };
         for row in
-            describe(&pipeline, &context, StreamLines { labels: args.labels.clone(), lines: vec![line] })?
+            describe(&pipeline, &context, dry_run::decode(&args.protocol, line, &args.labels, &context)?)?
         {
             writeln!(out, "{}", destination.row(&row))?;
         }
@@ -91,18 +106,22 @@ fn open(path: &Path) -> Result<Box<dyn BufRead>> {
 }
 
 /// Runs the pipeline as a node does, and describes the result.
-fn describe(pipeline: &Pipeline, context: &Context<'_>, stream: StreamLines) -> Result<Vec<String>> {
-    let batch = lines::batch(&[stream], context.naming(), context.cache)?;
-    let (batches, report) = pipeline.apply(&batch, &mut Default::default(), context)?;
+fn describe(pipeline: &Pipeline, context: &Context<'_>, batch: PushBatch) -> Result<Vec<String>> {
+    let (batches, report) = dry_run::process(pipeline, batch, context)?;
     let mut rows = Vec::new();
     for (tenant, batch) in &batches {
         for stream in batch.streams() {
             batch.for_each_entry(stream, |entry| {
                 rows.push(format!("> {}", String::from_utf8_lossy(entry.line)));
                 rows.push(format!("  labels: {}", stream.labels()));
-                rows.extend(entry.metadata.iter().map(|(name, value)| format!("  metadata: {name}={value}")));
                 rows.extend(
-                    (entry.timestamp != context.now)
+                    entry
+                        .metadata
+                        .iter()
+                        .map(|(name, value)| format!("  metadata: {}={value}", normal_name(name))),
+                );
+                rows.extend(
+                    (!(context.now..=SystemClock.now()).contains(&entry.timestamp))
                         .then(|| format!("  time: {}", show_time(entry.timestamp))),
                 );
                 rows.extend((tenant != context.tenant).then(|| format!("  tenant: {tenant}")));

@@ -2,5 +2,6 @@
 
 mod ingester;
 pub(crate) mod pipeline;
+mod protocols;
 pub(crate) mod querier;
 mod safeguards;

@@ -77,7 +77,8 @@ pub struct NodeParts {
 /// Stores lines for one tenant.
 #[derive(Debug)]
 pub struct Intake {
-    distributor: Arc<Distributor>,
+    /// `None` in a dry run.
+    distributor: Option<Arc<Distributor>>,
     clock: Arc<dyn WallClock>,
     tenant: String,
     node: Option<NodeParts>,
@@ -97,8 +98,13 @@ impl Intake {
         node: Option<NodeParts>,
         tenant: String,
     ) -> Intake {
+        Intake { distributor: Some(distributor), node, ..Intake::for_dry_run(clock, tenant) }
+    }
+
+    /// An intake with the default limits that can store nothing.
+    pub(crate) fn for_dry_run(clock: Arc<dyn WallClock>, tenant: String) -> Intake {
         let (retention, cache, stamps) = Default::default();
-        Intake { distributor, clock, tenant, node, retention, cache, stamps, has_fields: false }
+        Intake { distributor: None, clock, tenant, node: None, retention, cache, stamps, has_fields: false }
     }
 
     /// The current time.
@@ -203,7 +209,9 @@ impl Intake {
             origin.identity = Identity::Entries;
         }
         let decode = move |context: &Context<'_>| Ok((batch_of(&inputs, origin, context)?, ()));
-        self.distributor.ingest_records(self.tenant.clone(), decode).await
+        let distributor =
+            self.distributor.as_ref().ok_or_else(|| PushError::invalid("a dry run stores nothing"))?;
+        distributor.ingest_records(self.tenant.clone(), decode).await
     }
 
     /// Reports the lines that are rejected for good, and returns those to push again.
@@ -259,7 +267,7 @@ impl Intake {
         let probe =
             [StreamLines { labels: labels.clone(), lines: vec![Line { timestamp: now, ..Line::default() }] }];
         let context = Context { tenant: &self.tenant, limits: self.limits(), cache: &self.cache, now };
-        if self.distributor.pipeline().is_none()
+        if self.distributor.as_deref().and_then(Distributor::pipeline).is_none()
             && let Ok((_, outcome)) = accept_lines(&probe, &context)
             && let (Some(reason), Some(cause)) = (outcome.discarded.keys().next(), outcome.complaints.error())
         {

@@ -2,7 +2,7 @@
 
 pub(crate) mod intake;
 pub(crate) mod port;
-mod receiver;
+pub(crate) mod receiver;
 
 use std::fmt;
 use std::path::Path;

@@ -25,7 +25,7 @@ type Pairs = Vec<(String, String)>;
 
 /// Stores the messages of all syslog sockets of a node.
 #[derive(Debug)]
-pub(super) struct Receiver {
+pub(crate) struct Receiver {
     intake: Intake,
     stamps: Stamps,
     keeps_time: bool,
@@ -33,7 +33,7 @@ pub(super) struct Receiver {
 }
 
 impl Receiver {
-    pub(super) fn new(config: &Syslog, intake: Intake) -> Receiver {
+    pub(crate) fn new(config: &Syslog, intake: Intake) -> Receiver {
         Receiver {
             intake,
             stamps: Stamps::default(),
@@ -43,7 +43,7 @@ impl Receiver {
     }
 
     /// The labels and the line of a frame, or `None` if it has no text.
-    fn line(&self, frame: &Frame, sender: IpAddr, arrival: i64) -> Option<(Pairs, Line)> {
+    pub(crate) fn line(&self, frame: &Frame, sender: IpAddr, arrival: i64) -> Option<(Pairs, Line)> {
         let Record { mut message, written_time, .. } = Record::read(frame, sender, arrival, self);
         let Some(text) = message.text.take() else {
             self.report(&EMPTY, &sender.to_string(), 1, &"");
