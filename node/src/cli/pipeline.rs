@@ -12,7 +12,7 @@ use grapevine_base::config::limits::Limits;
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_ingest::pipeline::Pipeline;
 use grapevine_ingest::push::batch::PushBatch;
-use grapevine_ingest::push::formats::lines::{self, Line, StreamLines};
+use grapevine_ingest::push::formats::lines::Line;
 use grapevine_ingest::push::labeling::metadata::normal_name;
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
 use grapevine_ingest::push::request::Context;

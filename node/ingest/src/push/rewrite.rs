@@ -40,7 +40,6 @@ pub(crate) fn read_entries(
 /// A stream that was added to a [`Rewriter`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StreamSlot {
-    pub(crate) id: StreamId,
     index: usize,
 }
 
@@ -69,9 +68,9 @@ impl Rewriter {
     /// # Errors
     /// The result exceeds a limit of a push.
     pub(crate) fn stream(&mut self, tenant: &str, named: NamedStream) -> Result<StreamSlot, PushError> {
-        let (id, key) = (named.id, (named.id, named.duplicate.is_some()));
+        let key = (named.id, named.duplicate.is_some());
         if let Some(index) = self.known.get(&key) {
-            return Ok(StreamSlot { id, index: *index });
+            return Ok(StreamSlot { index: *index });
         }
         let index = self.streams.len();
         check(index + 1, STREAMS_MAX, "streams")?;
@@ -83,7 +82,7 @@ impl Rewriter {
         });
         self.streams.push(OpenStream { batch, named: Arc::new(named), entries: Vec::new() });
         self.known.insert(key, index);
-        Ok(StreamSlot { id, index })
+        Ok(StreamSlot { index })
     }
 
     /// Adds an entry, whose timestamp is in nanoseconds.

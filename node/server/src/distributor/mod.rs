@@ -13,11 +13,10 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use grapevine_agent::labels::to_name_part;
 use grapevine_agent::loss::Warnings;
+use grapevine_base::config::limits::TenantLimits;
 use grapevine_base::config::limits::retention::Retention;
-use grapevine_base::config::limits::{Limits, RateStrategy, TenantLimits};
 pub use grapevine_base::disk::Gate;
 use grapevine_base::policy;
-use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::{Discard, LossLabel, Metrics, PipelineDrop, Tenant};
@@ -26,27 +25,23 @@ use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::log::AppendError;
 use grapevine_ingest::pipeline::PipelineFile;
 use grapevine_ingest::pipeline::apply::Report;
-use grapevine_ingest::push::batch::{PushBatch, PushStream};
+use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::push::body::size_limit;
-use grapevine_ingest::push::checks::admit::{
-    admit, admit_streams, drop_expired, drop_forbidden, drop_labeled, drop_late,
-};
 use grapevine_ingest::push::checks::idempotency::{Name, Stored};
 use grapevine_ingest::push::checks::rate_limit::RateLimiter;
-use grapevine_ingest::push::checks::rejection::Ignored;
-use grapevine_ingest::push::checks::validate::{Outcome, validate};
+use grapevine_ingest::push::checks::validate::Outcome;
 use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::formats::lines::{self, StreamLines};
 use grapevine_ingest::push::labeling::stream_cache::{Naming, StreamCache};
-use grapevine_ingest::push::receipt::{Receipt, Tracker, Verdict};
+use grapevine_ingest::push::receipt::{Receipt, Tracker};
 use grapevine_ingest::push::request::{Context, Endpoint, Headers, decode};
-use grapevine_ingest::tenant::{AUDIT_LABEL, AUDIT_TENANT, check_name};
+use grapevine_ingest::tenant::{AUDIT_TENANT, check_name};
 use grapevine_storage::stream::StreamId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::admission::{Admitted, Part};
 use self::claims::LocalLedger;
-use crate::metadata::rules::late::{LateLines, Spans};
+use crate::metadata::rules::late::LateLines;
 use crate::replication::Replication;
 
 /// A push of this size is accepted whatever the memory budget is: clients send batches of a few MB by default.

@@ -40,8 +40,8 @@ table! {
         /// is divided among the live nodes. Loki's default is `global`; here it is `local` because most clients push to one
         /// node.
         ingestion_rate_strategy: RateStrategy = RateStrategy::Local,
-        /// Burst size for `ingestion_rate_mb`, in MB (2^20 bytes). While a rate is set, a larger push is always rejected,
-        /// so keep it above the largest batch that a client sends.
+        /// Burst size for `ingestion_rate_mb`, in MB (2^20 bytes). A larger push is accepted once half of the burst is
+        /// available, and later pushes are rejected until it is paid off.
         ingestion_burst_size_mb: f64 = 6.0,
         /// Maximum ingest rate of one stream, in bytes per second. Entries above the rate are rejected with 429, and the
         /// other streams of the push are stored. 0 means no limit, and is the default if `tenancy` is `single`.

@@ -15,7 +15,6 @@ use grapevine_agent::loss::{Effect, Loss};
 use grapevine_agent::syslog::listen::Splitter;
 use grapevine_ingest::push::batch::origin::Origin;
 use grapevine_ingest::push::error::{ErrorCode, ErrorShape, PushError};
-use grapevine_ingest::push::formats::lines;
 use grapevine_ingest::push::request::Context;
 use grapevine_ingest::tenant::tenant;
 use tokio::net::TcpStream;

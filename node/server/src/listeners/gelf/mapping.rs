@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::sync::Mutex;
 
 use grapevine_agent::clock::Stamps;
-use grapevine_agent::distinct::{self, DistinctTimes};
 use grapevine_agent::syslog::names::{Names, TOO_MANY_NAMES};
 use grapevine_agent::syslog::record::{IMPOSSIBLE_TIMESTAMP, ORIGINAL_TIMESTAMP};
 use grapevine_base::runtime::exec::lock;

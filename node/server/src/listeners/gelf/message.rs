@@ -4,9 +4,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use grapevine_ingest::push::checks::time_units;
 use grapevine_ingest::push::formats::lines::Line;
-use grapevine_ingest::push::labeling::metadata::{may_be_data, normal_name};
+use grapevine_ingest::push::labeling::metadata::normal_name;
 use grapevine_ingest::timestamp;
 use grapevine_logql::severity::Severity;
 use jiff::tz::TimeZone;
@@ -186,7 +185,7 @@ mod tests {
         );
         assert_eq!(message.time.unwrap().1, Some(1_700_000_000_123_456_000));
         let metadata = json!({"level": "info", "severity_number": "5", "full_message": "a\nb", "container_name": "web",
-            "level_5": "x", "a_b": r#"{"c":[1]}"#, "id": "null"});
+            "level_5": "x", "a_b": r#"{"c":[1]}"#});
         assert_eq!(json!(message.metadata), metadata);
     }
 

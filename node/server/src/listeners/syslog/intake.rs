@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use grapevine_agent::clock::Stamps;
 use grapevine_agent::loss::{Effect, Loss, Warnings};
-use grapevine_agent::syslog::frame::boundary;
 use grapevine_agent::syslog::record::{IMPOSSIBLE_TIMESTAMP, ORIGINAL_TIMESTAMP};
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::config::limits::{Limits, TenantLimits};
@@ -18,17 +17,15 @@ use grapevine_base::runtime::env::WallClock;
 use grapevine_base::telemetry::metrics::{Discard, LossLabel, Metrics};
 use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::push::batch::PushBatch;
-use grapevine_ingest::push::batch::origin::{Fitting, Identity, Origin};
-use grapevine_ingest::push::checks::rejection::{Reason, stream_limit};
+use grapevine_ingest::push::batch::origin::{Identity, Origin};
+use grapevine_ingest::push::checks::rejection::Reason;
 use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::formats::lines::{self, Line, StreamLines};
-use grapevine_ingest::push::labeling::labels::{LabelString, quoted};
+use grapevine_ingest::push::labeling::labels::LabelString;
 use grapevine_ingest::push::labeling::stream_cache::{NamedStream, Naming, StreamCache};
 use grapevine_ingest::push::receipt::{Receipt, Verdict};
 use grapevine_ingest::push::request::{Context, accept_lines};
 use grapevine_ingest::tenant::check_name;
-use grapevine_storage::index::Day;
-use grapevine_storage::stream::StreamId;
 use tokio::time::{Instant, sleep};
 
 use crate::distributor::Distributor;

@@ -7,7 +7,6 @@ use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use grapevine_agent::clock::Stamps;
-use grapevine_agent::distinct::{self, DistinctTimes};
 use grapevine_agent::loss::Loss;
 use grapevine_agent::syslog::frame::Frame;
 use grapevine_agent::syslog::listen::{Take, Transport};

@@ -1,6 +1,5 @@
 //! Maps each record of a request to an entry, and builds the batch.
 
-use std::collections::HashMap;
 use std::ops::Range;
 
 use bytes::Bytes;

@@ -16,6 +16,7 @@ use crate::push::checks::validate::validate;
 use crate::push::error::PushError;
 use crate::push::labeling::stream_cache::StreamCache;
 use crate::push::receipt::Verdict;
+use crate::push::repeats::Claims;
 use crate::push::request::Context;
 use crate::push::testing::{NOW, SECOND};
 
@@ -43,6 +44,8 @@ pub(in crate::push) fn run<T>(
     let (mut batch, decoded) =
         decode(&body::text(&Bytes::copy_from_slice(body), None, None)?, &options, &context)?;
     assert_eq!(validate(&mut batch, "t", limits, NOW)?.complaints.error(), None);
+    let origin = std::mem::take(&mut batch.origin);
+    Claims::separate(&mut batch, &origin);
     let mut stored = Vec::new();
     for stream in batch.streams() {
         batch.for_each_entry(stream, |entry| {
@@ -79,7 +82,7 @@ fn well_known_fields_become_line_time_and_labels_and_the_others_metadata() {
         "host": {"name": "web1", "ip": ["10.0.0.1"]}, "service.name": "shop", "n": 1.5, "none": null, "empty": {},
     });
     let metadata = json!({
-        "level": "warn", "log_level": "WARNING", "host_ip": "[\"10.0.0.1\"]", "n": "1.5", "none": "null", "empty": "{}",
+        "level": "warn", "log_level": "WARNING", "host_ip": "[\"10.0.0.1\"]", "n": "1.5", "empty": "{}",
     });
     let labels = r#"{host="web1", job="jsonl", service_name="shop"}"#.to_owned();
     assert_eq!(
@@ -227,14 +230,14 @@ fn a_line_that_is_not_a_document_is_stored_as_text_and_affects_no_other_line() {
 }
 
 #[test]
-fn repetitions_get_different_timestamps_and_other_entries_keep_theirs() {
+fn repetitions_get_different_timestamps_and_all_entries_keep_their_order() {
     let entry =
         |time: i64, text: &str, n: i64| format!("{}\n", json!({"ts": NOW + time, "msg": text, "n": n}));
     let body =
         [entry(-9, "a", 1), entry(-8, "a", 1), entry(-9, "b", 1), entry(-9, "a", 1), entry(-9, "a", 2)];
     let stored = stored(Protocol::JsonLines, "", body.concat() + "x\nx\n");
     let found: Vec<(i64, &str)> = stored.iter().map(|entry| (entry.time, &*entry.line)).collect();
-    assert_eq!(found, [(-9, "a"), (-9, "b"), (-9, "a"), (-8, "a"), (-7, "a"), (0, "x"), (1, "x")]);
+    assert_eq!(found, [(-9, "a"), (-9, "b"), (-8, "a"), (-8, "a"), (-7, "a"), (0, "x"), (1, "x")]);
 }
 
 #[test]
@@ -309,6 +312,7 @@ fn leaves(object: &Map<String, Value>, found: &mut Vec<String>) {
         match value {
             Value::Object(inner) if !inner.is_empty() => leaves(inner, found),
             Value::String(text) => found.push(text.clone()),
+            Value::Null => {}
             other => found.push(other.to_string()),
         }
     }
@@ -350,4 +354,20 @@ proptest! {
         let result = run(protocol, "", &Limits::default(), &body, decode);
         prop_assert!(result.is_ok() || grapevine_agent::compression::Codec::of(&body).is_some(), "{result:?}");
     }
+}
+
+#[test]
+fn documents_are_mapped_as_their_senders_mean_them() {
+    let blank = one("", json!({"message": "", "failure": null, "event": {"original": ""}}));
+    assert_eq!((blank.line.as_str(), blank.metadata), ("", one("", json!({"msg": "x"})).metadata));
+    let collector =
+        one("", json!({"body": {"text": "paid"}, "resource": {"attributes": {"service.name": "shop"}}}));
+    assert!(collector.line == "paid" && collector.labels.contains("shop"));
+    let python = one("", json!({"msg": "x", "level": 40, "levelname": "ERROR"}));
+    assert_eq!(python.metadata["detected_level"], "error");
+    let event = json!({"event": "2020-01-01T00:00:00Z done"}).to_string();
+    assert_eq!(
+        stored(Protocol::SplunkEvents, "auto_extract_timestamp=true", event)[0].time,
+        1_577_836_800_000_000_000 - NOW
+    );
 }

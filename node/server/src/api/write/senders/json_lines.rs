@@ -9,7 +9,7 @@ use grapevine_ingest::push::formats::records;
 use grapevine_ingest::push::formats::records::options::Protocol;
 use grapevine_ingest::push::receipt::Receipt;
 
-use super::receive::{Counters, receive, retry_error};
+use super::receive::{Counters, receive};
 use crate::api::write::ingest::{Service, rejection_response};
 
 /// `POST /ingest/jsonl`

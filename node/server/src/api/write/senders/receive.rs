@@ -8,10 +8,10 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use grapevine_agent::clock::Stamps;
 use grapevine_ingest::push::batch::PushBatch;
-use grapevine_ingest::push::error::{ErrorCode, PushError};
+use grapevine_ingest::push::error::PushError;
 use grapevine_ingest::push::formats::records;
 use grapevine_ingest::push::formats::records::options::{Options, Protocol};
-use grapevine_ingest::push::receipt::{Receipt, Verdict};
+use grapevine_ingest::push::receipt::Receipt;
 use grapevine_ingest::push::request::Context;
 use grapevine_ingest::tenant::tenant;
 
