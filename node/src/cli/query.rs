@@ -3,6 +3,7 @@
 mod context;
 mod metric_parts;
 
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
@@ -13,7 +14,6 @@ use grapevine_logql::quantity::parse_duration;
 use jiff::tz::TimeZone;
 use jiff::{Span, SpanRelativeTo};
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
@@ -122,7 +122,7 @@ struct StreamResult {
 
 /// A timestamp, a line and, if labels are categorized, those that are not stream labels.
 #[derive(Debug, Deserialize)]
-struct Entry(String, String, #[serde(default)] IgnoredAny);
+struct Entry(String, String, #[serde(default)] BTreeMap<String, LabelMap>);
 
 impl RangeArgs {
     /// Start and end in ns.
@@ -194,7 +194,7 @@ pub async fn run(mut args: QueryArgs) -> Result<Exit> {
     let began = Instant::now();
     while let Some(page) = pages.poll_next() {
         let parameters = args.parameters(page, forward);
-        let answer = client.get("/loki/api/v1/query_range", &parameters);
+        let answer = query_range(&client, &args.query, &parameters);
         let answer: Answer = match waiting(answer, PROGRESS_AFTER, &mut |line| args.tell(line)).await {
             Ok(answer) => answer,
             Err(error) if !args.query.trim_start().starts_with('{') => {
@@ -213,7 +213,7 @@ pub async fn run(mut args: QueryArgs) -> Result<Exit> {
             print_numbers(answer.data, &args)?;
             return Ok(exit);
         }
-        let lines = pages.handle_answer(page, lines_of(answer.data.result, forward)?);
+        let lines = pages.handle_answer(page, lines_of(answer.data.result, forward, true)?);
         let lines = lines.map_err(|message| ExitError { exit: Exit::Incomplete, message })?;
         if printed == 0 && args.output == OutputFormat::Default {
             hide_common(&mut printer, &lines, args.quiet || pages.poll_next().is_some());
@@ -253,8 +253,8 @@ async fn has_more(client: &Client, args: &QueryArgs, mut pages: Pages, forward: 
     pages.want_another();
     let mut is_found = pages.has_surplus();
     while let Some(page) = pages.poll_next().filter(|_| !is_found) {
-        let answer: Answer = client.get("/loki/api/v1/query_range", &args.parameters(page, forward)).await?;
-        let lines = pages.handle_answer(page, lines_of(answer.data.result, forward)?);
+        let answer: Answer = query_range(client, &args.query, &args.parameters(page, forward)).await?;
+        let lines = pages.handle_answer(page, lines_of(answer.data.result, forward, true)?);
         is_found = !lines.map_err(anyhow::Error::msg)?.is_empty();
     }
     Ok(is_found)
@@ -334,16 +334,35 @@ pub(super) fn warn(warnings: &[String], exit: Exit) -> Exit {
     if warnings.is_empty() { exit } else { Exit::Incomplete }
 }
 
-/// Merges the lines of all streams in timestamp order.
-fn lines_of(result: Value, forward: bool) -> Result<Vec<Line>> {
+/// Runs a query. Without categorized labels, lines with different metadata would be in different groups and lose their order.
+async fn query_range(client: &Client, query: &str, parameters: &[(&str, String)]) -> Result<Answer> {
+    let request = client
+        .request(reqwest::Method::GET, "/loki/api/v1/query_range")
+        .header("X-Loki-Response-Encoding-Flags", "categorize-labels")
+        .query(parameters);
+    let body =
+        client.send(request, Some(query)).await?.bytes().await.map_err(|error| client.unreachable(&error))?;
+    serde_json::from_slice(&body).with_context(|| {
+        format!(
+            "unexpected response from `{}/loki/api/v1/query_range`; check that it is a Grapevine node",
+            client.base()
+        )
+    })
+}
+
+/// Merges the lines of all streams in timestamp order. With `has_fields`, their labels include metadata and parsed fields.
+fn lines_of(result: Value, forward: bool, has_fields: bool) -> Result<Vec<Line>> {
     let streams: Vec<StreamResult> =
         serde_json::from_value(result).context("parse the streams in the response")?;
     let mut lines = Vec::new();
     for stream in streams {
-        for Entry(time, text, _) in stream.values {
+        for Entry(time, text, categories) in stream.values {
             let timestamp =
                 time.parse().with_context(|| format!("invalid timestamp `{time}` in the response"))?;
-            lines.push(Line { timestamp, labels: stream.stream.clone(), text });
+            let mut labels = stream.stream.clone();
+            // `parsed` overrides `structuredMetadata`.
+            labels.extend(categories.into_values().rev().flatten().filter(|_| has_fields));
+            lines.push(Line { timestamp, labels, text });
         }
     }
     // Stable: lines of one stream with one timestamp keep the server's order.

@@ -5,9 +5,8 @@ use std::io::{BufWriter, Write};
 
 use anyhow::Result;
 use grapevine_logql::quote::quote;
-use reqwest::Method;
 
-use super::{Answer, QueryArgs, lines_of, page_parameters, split_range, warn};
+use super::{QueryArgs, lines_of, page_parameters, query_range, split_range, warn};
 use crate::cli::arguments::OutputFormat;
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
@@ -74,13 +73,8 @@ impl Reader<'_> {
         forward: bool,
     ) -> Result<Option<Vec<Line>>> {
         let Some(page) = pages.poll_next() else { return Ok(None) };
-        let request = self
-            .client
-            .request(Method::GET, "/loki/api/v1/query_range")
-            .header("X-Loki-Response-Encoding-Flags", "categorize-labels")
-            .query(&page_parameters(query, page, forward));
-        let answer: Answer = match self.client.send(request, Some(query)).await {
-            Ok(response) => serde_json::from_slice(&response.bytes().await?)?,
+        let answer = match query_range(self.client, query, &page_parameters(query, page, forward)).await {
+            Ok(answer) => answer,
             Err(error) => return split_range(pages, query, error).map(|()| Some(Vec::new())),
         };
         if answer.data.result_type != "streams" {
@@ -88,7 +82,7 @@ impl Reader<'_> {
             return Err(ExitError { exit: Exit::Usage, message }.into());
         }
         self.warnings.extend(answer.warnings);
-        let lines = pages.handle_answer(page, lines_of(answer.data.result, forward)?);
+        let lines = pages.handle_answer(page, lines_of(answer.data.result, forward, false)?);
         Ok(Some(lines.map_err(|message| ExitError { exit: Exit::Incomplete, message })?))
     }
 
