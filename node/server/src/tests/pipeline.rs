@@ -136,6 +136,7 @@ async fn each_tenant_has_its_own_limits_and_verdicts_refer_to_the_decoded_entrie
     let limits = "tenancy = 'header'\n[tenants.b.limits]\nmax_line_size = 9\n\
                   [tenants.c.limits]\ningestion_rate_mb = 0.000001\ningestion_burst_size_mb = 0.000001";
     bed.bed.node.reload(&grapevine_base::config::Config::load(limits, [], []).unwrap()).unwrap();
+    bed.bed.node.distributor.take("c".into(), vec![stream("x", &["uses up the burst"])]).await.unwrap();
     let texts = [
         "to=b too long",
         "noise",
@@ -155,7 +156,7 @@ async fn each_tenant_has_its_own_limits_and_verdicts_refer_to_the_decoded_entrie
     assert_eq!(receipt.verdicts, [invalid, ok, Verdict::RateLimited, ok, invalid, ok, invalid, invalid, ok]);
     assert_eq!(receipt.error.unwrap().code, ErrorCode::RateLimited);
     assert_eq!([bed.lines("a").await, bed.lines("b").await], [["stays here, long"], ["to=b"]]);
-    assert_eq!(bed.bed.node.ingester.heads().len(), 2);
+    assert_eq!(bed.bed.node.ingester.heads().len(), 3);
     bed.assert_metric(r#"grapevine_pipeline_dropped_lines_total{reason="noise",tenant="a"} 2"#);
     bed.assert_metric(r#"loki_discarded_samples_total{reason="pipeline_tenant_not_allowed",tenant="a"} 2"#);
     bed.assert_metric(r#"loki_discarded_samples_total{reason="pipeline_reserved_label",tenant="a"} 1"#);

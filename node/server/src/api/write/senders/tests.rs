@@ -67,6 +67,18 @@ fn mixed() -> Vec<Value> {
     [("a", 1), ("b", 200), ("a", 600), ("c", 2)].map(document).into()
 }
 
+/// A node on which the stream of the second document of [`mixed`] has used up its burst.
+async fn rate_limited() -> Testbed {
+    let bed = Testbed::new(NOW, &SLOW).await;
+    let mut earlier = mixed()[1].clone();
+    earlier["time"] = "2020-01-01T00:00:00Z".into();
+    for path in ["/ingest/jsonl", "/services/collector/raw"] {
+        assert!(call(&bed, &format!("POST {path}"), &[], &earlier.to_string()).await.0 < 300);
+    }
+    assert_eq!(call(&bed, &format!("POST {BULK}"), &[], &bulk(&[earlier])).await.0, 200);
+    bed
+}
+
 #[tokio::test]
 async fn winlogbeat_completes_its_setup_and_a_retry_stores_no_duplicates() {
     let bed = Testbed::new(NOW, &[]).await;
@@ -98,7 +110,7 @@ async fn winlogbeat_completes_its_setup_and_a_retry_stores_no_duplicates() {
         assert_eq!(call(&bed, &request, &agent, "{}").await.0, 200, "{request}");
     }
     let event = json!({
-        "@timestamp": "2023-11-14T22:13:19.000Z", "message": "An account failed to log on.", "host": {"name": "wec"},
+        "@timestamp": "2023-11-14T22:13:19.123Z", "message": "An account failed to log on.", "host": {"name": "wec"},
         "log": {"level": "information"},
         "winlog": {"channel": "Security", "computer_name": "dc1", "event_id": "4625", "event_data": {"TargetUserName": "ada"}},
     });
@@ -146,7 +158,7 @@ async fn documents_are_accepted_on_all_paths_and_other_apis_are_explained() {
 
 #[tokio::test]
 async fn a_bulk_response_has_the_status_of_each_document() {
-    let bed = Testbed::new(NOW, &SLOW).await;
+    let bed = rate_limited().await;
     let (status, response) = call(&bed, &format!("POST {BULK}"), &[], &bulk(&mixed())).await;
     assert_eq!((status, &response["errors"]), (200, &json!(true)));
     assert_eq!(statuses(&response), [201, 429, 400, 201]);
@@ -160,7 +172,7 @@ async fn a_bulk_response_has_the_status_of_each_document() {
 
 #[tokio::test]
 async fn a_rate_limit_is_retryable_even_if_other_records_are_invalid() {
-    let bed = Testbed::new(NOW, &SLOW).await;
+    let bed = rate_limited().await;
     let documents: String = mixed().iter().map(Value::to_string).collect();
     assert_eq!(call(&bed, "POST /ingest/jsonl", &[], &documents).await.0, 429);
     let (status, response) = call(&bed, "POST /services/collector/raw", &[], &documents).await;
