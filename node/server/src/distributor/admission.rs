@@ -168,7 +168,7 @@ impl Distributor {
         tracker.mark_removed(&batch, Verdict::TooLate);
 
         let limit = Some(limits.max_global_streams_per_user).filter(|limit| *limit > 0).unwrap_or(usize::MAX);
-        if !origin.retries_entries {
+        if origin.duplicates_on_retry() {
             heads
                 .admit_streams(&batch, tenant, limit)
                 .inspect_err(|_| discard(Reason::StreamLimit, size(&batch)))?;
@@ -180,9 +180,7 @@ impl Distributor {
         drop(rates);
         errors.extend(reject(&too_fast, Reason::PerStreamRateLimit, &batch));
         tracker.mark_removed(&batch, Verdict::RateLimited);
-        if origin.retries_entries
-            && let Some(active) = heads.active_near(&batch, tenant, limit)
-        {
+        if let Some(active) = heads.active_near(&batch, tenant, limit) {
             errors.extend(drop_excess(&mut batch, &mut outcome, tenant, active, limit));
             tracker.mark_removed(&batch, Verdict::TooManyStreams);
         }

@@ -269,3 +269,23 @@ async fn a_request_that_a_retry_would_duplicate_is_stored_whole_or_not_at_all() 
     assert!(send(&bed, "jsonl", &records).await);
     assert_eq!(stored(&bed, "jsonl", "").await.len(), 3);
 }
+
+#[tokio::test]
+async fn equal_batches_of_a_flood_within_one_millisecond_are_all_kept() {
+    let bed = Testbed::new(NOW, &[]).await;
+    for protocol in ["jsonl", "bulk"] {
+        let records = vec![record(protocol, "denied", &json!({"timestamp": THEN / 1_000_000 + 123})); 16];
+        assert!(send(&bed, protocol, &records).await && send(&bed, protocol, &records).await);
+        assert_eq!(stored(&bed, protocol, "").await.len(), 32, "{protocol}");
+    }
+}
+
+#[tokio::test]
+async fn the_stream_limit_does_not_reject_the_lines_of_active_streams() {
+    let bed = Testbed::new(NOW, &[("limits.max_global_streams_per_user", "1")]).await;
+    assert!(send(&bed, "loki", &[record("loki", "first", &json!({}))]).await);
+    let streams =
+        ["new", "loki"].map(|app| json!({"stream": {"app": app}, "values": [[THEN.to_string(), "second"]]}));
+    assert!(!send(&bed, "loki", &[json!({"streams": streams}).to_string()]).await);
+    assert_eq!((stored(&bed, "loki", "").await.len(), stored(&bed, "new", "").await.len()), (2, 0));
+}

@@ -24,15 +24,14 @@ pub fn may_recur(batch: &PushBatch, origin: &Origin) -> bool {
     if others.is_empty() {
         return first.timestamp % MILLISECOND == 0;
     }
-    if !origin.may_have_seconds
-        || first.timestamp % (1000 * MILLISECOND) != 0
-        || others.iter().any(|other| other.timestamp != first.timestamp)
-    {
+    if !origin.may_have_seconds || others.iter().any(|other| other.timestamp != first.timestamp) {
         return false;
     }
     let mut contents: Vec<u64> = batch.entries.iter().map(|entry| content(batch, entry)).collect();
     contents.sort_unstable();
-    contents.len() < DISTINCTIVE_RECORDS_MIN || contents.chunk_by(u64::eq).all(|equal| equal.len() > 1)
+    let is_whole_second = first.timestamp % (1000 * MILLISECOND) == 0;
+    is_whole_second && contents.len() < DISTINCTIVE_RECORDS_MIN
+        || contents.chunk_by(u64::eq).all(|equal| equal.len() > 1)
 }
 
 fn content(batch: &PushBatch, entry: &PushEntry) -> u64 {
