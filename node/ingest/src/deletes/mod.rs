@@ -381,11 +381,18 @@ impl Deletes {
         self.progress.lock().expect(POISON).get(&request.name()).copied().unwrap_or(0)
     }
 
-    /// The deletions that a tenant's queries must apply in a range. There are usually none.
+    /// The progress in the whole cluster. A node that has not finished counts as not having begun, except for this one.
+    #[doc(hidden)]
+    pub fn cluster_progress(&self, request: &DeleteRequest) -> u8 {
+        let state = self.state.get();
+        let others = state.members.iter().filter(|member| **member != self.me);
+        let done = others.clone().filter(|member| request.processed.contains_key(*member)).count();
+        ((done * 100 + usize::from(self.progress(request))) / (others.count() + 1)) as u8
+    }
+
+    /// The deletions that a tenant's queries must apply in a range. There are usually none. They apply whatever this
+    /// node's `deletion_mode` is, because the node that accepted a request may have another.
     pub fn overlapping(&self, tenant: &str, range: TimeRange) -> Vec<Arc<Deletion>> {
-        if self.limits.of(tenant).deletion_mode == DeletionMode::Disabled {
-            return Vec::new();
-        }
         let now = self.env.clock.now();
         let state = self.state.get();
         let active = state.active.get(tenant).into_iter().flatten();

@@ -85,6 +85,7 @@ async fn lines_stay_hidden_until_no_node_can_restore_them() {
     m.deletes.mark_processed("t", &id).await.unwrap();
     let request = m.deletes.find("t", &id).unwrap();
     assert_eq!(m.deletes.status(&request), Status::Received, "the other has not carried it out");
+    assert_eq!(m.deletes.cluster_progress(&request), 50);
     n.clock.0.store(100, Ordering::Relaxed);
     n.deletes.mark_processed("t", &id).await.unwrap();
     n.sync_to(&m).await;
@@ -219,4 +220,13 @@ async fn an_invalid_request_does_not_block_other_requests() {
     theirs.insert(odd.name(), odd);
     n.deletes.learn(theirs).await.unwrap();
     assert_eq!(n.deletes.known(), m.deletes.known());
+}
+
+#[tokio::test]
+async fn a_node_with_deletion_disabled_hides_what_another_node_has_deleted() {
+    let (m, n) =
+        (Bed::new(Some("m")).await, Bed::with(Some("n"), &[("limits.deletion_mode", "disabled")]).await);
+    m.deletes.create("t", QUERY, 0, 9).await.unwrap();
+    m.sync_to(&n).await;
+    assert!(n.hides());
 }

@@ -232,7 +232,7 @@ fn is_accessible(request: &DeleteRequest) -> bool {
 }
 
 fn request_json(service: &Service, request: &DeleteRequest) -> Value {
-    let status = match (service.deletes.status(request), service.deletes.progress(request)) {
+    let status = match (service.deletes.status(request), service.deletes.cluster_progress(request)) {
         (Status::Processed, _) => "processed".to_owned(),
         (Status::Received, 0) => "received".to_owned(),
         (Status::Received, percent) => format!("{percent}% Complete"),
