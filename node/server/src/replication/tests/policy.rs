@@ -180,9 +180,13 @@ async fn two_of_three_nodes_accept_pushes_after_all_were_stopped_in_turn() {
         trio.bed(n).node.replication.as_ref().unwrap().prepare_stop().await;
         stopped.push(trio.stop(n).await);
     }
-    for (n, node) in stopped.into_iter().take(2).enumerate() {
-        trio.start(n, node).await;
-    }
+    trio.start(0, stopped.remove(0)).await;
+    // Both nodes get new ports, so the second must be told where the first is.
+    let address = trio.bed(0).node.cluster.as_ref().unwrap().address();
+    let (dir, mut flags) = stopped.remove(0);
+    let (_, token) = flags.iter_mut().find(|(name, _)| name == "cluster.join").unwrap();
+    *token = format!("{}@{address}", token.split_once('@').unwrap().0);
+    trio.start(1, (dir, flags)).await;
     trio.until("the other node", |node| node.replication.as_ref().unwrap().living() == 2).await;
     trio.push(0, 1).await;
 }
