@@ -102,6 +102,13 @@ impl Distributor {
                 }
             }
         }
+        // A sender that gets a status for each entry also needs the reason for the invalid ones.
+        let invalid = errors.iter().find(|error| origin.retries_entries && !error.code.is_retryable());
+        if let Some(reason) = invalid.map(|error| error.message.clone()) {
+            for error in errors.iter_mut().filter(|error| error.code.is_retryable()) {
+                error.message = format!("{reason}\n{}", error.message);
+            }
+        }
         // The sender must retry if any entry needs it.
         let error = match errors.into_iter().min_by_key(|error| !error.code.is_retryable()) {
             Some(error) if error.code.is_retryable() && origin.duplicates_on_retry() => {

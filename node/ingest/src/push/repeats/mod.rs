@@ -30,8 +30,10 @@ pub fn may_recur(batch: &PushBatch, origin: &Origin) -> bool {
     let mut contents: Vec<u64> = batch.entries.iter().map(|entry| content(batch, entry)).collect();
     contents.sort_unstable();
     let is_whole_second = first.timestamp % (1000 * MILLISECOND) == 0;
-    is_whole_second && contents.len() < DISTINCTIVE_RECORDS_MIN
-        || contents.chunk_by(u64::eq).all(|equal| equal.len() > 1)
+    if contents.len() < DISTINCTIVE_RECORDS_MIN {
+        return is_whole_second;
+    }
+    contents.chunk_by(u64::eq).all(|equal| equal.len() > 1)
 }
 
 fn content(batch: &PushBatch, entry: &PushEntry) -> u64 {
