@@ -124,7 +124,7 @@ fn rsyslog_neither_loses_nor_repeats_messages_under_a_rate_limit() {
     let dir = TempDir::new().unwrap();
     // The stream may send one of these messages in two seconds, and a batch holds only one.
     let serve = Serve::on(&dir.path().join("data")).set("limits.per_stream_rate_limit", "5B");
-    let node = serve.set("limits.per_stream_rate_limit_burst", "10B").start();
+    let node = serve.set("limits.per_stream_rate_limit_burst", "10B").listing("rejected lines").start();
     let settings = r#"bulkmode="on" queue.type="linkedlist" queue.dequeueBatchSize="1"
         action.resumeRetryCount="-1" action.resumeInterval="1""#;
     let messages = ["message 1", "message 2"];
