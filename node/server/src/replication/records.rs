@@ -1,13 +1,14 @@
 //! Publishes this node's record, and keeps the records of the current members in [`Placements`].
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
 
 use anyhow::Result;
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::rpc::capabilities::publishes_record;
-use grapevine_gossip::membership::State;
+use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::ring::NodeId;
 use grapevine_storage::index::Day;
 
@@ -24,6 +25,8 @@ pub(crate) struct NodeRecords {
     replication: Arc<Replication>,
     /// Whether the node had no data when it started.
     started_empty: bool,
+    /// For each node that has returned with an empty disk, the incarnation of the record that describes its former disk.
+    former_disks: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 impl NodeRecords {
@@ -36,7 +39,7 @@ impl NodeRecords {
         let restore_id = CLUSTER_RESTORE.read(&env).await.ok().flatten();
         let store = Arc::new(Store::open(env).await?);
         replication.share(store.clone());
-        let records = NodeRecords { store, replication, started_empty };
+        let records = NodeRecords { store, replication, started_empty, former_disks: Mutex::default() };
         if let Some(id) = restore_id {
             Box::pin(records.note_restore(id)).await?;
         }
@@ -126,6 +129,18 @@ impl NodeRecords {
         });
     }
 
+    /// Whether a node has lost the data in its record, but has not published that yet. A node with an empty disk has no
+    /// tokens at first, so the other nodes answer for its ranges before it has even received its former record.
+    fn describes_former_disk(&self, record: &NodeRecord, peer: &Peer) -> bool {
+        let (cluster, mut former) = (&self.replication.owners.cluster, lock(&self.former_disks));
+        let is_empty =
+            if peer.id == *cluster.me() { self.started_empty } else { peer.profile.tokens.is_empty() };
+        if is_empty && record.incarnation != peer.incarnation && cluster.has_own_store() {
+            former.insert(peer.id.clone(), record.incarnation);
+        }
+        former.get(&peer.id) == Some(&record.incarnation)
+    }
+
     fn members(&self) -> Members {
         let (cluster, stored) = (&self.replication.owners.cluster, self.store.known());
         let (view, forgotten) = (cluster.view(), cluster.forgotten());
@@ -143,7 +158,12 @@ impl NodeRecords {
                 members.has_older_release = true;
                 continue;
             }
-            let record = stored.get(&StoredRecord::key(name)).and_then(StoredRecord::parse);
+            let mut record = stored.get(&StoredRecord::key(name)).and_then(StoredRecord::parse);
+            if let Some((peer, record)) = peer.zip(record.as_mut())
+                && self.describes_former_disk(record, peer)
+            {
+                record.lost_days.append(&mut record.stored_days);
+            }
             let is_current = peer
                 .zip(record.as_ref())
                 .is_some_and(|(peer, record)| peer.live && peer.incarnation == record.incarnation);
