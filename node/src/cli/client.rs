@@ -143,6 +143,11 @@ impl Client {
     /// Sends a request, and turns an error response into an error. `query` is the LogQL that it contains.
     pub(super) async fn send(&self, request: RequestBuilder, query: Option<&str>) -> Result<Response> {
         let answer = request.send().await.map_err(|error| self.unreachable(&error))?;
+        self.check(answer, query).await
+    }
+
+    /// Turns an error response into an error.
+    pub(super) async fn check(&self, answer: Response, query: Option<&str>) -> Result<Response> {
         let status = answer.status();
         if status.is_success() {
             return Ok(answer);

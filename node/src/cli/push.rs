@@ -13,13 +13,15 @@ use encoding_rs::Encoding;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
 use grapevine_ingest::timestamp::format::TimeFormat;
 use grapevine_ingest::timestamp::{LineClock, Timestamp};
+use grapevine_server::api::write::ingest::REJECTED_LINES_HEADER;
 use jiff::tz::TimeZone;
+use reqwest::{Method, Response, StatusCode};
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::arguments::{ClientArgs, Source};
 use super::client::Client;
-use super::exit::{self, Exit, ExitError};
+use super::exit::{Exit, ExitError};
 use super::output::LabelMap;
 use super::text::{self, Lines, NoText};
 
@@ -31,6 +33,7 @@ const AHEAD: usize = 2;
 /// How long to retry a node that has accepted lines before, and the interval between attempts.
 const AWAY_MAX: Duration = Duration::from_secs(600);
 const RETRY_EVERY: Duration = Duration::from_secs(1);
+const RETRIED: [StatusCode; 2] = [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE];
 /// Parts of a node's response that reject single lines while the others are stored, and the reason to show.
 const REJECTIONS: [(&str, &str); 4] = [
     ("max entry size", "they are longer than `limits.max_line_size`"),
@@ -282,10 +285,18 @@ impl Sender {
             .collect();
         let body = json!({"streams": [{"stream": labels, "values": values}]}).to_string().into_bytes();
         let taken = batch.len() as u64;
-        match self.send(body).await {
-            Ok(()) => self.sent += taken,
+        let response = self.send(body).await?;
+        let status = response.status();
+        let reported =
+            response.headers().get(REJECTED_LINES_HEADER).and_then(|value| match value.to_str().ok()? {
+                "all" => Some(taken),
+                count => count.parse().ok(),
+            });
+        match self.client.check(response, None).await {
+            Ok(_) => self.sent += taken,
+            Err(error) if status != StatusCode::BAD_REQUEST => return Err(error),
             Err(error) => {
-                let (count, reason) = rejected(&error.to_string()).ok_or(error)?;
+                let (count, reason) = rejected(&error.to_string(), reported).ok_or(error)?;
                 self.sent += taken.saturating_sub(count);
                 let total = self.rejected.entry(reason.clone()).or_default();
                 // A pipe may stay open for a long time, so the first rejection is shown at once.
@@ -300,14 +311,24 @@ impl Sender {
 
     /// Sends a body. If the node has accepted lines before, it retries while the node is unavailable or rate
     /// limiting.
-    async fn send(&self, body: Vec<u8>) -> Result<()> {
+    async fn send(&self, body: Vec<u8>) -> Result<Response> {
         let began = tokio::time::Instant::now();
         loop {
-            let sent = self.client.post("/loki/api/v1/push", "application/json", body.clone()).await;
-            let Err(error) = sent else { return Ok(()) };
-            let is_away =
-                exit::of(&error) == Exit::Unreachable || error.to_string().contains(" returned 429");
-            if !is_away || self.sent == 0 || began.elapsed() > AWAY_MAX {
+            let request = self
+                .client
+                .request(Method::POST, "/loki/api/v1/push")
+                .header("content-type", "application/json");
+            let sent = match request.body(body.clone()).send().await {
+                Ok(response) if RETRIED.contains(&response.status()) => {
+                    self.client.check(response, None).await
+                }
+                sent => sent.map_err(|error| self.client.unreachable(&error)),
+            };
+            let error = match sent {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            if self.sent == 0 || began.elapsed() > AWAY_MAX {
                 return Err(error);
             }
             if began.elapsed() < RETRY_EVERY {
@@ -319,10 +340,11 @@ impl Sender {
 }
 
 /// The number of lines that a node rejected while it stored the others, and why. Returns `None` for any other error.
-fn rejected(response: &str) -> Option<(u64, String)> {
+/// `reported` is the count from the response header. Loki and nodes before 0.3.0 have it only in the text.
+fn rejected(response: &str, reported: Option<u64>) -> Option<(u64, String)> {
     let reasons: Vec<_> =
         REJECTIONS.iter().filter(|(part, _)| response.contains(part)).map(|(_, why)| *why).collect();
-    if reasons.is_empty() || !response.contains(" returned 400") {
+    if reasons.is_empty() {
         return None;
     }
     let number = |word: Option<&str>| word?.parse::<u64>().ok();
@@ -332,7 +354,7 @@ fn rejected(response: &str) -> Option<(u64, String)> {
     let ignored: u64 =
         response.split("total ignored: ").skip(1).filter_map(|rest| number(rest.split(' ').next())).sum();
     let count = before(" errors like: ") + before(" other errors") + ignored;
-    Some((count.max(1), reasons.join(", or ")))
+    Some((reported.unwrap_or(count.max(1)), reasons.join(", or ")))
 }
 
 /// The current time, strictly increasing, so that lines keep their order and equal lines are not
@@ -397,7 +419,7 @@ mod tests {
     #[test]
     fn lines_that_a_node_rejected_are_counted() {
         let count = |text: &str| {
-            rejected(&format!("the node returned 400 Bad Request: {text}")).map(|(count, _)| count)
+            rejected(&format!("the node returned 400 Bad Request: {text}"), None).map(|(count, _)| count)
         };
         assert_eq!(count("max entry size '10' bytes exceeded"), Some(1));
         assert_eq!(
@@ -406,6 +428,7 @@ mod tests {
         );
         assert_eq!(count("reason: 'entry too far behind', user 'a', total ignored: 40 out of 50"), Some(40));
         assert_eq!(count("has label name too long"), None);
+        assert_eq!(rejected("2 errors like: max entry size", Some(5)).unwrap().0, 5);
     }
 
     #[test]

@@ -33,7 +33,8 @@ pub(super) const SECTIONS: &[Section] = &[
                 "/loki/api/v1/push",
                 "Pushes entries as JSON or Snappy-compressed protobuf. `Content-Encoding` selects further \
                  compression. A retry of a recent push with the same `Idempotency-Key` header is not stored \
-                 again.",
+                 again. With status 400, the header `X-Grapevine-Rejected-Lines` has the number of rejected \
+                 lines, or `all`.",
             ),
             (
                 "POST",

@@ -20,6 +20,8 @@ use crate::api::codec::header::{org_id, text};
 use crate::distributor::{Distributor, PushHeaders};
 use crate::node::Node;
 
+/// The response header of a Loki push that has the number of rejected lines, or `all`.
+pub const REJECTED_LINES_HEADER: &str = "x-grapevine-rejected-lines";
 /// The assumed size of a body without `Content-Length`.
 const UNDECLARED_BYTES: usize = 4 << 20;
 
@@ -78,7 +80,15 @@ async fn handle_push(service: &Service, endpoint: Endpoint, shape: ErrorShape, r
             }
             _ => rejection_response(service, &error, shape),
         },
-        Err(error) => rejection_response(service, &error, shape),
+        Err(error) => {
+            let rejected = match (shape, error.code) {
+                (ErrorShape::Text, ErrorCode::Partial(count)) => Some(count.to_string()),
+                (ErrorShape::Text, ErrorCode::Invalid) => Some("all".to_owned()),
+                _ => None,
+            };
+            let headers = rejected.map(|count| [(REJECTED_LINES_HEADER, count)]);
+            (headers, rejection_response(service, &error, shape)).into_response()
+        }
     }
 }
 
@@ -140,4 +150,29 @@ pub(crate) fn rejection_response(service: &Service, error: &PushError, shape: Er
     }
     let built = response.body(Body::from(answer.body));
     built.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tower::ServiceExt;
+
+    use super::{Body, REJECTED_LINES_HEADER};
+    use crate::api::server::router;
+    use crate::testbed::{SECOND, Testbed};
+
+    #[tokio::test]
+    async fn a_header_has_the_number_of_rejected_lines() {
+        const NOW: i64 = 1_700_000_000 * SECOND;
+        let bed = Testbed::new(NOW, &[("limits.max_line_size", "3")]).await;
+        for (lines, expected) in [(["ok", "long"], "1"), (["long", "longer"], "all")] {
+            let values = lines.map(|line| json!([NOW.to_string(), line]));
+            let body = json!({"streams": [{"stream": {"a": "b"}, "values": values}]}).to_string();
+            let request =
+                axum::http::Request::post("/loki/api/v1/push").header("content-type", "application/json");
+            let response =
+                router(bed.node.clone()).oneshot(request.body(Body::from(body)).unwrap()).await.unwrap();
+            assert_eq!(response.headers()[REJECTED_LINES_HEADER], expected);
+        }
+    }
 }
