@@ -175,10 +175,15 @@ impl Distributor {
         tracker.mark_removed(&batch, Verdict::TooLate);
 
         let limit = Some(limits.max_global_streams_per_user).filter(|limit| *limit > 0).unwrap_or(usize::MAX);
-        if origin.duplicates_on_retry() {
-            heads
-                .admit_streams(&batch, tenant, limit)
-                .inspect_err(|_| discard(Reason::StreamLimit, size(&batch)))?;
+        // A push that a retry would duplicate is rejected as a whole, before it is charged.
+        if origin.duplicates_on_retry()
+            && let Some(active) = heads.active_near(&batch, tenant, limit)
+        {
+            let whole = size(&batch);
+            if let Some(error) = drop_excess(&mut batch, &mut outcome, tenant, active, limit) {
+                discard(Reason::StreamLimit, whole);
+                return Err(error);
+            }
         }
         let mut rates = lock(&self.rates);
         admit(&outcome, &mut rates.tenants, tenant, limits, self.nodes_sharing_rate(limits), now)
