@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
 use super::keys::{self, table};
-use super::units::ByteSize;
+use super::units::{ByteSize, Period};
 
 table! {
     /// More settings of `[cluster]`.
@@ -24,6 +24,9 @@ table! {
         /// the size of the cluster, so that new nodes which cannot reach the others never form a second ring. 0 relies on
         /// DNS alone. It does not affect joining or restarting.
         expected_nodes: usize = 0,
+        /// How long the node remembers the IDs of flushed pushes, limited to between 1m and 6h. A lower value saves memory.
+        /// A replica that was down for longer may resend lines, which take disk space twice until they are compacted.
+        push_id_window: Period = Period::seconds(6 * 60 * 60),
     }
 }
 

@@ -11,11 +11,12 @@ use grapevine_storage::push_id::{PushId, PushRun, PushSet};
 
 use super::heads::HeadKey;
 
-/// How long a flushed push is remembered. A replica that was down for longer may resend entries, which are then stored
-/// twice. Queries and compaction deduplicate them.
+/// How long a flushed push is remembered at most. A replica that was down for longer may resend entries, which are then
+/// stored twice. Queries and compaction deduplicate them.
 pub const MEMORY: Duration = Duration::from_secs(6 * 60 * 60);
+const WINDOW_MIN: Duration = Duration::from_secs(60);
 /// How often old pushes are dropped from memory.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(30 * 60);
+const EXPIRIES_PER_WINDOW: u32 = 12;
 /// The number of most recent days whose flushed pushes are loaded at startup.
 const LOADED_DAYS: usize = 3;
 
@@ -26,22 +27,25 @@ type Watermark = BTreeMap<u64, u64>;
 /// that, because the announcement of a compacted pack repeats all pushes of its source packs.
 #[derive(Debug, Default)]
 struct Ages {
+    /// Replaces [`MEMORY`].
+    window: Option<Duration>,
     current: Watermark,
     /// Earlier values of `current`, oldest first, each with its time.
     history: VecDeque<(i64, Watermark)>,
-    /// Pushes up to these numbers were flushed more than [`MEMORY`] ago.
+    /// Pushes up to these numbers were flushed before the window.
     expired: Watermark,
 }
 
 impl Ages {
     /// Moves on to the time `now`. Returns true if more pushes have expired. A clock that is set back counts as advancing.
     fn advance(&mut self, now: i64) -> bool {
+        let window = self.window.unwrap_or(MEMORY);
         let age = |at: i64| Duration::from_nanos(now.abs_diff(at));
-        if self.history.back().is_none_or(|(at, _)| age(*at) >= EXPIRY_INTERVAL) {
+        if self.history.back().is_none_or(|(at, _)| age(*at) >= window / EXPIRIES_PER_WINDOW) {
             self.history.push_back((now, std::mem::take(&mut self.current)));
         }
         let mut has_expired = false;
-        while let Some((_, watermark)) = self.history.pop_front_if(|(at, _)| age(*at) >= MEMORY) {
+        while let Some((_, watermark)) = self.history.pop_front_if(|(at, _)| age(*at) >= window) {
             watermark.into_iter().for_each(|(origin, last)| raise(&mut self.expired, origin, last));
             has_expired = true;
         }
@@ -107,6 +111,12 @@ impl Covered {
             }
         }
         Ok(covered)
+    }
+
+    /// Shortens how long pushes are remembered. Delete requests rely on [`MEMORY`] as the upper limit.
+    #[doc(hidden)]
+    pub fn set_window(&self, window: Duration) {
+        lock(&self.ages).window = Some(window.clamp(WINDOW_MIN, MEMORY));
     }
 
     fn sets(&self) -> MutexGuard<'_, BTreeMap<HeadKey, CoveredPushes>> {
@@ -177,6 +187,18 @@ mod tests {
     use grapevine_storage::stream::StreamId;
 
     use super::{Covered, HeadKey};
+
+    #[test]
+    fn a_shorter_window_forgets_pushes_sooner() {
+        let key = HeadKey { tenant: "t".into(), day: Day(1), id: StreamId(1) };
+        let push = |minute: i64| PushId { origin: 1, sequence: 2 * minute as u64 };
+        let covered = Covered::default();
+        covered.set_window(std::time::Duration::from_secs(120));
+        for minute in 0..=5 {
+            covered.add(&key, &[push(minute)].into_iter().collect(), minute * 60_000_000_000);
+        }
+        assert!(!covered.contains(&key, push(2)) && covered.contains(&key, push(3)));
+    }
 
     #[test]
     fn memory_levels_off_although_compactions_repeat_all_pushes_of_a_stream() {

@@ -14,6 +14,7 @@ use std::time::Duration;
 use grapevine_access::Access;
 use grapevine_access::oidc::Oidc;
 use grapevine_base::clock::GuardedClock;
+use grapevine_base::config::extension::Extension;
 use grapevine_base::config::limits::TenantLimits;
 use grapevine_base::config::limits::retention::{Retention, RetentionSettings};
 use grapevine_base::config::sections::server::{ChunkStore as StoreConfig, Head, Tenancy};
@@ -206,6 +207,7 @@ impl Node {
             duty,
         )
         .await?;
+        ingester.covered().set_window(Extension::of(&config).cluster.push_id_window.0);
         damage.add_wal_losses(&ingester.wal_losses().await).await;
         let me = cluster.as_ref().map(|cluster| cluster.me().as_str());
         let retention = Arc::new(Retention::new(&limits)?.confirmed_by(env.clock.clone()));
