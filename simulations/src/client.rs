@@ -3,6 +3,7 @@
 mod alarm;
 mod ask;
 mod dashboards;
+mod equal_lines;
 mod expiring;
 mod measure;
 mod push;
@@ -259,7 +260,7 @@ impl Clients {
             join_all(pushers),
             self.ask_all(&client),
             join(self.alarm_all(&client), self.edit_dashboards(&client)),
-            self.watch_expiring(&client),
+            join(self.watch_expiring(&client), self.push_equal_lines(&client)),
             self.wait_for(Phase::Recovering),
         );
         self.recover(&client).await;

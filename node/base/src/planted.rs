@@ -215,10 +215,12 @@ mutations! {
     IgnoresEvictions,
     /// Fewer than half of the nodes never evaluate rules.
     SilencesMinority,
-/// Queries do not warn after all replicas have returned with empty disks.
-IgnoresLostDisks,
-/// A pack with a damaged footer is neither indexed nor repaired without another copy.
-NeedsIntactFooters,
+    /// Queries do not warn after all replicas have returned with empty disks.
+    IgnoresLostDisks,
+    /// A pack with a damaged footer is neither indexed nor repaired without another copy.
+    NeedsIntactFooters,
+    /// A node claims timestamps from its own ledger instead of the stream's.
+    ClaimsLocally,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -507,6 +507,8 @@ pub struct Expect {
     pub state: bool,
     /// Whether clients edit a dashboard through all nodes. No acknowledged edit may be lost.
     pub(crate) dashboards: bool,
+    /// Whether clients send equal JSON lines and retry each request. None may be lost, and only faults may duplicate them.
+    pub(crate) equal_lines: bool,
     /// Damaged packs are repaired within this time after the faults end, and results are complete again. Without it, results
     /// may stay partial, with a warning, after bit rot in a pack or the WAL.
     pub repair_within: Option<Period>,
@@ -535,6 +537,7 @@ impl Default for Expect {
             agent_copies: false,
             state: false,
             dashboards: false,
+            equal_lines: false,
             repair_within: None,
             expiry_within: None,
             tails: false,
