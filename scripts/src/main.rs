@@ -29,10 +29,17 @@ usage: cargo xtask COMMAND
                       leaves out what `test` runs, and with a FILTER only the matching tests run
   sim ARGUMENTS...    build the simulator incrementally and run it, as in `cargo xtask sim run three-nodes`
   api [--record]      compare the public Rust items with the released ones; --record declares them released
-  bench [--hard] [--s3] [--cold] [--mb N] [--binary FILE] [--peer URL] [--peer-pid N] [-- SERVE-OPTIONS]
-                      push a gigabyte of logs, run six queries and print the resource usage; --hard uses a more
+  bench [--search] [--old FILE] [--keep DIR] [--only TEXT] [--mb N] [--binary FILE] [-- SERVE-OPTIONS]
+                      push a day of structured logs in 2,400 streams (939 MB), and print the CPU time of the search
+                      box's queries on first and later use, the cost of ingestion, and the latency of a short query
+                      beside twenty long ones; the options are those of --structured, and --s3 and --merged need
+                      --search
+  bench --protocols [--old FILE] [--mb N] [--binary FILE] [-- SERVE-OPTIONS]
+                      send the same lines (50 MB) in each ingestion protocol, and print the CPU time per byte
+  bench --plain [--hard] [--s3] [--cold] [--mb N] [--binary FILE] [--peer URL] [--peer-pid N] [-- SERVE-OPTIONS]
+                      push a gigabyte of text, run six queries and print the resource usage; --hard uses a more
                       demanding load, --s3 stores packs in a local S3 server, --cold repeats the queries with cold
-                      caches, and --peer runs the same benchmark against Loki or VictoriaLogs
+                      caches, and --peer runs the same benchmark against Loki or VictoriaLogs; each implies --plain
   bench --cluster [--hard] [--mb N] [--binary FILE] [-- SERVE-OPTIONS]
                       compare one node with three replicating nodes, using a quarter of that load
   bench --death [--members N] [--rate N] [--old FILE [--upgrade]] [--binary FILE] [-- SERVE-OPTIONS]

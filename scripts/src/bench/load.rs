@@ -209,7 +209,7 @@ fn generated() -> Vec<Kind> {
 /// The few protobuf fields of `logproto.PushRequest` that a client writes.
 pub(super) mod proto {
     /// Field 1 of the request: a stream of labels (1) and entries (2) of timestamp (1) and line (2).
-    pub(super) fn stream<'a>(
+    pub(crate) fn stream<'a>(
         out: &mut Vec<u8>,
         labels: &str,
         entries: impl Iterator<Item = (&'a [u8], i64)>,

@@ -1,5 +1,5 @@
-//! `cargo xtask bench`: generates a load, pushes it, runs six queries and prints a table. `cargo xtask help`
-//! lists the other benchmarks and their options.
+//! `cargo xtask bench`: reads the options, selects a benchmark, and runs the one on plain text.
+//! `cargo xtask help` lists the benchmarks and their options.
 //!
 //! The main figures are the server's CPU seconds and peak memory, which a noisy host affects less than wall
 //! time. Wall times are printed next to them.
@@ -48,6 +48,10 @@ const RATE: u64 = 1000;
 const TEXT_MB: u64 = 1074;
 /// The default size for `--cluster`, where three nodes and the client share two cores.
 const TEXT_MB_CLUSTER: u64 = TEXT_MB / 4;
+/// The default size for `--protocols`, which sends it once in each protocol.
+const TEXT_MB_PROTOCOLS: u64 = 50;
+/// The options that do not select a benchmark. With only these, the search benchmark runs.
+const GENERAL_OPTIONS: [&str; 5] = ["--mb", "--old", "--binary", "--keep", "--only"];
 
 /// The command-line options.
 struct Options {
@@ -91,6 +95,10 @@ struct Options {
     times: Option<u32>,
     /// Measure only queries on structured logs with this layout.
     structured: Option<Layout>,
+    /// Spread the structured load over many streams, and run the queries of the search box.
+    search: bool,
+    /// Measure only the CPU time of each ingestion protocol.
+    protocols: bool,
     /// Store the ingested structured load in this directory, or reuse it from there.
     keep: Option<PathBuf>,
     /// Run only the structured queries whose name contains this text.
@@ -140,6 +148,9 @@ pub(crate) fn bench(arguments: &[&str]) -> Result<()> {
         if let Some(count) = options.streams {
             return streams::measure(&options, count).await;
         }
+        if options.protocols {
+            return structured::protocols::measure(&options).await;
+        }
         if let Some(layout) = options.structured {
             return structured::measure(&options, layout).await;
         }
@@ -158,7 +169,16 @@ pub(crate) fn bench(arguments: &[&str]) -> Result<()> {
 
 fn read(arguments: &[&str]) -> Result<Options> {
     let cluster = arguments.contains(&"--cluster");
-    let text_mb = if arguments.contains(&"--structured") { structured::TEXT_MB } else { TEXT_MB };
+    let protocols = arguments.contains(&"--protocols");
+    let mut flags = arguments.iter().take_while(|word| **word != "--").filter(|word| word.starts_with("--"));
+    let search = arguments.contains(&"--search") || flags.all(|flag| GENERAL_OPTIONS.contains(flag));
+    let text_mb = if protocols {
+        TEXT_MB_PROTOCOLS
+    } else if search || arguments.contains(&"--structured") {
+        structured::TEXT_MB
+    } else {
+        TEXT_MB
+    };
     let mut options = Options {
         text_mb: if cluster { TEXT_MB_CLUSTER } else { text_mb },
         shape: Shape::Plain,
@@ -181,7 +201,9 @@ fn read(arguments: &[&str]) -> Result<Options> {
         agent: false,
         rules: None,
         times: None,
-        structured: None,
+        structured: search.then_some(Layout::Flat),
+        search,
+        protocols,
         keep: None,
         only: None,
         binary: None,
@@ -203,7 +225,7 @@ fn read(arguments: &[&str]) -> Result<Options> {
             }
             "--keep" => options.keep = Some(PathBuf::from(value()?)),
             "--only" => options.only = Some((*value()?).to_owned()),
-            "--cluster" => {}
+            "--cluster" | "--plain" | "--protocols" | "--search" => {}
             "--death" => options.death = true,
             "--rate" => options.rate = value()?.parse().context("--rate")?,
             "--members" => options.members = value()?.parse().context("--members")?,
@@ -234,7 +256,7 @@ fn read(arguments: &[&str]) -> Result<Options> {
     );
     ensure!(
         options.structured.is_some() || options.keep.is_none() && options.only.is_none(),
-        "--keep and --only require --structured"
+        "--keep and --only require --search or --structured"
     );
     Ok(options)
 }

@@ -10,6 +10,13 @@ use super::node::Node;
 use super::queries::STEP_S;
 use crate::bench::{Options, wall_now_ns};
 
+/// The resources that ingestion and its background work used.
+#[derive(Clone, Copy)]
+pub(super) struct IngestCost {
+    pub(super) cpu_ms: f64,
+    pub(super) peak_rss_mib: Option<f64>,
+}
+
 /// A load, and the directory in which it is stored.
 pub(super) struct Dataset {
     folder: PathBuf,
@@ -19,7 +26,10 @@ pub(super) struct Dataset {
 impl Dataset {
     /// Opens or creates the directory. Fails if it was created for a different load.
     pub(super) fn open(folder: &Path, layout: Layout, options: &Options) -> Result<Self> {
-        let description = json!({"layout": format!("{layout:?}"), "mb": options.text_mb, "s3": options.s3, "merged": options.merged});
+        let mut description = json!({"layout": format!("{layout:?}"), "mb": options.text_mb, "s3": options.s3, "merged": options.merged});
+        if options.search {
+            description["search"] = true.into();
+        }
         let manifest = folder.join("load.json");
         if !manifest.exists() {
             let now_s = wall_now_ns() / SECOND_NS;
@@ -36,17 +46,18 @@ impl Dataset {
         );
         let end_s = stored["end_s"].as_i64().context("`load.json` has no end time")?;
         let load = Generator::new(layout, options.text_mb * 1_000_000, end_s);
+        let load = Generator { has_quiet_hosts: options.search, ..load };
         Ok(Dataset { folder: std::path::absolute(folder)?, load })
     }
 
     /// Ingests the load into the subdirectory `name`, unless an earlier run did. Returns that directory, and
-    /// the CPU time in ms if this run ingested it.
+    /// the cost if this run ingested it.
     pub(super) async fn ingest(
         &self,
         name: &str,
         binary: &str,
         options: &Options,
-    ) -> Result<(PathBuf, Option<f64>)> {
+    ) -> Result<(PathBuf, Option<IngestCost>)> {
         let folder = self.folder.join(name);
         if folder.exists() {
             return Ok((folder, None));
@@ -55,9 +66,10 @@ impl Dataset {
         let partial = tempfile::tempdir_in(&self.folder)?;
         let mut node = Node::start(binary, partial.path(), options).await?;
         let cpu_ms = node.ingest(self.load).await?;
+        let cost = IngestCost { cpu_ms, peak_rss_mib: node.server.peak_rss_mib() };
         node.server.stop()?;
         drop(node);
         std::fs::rename(partial.keep(), &folder)?;
-        Ok((folder, Some(cpu_ms)))
+        Ok((folder, Some(cost)))
     }
 }

@@ -15,6 +15,9 @@ pub(super) const DAY_S: i64 = 86_400;
 const SEED: u64 = 0x5EED;
 const USERS: u64 = 50_000;
 const HOSTS: u64 = 4;
+/// The additional low-volume hosts of the search benchmark, and their share of all entries.
+const QUIET_HOSTS: u64 = 196;
+const QUIET_PERCENT: u64 = 20;
 /// The bytes of text and metadata in one push.
 const BATCH_BYTES: u64 = 1 << 20;
 /// The number of entries from which the mean size of an entry is estimated.
@@ -36,7 +39,8 @@ const SERVICES: [&str; 12] = [
     "reviews",
     "notifier",
 ];
-const STREAMS: usize = SERVICES.len() * HOSTS as usize;
+const ALL_HOSTS: u64 = HOSTS + QUIET_HOSTS;
+const STREAMS: usize = SERVICES.len() * ALL_HOSTS as usize;
 const RESOURCES: [&str; 12] = [
     "products", "orders", "cart", "search", "users", "sessions", "payments", "reviews", "stock", "coupons",
     "invoices", "returns",
@@ -199,12 +203,14 @@ pub(super) struct Generator {
     pub(super) layout: Layout,
     pub(super) end_s: i64,
     pub(super) entries: u64,
+    /// Whether the load has 2,400 streams instead of 48.
+    pub(super) has_quiet_hosts: bool,
 }
 
 impl Generator {
     /// A load of about `bytes` that ends at the Unix time `end_s`.
     pub(super) fn new(layout: Layout, bytes: u64, end_s: i64) -> Self {
-        let sample = Generator { layout, end_s, entries: SAMPLE_ENTRIES };
+        let sample = Generator { layout, end_s, entries: SAMPLE_ENTRIES, has_quiet_hosts: false };
         let sample_bytes: u64 = (0..SAMPLE_ENTRIES).map(|position| sample.entry(position).bytes()).sum();
         Generator { entries: (bytes * SAMPLE_ENTRIES / sample_bytes).max(CYCLE), ..sample }
     }
@@ -213,6 +219,11 @@ impl Generator {
     pub(super) fn batches(self) -> impl Iterator<Item = Batch> {
         let mut position = 0;
         std::iter::from_fn(move || (position < self.entries).then(|| self.batch(&mut position)))
+    }
+
+    /// The text of each entry, without labels and metadata.
+    pub(super) fn lines(self) -> impl Iterator<Item = String> {
+        (0..self.entries).map(move |position| self.entry(position).line)
     }
 
     /// The request of an entry that has this format and both IDs, about `percent` into the day.
@@ -262,6 +273,9 @@ impl Generator {
         let format = Format::at(position);
         let services = format.services();
         let stream = services.start * HOSTS + random.below((services.end - services.start) * HOSTS);
+        let is_quiet = self.has_quiet_hosts && random.below(100) < QUIET_PERCENT;
+        let host = if is_quiet { HOSTS + random.below(QUIET_HOSTS) } else { stream % HOSTS };
+        let stream = stream / HOSTS * ALL_HOSTS + host;
         // Each entry has a time slot of its own, so timestamps are unique and ascending.
         let slot_ns = (DAY_S * SECOND_NS) as u64 / self.entries;
         let ns = (self.end_s - DAY_S) * SECOND_NS + (position * slot_ns + random.below(slot_ns)) as i64;
@@ -284,7 +298,7 @@ impl Generator {
 }
 
 fn labels(entry: &Entry) -> String {
-    let (service, host) = (SERVICES[entry.stream / HOSTS as usize], entry.stream % HOSTS as usize);
+    let (service, host) = (SERVICES[entry.stream / ALL_HOSTS as usize], entry.stream % ALL_HOSTS as usize);
     format!(r#"{{format="{}", host="host-{host}", service="{service}", site="bench"}}"#, entry.format.label())
 }
 
@@ -434,6 +448,15 @@ mod tests {
         assert!(entries.iter().all(|e| e.metadata.len() == if e.format == Format::Metadata { 7 } else { 0 }));
         let traces: BTreeSet<&str> = entries.iter().map(|entry| entry.request.trace_id.as_str()).collect();
         assert!(traces.len() == entries.len() && traces.iter().all(|id| id.len() == 32));
+    }
+
+    #[test]
+    fn the_search_load_has_2400_streams_of_which_48_are_busy() {
+        let load = Generator { has_quiet_hosts: true, ..Generator::new(Layout::Flat, 50_000_000, END_S) };
+        let mut counts = vec![0; 2400];
+        (0..load.entries).for_each(|position| counts[load.entry(position).stream] += 1);
+        assert!(!counts.contains(&0));
+        assert_eq!(counts.iter().filter(|count| **count > 100).count(), 48);
     }
 
     #[test]

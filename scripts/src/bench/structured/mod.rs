@@ -1,4 +1,4 @@
-//! `--structured`: measures field queries and lookups on a day of JSON, logfmt and structured metadata.
+//! `--search` and `--structured`: measure queries on a day of JSON, logfmt and structured metadata.
 //!
 //! The queries run in a fixed order on a restarted node, so a query can benefit from what an earlier one has
 //! cached. `--only` measures a query in isolation. With `--keep`, the queries run on a copy of the data, so
@@ -7,6 +7,8 @@
 mod dataset;
 mod generator;
 mod node;
+mod overload;
+pub(super) mod protocols;
 mod queries;
 mod results;
 
@@ -71,16 +73,18 @@ impl Measurement {
 
 /// Runs the benchmark. Fails at the end if a result was invalid, or differed between the binaries.
 pub(super) async fn measure(options: &Options, layout: Layout) -> Result<()> {
-    let mut queries = queries::queries(layout);
+    let mut queries = if options.search { queries::search_queries() } else { queries::queries(layout) };
     queries.retain(|query| options.only.as_ref().is_none_or(|text| query.name.contains(text)));
     ensure!(!queries.is_empty(), "no query name contains the text given with --only");
     let scratch = tempfile::tempdir().context("create the data directory")?;
     let dataset = Dataset::open(options.keep.as_deref().unwrap_or(scratch.path()), layout, options)?;
-    println!("\n## Structured logs: {} MB, {} lines, {layout:?}", options.text_mb, dataset.load.entries);
+    let title = if options.search { "Search in 2,400 streams" } else { "Structured logs" };
+    println!("\n## {title}: {} MB, {} lines, {layout:?}", options.text_mb, dataset.load.entries);
 
     let (mut nodes, mut ingest_s, mut stored_mb) = (Vec::new(), Vec::new(), Vec::new());
+    let mut ingest_rss = Vec::new();
     for (name, binary) in NAMES.into_iter().zip([options.binary()].iter().chain(&options.old)) {
-        let (ingested, cpu_ms) = dataset.ingest(name, binary, options).await?;
+        let (ingested, cost) = dataset.ingest(name, binary, options).await?;
         let folder = scratch.path().join(name);
         if ingested != folder {
             run(command("cp", &["-a"]).arg(&ingested).arg(&folder))?;
@@ -88,7 +92,8 @@ pub(super) async fn measure(options: &Options, layout: Layout) -> Result<()> {
         let node = Node::start(binary, &folder, options).await?;
         node.finish_background_work().await?;
         println!("{name}: {binary}, process {}", node.server.pid().unwrap_or_default());
-        ingest_s.push(cpu_ms.map(|ms| ms / 1000.0));
+        ingest_s.push(cost.map(|cost| cost.cpu_ms / 1000.0));
+        ingest_rss.push(cost.and_then(|cost| cost.peak_rss_mib));
         stored_mb.push(Some(node.stored_mb()?));
         nodes.push(node);
     }
@@ -108,7 +113,7 @@ pub(super) async fn measure(options: &Options, layout: Layout) -> Result<()> {
         let requests = query.requests(&dataset.load);
         let mut measurements = Vec::new();
         for (name, node) in NAMES.into_iter().zip(&nodes) {
-            let measurement = measure_query(node, &requests).await?;
+            let measurement = measure_query(node, query, &requests).await?;
             rejections
                 .extend(measurement.rejection.iter().map(|why| format!("{}, {name}: {why}", query.name)));
             measurements.push(measurement);
@@ -123,9 +128,13 @@ pub(super) async fn measure(options: &Options, layout: Layout) -> Result<()> {
     let peak_rss: Vec<_> = nodes.iter().map(|node| node.server.peak_rss_mib()).collect();
     println!("\n| resource | value{legend} |\n| --- | --- |");
     println!("| ingest with background work, CPU s | {} |", cell(&ingest_s, "reused"));
+    println!("| peak RSS during ingest, MiB | {} |", cell(&ingest_rss, "reused"));
     println!("| stored before the queries, MB | {} |", cell(&stored_mb, "?"));
     println!("| stored after the queries, MB | {} |", cell(&stored_after, "?"));
     println!("| peak RSS during the queries, MiB | {} |\n", cell(&peak_rss, "?"));
+    if options.search && options.only.is_none() {
+        overload::measure(&nodes, dataset.load.end_s, legend).await?;
+    }
     for rejection in rejections {
         println!("Rejected: {rejection}");
     }
@@ -133,7 +142,8 @@ pub(super) async fn measure(options: &Options, layout: Layout) -> Result<()> {
     Ok(())
 }
 
-async fn measure_query(node: &Node, requests: &[Request]) -> Result<Measurement> {
+async fn measure_query(node: &Node, query: &Query, requests: &[Request]) -> Result<Measurement> {
+    let parse = if query.matches_nothing() { QueryResult::parse_empty } else { QueryResult::parse };
     let mut measurement = Measurement::default();
     for request in requests {
         let (s3_before, cpu_before) = (node.s3_requests()?, node.cpu_ms()?);
@@ -144,7 +154,7 @@ async fn measure_query(node: &Node, requests: &[Request]) -> Result<Measurement>
             break;
         }
         let s3_requests = (node.s3_requests()? - s3_before) as f64;
-        let (phase, result) = (request.phase, QueryResult::parse(&body));
+        let (phase, result) = (request.phase, parse(&body));
         measurement.samples.push(Sample { phase, cpu_ms, s3_requests, result });
         if phase == Phase::First {
             measurement.background_ms += node.finish_background_work().await?;

@@ -31,9 +31,20 @@ pub(super) struct Node {
 impl Node {
     /// Starts `binary` on the data in `folder`, which may be empty.
     pub(super) async fn start(binary: &str, folder: &Path, options: &Options) -> Result<Self> {
+        Self::start_with(binary, folder, options, None).await
+    }
+
+    /// Like `start`, with one more setting in the form `name=value`.
+    pub(super) async fn start_with(
+        binary: &str,
+        folder: &Path,
+        options: &Options,
+        setting: Option<String>,
+    ) -> Result<Self> {
         let store = options.s3.then(|| Store::start(folder.join("s3"))).transpose()?;
         let mut arguments = store.as_ref().map(Store::arguments).unwrap_or_default();
         arguments.extend(SETTINGS.map(str::to_owned));
+        arguments.extend(setting.map(|setting| format!("--set={setting}")));
         arguments.extend_from_slice(&options.extra);
         let server = Server::start(binary, folder.join("grapevine"), &arguments).await?;
         Ok(Node { server, store, folder: folder.to_owned() })

@@ -25,7 +25,7 @@ pub(super) struct Request {
     pub(super) parameters: Vec<(&'static str, String)>,
 }
 
-/// A query with the placeholders `$step`, `$range`, `$trace` and `$user`.
+/// A query with the placeholders `$step`, `$range`, `$absent`, `$trace` and `$user`.
 pub(super) struct Query {
     pub(super) name: &'static str,
     /// The format of the entries from which lookup values are taken.
@@ -70,7 +70,33 @@ pub(super) fn queries(layout: Layout) -> Vec<Query> {
     ]
 }
 
+/// The queries of the search benchmark, in the order in which they run.
+pub(super) fn search_queries() -> Vec<Query> {
+    let (all, json) = (r#"{site="bench"}"#, r#"{format="json"} | json"#);
+    let search = |terms: &str| format!(r#"{all} | __search__="{terms}""#);
+    let count = |label: &str, logs: &str| format!("sum by ({label}) (count_over_time({logs} [$step]))");
+    let volume = |terms: &str| count("detected_level", &search(terms));
+    let query = |name, template| Query { name, format: Format::Json, template };
+    vec![
+        query("volume for level:error", volume("level:error")),
+        query("volume for status>=500", volume("status>=500")),
+        query("volume for a common word", volume("orders")),
+        query("search for an absent word", search("$absent")),
+        query("volume by level, no filter", count("detected_level", all)),
+        query("json count by status", count("status", json)),
+        query("json count by a named field", count("m", &format!(r#"{json} m="method""#))),
+        query("json top 10 users", format!("topk(10, sum by (user_id) (count_over_time({json} [$range])))")),
+        query("trace ID as a line filter", format!(r#"{all} |= "$trace""#)),
+        query("trace ID in the search box", search("$trace")),
+    ]
+}
+
 impl Query {
+    /// Whether the correct result is empty.
+    pub(super) fn matches_nothing(&self) -> bool {
+        self.template.contains("$absent")
+    }
+
     /// Whether this is a `topk` query, which runs as an instant query over the whole range.
     pub(super) fn is_topk(&self) -> bool {
         self.template.starts_with("topk")
@@ -109,6 +135,7 @@ impl Query {
             .template
             .replace("$step", &format!("{step_s}s"))
             .replace("$range", &format!("{}s", end_s - start_s))
+            .replace("$absent", &format!("segfault{percent}"))
             .replace("$trace", &values.trace_id)
             .replace("$user", &values.user_id);
         if self.is_topk() {

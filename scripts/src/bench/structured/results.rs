@@ -20,6 +20,15 @@ pub(super) struct QueryResult {
 impl QueryResult {
     /// Parses a response. Fails if it has warnings or an empty result.
     pub(super) fn parse(body: &str) -> Result<Self> {
+        Self::parse_expecting(body, false)
+    }
+
+    /// Parses a response. Fails if it has warnings or any result.
+    pub(super) fn parse_empty(body: &str) -> Result<Self> {
+        Self::parse_expecting(body, true)
+    }
+
+    fn parse_expecting(body: &str, expects_empty: bool) -> Result<Self> {
         let response: Value = serde_json::from_str(body).context("the response is not JSON")?;
         let warnings = &response["warnings"];
         ensure!(warnings.as_array().is_none_or(Vec::is_empty), "the response has warnings: {warnings}");
@@ -32,7 +41,8 @@ impl QueryResult {
                 item["values"].as_array().cloned().or_else(|| Some(vec![item.get("value")?.clone()]));
             series.entry(serde_json::to_string(&labels)?).or_default().extend(points.into_iter().flatten());
         }
-        ensure!(series.values().any(|points| !points.is_empty()), "the result is empty");
+        let is_empty = series.values().all(Vec::is_empty);
+        ensure!(is_empty == expects_empty, "the result is {}", if is_empty { "empty" } else { "not empty" });
         Ok(QueryResult { kind: kind.to_owned(), series })
     }
 
