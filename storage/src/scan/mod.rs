@@ -24,6 +24,7 @@ use crate::pack::{PackError, ReadAt};
 use crate::skip_index::bit_sliced::BitSlicedFilters;
 use crate::skip_index::ngram::InvertedIndex;
 use crate::skip_index::ngram::keys::KeyQuery;
+use crate::skip_index::text_lookup::TextLookup;
 use crate::skip_index::{BloomFilter, BloomQuery, LabelLookup, RemainingChunks, TextScope};
 
 /// A search term.
@@ -67,6 +68,7 @@ pub struct LineFilter {
     pub(crate) lookup: Option<Arc<LabelLookup>>,
     /// Set only by [`ParsedLabel::with_text`], and here for the same reason.
     pub(crate) scope: Option<TextScope>,
+    pub(crate) literals: Option<Arc<TextLookup>>,
 }
 
 /// A label value that a query requires, and that a parser may extract from the line. Create it with
@@ -97,6 +99,7 @@ impl LineFilter {
             of_indexes: Vec::new(),
             lookup: None,
             scope: None,
+            literals: None,
         };
         parsed
             .iter()

@@ -111,7 +111,10 @@ impl ParsedLabel {
         if self.may_be_label_of(stream) {
             return true;
         }
-        let Some(lookup) = self.lookup() else { return self.text.may_match(filter) || has_metadata() };
+        let Some(lookup) = self.lookup() else {
+            let is_excluded = self.text.literals.as_ref().is_some_and(|lookup| lookup.excludes(pack, chunk));
+            return self.text.may_match(filter) || !is_excluded && has_metadata();
+        };
         let exceptions = lookup.exceptions.lock().unwrap_or_else(PoisonError::into_inner);
         let needs_verbatim_text = exceptions.get(&pack).is_some_and(|chunks| !chunks.contains(chunk));
         drop(exceptions);
@@ -176,8 +179,7 @@ pub(super) fn prune(
 impl LabelLookup {
     /// Records the chunks of a pack that may match without the verbatim text, unless they form too many runs.
     fn remember(&self, pack: PackId, exceptions: &RemainingChunks) {
-        let mut runs = ChunkRuns::default();
-        if (0..exceptions.total()).filter(|n| exceptions.has(*n)).all(|number| runs.push(number..=number)) {
+        if let Some(runs) = ChunkRuns::of(exceptions) {
             self.exceptions.lock().unwrap_or_else(PoisonError::into_inner).insert(pack, runs);
         }
     }

@@ -35,7 +35,7 @@ mod remaining;
 mod row;
 mod runs;
 mod sidecars;
-mod text_lookup;
+pub(crate) mod text_lookup;
 
 pub use self::bloom::{BloomFilter, BloomQuery};
 pub use self::group_bloom::{GroupBloomFilter, group_bloom_filters};

@@ -15,6 +15,8 @@ pub(crate) enum Condition<'a> {
     MetadataName(&'a str),
     /// Structured metadata of any name with this value.
     MetadataValue(&'a str),
+    /// Structured metadata whose value contains one of these literals, ignoring case.
+    MetadataText(&'a [String]),
     /// A Unicode escape of a [word character](super::escapes).
     WordEscape,
 }
@@ -97,7 +99,10 @@ mod tests {
             let applies = match condition {
                 Condition::Text(filter) => self.is_for_text && filter.has_demands(),
                 Condition::MetadataName(_) => !self.is_for_text,
-                Condition::AnyMetadata | Condition::MetadataValue(_) | Condition::WordEscape => false,
+                Condition::AnyMetadata
+                | Condition::MetadataValue(_)
+                | Condition::WordEscape
+                | Condition::MetadataText(_) => false,
             };
             if applies {
                 self.lookups.set(self.lookups.get() + 1);

@@ -18,6 +18,15 @@ const RUNS_MAX: usize = 1 << 16;
 pub(super) struct ChunkRuns(Vec<RangeInclusive<u32>>);
 
 impl ChunkRuns {
+    /// The remaining chunks, unless they form too many runs.
+    pub(super) fn of(chunks: &RemainingChunks) -> Option<Self> {
+        let mut runs = ChunkRuns::default();
+        (0..chunks.total())
+            .filter(|n| chunks.has(*n))
+            .all(|number| runs.push(number..=number))
+            .then_some(runs)
+    }
+
     /// Adds chunks that follow all chunks in the set. Returns false, and adds nothing, if the set is full.
     pub(super) fn push(&mut self, chunks: RangeInclusive<u32>) -> bool {
         let has_room = self.0.len() < RUNS_MAX;

@@ -1,14 +1,18 @@
 //! Lookups of text that an entry may have in its line or inside a value of any name.
 //!
-//! The text indexes cover only lines, and the index of metadata values only whole values. A chunk with structured metadata
-//! is therefore pruned late, by searching the distinct values in its columns, which is cheaper than scanning its entries.
+//! The text indexes cover lines, and the index of metadata values covers words and IDs. A chunk whose metadata that index
+//! cannot exclude is pruned late, by searching the distinct values in its columns.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use super::prune::apply;
+use super::runs::ChunkRuns;
 use super::{Condition, RemainingChunks, SkipIndex};
 use crate::index::{IndexError, PackId};
 use crate::pack::BlockReader;
 use crate::pack::column::Column;
-use crate::scan::{LineFilter, ParsedLabel};
+use crate::scan::{LineFilter, Needle, ParsedLabel, Predicate};
 
 /// The values that may contain the text instead of the line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +23,35 @@ pub enum TextScope {
     MetadataAndLabels,
 }
 
+/// The literals of a lookup.
+#[derive(Debug)]
+pub(crate) struct TextLookup {
+    any_of: Vec<String>,
+    /// For each pack that pruning has left chunks of, those whose metadata may have a literal.
+    in_metadata: Mutex<BTreeMap<PackId, ChunkRuns>>,
+}
+
+impl TextLookup {
+    /// Whether the metadata of a chunk is known to have none of the literals.
+    pub(super) fn excludes(&self, pack: PackId, chunk: u32) -> bool {
+        self.in_metadata
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&pack)
+            .is_some_and(|chunks| !chunks.contains(chunk))
+    }
+}
+
 impl ParsedLabel {
+    /// Like [`Self::with_text`], for any of some literals in any case. This also prunes chunks with structured metadata.
+    pub fn with_literals(any_of: &[String], scope: TextScope) -> Option<Self> {
+        let needles =
+            any_of.iter().map(|literal| Needle::Regex(format!("(?i){}", regex_syntax::escape(literal))));
+        let mut text = LineFilter::new(&[Predicate { negated: false, any_of: needles.collect() }]).ok()?;
+        text.literals = Some(Arc::new(TextLookup { any_of: any_of.to_vec(), in_metadata: Mutex::default() }));
+        Self::with_text(text, scope)
+    }
+
     /// Requires the line, or a value in `scope`, to match a filter. Returns `None` if skip indexes cannot prune by it.
     pub fn with_text(mut text: LineFilter, scope: TextScope) -> Option<Self> {
         text.scope = Some(scope);
@@ -37,17 +69,29 @@ impl ParsedLabel {
     }
 }
 
-/// Removes the chunks of a pack that have neither the text nor any structured metadata.
+/// Removes the chunks of a pack that have the text neither in a line nor in structured metadata.
 pub(super) fn prune(
     indexes: &[&dyn SkipIndex],
     pack: PackId,
     text: &LineFilter,
     remaining: &mut RemainingChunks,
 ) -> Result<(), IndexError> {
+    let mut in_metadata = RemainingChunks::all(remaining.total());
+    apply(indexes, pack, Condition::AnyMetadata, &mut in_metadata)?;
+    if let Some(lookup) = &text.literals {
+        apply(indexes, pack, Condition::MetadataText(&lookup.any_of), &mut in_metadata)?;
+    }
     let mut with_metadata = remaining.clone();
-    apply(indexes, pack, Condition::AnyMetadata, &mut with_metadata)?;
+    with_metadata.intersect(&in_metadata);
     remaining.subtract(&with_metadata);
     apply(indexes, pack, Condition::Text(text), remaining)?;
     remaining.unite(&with_metadata);
+    if let Some(lookup) = text.literals.as_ref().filter(|_| remaining.count() > 0) {
+        lookup
+            .in_metadata
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .extend(ChunkRuns::of(&in_metadata).map(|runs| (pack, runs)));
+    }
     Ok(())
 }

@@ -12,7 +12,10 @@
 //!
 //! A value's hash is the top 40 bits of its XXH3-64. It is scaled to buckets × 65,536 positions, which gives the bucket
 //! and the slot in it. A bucket's CRC is seeded with its number + 1, and the head's with 0.
+//!
+//! The table also has the tokens of `parts.rs` if its last segment has no chunks.
 
+mod parts;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -49,7 +52,11 @@ impl Segment {
 }
 
 fn hash(value: &str) -> u64 {
-    xxh3_64(value.as_bytes()) >> (u64::BITS - HASH_BITS)
+    hash_bytes(value.as_bytes())
+}
+
+fn hash_bytes(token: &[u8]) -> u64 {
+    xxh3_64(token) >> (u64::BITS - HASH_BITS)
 }
 
 /// The metadata value indexes of a day's packs.
@@ -62,6 +69,11 @@ impl SkipIndex for MetadataValueSidecars<'_> {
         condition: Condition<'_>,
         remaining: &mut RemainingChunks,
     ) -> Result<(), IndexError> {
+        if let Condition::MetadataText(any_of) = condition {
+            self.0.read(SidecarKind::Values, pack, |file| {
+                MetadataValues::open(file)?.prune_text(any_of, remaining)
+            });
+        }
         if let Condition::MetadataValue(value) = condition {
             self.0
                 .read(SidecarKind::Values, pack, |file| MetadataValues::open(file)?.prune(value, remaining));

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::write::SEGMENT_ENTRIES_MAX;
-use super::{MAGIC, PART, Segment, hash};
+use super::{MAGIC, PART, Segment, hash, parts};
 use crate::pack::cursor::{Cursor, without_crc};
 use crate::pack::reader::read;
 use crate::pack::{FormatError, PackError, ReadAt};
@@ -20,6 +20,8 @@ const BUCKET_BYTES_MAX: u64 = 4 * SEGMENT_ENTRIES_MAX as u64;
 pub struct MetadataValues<R> {
     source: R,
     indexed: ChunkRuns,
+    /// The empty segment that marks a table with tokens for parts of values.
+    parts_marker: Option<Segment>,
     pub(super) segments: Vec<Segment>,
 }
 
@@ -35,8 +37,10 @@ impl<R: ReadAt> MetadataValues<R> {
         if head_bytes > end.min(HEAD_BYTES_MAX) {
             return Err(FormatError::new(PART, 0, "invalid header length").into());
         }
-        let (indexed, segments) = parse_head(&without_crc(PART, &read(&source, end - head_bytes..end)?, 0)?)?;
-        Ok(MetadataValues { source, indexed, segments })
+        let (indexed, mut segments) =
+            parse_head(&without_crc(PART, &read(&source, end - head_bytes..end)?, 0)?)?;
+        let parts_marker = segments.pop_if(|last| last.chunks == 0);
+        Ok(MetadataValues { source, indexed, parts_marker, segments })
     }
 
     /// Reads the whole file and verifies every checksum. A damaged offset fails the checksum of its bucket.
@@ -44,7 +48,7 @@ impl<R: ReadAt> MetadataValues<R> {
     /// # Errors
     /// The file cannot be read, or is damaged.
     pub fn verify(&self) -> Result<(), PackError> {
-        self.segments.iter().try_for_each(|segment| {
+        self.segments.iter().chain(&self.parts_marker).try_for_each(|segment| {
             (0..segment.buckets).try_for_each(|bucket| self.bucket(segment, bucket).map(drop))
         })
     }
@@ -52,9 +56,36 @@ impl<R: ReadAt> MetadataValues<R> {
     /// Prunes the chunks in which no metadata has this value, with two reads for each segment. After an error, nothing
     /// has been pruned.
     pub(super) fn prune(&self, value: &str, remaining: &mut RemainingChunks) -> Result<(), PackError> {
-        let (hash, mut pruned) = (hash(value), remaining.clone());
+        self.prune_tokens(&[hash(value)], remaining)
+    }
+
+    /// Prunes the chunks in which no value contains any of these literals, ignoring case.
+    pub(super) fn prune_text(
+        &self,
+        any_of: &[String],
+        remaining: &mut RemainingChunks,
+    ) -> Result<(), PackError> {
+        let mut excluded = remaining.clone();
+        for literal in any_of {
+            let mut found = excluded.clone();
+            for tokens in parts::required(literal) {
+                if (self.parts_marker.is_some() || self.segments.is_empty()) && found.count() > 0 {
+                    self.prune_tokens(&tokens, &mut found)?;
+                }
+            }
+            excluded.subtract(&found);
+        }
+        remaining.subtract(&excluded);
+        Ok(())
+    }
+
+    /// Prunes the chunks that have none of these hashes.
+    fn prune_tokens(&self, hashes: &[u64], remaining: &mut RemainingChunks) -> Result<(), PackError> {
+        let mut pruned = remaining.clone();
         self.indexed.remove_from(&mut pruned);
-        for segment in &self.segments {
+        for (segment, &hash) in
+            self.segments.iter().flat_map(|segment| std::iter::repeat(segment).zip(hashes))
+        {
             let (bucket, slot) = segment.place(hash);
             let (bytes, first) = (self.bucket(segment, bucket)?, slot * u64::from(segment.chunks));
             let keys = first..first + u64::from(segment.chunks);

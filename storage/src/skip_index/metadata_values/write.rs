@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use super::parts::ChunkParts;
 use super::{HASH_BITS, MAGIC, SLOT_BITS, Segment, hash};
 use crate::pack::column::Column;
 use crate::pack::cursor::{put_varint, with_crc};
@@ -62,13 +63,18 @@ impl<W: Write> MetadataValuesWriter<W> {
     pub fn chunk(&mut self, number: u32, chunk: &ChunkEntry, columns: &[u8]) -> io::Result<()> {
         let mut hashes = std::mem::take(&mut self.hashes);
         hashes.clear();
+        let mut parts = ChunkParts::new();
         let read = (0..chunk.blocks.len()).try_for_each(|block| -> Result<(), FormatError> {
             let column = chunk.column_range(block).and_then(|range| columns.get(range)).unwrap_or_default();
             self.reader.for_each_metadata_value(&Column::parse(column)?, |value| {
-                hashes.extend((hashes.len() < CHUNK_VALUES_MAX).then(|| hash(value)));
+                if hashes.len() < CHUNK_VALUES_MAX {
+                    hashes.push(hash(value));
+                    parts.add(value, &mut hashes);
+                }
             })
         });
         if read.is_ok() {
+            parts.finish(&mut hashes);
             self.add(number, &mut hashes)?;
         }
         self.hashes = hashes;
@@ -98,6 +104,13 @@ impl<W: Write> MetadataValuesWriter<W> {
     /// The output cannot be written.
     pub fn finish(mut self) -> io::Result<W> {
         self.write_segment()?;
+        // Release 0.2.0 reads this marker as an ordinary segment.
+        if !self.segments.is_empty() {
+            let start = self.written;
+            self.write(&with_crc(Vec::new(), 1))?;
+            self.segments.push(Segment { table: self.written, buckets: 1, first_chunk: 0, chunks: 0 });
+            self.write([start, self.written].map(u64::to_le_bytes).as_flattened())?;
+        }
         let mut head = MAGIC.to_vec();
         self.indexed.encode(&mut head);
         put_varint(&mut head, self.segments.len() as u64);
