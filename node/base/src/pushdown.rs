@@ -63,12 +63,19 @@ pub fn of_filters(filters: &[AstFilter]) -> Result<Pushed, BadExpression> {
 /// # Errors
 /// Does not fail in practice, because a lookup that does not compile is left out.
 pub fn parsed_labels(stages: &[Stage]) -> Result<Vec<ParsedLabel>, BadExpression> {
-    let (mut origin, mut labels) = (ValueOrigin::Stored, Vec::new());
+    let (mut origin, mut has_fields, mut labels) = (ValueOrigin::Stored, false, Vec::new());
     for stage in stages {
         match stage {
             Stage::LineFilter(_) | Stage::Drop(_) | Stage::Keep(_) => {}
-            Stage::Json(_) | Stage::Logfmt { .. } => origin = ValueOrigin::Parsed,
-            Stage::LabelFilter(filter) => equal_labels(filter, origin, &mut labels),
+            Stage::Json(_) | Stage::Logfmt { .. } if !has_fields => origin = ValueOrigin::Parsed,
+            _ if search::is_fields_stage(stage) && origin == ValueOrigin::Parsed => break,
+            _ if search::is_fields_stage(stage) => has_fields = true,
+            Stage::LabelFilter(filter) if has_fields => {
+                equal_labels(filter, &|_, value| field_lookup(value), &mut labels)
+            }
+            Stage::LabelFilter(filter) => {
+                equal_labels(filter, &|name, value| ParsedLabel::with_value(name, value, origin), &mut labels)
+            }
             // Any other stage may give a label a value that does not occur in the entry.
             _ => break,
         }
@@ -83,24 +90,35 @@ pub fn parsed_labels(stages: &[Stage]) -> Result<Vec<ParsedLabel>, BadExpression
 }
 
 fn text_lookup(required: &Required) -> Option<ParsedLabel> {
-    let needle = |literal: &String| Needle::Regex(format!("(?i){}", regex::escape(literal)));
-    let predicate = Predicate { negated: false, any_of: required.any_of.iter().map(needle).collect() };
     let scope = if required.may_be_in_label { TextScope::MetadataAndLabels } else { TextScope::Metadata };
-    ParsedLabel::with_text(LineFilter::new(&[predicate]).ok()?, scope)
+    ParsedLabel::with_literals(&required.any_of, scope)
+}
+
+/// The lookup for a value that `__fields__` may have extracted. Only its letters and digits are sure to be in the line.
+fn field_lookup(value: &str) -> Option<ParsedLabel> {
+    let longest = value.split(|c: char| !c.is_ascii_alphanumeric()).max_by_key(|run| run.len())?;
+    ParsedLabel::with_literals(
+        &[longest.get(..48).unwrap_or(longest).to_owned()],
+        TextScope::MetadataAndLabels,
+    )
 }
 
 /// Collects the equality matchers that every line must satisfy, except those on labels that the pipeline generates.
-fn equal_labels(filter: &LabelFilter, origin: ValueOrigin, found: &mut Vec<ParsedLabel>) {
+fn equal_labels(
+    filter: &LabelFilter,
+    lookup: &dyn Fn(&str, &str) -> Option<ParsedLabel>,
+    found: &mut Vec<ParsedLabel>,
+) {
     match filter {
         // The detected level gets a suffix if the stream has a label of its name.
         LabelFilter::Text(AstMatcher { name, op: MatchOp::Equal, value })
             if !name.starts_with("__") && !name.starts_with(LEVEL_LABEL) =>
         {
-            found.extend(ParsedLabel::with_value(name, value, origin));
+            found.extend(lookup(name, value));
         }
         LabelFilter::And(a, b) => {
-            equal_labels(a, origin, found);
-            equal_labels(b, origin, found);
+            equal_labels(a, lookup, found);
+            equal_labels(b, lookup, found);
         }
         _ => {}
     }

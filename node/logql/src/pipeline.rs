@@ -22,12 +22,14 @@ use crate::ast::{LabelFormatSource, LabelSpec, LineFilter, Stage};
 use crate::compile_error::CompileError;
 use crate::labels::{DUPLICATE_SUFFIX, LabelSet};
 use crate::level::{self, LEVEL_LABEL, LevelSources};
-use crate::search::{SearchFilter, StreamSearch};
+use crate::search::column::SearchValues;
+use crate::search::{SearchFilter, StreamSearch, is_fields_stage};
 use crate::stage::extract::Needs;
 use crate::stage::fields::Fields;
 pub(crate) use crate::stage::gate::Asked;
 use crate::stage::gate::gates;
 pub use crate::stage::line_filter::{Term, held, terms};
+use crate::stage::named::NamedParser;
 use crate::stage::{Scratch, Step};
 use crate::template::{Template, TemplateError};
 
@@ -104,6 +106,16 @@ impl Pipeline {
         }
     }
 
+    /// The `__search__` filters, if there are any.
+    pub(crate) fn search(&self) -> Option<&SearchFilter> {
+        self.search.as_ref()
+    }
+
+    /// The parsers with expressions.
+    pub(crate) fn named_parsers(&self) -> impl Iterator<Item = &NamedParser> {
+        self.steps.iter().filter_map(Step::named_parser)
+    }
+
     /// Whether lines get a level, if detection is enabled.
     pub(crate) fn detects_level(&self) -> bool {
         self.level != LevelUse::Never
@@ -125,7 +137,7 @@ impl Pipeline {
             search: self
                 .search
                 .as_ref()
-                .map(|search| Box::new(search.for_stream(labels, options.levels.clone()))),
+                .map(|search| Box::new(search.for_stream(labels, options.levels.as_deref()))),
             labels: set,
             scratch: Scratch::new(self.steps.len(), options.now),
             level,
@@ -197,6 +209,16 @@ impl StreamPipeline<'_> {
         self.run_steps(rest, (line, None), metadata, run)
     }
 
+    /// Everything about the stream that can affect the search.
+    pub(crate) fn search_inputs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.search.iter().flat_map(|search| search.stream_inputs())
+    }
+
+    /// Whether the search accepts a row, or `None` if that depends on its text. Call this before [`Self::replay`].
+    pub(crate) fn replay_search(&mut self, values: &SearchValues<'_>) -> Option<bool> {
+        self.search.as_mut().map_or(Some(true), |search| search.replay(values))
+    }
+
     /// Like [`run`](Self::run) for the pipeline of a column plan, on the fields that were read from the line earlier.
     pub(crate) fn replay(&mut self, metadata: &[(&str, &str)], fields: &Fields<'_>) -> bool {
         self.scratch.reset(0);
@@ -218,7 +240,9 @@ impl StreamPipeline<'_> {
         self.labels.reset();
         for (name, value) in metadata {
             let is_level = self.level.is_some() && *name == LEVEL_LABEL;
-            self.labels.add_metadata(name, if is_level { level::plain(value) } else { value });
+            if !is_level || self.search.is_none() {
+                self.labels.add_metadata(name, if is_level { level::plain(value) } else { value });
+            }
         }
         self.add_level(LevelUse::AtStart, line, metadata);
         if !steps.iter().all(|step| run(step, self)) {
@@ -239,6 +263,9 @@ impl StreamPipeline<'_> {
     /// Adds the level of the stored line, if `at` is when it is needed.
     fn add_level(&mut self, at: LevelUse, (line, known): (&[u8], Option<&str>), metadata: &[(&str, &str)]) {
         let Some(level) = self.level.as_mut().filter(|level| level.at == at) else { return };
+        if let Some(search) = &mut self.search {
+            return self.labels.add_metadata(LEVEL_LABEL, search.level(line, metadata).name());
+        }
         if metadata.iter().any(|(name, _)| *name == LEVEL_LABEL) {
             return;
         }
@@ -294,6 +321,7 @@ impl Reads {
         let mut reads = Reads { names: BTreeSet::new(), any: false };
         for stage in stages {
             match stage {
+                _ if is_fields_stage(stage) => {}
                 Stage::LabelFilter(filter) => filter.labels().into_iter().for_each(|name| reads.name(name)),
                 Stage::LineFormat(source) => reads.template(source)?,
                 Stage::LabelFormat(formats) => {

@@ -15,12 +15,13 @@ const CHARACTER_BYTES: usize = 64;
 const CLASS_BYTES: usize = 1280;
 const UNICODE_CLASS_BYTES: usize = 64 << 10;
 
-/// The estimate for all strings of a query that may be regular expressions, or templates that contain some.
+/// The estimate for all strings of a query that may be regular expressions, or templates and searches that contain some.
 pub fn of_query(query: &str) -> usize {
     let (mut lexer, mut total, mut is_literal) = (Lexer::new(query), 0_usize, false);
     while let Some(token) = lexer.next_token().ok().filter(|token| token.kind != Kind::End) {
         match token.kind {
-            Kind::String if is_literal && !token.text.contains("{{") => {}
+            Kind::String
+                if is_literal && !["{{", "=~", "!~"].iter().any(|sign| token.text.contains(sign)) => {}
             Kind::String => total = total.saturating_add(of_string(&token.text)),
             Kind::Symbol(symbol) => is_literal = matches!(symbol.as_str(), "=" | "|=" | "|>" | "!>"),
             // Alternatives have the operator of the first string.

@@ -16,6 +16,7 @@ use crate::level::{LEVEL_LABEL, LevelSources};
 use crate::pipeline::{Options, StreamPipeline};
 use crate::range::{Accumulator, SeriesId};
 use crate::reservation::Reservation;
+use crate::search::column::SearchValues;
 use crate::stage::fields::Fields;
 
 /// The memory of one remembered outcome, including the spare capacity of its table.
@@ -117,8 +118,11 @@ impl ColumnPlan {
             self.sources.iter().filter(|source| detects_level || **source != Source::Level).collect();
         let relevant = labels.iter().copied().filter(|(name, _)| self.names.contains(*name));
         let own_level = own_level.filter(|_| self.names.contains(LEVEL_LABEL)).map(|level| ("", level));
+        let pipeline = pipeline.stream(labels, options);
         let mut seed = Xxh3::with_seed(u64::from(levels.is_some()));
-        for text in relevant.chain(own_level).flat_map(|(name, value)| [name, value]) {
+        for text in
+            relevant.chain(own_level).chain(pipeline.search_inputs()).flat_map(|(name, value)| [name, value])
+        {
             seed.update(&text.len().to_le_bytes());
             seed.update(text.as_bytes());
         }
@@ -127,7 +131,7 @@ impl ColumnPlan {
             plan: self,
             buffers: vec![String::new(); sources.len()],
             sources,
-            pipeline: pipeline.stream(labels, options),
+            pipeline,
             levels: options.levels.clone(),
             seed: seed.digest128(),
             required: required.filter(|required| labels.iter().all(|(_, value)| value != required)).collect(),
@@ -139,15 +143,16 @@ impl ColumnPlan {
 impl<'p> StreamColumns<'p> {
     /// The name of each column. Within one release, columns of equal names have equal values.
     pub fn names(&self) -> impl Iterator<Item = String> {
-        self.sources.iter().map(|source| match source {
-            Source::Level => format!("{source} {:?}", self.levels),
-            _ => source.to_string(),
-        })
+        self.sources.iter().map(|source| source.name(self.levels.as_deref()))
     }
 
     /// Creates an extractor for the columns with these indexes.
     pub fn extractor(&self, columns: &[usize]) -> Extractor<'p> {
-        Extractor::new(columns.iter().map(|column| self.sources[*column]), self.levels.clone())
+        Extractor::new(
+            columns.iter().map(|column| self.sources[*column]),
+            self.levels.clone(),
+            self.plan.goal.pipeline(),
+        )
     }
 
     /// Whether a block may have a row that passes, given whether the column with an index may contain a value.
@@ -168,7 +173,7 @@ impl<'p> StreamColumns<'p> {
             let outcome = of_class[classes.of_row[*row] as usize].get_or_insert_with(|| {
                 let key = classes.key(self.seed, *row);
                 outcomes.known.get(&key).copied().unwrap_or_else(|| {
-                    let passes = self.replay(columns, *row, |pipeline, metadata, fields| {
+                    let passes = self.replay(columns, *row, false, |pipeline, metadata, fields| {
                         pipeline.replay(metadata, fields)
                     });
                     outcomes
@@ -287,8 +292,9 @@ impl<'p> StreamColumns<'p> {
         row: usize,
         into: &mut Accumulator,
     ) -> Result<Outcome, EvalError> {
-        let replayed = self
-            .replay(columns, row, |pipeline, metadata, fields| scan.replay(pipeline, metadata, fields, into));
+        let replayed = self.replay(columns, row, Ok(Replayed::Dropped), |pipeline, metadata, fields| {
+            scan.replay(pipeline, metadata, fields, into)
+        });
         Ok(match replayed.transpose()? {
             Some(Replayed::Dropped) => Outcome::Dropped,
             Some(Replayed::Sample(series, value)) => Outcome::Sample(series, value),
@@ -296,14 +302,16 @@ impl<'p> StreamColumns<'p> {
         })
     }
 
-    /// Calls `run` with the values of one row. Returns `None` if the outcome depends on their order in the line.
+    /// Calls `run` with the values of one row, unless the search has `dropped` it. Returns `None` if the values do not
+    /// determine the outcome.
     fn replay<C: Column, T>(
         &mut self,
         columns: &[C],
         row: usize,
+        dropped: T,
         run: impl FnOnce(&mut StreamPipeline<'p>, &[(&str, &str)], &Fields<'_>) -> T,
     ) -> Option<T> {
-        let (mut metadata, mut fields) = (Vec::new(), Fields::default());
+        let (mut metadata, mut fields, mut search) = (Vec::new(), Fields::default(), SearchValues::default());
         for ((source, column), buffer) in self.sources.iter().zip(columns).zip(&mut self.buffers) {
             let value = match column.codes()[row] {
                 0 => continue,
@@ -312,10 +320,17 @@ impl<'p> StreamColumns<'p> {
             match source {
                 Source::Metadata(name) => metadata.push((name.as_str(), value)),
                 Source::Field(parser, name) => fields.values.push((*parser, name.as_str(), value)),
-                Source::Errors(parser) => fields.failed.push(*parser),
+                Source::Errors(parser) => fields.failed.push((*parser, value)),
+                Source::Search(name) => search.fields.push((name, value)),
+                Source::SearchLevel => search.level = Some(value),
                 Source::Level => fields.level = Some(value),
                 Source::Length => {}
             }
+        }
+        match self.pipeline.replay_search(&search) {
+            Some(false) => return Some(dropped),
+            None if self.plan.aggregates() => return None,
+            _ => {}
         }
         // The fields `a` and `a_extracted` can both become the label `a_extracted`, and the first in the line wins.
         let mut bare =

@@ -3,11 +3,19 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
+use memchr::memmem::Finder;
+
+use super::cheap_fields;
 use super::plan::Source;
-use crate::labels::ERROR_LABEL;
+use crate::labels::{ERROR_LABEL, LabelSet};
 use crate::level::LevelSources;
+use crate::pipeline::Pipeline;
+use crate::search::level::LevelReader;
+use crate::search::{FoldedLine, applies, column, fold};
+use crate::stage::entry;
 use crate::stage::extract::Flow;
 use crate::stage::fields::{FieldParser, FieldScratch, FieldSink};
+use crate::stage::named::NamedParser;
 
 /// A line with more metadata, more fields or more bytes may reach the limits of a label set, which columns do not model.
 const LABELS_MAX: usize = 2048;
@@ -25,13 +33,15 @@ pub enum Extracted {
 }
 
 #[derive(Debug)]
-struct Slot<'p> {
-    source: &'p Source,
+struct Slot {
+    source: Source,
+    /// For a search field, finds its name in the text.
+    name: Option<Box<Finder<'static>>>,
     value: String,
     is_set: bool,
 }
 
-impl Slot<'_> {
+impl Slot {
     fn set(&mut self, write: impl FnOnce(&mut String)) {
         self.value.clear();
         write(&mut self.value);
@@ -42,25 +52,73 @@ impl Slot<'_> {
 /// Extracts the values of some columns, line by line.
 #[derive(Debug)]
 pub struct Extractor<'p> {
-    slots: Vec<Slot<'p>>,
+    slots: Vec<Slot>,
     parsers: Vec<FieldParser>,
     levels: Option<Arc<LevelSources>>,
     scratch: FieldScratch,
     level_buffer: Vec<u8>,
+    named: Vec<(&'p NamedParser, LabelSet)>,
+    search_levels: LevelReader,
+    folded: FoldedLine,
 }
 
 impl<'p> Extractor<'p> {
-    pub(super) fn new(sources: impl Iterator<Item = &'p Source>, levels: Option<Arc<LevelSources>>) -> Self {
-        let slots: Vec<Slot<'p>> =
-            sources.map(|source| Slot { source, value: String::new(), is_set: false }).collect();
-        let parser = |slot: &Slot<'_>| match slot.source {
-            Source::Field(parser, _) | Source::Errors(parser) => Some(*parser),
-            _ => None,
+    pub(super) fn new(
+        sources: impl Iterator<Item = &'p Source>,
+        levels: Option<Arc<LevelSources>>,
+        pipeline: &'p Pipeline,
+    ) -> Self {
+        let mut extractor = Extractor {
+            slots: Vec::new(),
+            parsers: Vec::new(),
+            search_levels: LevelReader::new(levels.as_deref()),
+            levels,
+            scratch: FieldScratch::default(),
+            level_buffer: Vec::new(),
+            named: pipeline.named_parsers().map(|named| (named, named.probe())).collect(),
+            folded: FoldedLine::default(),
         };
-        let mut parsers: Vec<FieldParser> = slots.iter().filter_map(parser).collect();
-        parsers.sort_unstable();
-        parsers.dedup();
-        Extractor { slots, parsers, levels, scratch: FieldScratch::default(), level_buffer: Vec::new() }
+        sources.for_each(|source| extractor.add(source.clone()));
+        extractor
+    }
+
+    fn add(&mut self, source: Source) {
+        let mut name = None;
+        match &source {
+            _ if self.slots.iter().any(|slot| slot.source == source) => return,
+            Source::Field(parser, _) | Source::Errors(parser) if !self.parsers.contains(parser) => {
+                self.parsers.push(*parser)
+            }
+            Source::Search(field) => name = Some(Box::new(column::name_finder(field))),
+            _ => {}
+        }
+        self.slots.push(Slot { source, name, value: String::new(), is_set: false });
+    }
+
+    /// Appends the columns of another extractor for the same stream, so that one pass reads both.
+    #[must_use]
+    pub fn merge(mut self, other: Self) -> Self {
+        other.slots.into_iter().for_each(|slot| self.add(slot.source));
+        self.named.extend(other.named);
+        self
+    }
+
+    /// Appends the columns of other small fields in these lines, if it parses them anyway and the column with that name
+    /// `is_missing`.
+    pub fn add_cheap_fields<'l>(
+        &mut self,
+        lines: impl Iterator<Item = &'l [u8]>,
+        mut is_missing: impl FnMut(&str) -> bool,
+    ) {
+        let like =
+            self.slots.iter().find(|slot| matches!(slot.source, Source::Field(..) | Source::Search(_)));
+        let cheap = like.map(|like| cheap_fields::beside(&like.source, lines)).unwrap_or_default();
+        cheap.into_iter().filter(|source| is_missing(&source.name(None))).for_each(|source| self.add(source));
+    }
+
+    /// The name of each column, in the order of [`Self::values`].
+    pub fn names(&self) -> impl Iterator<Item = String> {
+        self.slots.iter().map(|slot| slot.source.name(self.levels.as_deref()))
     }
 
     /// Whether any of its columns can depend on the text of a line.
@@ -75,7 +133,7 @@ impl<'p> Extractor<'p> {
         }
         for slot in &mut self.slots {
             slot.is_set = false;
-            let value = match (slot.source, &self.levels, line) {
+            let value = match (&slot.source, &self.levels, line) {
                 (Source::Metadata(name), ..) => {
                     metadata.iter().rfind(|(other, _)| other == name).map(|(_, value)| *value)
                 }
@@ -87,6 +145,10 @@ impl<'p> Extractor<'p> {
                     level => level,
                 },
                 (_, _, None) => return Extracted::NeedsText,
+                (Source::SearchLevel, _, Some(line)) => {
+                    slot.set(|text| self.search_levels.of_entry(line, metadata).encode(text));
+                    None
+                }
                 (Source::Length, _, Some(line)) => {
                     slot.set(|text| write!(text, "{}", line.len()).expect("a String takes any text"));
                     None
@@ -96,8 +158,56 @@ impl<'p> Extractor<'p> {
             value.into_iter().for_each(|value| slot.set(|text| text.push_str(value)));
         }
         let line = line.unwrap_or_default();
+        self.read_named(line);
+        if self.slots.iter().any(|slot| slot.name.is_some()) {
+            self.read_search_fields(line, metadata);
+        }
         let is_regular = |parser: &FieldParser| collect(*parser, line, &mut self.slots, &mut self.scratch);
         if self.parsers.iter().all(is_regular) { Extracted::Values } else { Extracted::Irregular }
+    }
+
+    fn read_named(&mut self, line: &[u8]) {
+        for (named, probe) in &mut self.named {
+            let Some(id) = named.id.filter(|id| self.parsers.contains(id)) else { continue };
+            let status = named.read(line, probe, &mut self.scratch, |label, value| {
+let is_own = |slot: &&mut Slot| matches!(&slot.source, Source::Field(of, name) if *of == id && name == label);
+self.slots.iter_mut().filter(is_own).for_each(|slot| slot.set(|text| text.push_str(value)));
+});
+            if let Some((slot, status)) =
+                self.slots.iter_mut().find(|slot| slot.source == Source::Errors(id)).zip(status)
+            {
+                slot.set(|text| text.push_str(status));
+            }
+        }
+    }
+
+    fn read_search_fields(&mut self, line: &[u8], metadata: &[(&str, &str)]) {
+        let mut add = |name: &str, write: &mut dyn FnMut(&mut String)| {
+            for slot in self
+                .slots
+                .iter_mut()
+                .filter(|slot| matches!(&slot.source, Source::Search(term) if applies(term, name)))
+            {
+                column::push_value(&mut slot.value, std::mem::replace(&mut slot.is_set, true), &mut *write);
+            }
+            Flow::Continue
+        };
+        for (name, value) in metadata {
+            add(name, &mut |out| out.push_str(value));
+        }
+        entry::scan(line, &mut self.scratch.entry, &mut |mut field| {
+            add(field.name, &mut |out| field.write(out))
+        });
+        self.folded.reset();
+        for slot in self.slots.iter_mut().filter(|slot| !slot.is_set) {
+            let Some(name) = &slot.name else { continue };
+            slot.value.clear();
+            column::push_operators(&mut slot.value, name, self.folded.of(line));
+            for (_, value) in metadata {
+                column::push_operators(&mut slot.value, name, fold(value.as_bytes(), &mut self.level_buffer));
+            }
+            slot.is_set = !slot.value.is_empty();
+        }
     }
 
     /// The value of each column for the line that was read last.
@@ -107,15 +217,14 @@ impl<'p> Extractor<'p> {
 }
 
 /// Fills the slots of one parser. Returns false if the line is irregular.
-fn collect(parser: FieldParser, line: &[u8], slots: &mut [Slot<'_>], scratch: &mut FieldScratch) -> bool {
+fn collect(parser: FieldParser, line: &[u8], slots: &mut [Slot], scratch: &mut FieldScratch) -> bool {
     let is_own =
-        |slot: &&Slot<'_>| matches!(slot.source, Source::Field(of, _) | Source::Errors(of) if *of == parser);
+        |slot: &&Slot| matches!(&slot.source, Source::Field(of, _) | Source::Errors(of) if *of == parser);
     // The slot for errors is never filled while parsing, so with it the whole line is parsed.
     let missing = slots.iter().filter(is_own).count();
     let mut sink = Collector { parser, slots, missing, fields: 0, name_bytes: 0, is_irregular: false };
     let has_failed = parser.parse(line, &mut sink, scratch).is_none();
-    if has_failed
-        && let Some(slot) = sink.slots.iter_mut().find(|slot| *slot.source == Source::Errors(parser))
+    if has_failed && let Some(slot) = sink.slots.iter_mut().find(|slot| slot.source == Source::Errors(parser))
     {
         slot.set(|_| {});
     }
@@ -123,16 +232,16 @@ fn collect(parser: FieldParser, line: &[u8], slots: &mut [Slot<'_>], scratch: &m
 }
 
 /// Keeps the first value of each wanted field.
-struct Collector<'s, 'p> {
+struct Collector<'s> {
     parser: FieldParser,
-    slots: &'s mut [Slot<'p>],
+    slots: &'s mut [Slot],
     missing: usize,
     fields: usize,
     name_bytes: usize,
     is_irregular: bool,
 }
 
-impl FieldSink for Collector<'_, '_> {
+impl FieldSink for Collector<'_> {
     fn wants_below(&self, _: &str) -> bool {
         true
     }
@@ -145,7 +254,7 @@ impl FieldSink for Collector<'_, '_> {
             return Flow::Done;
         }
         let parser = self.parser;
-        let is_wanted = |slot: &&mut Slot<'_>| matches!(slot.source, Source::Field(of, field) if !slot.is_set && field == name && *of == parser);
+        let is_wanted = |slot: &&mut Slot| matches!(&slot.source, Source::Field(of, field) if !slot.is_set && field == name && *of == parser);
         if let Some(slot) = self.slots.iter_mut().find(is_wanted) {
             slot.set(write);
             self.missing -= 1;

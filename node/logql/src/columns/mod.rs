@@ -8,6 +8,7 @@
 //! **Invariant:** the result equals that of processing each line. Wherever the fields do not determine the outcome, the
 //! caller is told to process the lines.
 
+mod cheap_fields;
 mod classes;
 mod evaluate;
 mod extractor;

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::ast::{LabelFilter, LabelFormatSource, LabelSpec, MatchOp, RangeOp, Stage};
-use crate::entry_filter;
+use crate::ast::{LabelFilter, LabelFormatSource, LabelSpec, MatchOp, Matcher, RangeOp, Stage};
 use crate::labels::{DUPLICATE_SUFFIX, ERROR_LABEL};
 use crate::leaf_scan::LeafScan;
-use crate::level::LEVEL_LABEL;
+use crate::level::{LEVEL_LABEL, LevelSources};
 use crate::pipeline::{Asked, Pipeline, Wanted};
 use crate::plan::{Leaf, SeriesBy};
 use crate::stage::fields::FieldParser;
+use crate::{any_value, entry_filter, search};
 
 /// The maximum number of columns in a plan. With more, parsing the lines is about as fast.
 const COLUMNS_MAX: usize = 48;
@@ -28,16 +28,30 @@ pub(super) enum Source {
     Errors(FieldParser),
     /// The level that the line's metadata or text indicates.
     Level,
+    /// The cell that decides the search terms with this name.
+    Search(String),
+    /// The level that a search sees in the line's metadata and text.
+    SearchLevel,
     /// The length of the line in bytes.
     Length,
 }
 
 impl Source {
+    /// The name of the column. Within one release, columns of equal names have equal values.
+    pub(super) fn name(&self, levels: Option<&LevelSources>) -> String {
+        match self {
+            Source::Level | Source::SearchLevel => format!("{self} {levels:?}"),
+            _ => self.to_string(),
+        }
+    }
+
     /// The name of the label that the value can become.
     pub(super) fn label(&self) -> Option<&str> {
         match self {
             Source::Metadata(name) | Source::Field(_, name) => Some(name),
-            Source::Errors(_) | Source::Level | Source::Length => None,
+            Source::Errors(_) | Source::Level | Source::Search(_) | Source::SearchLevel | Source::Length => {
+                None
+            }
         }
     }
 }
@@ -49,6 +63,8 @@ impl fmt::Display for Source {
             Source::Field(parser, name) => write!(f, "{parser} field `{name}`"),
             Source::Errors(parser) => write!(f, "{parser} errors"),
             Source::Level => f.write_str("level"),
+            Source::Search(name) => write!(f, "search field `{name}`"),
+            Source::SearchLevel => f.write_str("search level"),
             Source::Length => f.write_str("line length"),
         }
     }
@@ -60,13 +76,11 @@ pub enum RowsNeeded {
     /// The series are not grouped by a list of labels.
     #[error("the result depends on all labels of each line")]
     AllLabels,
-    /// The query has a line filter.
+    /// The query has a line filter, or searches for a word.
     #[error("a line filter needs the text")]
     LineFilter,
     /// The query has a stage that columns cannot represent.
-    #[error(
-        "columns support only `json` and `logfmt` without expressions, label filters, renames, `drop` and `keep`"
-    )]
+    #[error("columns support only `json`, `logfmt`, label filters, renames, `drop` and `keep`")]
     Stage,
     /// The query has an `ip` filter, or reads a reserved label.
     #[error("the query uses an `ip` filter or a label that starts with `__`")]
@@ -90,6 +104,15 @@ pub(super) enum Goal {
     },
     /// The rows that pass these label filters.
     Rows(Pipeline),
+}
+
+impl Goal {
+    pub(super) fn pipeline(&self) -> &Pipeline {
+        match self {
+            Goal::Samples { scan, .. } => scan.pipeline(),
+            Goal::Rows(pipeline) => pipeline,
+        }
+    }
 }
 
 /// How a query is evaluated on columns.
@@ -120,6 +143,9 @@ impl ColumnPlan {
             return Err(RowsNeeded::Label);
         }
         let scan = Box::new(LeafScan::compile(leaf).map_err(|_| RowsNeeded::Stage)?);
+        if scan.pipeline().search().is_some_and(|search| search.has_text) {
+            return Err(RowsNeeded::LineFilter);
+        }
         let (names, mut sources) = sources(scan.pipeline(), &leaf.stages)?;
         let errors = parsers(&leaf.stages).into_iter().filter(FieldParser::can_fail).map(Source::Errors);
         sources.extend(errors.filter(|errors| !sources.contains(errors)).collect::<Vec<_>>());
@@ -144,10 +170,19 @@ impl ColumnPlan {
     /// # Errors
     /// No filter can be evaluated on columns.
     pub fn of_filters(stages: &[Stage]) -> Result<Self, RowsNeeded> {
-        let mut kept = Vec::new();
+        // A search applies to the stored entry, wherever it is in the pipeline.
+        let mut kept: Vec<Stage> =
+            stages.iter().filter(|stage| search::text_of(stage).is_some()).cloned().collect();
         let mut reason = RowsNeeded::NoField;
         for stage in stages {
             match (stage, check_stage(stage)) {
+                _ if search::is_fields_stage(stage) => kept.push(stage.clone()),
+                // Such a parser overwrites labels, unless it is skipped because the query needs no others.
+                _ if matches!(FieldParser::of(stage), Some(FieldParser::Named(_)))
+                    && kept.iter().any(sets_labels) =>
+                {
+                    break;
+                }
                 // Leaving out a filter only lets more rows pass. Errors depend on parts of the line that no column holds.
                 (Stage::LineFilter(_), _) => {}
                 (Stage::LabelFilter(filter), _)
@@ -165,6 +200,19 @@ impl ColumnPlan {
             .map_err(|_| RowsNeeded::Stage)?;
         let (names, sources) = sources(&pipeline, &kept)?;
         Self::new(Goal::Rows(pipeline), sources, names, &kept)
+    }
+
+    /// The plans that read only the level: that of LogQL, and that of a search.
+    pub fn of_levels() -> [Self; 2] {
+        let filter = |name: &str| {
+            Stage::LabelFilter(LabelFilter::Text(Matcher {
+                name: name.to_owned(),
+                op: MatchOp::Equal,
+                value: String::new(),
+            }))
+        };
+        let stages = [filter(LEVEL_LABEL), filter(search::SEARCH_LABEL)];
+        [1, 2].map(|count| Self::of_filters(&stages[..count]).expect("columns support a filter on the level"))
     }
 
     fn new(
@@ -189,6 +237,11 @@ impl ColumnPlan {
     /// Whether the plan produces the samples of a leaf. Otherwise it only selects rows.
     pub fn aggregates(&self) -> bool {
         matches!(self.goal, Goal::Samples { .. })
+    }
+
+    /// Whether the query searches for words or phrases, which spare most lines from being parsed.
+    pub fn searches_text(&self) -> bool {
+        self.goal.pipeline().search().is_some_and(|search| search.has_text)
     }
 
     /// Whether building its columns always needs the text of the lines. The level may come from metadata.
@@ -216,6 +269,10 @@ fn check_stage(stage: &Stage) -> Result<(), RowsNeeded> {
     if is_supported { Ok(()) } else { Err(RowsNeeded::Stage) }
 }
 
+fn sets_labels(stage: &Stage) -> bool {
+    FieldParser::of(stage).is_some() || matches!(stage, Stage::LabelFormat(_))
+}
+
 fn is_reserved(name: &str) -> bool {
     name.starts_with("__") && name != TENANT_LABEL
 }
@@ -235,10 +292,22 @@ fn sources(pipeline: &Pipeline, stages: &[Stage]) -> Result<(BTreeSet<String>, V
     }
     let mut sources: Vec<Source> = names.iter().cloned().map(Source::Metadata).collect();
     for parser in parsers(stages) {
-        sources.extend(names.iter().map(|name| Source::Field(parser, name.clone())));
-        sources.extend(reads_errors.then_some(Source::Errors(parser)));
+        let named = pipeline.named_parsers().find(|named| named.id == Some(parser));
+        let extracted = names.iter().filter(|name| named.is_none_or(|named| named.labels.contains(name)));
+        sources.extend(extracted.map(|name| Source::Field(parser, name.clone())));
+        sources.extend(
+            (reads_errors && parser != FieldParser::Entry || named.is_some())
+                .then_some(Source::Errors(parser)),
+        );
     }
-    sources.extend((pipeline.detects_level() && names.contains(LEVEL_LABEL)).then_some(Source::Level));
+    let reads_level = pipeline.detects_level() && names.contains(LEVEL_LABEL);
+    match pipeline.search() {
+        None => sources.extend(reads_level.then_some(Source::Level)),
+        Some(search) => {
+            sources.extend(search.fields.iter().cloned().map(Source::Search));
+            sources.extend((reads_level || search.has_level).then_some(Source::SearchLevel));
+        }
+    }
     Ok((names, sources))
 }
 
@@ -248,7 +317,11 @@ fn parsers(stages: &[Stage]) -> BTreeSet<FieldParser> {
 
 fn label_filters(stages: &[Stage]) -> impl Iterator<Item = &LabelFilter> {
     stages.iter().filter_map(|stage| match stage {
-        Stage::LabelFilter(filter) => Some(filter),
+        Stage::LabelFilter(filter)
+            if !entry_filter::is_stage(stage) || any_value::value_of(stage).is_some() =>
+        {
+            Some(filter)
+        }
         _ => None,
     })
 }

@@ -104,7 +104,10 @@ fn line() -> impl Strategy<Value = Line> {
             1 => format!(r#"{{"o":{{"a":1,broken}},{}}}"#, json(&head)),
             2 => format!("{}=\"stray {}", logfmt(&head), logfmt(&tail)),
             3 => "an error in plain text".to_owned(),
-            4..=14 => format!("{{{}}}", json(&[head, tail].concat())),
+            4 => String::new(),
+            5 => format!("\x1b[31mPANIC\x1b[0m a:x n > 0 {{\"b\":[1,\"x\"],{}}}", json(&tail)),
+            6 => format!("\"a=x\" b=\"x\x1f1\" {}", logfmt(&tail)),
+            7..=15 => format!("{{{}}}", json(&[head, tail].concat())),
             _ => logfmt(&[head, tail].concat()),
         };
         metadata.sort_by_key(|(name, _)| *name);
@@ -125,21 +128,45 @@ fn filter() -> impl Strategy<Value = String> {
     prop_oneof![3 => one(), 1 => two]
 }
 
+fn search() -> impl Strategy<Value = String> {
+    let test =
+        select(&[":x", "=x", "=1", "!=1", " > 0", ":*", ":warn", ">=error", ":[1 TO 3]", r#"=~"w.*|1""#][..]);
+    let field = (select(&NAMES[..]), test).prop_map(|(name, test)| format!("{name}{test}"));
+    let term =
+        (select(&[" ", " ", " -", " OR "][..]), prop_oneof![9 => field, 1 => Just("plain".to_owned())]);
+    prop::collection::vec(term.prop_map(|(join, term)| format!("{join}{term}")), 0..4)
+        .prop_map(|terms| format!("__search__={:?}", terms.concat().trim_start_matches(" OR")))
+}
+
 fn stages() -> impl Strategy<Value = String> {
     let parser = || {
-        select(&["json", "json", "logfmt", "logfmt --strict", "logfmt --keep-empty"][..])
-            .prop_map(str::to_owned)
+        select(
+            &[
+                "json",
+                "json",
+                "logfmt",
+                "logfmt --strict",
+                "logfmt --keep-empty",
+                r#"__fields__="*""#,
+                r#"json a="b", n"#,
+                r#"json b="o.a""#,
+                r#"logfmt n="a", app"#,
+                "logfmt --strict a",
+            ][..],
+        )
+        .prop_map(str::to_owned)
     };
     let name = || select(&NAMES[..]);
     let other = prop_oneof![
-        2 => parser(),
-        6 => filter(),
-        1 => name().prop_map(|name| format!("drop {name}")),
-        1 => name().prop_map(|name| format!(r#"drop {name}="1""#)),
-        1 => (name(), name()).prop_map(|(a, b)| format!("keep {a}, {b}")),
-        1 => (name(), name()).prop_map(|(a, b)| format!("label_format {a}={b}")),
-        1 => Just("drop __error__".to_owned()),
-    ];
+            2 => parser(),
+            6 => filter(),
+    4 => search(),
+            1 => name().prop_map(|name| format!("drop {name}")),
+            1 => name().prop_map(|name| format!(r#"drop {name}="1""#)),
+            1 => (name(), name()).prop_map(|(a, b)| format!("keep {a}, {b}")),
+            1 => (name(), name()).prop_map(|(a, b)| format!("label_format {a}={b}")),
+            1 => Just("drop __error__".to_owned()),
+        ];
     (prop::option::weighted(0.8, parser()), prop::collection::vec(other, 0..3))
         .prop_map(|(first, rest)| first.into_iter().chain(rest).map(|stage| format!(" | {stage}")).collect())
 }
@@ -233,7 +260,7 @@ fn check_aggregation(query: &str, streams: &Streams, has_levels: bool) -> usize 
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1500))]
+    #![proptest_config(ProptestConfig::with_cases(3000))]
 
     #[test]
     fn columns_give_the_samples_and_errors_that_lines_give(
@@ -333,7 +360,7 @@ fn a_query_that_columns_cannot_answer_has_a_reason() {
         ("| json", "without (a)", RowsNeeded::AllLabels),
         (r#"|= "x" | json"#, "by (a)", RowsNeeded::LineFilter),
         (r#"| regexp "(?P<a>.)""#, "by (a)", RowsNeeded::Stage),
-        (r#"| json a="b""#, "by (a)", RowsNeeded::Stage),
+        (r#"| json a="b", a="c""#, "by (a)", RowsNeeded::Stage),
         (r#"| json | a=ip("10.0.0.0/8")"#, "by (a)", RowsNeeded::Label),
         ("| json", "by (__error_details__)", RowsNeeded::Label),
         ("", "", RowsNeeded::NoField),
@@ -349,4 +376,19 @@ fn a_search_for_any_value_needs_the_lines_even_beside_a_filter_on_a_field() {
     let leaf = leaf(query, false).unwrap();
     assert_eq!(ColumnPlan::of_leaf(&leaf).err(), Some(RowsNeeded::Label));
     assert_eq!(ColumnPlan::of_filters(&leaf.stages).unwrap().required, Vec::<String>::new());
+}
+
+#[test]
+fn searches_and_named_fields_are_evaluated_on_columns() {
+    let line = |text: &str| Line { text: text.to_owned(), metadata: Vec::new() };
+    let streams = vec![(vec![("app", "x")], vec![vec![line(r#"{"level":50,"n":502}"#); 4]])];
+    for stage in [
+        r#"__search__="level:error n>=500 app:x -b:1""#,
+        r#"json a="n""#,
+        r#"logfmt a="n""#,
+        r#"__fields__="*""#,
+    ] {
+        let query = format!(r#"sum by (detected_level, a) (count_over_time({{app="x"}} | {stage} [10s]))"#);
+        assert_eq!(check_aggregation(&query, &streams, true), 1, "{stage}");
+    }
 }

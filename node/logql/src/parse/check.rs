@@ -6,6 +6,7 @@ use crate::number::parse_float;
 use crate::pattern::{Pattern, PatternError};
 use crate::re2::name_given_twice;
 use crate::regex_words::{compile, compile_anchored};
+use crate::stage::entry::FIELDS_LABEL;
 use crate::{entry_filter, search};
 
 /// Loki's error for a selector that matches every stream.
@@ -62,6 +63,9 @@ pub(super) fn stage(stage: Stage) -> Parsed<Stage> {
 /// Rejects a filter that uses `__any__` or `__search__`.
 pub(super) fn without_reserved_label(filter: LabelFilter) -> Parsed<LabelFilter> {
     match filter.labels().into_iter().find(|name| entry_filter::is_name(name)) {
+        Some(FIELDS_LABEL) => refuse(format!(
+            r#"invalid use of {FIELDS_LABEL}; write | {FIELDS_LABEL}="*" as a separate stage, before any unwrap"#
+        )),
         Some(name) => refuse(format!(
             r#"invalid use of {name}; write | {name}="value" as a separate stage, before any unwrap"#
         )),

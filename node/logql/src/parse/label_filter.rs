@@ -7,9 +7,9 @@
 
 use super::{ParseError, Parsed, Parser};
 use crate::ast::{BinaryOp, CompareOp, LabelFilter, MatchOp};
-use crate::entry_filter;
 use crate::lex::{Kind, Symbol};
 use crate::limits::TREE_DEPTH_MAX;
+use crate::{entry_filter, search};
 
 /// What joins two filters.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -110,6 +110,9 @@ impl Parser<'_> {
             _ => return Err(self.unexpected(&[])),
         };
         self.bump()?;
+        if name == search::SEARCH_LABEL_VERSION_2 && op == CompareOp::Equal {
+            return self.matched(search::SEARCH_LABEL.to_owned(), MatchOp::Equal);
+        }
         // Subqueries use `__any__=="…"`; see `Printer::text_filter`.
         if entry_filter::is_name(&name) && op == CompareOp::Equal {
             return self.matched(name, MatchOp::Equal);

@@ -6,13 +6,13 @@ use crate::ast::{
     Grouping, LabelFilter, LabelFormat, LabelFormatSource, LineFilter, LogExpr, MatchOp, Matcher,
     RangeAggregation, RangeOp, Stage, Unwrap, VectorAggregation, VectorOp,
 };
-use crate::entry_filter;
 use crate::labels::ERROR_LABEL;
 use crate::level::LEVEL_LABEL;
 use crate::pipeline::{Wanted, split_leading};
 use crate::range::{Steps, Windows};
 use crate::series::SeriesLabels;
 use crate::template::Template;
+use crate::{entry_filter, search};
 
 use super::PlanOptions;
 
@@ -161,6 +161,23 @@ impl Leaf {
         }
         self.hit_filters = self.find_hit_filters(options);
         self.reads_text = self.hit_filters.as_ref().is_none_or(|filters| !filters.is_empty());
+    }
+
+    /// An equivalent leaf without empty searches, if it does not use the level that they define. It may need no text.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn simplified(&self, options: PlanOptions) -> Self {
+        let mut leaf = self.clone();
+        if !self.may_use(LEVEL_LABEL) && !self.shows_errors() {
+            leaf.stages.retain(|stage| search::text_of(stage) != Some(""));
+        }
+        if leaf.stages.iter().any(stage_reads_text) || leaf.stages.len() == self.stages.len() {
+            return self.clone();
+        }
+        leaf.uses.iter_mut().for_each(|uses| uses.retain(|name| name != search::SEARCH_LABEL));
+        leaf.hit_filters = leaf.find_hit_filters(options);
+        leaf.reads_text = leaf.hit_filters.is_none();
+        leaf
     }
 
     fn find_hit_filters(&self, options: PlanOptions) -> Option<Vec<LineFilter>> {

@@ -5,12 +5,15 @@ use memchr::memmem::Finder;
 use super::lex::{Operator, Prefix, Value};
 use super::text::{TextPattern, fold};
 use crate::ast::CompareOp;
-use crate::level::{self, LEVEL_LABEL};
+use crate::ip::IpMatcher;
+use crate::level::LEVEL_LABEL;
+use crate::re2::Re2;
+use crate::severity::Severity;
 use crate::stage::label_filter::holds;
 use crate::value::{parse_bytes, parse_duration, parse_number};
 
-/// The levels in ascending order of severity.
-const SEVERITIES: [&str; 7] = ["trace", "debug", "info", "warn", "error", "critical", "fatal"];
+/// The bytes that an operator can start with, after `!=` and `!~` have lost their negation.
+pub(super) const OPERATOR_BYTES: &[u8] = b":=<>";
 
 /// Reads a value as one kind of quantity.
 type Scale = fn(&str) -> Option<f64>;
@@ -20,15 +23,46 @@ const SCALES: [Scale; 4] = [
     |text| parse_number(text).ok().filter(|number| number.is_finite()),
     |text| parse_duration(text).ok().map(|nanoseconds| nanoseconds as f64),
     |text| parse_bytes(text).ok().map(|bytes| bytes as f64),
-    |text| SEVERITIES.iter().position(|known| *known == level::plain(text)).map(|rank| rank as f64),
+    |text| Severity::of_word(text.as_bytes()).map(|severity| f64::from(severity as u8)),
 ];
 
+/// What a value must be.
 #[derive(Debug)]
-enum Test {
+pub(super) enum Test {
     Equals(TextPattern),
     /// With the punctuation that continues a word: `shop` is not a word of `shop-db`, and `5` is not one of `0.5`.
     HasWord(TextPattern, &'static [u8]),
-    Compare(CompareOp, f64, Scale),
+    Compare(Vec<(CompareOp, f64)>, Scale),
+    Network(IpMatcher),
+    Regex(Re2),
+}
+
+impl Test {
+    /// Returns `None` for a regular expression, and for a comparison with something that has no order.
+    pub(super) fn of(operator: Operator, value: &Value<'_>) -> Option<Self> {
+        let (text, pattern) = (value.text.as_str(), TextPattern::of(value));
+        match operator {
+            Operator::Has | Operator::Compare(CompareOp::Equal | CompareOp::NotEqual) => {}
+            Operator::Compare(op) => return Self::of_bounds(&[(op, text)]),
+            Operator::Regex { .. } => return None,
+        }
+        Some(match network(value) {
+            Some(network) => Test::Network(network),
+            None if operator != Operator::Has || text.is_empty() => Test::Equals(pattern),
+            None => Test::HasWord(pattern, if parse_number(text).is_ok() { b"_-." } else { b"_-" }),
+        })
+    }
+
+    pub(super) fn of_bounds(bounds: &[(CompareOp, &str)]) -> Option<Self> {
+        let limits =
+            |scale: Scale| bounds.iter().map(|(op, text)| Some((*op, scale(text)?))).collect::<Option<_>>();
+        SCALES.into_iter().find_map(|scale| Some(Test::Compare(limits(scale)?, scale)))
+    }
+}
+
+/// The addresses of a value such as `10.0.0.0/8`.
+pub(super) fn network(value: &Value<'_>) -> Option<IpMatcher> {
+    (value.text.contains('/') && !value.is_quoted).then(|| IpMatcher::parse(&value.text).ok())?
 }
 
 /// A condition on a label, structured metadata or a field of the line.
@@ -36,51 +70,58 @@ enum Test {
 pub(crate) struct FieldTerm {
     /// The name in lower case, as parsers normalize it.
     name: String,
+    pub(super) value: String,
     test: Test,
     /// The whole term, which may also occur as text.
     source: TextPattern,
+    /// The first byte of the operator in `source`.
+    operator: u8,
     /// The longest run of ASCII letters and digits in the value. JSON and logfmt encoders do not escape those, so a line
     /// without it is not parsed.
     literal: Finder<'static>,
 }
 
 impl FieldTerm {
-    /// Returns `None` for a comparison with something that has no order. The caller negates a term with `!=`.
-    pub(super) fn new(prefix: Prefix<'_>, value: &Value<'_>) -> Option<Self> {
+    /// The caller negates a term with `!=` or `!~`.
+    pub(super) fn new(prefix: Prefix<'_>, value: &Value<'_>, test: Test) -> Self {
         let name = prefix.name.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_");
-        let text = if is_level(&name) { level::plain(&value.text) } else { &value.text };
-        let pattern = TextPattern::of(&Value { text: text.to_owned(), ..*value });
-        let test = match prefix.operator {
-            Operator::Has if parse_number(text).is_ok() => Test::HasWord(pattern, b"_-."),
-            Operator::Has if !text.is_empty() => Test::HasWord(pattern, b"_-"),
-            Operator::Has | Operator::Compare(CompareOp::Equal | CompareOp::NotEqual) => {
-                Test::Equals(pattern)
-            }
-            Operator::Compare(op) => {
-                SCALES.into_iter().find_map(|scale| Some(Test::Compare(op, scale(text)?, scale)))?
-            }
-        };
-        let is_verbatim = !is_level(&name) && !matches!(test, Test::Compare(..));
-        let runs = text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|_| is_verbatim);
+        let is_verbatim = matches!(test, Test::Equals(_) | Test::HasWord(..));
+        let runs = value.text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|_| is_verbatim);
         let literal = runs.max_by_key(|run| run.len()).unwrap_or_default().to_ascii_lowercase();
-        let source = prefix.source.replace("!=", "=") + value.source;
+        let source = prefix.source.replace("!=", "=").replace("!~", "=~") + value.source;
+        let operator = source.bytes().find(|byte| OPERATOR_BYTES.contains(byte)).unwrap_or_default();
         let source = TextPattern::of(&Value { text: source, ..*value });
-        Some(FieldTerm { name, test, source, literal: Finder::new(&literal).into_owned() })
+        FieldTerm {
+            name,
+            value: value.text.clone(),
+            test,
+            source,
+            operator,
+            literal: Finder::new(&literal).into_owned(),
+        }
     }
 
-    /// Whether the term also applies to the detected level.
-    pub(super) fn is_level(&self) -> bool {
-        is_level(&self.name)
+    /// The normalized name.
+    pub(super) fn name(&self) -> &str {
+        &self.name
     }
 
-    /// Whether the term applies to a label of this name. The web UI shows `service_name` as `service`.
+    pub(super) fn operator(&self) -> u8 {
+        self.operator
+    }
+
+    /// Whether the term applies to a label or a field of this name.
     pub(super) fn applies_to(&self, name: &str) -> bool {
-        name.eq_ignore_ascii_case(&self.name) || self.name == "service" && name == "service_name"
+        applies(&self.name, name)
     }
 
-    /// Whether a JSON object of this name may contain the field.
-    pub(super) fn may_be_below(&self, object: &str) -> bool {
-        self.name.get(..object.len()).is_some_and(|start| start.eq_ignore_ascii_case(object))
+    /// Whether any of the labels with the term's name matches, or `None` if there is none.
+    pub(super) fn test_pairs<'a>(
+        &self,
+        pairs: impl Iterator<Item = (&'a str, &'a str)>,
+        folded: &mut Vec<u8>,
+    ) -> Option<bool> {
+        pairs.filter(|(name, _)| self.applies_to(name)).map(|(_, value)| self.accepts(value, folded)).max()
     }
 
     /// Folded text that every matching value or line contains. It may be empty.
@@ -90,7 +131,6 @@ impl FieldTerm {
 
     /// Whether a value of the field matches. `folded` is scratch space.
     pub(super) fn accepts(&self, value: &str, folded: &mut Vec<u8>) -> bool {
-        let value = if self.is_level() { level::plain(value) } else { value };
         match &self.test {
             Test::Equals(pattern) => pattern.equals(fold(value.as_bytes(), folded)),
             Test::HasWord(pattern, joiners) => {
@@ -101,30 +141,28 @@ impl FieldTerm {
                 let value = fold(value.as_bytes(), folded);
                 pattern.equals(value) || pattern.is_between(value, is_word)
             }
-            // In a sentence, logfmt reads the punctuation after a value as part of it.
-            Test::Compare(op, limit, scale) => scale(value.trim_end_matches([',', ';', '.', ')', ']']))
-                .is_some_and(|found| holds(*op, &found, limit)),
+            Test::Compare(bounds, scale) => {
+                scale(value).is_some_and(|found| bounds.iter().all(|(op, limit)| holds(*op, &found, limit)))
+            }
+            Test::Network(network) => network.is_match(value.as_bytes()),
+            Test::Regex(regex) => regex.is_match(value.as_bytes()),
         }
     }
 
-    /// Whether a folded text contains the term as it was typed. `id=42` is not found in `uid=42`. If the entry has the
-    /// field, it is not found in `id=421` either.
-    pub(super) fn is_spelled_in(&self, text: &[u8], has_field: bool) -> bool {
-        let needs_whole_name = has_field || matches!(self.test, Test::Equals(_));
-        self.source.is_between(text, |before, after| {
-            let is_whole_name =
-                before.last().is_none_or(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
-            (is_whole_name || !needs_whole_name) && (!has_field || ends_value(after))
+    /// Whether a folded text contains the term as it was typed. `id=42` is not found in `uid=42`.
+    pub(super) fn is_spelled_in(&self, text: &[u8]) -> bool {
+        self.source.is_between(text, |before, _| {
+            !matches!(self.test, Test::Equals(_))
+                || before.last().is_none_or(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_')
         })
     }
 }
 
-fn is_level(name: &str) -> bool {
-    name == "level" || name == LEVEL_LABEL
+/// Whether a term's normalized name stands for a label or a field. The web UI shows `service_name` as `service`.
+pub(crate) fn applies(term: &str, name: &str) -> bool {
+    name.eq_ignore_ascii_case(term) || term == "service" && name == "service_name"
 }
 
-/// Whether a value ends before this text.
-fn ends_value(after: &[u8]) -> bool {
-    let after = after.strip_prefix(b".").or_else(|| after.strip_prefix(b":")).unwrap_or(after);
-    after.first().is_none_or(|byte| byte.is_ascii_whitespace() || b",;)]}>\"'&|\\\x1b".contains(byte))
+pub(super) fn is_level(name: &str) -> bool {
+    name.eq_ignore_ascii_case("level") || name.eq_ignore_ascii_case(LEVEL_LABEL)
 }

@@ -1,45 +1,66 @@
-//! Tests entries against the searches of a pipeline.
+//! Tests entries against the searches of a pipeline, either on their text or on the values of columns.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
+use super::column::{self, SearchValues};
 use super::field::FieldTerm;
-use super::parse::{Condition, parse};
-use super::text::fold;
-use super::{escapes, text_of};
+use super::level::{EntryLevel, Level, LevelReader};
+use super::parse::{Condition, Term, parse};
+use super::text::{FoldedLine, fold};
+use super::text_of;
 use crate::ast::Stage;
 use crate::level::LevelSources;
+use crate::stage::entry::{self, EntryScratch};
 use crate::stage::extract::Flow;
-use crate::stage::fields::{FieldParser, FieldScratch, FieldSink};
 
 /// The compiled `__search__` filters of a pipeline.
 #[derive(Debug)]
-pub(crate) struct SearchFilter(Condition);
+pub(crate) struct SearchFilter {
+    condition: Condition,
+    /// The names of the fields that it tests.
+    pub(crate) fields: BTreeSet<String>,
+    pub(crate) has_level: bool,
+    /// Whether it has words or phrases, which columns cannot decide.
+    pub(crate) has_text: bool,
+}
 
 impl SearchFilter {
     /// Removes the `__search__` filters from the stages and compiles them, if there are any.
     pub(crate) fn extract(stages: &mut Vec<&Stage>) -> Option<Self> {
-        // The query parser has rejected searches that exceed a limit.
+        // The query parser has rejected invalid searches.
         let compile = |text: &str| parse(text).unwrap_or(Condition::Any(Vec::new()));
         let all: Vec<Condition> = stages.iter().filter_map(|stage| text_of(stage)).map(compile).collect();
         stages.retain(|stage| text_of(stage).is_none());
-        (!all.is_empty()).then_some(SearchFilter(Condition::All(all)))
+        let condition = (!all.is_empty()).then_some(Condition::All(all))?;
+        let (mut fields, mut has_level, mut has_text) = (BTreeSet::new(), false, false);
+        condition.visit(&mut |term| match term {
+            Term::Text(_) => has_text = true,
+            Term::Level(_) => has_level = true,
+            Term::Field(term) => fields.extend([term.name().to_owned()]),
+        });
+        Some(SearchFilter { condition, fields, has_level, has_text })
     }
 
-    /// Starts on a stream. Without `levels`, no level is detected.
+    /// Starts on a stream.
     pub(crate) fn for_stream(
         &self,
         labels: &[(&str, &str)],
-        levels: Option<Arc<LevelSources>>,
+        levels: Option<&LevelSources>,
     ) -> StreamSearch<'_> {
+        let levels = LevelReader::new(levels);
+        let tested = labels
+            .iter()
+            .filter(|(name, _)| self.fields.iter().any(|field| super::field::applies(field, name)));
         StreamSearch {
-            condition: &self.0,
-            labels: labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+            condition: &self.condition,
+            labels: tested.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+            stream_level: levels.of_pairs(labels),
             levels,
-            folded_line: Vec::new(),
-            folded_value: Vec::new(),
-            decoded: Vec::new(),
+            level: None,
+            line: FoldedLine::default(),
+            folded: Vec::new(),
             value: String::new(),
-            parser: FieldScratch::default(),
+            parser: EntryScratch::default(),
         }
     }
 }
@@ -48,112 +69,91 @@ impl SearchFilter {
 #[derive(Debug)]
 pub(crate) struct StreamSearch<'p> {
     condition: &'p Condition,
+    /// The labels that the search tests.
     labels: Vec<(String, String)>,
-    levels: Option<Arc<LevelSources>>,
-    /// The line, followed by its decoded form if it has escapes.
-    folded_line: Vec<u8>,
-    folded_value: Vec<u8>,
-    decoded: Vec<u8>,
+    stream_level: Option<Level>,
+    levels: LevelReader,
+    /// The level of the current entry, once it is known.
+    level: Option<EntryLevel>,
+    line: FoldedLine,
+    folded: Vec<u8>,
     value: String,
-    parser: FieldScratch,
+    parser: EntryScratch,
 }
 
 impl StreamSearch<'_> {
-    /// Whether an entry matches.
-    pub(crate) fn passes(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> bool {
-        fold(line, &mut self.folded_line);
-        if escapes::decode(line, &mut self.decoded) {
-            // No term can span this separator, which is not UTF-8.
-            self.folded_line.extend_from_slice(b"\n\xff\n");
-            self.folded_line.extend_from_slice(fold(&self.decoded, &mut self.folded_value));
-        }
-        self.holds(self.condition, line, metadata)
+    /// Everything about the stream that can affect the result.
+    pub(crate) fn stream_inputs(&self) -> impl Iterator<Item = (&str, &str)> {
+        borrowed(&self.labels).chain([("", self.stream_level.unwrap_or_default().word())])
     }
 
-    fn holds(&mut self, condition: &Condition, line: &[u8], metadata: &[(&str, &str)]) -> bool {
-        match condition {
-            Condition::Text(pattern) => {
-                pattern.is_in(&self.folded_line)
-                    || self.any_value(metadata, |value| pattern.is_in_metadata(value))
+    /// Whether an entry matches.
+    pub(crate) fn passes(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> bool {
+        self.level = None;
+        self.line.reset();
+        let holds = self.condition.evaluate(&mut |term| {
+            Some(match term {
+                Term::Text(pattern) => {
+                    pattern.is_in(self.line.of(line))
+                        || self.any_value(metadata, |value| pattern.is_in_metadata(value))
+                }
+                Term::Level(levels) => levels.contains(&self.level(line, metadata)),
+                Term::Field(term) => self.has_field(term, line, metadata),
+            })
+        });
+        holds == Some(true)
+    }
+
+    /// Whether the entry with these column values matches, or `None` if that depends on its text.
+    pub(crate) fn replay(&mut self, values: &SearchValues<'_>) -> Option<bool> {
+        self.level = values.level.map(EntryLevel::decode);
+        self.condition.evaluate(&mut |term| match term {
+            Term::Text(_) => None,
+            Term::Level(levels) => Some(levels.contains(&self.level?.in_stream(self.stream_level))),
+            Term::Field(term) => {
+                let of_labels = term.test_pairs(borrowed(&self.labels), &mut self.folded);
+                let cell = values.fields.iter().find(|(name, _)| *name == term.name());
+                column::test(term, of_labels, cell.map(|(_, cell)| *cell), &mut self.folded)
             }
-            Condition::Field(term) => {
-                term.is_level() && self.has_level(term, line, metadata)
-                    || self.has_field(term, line, metadata)
-            }
-            Condition::Not(inner) => !self.holds(inner, line, metadata),
-            Condition::All(parts) => parts.iter().all(|part| self.holds(part, line, metadata)),
-            Condition::Any(parts) => parts.iter().any(|part| self.holds(part, line, metadata)),
-        }
+        })
+    }
+
+    /// The level of the entry that was tested last.
+    pub(crate) fn level(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> Level {
+        self.level.get_or_insert_with(|| self.levels.of_entry(line, metadata)).in_stream(self.stream_level)
     }
 
     fn any_value(&mut self, metadata: &[(&str, &str)], matches: impl Fn(&[u8]) -> bool) -> bool {
-        metadata.iter().any(|(_, value)| matches(fold(value.as_bytes(), &mut self.folded_value)))
+        metadata.iter().any(|(_, value)| matches(fold(value.as_bytes(), &mut self.folded)))
     }
 
-    fn has_level(&mut self, term: &FieldTerm, line: &[u8], metadata: &[(&str, &str)]) -> bool {
-        let Some(levels) = &self.levels else { return false };
-        let labels: Vec<(&str, &str)> = borrowed(&self.labels).collect();
-        let level = levels.detect(&labels, metadata, line, &mut self.folded_value);
-        term.accepts(level, &mut self.folded_value)
-    }
-
+    /// A field that exists decides. Only an entry without it is searched for the term as text.
     fn has_field(&mut self, term: &FieldTerm, line: &[u8], metadata: &[(&str, &str)]) -> bool {
-        let mut sink =
-            FieldMatch { term, is_present: false, value: &mut self.value, folded: &mut self.folded_value };
-        let matches = |(name, value): (&str, &str)| sink.add(name, |out| out.push_str(value)) == Flow::Done;
-        if borrowed(&self.labels).chain(metadata.iter().copied()).any(matches) {
+        let mut found =
+            term.test_pairs(borrowed(&self.labels).chain(metadata.iter().copied()), &mut self.folded);
+        if found == Some(true) {
             return true;
         }
-        let may_be_in_line = term.literal().find(&self.folded_line).is_some();
-        if may_be_in_line && sink.is_in_line(line, &mut self.parser) {
-            return true;
+        let literal = term.literal();
+        let may_be_in_line = literal.needle().is_empty() || literal.find(self.line.of(line)).is_some();
+        if !may_be_in_line && !self.any_value(metadata, |value| literal.find(value).is_some()) {
+            return false;
         }
-        let is_present = sink.is_present;
-        may_be_in_line && term.is_spelled_in(&self.folded_line, is_present)
-            || self.any_value(metadata, |value| term.is_spelled_in(value, is_present))
+        entry::scan(line, &mut self.parser, &mut |mut field| {
+            if term.applies_to(field.name) {
+                self.value.clear();
+                field.write(&mut self.value);
+                found = Some(term.accepts(&self.value, &mut self.folded));
+            }
+            if found == Some(true) { Flow::Done } else { Flow::Continue }
+        });
+        found.unwrap_or_else(|| {
+            term.is_spelled_in(self.line.of(line))
+                || self.any_value(metadata, |value| term.is_spelled_in(value))
+        })
     }
 }
 
 fn borrowed(labels: &[(String, String)]) -> impl Iterator<Item = (&str, &str)> {
     labels.iter().map(|(name, value)| (name.as_str(), value.as_str()))
-}
-
-/// Receives fields until one of them matches a term.
-struct FieldMatch<'a> {
-    term: &'a FieldTerm,
-    /// Whether a field had the term's name.
-    is_present: bool,
-    value: &'a mut String,
-    folded: &'a mut Vec<u8>,
-}
-
-impl FieldMatch<'_> {
-    /// Parses a line as JSON, which may follow a prefix such as a timestamp, and otherwise as logfmt.
-    fn is_in_line(&mut self, line: &[u8], scratch: &mut FieldScratch) -> bool {
-        let start = memchr::memchr(b'{', line);
-        match start.and_then(|start| FieldParser::Json.parse(&line[start..], self, scratch)) {
-            Some(Flow::Done) => true,
-            Some(_) if start == Some(0) => false,
-            _ => {
-                let logfmt = FieldParser::Logfmt { strict: false, keep_empty: false };
-                memchr::memchr(b'=', line).is_some() && logfmt.parse(line, self, scratch) == Some(Flow::Done)
-            }
-        }
-    }
-}
-
-impl FieldSink for FieldMatch<'_> {
-    fn wants_below(&self, prefix: &str) -> bool {
-        self.term.may_be_below(prefix)
-    }
-
-    fn add(&mut self, name: &str, write: impl FnOnce(&mut String)) -> Flow {
-        if !self.term.applies_to(name) {
-            return Flow::Continue;
-        }
-        self.is_present = true;
-        self.value.clear();
-        write(self.value);
-        if self.term.accepts(self.value, self.folded) { Flow::Done } else { Flow::Continue }
-    }
 }

@@ -8,10 +8,16 @@ pub(super) enum Operator {
     /// `name:value`: the field has the value as a whole word.
     Has,
     Compare(CompareOp),
+    /// `name=~"regex"` and `name!~"regex"`.
+    Regex {
+        is_negated: bool,
+    },
 }
 
 /// The spellings of the operators. No entry is a prefix of a later one.
-const OPERATORS: [(&str, Operator); 13] = [
+const OPERATORS: [(&str, Operator); 15] = [
+    ("=~", Operator::Regex { is_negated: false }),
+    ("!~", Operator::Regex { is_negated: true }),
     (":>=", Operator::Compare(CompareOp::GreaterEqual)),
     (":<=", Operator::Compare(CompareOp::LessEqual)),
     (":>", Operator::Compare(CompareOp::Greater)),
@@ -57,6 +63,8 @@ pub(super) enum Token<'s> {
     Open(Option<Prefix<'s>>),
     Close,
     Minus,
+    /// `name:[low TO high]`. A brace excludes its bound.
+    Range(Prefix<'s>, [(CompareOp, &'s str); 2]),
     /// A search term, or one of the keywords `OR`, `AND` and `NOT`.
     Term(Option<Prefix<'s>>, Value<'s>),
 }
@@ -110,6 +118,12 @@ impl<'s> Iterator for Lexer<'s> {
         }
         let prefix = prefix(self.rest);
         self.advance(prefix.map_or(0, |prefix| prefix.source.len()));
+        if let Some(prefix) = prefix
+            && let Some((bounds, bytes)) = range(self.rest)
+        {
+            self.advance(bytes);
+            return Some(Token::Range(prefix, bounds));
+        }
         // `user=(null)` is a value.
         if opens_group(self.word()) && (prefix.is_none() || !self.word().ends_with(')')) {
             self.open_groups += 1;
@@ -137,8 +151,12 @@ fn opens_group(word: &str) -> bool {
 fn prefix(text: &str) -> Option<Prefix<'_>> {
     let is_name = |c: char| c.is_ascii_alphanumeric() || "_.-@/".contains(c);
     let (name, after_name) = text.split_at(text.find(|c| !is_name(c))?);
-    let at_operator = after_name.trim_start();
-    let (spelling, operator) = OPERATORS.iter().find(|(spelling, _)| at_operator.starts_with(spelling))?;
+    let at_operator = after_name.trim_ascii_start();
+    // `dir=~/logs` has no regular expression.
+    let is_home = at_operator.starts_with("=~/");
+    let (spelling, operator) = OPERATORS
+        .iter()
+        .find(|(spelling, _)| at_operator.starts_with(spelling) && !(is_home && *spelling == "=~"))?;
     let mut value = &at_operator[spelling.len()..];
     if at_operator.len() < after_name.len() {
         // `status >= 500` needs a space on both sides.
@@ -149,6 +167,16 @@ fn prefix(text: &str) -> Option<Prefix<'_>> {
     let is_url_or_path = *operator == Operator::Has && (value.starts_with("//") || value.starts_with('\\'));
     let source = &text[..text.len() - value.len()];
     (has_name && has_value && !is_url_or_path).then_some(Prefix { name, operator: *operator, source })
+}
+
+/// The bounds of the range at the start of a text, and its length.
+fn range(text: &str) -> Option<([(CompareOp, &str); 2], usize)> {
+    let mut words = text.strip_prefix(['[', '{'])?.splitn(4, ' ');
+    let (low, to, last) = (words.next()?, words.next()?, words.next()?.trim_end_matches(')'));
+    let high = last.strip_suffix([']', '}']).filter(|_| to.eq_ignore_ascii_case("TO"))?;
+    let above = if text.starts_with('[') { CompareOp::GreaterEqual } else { CompareOp::Greater };
+    let below = if last.ends_with(']') { CompareOp::LessEqual } else { CompareOp::Less };
+    Some(([(above, low), (below, high)], "[ TO ".len() + low.len() + last.len()))
 }
 
 /// The phrase at the start of a text, and its length with the quotes. A fragment such as `"status":502` is not a phrase.

@@ -1,11 +1,13 @@
 //! `| __search__="level:error -healthz"`: the search syntax of the web UI and the command line, as an extension of LogQL.
 //!
 //! Standard stages cannot express it, because they can neither search all metadata values nor join a line filter and a
-//! label filter with `or`. Like `__any__`, the filter tests the entry as it is stored and adds no labels.
+//! label filter with `or`. Like `__any__`, the filter tests the entry as it is stored. It adds no labels, but
+//! `detected_level` becomes the level that the search sees.
 
-mod escapes;
+pub(crate) mod column;
 mod field;
 mod filter;
+pub(crate) mod level;
 mod lex;
 mod parse;
 mod required;
@@ -13,13 +15,20 @@ mod required;
 mod tests;
 mod text;
 
+pub(crate) use self::field::applies;
 pub(crate) use self::filter::{SearchFilter, StreamSearch};
-pub(crate) use self::parse::parse;
+pub(crate) use self::parse::{needs_version_2, parse};
 pub use self::required::{Required, required};
+#[doc(hidden)]
+pub use self::required::{RequiredValue, required_values};
+pub(crate) use self::text::{FoldedLine, fold};
 use crate::ast::{LabelFilter, MatchOp, Stage};
+pub use crate::stage::entry::is_fields_stage;
 
 /// The reserved label name of the filter.
 pub const SEARCH_LABEL: &str = "__search__";
+/// The name in a subquery whose search release 0.2.0 would misread as words. That release rejects the subquery instead.
+pub(crate) const SEARCH_LABEL_VERSION_2: &str = "__search2__";
 
 /// The search text of a stage, if it is a `__search__` filter.
 pub fn text_of(stage: &Stage) -> Option<&str> {

@@ -4,40 +4,107 @@
 //! search  := either*                 all must hold
 //! either  := both ("OR" both)*
 //! both    := operand ("AND" operand)*
-//! operand := ("-" | "NOT") operand | prefix? "(" search ")"? | prefix? value
+//! operand := ("-" | "NOT") operand | prefix? "(" search ")"? | prefix? value | prefix range
 //! ```
 //!
 //! A search runs while it is typed, so an unclosed group and a trailing operator are not errors.
 
 use std::iter::Peekable;
 
-use super::field::FieldTerm;
+use super::field::{FieldTerm, Test, is_level, network};
+use super::level::Level;
 use super::lex::{Lexer, Operator, Prefix, Token, Value};
 use super::text::TextPattern;
 use crate::ast::CompareOp;
+use crate::re2::Re2;
+use crate::regex_cost;
+use crate::stage::entry::pairs::bare_value;
 
 /// The maximum number of tokens in a search. Each line may be scanned once for each term.
 pub(super) const TOKENS_MAX: usize = 1000;
 /// The maximum nesting of groups and negations, which limits recursion.
 pub(super) const DEPTH_MAX: usize = 32;
 
-/// A search that exceeds a limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+/// The maximum estimated memory of the regular expressions of a search, which is enough for about fifty.
+const REGEX_BYTES_MAX: usize = 2 << 20;
+/// `_exists_:user` means `user:*`.
+const EXISTS: &str = "_exists_:";
+
+/// An invalid search.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SearchError {
     #[error("the search has more than {TOKENS_MAX} terms and operators; put long text in double quotes")]
     TooLong,
     #[error("the search is nested more than {DEPTH_MAX} levels deep; put literal text in double quotes")]
     TooDeep,
+    #[error("the regular expressions of the search are too large")]
+    TooManyRegexes,
+    #[error("invalid regular expression in the search: {0}")]
+    Regex(String),
+    #[error(
+        "the bounds of a range must be numbers, durations, sizes or levels; put literal text in double quotes"
+    )]
+    Range,
+}
+
+/// One test of an entry.
+#[derive(Debug)]
+pub(crate) enum Term {
+    Text(TextPattern),
+    Field(Box<FieldTerm>),
+    /// The entry has one of these levels.
+    Level(Vec<Level>),
 }
 
 /// A condition on an entry.
 #[derive(Debug)]
 pub(crate) enum Condition {
-    Text(TextPattern),
-    Field(Box<FieldTerm>),
+    Term(Term),
     Not(Box<Condition>),
     All(Vec<Condition>),
     Any(Vec<Condition>),
+}
+
+impl Condition {
+    /// Evaluates the condition in three-valued logic, where `None` is unknown.
+    pub(super) fn evaluate(&self, test: &mut impl FnMut(&Term) -> Option<bool>) -> Option<bool> {
+        let (parts, decisive) = match self {
+            Condition::Term(term) => return test(term),
+            Condition::Not(inner) => return inner.evaluate(test).map(|holds| !holds),
+            Condition::All(parts) => (parts, false),
+            Condition::Any(parts) => (parts, true),
+        };
+        let mut result = Some(!decisive);
+        for part in parts {
+            match part.evaluate(test) {
+                Some(holds) if holds == decisive => return Some(holds),
+                other => result = result.and(other),
+            }
+        }
+        result
+    }
+
+    pub(super) fn visit(&self, visit: &mut impl FnMut(&Term)) {
+        match self {
+            Condition::Term(term) => visit(term),
+            Condition::Not(inner) => inner.visit(visit),
+            Condition::All(parts) | Condition::Any(parts) => parts.iter().for_each(|part| part.visit(visit)),
+        }
+    }
+}
+
+/// Whether a search has syntax that release 0.2.0 lacks.
+pub(crate) fn needs_version_2(search: &str) -> bool {
+    let is_new =
+        |prefix: Prefix<'_>| prefix.source == EXISTS || matches!(prefix.operator, Operator::Regex { .. });
+    Lexer::new(search).take(TOKENS_MAX).any(|token| match token {
+        Token::Range(..) => true,
+        Token::Open(prefix) => prefix.is_some_and(is_new),
+        Token::Term(prefix, value) => {
+            prefix.is_some_and(is_new) || matches!(value.source, "&&" | "||") || network(&value).is_some()
+        }
+        Token::Close | Token::Minus => false,
+    })
 }
 
 /// Parses a search.
@@ -46,7 +113,7 @@ pub(crate) fn parse(search: &str) -> Result<Condition, SearchError> {
     if tokens.len() > TOKENS_MAX {
         return Err(SearchError::TooLong);
     }
-    Parser { tokens: tokens.into_iter().peekable() }.search(Scope { prefix: None, depth: 0 })
+    Parser { tokens: tokens.into_iter().peekable(), regex_bytes: 0 }.search(Scope { prefix: None, depth: 0 })
 }
 
 /// What the enclosing groups pass on to an operand.
@@ -58,6 +125,7 @@ struct Scope<'s> {
 
 struct Parser<'s> {
     tokens: Peekable<std::vec::IntoIter<Token<'s>>>,
+    regex_bytes: usize,
 }
 
 impl<'s> Parser<'s> {
@@ -66,15 +134,18 @@ impl<'s> Parser<'s> {
     }
 
     /// Consumes a keyword, and returns whether an operand follows it.
-    fn continues_with(&mut self, keyword: &'s str) -> bool {
-        self.tokens.next_if_eq(&Token::Term(None, Value::word(keyword))).is_some() && self.has_operand()
+    fn continues_with(&mut self, keywords: [&str; 2]) -> bool {
+        self.tokens
+            .next_if(|token| matches!(token, Token::Term(None, value) if keywords.contains(&value.source)))
+            .is_some()
+            && self.has_operand()
     }
 
     fn search(&mut self, scope: Scope<'s>) -> Result<Condition, SearchError> {
         let mut all = Vec::new();
         while self.has_operand() {
             let mut any = vec![self.both(scope)?];
-            while self.continues_with("OR") {
+            while self.continues_with(["OR", "||"]) {
                 any.push(self.both(scope)?);
             }
             all.push(joined(any, Condition::Any));
@@ -84,7 +155,7 @@ impl<'s> Parser<'s> {
 
     fn both(&mut self, scope: Scope<'s>) -> Result<Condition, SearchError> {
         let mut all = vec![self.operand(scope)?];
-        while self.continues_with("AND") {
+        while self.continues_with(["AND", "&&"]) {
             all.push(self.operand(scope)?);
         }
         Ok(joined(all, Condition::All))
@@ -100,7 +171,8 @@ impl<'s> Parser<'s> {
             Some(Token::Term(None, value)) if value.source == "NOT" && self.has_operand() => {
                 return self.operand(inner).map(negated);
             }
-            Some(Token::Term(own, value)) => (own, term(own.or(scope.prefix), &value)),
+            Some(Token::Term(own, value)) => (own, self.term(own.or(scope.prefix), &value)?),
+            Some(Token::Range(own, bounds)) => (Some(own), range(own, bounds)?),
             Some(Token::Open(own)) => {
                 let group = self.search(Scope { prefix: own.or(scope.prefix), ..inner })?;
                 self.tokens.next();
@@ -108,8 +180,64 @@ impl<'s> Parser<'s> {
             }
             Some(Token::Close) | None => (None, Condition::All(Vec::new())),
         };
-        let is_negated = own.is_some_and(|prefix| prefix.operator == Operator::Compare(CompareOp::NotEqual));
+        let is_negated = own.is_some_and(|prefix| {
+            matches!(
+                prefix.operator,
+                Operator::Compare(CompareOp::NotEqual) | Operator::Regex { is_negated: true }
+            )
+        });
         Ok(if is_negated { negated(condition) } else { condition })
+    }
+
+    fn term(&mut self, prefix: Option<Prefix<'_>>, value: &Value<'_>) -> Result<Condition, SearchError> {
+        let Some(prefix) = prefix else { return Ok(Condition::Term(Term::Text(TextPattern::of(value)))) };
+        if prefix.source == EXISTS
+            && value.text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-@/".contains(&byte))
+        {
+            let source = format!("{}:", value.text);
+            return self
+                .term(Some(Prefix { name: &value.text, source: &source, ..prefix }), &Value::word("*"));
+        }
+        let op = match prefix.operator {
+            Operator::Compare(op) if op != CompareOp::NotEqual => op,
+            _ => CompareOp::Equal,
+        };
+        if let Some(levels) = levels(prefix, &[(op, &value.text)]) {
+            return Ok(levels);
+        }
+        let is_regex = matches!(prefix.operator, Operator::Regex { .. });
+        let test = if is_regex { self.regex(value)? } else { Test::of(prefix.operator, value) };
+        let text = Condition::Term(Term::Text(TextPattern::literal(
+            &(prefix.source.replace("!=", "=") + value.source),
+        )));
+        // An example is `Vec<String>`.
+        let Some(term) = test.map(|test| FieldTerm::new(prefix, value, test)) else { return Ok(text) };
+        let mut any: Vec<Condition> = Vec::new();
+        let accepts = |level: &Level| {
+            [level.word(), level.name()].iter().any(|word| term.accepts(word, &mut Vec::new()))
+        };
+        let levels: Vec<Level> =
+            Level::all().filter(|level| is_level(prefix.name) && level.is_known()).filter(accepts).collect();
+        any.extend((!levels.is_empty()).then_some(Condition::Term(Term::Level(levels))));
+        any.push(field(term));
+        // Pasted text such as `q=cats&n=5` or `name='a'` is more than the value of one field.
+        let is_one_value = bare_value(value.source.as_bytes()).len() == value.source.len()
+            && !value.source.starts_with(['\'', '"']);
+        any.extend((!value.is_quoted && (is_regex || !is_one_value)).then_some(text));
+        Ok(joined(any, Condition::Any))
+    }
+
+    /// Without quotes, an invalid expression is text.
+    fn regex(&mut self, value: &Value<'_>) -> Result<Option<Test>, SearchError> {
+        let pattern = format!("(?i){}", value.text);
+        self.regex_bytes = self.regex_bytes.saturating_add(regex_cost::of_string(&pattern));
+        if self.regex_bytes > REGEX_BYTES_MAX {
+            return Err(SearchError::TooManyRegexes);
+        }
+        match Re2::anchored(&pattern) {
+            Err(error) if value.is_quoted => Err(SearchError::Regex(error.to_string())),
+            regex => Ok(regex.ok().map(Test::Regex)),
+        }
     }
 }
 
@@ -119,15 +247,31 @@ fn negated(condition: Condition) -> Condition {
 
 fn joined(mut parts: Vec<Condition>, join: fn(Vec<Condition>) -> Condition) -> Condition {
     // Text is cheaper to test than a field.
-    parts.sort_by_key(|part| !matches!(part, Condition::Text(_)));
+    parts.sort_by_key(|part| !matches!(part, Condition::Term(Term::Text(_))));
     if parts.len() == 1 { parts.remove(0) } else { join(parts) }
 }
 
-fn term(prefix: Option<Prefix<'_>>, value: &Value<'_>) -> Condition {
-    let Some(prefix) = prefix else { return Condition::Text(TextPattern::of(value)) };
-    match FieldTerm::new(prefix, value) {
-        Some(term) => Condition::Field(Box::new(term)),
-        // An example is `Vec<String>`.
-        None => Condition::Text(TextPattern::literal(&[prefix.source, value.source].concat())),
+fn field(term: FieldTerm) -> Condition {
+    Condition::Term(Term::Field(Box::new(term)))
+}
+
+/// The condition for a term on `level` whose values are all levels.
+fn levels(prefix: Prefix<'_>, bounds: &[(CompareOp, &str)]) -> Option<Condition> {
+    let mut levels: Vec<Level> = is_level(prefix.name).then(Level::all)?.collect();
+    for (op, word) in bounds {
+        let wanted = Level::of_word(word.as_bytes())?;
+        levels.retain(|level| level.compares(*op, wanted));
     }
+    Some(Condition::Term(Term::Level(levels)))
+}
+
+fn range(prefix: Prefix<'_>, bounds: [(CompareOp, &str); 2]) -> Result<Condition, SearchError> {
+    let source = format!("[{} TO {}]", bounds[0].1, bounds[1].1);
+    let bounds: Vec<(CompareOp, &str)> = bounds.into_iter().filter(|(_, bound)| *bound != "*").collect();
+    let test =
+        if bounds.is_empty() { Test::of(Operator::Has, &Value::word("*")) } else { Test::of_bounds(&bounds) };
+    let value = Value { text: String::new(), source: &source, is_quoted: true };
+    levels(prefix, &bounds)
+        .or_else(|| Some(field(FieldTerm::new(prefix, &value, test?))))
+        .ok_or(SearchError::Range)
 }

@@ -3,8 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::escapes::{escape_start, is_verbatim};
-use super::parse::{Condition, parse};
+use super::field::FieldTerm;
+use super::parse::{Condition, Term, parse};
+use crate::stage::entry::colors::is_word_byte;
+use crate::stage::entry::escapes::escape_start;
 
 /// The maximum number of characters of a literal. A longer one prunes no more, and takes longer to compile.
 const LITERAL_CHARACTERS_MAX: usize = 48;
@@ -33,17 +35,18 @@ fn selectivity(required: &Required) -> Option<usize> {
 
 fn of(condition: &Condition) -> Vec<Required> {
     match condition {
-        Condition::Text(pattern) => {
-            let runs =
-                pattern.literals().flat_map(|text| text.split(|c: char| c.is_ascii() && !is_verbatim(c)));
+        Condition::Term(Term::Text(pattern)) => {
+            let runs = pattern
+                .literals()
+                .flat_map(|text| text.split(|c: char| c.is_ascii() && !is_word_byte(c as u8)));
             runs.filter_map(|text| literal(text, false)).collect()
         }
         // A multi-tenant query adds this label, so the index does not have it.
-        Condition::Field(term) if term.applies_to("__tenant_id__") => Vec::new(),
-        Condition::Field(term) => {
+        Condition::Term(Term::Field(term)) if term.applies_to("__tenant_id__") => Vec::new(),
+        Condition::Term(Term::Field(term)) => {
             Vec::from_iter(literal(&String::from_utf8_lossy(term.literal().needle()), true))
         }
-        Condition::Not(_) => Vec::new(),
+        Condition::Not(_) | Condition::Term(Term::Level(_)) => Vec::new(),
         Condition::All(parts) => parts.iter().flat_map(of).collect(),
         Condition::Any(parts) => Vec::from_iter(of_alternatives(parts)),
     }
@@ -67,4 +70,39 @@ fn of_alternatives(parts: &[Condition]) -> Option<Required> {
         all.may_be_in_label |= best.may_be_in_label;
     }
     (all.any_of.len() <= ALTERNATIVES_MAX).then_some(all)
+}
+
+/// A term such as `app:shop` that every match of a search meets.
+#[derive(Debug)]
+pub struct RequiredValue(Box<FieldTerm>);
+
+impl RequiredValue {
+    /// Whether the term applies to a label.
+    pub fn applies_to(&self, label: &str) -> bool {
+        self.0.applies_to(label)
+    }
+
+    /// Whether a value of that label matches.
+    pub fn accepts(&self, value: &str) -> bool {
+        self.0.accepts(value, &mut Vec::new())
+    }
+
+    /// The value, as it was typed.
+    pub fn value(&self) -> &str {
+        &self.0.value
+    }
+}
+
+/// The terms with a literal value that every match of a search meets.
+pub fn required_values(search: &str) -> Vec<RequiredValue> {
+    fn collect(condition: Condition) -> Vec<RequiredValue> {
+        match condition {
+            Condition::All(parts) => parts.into_iter().flat_map(collect).collect(),
+            Condition::Term(Term::Field(term)) if !term.literal().needle().is_empty() => {
+                vec![RequiredValue(term)]
+            }
+            _ => Vec::new(),
+        }
+    }
+    parse(search).map(collect).unwrap_or_default()
 }

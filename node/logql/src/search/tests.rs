@@ -177,7 +177,110 @@ fn a_metric_query_reads_the_lines_and_its_subqueries_use_the_reserved_operator()
     ColumnPlan::of_leaf(&plan.leaves[0]).unwrap_err();
 }
 
-const PIECES: &str = r#"ab|AB|web|host|level|err|É|é|\\u00e9|\\u0035|5| | | OR | AND |NOT |[-:=*()"\\<>!]"#;
+#[test]
+fn the_levels_of_common_programs_are_known() {
+    let errors = [
+        "level=panic",
+        "level=crit",
+        "2026/01/02 [emerg] 7#7: bind failed",
+        "[core:error] denied",
+        "SEVERE: no pool",
+        "E1228 04:00:00.1 1 a.go:3] failed",
+        r#"{"level":50}"#,
+        "ERROR:root:x",
+        "local.ERROR: x",
+        "panic: nil map",
+        r#"{"msg":"x","error":"timeout"}"#,
+        r#"{"levelname":"CRITICAL"}"#,
+        "debug=true ERROR x",
+    ];
+    let others = [
+        r#"{"msg":"ok","error":null}"#,
+        "err=<nil>",
+        r#"error="" a=b"#,
+        r#"{"error": []}"#,
+        "battery level=50",
+        "an alert was sent",
+        "I1228 04:00:00.1 1 a.go:3] no error",
+        "GET /error.html",
+        r#"{"severity":"critical","level":"info"}"#,
+    ];
+    check("level>=error", &errors, &others);
+    check("level:info", &["[notice] a", "INFO a"], &errors);
+    check("level:notice", &["[notice] a"], &["INFO a"]);
+    check("level<info", &["FINE a"], &["all is fine"]);
+    check("level:audit OR level:err*", &["level=audit", "SEVERE: a"], &["audit"]);
+}
+
+#[test]
+fn a_field_that_exists_decides() {
+    let others = ["status=200 upstream.status=502", r#"status=200 msg="retry after status=502""#];
+    check("status=502", &[r#"msg="retry after status=502""#], &others);
+    check("status!=502", &others, &["status=502"]);
+}
+
+#[test]
+fn colors_are_ignored() {
+    let line = "\x1b[31mERROR\x1b[0m disk full \x1b[2mn\x1b[0m=\x1b[1;4m5\x1b[0m";
+    for search in ["level:error", r#""ERROR disk""#, "err*", "n>4", "-31m full"] {
+        check(search, &[line, &line.replace('\x1b', "#033"), &line.replace('\x1b', r"\u001b")], &["ok"]);
+    }
+}
+
+#[test]
+fn access_logs_arrays_and_urls_have_fields() {
+    let line = r#"10.1.2.3 - ann [28/Dec/2026:04:00:00 +0000] "GET /api/cart?status=200 HTTP/1.1" 502 17 "-" "curl/8" rt=0.5"#;
+    let search = "status>=500 status!=200 method=GET path=/api/cart client=10.1.2.3 size=17 rt>0.4";
+    check(search, &[line, &format!("nginx[7]: {line}")], &[&line.replace("502", "404")]);
+    check(
+        "roles:admin items.id=2",
+        &[r#"{"roles":["user","admin"],"items":[{"id":1},{"id":2}]}"#],
+        &[r#"{"roles":[]}"#],
+    );
+    check("url=/s?q=a&b=c url:*", &["url=/s?q=a&b=c"], &["url=/s"]);
+    check("a=1 b=2 c=3", &["User(a=1,b=2, c='3')", r#"a=1 {"b":2,"c":"3"#], &["a=1 b=2 c==3"]);
+}
+
+#[test]
+fn the_syntax_of_other_search_languages_works_and_is_not_sent_to_older_nodes() {
+    for search in [
+        "status:[500 TO 599]",
+        "(status:{499 TO *])",
+        "status>1 && (x || 502)",
+        "_exists_:ip",
+        r#"status=~"5..""#,
+        r#"status!~"4.*""#,
+        "ip:172.16.0.0/12",
+    ] {
+        check(search, &["status=502 ip=172.20.1.5"], &["status=499 to=172.32.0.1"]);
+        let expr = parse(&query(search)).unwrap();
+        assert!(
+            to_query(&expr).contains("__search2__==") && parse(&to_query(&expr)).unwrap() == expr,
+            "{search}"
+        );
+    }
+    check("dir=~/logs", &["dir=~/logs"], &["dir=/logs"]);
+    for (search, error) in
+        [(r#"a=~"(""#, "invalid regular"), ("a:[b TO c]", "bounds"), (r#"a=~"\pL{99}""#, "too large")]
+    {
+        assert!(parse(&query(search)).unwrap_err().to_string().contains(error), "{search}");
+    }
+}
+
+#[test]
+fn only_a_search_changes_the_detected_level_and_the_fields_stage_extracts_what_it_sees() {
+    for (stages, expected) in
+        [("", ["unknown", ""]), (r#"| __search__="" | __fields__="*""#, ["critical", "1"])]
+    {
+        let log = parse_log(&format!(r#"{{a="b"}} {stages}"#)).unwrap();
+        let pipeline = Pipeline::compile(&log.stages, &Wanted::All).unwrap();
+        let mut stream = pipeline.stream(&LABELS, &Options { levels: Some(LevelSources::usual()), now: 0 });
+        let labels = stream.process(1, br#"[emerg] {"a":{"b":[1,2]}}"#, &[]).unwrap().labels;
+        assert_eq!(["detected_level", "a_b"].map(|name| labels.get(name).unwrap_or_default()), expected);
+    }
+}
+
+const PIECES: &str = r#"ab|\x1b\[0m|\{"|\] "|[\[\]{}',~]|AB|web|host|level|err|É|é|\\u00e9|\\u0035|5| | | OR | AND |NOT |[-:=*()"\\<>!]"#;
 
 proptest! {
     #[test]
@@ -186,6 +289,7 @@ proptest! {
         entries in prop::collection::vec((prop::collection::vec(PIECES, 0..12), PIECES), 20),
     ) {
         let search = search.concat();
+if parse(&query(&search)).is_err() { return Ok(()); }
         for (line, value) in entries.iter().filter(|(line, value)| matches(&search, &line.concat(), &[("ab", value)])) {
             for one in required(&search) {
                 let labels = if one.may_be_in_label { "web-1\nshop" } else { "" };

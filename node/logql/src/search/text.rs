@@ -3,12 +3,13 @@
 use memchr::memmem::Finder;
 
 use super::lex::Value;
+use crate::stage::entry::{colors, escapes};
 
 /// A hexadecimal word that is shorter than this occurs in many IDs and timestamps by chance.
 const DISTINCT_DIGITS_MIN: usize = 8;
 
 /// Replaces the contents of `out` with the text in lower case, and returns them.
-pub(super) fn fold<'o>(text: &[u8], out: &'o mut Vec<u8>) -> &'o [u8] {
+pub(crate) fn fold<'o>(text: &[u8], out: &'o mut Vec<u8>) -> &'o [u8] {
     out.clear();
     if text.is_ascii() {
         out.extend(text.iter().map(u8::to_ascii_lowercase));
@@ -30,6 +31,36 @@ fn fold_char(c: char) -> char {
         (Some('ς'), None) => 'σ',
         (Some(lower), None) => lower,
         _ => c,
+    }
+}
+
+/// The text in which words are searched: the folded line without colors, followed by its decoded form if it has escapes.
+#[derive(Debug, Default)]
+pub(crate) struct FoldedLine {
+    text: Vec<u8>,
+    is_current: bool,
+    plain: Vec<u8>,
+    decoded: Vec<u8>,
+}
+
+impl FoldedLine {
+    /// Starts the next line.
+    pub(crate) fn reset(&mut self) {
+        self.is_current = false;
+    }
+
+    /// The text for the current line, which is computed once.
+    pub(crate) fn of(&mut self, line: &[u8]) -> &[u8] {
+        if !std::mem::replace(&mut self.is_current, true) {
+            let line = colors::strip(line, &mut self.plain);
+            fold(line, &mut self.text);
+            if escapes::decode(line, &mut self.decoded) {
+                // No term can span this separator, which is not UTF-8.
+                self.text.extend_from_slice(b"\n\xff\n");
+                self.text.extend_from_slice(fold(&self.decoded, &mut self.plain));
+            }
+        }
+        &self.text
     }
 }
 

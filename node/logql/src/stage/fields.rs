@@ -1,18 +1,29 @@
 //! The parsers whose output is a plain list of fields, which columns can store and replay.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::entry::{self, EntryScratch, is_fields_stage};
 use crate::ast::Stage;
-use crate::labels::{ERROR_LABEL, LineError};
+use crate::labels::{DUPLICATE_SUFFIX, ERROR_LABEL, LineError};
 use crate::stage::extract::{Extract, Flow};
 use crate::stage::json::{self, JsonScratch};
 use crate::stage::logfmt::{self, LogfmtScratch};
 
-/// `json` or `logfmt` without expressions.
+/// A parser that columns support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FieldParser {
     Json,
-    Logfmt { strict: bool, keep_empty: bool },
+    Logfmt {
+        strict: bool,
+        keep_empty: bool,
+    },
+    /// `| __fields__="*"`.
+    Entry,
+    /// `json` or `logfmt` with expressions, by the hash of the stage. `NamedParser` reads and replays it.
+    Named(u128),
 }
 
 /// Receives the fields of a line.
@@ -38,8 +49,9 @@ impl FieldSink for Extract<'_> {
 /// Buffers kept from line to line.
 #[derive(Debug, Default)]
 pub(crate) struct FieldScratch {
-    json: JsonScratch,
-    logfmt: LogfmtScratch,
+    pub(super) json: JsonScratch,
+    pub(super) logfmt: LogfmtScratch,
+    pub(crate) entry: EntryScratch,
 }
 
 /// What was read from a line earlier, and stands in for its text.
@@ -47,8 +59,8 @@ pub(crate) struct FieldScratch {
 pub(crate) struct Fields<'a> {
     /// The parser, name and value of each field that the query can use.
     pub(crate) values: Vec<(FieldParser, &'a str, &'a str)>,
-    /// The parsers that failed after those fields.
-    pub(crate) failed: Vec<FieldParser>,
+    /// The parsers that failed after those fields, each with the value in its column of errors.
+    pub(crate) failed: Vec<(FieldParser, &'a str)>,
     /// The detected level, if the query uses it.
     pub(crate) level: Option<&'a str>,
 }
@@ -61,13 +73,22 @@ impl FieldParser {
             Stage::Logfmt { strict, keep_empty, extractions } if extractions.is_empty() => {
                 Some(FieldParser::Logfmt { strict: *strict, keep_empty: *keep_empty })
             }
-            _ => None,
+            Stage::Json(extractions) | Stage::Logfmt { extractions, .. } => {
+                // With other labels, the result could depend on the order of the fields in the line.
+                let labels = extractions.iter().map(|extraction| extraction.label.as_str());
+                let plain: BTreeSet<&str> = labels
+                    .filter(|label| !label.starts_with("__") && !label.ends_with(DUPLICATE_SUFFIX))
+                    .collect();
+                (plain.len() == extractions.len())
+                    .then(|| FieldParser::Named(xxh3_128(format!("{stage:?}").as_bytes())))
+            }
+            _ => is_fields_stage(stage).then_some(FieldParser::Entry),
         }
     }
 
     /// Whether the parser sets `__error__` on an invalid line.
     pub(crate) fn can_fail(&self) -> bool {
-        !matches!(self, FieldParser::Logfmt { strict: false, .. })
+        !matches!(self, FieldParser::Logfmt { strict: false, .. } | FieldParser::Entry)
     }
 
     /// Passes the fields of a line to `sink`. Returns `None` if the parser fails.
@@ -78,6 +99,8 @@ impl FieldParser {
         scratch: &mut FieldScratch,
     ) -> Option<Flow> {
         match self {
+            FieldParser::Entry => Some(entry_fields(line, sink, &mut scratch.entry)),
+            FieldParser::Named(_) => Some(Flow::Continue),
             FieldParser::Json => json::fields(line, sink, &mut scratch.json).ok(),
             FieldParser::Logfmt { strict, keep_empty } => {
                 logfmt::fields(line, (strict, keep_empty), sink, &mut scratch.logfmt).ok()
@@ -96,7 +119,8 @@ impl FieldParser {
             }
         }
         match self {
-            _ if !fields.failed.contains(&self) => true,
+            _ if fields.failed.iter().all(|(parser, _)| *parser != self) => true,
+            FieldParser::Entry | FieldParser::Named(_) => true,
             FieldParser::Json => {
                 extract.labels.mark_error(LineError::Json);
                 true
@@ -109,9 +133,22 @@ impl FieldParser {
     }
 }
 
+/// Passes the fields of a line to `sink`, except those with the names of reserved labels.
+pub(super) fn entry_fields(line: &[u8], sink: &mut impl FieldSink, scratch: &mut EntryScratch) -> Flow {
+    entry::scan(line, scratch, &mut |mut field| match field.name {
+        name if name.starts_with("__") && name.ends_with("__") => Flow::Continue,
+        name => sink.add(name, |out| field.write(out)),
+    })
+}
+
 impl fmt::Display for FieldParser {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let FieldParser::Logfmt { strict, keep_empty } = *self else { return f.write_str("json") };
+        let (strict, keep_empty) = match *self {
+            FieldParser::Json => return f.write_str("json"),
+            FieldParser::Entry => return f.write_str("entry"),
+            FieldParser::Named(hash) => return write!(f, "named ({hash:x})"),
+            FieldParser::Logfmt { strict, keep_empty } => (strict, keep_empty),
+        };
         let flags = [if strict { " --strict" } else { "" }, if keep_empty { " --keep-empty" } else { "" }];
         write!(f, "logfmt{}", flags.concat())
     }

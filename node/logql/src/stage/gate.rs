@@ -6,6 +6,7 @@
 //! not, including several filters after `unwrap`. If lines are grouped by labels, all filters run in their normal
 //! position.
 
+use super::entry::is_fields_stage;
 use crate::ast::{LabelFilter as Source, Stage};
 use crate::compile_error::CompileError;
 use crate::labels::{ERROR_DETAILS_LABEL, ERROR_LABEL, LabelSet};
@@ -71,7 +72,7 @@ pub(crate) fn gates(stages: &[&Stage], place: usize, asked: Asked<'_>) -> Result
 
 fn filter<'s>(stage: &&'s Stage) -> Option<&'s Source> {
     match stage {
-        Stage::LabelFilter(filter) => Some(filter),
+        Stage::LabelFilter(filter) if !is_fields_stage(stage) => Some(filter),
         _ => None,
     }
 }

@@ -5,6 +5,7 @@
 
 pub(crate) mod decolorize;
 mod drop;
+pub(crate) mod entry;
 pub(crate) mod extract;
 pub(crate) mod fields;
 pub(crate) mod gate;
@@ -18,6 +19,7 @@ pub(crate) mod line_filter;
 mod line_format;
 mod logfmt;
 mod logfmt_scan;
+pub(crate) mod named;
 mod path;
 mod pattern;
 mod regexp;

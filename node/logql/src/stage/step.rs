@@ -8,11 +8,11 @@ use crate::labels::LabelSet;
 use crate::pattern::Pattern;
 use crate::stage::decolorize::decolorize;
 use crate::stage::drop::Drop;
-use crate::stage::extract::{Extract, Needs};
-use crate::stage::fields::{FieldParser, Fields};
+use crate::stage::entry::{EntryScratch, is_fields_stage};
+use crate::stage::extract::{Extract, Flow, Needs};
+use crate::stage::fields::{FieldParser, Fields, entry_fields};
 use crate::stage::gate::Gate;
 use crate::stage::json::{JsonScratch, json};
-use crate::stage::json_path::JsonPaths;
 use crate::stage::keep::Keep;
 use crate::stage::label_filter::LabelFilter;
 use crate::stage::label_format::{LabelFormat, LabelFormatScratch};
@@ -20,6 +20,7 @@ use crate::stage::line_filter::LineFilter;
 use crate::stage::line_format::LineFormat;
 pub(crate) use crate::stage::line_format::Times;
 use crate::stage::logfmt::{Logfmt, LogfmtScratch};
+use crate::stage::named::NamedParser;
 use crate::stage::pattern::pattern;
 use crate::stage::regexp::Regexp;
 use crate::stage::unpack::{UnpackScratch, Unpacked, unpack};
@@ -36,6 +37,7 @@ pub(crate) struct Scratch {
     /// Capture buffers of the regular expressions, by stage index.
     locations: Vec<Option<CaptureLocations>>,
     json: JsonScratch,
+    entry: EntryScratch,
     logfmt: LogfmtScratch,
     unpack: UnpackScratch,
     label_format: LabelFormatScratch,
@@ -51,6 +53,7 @@ impl Scratch {
             times: Times { timestamp: 0, now },
             locations: vec![None; steps],
             json: JsonScratch::default(),
+            entry: EntryScratch::default(),
             logfmt: LogfmtScratch::default(),
             unpack: UnpackScratch::default(),
             label_format: LabelFormatScratch::default(),
@@ -91,7 +94,8 @@ pub(crate) enum Step {
 #[derive(Debug)]
 pub(crate) enum Parser {
     Json,
-    JsonPaths(JsonPaths),
+    Named(NamedParser),
+    Entry,
     Logfmt(Logfmt),
     Pattern(Pattern),
     /// With the index of its capture buffer in the scratch space.
@@ -104,6 +108,7 @@ impl Step {
     pub(crate) fn compile(stage: &Stage, place: usize, gates: Vec<Gate>) -> Result<Step, CompileError> {
         let parser = match stage {
             Stage::LineFilter(source) => return Ok(Step::LineFilter(LineFilter::compile(source)?)),
+            _ if is_fields_stage(stage) => Parser::Entry,
             Stage::LabelFilter(source) => return Ok(Step::LabelFilter(LabelFilter::compile(source)?)),
             Stage::LineFormat(source) => return Ok(Step::LineFormat(LineFormat::compile(source)?)),
             Stage::LabelFormat(source) => return Ok(Step::LabelFormat(LabelFormat::compile(source)?)),
@@ -111,9 +116,11 @@ impl Step {
             Stage::Drop(specs) => return Ok(Step::Drop(Drop::compile(specs)?)),
             Stage::Keep(specs) => return Ok(Step::Keep(Keep::compile(specs)?)),
             Stage::Json(paths) if paths.is_empty() => Parser::Json,
-            Stage::Json(paths) => Parser::JsonPaths(JsonPaths::compile(paths)?),
-            Stage::Logfmt { strict, keep_empty, extractions } => {
+            Stage::Logfmt { strict, keep_empty, extractions } if extractions.is_empty() => {
                 Parser::Logfmt(Logfmt::compile(*strict, *keep_empty, extractions)?)
+            }
+            Stage::Json(extractions) | Stage::Logfmt { extractions, .. } => {
+                Parser::Named(NamedParser::compile(stage, extractions)?)
             }
             Stage::Pattern(source) => Parser::Pattern(Pattern::parser(source)?),
             Stage::Regexp(source) => Parser::Regexp(Regexp::compile(source)?, place),
@@ -132,12 +139,25 @@ impl Step {
     ) -> bool {
         let (parser, gates) = match self {
             Step::Parser(Parser::Json, gates) => (Some(FieldParser::Json), gates),
+            Step::Parser(Parser::Entry, gates) => (Some(FieldParser::Entry), gates),
+            Step::Parser(Parser::Named(named), gates) => {
+                let mut extract = Extract { labels, needs, gates };
+                if !extract.satisfied() {
+                    named.replay(fields, &mut extract);
+                }
+                return true;
+            }
             Step::Parser(Parser::Logfmt(logfmt), gates) => (logfmt.field_parser(), gates),
             _ => return self.run(b"", labels, needs, scratch),
         };
         let mut extract = Extract { labels, needs, gates };
         extract.satisfied()
-            || parser.expect("a column plan has no parser with expressions").replay(fields, &mut extract)
+            || parser.expect("a parser with expressions is a named one").replay(fields, &mut extract)
+    }
+
+    /// The parser, if it has expressions.
+    pub(crate) fn named_parser(&self) -> Option<&NamedParser> {
+        if let Step::Parser(Parser::Named(named), _) = self { Some(named) } else { None }
     }
 
     /// Runs the stage on a line. False if the line is to be dropped.
@@ -195,10 +215,8 @@ impl Parser {
         let current = if *rewritten { line.as_slice() } else { original };
         match self {
             Parser::Json => json(current, extract, &mut scratch.json),
-            Parser::JsonPaths(paths) => {
-                paths.apply(current, extract, &mut scratch.json);
-                true
-            }
+            Parser::Named(named) => named.apply(current, extract, &mut scratch.json, &mut scratch.logfmt),
+            Parser::Entry => entry_fields(current, extract, &mut scratch.entry) != Flow::Drop,
             Parser::Logfmt(logfmt) => logfmt.apply(current, extract, &mut scratch.logfmt),
             Parser::Pattern(source) => pattern(source, current, extract),
             Parser::Regexp(regexp, slot) => {

@@ -20,10 +20,11 @@ use grapevine_base::runtime::budget;
 use grapevine_cluster::rpc::methods;
 use grapevine_gossip::rpc::{Method, Refusal};
 use grapevine_logql::ast::{Expr, LogExpr, Matcher};
-use grapevine_logql::level::LevelSources;
+use grapevine_logql::level::{LEVEL_LABEL, LevelSources};
 use grapevine_logql::pipeline::{Pipeline, Wanted};
 use grapevine_logql::print::to_query;
 use grapevine_logql::reservation::{MemoryExhausted, Reservation};
+use grapevine_logql::search;
 use grapevine_storage::index::TimeRange;
 use grapevine_storage::scan::{LineFilter, ParsedLabel};
 use tokio::time::Instant;
@@ -182,7 +183,10 @@ impl Subquery for PatternSubquery {
         let mut works =
             querier.choose(piece, &log.selector, &filter, &parsed_labels)?.all(span, notes).await?;
         works.sort_by_key(|work| (work.stream.tenant.clone(), work.stream.id, work.first));
-        let sampler = Sampler::new(works.iter().map(ScanTask::entries).sum(), !log.stages.is_empty());
+        let sampler = Sampler::new(
+            works.iter().map(ScanTask::entries).sum(),
+            log.stages.iter().any(|stage| search::text_of(stage) != Some("")),
+        );
         let options = OptionsOf::of_piece(piece);
         let job = Arc::new(PatternJob { pipeline, filter, span, parsed_labels, options, sampler });
         let (miner, memory) = (Miner::new(self.step), budget::reservation());
@@ -326,7 +330,11 @@ impl Job for PatternJob {
                     return ControlFlow::Continue(());
                 };
                 if let Some(weight) = self.sampler.weight(*passed) {
-                    let level = levels.detect(&labels, line.metadata, line.line, &mut buffer);
+                    // After a search, the pipeline has the level that the search sees.
+                    let level = outcome
+                        .labels
+                        .get(LEVEL_LABEL)
+                        .unwrap_or_else(|| levels.detect(&labels, line.metadata, line.line, &mut buffer));
                     miner.add(level, line.timestamp, outcome.line, weight);
                 }
                 *passed += 1;

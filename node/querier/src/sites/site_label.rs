@@ -1,6 +1,7 @@
 //! What a query does to the `site` label. That decides which values a site may return for it.
 
 use grapevine_logql::ast::{LabelFormatSource, LabelSpec, Stage};
+use grapevine_logql::search::is_fields_stage;
 
 use super::labels::SITE_LABEL;
 use crate::response::result::LogLine;
@@ -37,6 +38,7 @@ impl SiteLabel {
                 let renamed = LabelFormatSource::Rename(SITE_LABEL.to_owned());
                 self.kept_if(formats.iter().all(|format| format.source != renamed))
             }
+            _ if is_fields_stage(stage) && self != SiteLabel::Kept => SiteLabel::Rewritten,
             // While the label exists, a parsed field of that name becomes `site_extracted`.
             Stage::Json(_) | Stage::Logfmt { .. } | Stage::Pattern(_) | Stage::Regexp(_) | Stage::Unpack => {
                 if self == SiteLabel::Kept {

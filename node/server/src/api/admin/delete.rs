@@ -137,9 +137,9 @@ async fn check_sites(
 /// Rejects a request with `__any__` unless all nodes support that filter. An older node would treat it as a filter on an
 /// ordinary label, and report the request as processed without deleting anything.
 async fn check_support(service: &Service, log: &LogExpr) -> Result<(), ApiError> {
-    if log.stages.iter().any(|stage| search::text_of(stage).is_some()) {
+    if log.stages.iter().any(|stage| search::text_of(stage).is_some() || search::is_fields_stage(stage)) {
         return Err(ApiError::bad(
-            "a delete request cannot use __search__, which matches loosely; use line and label filters\n",
+            "a delete request cannot use __search__ or __fields__, which match loosely; use line and label filters\n",
         ));
     }
     let has_filter = log.stages.iter().any(|stage| any_value::value_of(stage).is_some());

@@ -1,12 +1,12 @@
 //! Decodes the escapes of JSON and logfmt strings, so that `José` finds a line with `Jos\u00e9`.
 
 /// Whether encoders always write a character as it is. Escapes of these are not decoded, so skip indexes can rely on them.
-pub(super) fn is_verbatim(c: char) -> bool {
+fn is_verbatim(c: char) -> bool {
     c.is_ascii() && !c.is_ascii_control() && !"\"'`\\/&<>=+".contains(c)
 }
 
 /// Replaces the contents of `out` with the decoded line. Returns false if the line has no backslash.
-pub(super) fn decode(line: &[u8], out: &mut Vec<u8>) -> bool {
+pub(crate) fn decode(line: &[u8], out: &mut Vec<u8>) -> bool {
     let mut rest = line;
     out.clear();
     while let Some(at) = memchr::memchr(b'\\', rest) {
@@ -39,6 +39,6 @@ fn escape(text: &[u8]) -> Option<(char, usize)> {
 }
 
 /// The first four characters of the Unicode escape of a character, which it shares with most of its alphabet.
-pub(super) fn escape_start(c: char) -> String {
+pub(crate) fn escape_start(c: char) -> String {
     format!("\\u{:02x}", c.encode_utf16(&mut [0; 2])[0] >> 8)
 }

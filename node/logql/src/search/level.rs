@@ -1,0 +1,212 @@
+//! The level of an entry, as a search sees it.
+//!
+//! It is the most severe of the levels that the stream's labels, the metadata and the line's fields state. If none
+//! states one, the first level word in the text decides.
+
+use crate::ast::CompareOp;
+use crate::level::{LEVEL_LABEL, LevelSources, UNKNOWN};
+use crate::severity::{FIELDS, Severity};
+use crate::stage::entry::{self, EntryScratch, Syntax, colors};
+use crate::stage::extract::Flow;
+use crate::stage::label_filter::holds;
+
+/// The levels in ascending order. Four of them are more specific than their severity.
+const WORDS: [&str; 12] = [
+    UNKNOWN, "trace", "debug", "info", "notice", "warn", "error", "critical", "alert", "emerg", "fatal",
+    "panic",
+];
+/// The words that are a level in any case. Others, such as `fine`, must be in capitals or in brackets.
+const COMMON_WORDS: [&str; 9] =
+    ["trace", "debug", "info", "warn", "warning", "error", "err", "critical", "fatal"];
+/// The values with which an `error` field says that there was none.
+const NO_ERROR: [&str; 9] = ["", "null", "nil", "<nil>", "none", "false", "undefined", "0", "-"];
+/// In a column, this precedes a level that comes from a word in the text.
+const GUESSED: char = '?';
+
+/// An index into [`WORDS`]. The default is the unknown level.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Level(usize);
+
+impl Level {
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        (0..WORDS.len()).map(Level)
+    }
+
+    pub(super) fn of_word(word: &[u8]) -> Option<Self> {
+        let word = if word.eq_ignore_ascii_case(b"emergency") { b"emerg" } else { word };
+        Self::exactly(word).or_else(|| Severity::of_word(word).and_then(Self::of_severity))
+    }
+
+    fn exactly(word: &[u8]) -> Option<Self> {
+        WORDS.iter().position(|known| known.as_bytes().eq_ignore_ascii_case(word)).map(Level)
+    }
+
+    fn of_severity(severity: Severity) -> Option<Self> {
+        Self::exactly(severity.name().as_bytes())
+    }
+
+    pub(super) fn is_known(&self) -> bool {
+        self.0 > 0
+    }
+
+    pub(crate) fn word(self) -> &'static str {
+        WORDS[self.0]
+    }
+
+    /// The value of `detected_level`.
+    pub(crate) fn name(self) -> &'static str {
+        Severity::of_word(self.word().as_bytes()).map_or(UNKNOWN, Severity::name)
+    }
+
+    /// Compares with the level in a search. `info` includes `notice`, but `notice` does not include `info`.
+    pub(super) fn compares(self, op: CompareOp, wanted: Level) -> bool {
+        let general = Self::exactly(self.name().as_bytes()).filter(|_| wanted.name() == wanted.word());
+        self.is_known() == wanted.is_known() && holds(op, &general.unwrap_or(self), &wanted)
+    }
+}
+
+/// The level of an entry, apart from its stream's labels.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum EntryLevel {
+    Stated(Level),
+    Guessed(Level),
+}
+
+impl EntryLevel {
+    /// The level in a stream whose labels state `of_stream`.
+    pub(super) fn in_stream(self, of_stream: Option<Level>) -> Level {
+        match self {
+            EntryLevel::Stated(level) => level.max(of_stream.unwrap_or_default()),
+            EntryLevel::Guessed(level) => of_stream.unwrap_or(level),
+        }
+    }
+
+    /// Appends the value for a column.
+    pub(crate) fn encode(self, out: &mut String) {
+        out.extend(matches!(self, EntryLevel::Guessed(_)).then_some(GUESSED));
+        out.push_str(self.in_stream(None).word());
+    }
+
+    pub(super) fn decode(value: &str) -> Self {
+        let level = Level::exactly(value.trim_start_matches(GUESSED).as_bytes()).unwrap_or_default();
+        if value.starts_with(GUESSED) { EntryLevel::Guessed(level) } else { EntryLevel::Stated(level) }
+    }
+}
+
+/// The best field so far: whether it is a number, the rank of its name, and its level.
+type Candidate = (bool, usize, Level);
+
+/// Detects levels.
+#[derive(Debug)]
+pub(crate) struct LevelReader {
+    /// The tenant's `log_level_fields`, unless they are the default. They go before the usual names.
+    own_names: Vec<String>,
+    scratch: EntryScratch,
+    plain: Vec<u8>,
+}
+
+impl LevelReader {
+    pub(crate) fn new(sources: Option<&LevelSources>) -> Self {
+        let own = sources.map(LevelSources::fields).filter(|names| *names != crate::level::USUAL_FIELDS);
+        LevelReader {
+            own_names: own.unwrap_or_default().to_vec(),
+            scratch: EntryScratch::default(),
+            plain: Vec::new(),
+        }
+    }
+
+    /// The level that labels or metadata state.
+    pub(super) fn of_pairs(&self, pairs: &[(&str, &str)]) -> Option<Level> {
+        let stated =
+            pairs.iter().filter_map(|(name, value)| candidate(&self.own_names, name, value.as_bytes()));
+        stated.min().map(|(.., level)| level)
+    }
+
+    pub(crate) fn of_entry(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> EntryLevel {
+        let mut best: Option<Candidate> = None;
+        entry::scan(line, &mut self.scratch, &mut |field| {
+            // In text, `level=50` is more likely a measurement.
+            let found = candidate(&self.own_names, field.name, field.raw);
+            let found = found.filter(|(is_number, ..)| !is_number || field.syntax == Syntax::Json);
+            best = best.into_iter().chain(found).min();
+            if matches!(best, Some((false, 0, _))) { Flow::Done } else { Flow::Continue }
+        });
+        match best.map(|(.., level)| level).max(self.of_pairs(metadata)) {
+            Some(level) => EntryLevel::Stated(level),
+            None => EntryLevel::Guessed(guess(colors::strip(line, &mut self.plain)).unwrap_or_default()),
+        }
+    }
+}
+
+fn candidate(own_names: &[String], name: &str, value: &[u8]) -> Option<Candidate> {
+    let is_same = |(a, b): (u8, u8)| a.eq_ignore_ascii_case(&b) || b == b'_' && !a.is_ascii_alphanumeric();
+    let is_name = |known: &str| known.len() == name.len() && known.bytes().zip(name.bytes()).all(is_same);
+    let usual = FIELDS.iter().chain(&["loglevel", LEVEL_LABEL]).copied();
+    let rank = own_names.iter().map(String::as_str).chain(usual).position(is_name)?;
+    match Level::of_word(value.trim_ascii()).filter(Level::is_known) {
+        Some(level) => Some((false, rank, level)),
+        None => Some((true, rank, Level::of_severity(Severity::of_number(name.as_bytes(), value)?)?)),
+    }
+}
+
+/// The level of the first level word or klog header. Without one, a field `error` that holds an error decides.
+fn guess(line: &[u8]) -> Option<Level> {
+    let (mut at, mut has_error) = (0_usize, false);
+    for word in line.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_') {
+        let (before, after) = (&line[..at], &line[at + word.len()..]);
+        at += word.len() + 1;
+        if word.len() < 3 || !word[0].is_ascii_alphabetic() {
+            continue;
+        }
+        if let Some(severity) = of_klog(word, after) {
+            return Level::of_severity(severity);
+        }
+        let Some(severity) = Severity::of_word(word).filter(|_| stands_alone(before, word, after)) else {
+            continue;
+        };
+        let member = || {
+            after
+                .strip_prefix(b"\"")
+                .or_else(|| after.strip_prefix(b"'"))?
+                .trim_ascii_start()
+                .strip_prefix(b":")
+        };
+        match after.strip_prefix(b"=").or_else(|| member().map(<[u8]>::trim_ascii_start)) {
+            Some(value) => has_error |= severity == Severity::Error && is_error(value),
+            None => return Level::of_word(word),
+        }
+    }
+    Level::of_severity(Severity::Error).filter(|_| has_error)
+}
+
+/// Reads a header such as `E1228 04:00:00`.
+fn of_klog(word: &[u8], after: &[u8]) -> Option<Severity> {
+    let has_date = matches!(word.len(), 5 | 9) && word[1..].iter().all(u8::is_ascii_digit);
+    match word[0] {
+        _ if !has_date || !matches!(after, [b' ', b'0'..=b'2', _, b':', _, _, b':', ..]) => None,
+        b'I' => Some(Severity::Info),
+        b'W' => Some(Severity::Warn),
+        b'E' => Some(Severity::Error),
+        b'F' => Some(Severity::Fatal),
+        _ => None,
+    }
+}
+
+/// Whether a word is used as a level, unlike in `error.log`, `/debug/vars` and `all is fine`.
+fn stands_alone(before: &[u8], word: &[u8], after: &[u8]) -> bool {
+    let (last, next) = (before.last().unwrap_or(&b' '), after.first().unwrap_or(&b' '));
+    let (starts, ends) = (b" \t\n[({\"'=|".contains(last), b" \t\r\n[](){}:,!\"'=|".contains(next));
+    let is_common = COMMON_WORDS.iter().any(|common| common.as_bytes().eq_ignore_ascii_case(word));
+    // Apache writes `[core:error]`, Laravel `local.ERROR:`, and Go `panic:`.
+    matches!((last, next), (b'[' | b':', b']') | (b'<', b'>'))
+        || ends && (starts && is_common || before.ends_with(b"level:"))
+        || ends && (starts || b".:])".contains(last)) && !word.iter().any(u8::is_ascii_lowercase)
+        || before.is_empty() && *next == b':'
+}
+
+fn is_error(value: &[u8]) -> bool {
+    let value = &value[..value.len().min(16)];
+    let inner = &value[value.iter().take_while(|byte| b"[{\"'".contains(byte)).count()..];
+    let word = inner.split(|byte| b" ,;\"')]}\r\n".contains(byte)).next().unwrap_or_default();
+    !NO_ERROR.iter().any(|none| none.as_bytes().eq_ignore_ascii_case(word))
+}

@@ -1,0 +1,35 @@
+//! Finds the ends of the keys and values of `key=value` pairs, which may be part of a sentence.
+
+fn is_key_byte(byte: &u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"_.-@/".contains(byte)
+}
+
+/// The key at the end of a text, without the hyphens of a command line flag.
+pub(super) fn key_before(text: &[u8]) -> Option<&[u8]> {
+    let key = &text[text.iter().rposition(|byte| !is_key_byte(byte)).map_or(0, |at| at + 1)..];
+    let key = &key[key.iter().position(|byte| *byte != b'-')?..];
+    (key[0].is_ascii_alphabetic() || b"_@".contains(&key[0])).then_some(key)
+}
+
+/// The value without quotes at the start of a text. It ends before a space, a bracket that it has not opened, or the
+/// next pair of a list such as `a=1,b=2`, and excludes the punctuation of a sentence.
+pub(crate) fn bare_value(text: &[u8]) -> &[u8] {
+    let starts_pair = |text: &[u8]| {
+        text.iter().position(|byte| !is_key_byte(byte)).is_some_and(|at| at > 0 && text[at] == b'=')
+    };
+    // The pairs in a URL or a distinguished name belong to the value.
+    let (mut depth, mut has_pairs, mut end) = (0_usize, false, 0_usize);
+    while let Some(byte) = text.get(end) {
+        match byte {
+            b'(' | b'[' | b'{' => depth += 1,
+            b')' | b']' | b'}' if depth == 0 => break,
+            b')' | b']' | b'}' => depth -= 1,
+            b'?' | b'=' => has_pairs = true,
+            b',' | b';' | b'&' | b'|' if !has_pairs && starts_pair(&text[end + 1..]) => break,
+            ..=b' ' => break,
+            _ => {}
+        }
+        end += 1;
+    }
+    &text[..text[..end].iter().rposition(|byte| !b",;.:".contains(byte)).map_or(end, |last| last + 1)]
+}
