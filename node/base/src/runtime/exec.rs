@@ -5,14 +5,14 @@
 //! that a seed always gives the same order of events.
 
 use std::any::Any;
-use std::fmt;
-use std::panic;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use std::{fmt, panic};
 
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
+use super::scan_queue::{Request, ScanQueue};
 use crate::runtime::budget::{self, Budget, Gauges, detect};
 
 /// Locks a mutex and ignores poisoning. Use it only for state that a panic cannot leave inconsistent, and never hold
@@ -47,6 +47,7 @@ pub struct Exec {
     /// One semaphore for each pool, in the order of [`LANES`], or `None` if work runs inline.
     slots: Option<Arc<[Arc<Semaphore>; LANES.len()]>>,
     cores: usize,
+    scans: Arc<ScanQueue>,
     budget: Arc<Budget>,
     disk_bytes: Option<u64>,
     /// Set only by the simulator.
@@ -65,6 +66,7 @@ impl Exec {
         let slots = LANES.map(|lane| Arc::new(Semaphore::new(slots(lane))));
         Exec {
             slots: Some(Arc::new(slots)),
+            scans: ScanQueue::new(cores),
             cores,
             budget: default_budget(detect::limit()),
             disk_bytes: None,
@@ -77,6 +79,7 @@ impl Exec {
         Exec {
             slots: None,
             cores: 1,
+            scans: ScanQueue::new(1),
             budget: default_budget(budget::SIMULATED_BYTES),
             disk_bytes: None,
             slow_disk: None,
@@ -119,6 +122,25 @@ impl Exec {
     /// The number of tasks that a CPU-bound pool can run at once.
     pub fn parallelism(&self) -> usize {
         self.cores
+    }
+
+    /// Like [`Self::run`] for one turn of a scan of a tenant's data, in the order that `scan_queue` decides.
+    #[doc(hidden)]
+    pub async fn run_scan<R: Send + 'static>(
+        &self,
+        tenant: &str,
+        work: impl FnOnce() -> R + Send + 'static,
+    ) -> R {
+        let Some(slots) = &self.slots else { return self.run(Lane::Scan, work).await };
+        let work = budget::inherit(work);
+        let done = in_turn(
+            &self.scans,
+            slots[Lane::Scan as usize].clone(),
+            tenant,
+            Box::new(move || Box::new(work())),
+        )
+        .await;
+        *done.downcast().expect("it is what the work returned")
     }
 
     /// Waits for a slot in the pool, runs the work and returns its result. Work that has started finishes even if the
@@ -208,6 +230,32 @@ async fn on_thread(
             waiting.join_next().await.expect("one task was begun").flatten()
         }
     };
+    outcome(done).await
+}
+
+/// Runs a scan in its turn. Work without an account is background work, and counts as a long query.
+async fn in_turn(
+    queue: &Arc<ScanQueue>,
+    slots: Arc<Semaphore>,
+    tenant: &str,
+    work: Box<dyn FnOnce() -> TaskOutput + Send>,
+) -> TaskOutput {
+    let account = budget::current();
+    let (arrived, spent) = account
+        .as_ref()
+        .map_or((i64::MAX, Duration::MAX), |query| (query.arrived(), *lock(&query.scan_time)));
+    // As in `on_thread`, a separate task waits.
+    let (mut waiting, turn) = (JoinSet::new(), queue.enqueue(Request::new(tenant, arrived, spent)));
+    waiting.spawn(async move {
+        let (_turn, began) = (turn.await, tokio::time::Instant::now());
+        let done = on_thread(&slots, None, work).await;
+        account.iter().for_each(|query| *lock(&query.scan_time) += began.elapsed());
+        done
+    });
+    outcome(waiting.join_next().await.expect("one task was begun")).await
+}
+
+async fn outcome(done: Result<TaskOutput, tokio::task::JoinError>) -> TaskOutput {
     match done {
         Ok(result) => result,
         Err(error) => match error.try_into_panic() {

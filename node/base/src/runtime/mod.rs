@@ -4,4 +4,5 @@ pub mod allocator;
 pub mod budget;
 pub mod env;
 pub mod exec;
+pub mod scan_queue;
 mod thread_safe;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use futures_util::future::join_all;
 use grapevine_base::pushdown::ParsedLabel;
 use grapevine_base::runtime::budget;
-use grapevine_base::runtime::exec::{Exec, Lane};
+use grapevine_base::runtime::exec::Exec;
 use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 use grapevine_storage::index::PackId;
 use grapevine_storage::scan::LineFilter;
@@ -20,7 +20,9 @@ use crate::select::scan_task::{Fetched, ScanTask, Source, Unreadable};
 
 /// The maximum bytes of text to scan in one turn on the pool. Queries take turns, so that a small query does not wait
 /// for a large one to finish.
-const TURN_TEXT_BYTES: u64 = 4 << 20;
+const TURN_TEXT_BYTES: u64 = 1 << 20;
+/// The maximum number of lines in one turn, for scans that read columns instead of text.
+const TURN_LINES: u64 = 100_000;
 /// The maximum number of tasks in one turn. A Bloom filter excludes most tasks within a microsecond.
 const TASKS_PER_TURN: usize = 256;
 /// The buffers of one worker: a decompressed block, its columns and the pipeline's labels.
@@ -84,6 +86,8 @@ pub enum Reading {
 
 /// The remaining tasks and the warnings so far.
 pub(crate) struct Queue {
+    /// The tenant whose turns the scan uses.
+    pub(crate) tenant: Arc<str>,
     works: Mutex<VecDeque<ScanTask>>,
     warnings: Mutex<Warnings>,
     /// Held by the worker that prefetches Bloom filters for all workers.
@@ -112,6 +116,7 @@ pub async fn drive<J: Job>(
     let fetched = if packs.is_remote() { fetched_bytes(&**job, &works, busy_workers) } else { 0 };
     let _buffers = budget::reserve(busy_workers * WORKER_BYTES + fetched)?;
     let queue = Arc::new(Queue {
+        tenant: works.first().map(|work| work.stream.tenant.clone()).unwrap_or_default(),
         works: Mutex::new(works.into()),
         warnings: Mutex::default(),
         ahead: tokio::sync::Mutex::default(),
@@ -200,14 +205,19 @@ async fn run_local<J: Job>(
 ) -> Result<J::Local, QueryError> {
     while !queue.is_empty() {
         let (packs, job, queue) = (packs.clone(), job.clone(), queue.clone());
-        local = exec.run(Lane::Scan, move || turn(&packs, &*job, &queue, local)).await?;
+        local = exec.run_scan(&queue.tenant.clone(), move || turn(&packs, &*job, &queue, local)).await?;
     }
     Ok(local)
 }
 
 fn turn<J: Job>(packs: &Packs, job: &J, queue: &Queue, mut local: J::Local) -> Result<J::Local, QueryError> {
-    let before = J::scanner(&mut local).stats.text_bytes;
+    let stats = &J::scanner(&mut local).stats;
+    let (text_bytes, lines) = (stats.text_bytes, stats.lines);
     for _ in 0..TASKS_PER_TURN {
+        let stats = &J::scanner(&mut local).stats;
+        if stats.text_bytes - text_bytes > TURN_TEXT_BYTES || stats.lines - lines > TURN_LINES {
+            break;
+        }
         let Some(mut work) = queue.next(job) else { break };
         if is_cached(job, &work, &mut local)? || !leave_out(packs, job, &mut work, None, &mut local) {
             continue;
@@ -215,9 +225,6 @@ fn turn<J: Job>(packs: &Packs, job: &J, queue: &Queue, mut local: J::Local) -> R
         let fetched = vec![None; work.parts.len()];
         if let Err(unreadable) = job.process(packs, &work, &fetched, &mut local)? {
             queue.warn(unreadable);
-        }
-        if J::scanner(&mut local).stats.text_bytes - before > TURN_TEXT_BYTES {
-            break;
         }
     }
     Ok(local)

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use grapevine_base::runtime::exec::{Exec, Lane};
+use grapevine_base::runtime::exec::Exec;
 
 use super::executor::{Job, Queue, Reading, is_cached, leave_out, uses_bloom_filters};
 use super::packs::{ChunkSource, Packs, Wanted};
@@ -43,7 +43,7 @@ pub(crate) async fn run<J: Job>(
             return Ok(local);
         }
         if job.uses_caches() {
-            (batch, local) = uncached(exec, job, batch, local).await?;
+            (batch, local) = uncached(exec, &queue.tenant, job, batch, local).await?;
         }
         let Some(first) = batch.first() else { continue };
         if one_by_one && uses_bloom_filters(&**job) {
@@ -65,6 +65,7 @@ pub(crate) async fn run<J: Job>(
 /// Completes the tasks that need no request because their columns or results are cached, and returns the others.
 async fn uncached<J: Job>(
     exec: &Exec,
+    tenant: &str,
     job: &Arc<J>,
     batch: Vec<ScanTask>,
     mut local: J::Local,
@@ -79,7 +80,7 @@ async fn uncached<J: Job>(
         }
         Ok((rest, local))
     };
-    exec.run(Lane::Scan, sift).await
+    exec.run_scan(tenant, sift).await
 }
 
 /// Prefetches the Bloom filters of a task and the following tasks in one request. A filter that cannot be fetched is
@@ -182,6 +183,7 @@ async fn process<J: Job>(
     fetched: Vec<Result<Fetched, Unreadable>>,
     mut local: J::Local,
 ) -> Result<J::Local, QueryError> {
+    let tenant = &queue.tenant;
     let (packs, job, queue) = (packs.clone(), job.clone(), queue.clone());
     let read = move || {
         for (work, fetched) in works.iter().zip(fetched) {
@@ -195,7 +197,7 @@ async fn process<J: Job>(
         }
         Ok(local)
     };
-    exec.run(Lane::Scan, read).await
+    exec.run_scan(tenant, read).await
 }
 
 impl Queue {

@@ -4,7 +4,8 @@
 //! query calls can charge it. Outside a query, charging always succeeds and has no effect.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use grapevine_logql::reservation::{MemoryExhausted, MemoryPool, Reservation};
 use tokio::time::{Instant, timeout_at};
@@ -39,6 +40,8 @@ pub struct Account {
     held: AtomicUsize,
     shortage: OnceLock<Shortage>,
     was_too_large: AtomicBool,
+    /// How long the query has scanned.
+    pub(crate) scan_time: Mutex<Duration>,
 }
 
 impl Account {
@@ -60,6 +63,7 @@ impl Account {
             held: AtomicUsize::new(0),
             shortage: OnceLock::new(),
             was_too_large: AtomicBool::new(false),
+            scan_time: Mutex::default(),
         });
         let admitted = budget.update(|ledger| ledger.enqueue(ticket, claim));
         account.granted.store(timeout_at(deadline, admitted).await.ok()?.ok()?, Ordering::Relaxed);

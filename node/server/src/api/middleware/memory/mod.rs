@@ -9,7 +9,9 @@ use axum::extract::{FromRequestParts, MatchedPath, Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use grapevine_access::principal::Principal;
 use grapevine_base::runtime::budget::{self, Account, Busy};
+use grapevine_base::runtime::scan_queue::Client;
 use grapevine_logql::reservation::MemoryExhausted;
 use grapevine_logql::series::QueryValue;
 use grapevine_querier::merge::log_query::lines_bytes;
@@ -89,8 +91,9 @@ async fn run(node: &Arc<Node>, request: Request, next: Next) -> Result<Response,
         false => None,
     };
     let body = read_body(Request::from_parts(parts.clone(), body), BODY_BYTES_MAX).await?;
+    let client = Client::user(parts.extensions.get::<Arc<Principal>>().map_or("", |user| &user.name));
     let attempt = move || next.clone().run(Request::from_parts(parts.clone(), body.clone().into()));
-    let (response, account) = budget.run(admission, attempt).await?;
+    let (response, account) = client.scope(budget.run(admission, attempt)).await?;
     if !response.status().is_success() {
         account.on_failure();
     }
