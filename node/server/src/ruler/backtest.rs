@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use grapevine_base::runtime::budget;
 use grapevine_base::runtime::exec::Lane;
-use grapevine_logql::ast::{Expr, LogExpr, MatchOp, Matcher, RangeOp, SampleExpr};
-use grapevine_logql::print::to_query;
+use grapevine_logql::ast::Expr;
 use grapevine_logql::range::{STEPS_MAX, Steps};
 use grapevine_logql::series::{QueryValue, Series};
+use grapevine_querier::QueryContext;
 use grapevine_querier::response::result::Value;
-use grapevine_querier::{LogQuery, QueryContext};
 use grapevine_ruler::Labels;
 use grapevine_ruler::doubts::doubts;
 use grapevine_ruler::evaluate::{Alert, Alerts, Sample, evaluate};
@@ -22,6 +21,7 @@ use grapevine_storage::index::TimeRange;
 
 use super::Ruler;
 use super::sites::Missing;
+use super::stream_checks::log_queries;
 
 /// The maximum number of alerts whose lines are shown.
 const EVIDENCE_MAX: usize = 10;
@@ -81,12 +81,12 @@ impl Ruler {
         };
         let mut trial = Trial { doubts: self.lint_warnings((group, rule), &expr), ..Trial::default() };
         let asker = QueryContext::of(&self.parts.limits, &[Arc::from(tenant)]);
-        for selector in selectors(&expr) {
+        for log in log_queries(&expr) {
             // A recorded series may not exist until its rule has run.
-            if selector.iter().any(|matcher| matcher.name == LABEL) {
+            if log.selector.iter().any(|matcher| matcher.name == LABEL) {
                 continue;
             }
-            let missing = self.missing(&asker, selector, TimeRange { first: from, last: to }).await;
+            let missing = self.missing(&asker, log, TimeRange { first: from, last: to }).await;
             trial.doubts.extend(missing.filter(|missing| !trial.doubts.contains(missing)));
         }
         if rule.alert.is_empty() {
@@ -110,6 +110,7 @@ impl Ruler {
             }
             Err(problem) => return Trial { problem, ..trial },
         };
+        trial.doubts.extend(Box::pin(self.unused_grouping(&asker, &expr, &series, (from, to, step))).await);
         match self.replay((group, rule), series, (from, to, step)).await {
             Ok(rehearsal) => trial.rehearsal = rehearsal,
             Err(problem) => return Trial { problem, ..trial },
@@ -168,38 +169,6 @@ impl Ruler {
         }
         Ok((series, missing))
     }
-
-    /// Returns a warning if a selector matches no stream.
-    pub(super) async fn missing(
-        &self,
-        asker: &QueryContext,
-        selector: &[Matcher],
-        range: TimeRange,
-    ) -> Option<String> {
-        let log = LogExpr { selector: selector.to_vec(), stages: Vec::new() };
-        let shown = to_query(&Expr::Log(log.clone()));
-        let (start, end) = (range.first, range.last.saturating_add(1));
-        let any = LogQuery { log, start, end, limit: 1, forward: false, interval: 0 };
-        let answer = self.querier(asker).lines(asker, any).await.ok()?;
-        let Value::Lines(lines) = answer.value else { return None };
-        if !lines.is_empty() || !answer.warnings.is_empty() {
-            return None;
-        }
-        for matcher in selector.iter().filter(|matcher| matches!(matcher.op, MatchOp::Equal | MatchOp::Regex))
-        {
-            let alone = [Vec::from([matcher.clone()])];
-            let series = self.querier(asker).series(asker, &alone, range).await.ok()?;
-            if series.found.is_empty() {
-                let log = LogExpr { selector: alone.concat(), stages: Vec::new() };
-                let alone = to_query(&Expr::Log(log));
-                return Some(format!(
-                    "no stream has {alone}; list the label's values with `grapevine labels {}`",
-                    matcher.name
-                ));
-            }
-        }
-        Some(format!("no stream has all of {shown}; list the existing streams with `grapevine series`"))
-    }
 }
 
 /// The approximate memory of an alert.
@@ -215,31 +184,4 @@ pub(super) fn bytes_of_one_alert(rule: (&Group, &Rule), labels: Labels, at: i64)
     // One sample cannot exceed a limit or collide with another.
     let _ = evaluate(rule, &mut alerts, vec![Sample { labels, value: 1.0 }], at, "");
     alerts.values().map(alert_bytes).sum()
-}
-
-/// The selectors that must match a stream for the expression to return anything.
-pub(super) fn selectors(expr: &Expr) -> Vec<&[Matcher]> {
-    fn collect<'e>(sample: &'e SampleExpr, all: &mut Vec<&'e [Matcher]>) {
-        match sample {
-            SampleExpr::Range(range) if range.op == RangeOp::AbsentOverTime => {}
-            SampleExpr::Range(range) => {
-                let selector = &range.range.log.selector[..];
-                if !all.contains(&selector) {
-                    all.push(selector);
-                }
-            }
-            SampleExpr::Vector(vector) => collect(&vector.inner, all),
-            SampleExpr::LabelReplace(replace) => collect(&replace.inner, all),
-            SampleExpr::Binary(binary) => {
-                collect(&binary.lhs, all);
-                collect(&binary.rhs, all);
-            }
-            SampleExpr::Literal(_) | SampleExpr::VectorLiteral(_) => {}
-        }
-    }
-    let mut all = Vec::new();
-    if let Expr::Sample(sample) = expr {
-        collect(sample, &mut all);
-    }
-    all
 }

@@ -24,9 +24,9 @@ use tokio::pin;
 use tokio::time::{Instant, timeout};
 
 use super::Ruler;
-use super::backtest::selectors;
 use super::identity::{identified, key_of, with_states};
 use super::query::EvaluationError;
+use super::stream_checks::log_queries;
 use crate::metadata::rules::kept::{Kept, Name};
 
 /// The number of rules of a group that are evaluated concurrently.
@@ -248,7 +248,7 @@ fn version(fact: &Fact) -> (i64, u64) {
 /// Splits the rules, given by index, into lanes. The rules of one lane are evaluated in order.
 fn lanes(round: &Round<'_>) -> Vec<Vec<usize>> {
     let asks_recorded = |expr: &Expr| {
-        selectors(expr).iter().any(|selector| selector.iter().any(|matcher| matcher.name == LABEL))
+        log_queries(expr).iter().any(|log| log.selector.iter().any(|matcher| matcher.name == LABEL))
     };
     let is_bound = |nth: &usize| {
         !round.rules[*nth].1.record.is_empty() || round.exprs[*nth].as_ref().is_ok_and(asks_recorded)

@@ -39,6 +39,7 @@ mod remote_write;
 mod scheduler;
 mod sites;
 pub(crate) mod status;
+mod stream_checks;
 #[cfg(test)]
 mod tests;
 

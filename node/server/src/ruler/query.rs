@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use grapevine_base::planted::{self, Bug};
 use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::policy::{self, Policy};
+use grapevine_base::runtime::scan_queue::Client;
 use grapevine_logql::ast::Expr;
 use grapevine_logql::range::Steps;
 use grapevine_logql::series::QueryValue;
@@ -22,9 +23,10 @@ use grapevine_ruler::{SECOND, cut};
 use grapevine_storage::index::TimeRange;
 
 use super::Ruler;
-use super::backtest::{NO_RECEIVERS_WARNING, bytes_of_one_alert, selectors};
+use super::backtest::{NO_RECEIVERS_WARNING, bytes_of_one_alert};
 use super::recording::Recorded;
 use super::sites::Missing;
+use super::stream_checks::log_queries;
 use crate::metadata::rules::kept::Name;
 
 /// The maximum number of alerts whose lines are looked up in one evaluation. The others get theirs in later
@@ -164,8 +166,8 @@ impl Ruler {
             let asker = QueryContext::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
             let range = TimeRange { first: at.saturating_sub(STREAM_CHECK_LOOKBACK), last: at };
             let mut missing = Vec::new();
-            for selector in selectors(expr) {
-                missing.extend(self.missing(&asker, selector, range).await);
+            for log in log_queries(expr) {
+                missing.extend(self.missing(&asker, log, range).await);
             }
             let missing = missing.join("; ");
             if missing != state.missing && !missing.is_empty() {
@@ -186,7 +188,9 @@ impl Ruler {
         expr: &Expr,
         at: i64,
     ) -> Result<(Vec<Sample>, Vec<String>, Vec<WarningKind>), EvaluationError> {
-        let answer = self.querier(asker).numbers_with_kinds(asker, expr, &Steps::instant(at)).await;
+        let answer = Client::Ruler
+            .scope(self.querier(asker).numbers_with_kinds(asker, expr, &Steps::instant(at)))
+            .await;
         let (answer, kinds) = answer.map_err(|error| EvaluationError::Bad(error.to_string()))?;
 
         let samples = match answer.value {

@@ -41,3 +41,23 @@ async fn a_delete_request_with_a_search_is_rejected() {
     let (status, body) = bed.call("POST", &with_params("/loki/api/v1/delete", &params), None).await;
     assert!(status == 400 && body.contains("cannot use __search__"), "{status}: {body}");
 }
+
+#[tokio::test]
+async fn a_rule_test_warns_about_a_misspelled_search_and_a_group_that_nothing_extracts() {
+    let bed = Testbed::new(NOW, &[]).await;
+    bed.push(&[(&[("app", "shop")][..], NOW - 1, r#"{"status":404,"ip":"a"}"#.to_owned(), Vec::new())]).await;
+    for (stages, expected) in [
+        (r#"__search__="app:shpo""#, [true, false]),
+        (r#"__search__="app:shop status=404""#, [false, true]),
+        (r#"__search__="status=404" | __fields__="*""#, [false, false]),
+    ] {
+        let expr = format!(r#"sum by (ip) (count_over_time({{app=~".+"}} | {stages} [5m])) > 2"#);
+        let groups = serde_json::json!({"groups": [{"name": "g", "rules": [{"alert": "A", "expr": expr}]}]});
+        let (_, body) = bed.call("POST", "/prometheus/api/v1/rules/test?since=1h", Some(groups)).await;
+        assert_eq!(
+            [r#"no stream has {app=\"shpo\"}"#, "grouping label `ip`"].map(|text| body.contains(text)),
+            expected,
+            "{body}"
+        );
+    }
+}
