@@ -113,7 +113,7 @@ async function phone(page, site) {
   await page.getByRole("button", { name: `{app="shop"}` }).click();
   await page.getByRole("button", { name: "Copy LogQL" }).click();
   await shows(page, "Copied");
-  assert.equal(await clipboard(page), `{app="shop"}`);
+  assert.equal(await clipboard(page), `{app="shop"} | __search__=""`);
   await accessible(page, "lines on a phone");
 }
 

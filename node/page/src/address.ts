@@ -80,7 +80,8 @@ const keptText = ({ name, value, source }: Kept): string => `${source === "label
 
 function readKept(text: string, not: boolean): Kept[] {
   const [, source = "label", name = "", value = ""] = /^(?:(line|json|logfmt|any|embedded)\.)?([a-zA-Z_]\w*):([^]*)$/.exec(text) ?? [];
-  return isName(name) ? [{ name, value, not, source: source as Source }] : [];
+  // Links from earlier releases have the source "embedded" for JSON after a prefix.
+  return isName(name) ? [{ name, value, not, source: source === "embedded" ? "any" : (source as Source) }] : [];
 }
 
 type Filters = Pick<Search, "text" | "kept">;

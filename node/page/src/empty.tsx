@@ -10,7 +10,7 @@ import { clean, hostOf, linesOf, serviceOf, type Line } from "./line";
 import { grouped } from "./number";
 import { page } from "./page";
 import type { Search } from "./address";
-import { isLogQL, logql } from "./query";
+import { isLogQL, logql, selectorOf } from "./query";
 import { DAY, last, minutes, shown } from "./when";
 
 interface Way {
@@ -84,7 +84,7 @@ export class Nothing extends Component<{ readonly search: Search }, State> {
     const sources = kept.filter((one) => one.source === "label" && !one.not);
     if (sources.length > 1) {
       const { from, to } = this.props.search.range;
-      const params = { "match[]": logql("", sources), start: `${Math.floor(from)}000000`, end: `${Math.ceil(to)}000000` };
+      const params = { "match[]": selectorOf(logql("", sources)), start: `${Math.floor(from)}000000`, end: `${Math.ceil(to)}000000` };
       const found = await ask<{ data?: unknown[] }>("loki/api/v1/series", params).catch(() => undefined);
       if (found && !found.data?.length && !this.isGone) this.setState({ reason: `There is no stream where ${sources.map(describeFilter).join(" and ")}.` });
     }

@@ -1,12 +1,12 @@
-// Finds the fields of a query's lines, and the cheapest parsers that extract them from every line that has them.
+// Finds the fields of a query's lines, and whether the lines must be parsed to get them.
 
 import { ask, hub, isAborted, type Params } from "./api";
 import { countLines, overRange, type Span } from "./intervals";
 import type { Fetcher } from "./loader";
-import { DROP_ERRORS, EMBEDDED_JSON, LEVEL, logql, parsers, quoted, selectorOf, SERVICE, SITE } from "./query";
+import { FIELDS_STAGE, LEVEL, logql, selectorOf, SERVICE, SITE } from "./query";
 
-/** No parser, JSON and logfmt, or also JSON after a prefix. */
-export type Extraction = "line" | "any" | "embedded";
+/** Only labels and structured metadata, or also the fields in the text. */
+export type Extraction = "line" | "any";
 
 export interface DetectedField {
   readonly label: string;
@@ -17,7 +17,7 @@ export interface DetectedField {
 
 /** The fields in a sample of the newest lines. */
 export async function detectFields(query: string, bounds: Params, lines: number, signal?: AbortSignal): Promise<DetectedField[]> {
-  const params = { query: query + EMBEDDED_JSON + DROP_ERRORS, ...bounds, line_limit: lines };
+  const params = { query: query + FIELDS_STAGE, ...bounds, line_limit: lines };
   return (await ask<{ fields?: DetectedField[] }>("loki/api/v1/detected_fields", params, signal)).fields ?? [];
 }
 
@@ -30,7 +30,7 @@ export const lacking = (names: readonly string[]): string => ` | ${names.map((na
 /** The stage that puts empty values in the group of missing ones. LogQL groups them separately, but a filter matches both. */
 export const dropEmpty = (names: readonly string[]): string => names.filter(mayBeField).map((name) => ` | drop ${name}=""`).join("");
 
-const ADDS_LABELS = /\|\s*(json|logfmt|pattern|regexp|unpack|label_format)\b/;
+const ADDS_LABELS = /\|\s*(__fields__|json|logfmt|pattern|regexp|unpack|label_format)\b/;
 
 /** The stream labels that some lines may have as structured metadata or as a parsed field instead. A selector would miss those lines.
  * The check reads only the streams without the label. If it fails, every label counts as mixed, which is slower but correct. */
@@ -50,15 +50,11 @@ export async function findMixedLabels(fetcher: Fetcher, query: string, labels: r
   }
 }
 
-export async function findExtraction(fetcher: Fetcher, query: string, fields: readonly string[], range: Span, atLeast: "line" | "any" = "line"): Promise<Extraction> {
+/** Labels and metadata are enough if every line has the names, or if parsing finds the only name in no further line. */
+export async function findExtraction(fetcher: Fetcher, query: string, fields: readonly string[], range: Span): Promise<Extraction> {
   const names = fields.filter(mayBeField);
-  if (!names.length) return atLeast;
+  if (!names.length) return "line";
   const without = (stages: string): Promise<number> => countLines(fetcher, query + stages + lacking(names), range);
-  const unparsed = atLeast === "line" ? await without("") : undefined;
-  if (unparsed === 0) return "line";
-  const parsed = await without(parsers("any"));
-  // An underscore can stand for nesting or punctuation, so only the parts between underscores occur in the line.
-  const keys = names.map((name) => name.split("_").find(Boolean) ?? "");
-  if (parsed && (await without(` |~ ${quoted(`(?s)^[^{]+[{].*(${keys.join("|")})`)}${parsers("any")}`))) return "embedded";
-  return parsed === unparsed && names.length === 1 ? "line" : "any";
+  const unparsed = await without("");
+  return unparsed === 0 || (names.length === 1 && (await without(FIELDS_STAGE)) === unparsed) ? "line" : "any";
 }

@@ -1,7 +1,7 @@
 // A log line's source, level and display form. Log content is untrusted and is only ever rendered as text.
 
 import { hub, type Labels, type StreamsAnswer } from "./api";
-import { textFields } from "./details/fields";
+import { searchFields } from "./details/fields";
 import { LEVEL, SERVICE, SITE } from "./query";
 
 export interface Line {
@@ -286,12 +286,12 @@ export function cut(parts: readonly Piece[], places: readonly number[]): Piece[]
   });
 }
 
-/** The value of a label, metadata, JSON or logfmt field, for a column. */
+/** The value of a label, metadata or a field in the text, for a column. */
 export function fieldOf(one: Line, name: string): string {
   const known = one.more?.[name] ?? one.stream[name];
   if (typeof known === "string") return known;
   const text = one.text.length > SHOWN_MAX ? one.text.slice(0, SHOWN_MAX) : one.text;
-  for (const field of textFields(one.text)) if (field.name === name || `${field.name}_extracted` === name) return field.value;
+  for (const field of searchFields(one.text)) if (field.name === name || `${field.name}_extracted` === name) return field.value;
   if (/^\s*\{/.test(text)) return "";
   // A pair can also follow punctuation, as in `(user=ada)`.
   let from = 0;

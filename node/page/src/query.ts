@@ -1,8 +1,8 @@
 // Builds a LogQL query from the search text and the filters that were added by clicking.
 
-/** Where a value comes from: a stream label, the line's structured metadata, a JSON or logfmt field, or any of these.
- * "embedded" also covers JSON after a prefix, which the node reads without its indexes and columns. */
-export type Source = "label" | "line" | "json" | "logfmt" | "any" | "embedded";
+/** Where a value comes from: a stream label, the line's structured metadata, or any of these and the fields in its text.
+ * In a filter, "json" and "logfmt" mean the same as "any". */
+export type Source = "label" | "line" | "json" | "logfmt" | "any";
 
 /** A filter that keeps or excludes a value. */
 export interface Kept {
@@ -42,12 +42,12 @@ export function isLogQL(text: string): boolean {
 export const phrase = (text: string): string => `"${text.replace(/\\+/g, (run: string, at: number) => (/^"?$/.test(text.charAt(at + run.length)) ? run + run : run)).replaceAll("\"", "\\\"")}"`;
 
 /** A negation, a field name with its operator, and a phrase or a word. A negated group is one match. */
-const TERM = /(?:-|NOT\s+)\([^)]*\)?|\(*(-(?!-)|NOT\s+)?([a-zA-Z_@][\w.@/-]*(?::?[<>]=?|[!=:]?=|:(?!\/\/))\(?)?(?:"((?:\\"|[^"])+)"\)*(?=\s|$)|(\S+))/g;
+const TERM = /(?:-|NOT\s+)\([^)]*\)?|\(*(-(?!-)|NOT\s+)?([a-zA-Z_@][\w.@/-]*(?::?[<>]=?|[=!]~|:\[[^\s\]]+ TO |[!=:]?=|:(?!\/\/))\(?)?(?:"((?:\\"|[^"])+)"\)*(?=\s|$)|(\S+))/g;
 
 /** The texts that a search looks for, in order to highlight them. The node decides which lines match. */
 export function words(text: string): string[] {
   return [...text.matchAll(TERM)].flatMap(([, negation, field = "", inQuotes, word = ""]): string[] => {
-    if (negation || /[!<>]/.test(field) || /^(OR|AND)$/.test(word)) return [];
+    if (negation || /[!<>~[]|^_exists_:/.test(field) || /^(OR|AND|&&|\|\|)$/.test(word)) return [];
     if (inQuotes) return [inQuotes.replaceAll("\\\"", "\"")];
     return (word.includes("(") ? word : word.replace(/\)+$/, "")).split("*").filter(Boolean);
   });
@@ -80,19 +80,17 @@ function selectorEnds(query: string): number[] {
 /** A log query without its pipeline. */
 export const selectorOf = (query: string): string => query.slice(0, (selectorEnds(query)[0] ?? query.length) + 1);
 
-/** The `json` stage needs a line that starts with its JSON, so these stages remove the prefix and then restore it. */
-export const EMBEDDED_JSON = " | regexp `^(?P<_prefix>[^{]+)[{]` | line_format `{{trimPrefix ._prefix __line__}}` | json | line_format `{{._prefix}}{{__line__}}` | drop _prefix";
-export const DROP_ERRORS = " | drop __error__, __error_details__";
+/** Extracts the fields of a line as a search does, in any format. It never sets `__error__`. */
+export const FIELDS_STAGE = ' | __fields__="*"';
 
-/** The stages that extract the fields of these sources. A line in another format has no such fields, which is not an error. */
-export function parsers(...sources: readonly Source[]): string {
-  if (sources.includes("embedded")) return EMBEDDED_JSON + parsers("logfmt");
-  const stages = (["json", "logfmt"] as const).filter((parser) => sources.includes(parser) || sources.includes("any"));
-  return stages.length ? ` | ${stages.join(" | ")}${DROP_ERRORS}` : "";
-}
+/** With this stage, `detected_level` is the level that a search uses, even if there are no terms. */
+export const searchStage = (terms: string): string => ` | __search__=${quoted(terms.trim())}`;
+
+/** The stage that extracts the values of these sources, if they need one. */
+export const parserFor = (...sources: readonly Source[]): string => (sources.some((source) => source !== "label" && source !== "line") ? FIELDS_STAGE : "");
 
 function stages(kept: readonly Kept[]): string {
-  return parsers(...kept.map((one) => one.source)) + kept.map((one) => ` | ${matcher(one)}`).join("");
+  return parserFor(...kept.map((one) => one.source)) + kept.map((one) => ` | ${matcher(one)}`).join("");
 }
 
 /** The LogQL for the text of the search box and the filters. */
@@ -111,8 +109,7 @@ export function logql(text: string, kept: readonly Kept[]): string {
   }
   // A selector needs at least one matcher that rejects the empty value.
   const all = labels.some((one) => !one.not && one.value) ? [] : [`${SERVICE}=~".+"`];
-  const search = text.trim() && ` | __search__=${quoted(text.trim())}`;
-  return `{${[...all, ...labels.map(matcher)].join(", ")}}${search}${others}`;
+  return `{${[...all, ...labels.map(matcher)].join(", ")}}${searchStage(text)}${others}`;
 }
 
 /** An expression for the text to highlight. It uses only literals, because a shared link could contain a slow expression. */

@@ -11,7 +11,7 @@ import type { Feed } from "./feed";
 import { oneLine, tone, type Line } from "./line";
 import { fetcherOf, messageOf } from "./loader";
 import { grouped } from "./number";
-import { LEVEL, parsers, SERVICE, type Kept } from "./query";
+import { LEVEL, parserFor, SERVICE, type Kept } from "./query";
 import { similarLines } from "./similar";
 import { withCode } from "./warning";
 import { HOUR, QUERY_LENGTH_MAX, type Range } from "./when";
@@ -117,7 +117,7 @@ export class Fields extends Component<FieldsProps, FieldsState> {
       let warning = "";
       const fetcher = fetcherOf(this.leaving.signal, (text) => (warning = text));
       const facet = await findExtraction(fetcher, feed.query, [name], feed)
-        .then(async (source) => ({ ...(await topValues(fetcher, name, source, `${feed.query}${parsers(source)} | ${name}!=""`, feed)), warning }))
+        .then(async (source) => ({ ...(await topValues(fetcher, name, source, `${feed.query}${parserFor(source)} | ${name}!=""`, feed)), warning }))
         .catch((error: unknown) => ({ name, values: [], source: "any" as const, warning: messageOf(error) }));
       this.setState(({ values }) => ({ values: { ...values, [name]: facet } }));
     }

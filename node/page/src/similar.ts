@@ -2,7 +2,7 @@
 
 import { textFields } from "./details/fields";
 import { patternOf, type Line } from "./line";
-import { escaped, quoted, SERVICE } from "./query";
+import { escaped, quoted, searchStage, SERVICE } from "./query";
 import { messageField } from "./summary";
 
 /** Only the start of a longer message is compared. */
@@ -19,5 +19,5 @@ export function messageExpression(text: string): string | undefined {
 
 export function similarLines({ stream, text }: Line): string {
   const [service, message] = [stream[SERVICE], messageExpression(text)];
-  return `{${SERVICE}${service ? `=${quoted(service)}` : "=~\".+\""}} ${message ? `|~ ${quoted(message)}` : `|> ${quoted(patternOf(text))}`}`;
+  return `{${SERVICE}${service ? `=${quoted(service)}` : "=~\".+\""}} ${message ? `|~ ${quoted(message)}` : `|> ${quoted(patternOf(text))}`}${searchStage("")}`;
 }

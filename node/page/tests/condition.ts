@@ -37,9 +37,18 @@ test("durations have the syntax of Prometheus", () => {
 
 test("a rule with a calculation opens with the same fields", () => {
   for (const name of ["sum", "avg", "max", "p50", "p95"] as const) {
-    for (const [extraction, unit, by, kind] of [["any", "number", "host", "more"], ["embedded", "duration", "", "fewer"]] as const) {
+    for (const [extraction, unit, by, kind] of [["any", "number", "host", "more"], ["any", "duration", "", "fewer"]] as const) {
       const condition = { search: "by (x) [1m]", function: name, field: "took", unit, by, test: kind, threshold: "0.25", window: "5m", extraction };
       assert.deepEqual(fromExpression(toExpression(condition)), condition);
     }
+  }
+});
+
+test("a rule with the parsers of an earlier release opens in the form", () => {
+  const rule = (parser: string): string => `sum by (ip) (count_over_time({service_name=~".+"} | __search__="status=404"${parser} | drop ip="" [5m])) > 2`;
+  for (const json of [" | json", " | regexp `^(?P<_prefix>[^{]+)[{]` | line_format `{{trimPrefix ._prefix __line__}}` | json | line_format `{{._prefix}}{{__line__}}` | drop _prefix"]) {
+    const condition = fromExpression(rule(`${json} | logfmt | drop __error__, __error_details__`));
+    assert.deepEqual(condition, { ...LINE_COUNT, search: "status=404", by: "ip", test: "more", threshold: "2", window: "5m", extraction: "any" });
+    assert.equal(toExpression(condition), rule(' | __fields__="*"'));
   }
 });

@@ -72,3 +72,11 @@ test("a value stays in its place in a link, and incomplete or non-HTTP links are
   }
   assert.equal(url("https://a.test/hosts/${label.host}/", ".."), undefined);
 });
+
+test("access logs and colored lines have fields", () => {
+  const pairs = (text: string): string => fields(text).map(({ name, value }) => `${name}=${value}`).join(" ");
+  const start = "10.0.0.1 - - [28/Dec/2026:04:00:00 +0000]";
+  assert.equal(pairs(`${start} "GET /cart?page=2 HTTP/1.1" 502 17 "-" "curl/8"`), "client=10.0.0.1 method=GET path=/cart status=502 size=17");
+  assert.equal(pairs(`shop.example:443 ${start} "-" 400 -`), "client=10.0.0.1 status=400");
+  assert.equal(pairs("\x1b[36muser=\x1b[0mada"), "user=ada");
+});

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { readFilters } from "../src/address";
 import { isLogQL, logql, marker, phrase, quoted, words, type Kept } from "../src/query";
 import { texts } from "./seeded";
 
@@ -9,10 +10,10 @@ test("words become filters over all sources", () => {
   const check = (text: string, chosen: Kept[], expected: string): void => assert.equal(logql(text, chosen), expected);
   check(" level:error -healthz ", [], `{service_name=~".+"} | __search__="level:error -healthz"`);
   check('"reset by peer"', [kept("host", "a\"b")], String.raw`{host="a\"b"} | __search__="\"reset by peer\""`);
-  check("", [kept("user", "x", false, "any")], `{service_name=~".+"} | json | logfmt | drop __error__, __error_details__ | user="x"`);
-  check("", [kept("host", "a", true)], `{service_name=~".+", host!="a"}`);
-  check("", [kept("detected_level", "error", false, "line")], `{service_name=~".+"} | detected_level="error"`);
-  check("", [kept("user", "x", true, "json")], `{service_name=~".+"} | json | drop __error__, __error_details__ | user!="x"`);
+  check("", [kept("user", "x", false, "any")], `{service_name=~".+"} | __search__="" | __fields__="*" | user="x"`);
+  check("", [kept("host", "a", true)], `{service_name=~".+", host!="a"} | __search__=""`);
+  check("", [kept("detected_level", "error", false, "line")], `{service_name=~".+"} | __search__="" | detected_level="error"`);
+  check("", [kept("user", "x", true, "json")], `{service_name=~".+"} | __search__="" | __fields__="*" | user!="x"`);
 });
 
 test("what is kept goes into the selectors of LogQL", () => {
@@ -39,8 +40,18 @@ test("no text leaves its quotes", () => {
     if (isLogQL(text)) continue;
     const query = logql(text, [kept("host", text)]);
     const bare = query.replace(/"(?:[^"\\]|\\.)*"/g, "_");
-    assert.ok(/^\{(service_name=~_, )?host=_\}( \| __search__=_)?$/.test(bare), `${quoted(text)} gave ${query}`);
+    assert.ok(/^\{(service_name=~_, )?host=_\} \| __search__=_$/.test(bare), `${quoted(text)} gave ${query}`);
     marker(text)?.test(text);
     words(text).forEach((word) => assert.ok(word));
+  }
+});
+
+test("operators, ranges and regular expressions are not highlighted", () => {
+  assert.deepEqual(words(`a && b || status:[500 TO 599] _exists_:user path=~"/x y" path!~"z" c`), ["a", "b", "c"]);
+});
+
+test("filters in older links use the fields of the search, and typed LogQL gets no search stage", () => {
+  for (const source of ["json", "logfmt", "any", "embedded"]) {
+    assert.equal(logql(`{a="b"}`, readFilters(new URLSearchParams(`is=${source}.ip:1`)).kept), `{a="b"} | __fields__="*" | ip="1"`);
   }
 });

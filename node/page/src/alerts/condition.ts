@@ -2,7 +2,7 @@
 
 import { fieldName, LINE_COUNT, metricQuery, readMeasure, type Measure } from "../charts/measure";
 import { dropEmpty, type Extraction } from "../extraction";
-import { isLogQL, isMetric, logql, parsers } from "../query";
+import { FIELDS_STAGE, isLogQL, isMetric, logql, parserFor } from "../query";
 import { DAY, HOUR, MINUTE, SECOND } from "../when";
 
 /** A condition on the lines that a search finds. Its `by` can have several names, separated by commas. */
@@ -55,14 +55,20 @@ export const expectsGroups = (condition: Threshold): boolean => condition.functi
 
 const present = (condition: Threshold): string => varyingNames(condition).map((name) => ` | ${name}!=""`).join("");
 
-/** The stages that extract the fields of a condition. Stream labels need none, and are never empty. */
-const fieldStages = (condition: Threshold, extraction: Extraction): string =>
-  parsers(extraction) + (extraction === "line" || expectsGroups(condition) ? "" : dropEmpty(varyingNames(condition)));
+/** The parsers in rules that earlier releases saved. The form replaces them with `FIELDS_STAGE`. */
+const LEGACY_PARSERS = [
+  " | regexp `^(?P<_prefix>[^{]+)[{]` | line_format `{{trimPrefix ._prefix __line__}}` | json | line_format `{{._prefix}}{{__line__}}` | drop _prefix",
+  " | json",
+].map((json) => `${json} | logfmt | drop __error__, __error_details__`);
 
-export function toExpression(condition: Condition): string {
-  if (typeof condition === "string") return condition;
-  const { test, threshold, window, extraction } = condition;
-  const lines = logQuery(condition) + fieldStages(condition, extraction);
+/** The stages that extract the fields of a condition. Stream labels need no parser, and are never empty. */
+const fieldStages = (condition: Threshold, parser: string): string => parser && parser + (expectsGroups(condition) ? "" : dropEmpty(varyingNames(condition)));
+
+export const toExpression = (condition: Condition): string => (typeof condition === "string" ? condition : expressionWith(condition, parserFor(condition.extraction)));
+
+function expressionWith(condition: Threshold, parser: string): string {
+  const { test, threshold, window } = condition;
+  const lines = logQuery(condition) + fieldStages(condition, parser);
   const measure = { ...condition, by: namesOf(condition.by).join(", ") };
   if (expectsGroups(condition)) {
     const [now, before] = [`[${window}]`, `[${LOOKBACK}] offset ${window}`].map((range) => metricQuery(lines + present(condition), measure, range));
@@ -78,7 +84,7 @@ function searchTerms(query: string): string {
   return ["", terms].find((text) => logql(text, []) === query) ?? query;
 }
 
-/** The fields that produce exactly this expression, or else the expression itself. */
+/** The fields that produce exactly this expression, apart from a legacy parser, or else the expression itself. */
 export function fromExpression(expr: string): Condition {
   // Blanking the strings keeps the offsets of everything else.
   const bare = expr.replace(STRINGS, (text) => `"${" ".repeat(text.length - 2)}"`);
@@ -91,9 +97,9 @@ export function fromExpression(expr: string): Condition {
   const test = operator === ">" ? "more" : operator ? "fewer" : "none";
   const whole: Threshold = { ...measure, search: expr.slice(bare.indexOf("{"), bare.search(/ \| unwrap | \[/)), test, threshold, window, extraction: "line" };
   const lines = expectsGroups(whole) ? whole.search.slice(0, -present(whole).length) : whole.search;
-  const extraction = (["embedded", "any"] as const).find((one) => lines.endsWith(fieldStages(whole, one))) ?? "line";
-  const condition: Threshold = { ...whole, search: searchTerms(lines.slice(0, lines.length - fieldStages(whole, extraction).length)), extraction };
-  return durationMs(window) && toExpression(condition) === expr ? condition : expr;
+  const parser = [FIELDS_STAGE, ...LEGACY_PARSERS].find((one) => lines.endsWith(fieldStages(whole, one))) ?? "";
+  const condition: Threshold = { ...whole, search: searchTerms(lines.slice(0, lines.length - fieldStages(whole, parser).length)), extraction: parser ? "any" : "line" };
+  return durationMs(window) && expressionWith(condition, parser) === expr ? condition : expr;
 }
 
 /** The condition for a search and the measure of its view. It keeps the other fields of `previous`. */

@@ -1,11 +1,11 @@
-// Adds the parsers that a rule needs for its fields. Without them, all lines would form one group, and the rule would fire falsely.
+// Adds the parser that a rule needs for its fields. Without it, all lines would form one group, and the rule would fire falsely.
 
 import { labelNames } from "../complete";
 import { findExtraction, lacking, mayBeField, type Extraction } from "../extraction";
 import { countLines } from "../intervals";
 import { fetcherOf } from "../loader";
 import { page } from "../page";
-import { parsers } from "../query";
+import { parserFor } from "../query";
 import { DAY } from "../when";
 import { logQuery, varyingNames, type Condition, type Threshold } from "./condition";
 import { usePreview } from "./requests";
@@ -16,8 +16,8 @@ interface Findings {
   readonly missing: readonly string[];
 }
 
-/** Without lines to inspect, a rule gets the parsers for all formats. */
-const UNKNOWN: Findings = { extraction: "embedded", missing: [] };
+/** Without lines to inspect, a rule always parses its lines. */
+const UNKNOWN: Findings = { extraction: "any", missing: [] };
 
 const fieldsOf = (condition: Threshold): string[] => [...varyingNames(condition), ...(condition.function === "count" ? [] : [condition.field])].filter(mayBeField);
 const inputOf = (condition: Condition): string => (typeof condition === "object" ? JSON.stringify([condition.search, fieldsOf(condition)]) : "");
@@ -29,10 +29,10 @@ async function inspect(condition: Threshold, signal?: AbortSignal): Promise<Find
   let isPartial = false;
   const [fetcher, range, labels] = [fetcherOf(signal, () => (isPartial = true)), { from: to - DAY, to }, await labelNames()];
   const areLabels = names.every((name) => labels.includes(name));
-  if (!(await countLines(fetcher, query, range))) return areLabels ? { extraction: "any", missing: [] } : UNKNOWN;
-  const extraction = await findExtraction(fetcher, query, names, range, areLabels ? "line" : "any");
+  if (!(await countLines(fetcher, query, range))) return UNKNOWN;
+  const extraction = areLabels ? await findExtraction(fetcher, query, names, range) : "any";
   const groups = varyingNames(condition).filter(mayBeField);
-  const counts = await Promise.all(groups.map((name) => countLines(fetcher, query + parsers(extraction) + lacking([name]), range)));
+  const counts = await Promise.all(groups.map((name) => countLines(fetcher, query + parserFor(extraction) + lacking([name]), range)));
   return { extraction: isPartial ? UNKNOWN.extraction : extraction, missing: groups.filter((_, at) => counts[at]) };
 }
 
@@ -44,7 +44,7 @@ export interface Extracted {
   settled(): Promise<Condition>;
 }
 
-/** A stored rule never loses parsers, because the inspected day may lack a format that it was made for. */
+/** A stored rule never loses its parser, because the inspected day may lack a format that it was made for. */
 export function useExtraction(draft: Condition, stored: Condition | undefined): Extracted {
   const load = async (signal?: AbortSignal): Promise<Findings> => (typeof draft === "string" ? UNKNOWN : inspect(draft, signal).catch(() => UNKNOWN));
   const { data, isStale } = usePreview(inputOf(draft), load);
@@ -52,7 +52,7 @@ export function useExtraction(draft: Condition, stored: Condition | undefined): 
   const { extraction = draft.extraction, missing = [] } = data ?? {};
   const using = (found: Extraction): Threshold => {
     const needed = [fieldsOf(draft).length ? found : "line", typeof stored === "object" ? stored.extraction : "line"];
-    return { ...draft, extraction: (["embedded", "any"] as const).find((one) => needed.includes(one)) ?? "line" };
+    return { ...draft, extraction: needed.includes("any") ? "any" : "line" };
   };
   return { condition: using(extraction), missing, isPending: isStale, settled: async () => using(isStale ? (await load()).extraction : extraction) };
 }

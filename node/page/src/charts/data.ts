@@ -6,7 +6,7 @@ import { inBars } from "../counts";
 import { dropEmpty, findExtraction, type Extraction } from "../extraction";
 import { overRange, perInterval, windowOf, type Windowed } from "../intervals";
 import type { Fetcher } from "../loader";
-import { parsers, quoted } from "../query";
+import { parserFor, quoted } from "../query";
 import { SECOND, type Range } from "../when";
 import { isAdditive, isMetricQuery, metricQuery, type Measure } from "./measure";
 
@@ -46,7 +46,7 @@ const SERIES_MAX = 100;
 
 async function extractionOf(fetcher: Fetcher, { query, measure, range }: DataRequest): Promise<Extraction> {
   if (isMetricQuery(query)) return "line";
-  return measure.function === "count" ? findExtraction(fetcher, query, [measure.by], range) : findExtraction(fetcher, query, [measure.by, measure.field], range, "any");
+  return measure.function === "count" ? findExtraction(fetcher, query, [measure.by], range) : "any";
 }
 
 const windowed = ({ query, measure }: DataRequest, stages: string): Windowed => (window) => (isMetricQuery(query) ? query : metricQuery(query + stages + dropEmpty([measure.by]), measure, window));
@@ -54,7 +54,7 @@ const windowed = ({ query, measure }: DataRequest, stages: string): Windowed => 
 /** The groups with the highest values over the whole range, in descending order. */
 export async function fetchGroups(fetcher: Fetcher, request: DataRequest, limit: number, known?: Extraction): Promise<{ groups: Group[]; extraction: Extraction }> {
   const extraction = known ?? await extractionOf(fetcher, request);
-  const query = windowed(request, parsers(extraction));
+  const query = windowed(request, parserFor(extraction));
   // The user's own query is not wrapped, so that the positions in its errors are correct.
   const series = await overRange(fetcher, isMetricQuery(request.query) ? query : (window) => `topk(${limit}, ${query(window)})`, request.range);
   const groups = series.map(({ metric, value }) => ({ labels: metric, value: Number(value?.[1]) }));
@@ -65,7 +65,7 @@ export async function fetchGroups(fetcher: Fetcher, request: DataRequest, limit:
 async function fetchSeries(fetcher: Fetcher, request: DataRequest, step: number): Promise<{ series: Series[]; total: number; query: Windowed }> {
   const { range, measure: { by } } = request;
   const extraction = await extractionOf(fetcher, request);
-  const all = windowed(request, parsers(extraction));
+  const all = windowed(request, parserFor(extraction));
   try {
     const series = await perInterval(fetcher, all, range, step);
     return { series, total: series.length, query: all };
@@ -75,7 +75,7 @@ async function fetchSeries(fetcher: Fetcher, request: DataRequest, step: number)
     const [{ groups }, [count]] = await Promise.all([
       fetchGroups(fetcher, request, Math.min(SERIES_MAX, Number(limit)), extraction), overRange(fetcher, (window) => `count(${all(window)})`, range),
     ]);
-    const query = windowed(request, `${parsers(extraction)} | ${groups.map(({ labels }) => `${by}=${quoted(labels[by] ?? "")}`).join(" or ")}`);
+    const query = windowed(request, `${parserFor(extraction)} | ${groups.map(({ labels }) => `${by}=${quoted(labels[by] ?? "")}`).join(" or ")}`);
     return { series: await perInterval(fetcher, query, range, step), total: Number(count?.value?.[1]), query };
   }
 }

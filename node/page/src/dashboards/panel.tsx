@@ -69,8 +69,7 @@ async function loadPanel(fetcher: Fetcher, panel: Panel, scope: Scope): Promise<
   const problem = problemOf(panel);
   if (problem) throw new Error(problem);
   const showLines = (kept: Kept): void => void (location.hash = searchLink({ ...search, view: "lines", kept: [...search.kept, kept] }));
-  // A dashboard cannot store a filter on JSON after a prefix.
-  const filter = (kept: Kept): void => (kept.source === "embedded" ? showLines(kept) : scope.filter?.(kept));
+  const filter = (kept: Kept): void => scope.filter?.(kept);
   switch (panel.type) {
     case "lines": return loadLines(fetcher, request, search);
     case "number": return loadNumber(fetcher, request, search);

@@ -17,9 +17,7 @@ let lastTarget = "";
 function currentPanel(): Panel {
   const { search, isMetric } = page;
   const type = isMetric || search.view === "chart" ? "chart" : search.view === "values" ? "top" : "lines";
-  // A dashboard cannot store a filter on JSON after a prefix, so such a search is pinned as LogQL.
-  const isEmbedded = search.kept.some(({ source }) => source === "embedded");
-  return { ...NEW_PANEL, ...measureOf(search), type, query: isEmbedded ? page.query : search.text, filters: isEmbedded ? [] : search.kept };
+  return { ...NEW_PANEL, ...measureOf(search), type, query: search.text, filters: search.kept };
 }
 
 function PinDialog({ names, done, close }: { readonly names: readonly string[]; done(): void; close(): void }): JSX.Element {

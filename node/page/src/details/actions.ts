@@ -4,7 +4,7 @@ import type { Search } from "../address";
 import { ask, bounds } from "../api";
 import type { Line } from "../line";
 import { page } from "../page";
-import { isLogQL, phrase, quoted, type Source } from "../query";
+import { isLogQL, phrase, quoted } from "../query";
 import { HOUR, type Range } from "../when";
 import type { Field } from "./fields";
 import { traceSearch, type Trace } from "./trace";
@@ -21,11 +21,8 @@ export function searchAll(line: Line, search: Partial<Search>): void {
   page.go({ text: "", kept: [], around: undefined, live: false, view: "lines", range: rangeAround(line), ...search });
 }
 
-/** The parsers for a filter on a field. JSON after a prefix is slow to read, so it is included only if the results have some. */
-const parsedSource = (source: Source): Source => (source === "embedded" || page.feed?.lines.some(({ text }) => /^[^{]+\{\s*"/.test(text)) ? "embedded" : "any");
-
 export function filterBy({ name, value, source, raw }: Field, not: boolean): void {
-  if (raw === undefined) return page.keep({ name, value, not, source: source === "label" || source === "line" ? source : parsedSource(source) });
+  if (raw === undefined) return page.keep({ name, value, not, source: source === "label" || source === "line" ? source : "any" });
   const { text } = page.search;
   const term = isLogQL(text) ? `${not ? "!=" : "|="} ${quoted(raw)}` : `${not ? "-" : ""}${phrase(raw)}`;
   page.go({ text: `${text} ${term}`.trim(), around: undefined });
@@ -34,7 +31,7 @@ export function filterBy({ name, value, source, raw }: Field, not: boolean): voi
 export function showAllWith(line: Line, { name, value, source, raw, isComputed }: Field): void {
   // A field that the query computed does not exist without that query.
   if (raw !== undefined || isComputed) return searchAll(line, { text: phrase(raw ?? value) });
-  searchAll(line, { kept: [{ name, value, not: false, source: source === "label" ? source : parsedSource(source) }] });
+  searchAll(line, { kept: [{ name, value, not: false, source: source === "label" ? source : "any" }] });
 }
 
 export async function showTrace(line: Line, trace: Trace): Promise<void> {

@@ -1,4 +1,4 @@
-// Lists the fields of a line: its labels, its structured metadata, and the JSON or logfmt in its text.
+// Lists the fields of a line: its labels, its structured metadata, and the JSON, logfmt or access log fields in its text.
 
 import type { Labels } from "../api";
 import type { Line } from "../line";
@@ -59,15 +59,27 @@ export function* textFields(text: string): Generator<Field> {
     const name = labelName(keys.join("_"));
     const isExtracted = isScalar && value !== "" && !json.prefix.includes("{") && name !== "" && !names.has(name) && path.every((key) => key.length <= KEY_MAX);
     names.add(name);
-    yield { title: keys.join("."), name, value, source: json.prefix ? "embedded" : "json", written: raw, ...(!isExtracted && { raw }) };
+    yield { title: keys.join("."), name, value, source: "json", written: raw, ...(!isExtracted && { raw }) };
   }
+}
+
+const COLOR_CODE = /\x1b\[[\d;:]*[a-zA-Z]/g;
+/** The common log format, with which the combined format also starts. It may follow a prefix. The path excludes the query string. */
+const ACCESS_LOG = /^(?:[^"]*\s)?(?<client>[^\s"]+) [^\s"]+ [^\s"]+ \[[^\]"]{1,64}\] "(?:(?<method>[A-Z]+) (?<path>(?:[^\s"\\?]|\\.)+)(?=[ "?]))?(?:[^"\\]|\\.)*" (?<status>\d{3}) (?:(?<size>\d+)|-)/;
+
+/** The fields that a search finds in a text. Unlike `textFields`, it ignores color codes and reads access logs. */
+export function* searchFields(text: string): Generator<Field> {
+  if (text.length > PARSED_MAX) return;
+  const plain = text.replace(COLOR_CODE, "");
+  for (const [name, value] of Object.entries(ACCESS_LOG.exec(plain)?.groups ?? {})) if (value) yield { title: name, name, value, source: "any" };
+  yield* textFields(plain);
 }
 
 const labelFields = (labels: Labels, source: Source): Field[] => Object.entries(labels).map(([name, value]) => ({ title: name, name, value, source }));
 
 export function fieldsOf({ text, stream, more = {}, parsed = {} }: Line): Field[] {
   const isStored = (name: string): boolean => Object.hasOwn(stream, name) || (Object.hasOwn(more, name) && !Object.hasOwn(parsed, name));
-  const inText = [...textFields(text)].map((field) => (isStored(field.name) ? { ...field, name: `${field.name}_extracted` } : field));
+  const inText = [...searchFields(text)].map((field) => (isStored(field.name) ? { ...field, name: `${field.name}_extracted` } : field));
   // A query with a parser returns the fields of the text a second time.
   const listed = new Map(inText.map(({ name, value }) => [name, value]));
   const metadata = labelFields(more, "line").filter(({ name, value }) => listed.get(name) !== value)

@@ -2,7 +2,7 @@
 // and their shared keys would merge different messages.
 
 import { labelName } from "../details/fields";
-import { parsers, quoted, type Source } from "../query";
+import { FIELDS_STAGE, quoted } from "../query";
 import { groupsOf, messageGroupsOf, type Group, type Mined } from "./groups";
 
 /** In order of preference. `log`, `event` and `body` are left out, because a label with such a name would replace the message. */
@@ -14,15 +14,12 @@ export interface MessageFields {
   readonly parser: string;
 }
 
-function sourceOf(pattern: string, key: string): Source | undefined {
-  if (pattern.includes(`"${key}":`)) return pattern.startsWith("{") ? "json" : "embedded";
-  return ` ${pattern}`.includes(` ${key}="`) ? "logfmt" : undefined;
-}
+const hasKey = (pattern: string, key: string): boolean => pattern.includes(`"${key}":`) || ` ${pattern}`.includes(` ${key}="`);
 
 /** The message fields that occur in the patterns of whole lines. */
 export function messageFields(patterns: readonly string[]): MessageFields {
-  const sources = (key: string): Source[] => patterns.flatMap((pattern) => sourceOf(pattern, key) ?? []);
-  return { names: KEYS.filter((key) => sources(key).length).map(labelName), parser: parsers(...KEYS.flatMap(sources)) };
+  const names = KEYS.filter((key) => patterns.some((pattern) => hasKey(pattern, key))).map(labelName);
+  return { names, parser: names.length ? FIELDS_STAGE : "" };
 }
 
 /** Marks which field a message came from. It is all punctuation, which the node neither replaces nor counts as a common word. */

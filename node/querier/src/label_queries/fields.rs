@@ -144,6 +144,25 @@ pub fn fields_of(lines: &[LogLine], limit: usize) -> Result<BTreeMap<String, Fie
     Ok(fields.fields)
 }
 
+/// Like [`fields_of`], but lists only structured metadata and the labels that the query extracted.
+/// It is for queries that end in the `__fields__` stage.
+///
+/// # Errors
+/// The fields do not fit the query's memory.
+pub fn extracted_fields_of(lines: &[LogLine], limit: usize) -> Result<BTreeMap<String, Field>, QueryError> {
+    let mut fields = Fields { limit, ..Fields::default() };
+    for line in lines {
+        for (name, value) in &line.labels.metadata {
+            fields.add(name, value, None);
+        }
+        for (name, value) in line.labels.parsed.iter().filter(|(name, _)| !name.starts_with("__")) {
+            fields.add(name, value, Some("__fields__"));
+        }
+        budget::hold(std::mem::take(&mut fields.new_bytes))?;
+    }
+    Ok(fields.fields)
+}
+
 fn pipeline(query: &str) -> Result<Pipeline, QueryError> {
     let bad = |text: String| QueryError::Bad(text);
     match parse(query).map_err(|error| bad(error.to_string()))? {

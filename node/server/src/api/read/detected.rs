@@ -6,7 +6,8 @@ use axum::extract::{Path, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use grapevine_logql::ast::Expr;
-use grapevine_querier::label_queries::fields::{Field, are_ids, fields_of};
+use grapevine_logql::search::is_fields_stage;
+use grapevine_querier::label_queries::fields::{Field, are_ids, extracted_fields_of, fields_of};
 use grapevine_querier::label_queries::series::LabelResult;
 use grapevine_querier::response::result::Value;
 use grapevine_querier::{LogQuery, Querier};
@@ -83,6 +84,9 @@ async fn find(service: &QueryService, tenants: &Tenants, params: &Params) -> Res
     let query = LogQuery { log: log.clone(), start, end, limit: limit_of_lines, forward: false, interval: 0 };
     let answer = service.querier.lines(&asker(service, tenants), query).await?;
     let found = match &answer.value {
+        Value::Lines(lines) if log.stages.last().is_some_and(is_fields_stage) => {
+            extracted_fields_of(lines, limit as usize)?
+        }
         Value::Lines(lines) => fields_of(lines, limit as usize)?,
         Value::Numbers(_) => BTreeMap::new(),
     };
@@ -169,6 +173,19 @@ mod tests {
         let params = [("query", r#"{app="a"}"#), ("line_limit", "1")];
         let newest = bed.get("/loki/api/v1/detected_fields", &params).await;
         assert_eq!(newest["fields"].as_array().unwrap().len(), 3, "{newest}");
+    }
+
+    #[tokio::test]
+    async fn the_fields_stage_replaces_the_default_parsers() {
+        let bed = Testbed::new(NOW, &[]).await;
+        let line = r#"10.0.0.1 - - [14/Nov/2023:22:13:19 +0000] "GET /cart?page=2 HTTP/1.1" 502 17"#;
+        let labels = [("app", "a")];
+        bed.push(&[(&labels, NOW - SECOND, line.into(), vec![("trace".into(), "t1".into())])]).await;
+        let params = [("query", r#"{app="a"} | __fields__="*""#)];
+        let found = bed.get("/loki/api/v1/detected_fields", &params).await;
+        let fields = found["fields"].as_array().unwrap();
+        let names: Vec<&str> = fields.iter().map(|field| field["label"].as_str().unwrap()).collect();
+        assert_eq!(names, ["client", "detected_level", "method", "path", "size", "status", "trace"]);
     }
 
     /// Uses configured level fields and a custom field, and checks the lines before and after a restart.
