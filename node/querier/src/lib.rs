@@ -21,6 +21,7 @@ pub mod tail;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
+use grapevine_base::config::limits::TenantLimits;
 use grapevine_base::policy::Policy;
 pub use grapevine_base::pushdown;
 use grapevine_base::runtime::env::Env;
@@ -48,6 +49,7 @@ use self::sharing::named_task::NamedTask;
 use self::sites::links::SiteLinks;
 use self::sites::progress::Progress;
 use self::sites::view::View;
+use crate::columns::prebuild::ColumnPrebuilder;
 
 /// Executes queries.
 #[derive(Clone, Debug)]
@@ -111,7 +113,10 @@ impl Querier {
         metrics: Arc<Metrics>,
     ) -> Self {
         let (neighbours, freshness) = (OnceLock::new(), OnceLock::new());
-        let (columns, results) = (Arc::new(ColumnCache::new(index.clone())), Arc::new(ResultCache::new(0)));
+        let (columns, results) = (
+            Arc::new(ColumnCache::new(index.clone(), env.exec.budget().cache_bytes())),
+            Arc::new(ResultCache::new(0)),
+        );
         Querier {
             env,
             ingester,
@@ -146,10 +151,15 @@ impl Querier {
         self.shared_bytes_min.store(bytes, Ordering::Relaxed);
     }
 
-    /// The column cache, which stores nothing until the compactor gives it room.
+    /// Fills the column cache, which stores nothing until the compactor gives it room.
     #[doc(hidden)]
-    pub fn column_cache(&self) -> Arc<ColumnCache> {
-        self.columns.clone()
+    pub fn column_prebuilder(&self, limits: Arc<TenantLimits>) -> ColumnPrebuilder {
+        ColumnPrebuilder {
+            exec: self.env.exec.clone(),
+            packs: self.packs.clone(),
+            cache: self.columns.clone(),
+            limits,
+        }
     }
 
     /// Creates a worker's state for columns. All workers of a query together may use an eighth of its memory to be faster.

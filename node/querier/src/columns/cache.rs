@@ -14,11 +14,16 @@ use grapevine_storage::index::{Day, Index};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::report::RowReason;
+use super::usage::{Usage, UsedPlan};
+use crate::scan::lru::Cache;
 use crate::select::PackedChunk;
 use crate::select::scan_task::ScanTask;
 
 /// A chunk with less data is parsed about as fast as its columns and cached results are looked up.
-const CHUNK_BYTES_MIN: u64 = if cfg!(test) { 0 } else { planted::limit(16 << 10, 0) as u64 };
+const CHUNK_BYTES_MIN: u64 = if cfg!(test) { 0 } else { planted::limit(2 << 10, 0) as u64 };
+
+/// The memory for the columns of unflushed blocks.
+const UNFLUSHED_BYTES_MAX: usize = 32 << 20;
 
 /// Whether it pays to cache anything that is derived from a chunk.
 pub(crate) fn is_worth_caching(chunk: &PackedChunk) -> bool {
@@ -40,12 +45,21 @@ pub struct ColumnCache {
     room: AtomicU64,
     /// Held while a file is extended.
     writing: Mutex<()>,
+    /// The records of blocks that have not been flushed, by the hash of the block and the key of the column.
+    pub(super) unflushed: Mutex<Cache<(u128, u128), Bytes>>,
+    pub(super) usage: Mutex<Usage>,
 }
 
 impl ColumnCache {
     /// Creates a cache that stores nothing until it [gets room](Self::set_room).
-    pub(crate) fn new(index: Arc<Index>) -> Self {
-        ColumnCache { index, room: AtomicU64::new(0), writing: Mutex::default() }
+    pub(crate) fn new(index: Arc<Index>, memory_bytes: usize) -> Self {
+        ColumnCache {
+            index,
+            room: AtomicU64::new(0),
+            writing: Mutex::default(),
+            unflushed: Mutex::new(Cache::new(memory_bytes.min(UNFLUSHED_BYTES_MAX))),
+            usage: Mutex::default(),
+        }
     }
 
     /// Sets the number of bytes that may be added.
@@ -53,10 +67,15 @@ impl ColumnCache {
         self.room.store(bytes, Ordering::Relaxed);
     }
 
+    /// The plans that a tenant has used recently.
+    pub(super) fn used_plans(&self, tenant: &str) -> Vec<UsedPlan> {
+        lock(&self.usage).of(tenant)
+    }
+
     /// Checks whether new columns of a task would be stored.
     pub(super) fn accepts(&self, work: &ScanTask) -> Result<(), RowReason> {
         match work.chunk() {
-            None => Err(RowReason::Head),
+            None => Ok(()),
             Some(chunk) if !is_worth_caching(chunk) => Err(RowReason::SmallChunk),
             Some(_) if self.room.load(Ordering::Relaxed) == 0 => Err(RowReason::NoSpace),
             Some(_) => Ok(()),

@@ -5,8 +5,10 @@
 //! columns determine reads no text at all. Any other query uses them to find the lines that can pass its label filters.
 
 pub mod cache;
+pub mod prebuild;
 mod report;
 pub(crate) mod result_cache;
+mod usage;
 mod worker;
 
 use std::ops::Range;
@@ -15,6 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::budget;
+use grapevine_base::runtime::exec::lock;
 use grapevine_logql::ast::Stage;
 use grapevine_logql::columns::{Block, Column, ColumnPlan, RowsNeeded, StreamColumns};
 use grapevine_logql::plan::Leaf;
@@ -34,6 +37,7 @@ use super::scan::Scanner;
 use super::scan::executor::reserve_blocks;
 use super::scan::packs::Packs;
 use super::select::scan_task::{Fetched, ScanTask, Unreadable};
+use crate::request::memory::compiled_bytes;
 
 /// The memory for each row while a task is evaluated, and for each row of a column.
 const ROW_BYTES: usize = 56;
@@ -42,7 +46,7 @@ const CELL_BYTES: usize = 16;
 /// How one query uses columns.
 #[derive(Debug)]
 pub(crate) struct ColumnScan {
-    plan: Result<ColumnPlan, RowsNeeded>,
+    plan: Result<Arc<ColumnPlan>, RowsNeeded>,
     /// Why a metric query does not aggregate on columns.
     not_aggregated: Option<RowsNeeded>,
     /// Whether a line filter spares most lines from being parsed, so that building columns would slow the query down.
@@ -92,25 +96,38 @@ impl Column for Decoded {
 impl ColumnScan {
     /// Plans the use of columns for a log query.
     pub(crate) fn of_stages(stages: &[Stage], cache: Arc<ColumnCache>, options: OptionsOf) -> Self {
-        let has_line_filter = stages.iter().any(|stage| matches!(stage, Stage::LineFilter(_)));
-        ColumnScan {
-            plan: ColumnPlan::of_filters(stages),
-            not_aggregated: None,
-            has_line_filter,
-            cache,
-            options,
-        }
+        let plan = ColumnPlan::of_filters(stages).map(Arc::new);
+        let has_line_filter = plan.as_ref().is_ok_and(|plan| plan.searches_text())
+            || stages.iter().any(|stage| matches!(stage, Stage::LineFilter(_)));
+        ColumnScan { plan, not_aggregated: None, has_line_filter, cache, options }
     }
 
     /// Plans the use of columns for one leaf of a metric query.
     pub(crate) fn of_leaf(leaf: &Leaf, cache: Arc<ColumnCache>, options: OptionsOf) -> Self {
         match ColumnPlan::of_leaf(leaf) {
-            Ok(plan) => {
-                ColumnScan { plan: Ok(plan), not_aggregated: None, has_line_filter: false, cache, options }
-            }
+            Ok(plan) => ColumnScan {
+                plan: Ok(Arc::new(plan)),
+                not_aggregated: None,
+                has_line_filter: false,
+                cache,
+                options,
+            },
             Err(reason) => {
                 ColumnScan { not_aggregated: Some(reason), ..Self::of_stages(&leaf.stages, cache, options) }
             }
+        }
+    }
+
+    /// Has the columns of a metric query built ahead for new packs. A log query usually reads too little to need that.
+    pub(crate) fn record_use(&self, query: &str, leaf: &Leaf) {
+        if let Ok(plan) = &self.plan
+            && plan.aggregates()
+            && compiled_bytes(query) <= usage::PLAN_BYTES_MAX
+        {
+            self.options
+                .by_tenant
+                .keys()
+                .for_each(|tenant| lock(&self.cache.usage).record(tenant, &leaf.selector, plan));
         }
     }
 
@@ -182,12 +199,19 @@ impl ColumnScan {
                 return Ok(Ok(Verdict::Rows(reason)));
             }
             let _memory = (reserve_blocks(work)?, reserve(work, &records)?);
-            let built =
-                state.columns.build((packs, work, fetched), &stream, &mut records, &mut state.scanner.stats);
-            match built {
-                Ok(built) if obstacle.is_ok() => state.columns.store(&self.cache, work, &records, &built),
-                Ok(_) => {}
+            let cheap = Some(&*self.cache).filter(|_| obstacle.is_ok() && plan.aggregates());
+            let built = match state.columns.build(
+                (packs, work, fetched),
+                records.missing(&stream),
+                cheap,
+                &mut state.scanner.stats,
+            ) {
+                Ok(built) => built,
                 Err(unreadable) => return Ok(Err(unreadable)),
+            };
+            records.complete(&built);
+            if obstacle.is_ok() {
+                state.columns.store(&self.cache, work, &built);
             }
         }
         let verdict = evaluate(work, &mut stream, &records, state)?;
@@ -202,7 +226,7 @@ impl ColumnScan {
 
     /// Applies the plan to a task's stream, if the task can be evaluated on columns.
     fn start(&self, work: &ScanTask) -> Result<(&ColumnPlan, StreamColumns<'_>), RowReason> {
-        let plan = self.plan.as_ref().map_err(|_| RowReason::NoPlan)?;
+        let plan = self.plan.as_deref().map_err(|_| RowReason::NoPlan)?;
         if work.has_deletions() {
             return Err(RowReason::DeleteRequest);
         }

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use grapevine_base::runtime::budget;
+use grapevine_base::runtime::exec::lock;
 use grapevine_logql::columns::{Extracted, Extractor, Outcomes, StreamColumns};
 use grapevine_storage::columns::{
     Codec, ColumnFile, ColumnKey, ColumnStore, ValuesBuilder, encode_timestamps,
@@ -11,19 +12,32 @@ use grapevine_storage::columns::{
 use grapevine_storage::index::PackId;
 use grapevine_storage::pack::column::Column;
 use grapevine_storage::pack::{BlockReader, FormatError, Lines, Metadata, TextBuffer};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::cache::{ColumnCache, is_worth_caching, key_of};
 use super::report::ColumnReport;
 use crate::response::result::Stats;
 use crate::scan::packs::Packs;
 use crate::select::PackedChunk;
-use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
+use crate::select::scan_task::{Fetched, ScanTask, Source, Unreadable};
 use crate::select::stored_blocks::StoredBlock;
 
 /// The name of the column with a block's timestamps.
 const TIMESTAMPS: &str = "timestamps";
 /// The maximum memory for the outcomes that a worker remembers. It holds about 100,000 combinations of values.
 const OUTCOME_BYTES_MAX: usize = 8 << 20;
+
+/// The memory of a cached record besides its bytes.
+const RECORD_OVERHEAD: usize = 160;
+
+/// The key of each new column of a task, and its record for each block.
+type Built = Vec<(ColumnKey, Vec<Bytes>)>;
+
+/// Identifies the block of a task that reads one unflushed block.
+fn unflushed_id(work: &ScanTask) -> Option<u128> {
+    let [(Source::Sealed(block), _)] = &work.parts[..] else { return None };
+    Some(xxh3_128_with_seed(block.member(), xxh3_64(block.column_bytes())))
+}
 
 /// The encoded columns of a task.
 #[derive(Debug)]
@@ -37,6 +51,20 @@ pub(super) struct TaskRecords {
 impl TaskRecords {
     pub(super) fn is_complete(&self) -> bool {
         self.columns.iter().all(|(_, records)| records.is_some())
+    }
+
+    /// An extractor for the missing columns of values, and whether the timestamps are missing.
+    pub(super) fn missing<'p>(&self, stream: &StreamColumns<'p>) -> (Extractor<'p>, bool) {
+        let is_missing = |column: &usize| self.columns[*column].1.is_none();
+        let columns: Vec<usize> = (0..self.columns()).filter(is_missing).collect();
+        (stream.extractor(&columns), self.has_timestamps && is_missing(&self.columns()))
+    }
+
+    /// Fills in the missing columns.
+    pub(super) fn complete(&mut self, built: &Built) {
+        for (key, records) in self.columns.iter_mut().filter(|(_, records)| records.is_none()) {
+            *records = built.iter().find(|(other, _)| other == key).map(|(_, built)| built.clone());
+        }
     }
 
     /// The number of columns of values.
@@ -113,62 +141,78 @@ impl ColumnWorker {
     ) -> TaskRecords {
         let keys = stream.names().map(|name| key_of(&name)).chain(has_timestamps.then(|| key_of(TIMESTAMPS)));
         let chunk = work.chunk_blocks().filter(|(chunk, _)| is_worth_caching(chunk));
+        let unflushed = unflushed_id(work);
         let mut read = |key: ColumnKey| {
+            if let Some(block) = unflushed {
+                return Some(vec![lock(&cache.unflushed).get(&(block, key.0))?]);
+            }
             let (chunk, blocks) = chunk.clone()?;
             self.open(cache, chunk).read(key, chunk.chunk.number, blocks)
         };
         TaskRecords { columns: keys.map(|key| (key, read(key))).collect(), has_timestamps }
     }
 
-    /// Builds the missing columns of a task from its blocks, and returns their indexes.
+    /// Builds the columns of an extractor from a task's blocks. With a cache, it also builds the cheap columns that the
+    /// cache lacks.
     ///
     /// # Errors
     /// The blocks cannot be read.
     pub(super) fn build(
         &mut self,
         (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
-        stream: &StreamColumns<'_>,
-        records: &mut TaskRecords,
+        (mut extractor, with_timestamps): (Extractor<'_>, bool),
+        cache: Option<&ColumnCache>,
         stats: &mut Stats,
-    ) -> Result<Vec<usize>, Unreadable> {
-        let missing: Vec<usize> =
-            (0..records.columns.len()).filter(|n| records.columns[*n].1.is_none()).collect();
-        let of_values = &missing[..missing.partition_point(|column| *column < records.columns())];
-        let mut extractor = stream.extractor(of_values);
+    ) -> Result<Built, Unreadable> {
+        let mut is_missing = cache.zip(work.chunk_blocks()).and_then(|(cache, (chunk, blocks))| {
+            let store = self.open(cache, chunk).store.clone()?;
+            Some(move |name: &str| {
+                store
+                    .open(chunk.pack, key_of(name))
+                    .and_then(|file| file.read(chunk.chunk.number, blocks.clone()))
+                    .is_none()
+            })
+        });
         let (builder, codec) = (self.builder.get_or_insert_default(), &mut self.codec);
-        builder.values.resize_with(of_values.len(), ValuesBuilder::default);
-        let mut built = vec![Vec::new(); missing.len()];
+        let (mut values, mut timestamps): (Vec<Vec<Bytes>>, Vec<Bytes>) = (Vec::new(), Vec::new());
         for block in work.stored_blocks(packs, fetched, extractor.may_need_text())? {
             let damaged = |error: FormatError| work.damaged(packs, error);
-            if !of_values.is_empty() {
-                builder.extract(&block, &mut extractor, stats).map_err(damaged)?;
+            if extractor.values().count() > 0 {
+                builder.extract(&block, &mut extractor, is_missing.take(), stats).map_err(damaged)?;
+                values.resize(builder.values.len(), Vec::new());
+                values
+                    .iter_mut()
+                    .zip(&builder.values)
+                    .for_each(|(records, built)| records.push(codec.encode(built).into()));
             }
-            let mut encoded: Vec<Vec<u8>> =
-                builder.values.iter().map(|values| codec.encode(values)).collect();
-            if missing.len() > of_values.len() {
-                encoded.push(
-                    builder.timestamps(&block).and_then(|all| encode_timestamps(&all)).map_err(damaged)?,
+            if with_timestamps {
+                timestamps.push(
+                    builder
+                        .timestamps(&block)
+                        .and_then(|all| encode_timestamps(&all))
+                        .map_err(damaged)?
+                        .into(),
                 );
             }
-            built.iter_mut().zip(encoded).for_each(|(records, record)| records.push(Bytes::from(record)));
         }
-        missing.iter().zip(built).for_each(|(column, built)| records.columns[*column].1 = Some(built));
-        Ok(missing)
+        let timestamps = with_timestamps.then(|| (key_of(TIMESTAMPS), timestamps));
+        Ok(extractor.names().map(|name| key_of(&name)).zip(values).chain(timestamps).collect())
     }
 
-    /// Adds the columns with these indexes to the cache.
-    pub(super) fn store(
-        &mut self,
-        cache: &ColumnCache,
-        work: &ScanTask,
-        records: &TaskRecords,
-        columns: &[usize],
-    ) {
+    /// Adds columns to the cache.
+    pub(super) fn store(&mut self, cache: &ColumnCache, work: &ScanTask, built: &Built) {
+        if let Some(block) = unflushed_id(work) {
+            for (key, record) in built.iter().filter_map(|(key, records)| Some((key, records.first()?))) {
+                lock(&cache.unflushed).put(
+                    (block, key.0),
+                    Bytes::copy_from_slice(record),
+                    record.len() + RECORD_OVERHEAD,
+                );
+            }
+        }
         let Some((chunk, blocks)) = work.chunk_blocks() else { return };
         let Some(store) = &self.open(cache, chunk).store else { return };
-        for (key, records) in columns.iter().map(|column| &records.columns[*column]) {
-            records.iter().for_each(|records| cache.write(store, (chunk, blocks.start), *key, records));
-        }
+        built.iter().for_each(|(key, records)| cache.write(store, (chunk, blocks.start), *key, records));
     }
 
     /// For some rows of each block of a task, returns the range of blocks that has them, and their sorted timestamps.
@@ -210,11 +254,13 @@ impl BlockBuilder {
         Ok(timestamps)
     }
 
-    /// Fills `values`. The text is decompressed only if a value depends on it.
+    /// Fills `values`. The text is decompressed only if a value depends on it. With `is_missing`, it then adds cheap
+    /// fields to the extractor.
     fn extract(
         &mut self,
         block: &StoredBlock,
         extractor: &mut Extractor<'_>,
+        is_missing: Option<impl FnMut(&str) -> bool>,
         stats: &mut Stats,
     ) -> Result<(), FormatError> {
         let (column, rows) = (Column::parse(&block.column)?, block.header.entries as usize);
@@ -227,8 +273,11 @@ impl BlockBuilder {
             stats.text_bytes += self.text.len() as u64;
             let has_ends = self.reader.line_ends(&header, &column, &self.text, &mut self.ends)?;
             let lines =
-                Lines::new(&self.text, has_ends.then_some(&self.ends[..])).map(|line| self.text.get(line));
-            extracted = fill(&mut self.values, extractor, &metadata, lines, rows);
+                || Lines::new(&self.text, has_ends.then_some(&self.ends[..])).map(|line| self.text.get(line));
+            if let Some(is_missing) = is_missing {
+                extractor.add_cheap_fields(lines().flatten(), is_missing);
+            }
+            extracted = fill(&mut self.values, extractor, &metadata, lines(), rows);
         }
         if extracted != Extracted::Values {
             self.values.iter_mut().for_each(ValuesBuilder::mark_unusable);
@@ -239,12 +288,13 @@ impl BlockBuilder {
 
 /// Reads `rows` lines into one builder for each of the extractor's columns. It stops at the first line without values.
 fn fill<'t>(
-    builders: &mut [ValuesBuilder],
+    builders: &mut Vec<ValuesBuilder>,
     extractor: &mut Extractor<'_>,
     metadata: &Metadata,
     mut lines: impl Iterator<Item = Option<&'t [u8]>>,
     rows: usize,
 ) -> Extracted {
+    builders.resize_with(extractor.values().count(), ValuesBuilder::default);
     builders.iter_mut().for_each(ValuesBuilder::clear);
     let mut pairs = Vec::new();
     for row in 0..rows {

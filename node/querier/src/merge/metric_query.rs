@@ -367,7 +367,7 @@ impl Subquery for MetricSubquery {
         piece: &SubqueryContext,
         notes: &mut QueryDiagnostics,
     ) -> Result<Accumulator, QueryError> {
-        let leaf = &*self.leaf;
+        let leaf = &Arc::new(self.leaf.simplified(self.options));
         // The querying node has reserved this already, unless it is another node.
         let _compiled = budget::current()
             .filter(|account| account.is_subquery())
@@ -389,7 +389,7 @@ impl Subquery for MetricSubquery {
         });
         let local = || LeafLocal { scanner: Scanner::new(), sums: self.nothing(&piece.asker) };
         let scan_job = Arc::new(MetricJob {
-            leaf: self.leaf.clone(),
+            leaf: leaf.clone(),
             rows: job.clone(),
             columns: ColumnScan::of_leaf(leaf, querier.columns.clone(), job.options.clone()),
             results: querier.results.of_leaf(leaf, &job.options),
@@ -421,6 +421,9 @@ impl Subquery for MetricSubquery {
             }
         }
         let workers = scan.finish(notes);
+        if workers.iter().any(MetricWorker::has_used_columns) {
+            scan_job.columns.record_use(&self.query, leaf);
+        }
         if piece.asker.explain {
             notes.explain.extend(scan_job.explain(&workers));
         }

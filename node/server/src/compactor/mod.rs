@@ -51,7 +51,7 @@ use grapevine_cluster::Cluster;
 use grapevine_ingest::deletes::Deletes;
 use grapevine_ingest::ingester::Ingester;
 pub use grapevine_ingest::ingester::packs::pack_name;
-use grapevine_querier::columns::cache::ColumnCache;
+use grapevine_querier::columns::prebuild::ColumnPrebuilder;
 use grapevine_storage::index::Day;
 
 use self::apply_deletes::Deleter;
@@ -68,6 +68,7 @@ use self::retention::expiry_check::ExpiryCache;
 use self::scrub::Scrubber;
 use self::search_index::{SearchIndexer, UnindexablePacks};
 use self::storage::Storage;
+use crate::compactor::search_index::columns::NewPackColumns;
 
 /// How often disk usage is measured. A fast writer fills about 100 MB in this time.
 const DISK_INTERVAL: Duration = Duration::from_secs(5);
@@ -241,6 +242,7 @@ impl Compactor {
             slicer: SearchIndexer {
                 storage: storage.clone(),
                 unreadable: unsliceable,
+                columns: None,
                 metrics: metrics.clone(),
                 worker: background.slice.clone(),
             },
@@ -264,9 +266,10 @@ impl Compactor {
         }
     }
 
-    /// Manages the disk space of a column cache.
-    pub(crate) fn with_column_eviction(self, cache: Arc<ColumnCache>, config: &Config) -> Self {
-        let eviction = ColumnEviction::new(self.storage.clone(), cache, &config.disk);
+    /// Fills a column cache, and manages its disk space.
+    pub(crate) fn with_columns(mut self, builder: ColumnPrebuilder, config: &Config) -> Self {
+        let eviction = ColumnEviction::new(self.storage.clone(), builder.cache.clone(), &config.disk);
+        self.slicer.columns = Some(NewPackColumns::new(builder));
         Compactor { column_eviction: Some(Arc::new(eviction)), ..self }
     }
 

@@ -317,7 +317,7 @@ impl Node {
             metrics.clone(),
         );
         let housekeeper = housekeeper
-            .with_column_eviction(querier.column_cache(), &config)
+            .with_columns(querier.column_prebuilder(limits.clone()), &config)
             .with_cluster_eviction(records.clone().map(|records| records as _));
         let housekeeper = Arc::new(housekeeper.with_clock_check(clock.clone(), cluster.clone(), &config));
         let access = open_access(&env, &config, &metrics).await?;

@@ -2,6 +2,7 @@
 //! them. With sidecars, a selective query reads a thousandth of the Bloom filter data, none of it from the
 //! chunk store, and few chunks that contain no match.
 
+pub(super) mod columns;
 mod sidecar;
 
 use std::cmp::Reverse;
@@ -21,6 +22,7 @@ use grapevine_storage::skip_index::SidecarKind;
 use self::sidecar::{PlannedSidecar, SidecarWriteError};
 use super::compaction::is_transient;
 use super::storage::Storage;
+use crate::compactor::search_index::columns::NewPackColumns;
 
 /// The total bytes of Bloom filters below which no bit-sliced filters are built, because queries cache them all. That
 /// is about 1.2 GB of text. It does not apply to a bucket, where a query cannot otherwise tell which chunks have
@@ -46,6 +48,7 @@ pub(crate) struct SearchIndexer {
     pub(crate) unreadable: Arc<UnindexablePacks>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) worker: Arc<Worker>,
+    pub(crate) columns: Option<NewPackColumns>,
 }
 
 /// A sidecar that exists or would be useful.
@@ -105,9 +108,17 @@ impl SearchIndexer {
     /// bytes.
     pub(crate) async fn slice(&self, disk: &Disk, least: u64) -> anyhow::Result<()> {
         let (env, storage, disk) = (self.storage.env.clone(), self.storage.clone(), disk.clone());
-        let plan =
-            move || make_room(candidates(&storage)?, &disk, Usage::of(&env.exec, &env.data_dir, 0)?, least);
-        let (mut wanted, lacks_space) = self.storage.env.exec.run(Lane::Disk, plan).await?;
+        let plan = move || {
+            let all = candidates(&storage)?;
+            let packs = all
+                .iter()
+                .map(|one| &one.wanted)
+                .filter(|one| one.kind == SidecarKind::Inverted)
+                .cloned()
+                .collect();
+            anyhow::Ok((make_room(all, &disk, Usage::of(&env.exec, &env.data_dir, 0)?, least)?, packs))
+        };
+        let ((mut wanted, lacks_space), packs) = self.storage.env.exec.run(Lane::Disk, plan).await?;
         self.report_space(lacks_space);
         wanted.retain(|wanted| !lock(&self.unreadable).contains(&wanted.pack));
         let (total, mut known) = (wanted.len() as u64, None);
@@ -124,7 +135,8 @@ impl SearchIndexer {
             }
             self.worker.progress(done, total);
         }
-        Ok(())
+        let Some(columns) = &self.columns else { return Ok(()) };
+        Box::pin(columns.build(packs, &self.worker)).await
     }
 
     fn report_space(&self, lacks_space: bool) {

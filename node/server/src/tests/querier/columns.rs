@@ -89,13 +89,17 @@ async fn queries_over_metadata_read_no_text_even_without_a_cache() {
     bed.seal();
     for query in [
         r#"sum by (shard) (count_over_time({app="api"} [1m]))"#,
+        r#"sum by (app) (count_over_time({app="api"} | __search__="" [1m]))"#,
         r#"sum(sum_over_time({app="api"} | shard > 1 | unwrap shard [1m]))"#,
         r#"sum without (detected_level) (count_over_time({app="api"} [1m]))"#,
     ] {
         assert_eq!(text_bytes(&run(&bed, query, 0, "60").await), 0, "{query}");
         check(&bed, &all, query).await;
     }
-    explains(&run(&bed, BY_STATUS, 0, "60").await, "(1 not yet flushed, 2 without room in the column cache)");
+    explains(
+        &run(&bed, BY_STATUS, 0, "60").await,
+        "with new columns 1, read line by line 2 (2 without room in the column cache)",
+    );
     assert_eq!(column_files(&bed), Vec::<PathBuf>::new());
 }
 
@@ -230,4 +234,38 @@ async fn columns_are_deleted_with_their_packs_and_when_they_have_no_room() {
     let bed = Testbed::open(dir, NOW, vec![("disk.columns_percent".into(), "0".into())]).await;
     bed.node.housekeeper.slice(0).await.unwrap();
     assert_eq!(column_files(&bed).len(), 0);
+}
+
+fn volume(search: &str) -> String {
+    format!(r#"sum by (detected_level) (count_over_time({{app="api"}} | __search__="{search}" [1m]))"#)
+}
+
+#[tokio::test]
+async fn one_parse_builds_the_columns_of_all_cheap_fields() {
+    let (bed, all) = fill(Testbed::new(NOW, &[]).await).await;
+    for (first, second) in [
+        (BY_STATUS.to_owned(), BY_STATUS.replace("status", "level")),
+        (volume("status>=500"), volume("bytes>900")),
+    ] {
+        assert!(text_bytes(&run(&bed, &first, 0, "60").await) > 0);
+        assert_eq!(text_bytes(&run(&bed, &second, 0, "60").await), 0, "{second}");
+        check(&bed, &all, &second).await;
+    }
+}
+
+#[tokio::test]
+async fn levels_and_fields_in_use_are_built_ahead_and_unflushed_blocks_are_parsed_once() {
+    let (bed, mut all) = (Testbed::new(NOW, &[]).await, lines(0..LINES));
+    all.iter_mut().for_each(|line| line.2.push_str(&" ".repeat(2000)));
+    push(&bed, &all).await;
+    bed.seal();
+    assert!(text_bytes(&run(&bed, &volume("status=500"), 0, "60").await) > 0);
+    assert_eq!(text_bytes(&run(&bed, &volume("status=200"), 0, "60").await), 0);
+    bed.flush().await;
+    bed.node.housekeeper.slice(0).await.unwrap();
+    for query in [volume("level:info"), volume("status>300"), volume("").replace(r#"| __search__="""#, "")] {
+        assert_eq!(text_bytes(&run(&bed, &query, 0, "60").await), 0, "{query}");
+        check(&bed, &all, &query).await;
+    }
+    assert!(text_bytes(&run(&bed, &volume("bytes>1"), 0, "60").await) > 0);
 }

@@ -81,7 +81,7 @@ pub(crate) const LABELS: [[(&str, &str); 3]; STREAMS] = [
     [("app", "web"), ("env", "prod"), ("service_name", "web")],
 ];
 
-pub(crate) const LOG_QUERIES: [&str; 16] = [
+pub(crate) const LOG_QUERIES: [&str; 18] = [
     r#"{app=~".+"}"#,
     r#"{app="api"}"#,
     r#"{env="prod", app!="db"}"#,
@@ -98,9 +98,11 @@ pub(crate) const LOG_QUERIES: [&str; 16] = [
     r#"{app=~".+"} | detected_level="error" | drop detected_level"#,
     r#"{app=~".+"} | logfmt | line_format "{{.level}}/{{.n}}" |= "err""#,
     r#"{app=~".+"} |= "row" | decolorize | label_format x=env | keep x"#,
+    r#"{app=~".+"} | __search__="level>=warn n>100 OR trace:t1 -app:db""#,
+    r#"{app=~".+"} | __search__="row OR disk" | __fields__="*" | detected_level!="info""#,
 ];
 
-pub(crate) const METRIC_QUERIES: [&str; 26] = [
+pub(crate) const METRIC_QUERIES: [&str; 29] = [
     r#"count_over_time({app=~".+"}[1m])"#,
     r#"sum(count_over_time({app=~".+"}[37s]))"#,
     r#"sum by (app) (rate({app=~".+"}[5m]))"#,
@@ -127,6 +129,9 @@ pub(crate) const METRIC_QUERIES: [&str; 26] = [
     r#"topk(2, sum by (app, env) (count_over_time({app=~".+"}[5m])))"#,
     r#"sum by (app) (rate({app=~".+"} |= "error"[5m])) / sum by (app) (rate({app=~".+"}[5m]))"#,
     r#"count_over_time({app="db"}[1m]) > 1 or vector(3)"#,
+    r#"sum by (detected_level) (count_over_time({app=~".+"} | __search__="level:error OR n:[9 TO 900] OR env:prod" [4m]))"#,
+    r#"sum by (user_id, level) (count_over_time({app=~".+"} | __search__="-trace:t1" | __fields__="*" [4m]))"#,
+    r#"sum by (u, l) (count_over_time({app=~".+"} | json u="user.id" | logfmt l="level" | drop __error__ [4m]))"#,
 ];
 
 pub(crate) fn asker() -> QueryContext {

@@ -38,6 +38,8 @@ const QUERIES: &[&str] = &[
     r#"ALL | label_format site="{{.app}}""#,
     r#"ALL | keep app | line_format "same""#,
     COUNT,
+    r#"sum by (site, detected_level) (count_over_time(ALL | __search__="took:[2 TO 50] || site:north" [100s]))"#,
+    r#"sum by (site, took) (count_over_time(ALL | drop site | __fields__="*" [100s]))"#,
     "count_over_time(ALL[300s])",
     r#"sum(count_over_time(ALL |= "error" [100s])) / sum(count_over_time(ALL[100s]))"#,
     "avg_over_time(ALL | logfmt | unwrap took [200s]) by (app)",

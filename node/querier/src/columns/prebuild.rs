@@ -1,0 +1,185 @@
+//! Builds the columns of a new pack before a query needs them: the levels, and the fields that are in use.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use grapevine_base::config::limits::TenantLimits;
+use grapevine_base::pushdown::{compile, matches};
+use grapevine_base::runtime::exec::{Exec, Lane};
+use grapevine_logql::columns::{ColumnPlan, Extractor};
+use grapevine_logql::pipeline::Options;
+use grapevine_storage::index::{DayIndex, IndexError, Matcher, PackId, PackRecord, Snapshot, TimeRange};
+use grapevine_storage::scan::LineFilter;
+
+use super::cache::{ColumnCache, is_worth_caching};
+use super::worker::ColumnWorker;
+use crate::response::error::QueryError;
+use crate::scan::Scanner;
+use crate::scan::executor::{Job, Reading, Warnings, drive};
+use crate::scan::packs::Packs;
+use crate::select::PackedChunk;
+use crate::select::scan_task::{Fetched, ScanTask, Source, TaskStream, Unreadable};
+
+/// The bytes of blocks in one step.
+const STEP_BYTES: u64 = 4 << 20;
+
+/// Builds columns ahead.
+#[derive(Debug)]
+pub struct ColumnPrebuilder {
+    pub(crate) exec: Exec,
+    pub(crate) packs: Arc<Packs>,
+    pub cache: Arc<ColumnCache>,
+    pub(crate) limits: Arc<TenantLimits>,
+}
+
+/// The remaining work for one pack.
+#[derive(Debug)]
+pub struct PackColumns {
+    job: Arc<BuildJob>,
+    tasks: Vec<ScanTask>,
+}
+
+impl ColumnPrebuilder {
+    /// Lists the work for the chunks of a pack that this node serves.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub async fn plan(
+        &self,
+        day: Arc<DayIndex>,
+        pack: PackId,
+        record: PackRecord,
+    ) -> Result<PackColumns, IndexError> {
+        let options = Options { levels: self.limits.of(&record.tenant).level_sources(), now: 0 };
+        let cache = self.cache.clone();
+        let plan = move || {
+            let levels = ColumnPlan::of_levels().map(|plan| (Vec::new(), Arc::new(plan)));
+            let used = cache.used_plans(&record.tenant).into_iter();
+            let plans = used
+                .filter_map(|used| Some((compile(&used.selector).ok()?, used.plan)))
+                .chain(levels)
+                .collect();
+            let filter = LineFilter::new(&[]).expect("an empty filter is valid");
+            let record = Arc::new(record);
+            let tasks = day.read(|snapshot| tasks_of(snapshot, pack, &record))?;
+            Ok(PackColumns { job: Arc::new(BuildJob { cache, plans, options, filter }), tasks })
+        };
+        self.exec.run(Lane::Disk, plan).await
+    }
+
+    /// Builds the columns of some chunks, and returns the bytes that it has read, or `None` if none is left. An
+    /// unreadable chunk is reported for repair and skipped.
+    ///
+    /// # Errors
+    /// As for a query.
+    pub async fn step(&self, pack: &mut PackColumns) -> Result<Option<u64>, QueryError> {
+        let (mut tasks, mut bytes) = (Vec::new(), 0_u64);
+        while bytes < STEP_BYTES
+            && let Some(task) = pack.tasks.pop()
+        {
+            bytes += task.block_bytes();
+            tasks.push(task);
+        }
+        if tasks.is_empty() {
+            return Ok(None);
+        }
+        let worker = (Scanner::new(), ColumnWorker::new(0));
+        let done =
+            drive(&self.exec, &self.packs, &pack.job, tasks, vec![worker], &mut Warnings::default()).await?;
+        Ok(Some(done.iter().map(|(scanner, _)| scanner.stats.compressed_bytes).sum()))
+    }
+}
+
+fn tasks_of(day: &Snapshot<'_>, pack: PackId, record: &Arc<PackRecord>) -> Result<Vec<ScanTask>, IndexError> {
+    let (tenant, range) = (
+        Arc::<str>::from(record.tenant.as_str()),
+        TimeRange { first: record.first_ts, last: record.last_ts },
+    );
+    let mut tasks: Vec<ScanTask> = Vec::new();
+    for id in day.places(pack)?.into_iter().map(|(id, _)| id).collect::<BTreeSet<_>>() {
+        let Some(stream) = day.stream(&tenant, id)? else { continue };
+        let stream =
+            Arc::new(TaskStream { tenant: tenant.clone(), id, labels: stream.labels, deletions: Vec::new() });
+        let own = day.chunks_of(&tenant, id, range)?.into_iter().filter(|chunk| chunk.pack == pack);
+        for chunk in
+            own.map(|chunk| PackedChunk { chunk, pack, record: record.clone() }).filter(is_worth_caching)
+        {
+            let (first, last, blocks) =
+                (chunk.chunk.first_ts, chunk.chunk.last_ts, 0..chunk.chunk.blocks.len());
+            tasks.push(ScanTask {
+                stream: stream.clone(),
+                parts: vec![(Source::Packed(Arc::new(chunk)), blocks)],
+                first,
+                last,
+            });
+        }
+    }
+    Ok(tasks)
+}
+
+#[derive(Debug)]
+struct BuildJob {
+    cache: Arc<ColumnCache>,
+    plans: Vec<(Vec<Matcher>, Arc<ColumnPlan>)>,
+    options: Options,
+    filter: LineFilter,
+}
+
+impl BuildJob {
+    /// An extractor for the columns that a task lacks, and whether it lacks the timestamps.
+    fn missing(&self, work: &ScanTask, worker: &mut ColumnWorker) -> Option<(Extractor<'_>, bool)> {
+        self.cache.accepts(work).ok()?;
+        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
+        let plans = self.plans.iter().filter(|(selector, _)| matches(selector, &work.stream.labels));
+        let missing = plans.filter_map(|(_, plan)| {
+            let stream = plan.stream(&labels, &self.options);
+            let records = worker.load(&self.cache, work, &stream, true);
+            (!records.is_complete()).then(|| records.missing(&stream))
+        });
+        missing.reduce(|(one, lacks_timestamps), (other, _)| (one.merge(other), lacks_timestamps))
+    }
+}
+
+impl Job for BuildJob {
+    type Local = (Scanner, ColumnWorker);
+
+    fn filter(&self) -> &LineFilter {
+        &self.filter
+    }
+
+    fn reads_text(&self) -> bool {
+        true
+    }
+
+    fn reading(&self) -> Reading {
+        Reading::AnyOrder
+    }
+
+    fn is_done_before(&self, _: &ScanTask) -> bool {
+        false
+    }
+
+    fn scanner((scanner, _): &mut Self::Local) -> &mut Scanner {
+        scanner
+    }
+
+    fn uses_caches(&self) -> bool {
+        true
+    }
+
+    fn process_cached(&self, work: &ScanTask, (_, worker): &mut Self::Local) -> Result<bool, QueryError> {
+        Ok(self.missing(work, worker).is_none())
+    }
+
+    fn process(
+        &self,
+        packs: &Packs,
+        work: &ScanTask,
+        fetched: &Fetched,
+        (scanner, worker): &mut Self::Local,
+    ) -> Result<Result<(), Unreadable>, QueryError> {
+        let Some(missing) = self.missing(work, worker) else { return Ok(Ok(())) };
+        let built = worker.build((packs, work, fetched), missing, None, &mut scanner.stats);
+        Ok(built.map(|built| worker.store(&self.cache, work, &built)))
+    }
+}
