@@ -53,10 +53,13 @@ impl Severity {
         lower.copy_from_slice(word);
         lower.make_ascii_lowercase();
         Some(match &*lower {
-            b"trace" | b"trc" | b"finer" | b"finest" | [b't', b'r', b'a', b'c', b'e', b'1'..=b'8'] => {
-                Self::Trace
-            }
-            b"debug" | b"dbg" | b"verbose" | b"fine" => Self::Debug,
+            b"trace"
+            | b"trc"
+            | b"trce"
+            | b"finer"
+            | b"finest"
+            | [b't', b'r', b'a', b'c', b'e', b'1'..=b'8'] => Self::Trace,
+            b"debug" | b"dbg" | b"dbug" | b"vrb" | b"vbs" | b"verbose" | b"fine" => Self::Debug,
             b"info" | b"inf" | b"information" | b"informational" | b"notice" => Self::Info,
             b"warn" | b"wrn" | b"warning" => Self::Warn,
             b"error" | b"err" | b"eror" | b"erro" | b"severe" => Self::Error,

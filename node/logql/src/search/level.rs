@@ -158,7 +158,7 @@ fn guess(line: &[u8]) -> Option<Level> {
         if word.len() < 3 || !word[0].is_ascii_alphabetic() {
             continue;
         }
-        if let Some(severity) = of_klog(word, after) {
+        if let Some(severity) = of_klog(word, after).or_else(|| of_dotnet(before, word, after)) {
             return Level::of_severity(severity);
         }
         let Some(severity) = Severity::of_word(word).filter(|_| stands_alone(before, word, after)) else {
@@ -192,15 +192,29 @@ fn of_klog(word: &[u8], after: &[u8]) -> Option<Severity> {
     }
 }
 
+/// Reads the start of a line of .NET's console logger, such as `fail: Kestrel[13]`, which may follow a timestamp.
+fn of_dotnet(before: &[u8], word: &[u8], after: &[u8]) -> Option<Severity> {
+    if word.len() != 4
+        || !after.starts_with(b": ")
+        || before.len() > 40
+        || before.iter().any(u8::is_ascii_lowercase)
+    {
+        return None;
+    }
+    if word == b"fail" { Some(Severity::Error) } else { Severity::of_word(word) }
+}
+
 /// Whether a word is used as a level, unlike in `error.log`, `/debug/vars` and `all is fine`.
 fn stands_alone(before: &[u8], word: &[u8], after: &[u8]) -> bool {
     let (last, next) = (before.last().unwrap_or(&b' '), after.first().unwrap_or(&b' '));
     let (starts, ends) = (b" \t\n[({\"'=|".contains(last), b" \t\r\n[](){}:,!\"'=|".contains(next));
     let is_common = COMMON_WORDS.iter().any(|common| common.as_bytes().eq_ignore_ascii_case(word));
-    // Apache writes `[core:error]`, Laravel `local.ERROR:`, and Go `panic:`.
+    // Apache writes `[core:error]`, Laravel `local.ERROR:`, Celery `ERROR/MainProcess`, and Go `panic:`.
     matches!((last, next), (b'[' | b':', b']') | (b'<', b'>'))
         || ends && (starts && is_common || before.ends_with(b"level:"))
-        || ends && (starts || b".:])".contains(last)) && !word.iter().any(u8::is_ascii_lowercase)
+        || (ends || b"/;>".contains(next))
+            && (starts || b".:])".contains(last))
+            && !word.iter().any(u8::is_ascii_lowercase)
         || before.is_empty() && *next == b':'
 }
 

@@ -141,6 +141,11 @@ fn is_negated(word: &str) -> bool {
     })
 }
 
+/// Whether a text starts with a backslash and a character that Lucene's syntax reserves.
+pub(super) fn is_lucene_escape(text: &str) -> bool {
+    text.strip_prefix('\\').is_some_and(|rest| rest.starts_with(|c| "+-=&|><!(){}[]^~?:/.".contains(c)))
+}
+
 /// Whether a word starts a group, unlike `()` and `(pam_unix)[7]:`.
 fn opens_group(word: &str) -> bool {
     let has_text_after = word.contains(')') && !word.ends_with(')') && !word.contains('"');
@@ -164,7 +169,8 @@ fn prefix(text: &str) -> Option<Prefix<'_>> {
     }
     let has_name = name.starts_with(|c: char| c.is_ascii_alphabetic() || "_@".contains(c));
     let has_value = value.starts_with(|c: char| !c.is_whitespace() && c != ')');
-    let is_url_or_path = *operator == Operator::Has && (value.starts_with("//") || value.starts_with('\\'));
+    let is_url_or_path = *operator == Operator::Has
+        && (value.starts_with("//") || value.starts_with('\\') && !is_lucene_escape(value));
     let source = &text[..text.len() - value.len()];
     (has_name && has_value && !is_url_or_path).then_some(Prefix { name, operator: *operator, source })
 }

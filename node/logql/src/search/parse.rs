@@ -13,7 +13,7 @@ use std::iter::Peekable;
 
 use super::field::{FieldTerm, Test, is_level, network};
 use super::level::Level;
-use super::lex::{Lexer, Operator, Prefix, Token, Value};
+use super::lex::{Lexer, Operator, Prefix, Token, Value, is_lucene_escape};
 use super::text::TextPattern;
 use crate::ast::CompareOp;
 use crate::re2::Re2;
@@ -171,7 +171,7 @@ impl<'s> Parser<'s> {
             Some(Token::Term(None, value)) if value.source == "NOT" && self.has_operand() => {
                 return self.operand(inner).map(negated);
             }
-            Some(Token::Term(own, value)) => (own, self.term(own.or(scope.prefix), &value)?),
+            Some(Token::Term(own, value)) => (own, self.escapable_term(own.or(scope.prefix), &value)?),
             Some(Token::Range(own, bounds)) => (Some(own), range(own, bounds)?),
             Some(Token::Open(own)) => {
                 let group = self.search(Scope { prefix: own.or(scope.prefix), ..inner })?;
@@ -187,6 +187,30 @@ impl<'s> Parser<'s> {
             )
         });
         Ok(if is_negated { negated(condition) } else { condition })
+    }
+
+    /// Lucene's syntax needs escapes such as `web\-1`, but the backslash may also be part of the text.
+    fn escapable_term(
+        &mut self,
+        prefix: Option<Prefix<'_>>,
+        value: &Value<'_>,
+    ) -> Result<Condition, SearchError> {
+        let mut any = vec![self.term(prefix, value)?];
+        if value.text.contains('\\')
+            && !value.is_quoted
+            && !prefix.is_some_and(|prefix| matches!(prefix.operator, Operator::Regex { .. }))
+        {
+            let text: String = value
+                .text
+                .char_indices()
+                .filter(|(at, _)| !is_lucene_escape(&value.text[*at..]))
+                .map(|(_, c)| c)
+                .collect();
+            if text != value.text {
+                any.push(self.term(prefix, &Value::word(&text))?);
+            }
+        }
+        Ok(joined(any, Condition::Any))
     }
 
     fn term(&mut self, prefix: Option<Prefix<'_>>, value: &Value<'_>) -> Result<Condition, SearchError> {

@@ -193,6 +193,8 @@ fn the_levels_of_common_programs_are_known() {
         r#"{"msg":"x","error":"timeout"}"#,
         r#"{"levelname":"CRITICAL"}"#,
         "debug=true ERROR x",
+        "fail: Kestrel[13]",
+        "[14:56:10,123: ERROR/MainProcess] x",
     ];
     let others = [
         r#"{"msg":"ok","error":null}"#,
@@ -201,6 +203,7 @@ fn the_levels_of_common_programs_are_known() {
         r#"{"error": []}"#,
         "battery level=50",
         "an alert was sent",
+        "pass: 3 fail: 0",
         "I1228 04:00:00.1 1 a.go:3] no error",
         "GET /error.html",
         r#"{"severity":"critical","level":"info"}"#,
@@ -259,6 +262,7 @@ fn the_syntax_of_other_search_languages_works_and_is_not_sent_to_older_nodes() {
             "{search}"
         );
     }
+    check(r"db\-1 m:\[a\] _b_:c", &[r#"db-1 {"m":"[a] x","{b}":"c"}"#], &["db1"]);
     check("dir=~/logs", &["dir=~/logs"], &["dir=/logs"]);
     for (search, error) in
         [(r#"a=~"(""#, "invalid regular"), ("a:[b TO c]", "bounds"), (r#"a=~"\pL{99}""#, "too large")]
