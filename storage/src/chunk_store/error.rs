@@ -55,6 +55,17 @@ pub struct StoreError {
     pub source: Box<dyn std::error::Error + Send + Sync>,
 }
 
+impl StoreError {
+    pub(super) fn hint(&self) -> &'static str {
+        hint(self.kind, self.source.as_ref())
+    }
+}
+
+/// Whether the message of an error or of one of its causes has this text. The client's error types are private.
+fn mentions(error: &(dyn std::error::Error + 'static), text: &str) -> bool {
+    std::iter::successors(Some(error), |error| error.source()).any(|cause| cause.to_string().contains(text))
+}
+
 /// Describes the problem and the remedy, using the store's response if it is more specific than the kind.
 fn hint(kind: ErrorKind, source: &(dyn std::error::Error + 'static)) -> &'static str {
     const REGION: &str =
@@ -64,6 +75,18 @@ fn hint(kind: ErrorKind, source: &(dyn std::error::Error + 'static)) -> &'static
         "NoSuchBucket" => "the bucket does not exist; create it, or set another one in `chunk_store`",
         "RequestTimeTooSkewed" => {
             "the clocks of this host and the store differ too much; correct this host's clock"
+        }
+        "ExpiredToken" | "InvalidToken" => {
+            "the temporary credentials have expired or are invalid; renew them"
+        }
+        "InvalidObjectState" => {
+            "the object is archived; restore it, and remove the lifecycle rule that archives packs"
+        }
+        _ if mentions(source, "invalid peer certificate") => {
+            "its TLS certificate was rejected; check its name and dates, and set `s3.ca_cert` for a private CA"
+        }
+        _ if mentions(source, "received corrupt message") => {
+            "the TLS handshake failed; if the server has no TLS, start `s3.endpoint` with `http://`"
         }
         "AuthorizationHeaderMalformed" | "PermanentRedirect" | "TemporaryRedirect" => REGION,
         _ if answer.as_ref().is_some_and(|answer| answer.body.contains("Content-MD5")) => {

@@ -5,6 +5,7 @@
 //! lost acknowledgement is harmless. [`Backoff`] controls all retries; those of the underlying client are disabled.
 
 mod backoff;
+mod client;
 mod directory;
 mod error;
 mod location;
@@ -14,6 +15,7 @@ mod s3;
 mod s3_test;
 #[cfg(test)]
 mod tests;
+mod tier;
 mod upload;
 mod versions;
 
@@ -35,10 +37,12 @@ use object_store::{
 use tokio::time::{Instant, timeout};
 
 pub use self::backoff::{Backoff, BackoffPolicy};
+pub use self::client::S3Client;
 use self::error::{Answer, Failure, invalid, of_file, of_store};
 pub use self::error::{ErrorKind, StoreError};
 pub use self::location::{BadLocation, S3Options, StoreLocation};
 pub use self::profile::BadProfile;
+pub use self::tier::{Tier, TierRole, TierUnavailable};
 use self::upload::Unfinished;
 use crate::durable;
 
@@ -81,6 +85,7 @@ pub struct StoredObject {
 #[derive(Clone, Debug)]
 pub struct ChunkStore {
     inner: Arc<Inner>,
+    tiers: Arc<[Tier]>,
 }
 
 struct Inner {
@@ -115,9 +120,18 @@ struct Directory {
 impl ChunkStore {
     /// Opens a store. A directory is created if necessary; a bucket must exist. No request is sent to S3 yet.
     pub fn open(location: &StoreLocation, options: StoreOptions) -> Result<Self, StoreError> {
+        Self::open_with(location, options, &S3Client::default())
+    }
+
+    /// Like [`Self::open`], with options for the client of a bucket.
+    pub fn open_with(
+        location: &StoreLocation,
+        options: StoreOptions,
+        client: &S3Client,
+    ) -> Result<Self, StoreError> {
         let opened = match location {
             StoreLocation::Directory(root) => Self::open_directory(root, options),
-            StoreLocation::S3(s3) => s3::open(s3).map(|store| {
+            StoreLocation::S3(s3) => s3::open(s3, client).map(|store| {
                 let parts: Arc<dyn MultipartStore> = store.clone();
                 Self::new(store, Some(parts), &s3.prefix, None, options)
             }),
@@ -153,7 +167,7 @@ impl ChunkStore {
         let (random, origin) = (AtomicU64::new(options.seed), Instant::now());
         let unfinished = Mutex::default();
         let inner = Inner { store, parts, unfinished, prefix, directory, options, random, origin };
-        ChunkStore { inner: Arc::new(inner) }
+        ChunkStore { inner: Arc::new(inner), tiers: Arc::default() }
     }
 
     /// Stores a file under a key, durably and atomically. The file must not change, even after the call returns.
@@ -186,6 +200,10 @@ impl ChunkStore {
     /// [`ErrorKind::Invalid`] if a range extends beyond the end of the object, or the total size of the ranges exceeds
     /// [`MAX_RANGE_BYTES`].
     pub async fn get_ranges(&self, key: &str, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, StoreError> {
+        self.find(&move |store| Box::pin(async move { store.own_ranges(key, ranges).await })).await
+    }
+
+    async fn own_ranges(&self, key: &str, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, StoreError> {
         self.attempts("read", key, || async {
             let location = self.key(key)?;
             check_ranges(ranges)?;
@@ -204,6 +222,10 @@ impl ChunkStore {
 
     /// The size of an object.
     pub async fn head(&self, key: &str) -> Result<StoredObject, StoreError> {
+        self.find(&move |store| Box::pin(async move { store.own_head(key).await })).await
+    }
+
+    async fn own_head(&self, key: &str) -> Result<StoredObject, StoreError> {
         self.attempts("look up", key, || async {
             Ok(StoredObject { key: key.to_owned(), bytes: self.size(&self.key(key)?).await? })
         })
@@ -215,6 +237,14 @@ impl ChunkStore {
     /// # Errors
     /// [`ErrorKind::Invalid`] when there are more than [`MAX_LISTED`].
     pub async fn list(&self, prefix: &str) -> Result<Vec<StoredObject>, StoreError> {
+        self.list_all::<StoredObject>(
+            &move |store| Box::pin(async move { store.own_list(prefix).await }),
+            |object| object.key.clone(),
+        )
+        .await
+    }
+
+    async fn own_list(&self, prefix: &str) -> Result<Vec<StoredObject>, StoreError> {
         self.attempts("list", prefix, || async {
             let location = self.key(prefix)?;
             let mut listing = self.inner.store.list(Some(&location));
@@ -258,6 +288,11 @@ impl ChunkStore {
 
     /// The folders directly below a prefix, sorted. This finds tenants and days without listing every object.
     pub async fn folders(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
+        self.list_all(&move |store| Box::pin(async move { store.own_folders(prefix).await }), String::clone)
+            .await
+    }
+
+    async fn own_folders(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
         self.attempts("list", prefix, || async {
             let location = self.key(prefix)?;
             let listed = self.bounded(self.inner.store.list_with_delimiter(Some(&location))).await?;
@@ -288,10 +323,14 @@ impl ChunkStore {
     }
 
     /// The file path of an object, whether or not it exists, if the store is a directory. It lets callers read the file
-    /// directly.
+    /// directly. With tiers, only a file that exists has a path.
     pub fn local_path(&self, key: &str) -> Option<PathBuf> {
         let directory = self.inner.directory.as_ref()?;
-        directory.files.path_to_filesystem(&self.key(key).ok()?).ok()
+        directory
+            .files
+            .path_to_filesystem(&self.key(key).ok()?)
+            .ok()
+            .filter(|path| self.tiers().is_empty() || path.exists())
     }
 
     async fn put_in_directory(&self, directory: &Directory, key: &str, file: &Path) -> Result<(), Failure> {
@@ -391,7 +430,7 @@ impl ChunkStore {
         let mount = self.inner.directory.as_ref().and_then(|directory| directory.mount.clone());
         let Some(mount) = mount else { return true };
         let look = tokio::task::spawn_blocking(move || directory::is_mount(&mount));
-        look.await.unwrap_or_default()
+        matches!(timeout(self.inner.options.attempt_timeout, look).await, Ok(Ok(true)))
     }
 
     async fn bounded<T>(

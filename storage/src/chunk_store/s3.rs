@@ -5,17 +5,22 @@ use std::sync::Arc;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::{ClientOptions, RetryConfig};
 
+use super::S3Client;
 use super::error::{ErrorKind, Failure, invalid};
 use super::location::S3Options;
 use super::versions::Versions;
 
 /// Creates the client for a bucket. No request is sent yet.
-pub(super) fn open(options: &S3Options) -> Result<Arc<AmazonS3>, Failure> {
-    open_with(options, Versions::default())
+pub(super) fn open(options: &S3Options, client: &S3Client) -> Result<Arc<AmazonS3>, Failure> {
+    open_with(options, client, Versions::with_tls(client.tls.clone()))
 }
 
 /// Creates the client with an observer that detects bucket versioning.
-pub(super) fn open_with(options: &S3Options, versions: Versions) -> Result<Arc<AmazonS3>, Failure> {
+pub(super) fn open_with(
+    options: &S3Options,
+    settings: &S3Client,
+    versions: Versions,
+) -> Result<Arc<AmazonS3>, Failure> {
     // This fails only if a provider is already installed, which is fine.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let endpoint = endpoint(options)?;
@@ -31,6 +36,9 @@ pub(super) fn open_with(options: &S3Options, versions: Versions) -> Result<Arc<A
         .with_client_options(client)
         .with_http_connector(versions)
         .with_retry(retries);
+    if let Some(provider) = settings.provider(options) {
+        builder = builder.with_credentials(Arc::new(provider));
+    }
     if options.checksums {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }

@@ -123,7 +123,7 @@ async fn a_bucket_that_hides_what_is_deleted_is_noticed() {
     let server = StandIn::start(|_| (204, String::new())).await;
     let versions = Versions::default();
     let options = server.bucket(with_keys());
-    let bucket = s3::open_with(&options, versions.clone()).unwrap();
+    let bucket = s3::open_with(&options, &super::S3Client::default(), versions.clone()).unwrap();
     bucket.delete(&"plain/a.gz".into()).await.unwrap();
     assert!(!versions.are_kept());
     bucket.delete(&"versioned/a.gz".into()).await.unwrap();

@@ -15,7 +15,7 @@ const HIDDEN: &str = "x-amz-delete-marker";
 
 /// Creates HTTP clients that inspect responses.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Versions(Arc<AtomicBool>);
+pub(super) struct Versions(Arc<AtomicBool>, Option<Arc<rustls::ClientConfig>>);
 
 #[derive(Debug)]
 struct Looking {
@@ -24,6 +24,10 @@ struct Looking {
 }
 
 impl Versions {
+    pub(super) fn with_tls(tls: Option<rustls::ClientConfig>) -> Self {
+        Versions(Arc::default(), tls.map(Arc::new))
+    }
+
     /// Whether a delete has only hidden an object.
     #[cfg(test)]
     pub(super) fn are_kept(&self) -> bool {
@@ -33,6 +37,23 @@ impl Versions {
 
 impl HttpConnector for Versions {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        if let Some(tls) = &self.1 {
+            // The options of `object_store` cannot express a self-signed server certificate.
+            let builder = reqwest::Client::builder()
+                .tls_backend_preconfigured(rustls::ClientConfig::clone(tls))
+                .http1_only();
+            let allows_http = options
+                .get_config_value(&object_store::ClientConfigKey::AllowHttp)
+                .is_some_and(|value| value == "true");
+            let client = builder
+                .no_gzip()
+                .https_only(!allows_http)
+                .connect_timeout(std::time::Duration::from_secs(5))
+                .build();
+            let client =
+                client.map_err(|error| object_store::Error::Generic { store: "S3", source: error.into() })?;
+            return Ok(HttpClient::new(Looking { client: HttpClient::new(client), seen: self.clone() }));
+        }
         let connector = ReqwestConnector::default();
         // A host without `ca-certificates` can still reach a store that does not need them.
         let client = connector

@@ -56,6 +56,13 @@ pub struct StoredColumn {
     pub modified: SystemTime,
 }
 
+impl StoredColumn {
+    /// Whether the file has this key.
+    pub fn has_key(&self, key: ColumnKey) -> bool {
+        self.path.to_string_lossy().ends_with(&format!("-{:032x}", key.0))
+    }
+}
+
 impl ColumnStore {
     pub(crate) fn of_day(folder: &Path) -> Self {
         ColumnStore(folder.join("columns"))
@@ -83,6 +90,14 @@ impl ColumnStore {
             _ => Err(error),
         });
         Ok(ColumnFile::new(file?, pack, key))
+    }
+
+    /// Deletes a column.
+    ///
+    /// # Errors
+    /// An I/O error, usually because the column does not exist.
+    pub fn remove(&self, pack: PackId, key: ColumnKey) -> io::Result<()> {
+        fs::remove_file(self.path(pack, key))
     }
 
     /// Lists the files, sorted by path. The list is empty if the directory cannot be read.
