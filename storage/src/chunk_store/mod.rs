@@ -8,6 +8,7 @@ mod backoff;
 mod client;
 mod directory;
 mod error;
+mod listing;
 mod location;
 mod profile;
 mod s3;

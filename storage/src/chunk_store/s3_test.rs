@@ -112,6 +112,30 @@ async fn an_object_is_gone_only_if_the_store_says_so_of_the_object() {
 }
 
 #[tokio::test]
+async fn a_listing_skips_keys_that_the_client_cannot_address() {
+    let server = StandIn::start(|request| {
+        let entry = |key: &str| {
+            format!(
+                "<Contents>\n<Size>1</Size><Key>{key}</Key><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+            )
+        };
+        let folder = |name: &str| format!("<CommonPrefixes><Prefix>{name}</Prefix></CommonPrefixes>");
+        let page = if request.contains("continuation-token") {
+            ["b&amp;#1;", "b//c", "c&#39;"].map(entry).concat() + &["d//", "e/"].map(folder).concat()
+        } else {
+            ["/z", "a//b", "a/../b", "./a", "a\tb", "a&#xA;b", "a&#13;b"].map(entry).concat()
+                + "<NextContinuationToken>x//y</NextContinuationToken>"
+        };
+        (200, format!("<ListBucketResult>{page}</ListBucketResult>"))
+    })
+    .await;
+    let (store, mut keys) = (server.store(with_keys()), Vec::new());
+    store.visit_all(|object| keys.push(object.key)).await.unwrap();
+    assert_eq!(keys, ["b&#1;", "c'"]);
+    assert_eq!(store.folders("").await.unwrap(), ["e"]);
+}
+
+#[tokio::test]
 async fn one_object_is_deleted_by_the_request_that_every_store_knows() {
     let server = StandIn::start(|_| (204, String::new())).await;
     server.store(with_keys()).delete("t/a.gz").await.unwrap();

@@ -10,6 +10,8 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
 };
 
+use super::listing;
+
 /// The response header that S3 sets if a delete only added a delete marker.
 const HIDDEN: &str = "x-amz-delete-marker";
 
@@ -66,7 +68,11 @@ impl HttpConnector for Versions {
 #[async_trait]
 impl HttpService for Looking {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let is_listing = listing::is_listing(&request);
         let answer = self.client.execute(request).await?;
+        if is_listing && answer.status().is_success() {
+            return listing::without_foreign_keys(answer).await;
+        }
         let is_hidden = answer.headers().get(HIDDEN).is_some_and(|value| value == "true");
         if is_hidden && !self.seen.0.swap(true, Ordering::Relaxed) {
             tracing::warn!(
