@@ -9,11 +9,13 @@ use grapevine_loki::testdata::{Chunk, DAY, Entry, START, Writer, wal, write};
 use tempfile::TempDir;
 
 use crate::harness::client::{Client, forward};
-use crate::harness::cluster::{Site, agreed};
+use crate::harness::cluster::{Site, agreed, printed};
 use crate::harness::node::{GRAPEVINE, Serve};
+use crate::harness::proxies::nginx;
 use crate::harness::push::{Form, Push};
 use crate::harness::s3::{KEY, S3, SECRET};
 use crate::harness::until;
+use crate::readme::commands;
 use crate::users::grapevine;
 
 /// The warning about imported rules on a node without receivers.
@@ -307,4 +309,84 @@ fn the_translated_settings_are_a_valid_configuration_without_secrets() {
         (16.0, 1 << 20, 0)
     );
     assert!(config.rules.external_labels["rack"] == "7" && !text.contains("hunter2"), "{text}");
+}
+
+#[test]
+fn a_node_with_the_translated_settings_accepts_the_import_and_has_lokis_limits_afterwards() {
+    let loki = Loki::new(
+        r#"auth_enabled: false
+server: {http_tls_config: {cert_file: missing.pem}}
+compactor: {retention_enabled: true}
+limits_config:
+  retention_stream: [{selector: invalid, period: 48h}]
+  reject_old_samples: true
+  enforced_labels: [team]
+  required_labels: [team]
+  minimum_labels_number: 3
+  max_query_lookback: 24h
+  max_query_length: 1h
+  max_query_range: 1h
+  max_query_bytes_read: 1
+  max_querier_bytes_read: 1B
+  max_chunks_per_query: 1
+  cardinality_limit: 1
+  blocked_queries: [{pattern: "a\nb"}, {pattern: ".*", regex: true}]
+"#,
+    );
+    loki.store.chunk(&chunk("fake", "web", 30));
+    loki.store.chunk(&chunk("fake", "db", 9));
+    let nowhere = Client::new(proxy(Arc::default()).trim_start_matches("http://"));
+    let text = loki.import(&nowhere, &["--settings"], 0, &["not adopted: server.http_listen_address"]);
+    let file = loki.dir.path().join("grapevine.toml");
+    write(&file, &text);
+    printed(&Command::new(GRAPEVINE).env_clear().args(["config", "check"]).arg(&file).output().unwrap());
+    let node = loki.serve().with(format!("--config={}", file.display())).start();
+    loki.import(&node, &[], 0, &["39 39"]);
+
+    printed(
+        &Command::new("sh")
+            .args(["-c", &commands("loki", "sed -i")])
+            .current_dir(loki.dir.path())
+            .output()
+            .unwrap(),
+    );
+    let limits =
+        grapevine::config::Config::load(&std::fs::read_to_string(file).unwrap(), [], []).unwrap().limits;
+    assert_eq!(
+        (limits.reject_old_samples, limits.max_query_lookback.nanos(), limits.blocked_queries.len()),
+        (true, DAY, 2)
+    );
+
+    let conflicting = Loki::new("limits_config: {max_line_size: 2, max_line_size_truncate_identifier: long}");
+    conflicting.import(&nowhere, &["--settings"], 2, &["is longer than `max_line_size`"]);
+}
+
+#[test]
+fn a_bucket_with_a_private_ca_is_read_with_the_tls_settings_of_either_client() {
+    let Some(s3) = S3::start() else { return };
+    let loki = Loki::new("");
+    let location =
+        format!("location / {{ proxy_pass {}; proxy_set_header Host $http_host; }}", s3.endpoint());
+    let Some((_nginx, port)) = nginx(loki.dir.path(), &location) else { return };
+    Writer { root: s3.bucket(), delimiter: Some(b':') }.chunk(&chunk("fake", "web", 30));
+    let node = loki.serve().start();
+    let access = format!("endpoint: '127.0.0.1:{port}', access_key_id: {KEY}, secret_access_key: {SECRET}");
+    let older = |tls: &str| format!("s3: {{bucketnames: logs, {access}, http_config: {{{tls}}}}}");
+    let thanos =
+        |tls: &str| format!("object_store: {{s3: {{bucket_name: logs, {access}, http: {{{tls}}}}}}}");
+    for (storage, code, text) in [
+        (older("insecure_skip_verify: false"), 1, "TLS handshake failed"),
+        (older("ca_file: missing.pem"), 2, "--path-map"),
+        (older("ca_file: ca.pem"), 0, "30 30"),
+        (older("ca_file: cert.pem"), 0, "30 30"),
+        (thanos("tls_ca_path: ca.pem"), 0, "30 30"),
+        (older("insecure_skip_verify: true"), 0, "is not verified"),
+        (thanos("insecure_skip_verify: true"), 0, "is not verified"),
+    ] {
+        write(
+            &loki.dir.path().join("loki.yaml"),
+            format!("schema_config: {{configs: [{{object_store: s3}}]}}\ncommon: {{storage: {{{storage}}}}}"),
+        );
+        loki.import(&node, &[], code, &[text]);
+    }
 }

@@ -5,13 +5,14 @@
 
 mod config;
 mod format;
+mod obstacles;
 mod report;
 mod source;
 #[cfg(feature = "testdata")]
 pub mod testdata;
 mod transfer;
 
-pub use self::config::translate::translate;
+pub use self::config::translate::{translate, translate_with_warnings};
 pub use self::config::{Config, ConfigOptions};
 pub use self::report::{Event, Failure, Progress, Reporter};
 pub use self::source::catalog::Selection;

@@ -18,6 +18,18 @@ pub(crate) struct Candidate {
     pub(crate) location: StoreLocation,
     /// Whether this is Loki's working directory, which a client without settings uses. It has unrelated files too.
     pub(crate) is_guess: bool,
+    pub(crate) trust: Trust,
+}
+
+/// Which certificates of an S3 server are accepted.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Trust {
+    /// Those from the CAs of the operating system.
+    System,
+    /// Also those in this file, and those that they have signed.
+    CaFile(PathBuf),
+    /// All, because of `insecure_skip_verify`.
+    Any,
 }
 
 #[derive(Debug, PartialEq)]
@@ -25,7 +37,7 @@ pub(crate) enum RuleStore {
     /// A directory with `TENANT/FILE`.
     Files(PathBuf),
     /// An object store that the ruler's API has written.
-    Objects(StoreLocation),
+    Objects(StoreLocation, Trust),
 }
 
 /// The settings of one storage client.
@@ -78,7 +90,7 @@ impl Config {
             let name = configured.unwrap_or(inherited);
             if name != "local" {
                 let candidates = self.candidates(&client, name)?.into_iter().filter(|store| !store.is_guess);
-                stores.extend(candidates.map(|store| RuleStore::Objects(store.location)));
+                stores.extend(candidates.map(|store| RuleStore::Objects(store.location, store.trust)));
             }
         }
         stores.dedup();
@@ -113,7 +125,7 @@ impl Config {
         let setting = |name: &str| {
             sections
                 .iter()
-                .map(|section| section.key(name))
+                .map(|section| section.at(name))
                 .find(|value| value.text().is_some())
                 .unwrap_or(Yaml(None))
         };
@@ -129,12 +141,12 @@ impl Config {
                     setting("dir").or(setting("directory")).or(setting("chunks_directory")).text();
                 let location =
                     StoreLocation::Directory(self.path(Path::new(directory.unwrap_or(".")).join(prefix)));
-                let candidate = Candidate { location, is_guess: directory.is_none() };
+                let candidate = Candidate { location, is_guess: directory.is_none(), trust: Trust::System };
                 Ok(Vec::from_iter((is_thanos || directory.is_some()).then_some(candidate)))
             }
             "aws" | "s3" => s3::buckets(setting, is_thanos)?
                 .into_iter()
-                .map(|bucket| self.bucket(bucket, prefix))
+                .map(|bucket| self.bucket(bucket, prefix, self.trust(setting, is_thanos)))
                 .collect(),
             "gcs" | "azure" | "swift" | "alibabacloud" | "bos" | "cos" => bail!(
                 "the store type `{kind}` is not supported; copy its objects to a directory or an S3 bucket, and name that in a copy of the configuration"
@@ -143,11 +155,25 @@ impl Config {
         }
     }
 
-    fn bucket(&self, options: S3Options, prefix: &str) -> Result<Candidate> {
+    fn trust<'a>(&self, setting: impl Fn(&str) -> Yaml<'a>, is_thanos: bool) -> Trust {
+        let (skip_verify, ca_file) = match is_thanos {
+            true => ("http.insecure_skip_verify", "http.tls_ca_path"),
+            false => ("http_config.insecure_skip_verify", "http_config.ca_file"),
+        };
+        match setting(ca_file).text() {
+            _ if setting(skip_verify).flag() == Some(true) => Trust::Any,
+            Some(path) => Trust::CaFile(self.path(path)),
+            None => Trust::System,
+        }
+    }
+
+    fn bucket(&self, options: S3Options, prefix: &str, trust: Trust) -> Result<Candidate> {
         let variable = |name: &str| self.environment.get(name).cloned();
         let options = S3Options { prefix: prefix.to_owned(), ..options }
             .or_from_env(variable)
             .or_from_profile(variable, |path| std::fs::read_to_string(path).ok())?;
-        Ok(Candidate { location: StoreLocation::S3(options), is_guess: false })
+        let is_plain = options.endpoint.as_ref().is_some_and(|url| url.starts_with("http://"));
+        let trust = if is_plain { Trust::System } else { trust };
+        Ok(Candidate { location: StoreLocation::S3(options), is_guess: false, trust })
     }
 }

@@ -12,6 +12,7 @@ use grapevine_storage::chunk_store::StoreLocation;
 use grapevine_storage::index::Day;
 
 use super::store::{Object, Store};
+use super::tls::warn_if_unverified;
 use crate::config::Config;
 use crate::config::stores::Candidate;
 use crate::format::key::{ChunkKey, Naming};
@@ -128,7 +129,8 @@ impl Catalog {
         selection: &Selection,
         reporter: &Reporter,
     ) -> Result<bool> {
-        let store = Store::open(&candidate.location)?;
+        let store = Store::open(&candidate.location, &candidate.trust)?;
+        warn_if_unverified(&candidate.trust, &store.path(""), reporter);
         let number = u8::try_from(self.stores.len()).context("there are more than 256 stores")?;
         let (tables, requests) = (config.index_prefixes(), config.delete_requests_prefix());
         let enter = |folder: &str| {
@@ -232,7 +234,7 @@ fn report_empty(candidates: &[Candidate], reporter: &Reporter) -> Result<()> {
         StoreLocation::S3(_) => false,
     };
     let paths: Result<Vec<String>> =
-        candidates.iter().map(|store| Ok(Store::open(&store.location)?.path(""))).collect();
+        candidates.iter().map(|store| Ok(Store::open(&store.location, &store.trust)?.path(""))).collect();
     let message = format!("found no chunks in `{}`", paths?.join("` or `"));
     match candidates.iter().all(is_missing) {
         true => reporter.error(message),

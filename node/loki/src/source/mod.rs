@@ -6,6 +6,7 @@ pub(crate) mod index;
 pub(crate) mod rules;
 pub(crate) mod spool;
 pub(crate) mod store;
+mod tls;
 mod wal;
 
 use std::collections::BTreeSet;

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::catalog::Selection;
 use super::store::{Object, Store};
+use super::tls::warn_if_unverified;
 use crate::config::Config;
 use crate::config::stores::RuleStore;
 use crate::format::record::LabelPair;
@@ -71,7 +72,7 @@ pub(super) async fn read(
 ) -> Result<Vec<RuleFile>> {
     let mut files = Vec::new();
     for store in config.rule_stores()? {
-        let is_protobuf = matches!(store, RuleStore::Objects(_));
+        let is_protobuf = matches!(store, RuleStore::Objects(..));
         for object in open(store, reporter)?.objects().await? {
             let Some((tenant, rest)) = object.name.split_once('/') else { continue };
             if selection.has_tenant(tenant) && rest.matches('/').count() == usize::from(is_protobuf) {
@@ -107,10 +108,12 @@ fn open(store: RuleStore, reporter: &Reporter) -> Result<Store> {
             }
             Ok(Store::Directory(path))
         }
-        RuleStore::Objects(StoreLocation::Directory(path)) => Ok(Store::Directory(path.join("rules"))),
-        RuleStore::Objects(StoreLocation::S3(options)) => {
+        RuleStore::Objects(StoreLocation::Directory(path), _) => Ok(Store::Directory(path.join("rules"))),
+        RuleStore::Objects(StoreLocation::S3(options), trust) => {
             let prefix = format!("{}/rules", options.prefix).trim_start_matches('/').to_owned();
-            Store::open(&StoreLocation::S3(S3Options { prefix, ..options }))
+            let store = Store::open(&StoreLocation::S3(S3Options { prefix, ..options }), &trust)?;
+            warn_if_unverified(&trust, &store.path(""), reporter);
+            Ok(store)
         }
     }
 }

@@ -8,7 +8,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use grapevine_base::tls::advice;
 use grapevine_storage::chunk_store::{ChunkStore, MAX_RANGE_BYTES, StoreError, StoreLocation, StoreOptions};
+
+use super::tls;
+use crate::config::stores::Trust;
 
 /// How deep a listing descends. It also ends cycles of symbolic links.
 const DEPTH_MAX: usize = 12;
@@ -48,16 +52,21 @@ impl Object {
 }
 
 impl Store {
-    pub(crate) fn open(location: &StoreLocation) -> Result<Store> {
+    pub(crate) fn open(location: &StoreLocation, trust: &Trust) -> Result<Store> {
         let mut probe_options = StoreOptions::default();
         probe_options.backoff.give_up_after = PROBE_RETRIES;
         Ok(match location {
             StoreLocation::Directory(root) => Store::Directory(root.clone()),
-            StoreLocation::S3(options) => Store::Bucket {
-                client: ChunkStore::open(location, StoreOptions::default())?,
-                probe: ChunkStore::open(location, probe_options)?,
-                url: format!("s3://{}/{}", options.bucket, options.prefix).trim_end_matches('/').to_owned(),
-            },
+            StoreLocation::S3(options) => {
+                let client = tls::client(trust)?;
+                Store::Bucket {
+                    client: ChunkStore::open_with(location, StoreOptions::default(), &client)?,
+                    probe: ChunkStore::open_with(location, probe_options, &client)?,
+                    url: format!("s3://{}/{}", options.bucket, options.prefix)
+                        .trim_end_matches('/')
+                        .to_owned(),
+                }
+            }
         })
     }
 
@@ -75,8 +84,10 @@ impl Store {
         match self {
             Store::Directory(root) => walk(root, "", enter, visit),
             Store::Bucket { client, probe, url } => {
-                // The advice in a `StoreError` is about a node's own settings, so only its cause is shown.
-                probe.folders("index").await.map_err(|error| anyhow!("cannot list `{url}`; check the endpoint, region, bucket and credentials, which --set can override: {}", error.source))?;
+                probe
+                    .folders("index")
+                    .await
+                    .map_err(|error| anyhow!("cannot list `{url}`; {}", explain(&error)))?;
                 let listed = client.visit_all(|object| visit(&object.key, object.bytes)).await;
                 listed.with_context(|| format!("cannot list `{url}`"))
             }
@@ -110,6 +121,24 @@ impl Store {
                 async move { Ok(download.await??.into()) }.boxed()
             }
         }
+    }
+}
+
+/// The advice in a `StoreError` is about a node's own settings, so this gives advice about Loki's, with the cause.
+fn explain(error: &StoreError) -> String {
+    let root = anyhow::Chain::new(error).next_back().map(ToString::to_string).unwrap_or_default();
+    let setting = "Loki's `http_config.ca_file` (`http.tls_ca_path` below `object_store`)";
+    if let Some(fix) = advice::of(&root, setting) {
+        format!("the TLS handshake failed: {root}; {fix}; --set overrides Loki's settings")
+    } else if root.contains("received fatal alert") {
+        format!(
+            "the server ended the TLS handshake ({root}); the import needs TLS 1.2 or later, and sends no client certificate"
+        )
+    } else {
+        format!(
+            "check the endpoint, region, bucket and credentials, which --set can override: {}",
+            error.source
+        )
     }
 }
 

@@ -6,6 +6,8 @@ use grapevine_logql::quantity::{format_binary_bytes, parse_duration};
 use grapevine_storage::index::Day;
 use serde_json::Value;
 
+use crate::obstacles::may_obstruct_import;
+
 /// The size of a push before compression. It stays below the default body limit of common proxies.
 const BATCH_BYTES: usize = 1 << 20;
 /// The maximum number of streams in a push.
@@ -92,6 +94,18 @@ impl Limits {
                 "the node's `limits.max_out_of_order_age` rejects older days; set it to 0 during the import"
                     .to_owned(),
             );
+        }
+        for (name, value) in self.0.as_object().into_iter().flatten() {
+            let applies = match name.as_str() {
+                "reject_old_samples" => false, // The days that it affects are reported as skipped.
+                "max_query_lookback" => {
+                    period(value).is_some_and(|age| Day::of(now.saturating_sub(age)) >= first)
+                }
+                _ => may_obstruct_import(name, value),
+            };
+            if applies {
+                warnings.push(format!("the node's `limits.{name}` can make the import or its verification fail; if so, remove it and repeat the import"));
+            }
         }
         let rate =
             self.megabytes("ingestion_rate_mb").into_iter().chain(self.size("per_stream_rate_limit")).min();

@@ -7,4 +7,5 @@ mod deletes;
 mod faults;
 mod formats;
 mod node;
+mod settings;
 mod site;

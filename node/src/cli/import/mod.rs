@@ -9,7 +9,9 @@ use std::sync::Arc;
 use anyhow::Result;
 use async_trait::async_trait;
 use grapevine_base::config::ConfigError;
+use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
+use grapevine_base::telemetry::logging;
 use grapevine_ingest::push::labeling::metadata::normal_name;
 use grapevine_loki::{
     Config, Failure, Import, ImportOptions, Reporter, Request, Response, RuleFile, Source, Target, Transport,
@@ -64,9 +66,17 @@ async fn import(args: &LokiArgs, display: &Display, reporter: &Reporter) -> Resu
     let environment =
         std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let config = Config::load(&args.config, args.config_options(), environment.collect(), reporter)?;
-    let settings = grapevine_loki::translate(&config, &check_setting);
+    let (settings, warnings) = grapevine_loki::translate_with_warnings(&config, &check_setting);
     if args.settings {
-        return output::print(settings);
+        for warning in warnings {
+            reporter.warn(format!("not adopted: {warning}"));
+        }
+        // Settings that are valid one by one can still conflict.
+        let loaded = grapevine_base::config::Config::load(&settings, [], []).map(drop);
+        output::print(settings)?;
+        return loaded.map_err(|error| {
+            Failure::Usage(format!("correct the settings before you use them: {error}")).into()
+        });
     }
     let source = Source::open(config, selection, reporter).await?;
     let reminders = display.reminders();
@@ -105,12 +115,9 @@ async fn import(args: &LokiArgs, display: &Display, reporter: &Reporter) -> Resu
 
 /// Says why a setting is not valid in a node's configuration.
 fn check_setting(table: &str, key: &str, value: &toml::Value) -> Result<(), String> {
-    // A certificate and its key are only valid together.
-    if table == "http" && key.starts_with("tls_") {
-        return Ok(());
-    }
     match grapevine_base::config::Config::load(&format!("[{table}]\n{key} = {value}"), [], []) {
-        Ok(_) => Ok(()),
+        Ok(config) if !logging::is_level(&config.log.level) => Err(logging::invalid_level(&config.log.level)),
+        Ok(config) => Retention::new(&config.tenant_limits()).map(drop).map_err(|error| error.to_string()),
         Err(ConfigError::Elsewhere { reason, .. }) => {
             Err(reason.trim_end_matches("; remove the setting").to_owned())
         }

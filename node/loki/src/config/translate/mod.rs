@@ -1,17 +1,22 @@
 //! Translates a Loki configuration to a Grapevine configuration file, with comments on what has no equivalent.
 
-use std::collections::BTreeMap;
+mod ruler;
+mod server;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_agent::yaml::Content;
 use toml::Value;
 
 use super::Config;
 use super::yaml::Yaml;
+use crate::obstacles::may_obstruct_import;
 
-/// Settings that only have another name: Loki's path, and Grapevine's table and key.
-const RENAMED: [(&str, &str, &str); 15] = [
-    ("server.http_tls_config.cert_file", "http", "tls_cert"),
-    ("server.http_tls_config.key_file", "http", "tls_key"),
+/// Comments out a setting that could make the import fail. The manual has a command that removes it.
+const DEFERRED: &str = "# after the import: ";
+
+/// Settings that only have another name: Loki's path, and Grapevine's table and key. A later row takes precedence.
+const RENAMED: [(&str, &str, &str); 10] = [
     ("server.http_path_prefix", "http", "path_prefix"),
     ("server.log_level", "log", "level"),
     ("common.replication_factor", "cluster", "replication_factor"),
@@ -19,19 +24,13 @@ const RENAMED: [(&str, &str, &str); 15] = [
     ("ingester.max_chunk_age", "head", "age_max"),
     ("compactor.delete_request_cancel_period", "limits", "delete_request_cancel_period"),
     ("querier.query_timeout", "limits", "query_timeout"),
-    ("ruler.alertmanager_url", "rules", "alertmanager_url"),
     ("ruler.evaluation_interval", "rules", "evaluation_interval"),
-    ("ruler.external_url", "rules", "external_url"),
     ("ruler.external_labels", "rules", "external_labels"),
-    ("ruler.remote_write.client.url", "rules", "remote_write_url"),
     ("server.log_format", "log", "format"),
 ];
 
 /// Settings that are translated by other means, or only describe the store that is imported.
-const HANDLED: [&str; 15] = [
-    "auth_enabled",
-    "server.http_listen_address",
-    "server.http_listen_port",
+const HANDLED: [&str; 12] = [
     "limits_config",
     "runtime_config",
     "schema_config",
@@ -52,6 +51,7 @@ type Check<'a> = &'a dyn Fn(&str, &str, &Value) -> Result<(), String>;
 struct Translation<'a> {
     config: &'a Config,
     check: Check<'a>,
+    /// The settings by table. The top level has an empty name.
     tables: BTreeMap<String, BTreeMap<String, Value>>,
     /// Settings that exist in Grapevine but are left out on purpose.
     not_adopted: Vec<String>,
@@ -61,6 +61,12 @@ struct Translation<'a> {
 /// Returns the Grapevine configuration that corresponds to `config`, as TOML. It contains no credentials. `check` takes
 /// a table, a key and a value, and returns why Grapevine rejects that setting.
 pub fn translate(config: &Config, check: Check<'_>) -> String {
+    translate_with_warnings(config, check).0
+}
+
+/// Like [`translate`], but also returns the differences from Loki that the user has to act on.
+#[doc(hidden)]
+pub fn translate_with_warnings(config: &Config, check: Check<'_>) -> (String, Vec<String>) {
     let mut translation = Translation {
         config,
         check,
@@ -68,20 +74,36 @@ pub fn translate(config: &Config, check: Check<'_>) -> String {
         not_adopted: Vec::new(),
         unsupported: Vec::new(),
     };
+    translation.server();
+    translation.ruler();
     for (path, table, key) in RENAMED {
-        translation.rename(path, table, key);
+        translation.adopt(path, config.at(path), table, key);
     }
     translation.limits("limits_config", "limits", config.at("limits_config"));
     for (tenant, limits) in config.overrides() {
         // A single-tenant node always calls its tenant `fake`.
-        let is_only = !is_multi_tenant(config) && config.at("no_auth_tenant").text() == Some(tenant);
-        let table = format!("tenants.{}.limits", Value::from(if is_only { "fake" } else { tenant }));
+        let name = match (is_multi_tenant(config), tenant) {
+            (false, _) if tenant == only_tenant(config) => "fake",
+            (false, "fake") => continue,
+            _ => tenant,
+        };
+        let table = format!("tenants.{}.limits", Value::from(name));
         translation.limits(&format!("overrides.{tenant}"), &table, limits);
     }
     for (name, value) in Yaml(Some(&config.document)).pairs() {
         translation.list_unsupported(name, value);
     }
-    translation.print()
+    translation.list_deferred();
+    (translation.print(), translation.not_adopted)
+}
+
+fn is_deferred(key: &str, value: &Value) -> bool {
+    serde_json::to_value(value).is_ok_and(|value| may_obstruct_import(key, &value))
+}
+
+/// The tenant of a Loki without `auth_enabled`.
+fn only_tenant(config: &Config) -> &str {
+    config.at("no_auth_tenant").text().unwrap_or("fake")
 }
 
 fn is_multi_tenant(config: &Config) -> bool {
@@ -89,19 +111,21 @@ fn is_multi_tenant(config: &Config) -> bool {
 }
 
 impl Translation<'_> {
-    fn rename(&mut self, path: &str, table: &str, key: &str) {
-        let setting = self.config.at(path);
+    fn adopt(&mut self, path: &str, setting: Yaml<'_>, table: &str, key: &str) {
         match setting.text() {
             None if setting.pairs().next().is_none() => {}
             // A node without a cluster stores one copy anyway.
-            Some("1") if key == "replication_factor" => {}
+            Some("1") if key == "replication_factor" => {
+                self.tables.remove(table);
+            }
+            Some("logfmt") if key == "format" => self.set(table, key, "text".into()),
             Some(url) if key.ends_with("_url") && url.contains(['@', '?']) => {
                 self.not_adopted
                     .push(format!("{path}: it may contain credentials; set {table}.{key} yourself"));
             }
             _ => match self.convert(table, key, setting) {
                 Ok(value) => self.set(table, key, value),
-                Err(reason) => self.unsupported.push(format!("{path}: {reason}")),
+                Err(reason) => self.not_adopted.push(format!("{path}: {reason}")),
             },
         }
     }
@@ -118,20 +142,19 @@ impl Translation<'_> {
         }
     }
 
-    /// Why adopting a limit would lose data.
+    /// Why adopting a limit would lose data or reverse its meaning.
     fn objection(&self, key: &str, setting: Yaml<'_>) -> Option<&'static str> {
         let config = self.config;
         let expires = match key {
-            "reject_old_samples" => {
-                return setting
-                    .flag()?
-                    .then_some("it would reject the imported entries; set it after the import");
+            "ingestion_rate_mb" if setting.text()?.parse::<f64>() == Ok(0.0) => {
+                return Some(
+                    "0 means no limit in Grapevine; to reject all pushes, set block_ingestion_until",
+                );
             }
             "retention_period" => setting.period().is_some(),
             "retention_stream" => setting.items().next().is_some(),
             _ => false,
         };
-        let only_tenant = config.at("no_auth_tenant").text().unwrap_or("fake");
         let mut sections = config.overrides().into_values().chain([config.at("limits_config")]);
         if !expires {
             None
@@ -141,7 +164,7 @@ impl Translation<'_> {
             )
         } else if config.lacks_overrides {
             Some("the per-tenant overrides could not be read, and may keep logs for longer")
-        } else if !is_multi_tenant(config) && config.limit(only_tenant, key).0 != setting.0 {
+        } else if !is_multi_tenant(config) && config.limit(only_tenant(config), key).0 != setting.0 {
             Some("it was never in force in Loki, because the only tenant has another value")
         } else if sections.any(|limits| self.has_invalid_retention(limits)) {
             Some("a retention setting cannot be translated, and the others alone could delete logs too early")
@@ -158,6 +181,9 @@ impl Translation<'_> {
 
     /// YAML scalars have no fixed type, so this returns the first reading that Grapevine accepts.
     fn convert(&self, table: &str, key: &str, setting: Yaml<'_>) -> Result<Value, String> {
+        if !self.config.options.expand_env && value(setting, false).to_string().contains("${") {
+            return Err("it refers to an environment variable; set it and add --expand-env".to_owned());
+        }
         let checked = |value: Value| (self.check)(table, key, &value).map(|()| value);
         checked(value(setting, true)).or_else(|reason| checked(value(setting, false)).map_err(|_| reason))
     }
@@ -168,7 +194,13 @@ impl Translation<'_> {
 
     /// Lists the settings at or below `path` that are not translated.
     fn list_unsupported(&mut self, path: &str, setting: Yaml<'_>) {
-        let known = || HANDLED.into_iter().chain(RENAMED.map(|(path, ..)| path));
+        let known = || {
+            HANDLED
+                .into_iter()
+                .chain(server::HANDLED)
+                .chain(ruler::HANDLED)
+                .chain(RENAMED.map(|(path, ..)| path))
+        };
         if known().any(|known| known.starts_with(&format!("{path}."))) {
             setting.pairs().for_each(|(key, value)| self.list_unsupported(&format!("{path}.{key}"), value));
         } else if !known().any(|known| known == path) {
@@ -176,23 +208,30 @@ impl Translation<'_> {
         }
     }
 
+    fn list_deferred(&mut self) {
+        let deferred = self.tables.values().flatten().filter(|(key, value)| is_deferred(key, value));
+        let keys: BTreeSet<&str> = deferred.map(|(key, _)| key.as_str()).collect();
+        if !keys.is_empty() {
+            self.not_adopted.push(format!(
+                "{}: such limits can make the import fail, so they are commented out; enable them after the import",
+                Vec::from_iter(keys).join(", ")
+            ));
+        }
+    }
+
     fn print(&self) -> String {
-        let tenancy = if is_multi_tenant(self.config) { "header" } else { "single" };
-        let host = self.config.at("server.http_listen_address").text().unwrap_or("0.0.0.0");
-        let port = self.config.at("server.http_listen_port").text().unwrap_or("3100");
-        let listen = Value::from(if host.contains(':') {
-            format!("[{host}]:{port}")
-        } else {
-            format!("{host}:{port}")
-        });
-        let mut text = format!(
+        let mut text = String::from(
             "# Grapevine settings that correspond to the Loki configuration. The import does not apply them.\n\
-             # Give data_dir and chunk_store their own locations, apart from Loki's.\n\
-             tenancy = \"{tenancy}\"\nhttp_listen = {listen}\n"
+             # Give data_dir and chunk_store their own locations, apart from Loki's.\n",
         );
         for (table, settings) in &self.tables {
-            text += &format!("\n[{table}]\n");
-            text.extend(settings.iter().map(|(key, value)| format!("{key} = {value}\n")));
+            if !table.is_empty() {
+                text += &format!("\n[{table}]\n");
+            }
+            for (key, value) in settings {
+                let prefix = if is_deferred(key, value) { DEFERRED } else { "" };
+                text.extend(format!("{key} = {value}").lines().map(|line| format!("{prefix}{line}\n")));
+            }
         }
         for (title, lines) in [("Not adopted", &self.not_adopted), ("No equivalent", &self.unsupported)] {
             if !lines.is_empty() {
