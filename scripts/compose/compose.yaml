@@ -9,6 +9,7 @@ services:
       GRAPEVINE_AGENT_CONFIG_FILE: /agent.yml
       GRAPEVINE_LIMITS_RETENTION_PERIOD: 30d
       # Replace this with a users file before you publish the port on another address.
+      # Give log shippers the `push` permission, and Prometheus `metrics`.
       GRAPEVINE_HTTP_WITHOUT_AUTH: anyone who reaches it may read and write
     ports: ["127.0.0.1:${HTTP_PORT:-3100}:3100"]
     configs: [agent.yml]

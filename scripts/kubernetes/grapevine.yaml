@@ -96,6 +96,9 @@ spec:
             - {name: GRAPEVINE_CLUSTER_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: GRAPEVINE_CLUSTER_ADVERTISE, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: GRAPEVINE_CLUSTER_EXIT_AFTER_LEAVE, value: "false"} # A restarted container would join again.
+            # The volume may be on the host's own disk, where the kubelet evicts pods at 85 %. These override grapevine.toml.
+            - {name: GRAPEVINE_DISK_REFUSE_PERCENT, value: "80"}
+            - {name: GRAPEVINE_DISK_READ_ONLY_PERCENT, value: "83"}
           ports: [{name: http, containerPort: 3100}, {name: peers, containerPort: 3101, protocol: UDP}]
           readinessProbe: {httpGet: {path: /ready, port: http}, periodSeconds: 5, timeoutSeconds: 5}
           # /ready also fails during a WAL replay or a handoff, which a restart would interrupt.

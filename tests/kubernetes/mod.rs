@@ -13,6 +13,7 @@ use self::host::{HOST, Host, text};
 use crate::harness::client::Client;
 use crate::harness::cluster::printed;
 use crate::harness::containers::Podman;
+use crate::harness::http::Request;
 use crate::harness::kubernetes::{ApiServer, programs};
 use crate::harness::net::Net;
 use crate::harness::package::scripts;
@@ -41,6 +42,25 @@ fn the_chart_passes_lint_and_renders_the_manifest() {
     for name in ["a".repeat(53).as_str(), "on", "my.logs", "1logs"] {
         let rejected = run(&format!("helm template {name} chart"));
         assert!(String::from_utf8_lossy(&rejected.stderr).contains("invalid release name"), "{name}");
+    }
+}
+
+#[test]
+fn the_chart_stops_writing_before_the_kubelet_evicts_pods_unless_the_user_sets_thresholds() {
+    let Some(programs) = programs() else { return };
+    for (value, expected) in [
+        (r#"config="""#, &["80", "83"][..]),
+        (r#"config="[disk]\nsize_max = '8GB' # refuse_percent = 90""#, &["80", "83"]),
+        (r#"config="[disk]\nretention_percent = 85""#, &[]),
+        (r#"env=[{"name": "GRAPEVINE_DISK_REFUSE_PERCENT", "value": "90"}]"#, &["90"]),
+    ] {
+        let mut helm = Command::new(programs.join("helm"));
+        helm.args(["template", "--set-json", value]).arg(scripts().join("kubernetes/chart"));
+        let manifest = printed(&helm.output().unwrap());
+        let variables = manifest.lines().filter(|line| line.contains("GRAPEVINE_DISK_"));
+        let percents: Vec<&str> =
+            variables.map(|line| line.trim_matches(|c: char| !c.is_ascii_digit())).collect();
+        assert_eq!(percents, expected, "{value}");
     }
 }
 
@@ -155,6 +175,7 @@ fn check_authentication(host: &Host<'_>) {
         host.start(controller, pod);
     }
     Client::new("127.0.0.1:3100").get("/loki/api/v1/labels").expect(401);
+    check_token_permissions(host);
     let query = |selector: &str| {
         host.server.shell(&format!(
             "grapevine query --username admin --password 'a long password' --output raw '{selector}'"
@@ -166,6 +187,20 @@ fn check_authentication(host: &Host<'_>) {
         "later"
     );
     assert_eq!(query(r#"{app="till"} != "started""#), "both");
+}
+
+fn check_token_permissions(host: &Host<'_>) {
+    let agents = host
+        .server
+        .shell("kubectl -n grapevine get secret grapevine -o jsonpath='{.data.agent-token}' | base64 -d");
+    let prometheus = host.server.shell("cat prometheus-token");
+    let status = |token: &str, request: Request| {
+        let request = request.header("Authorization", &format!("Bearer {token}"));
+        Client::new("127.0.0.1:3100").send(request).unwrap().status
+    };
+    assert_eq!(status(&agents, Request::post("/loki/api/v1/rules/shop", "")), 403);
+    assert_eq!(status(&prometheus, Request::get("/metrics")), 200);
+    assert_eq!(status(&prometheus, Request::get("/config")), 403);
 }
 
 fn check_the_chart_rejects_an_unsafe_scale_down(server: &ApiServer) {

@@ -5,6 +5,7 @@ imagePullSecrets: []
 # The existing Secret with the entry `cluster-key`. The default is the name of the release.
 secretName: ""
 # Requires a login. The Secret then also needs the entries `users.toml` and `agent-token`.
+# The agents' token needs the `push` permission, and Prometheus needs one with `metrics`.
 authentication: false
 
 networkPolicy:
@@ -15,6 +16,8 @@ networkPolicy:
 # The number of nodes. If it is not set, a new release has one node, and upgrades keep the result of `kubectl scale`.
 replicas: null
 # The volume of each node. Kubernetes does not allow changing these values after the installation.
+# Some classes, such as local-path, ignore the size. A node rejects pushes when the file system is 80 % full, unless
+# `config` or `env` sets disk.retention_percent, disk.refuse_percent or disk.read_only_percent.
 storage:
   size: 10Gi
   className: ""

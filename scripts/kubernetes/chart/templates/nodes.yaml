@@ -112,6 +112,13 @@ spec:
             - {name: GRAPEVINE_CLUSTER_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: GRAPEVINE_CLUSTER_ADVERTISE, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: GRAPEVINE_CLUSTER_EXIT_AFTER_LEAVE, value: "false"} # A restarted container would join again.
+            {{- /* The three thresholds must be in order, so the user's own are never mixed with these. */}}
+            {{- $settings := printf "%s\n%s" .Values.config (toYaml .Values.env) }}
+            {{- if not (regexMatch "(?im)^[^#\n]*(retention|refuse|read_only)_percent" $settings) }}
+            # The volume may be on the host's own disk, where the kubelet evicts pods at 85 %. These override grapevine.toml.
+            - {name: GRAPEVINE_DISK_REFUSE_PERCENT, value: "80"}
+            - {name: GRAPEVINE_DISK_READ_ONLY_PERCENT, value: "83"}
+            {{- end }}
             {{- range .Values.env }}
             - {{ toJson . }}
             {{- end }}
