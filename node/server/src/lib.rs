@@ -16,6 +16,7 @@ pub mod node;
 pub mod replication;
 pub mod ruler;
 pub mod sites;
+pub mod stores;
 #[cfg(test)]
 pub(crate) mod testbed;
 #[cfg(test)]

@@ -136,6 +136,7 @@ async fn serve_with(
     let address = listener.local_addr()?;
     let grpc_listener =
         OptionFuture::from(grpc_address.map(|address| listen_for_grpc(&env, address))).await.transpose()?;
+    grapevine_server::stores::open::record_stores(&config, &|name| std::env::var(name).ok())?;
     grapevine_server::backup::source::Settings::record(&config, address, env.seed);
     notify::tell(notify::REPLAYING);
     let sources = Sources::open(&config).await.map_err(|error| usage(format!("{error:#}")))?;

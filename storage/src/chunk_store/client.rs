@@ -15,6 +15,8 @@ use super::S3Options;
 /// How long an access key is used before its source is read again.
 const KEY_AGE_MAX: Duration = Duration::from_secs(1);
 
+/// A key that replaces the one from the source.
+pub(super) type AssignedKey = Arc<std::sync::Mutex<Option<S3Options>>>;
 type KeySource = Arc<dyn Fn() -> Option<S3Options> + Send + Sync>;
 
 /// Options of the client for a bucket.
@@ -23,6 +25,7 @@ type KeySource = Arc<dyn Fn() -> Option<S3Options> + Send + Sync>;
 pub struct S3Client {
     pub(super) tls: Option<rustls::ClientConfig>,
     keys: Option<KeySource>,
+    pub(super) assigned: AssignedKey,
 }
 
 impl fmt::Debug for S3Client {
@@ -41,7 +44,8 @@ impl S3Client {
     /// Follows a rotation of the access key. `current` may block. While it returns no key, the last one is used.
     #[must_use]
     pub fn with_key_source(self, current: impl Fn() -> Option<S3Options> + Send + Sync + 'static) -> Self {
-        S3Client { keys: Some(Arc::new(current)), ..self }
+        let assigned = self.assigned.clone();
+        S3Client { keys: Some(Arc::new(move || assigned.lock().ok()?.clone().or_else(&current))), ..self }
     }
 
     /// The provider that starts with the access key of `options`, if there is one.
@@ -50,6 +54,13 @@ impl S3Client {
             source: self.keys.clone()?,
             current: Mutex::new((Instant::now(), key_of(options.clone())?)),
         })
+    }
+}
+
+impl super::ChunkStore {
+    /// Replaces the access key of all buckets that were opened with the same client, if that has a key source.
+    pub fn set_access_key(&self, key: S3Options) {
+        *self.assigned_key.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(key);
     }
 }
 

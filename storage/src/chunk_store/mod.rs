@@ -87,6 +87,7 @@ pub struct StoredObject {
 pub struct ChunkStore {
     inner: Arc<Inner>,
     tiers: Arc<[Tier]>,
+    assigned_key: client::AssignedKey,
 }
 
 struct Inner {
@@ -141,6 +142,7 @@ impl ChunkStore {
             StoreLocation::Directory(root) => root.display().to_string(),
             StoreLocation::S3(s3) => s3.bucket.clone(),
         };
+        let opened = opened.map(|store| ChunkStore { assigned_key: client.assigned.clone(), ..store });
         opened.map_err(|(kind, source)| StoreError { action: "open", key: key(), kind, source })
     }
 
@@ -168,7 +170,7 @@ impl ChunkStore {
         let (random, origin) = (AtomicU64::new(options.seed), Instant::now());
         let unfinished = Mutex::default();
         let inner = Inner { store, parts, unfinished, prefix, directory, options, random, origin };
-        ChunkStore { inner: Arc::new(inner), tiers: Arc::default() }
+        ChunkStore { inner: Arc::new(inner), tiers: Arc::default(), assigned_key: Arc::default() }
     }
 
     /// Stores a file under a key, durably and atomically. The file must not change, even after the call returns.

@@ -130,7 +130,9 @@ mod tests {
     fn half_a_role_is_refused_rather_than_replaced_by_the_machines() {
         for name in ["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI"] {
             let role = vec![(name.to_owned(), "x".to_owned())];
-            let (_, error) = open(&S3Options { role, ..at("http://127.0.0.1:1", true) }).unwrap_err();
+            let (_, error) =
+                open(&S3Options { role, ..at("http://127.0.0.1:1", true) }, &super::S3Client::default())
+                    .unwrap_err();
             assert!(error.to_string().contains(name), "{error}");
         }
     }

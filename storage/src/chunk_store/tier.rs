@@ -166,7 +166,7 @@ impl ChunkStore {
     /// The same store without its tiers.
     #[must_use]
     pub fn primary(&self) -> Self {
-        ChunkStore { inner: self.inner.clone(), tiers: Arc::default() }
+        ChunkStore { tiers: Arc::default(), ..self.clone() }
     }
 
     /// The tiers that are in use.

@@ -8,17 +8,21 @@
 //! compared with their `Config`, and pass through every released function that takes one. Code that replaces that field
 //! replaces these settings too.
 
+use std::path::PathBuf;
+
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
 use super::keys::{self, table};
 use super::units::{ByteSize, Period};
+use crate::config::sections::server::Disk;
 
 table! {
     /// More settings of `[cluster]`.
     "cluster": RawCluster => Cluster {
-        /// Maximum number of bytes per second at which the node splits and releases packs after the ring has changed.
-        /// 0 means no limit. A lower value leaves more disk bandwidth to pushes and queries, but frees disk space later.
+        /// Maximum number of bytes per second at which the node splits and releases packs after the ring has changed,
+        /// and moves packs between stores. 0 means no limit.
+        /// A lower value leaves more disk bandwidth to pushes and queries, but frees disk space later.
         rebalance_rate_max: ByteSize = ByteSize::mib(64),
         /// Number of nodes that must have found each other through `cluster.peers` before they create a new ring. Set it to
         /// the size of the cluster, so that new nodes which cannot reach the others never form a second ring. 0 relies on
@@ -27,6 +31,61 @@ table! {
         /// How long the node remembers the IDs of flushed pushes, limited to between 1m and 6h. A lower value saves memory.
         /// A replica that was down for longer may resend lines, which take disk space twice until they are compacted.
         push_id_window: Period = Period::seconds(6 * 60 * 60),
+    }
+}
+
+table! {
+    /// More settings of `[http]`.
+    "http": RawHttp => Http {
+        /// Text between the names in `groups_header`. If empty, it is `|` for `X-authentik-groups`, and otherwise a comma.
+        groups_separator: String = String::new(),
+    }
+}
+
+table! {
+    /// More settings of `[oidc]`.
+    "oidc": RawOidc => Oidc {
+        /// URL at which this node reaches the provider if it cannot use `issuer`, such as `http://keycloak:8080/realms/main`.
+        /// It may end with `/.well-known/openid-configuration`. Requests for keys, tokens and userinfo also go there.
+        discovery_url: String = String::new(),
+    }
+}
+
+table! {
+    /// More settings of `[rules]`.
+    "rules": RawRules => Rules {
+        /// PEM file with CA or server certificates for receivers, Alertmanager and remote write. They are trusted in addition
+        /// to the CAs of the system.
+        ca_cert: PathBuf = PathBuf::new(),
+    }
+}
+
+table! {
+    /// The cold tier, to which old days move.
+    "cold": RawCold => Cold {
+        /// A directory or `s3://BUCKET/PREFIX` for old days, which all nodes share. If it is removed, the days move back.
+        store: String = String::new(),
+        /// How long after its end a day moves to `cold.store`. A filling disk moves days earlier.
+        after: Period = Period::seconds(7 * 24 * 60 * 60),
+    }
+}
+
+table! {
+    /// More settings of `[s3]`.
+    "s3": RawS3 => S3 {
+        /// PEM file with the server's CA certificates or its own certificate, trusted in addition to the system's CAs.
+        ca_cert: std::path::PathBuf = std::path::PathBuf::new(),
+        /// The profile in the AWS credentials file for a bucket that packs are moving out of, if it needs another key.
+        previous_profile: String = String::new(),
+    }
+}
+
+table! {
+    /// More settings of `[disk]`.
+    "disk": RawDisk => Disk {
+        /// Maximum percentage of the disk for data that queries have read from a bucket or the cold store. 0 disables
+        /// this cache. It is evicted before the disk reaches any other limit.
+        read_cache_percent: u8 = 5,
     }
 }
 
@@ -60,6 +119,12 @@ macro_rules! sections {
 
 sections! {
     cluster: RawCluster => Cluster,
+    cold: RawCold => Cold,
+    s3: RawS3 => S3,
+    disk: RawDisk => Disk,
+    http: RawHttp => Http,
+    oidc: RawOidc => Oidc,
+    rules: RawRules => Rules,
 }
 
 impl Eq for Extension {}
@@ -68,6 +133,8 @@ impl Extension {
     /// Copies the settings that can change without a restart.
     pub(super) fn reload(&mut self, new: &Self) {
         self.cluster.rebalance_rate_max = new.cluster.rebalance_rate_max;
+        self.cold.after = new.cold.after;
+        self.disk = new.disk.clone();
     }
 
     /// Removes these settings from the merged sources and parses them.

@@ -32,6 +32,14 @@ impl Config {
         config.audit = new.audit.clone();
         config.site = new.site.clone();
         config.disk = new.disk.clone();
+        if !self.s3.access_key_id.is_empty()
+            && !new.s3.access_key_id.is_empty()
+            && self.s3.endpoint == new.s3.endpoint
+        {
+            config.s3.access_key_id.clone_from(&new.s3.access_key_id);
+            config.s3.secret_access_key = new.s3.secret_access_key.clone();
+            config.s3.session_token = new.s3.session_token.clone();
+        }
         config.housekeeping = new.housekeeping.clone();
         Extension::of_mut(&mut config).reload(Extension::of(new));
         let rules = new.rules.clone();

@@ -25,16 +25,17 @@ const SCOPES: [(Scope, &str); 4] = [
         Scope::Node,
         "data_dir http_listen cluster http s3 wal head memory disk housekeeping syslog gelf grpc agent log ldap.ca_cert \
          ldap.bind_dn ldap.bind_password oidc.ca_cert oidc.external_url rules.directory rules.evaluate rules.external_url \
+         oidc.discovery_url rules.ca_cert \
          rules.alertmanager_authorization_file rules.remote_write_authorization_file site.join site.proxy site.ca_file hub.urls",
     ),
     (
         Scope::Cluster,
         "tenancy strict cluster.replication_factor cluster.write_acks cluster.strict_quorum cluster.forget_after \
-         housekeeping.delete_after housekeeping.clock_jump_delay ldap oidc rules site hub ui limits audit",
+         housekeeping.delete_after housekeeping.clock_jump_delay ldap oidc rules site hub ui limits audit cold.after",
     ),
     (
         Scope::Presence,
-        "chunk_store http.users ldap.urls oidc.client_secret rules.receivers rules.alertmanager_url rules.remote_write_url \
+        "chunk_store cold.store http.users ldap.urls oidc.client_secret rules.receivers rules.alertmanager_url rules.remote_write_url \
          ingest.pipeline_file",
     ),
     (Scope::SharedStore, "disk.retention_percent disk.size_max"),

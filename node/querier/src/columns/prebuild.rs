@@ -27,7 +27,7 @@ const STEP_BYTES: u64 = 4 << 20;
 #[derive(Debug)]
 pub struct ColumnPrebuilder {
     pub(crate) exec: Exec,
-    pub(crate) packs: Arc<Packs>,
+    pub packs: Arc<Packs>,
     pub cache: Arc<ColumnCache>,
     pub(crate) limits: Arc<TenantLimits>,
 }

@@ -224,7 +224,7 @@ impl Counter {
         let blocks = || chunks.iter().flat_map(|chunk| &chunk.chunk.blocks).filter(|block| is_wanted(block));
         let is_simple = chunks.is_sorted_by(|one, next| one.chunk.last_ts < next.chunk.first_ts)
             && (1..=BLOCKS_IN_PLACE_MAX).contains(&blocks().count())
-            && (!packs.is_remote() || blocks().all(is_whole));
+            && (!packs.is_remote_from(chunks[0].chunk.first_ts) || blocks().all(is_whole));
         if !is_simple {
             return Ok(false);
         }

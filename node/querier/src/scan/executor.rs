@@ -108,12 +108,13 @@ pub async fn drive<J: Job>(
     locals: Vec<J::Local>,
     warnings: &mut Warnings,
 ) -> Result<Vec<J::Local>, QueryError> {
+    let is_remote = packs.is_remote_from(works.iter().map(|work| work.first).min().unwrap_or(0));
     // Adjacent chunks are fetched together, and share their column files.
-    if (packs.is_remote() || job.uses_caches()) && job.reading() == Reading::AnyOrder {
+    if (is_remote || job.uses_caches()) && job.reading() == Reading::AnyOrder {
         works.sort_by_cached_key(ScanTask::place);
     }
     let busy_workers = locals.len().min(works.len());
-    let fetched = if packs.is_remote() { fetched_bytes(&**job, &works, busy_workers) } else { 0 };
+    let fetched = if is_remote { fetched_bytes(&**job, &works, busy_workers) } else { 0 };
     let _buffers = budget::reserve(busy_workers * WORKER_BYTES + fetched)?;
     let queue = Arc::new(Queue {
         tenant: works.first().map(|work| work.stream.tenant.clone()).unwrap_or_default(),
@@ -122,7 +123,7 @@ pub async fn drive<J: Job>(
         ahead: tokio::sync::Mutex::default(),
     });
     let workers = locals.into_iter().map(|local| async {
-        let done = match packs.is_remote() {
+        let done = match is_remote {
             true => remote::run(exec, packs, job, &queue, local).await,
             false => run_local(exec, packs, job, &queue, local).await,
         };

@@ -5,6 +5,7 @@
 pub mod executor;
 pub mod lru;
 pub mod packs;
+pub mod read_cache;
 mod remote;
 mod replica_fallback;
 

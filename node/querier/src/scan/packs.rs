@@ -16,13 +16,14 @@ use grapevine_ingest::ingester::damage::Damage;
 use grapevine_ingest::ingester::damage::replicas::Replicas;
 use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_storage::chunk_store::{ChunkStore, ErrorKind, StoreError};
-use grapevine_storage::index::{PackId, PackRecord};
+use grapevine_storage::index::{Day, PackId, PackRecord};
 use grapevine_storage::pack::column::Column;
 use grapevine_storage::pack::reader::FixedFile;
 use grapevine_storage::pack::{ChunkEntry, PackError, PackReader, ReadAt, SealedBlock};
 use grapevine_storage::skip_index::BloomFilter;
 
 use super::lru::Cache;
+use super::read_cache::ReadCache;
 use super::replica_fallback::Fallback;
 use crate::select::PackedChunk;
 
@@ -41,6 +42,7 @@ pub struct Packs {
     damage: Arc<Damage>,
     /// `None` on a single node.
     fallback: Option<Fallback>,
+    read_cache: Option<Arc<ReadCache>>,
 }
 
 /// The source from which a chunk is read.
@@ -137,6 +139,7 @@ impl Packs {
             filters: Mutex::new(filters),
             damage: Arc::default(),
             fallback: None,
+            read_cache: None,
         }
     }
 
@@ -145,6 +148,29 @@ impl Packs {
     pub fn with_damage(self, damage: Arc<Damage>, replicas: Option<Arc<dyn Replicas>>, exec: Exec) -> Self {
         let fallback = replicas.map(|replicas| Fallback::new(damage.clone(), replicas, exec));
         Packs { damage, fallback, ..self }
+    }
+
+    /// Caches remote data on the local disk.
+    #[doc(hidden)]
+    pub fn with_read_cache(self, cache: ReadCache) -> Self {
+        Packs { read_cache: Some(Arc::new(cache)), ..self }
+    }
+
+    /// The read cache, if there is one.
+    #[doc(hidden)]
+    pub fn read_cache(&self) -> Option<Arc<ReadCache>> {
+        self.read_cache.clone()
+    }
+
+    /// Closes the file of a pack that was deleted, which frees its disk space.
+    #[doc(hidden)]
+    pub fn close(&self, pack: PackId) {
+        lock(&self.files).remove(&pack);
+    }
+
+    /// Like [`Self::is_remote`], for packs from this timestamp on.
+    pub(crate) fn is_remote_from(&self, first: i64) -> bool {
+        !self.store.is_directory() || self.has_fallback() || self.store.may_be_in_tier(Day::of(first))
     }
 
     /// Whether some packs are currently read from other nodes.
@@ -170,6 +196,7 @@ impl Packs {
     pub(crate) fn on_failure(&self, chunk: &PackedChunk) {
         self.damage.on_query_failure(&chunk.record.object_key);
         lock(&self.files).remove(&chunk.pack);
+        self.read_cache.iter().for_each(|cache| cache.discard(chunk));
         self.fallback.iter().for_each(|fallback| fallback.add(&chunk.record.object_key));
     }
 
@@ -196,7 +223,7 @@ impl Packs {
 
     /// Whether packs are read over the network, so that [`Self::fetch`] must be called before a chunk is read.
     pub fn is_remote(&self) -> bool {
-        !self.store.is_directory() || self.has_fallback()
+        !self.store.is_directory() || self.has_fallback() || !self.store.tiers().is_empty()
     }
 
     /// Fetches parts of chunks of one pack concurrently, in as few requests as possible.
@@ -204,6 +231,14 @@ impl Packs {
     /// # Errors
     /// The chunk store's error, as text.
     pub async fn fetch(&self, wanted: &[(&PackedChunk, Wanted)]) -> Result<Vec<ChunkSource>, String> {
+        self.fetch_chunks(wanted).await.map_err(|error| with_source(&error))
+    }
+
+    /// Like [`Self::fetch`], with the store's error.
+    pub(crate) async fn fetch_chunks(
+        &self,
+        wanted: &[(&PackedChunk, Wanted)],
+    ) -> Result<Vec<ChunkSource>, StoreError> {
         let ranges = |(chunk, wanted): &(&PackedChunk, Wanted)| {
             let entry = chunk.chunk.entry();
             let mut ranges = Vec::new();
@@ -226,12 +261,11 @@ impl Packs {
                 return Ok(sources.into_iter().flatten().collect());
             }
         }
-        let stored = self.fetch_ranges(&chunk.record, ranges).await.map_err(|error| {
+        let stored = self.fetch_ranges(chunk, ranges).await.inspect_err(|error| {
             // The object is missing or too short. Other errors concern the store, which no repair can help.
             if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Invalid) {
                 self.on_failure(chunk);
             }
-            with_source(&error)
         })?;
         Ok(sources.into_iter().zip(stored).map(|(source, stored)| source.unwrap_or(stored)).collect())
     }
@@ -251,12 +285,15 @@ impl Packs {
             range.and_then(|range| chunk.record.footer().filters().file_range_of(range)).into_iter().collect()
         };
         let ranges: Vec<Vec<Range<u64>>> = chunks.iter().map(range).collect();
-        let is_needed = !self.store.is_directory() && ranges.iter().any(|ranges| !ranges.is_empty());
+        let is_remote = |chunk: &&PackedChunk| {
+            !self.store.is_directory() || !self.store.tiers().is_empty() && self.local(chunk).is_none()
+        };
+        let is_needed =
+            chunks.first().is_some_and(is_remote) && ranges.iter().any(|ranges| !ranges.is_empty());
         let Some(chunk) = chunks.first().filter(|_| is_needed) else {
             return Ok(vec![None; chunks.len()]);
         };
-        let sources =
-            self.fetch_ranges(&chunk.record, ranges.clone()).await.map_err(|error| with_source(&error))?;
+        let sources = self.fetch_ranges(chunk, ranges.clone()).await.map_err(|error| with_source(&error))?;
         Ok(sources
             .into_iter()
             .zip(ranges)
@@ -267,10 +304,16 @@ impl Packs {
     /// Fetches ranges of a pack, and returns one source for each list of ranges.
     async fn fetch_ranges(
         &self,
-        record: &PackRecord,
+        chunk: &PackedChunk,
         ranges: Vec<Vec<Range<u64>>>,
     ) -> Result<Vec<ChunkSource>, StoreError> {
-        let mut parts = self.store.get_ranges(&record.object_key, &ranges.concat()).await?.into_iter();
+        let (record, all) = (&*chunk.record, ranges.concat());
+        let mut parts = match self.read_cache.as_ref().filter(|_| self.damage.is_healthy(&record.object_key))
+        {
+            Some(cache) => Box::pin(cache.read(&self.store, chunk, &all)).await?,
+            None => self.store.get_ranges(&record.object_key, &all).await?,
+        }
+        .into_iter();
         let source = |ranges: Vec<Range<u64>>| {
             fetched(record, ranges.iter().map(|range| range.start).zip(&mut parts).collect())
         };
@@ -357,7 +400,7 @@ pub(crate) fn fetched(record: &PackRecord, parts: Vec<(u64, Bytes)>) -> ChunkSou
     ChunkSource::Fetched(Arc::new(Fetched { bytes: record.bytes, parts }))
 }
 
-fn with_source(error: &StoreError) -> String {
+pub(crate) fn with_source(error: &StoreError) -> String {
     format!("{error}: {}", error.source)
 }
 
@@ -367,9 +410,8 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-    use std::io;
     use std::sync::Arc;
+    use std::{fs, io};
 
     use bytes::Bytes;
     use grapevine_storage::pack::ReadAt;

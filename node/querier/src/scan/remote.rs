@@ -15,7 +15,7 @@ use super::executor::{Job, Queue, Reading, is_cached, leave_out, uses_bloom_filt
 use super::packs::{ChunkSource, Packs, Wanted};
 use crate::response::error::QueryError;
 use crate::select::PackedChunk;
-use crate::select::scan_task::{Fetched, ScanTask, Unreadable, unreadable};
+use crate::select::scan_task::{Fetched, ScanTask, Unreadable, unfetched};
 
 /// The maximum number of tasks in a batch. Larger batches save filter requests, but leave less for other workers.
 const TASKS_MAX: usize = 64;
@@ -168,9 +168,9 @@ async fn fetch<J: Job>(packs: &Packs, job: &J, works: &[ScanTask]) -> Vec<Result
     if first.chunk().is_some_and(|chunk| !packs.needs_fetch(chunk)) {
         return works.iter().map(|_| Ok(vec![None])).collect();
     }
-    match packs.fetch(&wanted).await {
+    match packs.fetch_chunks(&wanted).await {
         Ok(sources) => sources.into_iter().map(|source: ChunkSource| Ok(vec![Some(source)])).collect(),
-        Err(why) => wanted.iter().map(|(chunk, _)| Err(unreadable(chunk, &why))).collect(),
+        Err(why) => wanted.iter().map(|(chunk, _)| Err(unfetched(chunk, &why))).collect(),
     }
 }
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use grapevine_base::pushdown::ParsedLabel;
 use grapevine_ingest::deletes::matcher::Deletion;
-use grapevine_storage::index::{BlockRecord, PackId};
+use grapevine_storage::chunk_store::{StoreError, TierUnavailable};
+use grapevine_storage::index::{BlockRecord, Day, PackId};
 use grapevine_storage::pack::{BlockText, FormatError, SealedBlock};
 use grapevine_storage::scan::LineFilter;
 use grapevine_storage::stream::{Labels, StreamId};
@@ -14,7 +15,7 @@ use super::block_runs::{BlockTimes, Unit, units};
 use super::stored_blocks::header_of;
 use super::{PackedChunk, Selection, StreamParts};
 use crate::merge::{MergeBlock, merge_matching, overlap};
-use crate::scan::packs::{ChunkSource, Packs, Wanted, blocks, columns};
+use crate::scan::packs::{ChunkSource, Packs, Wanted, blocks, columns, with_source};
 use crate::scan::{Edges, Scanner, Span, StoredLine};
 
 /// Where the blocks of a unit come from.
@@ -141,6 +142,17 @@ pub(crate) fn unreadable(chunk: &PackedChunk, why: impl std::fmt::Display) -> Un
     ))
 }
 
+/// The warning for a chunk that was not fetched. A tier that is away causes one for each day.
+pub(crate) fn unfetched(chunk: &PackedChunk, error: &StoreError) -> Unreadable {
+    match error.source.downcast_ref::<TierUnavailable>() {
+        Some(cause) => Unreadable(format!(
+            "results are missing entries of {}, because {cause}",
+            Day::of(chunk.chunk.first_ts)
+        )),
+        None => unreadable(chunk, with_source(error)),
+    }
+}
+
 fn unmerged(error: FormatError) -> Unreadable {
     Unreadable(format!("failed to merge overlapping blocks: {error}"))
 }
@@ -225,8 +237,8 @@ impl ScanTask {
             fetched.push(match source {
                 Source::Packed(chunk) if packs.needs_fetch(chunk) => {
                     let wanted = Wanted { blocks: blocks.clone(), text };
-                    let fetched = packs.fetch(&[(chunk, wanted)]).await;
-                    fetched.map_err(|why| unreadable(chunk, why))?.pop()
+                    let fetched = packs.fetch_chunks(&[(chunk, wanted)]).await;
+                    fetched.map_err(|error| unfetched(chunk, &error))?.pop()
                 }
                 _ => None,
             });

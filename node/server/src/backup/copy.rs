@@ -240,7 +240,7 @@ impl<'a> Writer<'a> {
     }
 
     fn directory(&self) -> Option<PathBuf> {
-        Some(self.to.local_path("any")?.parent()?.to_owned())
+        Some(self.to.primary().local_path("any")?.parent()?.to_owned())
     }
 
     async fn stage(&self, bytes: u64) -> Result<Staged> {

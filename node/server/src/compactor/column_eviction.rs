@@ -1,13 +1,17 @@
-//! Keeps the column cache within its share of the disk, and deletes the columns of packs that no longer exist.
+//! Keeps the column cache and the read cache within their shares of the disk, and deletes the files of packs that no longer exist.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 
+use grapevine_base::config::Config;
+use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::disk::{Usage, cache_allowance};
 use grapevine_base::runtime::exec::Lane;
 use grapevine_querier::columns::cache::ColumnCache;
+use grapevine_querier::scan::read_cache::{PAGES, ReadCache};
 use grapevine_storage::columns::StoredColumn;
 use grapevine_storage::index::{DayIndex, IndexError, PackId};
 
@@ -21,16 +25,31 @@ const FREE_PERCENT: u64 = 20;
 pub(crate) struct ColumnEviction {
     storage: Arc<Storage>,
     cache: Arc<ColumnCache>,
+    pages: Option<Arc<ReadCache>>,
+    pages_percent: AtomicU8,
     /// The packs of the days that have columns.
     packs: DayCache<Arc<BTreeSet<PackId>>>,
 }
 
 impl ColumnEviction {
     /// Gives the cache its first room, as if it were empty. The first round corrects that.
-    pub(crate) fn new(storage: Arc<Storage>, cache: Arc<ColumnCache>, disk: &Disk) -> Self {
+    pub(crate) fn new(
+        storage: Arc<Storage>,
+        cache: Arc<ColumnCache>,
+        pages: Option<Arc<ReadCache>>,
+        config: &Config,
+    ) -> Self {
+        let (disk, percent) = (&config.disk, Extension::of(config).disk.read_cache_percent);
         let usage = Usage::of(&storage.env.exec, &storage.env.data_dir, 0).unwrap_or_default();
         cache.set_room(cache_allowance(disk, usage, 0, disk.columns_percent) / 100 * FREE_PERCENT);
-        ColumnEviction { storage, cache, packs: DayCache::default() }
+        pages
+            .iter()
+            .for_each(|pages| pages.set_room(cache_allowance(disk, usage, 0, percent) / 100 * FREE_PERCENT));
+        ColumnEviction { storage, cache, pages, pages_percent: percent.into(), packs: DayCache::default() }
+    }
+
+    pub(crate) fn reload(&self, config: &Config) {
+        self.pages_percent.store(Extension::of(config).disk.read_cache_percent, Ordering::Relaxed);
     }
 
     /// Runs one round.
@@ -40,7 +59,7 @@ impl ColumnEviction {
     }
 
     fn evict_now(&self, disk: &Disk) -> anyhow::Result<()> {
-        let (index, env, mut kept) = (&self.storage.index, &self.storage.env, Vec::new());
+        let (index, mut kept) = (&self.storage.index, Vec::new());
         let days = index.days()?;
         self.packs.retain(&days);
         for day in days {
@@ -55,9 +74,21 @@ impl ColumnEviction {
                 files => kept.extend(files?),
             }
         }
+        let (pages, columns): (Vec<_>, Vec<_>) = kept.into_iter().partition(|file| file.has_key(PAGES));
+        let pages_room = self.shrink(pages, disk, self.pages_percent.load(Ordering::Relaxed))?;
+        let room = self.shrink(columns, disk, disk.columns_percent)?;
+        // Both caches may grow into the same free space.
+        let free = self.shrink(Vec::new(), disk, 100)?;
+        self.pages.iter().for_each(|pages| pages.set_room(pages_room.min(free / 2)));
+        self.cache.set_room(room);
+        Ok(())
+    }
+
+    /// Deletes the oldest files of a cache that is too large, and returns its room.
+    fn shrink(&self, mut kept: Vec<StoredColumn>, disk: &Disk, percent: u8) -> anyhow::Result<u64> {
+        let env = &self.storage.env;
         let mut used: u64 = kept.iter().map(|file| file.bytes).sum();
-        let allowance =
-            cache_allowance(disk, Usage::of(&env.exec, &env.data_dir, 0)?, used, disk.columns_percent);
+        let allowance = cache_allowance(disk, Usage::of(&env.exec, &env.data_dir, 0)?, used, percent);
         kept.sort_by_key(|file| file.modified);
         for file in &kept {
             if used <= allowance - allowance / 100 * FREE_PERCENT {
@@ -66,8 +97,7 @@ impl ColumnEviction {
             remove(file)?;
             used -= file.bytes;
         }
-        self.cache.set_room(allowance.saturating_sub(used));
-        Ok(())
+        Ok(allowance.saturating_sub(used))
     }
 
     /// Deletes the columns of packs that are not in a day's index, and returns the others.

@@ -115,6 +115,10 @@ impl DiskSpace {
 
     /// Evicts the oldest day if the disk of the chunk store is too full.
     pub(crate) async fn evict_if_full(&self) -> anyhow::Result<()> {
+        // The worker `move` makes room instead, or a part of the day would return from another store.
+        if !self.storage.store.tiers().is_empty() {
+            return Ok(());
+        }
         let limits = self.cluster.iter().fold(Disk::clone(&self.limits), |own, cluster| cluster.limits(own));
         let watermark = self.store_watermark(limits.clone()).await?;
         // Evicting packs from a remote store frees no local space.

@@ -268,7 +268,12 @@ impl Compactor {
 
     /// Fills a column cache, and manages its disk space.
     pub(crate) fn with_columns(mut self, builder: ColumnPrebuilder, config: &Config) -> Self {
-        let eviction = ColumnEviction::new(self.storage.clone(), builder.cache.clone(), &config.disk);
+        let eviction = ColumnEviction::new(
+            self.storage.clone(),
+            builder.cache.clone(),
+            builder.packs.read_cache(),
+            config,
+        );
         self.slicer.columns = Some(NewPackColumns::new(builder));
         Compactor { column_eviction: Some(Arc::new(eviction)), ..self }
     }
@@ -326,6 +331,7 @@ impl Compactor {
         if new.housekeeping.scrub_rate_max != old.housekeeping.scrub_rate_max {
             self.background.scrub.set_rate(Some(new.housekeeping.scrub_rate_max.0));
         }
+        self.column_eviction.iter().for_each(|eviction| eviction.reload(new));
         *lock(&self.scrubber.settings) = new.housekeeping.clone();
         self.disk_space.limits.replace(new.disk.clone())
     }

@@ -9,16 +9,15 @@ mod running;
 pub(crate) mod storage_report;
 
 use std::sync::{Arc, RwLock};
-use std::time::Duration;
 
 use grapevine_access::Access;
 use grapevine_access::oidc::Oidc;
 use grapevine_base::clock::GuardedClock;
+use grapevine_base::config::Config;
 use grapevine_base::config::extension::Extension;
 use grapevine_base::config::limits::TenantLimits;
 use grapevine_base::config::limits::retention::{Retention, RetentionSettings};
-use grapevine_base::config::sections::server::{ChunkStore as StoreConfig, Head, Tenancy};
-use grapevine_base::config::{Config, ConfigError};
+use grapevine_base::config::sections::server::{Head, Tenancy};
 use grapevine_base::disk::DiskGate;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
@@ -44,8 +43,9 @@ use grapevine_ingest::ingester::{Ingester, IngesterOptions, Loops};
 use grapevine_ingest::pipeline::PipelineFile;
 use grapevine_querier::Querier;
 use grapevine_querier::scan::packs::Packs;
+use grapevine_querier::scan::read_cache::ReadCache;
 use grapevine_querier::subquery::handler::SubqueryHandler;
-use grapevine_storage::chunk_store::{BackoffPolicy, ChunkStore, S3Options, StoreLocation, StoreOptions};
+use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::{Index, IndexOptions};
 use grapevine_storage::pack::Level;
 
@@ -59,7 +59,6 @@ use crate::compactor::catalog::rebuild;
 use crate::compactor::clock_check::ClockHandler;
 use crate::compactor::ownership::{Everything, Ownership};
 use crate::compactor::storage::Storage;
-use crate::compactor::storage::owner::StoreOwner;
 use crate::distributor::Distributor;
 use crate::listeners::syslog::intake::{Intake, NodeParts};
 use crate::metadata::dashboards::Dashboards;
@@ -75,6 +74,7 @@ use crate::replication::rebalance::Rebalancer;
 use crate::replication::records::NodeRecords;
 use crate::replication::recovery::Recovery;
 use crate::replication::{self, Placements, Replication};
+use crate::ruler::notifications::outbox::SystemOutbox;
 use crate::ruler::status::RulerStatusHandler;
 use crate::ruler::{self, Ruler};
 use crate::sites::forward::Receiver;
@@ -82,6 +82,8 @@ use crate::sites::hub::{self, Hub};
 use crate::sites::queries::HubQueries;
 use crate::sites::settings::Settings as SiteSettings;
 use crate::sites::uplink::Uplink;
+use crate::stores::mover::Mover;
+pub use crate::stores::open::open_store;
 
 /// A node. All its requests share it.
 #[derive(Debug)]
@@ -137,6 +139,8 @@ pub struct Node {
     pub housekeeper: Arc<Compactor>,
     /// Moves packs after the ring has changed, or `None` on a standalone node.
     pub(crate) rebalancer: Option<Rebalancer>,
+    /// Moves packs between stores.
+    pub(crate) mover: Mover,
     /// The records of all nodes, or `None` on a standalone node.
     pub(crate) records: Option<Arc<NodeRecords>>,
     /// The background workers.
@@ -148,7 +152,7 @@ pub struct Node {
 grapevine_base::thread_safe! {
     Node: env config in_effect backups clock limits metrics cluster replication index store ingester
     distributor deletes rules searches dashboards ruler querier hub access audit uplink disk housekeeper
-    rebalancer records workers damage
+    rebalancer mover records workers damage
 }
 
 impl Node {
@@ -268,13 +272,14 @@ impl Node {
         let packs = Arc::new(
             Packs::new(store.clone(), spool.clone())
                 .with_filter_cache(env.exec.budget().cache_bytes())
+                .with_read_cache(ReadCache::new(index.clone(), env.exec.clone()))
                 .with_damage(damage.clone(), replicas.clone(), env.exec.clone()),
         );
         let querier = Querier::new(
             env.clone(),
             ingester.clone(),
             index.clone(),
-            packs,
+            packs.clone(),
             deletes.clone(),
             metrics.clone(),
         );
@@ -288,7 +293,7 @@ impl Node {
         };
         let hub = Box::pin(Hub::open(hub, &config)).await?;
         querier.federate(hub.links());
-        let ruler = Ruler::open(ruler::Parts {
+        let ruler = ruler::Parts {
             env: env.clone(),
             config: config.rules.clone().into(),
             has_tenants: config.server.tenancy == Tenancy::Header,
@@ -300,15 +305,16 @@ impl Node {
             placements: placements.clone(),
             replication: replication.clone(),
             metrics: metrics.clone(),
-        })
-        .await?;
+        };
+        let network = SystemOutbox::open(&env.exec, &Extension::of(&config).rules.ca_cert).await?;
+        let ruler = Ruler::open_with(ruler, network).await?;
         ruler.note_replayed(&ingester);
         let ownership = ownership(placements.as_ref(), &announcing, &config);
-        let owner = StoreOwner::new(cluster.as_ref().map(|cluster| cluster.name().to_owned()));
+
         let housekeeper = Compactor::over(
             Storage::new(env.clone(), index.clone(), store.clone(), spool, ownership)
                 .with_damage(damage.clone(), replicas)
-                .with_owner(Some(owner).filter(|_| !config.server.chunk_store.is_empty())),
+                .with_owner(cluster.as_deref().map(Cluster::name), !config.server.chunk_store.is_empty()),
             &config,
             retention,
             deletes.clone(),
@@ -329,7 +335,9 @@ impl Node {
         let uplink =
             Box::pin(Uplink::open(&env, site, queries, &metrics, cluster.clone(), replication.clone()))
                 .await?;
+        let mover = Box::pin(Mover::open(housekeeper.expiry().clone(), packs, placements, &workers)).await?;
         let node = Arc::new(Node {
+            mover,
             uplink,
             records,
             access,
@@ -465,7 +473,7 @@ async fn open_access(
     }
     let (settings, metrics) = (config.clone(), metrics.clone());
     let access = env.exec.run(Lane::Disk, move || Access::configured(&settings, &metrics)).await?;
-    let oidc = Box::pin(Oidc::open(env, &config.oidc)).await?;
+    let oidc = Box::pin(Oidc::open(env, config)).await?;
     Ok(access.map(|access| Arc::new(access.with_oidc(oidc))))
 }
 
@@ -491,7 +499,7 @@ async fn is_empty(
     if !ingester.heads().is_empty() || !days.is_empty() {
         return Ok(false);
     }
-    Ok(!config.server.chunk_store.is_empty() || store.folders("").await?.is_empty())
+    Ok(!config.server.chunk_store.is_empty() || store.primary().folders("").await?.is_empty())
 }
 
 /// Decides which packs the node compacts, rewrites and deletes. A configured chunk store is assumed to be shared.
@@ -519,54 +527,4 @@ fn ingester_options(config: &Config, head: &Head, cluster: Option<&Cluster>) -> 
         kept_bytes_max: head.open_size_max.0 * 2,
     };
     IngesterOptions { flush, segment_bytes: config.wal.segment_size.0, level: Level::default() }
-}
-
-/// How long the chunk store may take to respond to a request, or stall while it transfers an object.
-const STORE_ATTEMPT: Duration = Duration::from_secs(30);
-/// How long a failed request is retried. It is well below `query_timeout`, so that a query can return a partial
-/// result with a warning. The uploader has its own retries.
-const STORE_GIVE_UP_AFTER: Duration = Duration::from_secs(5);
-
-/// Opens the configured chunk store. `variable` reads environment variables.
-///
-/// # Errors
-/// The address is invalid, or the directory cannot be created.
-pub fn open_store(
-    config: &Config,
-    seed: u64,
-    variable: impl Fn(&str) -> Option<String>,
-) -> anyhow::Result<ChunkStore> {
-    let location = location(config, variable)?;
-    let backoff = BackoffPolicy { give_up_after: STORE_GIVE_UP_AFTER, ..BackoffPolicy::default() };
-    let options = StoreOptions { attempt_timeout: STORE_ATTEMPT, backoff, seed };
-    Ok(ChunkStore::open(&location, options)?)
-}
-
-fn location(
-    config: &Config,
-    variable: impl Fn(&str) -> Option<String>,
-) -> Result<StoreLocation, ConfigError> {
-    let s3 = &config.s3;
-    let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-    Ok(match config.chunk_store()? {
-        StoreConfig::Directory(path) => StoreLocation::Directory(path),
-        StoreConfig::S3 { bucket, prefix } => StoreLocation::S3(
-            S3Options {
-                bucket,
-                prefix,
-                endpoint: given(&s3.endpoint),
-                region: given(&s3.region),
-                access_key_id: given(&s3.access_key_id),
-                secret_access_key: given(s3.secret_access_key.reveal()),
-                session_token: given(s3.session_token.reveal()),
-                path_style: !s3.virtual_hosted_style,
-                allow_http: s3.allow_http,
-                checksums: s3.checksums,
-                role: Vec::new(),
-            }
-            .or_from_env(&variable)
-            .or_from_profile(&variable, |path| std::fs::read_to_string(path).ok())
-            .map_err(|error| ConfigError::Value(error.to_string()))?,
-        ),
-    })
 }

@@ -91,6 +91,7 @@ impl Node {
                 (record.settings, record.is_full) = (settings.clone(), self.disk.closed().is_some());
                 record.needs_room = self.rebalancer.as_ref().is_some_and(Rebalancer::needs_room);
                 self.ruler.describe(record);
+                record.stores = self.mover.describe();
                 if let Some(days) = &listing.days {
                     record.stored_days = if is_leaving { BTreeSet::new() } else { days.clone() };
                 }

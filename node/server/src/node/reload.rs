@@ -10,6 +10,7 @@ use grapevine_base::workers::Workers;
 
 use super::Node;
 use crate::sites::settings::Settings;
+use crate::stores::open::s3_settings;
 
 impl Node {
     /// The current configuration.
@@ -34,6 +35,9 @@ impl Node {
         self.housekeeper.reload(&in_effect, &change.config, &retention)?;
         self.ruler.take_over(change.config.rules.clone())?;
         self.uplink.reload(site);
+        if change.config.s3 != in_effect.s3 {
+            self.store.set_access_key(s3_settings(&change.config));
+        }
         // A rate that was set with `grapevine workers` stays until the setting itself changes.
         if change.taken.iter().any(|name| name == "cluster.rebalance_rate_max") {
             set_rebalance_rate(&self.workers, &change.config);
@@ -44,9 +48,9 @@ impl Node {
     }
 }
 
-/// Applies `cluster.rebalance_rate_max`, if the node has that worker.
+/// Applies `cluster.rebalance_rate_max`, if the node has workers that move packs.
 pub(super) fn set_rebalance_rate(workers: &Workers, config: &Config) {
-    if let Some(worker) = workers.get("rebalance") {
+    for worker in ["rebalance", "move"].into_iter().filter_map(|name| workers.get(name)) {
         worker.set_rate(Some(Extension::of(config).cluster.rebalance_rate_max.0));
     }
 }

@@ -36,6 +36,7 @@ use super::write::coordinator::WriteCoordinator;
 use super::write::keyed_lock::KeyedLock;
 use super::write::replica::{ReplicaWriter, ReplicateHandler};
 use super::{Parts, Replication};
+use crate::replication::pack_sync::layout::Layout;
 
 impl Replication {
     /// Creates the components and registers the RPC handlers. The caller must also run [`Replication::run`].
@@ -89,7 +90,7 @@ impl Replication {
                 background: background.clone(),
             },
             announcing: announcing.clone(),
-            layout: Arc::default(),
+            layout: Arc::new(Layout { store: Some(locator.store.clone()), ..Layout::default() }),
             recording: tokio::sync::Mutex::default(),
             turn: tokio::sync::Mutex::default(),
             worker: background.learn.clone(),

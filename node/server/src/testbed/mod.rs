@@ -83,6 +83,7 @@ impl Testbed {
             seed: 1,
         };
         let store = store.unwrap_or_else(|| open_store(&config, 1, |_| None).unwrap());
+        crate::stores::open::record_stores(&config, &|_| None).unwrap();
         let (node, loops) = Node::open(env, config, store).await.unwrap();
         let working = begin(&node, loops, Rounds::OnDemand).await;
         Testbed { node, clock, working, flags, dir }

@@ -7,6 +7,7 @@ use grapevine_base::config::Config;
 use grapevine_base::config::sections::server::ChunkStore as Location;
 use grapevine_base::runtime::env::Env;
 use grapevine_server::node::open_store;
+use grapevine_server::stores::open::open_single_store;
 use grapevine_storage::chunk_store::ChunkStore;
 
 use crate::cli::exit::{Exit, ExitError};
@@ -28,7 +29,8 @@ pub(crate) fn usage(message: String) -> anyhow::Error {
 
 /// The node's chunk store.
 pub(crate) fn chunk_store(node: &Place, env: &Env, if_absent: IfAbsent) -> Result<ChunkStore> {
-    open(node, &node.config, env, if_absent).context("open the node's chunk store")
+    let open = |()| open_store(&node.config, env.seed, |name| node.variable(name));
+    prepare(&node.config, if_absent).and_then(open).context("open the node's chunk store")
 }
 
 /// The place of a backup. A bucket is reached with the node's S3 settings.
@@ -53,7 +55,8 @@ pub(crate) fn backup(node: &Place, env: &Env, place: &str, if_absent: IfAbsent) 
             "`{place}/packs` is the node's own chunk store; choose another backup location"
         )));
     }
-    open(node, &config, env, if_absent).context("open the backup")
+    let open = |()| open_single_store(&config, env.seed, &|name| node.variable(name));
+    prepare(&config, if_absent).and_then(open).context("open the backup")
 }
 
 /// A place as it can be named from any directory.
@@ -66,7 +69,7 @@ pub(super) fn absolute(place: &str) -> Result<String> {
     }
 }
 
-fn open(node: &Place, config: &Config, env: &Env, if_absent: IfAbsent) -> Result<ChunkStore> {
+fn prepare(config: &Config, if_absent: IfAbsent) -> Result<()> {
     grapevine_base::tls::install_crypto();
     if let Location::Directory(path) = config.chunk_store()? {
         ensure!(
@@ -75,7 +78,7 @@ fn open(node: &Place, config: &Config, env: &Env, if_absent: IfAbsent) -> Result
             path.display()
         );
     }
-    open_store(config, env.seed, |name| node.variable(name))
+    Ok(())
 }
 
 /// Prints a list on standard error, each line after a label.

@@ -310,7 +310,7 @@ impl Rebuilder {
         Ok(found)
     }
 
-    async fn is_incomplete(&self, index: Option<Arc<DayIndex>>) -> Result<bool, IndexError> {
+    pub(crate) async fn is_incomplete(&self, index: Option<Arc<DayIndex>>) -> Result<bool, IndexError> {
         let look = move || index.map_or(Ok(true), |index| index.is_incomplete());
         match self.storage.env.exec.run(Lane::Disk, look).await {
             Err(IndexError::Closed) => Ok(false),
@@ -450,7 +450,7 @@ impl Rebuilder {
 
     /// The keys of a day's packs that the index records as uploaded and that contain streams of this node. Packs whose
     /// streams have moved to other nodes are left out, because this node is not notified when they are replaced.
-    async fn uploaded_keys(&self, day: Day) -> anyhow::Result<BTreeSet<String>> {
+    pub(crate) async fn uploaded_keys(&self, day: Day) -> anyhow::Result<BTreeSet<String>> {
         let Some(index) = self.storage.open(day).await? else { return Ok(BTreeSet::new()) };
         let reach = self.storage.ownership.reach().filter(|_| !planted::is(Mutation::ExpectsMovedPacks));
         let is_ours = move |stream: StreamId| reach.as_ref().is_none_or(|arcs| holds(arcs, stream.token()));
@@ -495,7 +495,7 @@ impl Rebuilder {
             // A pack that contains only other nodes' streams is not indexed, unless this node must hand its file off.
             if pack.streams.is_empty()
                 && !self.storage.ownership.sees_all()
-                && !self.storage.ownership.has_own_store()
+                && (!self.storage.ownership.has_own_store() || self.storage.store.may_be_in_tier(day))
             {
                 lock(&self.foreign).note(reach, name.content_hash);
                 return Ok(false);

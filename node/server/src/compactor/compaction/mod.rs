@@ -270,9 +270,11 @@ impl PackCompaction {
             // The contents of packs with only other nodes' streams are unknown until their expiry has been checked.
             packs.retain(|pack| !pack.streams.is_empty() || (1..u64::MAX).contains(&pack.live_bytes));
         }
+        let is_cold = self.storage.store.cold().is_some_and(|cold| cold.last_day() >= Some(day));
         let mut groups: BTreeMap<u64, Vec<Candidate>> = BTreeMap::new();
         for pack in packs {
-            if let Some(group) = roles[&pack.id].group {
+            // A cold pack is never split, so one of several replica sets is rewritten alone.
+            if let Some(group) = roles[&pack.id].group.or(is_cold.then_some(pack.id.0 as u64)) {
                 groups.entry(group).or_default().push(pack);
             }
         }

@@ -3,6 +3,7 @@
 //! period, which lets running queries finish.
 
 pub(super) mod expiry_check;
+mod objects;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -169,12 +170,7 @@ impl Expiry {
         let remove = move || doomed.iter().try_for_each(|key| spool.remove(key));
         self.storage.env.exec.run(Lane::Disk, remove).await?;
         self.metrics.days_dropped.inc();
-        for tenant in self.storage.store.folders("").await?.iter().filter(|tenant| of(tenant)) {
-            for object in self.storage.store.list(&format!("{tenant}/{day}")).await? {
-                self.storage.store.delete(&object.key).await?;
-            }
-        }
-        Ok(())
+        Box::pin(objects::delete_day(&self.storage, day, of)).await
     }
 
     /// For how much uptime (ns) the wall clock has been ahead of the confirmed time, if it is.
@@ -210,12 +206,20 @@ impl Expiry {
         let is_due = |key: &str, when: i64| self.age_of_mark(key, when, now).min(waited) >= patience(key);
         let due = given_up.into_iter().filter(|(key, when)| is_due(key, *when));
         let due: Vec<String> = due.map(|(key, _)| key).collect();
-        for key in &due {
-            tracing::debug!(key, "deleting an object that is no longer needed");
-            self.storage.store.delete(key).await?;
-            lock(&self.marked_ahead).remove(key);
-        }
         if due.is_empty() {
+            return Ok(());
+        }
+        let (of_day, keys) = (index.clone(), due.clone());
+        let reasons = self.storage.env.exec.run(Lane::Disk, move || objects::prepare(&of_day, &keys)).await?;
+        let mut deleted: Vec<String> = Vec::new();
+        for (key, reason) in due.into_iter().zip(reasons) {
+            tracing::debug!(key, "deleting an object that is no longer needed");
+            if Box::pin(objects::delete(&self.storage, day, &key, &reason)).await? {
+                lock(&self.marked_ahead).remove(&key);
+                deleted.push(key);
+            }
+        }
+        if deleted.is_empty() {
             return Ok(());
         }
         let spool = self.storage.spool.clone();
@@ -223,8 +227,8 @@ impl Expiry {
             .env
             .exec
             .run(Lane::Disk, move || {
-                due.iter().try_for_each(|key| spool.remove(key))?;
-                Ok::<_, anyhow::Error>(index.forget_given_up(&due)?)
+                deleted.iter().try_for_each(|key| spool.remove(key))?;
+                Ok::<_, anyhow::Error>(index.forget_given_up(&deleted)?)
             })
             .await
     }

@@ -211,7 +211,8 @@ impl Scrubber {
         let (key, worker) = (record.object_key.as_str(), Some(&*self.worker));
         let passes = lock(&self.settings).scrub_bucket_passes;
         // In a shared store, the node that deletes an object is also the one that verifies it.
-        let is_wanted = ownership.deletes(key) && (store.is_directory() || schedule.downloads(id.0, passes));
+        let is_wanted =
+            ownership.deletes(key) && (store.local_path(key).is_some() || schedule.downloads(id.0, passes));
         let condition = match record.state {
             PackState::Spooled => verify_file(&env.exec, spool.path(key), id.0, worker).await,
             PackState::Shipped if is_wanted => verify_object(&env.exec, store, (key, id.0), worker)

@@ -101,7 +101,11 @@ fn budget(disk: &Disk, usage: Usage, own: u64) -> u64 {
 impl SearchIndexer {
     /// The total bytes of Bloom filters below which no bit-sliced filters are built.
     pub(crate) fn least(&self) -> u64 {
-        if self.storage.store.is_directory() { FILTER_BYTES_MIN } else { 0 }
+        if self.storage.store.is_directory() && self.storage.store.cold().is_none() {
+            FILTER_BYTES_MIN
+        } else {
+            0
+        }
     }
 
     /// Runs one round over all days. No bit-sliced filters are built while all Bloom filters total less than `least`

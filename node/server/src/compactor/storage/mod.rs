@@ -1,9 +1,11 @@
 //! The maintenance workers' access to a node's packs: the index, the spool, the chunk store and pack
 //! ownership.
 
+pub(crate) mod marker;
 pub(crate) mod owner;
 mod unchanged;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -17,7 +19,7 @@ use grapevine_ingest::ingester::damage::replicas::Replicas;
 use grapevine_ingest::ingester::damage::verify::{Condition, verify_file};
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::spool::{Spool, SpoolError};
-use grapevine_storage::chunk_store::{ChunkStore, ErrorKind as StoreErrorKind, StoreError};
+use grapevine_storage::chunk_store::{ChunkStore, ErrorKind as StoreErrorKind, StoreError, Tier, TierRole};
 use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId, PackRecord, Snapshot};
 use grapevine_storage::stream::StreamId;
 
@@ -59,6 +61,8 @@ pub struct Storage {
     pub(crate) caches: DayCaches,
     /// `None` if the chunk store is in the data directory.
     owner: Option<StoreOwner>,
+    /// By the name of the tier.
+    tier_owners: BTreeMap<String, StoreOwner>,
 }
 
 /// What the workers remember about days that have not changed.
@@ -103,6 +107,7 @@ impl Storage {
             damage: Arc::default(),
             replicas: None,
             owner: None,
+            tier_owners: BTreeMap::new(),
         }
     }
 
@@ -111,14 +116,32 @@ impl Storage {
         Storage { damage, replicas, ..self }
     }
 
-    pub(crate) fn with_owner(self, owner: Option<StoreOwner>) -> Self {
-        Storage { owner, ..self }
+    /// Makes deletions in shared stores depend on their owner. `cluster` is `None` on a standalone node.
+    pub(crate) fn with_owner(self, cluster: Option<&str>, is_shared: bool) -> Self {
+        let owner = || StoreOwner::new(cluster.map(str::to_owned));
+        let tiers = self.store.tiers().into_iter().filter(|tier| tier.role() != TierRole::PreviousOwn);
+        let tier_owners = tiers.map(|tier| (tier.name().to_owned(), owner())).collect();
+        Storage { owner: is_shared.then(owner), tier_owners, ..self }
+    }
+
+    /// Whether other nodes may use the chunk store.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.owner.is_some()
+    }
+
+    /// The store of a tier, if this node may delete in it.
+    pub(crate) async fn check_tier_owner(&self, tier: &Tier) -> anyhow::Result<ChunkStore> {
+        let store = tier.available().await?;
+        if let Some(owner) = self.tier_owners.get(tier.name()) {
+            Box::pin(owner.check(&store, &self.spool, &self.env.exec)).await?;
+        }
+        Ok(store)
     }
 
     /// Fails unless this node may delete in the chunk store.
     pub(crate) async fn check_owner(&self) -> anyhow::Result<()> {
         let Some(owner) = &self.owner else { return Ok(()) };
-        Box::pin(owner.check(&self.store, &self.spool, &self.env.exec)).await
+        Box::pin(owner.check(&self.store.primary(), &self.spool, &self.env.exec)).await
     }
 
     /// Runs `work` with exclusive access to modify days.
@@ -174,11 +197,21 @@ impl Storage {
         record: &PackRecord,
         copies: &mut Vec<PathBuf>,
     ) -> anyhow::Result<PathBuf> {
+        self.local_copy_from(&self.store, record, copies).await
+    }
+
+    /// Like [`Self::local_copy`], from one of the stores.
+    pub(crate) async fn local_copy_from(
+        &self,
+        store: &ChunkStore,
+        record: &PackRecord,
+        copies: &mut Vec<PathBuf>,
+    ) -> anyhow::Result<PathBuf> {
         let key = &record.object_key;
         let id = PackId(PackName::parse(key).context("invalid pack name")?.content_hash);
         let is_of_object =
             |error: &StoreError| matches!(error.kind, StoreErrorKind::NotFound | StoreErrorKind::Invalid);
-        let reason = match self.unverified_copy(record, copies).await {
+        let reason = match self.unverified_copy(store, record, copies).await {
             Ok(path) => match verify_file(&self.env.exec, path.clone(), id.0, None).await {
                 Condition::Intact => return Ok(path),
                 condition => condition.reason(),
@@ -192,10 +225,11 @@ impl Storage {
 
     async fn unverified_copy(
         &self,
+        store: &ChunkStore,
         record: &PackRecord,
         copies: &mut Vec<PathBuf>,
     ) -> anyhow::Result<PathBuf> {
-        if let Some(path) = self.store.local_path(&record.object_key) {
+        if let Some(path) = store.local_path(&record.object_key) {
             return Ok(path);
         }
         let path = self.spool.temporary();
@@ -203,7 +237,7 @@ impl Storage {
         let mut at = 0;
         while at < record.bytes {
             let range = at..record.bytes.min(at + FETCH_BYTES);
-            let bytes = self.store.get_range(&record.object_key, range).await?;
+            let bytes = store.get_range(&record.object_key, range).await?;
             at += bytes.len() as u64;
             let target = path.clone();
             let append = move || {

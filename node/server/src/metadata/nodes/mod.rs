@@ -45,6 +45,24 @@ pub(crate) struct NodeRecord {
     pub(crate) restore_id: u64,
     /// The nodes that must be restored with this one, each with the `restore_id` that it had before.
     pub(crate) awaited_restores: BTreeMap<String, u64>,
+    #[serde(skip_serializing_if = "StoreUse::is_empty")]
+    pub(crate) stores: StoreUse,
+}
+
+/// How a node uses the stores that it may share with others.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct StoreUse {
+    /// The names of the stores that it writes to, or has not finished copying from.
+    pub(crate) needed: BTreeSet<String>,
+    /// The ID in the marker of its cold store, and the last day that it looks for there.
+    pub(crate) cold: Option<(String, i32)>,
+}
+
+impl StoreUse {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// The cluster-wide settings of a node: hashes of all, and the values of those that have a safe choice.

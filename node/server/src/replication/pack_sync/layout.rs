@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 
 use grapevine_base::runtime::exec::lock;
 use grapevine_gossip::ring::{NodeId, RingHash};
-use grapevine_storage::index::{DayIndex, IndexError, PackId, PackRecord};
+use grapevine_storage::chunk_store::ChunkStore;
+use grapevine_storage::index::{Day, DayIndex, IndexError, PackId, PackRecord};
 use tokio::sync::Notify;
 
 use crate::compactor::storage::{DayCache, streams_of};
@@ -40,11 +41,16 @@ pub(crate) struct Layout {
     pub(crate) damaged: Mutex<BTreeSet<PackId>>,
     /// Signals that another node waits for a split.
     pub(crate) awaited: Notify,
+    /// The chunk store, whose tiers hold packs for several nodes.
+    pub(crate) store: Option<ChunkStore>,
 }
 
 impl Layout {
     /// Reads the day, unless neither it nor the placement has changed.
     pub(crate) fn of(&self, day: &DayIndex, placement: &Placement) -> Result<Arc<DayLayout>, IndexError> {
+        if self.is_fixed(day.day()) {
+            return Ok(Arc::default());
+        }
         let version = self.days.version(day);
         if let Some((_, layout)) = self.days.get(version).filter(|(hash, _)| *hash == placement.hash()) {
             return Ok(layout);
@@ -54,9 +60,14 @@ impl Layout {
         Ok(layout)
     }
 
+    /// Whether the packs of a day must be neither split nor released.
+    pub(crate) fn is_fixed(&self, day: Day) -> bool {
+        self.store.as_ref().is_some_and(|store| store.may_be_in_tier(day))
+    }
+
     /// Whether other nodes can expect this node to split a mixed pack soon.
-    pub(crate) fn will_split(&self, id: PackId) -> bool {
-        !self.is_blocked.load(Ordering::Relaxed) && !lock(&self.damaged).contains(&id)
+    pub(crate) fn will_split(&self, day: Day, id: PackId) -> bool {
+        !self.is_fixed(day) && !self.is_blocked.load(Ordering::Relaxed) && !lock(&self.damaged).contains(&id)
     }
 }
 

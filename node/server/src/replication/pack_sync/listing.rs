@@ -89,21 +89,23 @@ impl PackSync {
         for item in items {
             let name =
                 if let PackListItem::Pack(pack) = &item { PackName::parse(&pack.object_key) } else { None };
-            let withheld = match name
-                .map(|name| PackId(name.content_hash))
-                .filter(|id| !known.contains_key(id))
-            {
-                None => None,
-                Some(id) if own_parts.contains(&id) => Some(Missing::Nothing),
-                Some(id) => match index.read(|snapshot| streams_of(snapshot, id))? {
-                    streams if !placement.is_mixed(&streams) => None,
-                    _ if caller.moved.is_none() => return Ok(vec![Listed::NeedsMoved]),
-                    mut streams => {
-                        streams.retain(|stream| keeps(*stream));
-                        caller.withholds_mixed(id, &streams, other.is_none() && self.layout.will_split(id))
-                    }
-                },
-            };
+            let withheld =
+                match name.map(|name| PackId(name.content_hash)).filter(|id| !known.contains_key(id)) {
+                    None => None,
+                    Some(id) if own_parts.contains(&id) => Some(Missing::Nothing),
+                    Some(id) => match index.read(|snapshot| streams_of(snapshot, id))? {
+                        streams if !placement.is_mixed(&streams) => None,
+                        _ if caller.moved.is_none() => return Ok(vec![Listed::NeedsMoved]),
+                        mut streams => {
+                            streams.retain(|stream| keeps(*stream));
+                            caller.withholds_mixed(
+                                id,
+                                &streams,
+                                other.is_none() && self.layout.will_split(index.day(), id),
+                            )
+                        }
+                    },
+                };
             missing = missing.max(withheld);
             listed.extend(withheld.is_none().then_some(Listed::Item(item)));
         }

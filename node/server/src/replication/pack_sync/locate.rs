@@ -20,7 +20,7 @@ use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_storage::chunk_store::{ChunkStore, ErrorKind};
-use grapevine_storage::index::{Index, IndexError, PackId, PackState};
+use grapevine_storage::index::{Day, Index, IndexError, PackId, PackState};
 use grapevine_storage::pack::{PackError, PackSummary};
 use tokio::time::Instant;
 
@@ -64,7 +64,12 @@ impl PackLocator {
         from: Option<SocketAddr>,
     ) -> Result<Option<(PackSummary, PackState)>> {
         // Ignore a store error for now, because another node may have the pack.
-        if let Ok(Some(summary)) = self.stored(object_key).await {
+        // A new pack must not wait for a tier that hangs.
+        let yesterday = Day(Day::of(self.env.clock.now()).0 - 1);
+        let is_old = PackName::parse(object_key)
+            .is_some_and(|name| name.day < yesterday && self.store.may_be_in_tier(name.day));
+        let store = if is_old { self.store.clone() } else { self.store.primary() };
+        if let Ok(Some(summary)) = self.stored(&store, object_key).await {
             return Ok(Some((summary, PackState::Shipped)));
         }
         if self.fetch_from_any(object_key, from).await? {
@@ -72,12 +77,12 @@ impl PackLocator {
         }
         // Check the store again: the pack may have been uploaded, and removed from its node's spool, since the first
         // check.
-        Ok(self.stored(object_key).await?.map(|summary| (summary, PackState::Shipped)))
+        Ok(self.stored(&self.store, object_key).await?.map(|summary| (summary, PackState::Shipped)))
     }
 
     /// The summary of a pack in the chunk store, or `None` if the object is missing or invalid.
-    async fn stored(&self, object_key: &str) -> Result<Option<PackSummary>> {
-        let bytes = match self.store.head(object_key).await {
+    async fn stored(&self, store: &ChunkStore, object_key: &str) -> Result<Option<PackSummary>> {
+        let bytes = match store.head(object_key).await {
             Err(error) if error.kind == ErrorKind::NotFound => return Ok(None),
             stored => stored?.bytes,
         };

@@ -213,6 +213,7 @@ impl Rebalancer {
         for (index, layout) in survey {
             for (id, record) in &layout.mixed {
                 if self.is_interrupted(placement)
+                    || self.sync.layout.is_fixed(index.day())
                     || !room::make(&self.expiry, config, &mut baseline, record.bytes).await?
                 {
                     return Ok(());

@@ -97,7 +97,7 @@ impl Handler for RangesHandler {
                             move || ReadAt::read_at(&*file, piece.start, (piece.end - piece.start) as usize);
                         self.exec.run(Lane::Disk, read).await.ok()
                     }
-                    None if self.store.is_directory() => None,
+                    None if self.store.is_directory() && self.store.tiers().is_empty() => None,
                     None => self.store.get_range(&request.key, piece).await.ok(),
                 };
                 let Some(bytes) = bytes else { break };

@@ -1,0 +1,32 @@
+//! Small text objects that describe a store. Their names start with `@`, which no tenant's name can.
+
+use anyhow::Result;
+use grapevine_base::runtime::exec::{Exec, Lane};
+use grapevine_ingest::ingester::packs::spool::Spool;
+use grapevine_storage::chunk_store::{ChunkStore, ErrorKind};
+
+const BYTES_MAX: u64 = 256;
+
+pub(crate) async fn read(store: &ChunkStore, key: &str) -> Result<Option<String>> {
+    let bytes = match store.head(key).await {
+        Err(error) if error.kind == ErrorKind::NotFound => return Ok(None),
+        object => object?.bytes.min(BYTES_MAX),
+    };
+    Ok(Some(String::from_utf8_lossy(&store.get_range(key, 0..bytes).await?).trim().to_owned()))
+}
+
+pub(crate) async fn write(
+    store: &ChunkStore,
+    key: &str,
+    text: String,
+    spool: &Spool,
+    exec: &Exec,
+) -> Result<()> {
+    let path = spool.temporary();
+    let file = exec
+        .run(Lane::Disk, move || grapevine_storage::durable::replace(&path, text.as_bytes()).map(|()| path))
+        .await?;
+    let uploaded = store.put_file(key, &file).await;
+    exec.run(Lane::Disk, move || std::fs::remove_file(file)).await?;
+    Ok(uploaded?)
+}

@@ -1,0 +1,157 @@
+//! Moves old days to the cold store.
+//!
+//! A day is cold for the whole cluster as soon as it is for one node. Its packs are then neither split nor released, so
+//! all replicas agree on them, and the cold store has one copy. No node moves a day before all live nodes know that.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
+use anyhow::{Context, Result, ensure};
+use grapevine_base::config::Config;
+use grapevine_base::config::extension::Extension;
+use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_storage::chunk_store::{ChunkStore, Tier};
+use grapevine_storage::index::Day;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::transfer::{IndexedPack, Transfers};
+use crate::compactor::disk_eviction::sizes;
+use crate::compactor::storage::{DayCache, marker};
+use crate::metadata::nodes::StoreUse;
+
+/// The object with a random ID. It shows that a directory is mounted, and that all nodes reach the same store.
+const MARKER: &str = "@cold";
+
+/// The state of the cold tier.
+#[derive(Debug, Default)]
+pub(super) struct ColdDays {
+    id: Mutex<Option<String>>,
+    /// The days of which the chunk store has no pack.
+    moved: DayCache<()>,
+}
+
+impl ColdDays {
+    /// The ID of the store and its last day, once they are known.
+    pub(super) fn describe(&self, tier: &Tier) -> Option<(String, i32)> {
+        Some((lock(&self.id).clone()?, tier.last_day()?.0))
+    }
+
+    /// Checks that the store is reachable, and is the one that it was.
+    pub(super) async fn probe(&self, tier: &Tier, transfers: &Transfers) -> Result<()> {
+        let (store, storage) = (tier.open().await?, &transfers.storage);
+        let mut id = marker::read(&store, MARKER).await?;
+        if id.is_none() {
+            ensure!(
+                transfers.record(|_| {}).await?.marked != tier.name(),
+                "its object `{MARKER}` is gone, so it seems not to be mounted; if its data is lost, create that object with any text"
+            );
+            let new = format!("{:016x}", xxh3_64(&storage.env.seed.to_le_bytes()));
+            marker::write(&store, MARKER, new, &storage.spool, &storage.env.exec).await?;
+            id = marker::read(&store, MARKER).await?;
+        }
+        let id = id.context("it does not keep what is written to it")?;
+        transfers.record(|known| tier.name().clone_into(&mut known.marked)).await?;
+        *lock(&self.id) = Some(id);
+        if tier.last_day().is_none() {
+            let mut last = Day(i32::MIN);
+            for tenant in store.folders("").await? {
+                let days = store.folders(&tenant).await?;
+                last = days
+                    .iter()
+                    .filter_map(|folder| folder.rsplit('/').next()?.parse::<Day>().ok())
+                    .fold(last, Day::max);
+            }
+            tier.extend_to(last);
+        }
+        Ok(())
+    }
+
+    /// Declares the days cold that are old enough, or that are cold for another node.
+    pub(super) fn advance(&self, tier: &Tier, transfers: &Transfers, config: &Config) {
+        let Some((id, _)) = self.describe(tier) else { return };
+        let clock = &transfers.storage.env.clock;
+        let limit =
+            clock.now().min(clock.confirmed()).saturating_sub(Extension::of(config).cold.after.nanos());
+        tier.extend_to(Day(Day::of(limit).0 - 1));
+        if let Some(members) = transfers.placements.as_ref().map(|placements| placements.members()) {
+            let theirs = members.records.values().filter_map(|record| record.stores.cold.as_ref());
+            theirs.filter(|(other, _)| *other == id).for_each(|(_, day)| tier.extend_to(Day(*day)));
+        }
+    }
+
+    /// The cold store, once packs of this day may be moved to it.
+    pub(super) async fn target(&self, tier: &Tier, transfers: &Transfers, day: Day) -> Result<ChunkStore> {
+        let (store, storage) = (tier.available().await?, &transfers.storage);
+        Box::pin(self.probe(tier, transfers)).await?;
+        storage.check_tier_owner(tier).await?;
+        let id = lock(&self.id).clone();
+        ensure!(
+            marker::read(&storage.store.primary(), MARKER).await? != id,
+            "`cold.store` and the chunk store have the same `{MARKER}`, so they seem to be one store"
+        );
+        let objection = |stores: &StoreUse, is_up: bool| match &stores.cold {
+            None => Some("has no `cold.store`, or has not reached it".to_owned()),
+            Some((other, _)) if Some(other) != id.as_ref() => {
+                Some("has another cold store, but all nodes must share one".to_owned())
+            }
+            Some((_, last)) => {
+                (is_up && *last < day.0).then(|| format!("does not know yet that {day} is cold"))
+            }
+        };
+        transfers.await_others(objection).await?;
+        Ok(store)
+    }
+
+    /// Moves the cold days, and then further ones while the disk is filling.
+    pub(super) async fn move_days(&self, tier: &Tier, transfers: &Transfers, config: &Config) -> Result<()> {
+        let (storage, worker) = (&transfers.storage, &transfers.worker);
+        let (index, today, local) =
+            (storage.index.clone(), Day::of(storage.env.clock.now()), storage.store.primary());
+        let days = storage.env.exec.run(Lane::Disk, move || sizes(&index)).await?;
+        self.moved.retain(&days.iter().map(|(day, _)| *day).collect::<Vec<Day>>());
+        let (Some(last), mut damaged) = (tier.last_day(), 0_usize) else { return Ok(()) };
+        for (done, &(day, _)) in days.iter().enumerate().take_while(|(_, (day, _))| *day < today) {
+            let local_bytes: u64 = days[done..].iter().map(|(_, bytes)| bytes).sum();
+            let is_too_large = (1..local_bytes).contains(&config.disk.size_max.0);
+            if worker.is_paused() || day > last && !is_too_large && !transfers.is_filling(config).await? {
+                break;
+            }
+            tier.extend_to(day);
+            let Some(index) = storage.open(day).await? else { continue };
+            let (version, before) = (self.moved.version(&index), damaged);
+            if self.moved.get(version).is_some() {
+                continue;
+            }
+            let packs = stored_in(&local, transfers.packs_of(index).await?).await?;
+            if !packs.is_empty() {
+                storage.check_owner().await?;
+                let cold = Box::pin(self.target(tier, transfers, day)).await?;
+                for pack in packs.iter().take_while(|_| !worker.is_paused()) {
+                    damaged += usize::from(!transfers.move_pack(pack, &local, &cold).await?);
+                }
+                tracing::info!(%day, packs = packs.len() - (damaged - before), is_early = day > last, "moved packs to the cold store");
+            } else {
+                self.moved.put(version, ());
+            }
+            worker
+                .progress(done as u64 + 1, days.partition_point(|(other, _)| *other <= last.max(day)) as u64);
+        }
+        ensure!(
+            damaged == 0,
+            "{damaged} damaged packs stay in the chunk store; `grapevine damage` lists them"
+        );
+        Ok(())
+    }
+}
+
+/// Those packs of one day that a store has.
+async fn stored_in(store: &ChunkStore, mut packs: Vec<IndexedPack>) -> Result<Vec<IndexedPack>> {
+    let folders: BTreeSet<String> =
+        packs.iter().map(|pack| format!("{}/{}", pack.record.tenant, pack.index.day())).collect();
+    let mut keys: BTreeSet<String> = BTreeSet::new();
+    for folder in folders {
+        keys.extend(store.list(&folder).await?.into_iter().map(|object| object.key));
+    }
+    packs.retain(|pack| keys.contains(&pack.record.object_key));
+    Ok(packs)
+}

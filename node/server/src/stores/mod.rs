@@ -1,0 +1,8 @@
+//! The stores of a node: opens them, remembers those that it has used, and moves packs between them.
+
+mod cold;
+mod known;
+pub(crate) mod mover;
+pub mod open;
+mod previous;
+mod transfer;

@@ -1,0 +1,210 @@
+//! The worker `move`, which empties previous stores and fills the cold store, and the check that those are reachable.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use grapevine_base::config::Config;
+use grapevine_base::runtime::exec::lock;
+use grapevine_base::telemetry::problems::Problem;
+use grapevine_base::workers::Workers;
+use grapevine_base::workers::worker::Rhythm;
+use grapevine_querier::scan::packs::Packs;
+use grapevine_storage::chunk_store::{Tier, TierRole};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::cold::ColdDays;
+use super::known::{Address, KNOWN};
+use super::previous::{Drain, Progress};
+use super::transfer::Transfers;
+use crate::compactor::retention::Expiry;
+use crate::compactor::storage::marker;
+use crate::metadata::nodes::StoreUse;
+use crate::replication::Placements;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+const ROUNDS: Rhythm = Rhythm { every: INTERVAL, after_failure: Duration::from_secs(30) };
+/// How often a store that works is checked. Requests to a bucket cost money.
+const PROBE_INTERVAL: Duration = Duration::from_secs(60);
+/// The kinds of problem.
+const UNAVAILABLE: &str = "store_unavailable";
+const BLOCKED: &str = "move_blocked";
+
+/// Moves packs between the stores of a node.
+#[derive(Debug)]
+pub(crate) struct Mover {
+    expiry: Arc<Expiry>,
+    /// `None` if the node has only its chunk store.
+    transfers: Option<Transfers>,
+    /// The names of the configured stores.
+    current: BTreeSet<String>,
+    cold: ColdDays,
+    progress: BTreeMap<String, Mutex<Progress>>,
+}
+
+impl Mover {
+    pub(crate) async fn open(
+        expiry: Arc<Expiry>,
+        packs: Arc<Packs>,
+        placements: Option<Arc<Placements>>,
+        workers: &Workers,
+    ) -> Result<Self> {
+        let (storage, tiers) = (&expiry.storage, expiry.storage.store.tiers());
+        // `open_store` has just read this small file.
+        let known = KNOWN
+            .read_blocking(&storage.env.data_dir)
+            .context("failed to read `stores.json`")?
+            .unwrap_or_default();
+        let shared = known.current.iter().filter(|address| **address != Address::Own);
+        let transfers = (!tiers.is_empty()).then(|| {
+            let worker = workers
+                .add_forgiving("move", "moves packs out of previous stores, and old days to the cold store");
+            Transfers {
+                storage: storage.clone(),
+                packs,
+                placements,
+                worker,
+                recording: tokio::sync::Mutex::default(),
+            }
+        });
+        Ok(Mover {
+            current: shared.map(|address| address.name(&storage.env.data_dir)).collect(),
+            progress: tiers.iter().map(|tier| (tier.name().to_owned(), Mutex::default())).collect(),
+            cold: ColdDays::default(),
+            transfers,
+            expiry: expiry.clone(),
+        })
+    }
+
+    /// What the other nodes must know.
+    pub(crate) fn describe(&self) -> StoreUse {
+        let store = &self.expiry.storage.store;
+        let is_needed = |tier: &&Tier| {
+            tier.role() == TierRole::PreviousShared && !lock(&self.progress[tier.name()]).is_copied
+        };
+        let previous = store.tiers().into_iter().filter(is_needed).map(|tier| tier.name().to_owned());
+        StoreUse {
+            needed: previous.chain(self.current.clone()).collect(),
+            cold: store.cold().and_then(|tier| self.cold.describe(tier)),
+        }
+    }
+
+    /// Checks the stores before the first scan, which must not take an unmounted directory for an empty one.
+    pub(crate) async fn prepare(&self, config: &Config) {
+        if self.transfers.is_some() && timeout(2 * INTERVAL, self.check(config, true)).await.is_err() {
+            self.expiry
+                .storage
+                .store
+                .tiers()
+                .iter()
+                .for_each(|tier| tier.suspend(Some("it does not respond".to_owned())));
+        }
+    }
+
+    /// Runs until the future is dropped. `config` returns the current configuration.
+    pub(crate) async fn run(&self, config: impl Fn() -> Arc<Config>) {
+        let Some(Transfers { worker, .. }) = &self.transfers else { return };
+        let watch = async {
+            let mut due = Instant::now();
+            loop {
+                sleep(INTERVAL).await;
+                let is_due = Instant::now() >= due;
+                due = if is_due { Instant::now() + PROBE_INTERVAL } else { due };
+                Box::pin(self.check(&config(), is_due)).await;
+            }
+        };
+        tokio::join!(watch, worker.keep(ROUNDS, || Box::pin(self.round(config(), worker.is_requested()))));
+    }
+
+    /// Probes the stores that are suspended, or all.
+    async fn check(&self, config: &Config, probes_all: bool) {
+        let (Some(transfers), problems) = (&self.transfers, &self.expiry.metrics.problems) else { return };
+        for tier in transfers.storage.store.tiers() {
+            if !probes_all && tier.available().await.is_ok() {
+                continue;
+            }
+            let probed = match tier.role() {
+                TierRole::Cold => Box::pin(self.cold.probe(tier, transfers)).await,
+                _ => async { marker::read(&tier.open().await?, "@probe").await.map(drop) }.await,
+            };
+            tier.suspend(probed.as_ref().err().map(|error| format!("{error:#}")));
+            match probed {
+                Err(error) => self.report(UNAVAILABLE, tier, &error),
+                // Retention may have skipped the store.
+                Ok(()) if problems.clear(UNAVAILABLE, tier.name()) => {
+                    self.expiry.rebuilder.reconciling.wake()
+                }
+                Ok(()) => {}
+            }
+        }
+        transfers
+            .storage
+            .store
+            .cold()
+            .into_iter()
+            .for_each(|tier| self.cold.advance(tier, transfers, config));
+    }
+
+    /// Does all the work that is possible now. A round that an operator has requested checks the stores first.
+    pub(crate) async fn round(&self, config: Arc<Config>, is_requested: bool) -> Result<()> {
+        let (Some(transfers), mut outcome) = (&self.transfers, Ok(())) else { return Ok(()) };
+        if is_requested {
+            Box::pin(self.check(&config, true)).await;
+        }
+        // Until then, the index may have packs that other nodes have deleted.
+        if !transfers.storage.ownership.is_informed() {
+            anyhow::ensure!(!is_requested, "this node has not finished pack sync with the other nodes");
+            return Ok(());
+        }
+        for tier in transfers.storage.store.tiers() {
+            let (progress, rebuilder) = (&self.progress[tier.name()], &*self.expiry.rebuilder);
+            let drain = Drain {
+                tier,
+                progress,
+                transfers,
+                cold: &self.cold,
+                rebuilder,
+                config: &config,
+                current: &self.current,
+            };
+            let moved = match (tier.role(), tier.available().await) {
+                (TierRole::Cold, Err(error)) => Err(error.into()),
+                (TierRole::Cold, Ok(_)) => Box::pin(self.cold.move_days(tier, transfers, &config)).await,
+                _ => Box::pin(drain.run()).await,
+            };
+            let problems = &self.expiry.metrics.problems;
+            match &moved {
+                Err(_) if problems.find(UNAVAILABLE, tier.name()).is_some() => {}
+                Err(error) => self.report(BLOCKED, tier, error),
+                Ok(()) => {
+                    for kind in [BLOCKED, UNAVAILABLE] {
+                        problems.clear(kind, tier.name());
+                    }
+                }
+            }
+            outcome = outcome.and(moved);
+        }
+        outcome
+    }
+
+    fn report(&self, kind: &'static str, tier: &Tier, error: &anyhow::Error) {
+        let name = tier.name();
+        let (description, remedy) = match tier.role() {
+            TierRole::Cold => {
+                (format!("the cold store `{name}` cannot be used: {error:#}"), "after fixing the cause")
+            }
+            _ => (
+                format!("packs are still in the previous store `{name}`: {error:#}"),
+                "if that store is unreachable, mount it, set `s3.previous_profile`, or copy its files to the chunk store",
+            ),
+        };
+        let problem = Problem {
+            description: description.clone(),
+            fix: format!("grapevine workers run move # {remedy}"),
+        };
+        if self.expiry.metrics.problems.report(kind, name, problem) {
+            tracing::warn!(reason = description, "failed to move packs between stores; retrying");
+        }
+    }
+}

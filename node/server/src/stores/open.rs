@@ -1,0 +1,194 @@
+//! Opens the chunk store, with the cold store and the previous stores behind it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use grapevine_base::config::extension::Extension;
+use grapevine_base::config::sections::server::ChunkStore as StoreConfig;
+use grapevine_base::config::{Config, ConfigError};
+use grapevine_base::tls::{install_crypto, trust};
+use grapevine_storage::chunk_store::{
+    BackoffPolicy, ChunkStore, S3Client, S3Options, StoreLocation, StoreOptions, Tier, TierRole,
+};
+
+use super::known::{Address, KNOWN, KnownStores};
+use crate::backup::source::Settings;
+
+/// How long the chunk store may take to respond to a request, or stall while it transfers an object.
+const STORE_ATTEMPT: Duration = Duration::from_secs(30);
+/// How long a failed request is retried. It is well below `query_timeout`, so that a query can return a partial
+/// result with a warning. The uploader has its own retries.
+const STORE_GIVE_UP_AFTER: Duration = Duration::from_secs(5);
+/// The environment variables that select the file and the profile with an access key.
+const PROFILE_VARIABLES: [&str; 5] =
+    ["AWS_PROFILE", "AWS_DEFAULT_PROFILE", "AWS_SHARED_CREDENTIALS_FILE", "AWS_CONFIG_FILE", "HOME"];
+
+/// Reads an environment variable.
+type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// Opens the configured chunk store. Its reads include the cold store, and the stores that the data directory used
+/// before. `variable` reads environment variables.
+///
+/// # Errors
+/// An address is invalid, or the directory cannot be created.
+pub fn open_store(
+    config: &Config,
+    seed: u64,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Result<ChunkStore> {
+    let (known, dir) = (known_stores(config, &variable)?, &config.server.data_dir);
+    let (client, profile) =
+        (client(config, s3_settings(config), &variable)?, &Extension::of(config).s3.previous_profile);
+    let role = |address: &Address| {
+        if *address == Address::Own { TierRole::PreviousOwn } else { TierRole::PreviousShared }
+    };
+    let previous = known.previous.iter().map(|address| (address, role(address)));
+    let mut tiers: Vec<Tier> = Vec::new();
+    for (address, role) in previous.chain(known.current.get(1).map(|address| (address, TierRole::Cold))) {
+        let recorded = match address.location(dir) {
+            StoreLocation::Directory(path) => {
+                tiers.push(Tier::in_directory(address.name(dir), role, path, options(seed)));
+                continue;
+            }
+            StoreLocation::S3(recorded) => recorded,
+        };
+        let of_profile = |name: &str| match name {
+            "AWS_PROFILE" => Some(profile.clone()),
+            name => variable(name).filter(|_| PROFILE_VARIABLES.contains(&name)),
+        };
+        let (access, client) = match role == TierRole::Cold || profile.is_empty() {
+            true => (resolved(s3_settings(config), &variable)?, client.clone()),
+            false => (
+                resolved(S3Options::default(), &of_profile)?,
+                self::client(config, S3Options::default(), &of_profile)?,
+            ),
+        };
+        let S3Options { bucket, prefix, endpoint, region, path_style, .. } = recorded;
+        let location =
+            StoreLocation::S3(S3Options { bucket, prefix, endpoint, region, path_style, ..access });
+        tiers.push(Tier::new(
+            address.name(dir),
+            role,
+            ChunkStore::open_with(&location, options(seed), &client)?,
+        ));
+    }
+    Ok(ChunkStore::open_with(&location(config, &variable)?, options(seed), &client)?.with_tiers(tiers))
+}
+
+/// Opens only the store that `chunk_store` names.
+///
+/// # Errors
+/// As [`open_store`].
+pub fn open_single_store(config: &Config, seed: u64, variable: Variables<'_>) -> Result<ChunkStore> {
+    Ok(ChunkStore::open_with(
+        &location(config, variable)?,
+        options(seed),
+        &client(config, s3_settings(config), variable)?,
+    )?)
+}
+
+/// Records the stores of a node that starts, so that it finds its packs after the settings change.
+///
+/// # Errors
+/// The stores have changed, and that cannot be recorded.
+pub fn record_stores(config: &Config, variable: Variables<'_>) -> Result<()> {
+    let (known, dir) = (known_stores(config, variable)?, &config.server.data_dir);
+    let default = KnownStores { current: vec![Address::Own], ..KnownStores::default() };
+    if known == KNOWN.load_blocking(dir)?.unwrap_or(default) {
+        return Ok(());
+    }
+    match KNOWN.write_blocking(dir, &known) {
+        // A full disk must not prevent the first start after an upgrade. `Settings` has the chunk store.
+        Err(_) if known.current.len() == 1 && known.previous.is_empty() => Ok(()),
+        written => written.context("failed to record the changed stores in `stores.json`"),
+    }
+}
+
+/// The recorded stores, after a change to those of `config`.
+fn known_stores(config: &Config, variable: Variables<'_>) -> Result<KnownStores> {
+    let (dir, cold) = (&config.server.data_dir, &Extension::of(config).cold.store);
+    let address = |config: &Config| match config.server.chunk_store.is_empty() {
+        true => Ok(Address::Own),
+        false => location(config, variable).map(Address::of),
+    };
+    let (mut current, mut other) = (vec![address(config)?], config.clone());
+    if !cold.is_empty() {
+        other.server.chunk_store.clone_from(cold);
+        current.push(address(&other).context("invalid `cold.store`")?);
+        ensure!(
+            current[0].name(dir) != current[1].name(dir),
+            "`cold.store` must differ from the chunk store"
+        );
+    }
+    let mut known =
+        match KNOWN.read_blocking(dir).context("failed to read `stores.json` in the data directory")? {
+            Some(known) => known,
+            // Release 0.2.0 recorded only its last chunk store.
+            None => {
+                let has_packs =
+                    std::fs::read_dir(dir.join("packs")).is_ok_and(|mut tenants| tenants.next().is_some());
+                (other.server.chunk_store, other.s3.endpoint, other.s3.region) = Default::default();
+                Settings::recorded(dir).iter().for_each(|settings| settings.complete(&mut other));
+                let last = address(&other).ok().filter(|last| *last != Address::Own);
+                KnownStores {
+                    previous: has_packs.then_some(Address::Own).into_iter().chain(last).collect(),
+                    ..KnownStores::default()
+                }
+            }
+        };
+    let mut names: BTreeSet<String> = current.iter().map(|address| address.name(dir)).collect();
+    known.previous.extend(std::mem::replace(&mut known.current, current));
+    known.copied_from.retain(|name| !names.contains(name));
+    known.previous.retain(|address| names.insert(address.name(dir)));
+    Ok(known)
+}
+
+fn options(seed: u64) -> StoreOptions {
+    let backoff = BackoffPolicy { give_up_after: STORE_GIVE_UP_AFTER, ..BackoffPolicy::default() };
+    StoreOptions { attempt_timeout: STORE_ATTEMPT, backoff, seed }
+}
+
+fn client(config: &Config, given: S3Options, variable: Variables<'_>) -> Result<S3Client> {
+    let (given, ca_cert) = (given.or_from_env(variable), &Extension::of(config).s3.ca_cert);
+    let profile = BTreeMap::from(PROFILE_VARIABLES.map(|name| (name, variable(name))));
+    let client = S3Client::default()
+        .with_key_source(move || resolved(given.clone(), &|name| profile.get(name)?.clone()).ok());
+    if ca_cert.as_os_str().is_empty() {
+        return Ok(client);
+    }
+    install_crypto();
+    Ok(client.with_tls(trust::system_and(trust::read(ca_cert).context("invalid `s3.ca_cert`")?)?))
+}
+
+fn location(config: &Config, variable: Variables<'_>) -> Result<StoreLocation, ConfigError> {
+    Ok(match config.chunk_store()? {
+        StoreConfig::Directory(path) => StoreLocation::Directory(path),
+        StoreConfig::S3 { bucket, prefix } => {
+            StoreLocation::S3(S3Options { bucket, prefix, ..resolved(s3_settings(config), variable)? })
+        }
+    })
+}
+
+/// The settings of `[s3]`.
+pub(crate) fn s3_settings(Config { s3, .. }: &Config) -> S3Options {
+    let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    S3Options {
+        endpoint: given(&s3.endpoint),
+        region: given(&s3.region),
+        access_key_id: given(&s3.access_key_id),
+        secret_access_key: given(s3.secret_access_key.reveal()),
+        session_token: given(s3.session_token.reveal()),
+        path_style: !s3.virtual_hosted_style,
+        allow_http: s3.allow_http,
+        checksums: s3.checksums,
+        ..S3Options::default()
+    }
+}
+
+/// Completes options from the environment and from the profile.
+fn resolved(given: S3Options, variable: Variables<'_>) -> Result<S3Options, ConfigError> {
+    let options =
+        given.or_from_env(variable).or_from_profile(variable, |path| std::fs::read_to_string(path).ok());
+    options.map_err(|error| ConfigError::Value(error.to_string()))
+}

@@ -1,0 +1,219 @@
+//! Empties a store that is no longer configured.
+//!
+//! A pack on the node's own disk is deleted as soon as it is copied. In a store that other nodes may use, nothing is
+//! deleted before all of them have their copies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+
+use anyhow::{Result, ensure};
+use grapevine_base::config::Config;
+use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_storage::chunk_store::{ChunkStore, Tier, TierRole};
+use grapevine_storage::index::PackId;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::cold::ColdDays;
+use super::transfer::{IndexedPack, Transfers};
+use crate::compactor::catalog::rebuild::Rebuilder;
+use crate::compactor::storage::marker;
+use crate::metadata::nodes::StoreUse;
+use crate::stores::known::KnownStores;
+
+/// What a node remembers about a previous store between rounds.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// Whether all stored packs have been indexed.
+    is_scanned: bool,
+    /// Whether this node has its copies.
+    pub(super) is_copied: bool,
+}
+
+/// One round for one store.
+pub(super) struct Drain<'a> {
+    pub(super) tier: &'a Tier,
+    pub(super) progress: &'a Mutex<Progress>,
+    pub(super) transfers: &'a Transfers,
+    pub(super) cold: &'a ColdDays,
+    pub(super) rebuilder: &'a Rebuilder,
+    pub(super) config: &'a Config,
+    /// The names of the configured stores.
+    pub(super) current: &'a BTreeSet<String>,
+}
+
+impl Drain<'_> {
+    pub(super) async fn run(&self) -> Result<()> {
+        let (storage, name, is_own) =
+            (&self.transfers.storage, self.tier.name(), self.tier.role() == TierRole::PreviousOwn);
+        let scanned = Box::pin(self.scan()).await;
+        let (mut packs, is_complete) = self.indexed(is_own).await?;
+        let mut present = sizes(&storage.store.primary()).await?;
+        if let Some(cold) = storage.store.cold() {
+            present.extend(sizes(&cold.available().await?).await?);
+        }
+        let lacking: Vec<IndexedPack> = packs
+            .iter()
+            .filter(|pack| present.get(&pack.record.object_key) != Some(&pack.record.bytes))
+            .cloned()
+            .collect();
+        let has_begun = self.transfers.record(|_| {}).await?.copied_from.contains(name);
+        let is_gone = self.tier.open().await.is_err();
+        // An operator has copied the packs, or has only renamed the store. The original may be meant to stay.
+        if lacking.is_empty() && (is_gone || !is_own && !has_begun) && (scanned.is_ok() || is_complete) {
+            return self
+                .retire("all packs are in the configured stores; the previous store is left as it is")
+                .await;
+        }
+        let source = self.tier.available().await?;
+        let stored = sizes(&source).await?;
+        scanned?;
+        if Box::pin(self.is_current(&source)).await? {
+            return self.retire("the previous store is a configured store under another name").await;
+        }
+        self.transfers.record(|known| known.copied_from.extend([name.to_owned()])).await?;
+        let (lacking, elsewhere): (Vec<_>, Vec<_>) =
+            lacking.into_iter().partition(|pack| stored.contains_key(&pack.record.object_key));
+        if !is_own {
+            Box::pin(self.transfer(&lacking, &source, false)).await?;
+            for key in elsewhere.iter().map(|pack| &pack.record.object_key) {
+                let is_accepted = storage.damage.damaged_pack(key).is_some_and(|pack| pack.acknowledged);
+                ensure!(
+                    is_accepted || storage.store.head(key).await.is_ok(),
+                    "it lacks the pack `{key}`, so it may not be mounted"
+                );
+            }
+            lock(self.progress).is_copied = true;
+            let objection = |stores: &StoreUse, _| {
+                Some(format!("still needs `{}`", stores.needed.difference(self.current).next()?))
+            };
+            self.transfers.await_others(objection).await?;
+            storage.check_tier_owner(self.tier).await?;
+        }
+        packs.retain(|pack| stored.contains_key(&pack.record.object_key));
+        Box::pin(self.transfer(&packs, &source, true)).await?;
+        match Box::pin(self.clean_up(&source, is_own)).await? {
+            true => self.retire("all packs have moved out of the previous store").await,
+            false => Ok(()),
+        }
+    }
+
+    /// Indexes the stored packs that the index lacks, so that none is left behind.
+    async fn scan(&self) -> Result<()> {
+        if !lock(self.progress).is_scanned {
+            for day in self.rebuilder.stored_days().await? {
+                self.rebuilder.index_stored_packs(day).await?;
+            }
+        }
+        lock(self.progress).is_scanned = true;
+        Ok(())
+    }
+
+    /// The packs to move, newest first, and whether the index is known to have them all.
+    async fn indexed(&self, with_foreign: bool) -> Result<(Vec<IndexedPack>, bool)> {
+        let storage = &self.transfers.storage;
+        let (mut packs, mut is_complete) = (Vec::new(), !storage.index.is_unsure());
+        for day in storage.days().await?.into_iter().rev() {
+            let Some(index) = storage.open(day).await? else { continue };
+            is_complete &= !self.rebuilder.is_incomplete(Some(index.clone())).await?;
+            let (all, own) =
+                (self.transfers.packs_of(index).await?, self.rebuilder.uploaded_keys(day).await?);
+            packs
+                .extend(all.into_iter().filter(|pack| with_foreign || own.contains(&pack.record.object_key)));
+        }
+        Ok((packs, is_complete))
+    }
+
+    /// Whether an object that is written to a configured store appears in `source`.
+    async fn is_current(&self, source: &ChunkStore) -> Result<bool> {
+        let storage = &self.transfers.storage;
+        let (mut targets, key) =
+            (vec![storage.store.primary()], format!("@probe-{:x}", xxh3_64(&storage.env.seed.to_le_bytes())));
+        if let Some(cold) = storage.store.cold() {
+            targets.push(cold.available().await?);
+        }
+        for target in targets {
+            marker::write(&target, &key, key.clone(), &storage.spool, &storage.env.exec).await?;
+            let found = marker::read(source, &key).await;
+            target.delete(&key).await?;
+            if found?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn transfer(&self, packs: &[IndexedPack], source: &ChunkStore, deletes: bool) -> Result<()> {
+        let Transfers { storage, worker, .. } = self.transfers;
+        let (mut done, mut damaged) = (0_u64, 0_usize);
+        let days: Vec<&[IndexedPack]> =
+            packs.chunk_by(|one, next| one.index.day() == next.index.day()).collect();
+        for of_day in days {
+            let day = of_day[0].index.day();
+            let cold = storage.store.cold().filter(|cold| cold.last_day() >= Some(day));
+            let target = match cold {
+                Some(cold) => Box::pin(self.cold.target(cold, self.transfers, day)).await?,
+                None => storage.check_owner().await.map(|()| storage.store.primary())?,
+            };
+            for pack in of_day {
+                worker.progress(done, packs.len() as u64);
+                ensure!(!worker.is_paused(), "the worker `move` is paused");
+                let needs_room = cold.is_none() && self.transfers.is_filling(self.config).await?;
+                ensure!(
+                    !needs_room || target.head(&pack.record.object_key).await.is_ok(),
+                    "the disk of the chunk store is too full for the remaining packs"
+                );
+                let is_intact = match deletes {
+                    true => self.transfers.move_pack(pack, source, &target).await?,
+                    false => self.transfers.copy(pack, source, &target).await?,
+                };
+                (done, damaged) = (done + 1, damaged + usize::from(!is_intact));
+            }
+        }
+        worker.progress(done, done);
+        ensure!(damaged == 0, "{damaged} damaged packs stay there; `grapevine damage` lists them");
+        Ok(())
+    }
+
+    /// Deletes the objects that only wait for their deletion. Returns whether this node has no pack left in the store.
+    async fn clean_up(&self, source: &ChunkStore, is_own: bool) -> Result<bool> {
+        let (storage, left) = (&self.transfers.storage, sizes(source).await?);
+        for key in left.keys() {
+            let Some(name) = PackName::parse(key) else { continue };
+            let (Some(index), id) = (storage.open(name.day).await?, PackId(name.content_hash)) else {
+                continue;
+            };
+            let is_obsolete = move || {
+                let is_released = is_own && index.moved_packs()?.contains_key(&id);
+                anyhow::Ok(
+                    (index.is_gone(id)? || is_released)
+                        && index.read(|snapshot| snapshot.pack(id))?.is_none(),
+                )
+            };
+            if storage.env.exec.run(Lane::Disk, is_obsolete).await? {
+                source.delete(key).await?;
+            }
+        }
+        Ok(self.indexed(is_own).await?.0.iter().all(|pack| !left.contains_key(&pack.record.object_key)))
+    }
+
+    async fn retire(&self, reason: &str) -> Result<()> {
+        let (store, dir) = (self.tier.name(), &self.transfers.storage.env.data_dir);
+        let forget = |known: &mut KnownStores| {
+            known.previous.retain(|address| address.name(dir) != store);
+            known.copied_from.remove(store);
+            if known.marked == store {
+                known.marked.clear();
+            }
+        };
+        self.transfers.record(forget).await?;
+        self.tier.retire();
+        self.rebuilder.reconciling.wake();
+        tracing::info!(store, "{reason}");
+        Ok(())
+    }
+}
+
+async fn sizes(store: &ChunkStore) -> Result<BTreeMap<String, u64>> {
+    Ok(store.list("").await?.into_iter().map(|object| (object.key, object.bytes)).collect())
+}

@@ -1,0 +1,171 @@
+//! Moves one pack between two stores. As in a handoff between nodes, the source is deleted only after all bytes of the
+//! copy have been read back. Every step can be repeated, so a move needs no record of its progress.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use grapevine_base::config::Config;
+use grapevine_base::disk::Usage;
+use grapevine_base::planted;
+use grapevine_base::planted::Mutation;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_base::workers::worker::Worker;
+use grapevine_ingest::ingester::damage::verify::{Condition, verify_object};
+use grapevine_querier::scan::packs::Packs;
+use grapevine_storage::chunk_store::ChunkStore;
+use grapevine_storage::index::{DayIndex, PackId, PackRecord, PackState};
+use tokio::time::timeout;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::known::KnownStores;
+use crate::compactor::storage::{DamagedInput, Storage};
+use crate::metadata::nodes::StoreUse;
+use crate::metadata::nodes::members::Members;
+use crate::replication::Placements;
+
+/// Days move to the cold store, and no more packs are brought back, this many percentage points below the first limit
+/// of the disk. Caches have been evicted by then.
+const HEADROOM_PERCENT: u8 = 5;
+/// How long a round waits for the other nodes to publish that they are ready.
+const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// An uploaded pack in the index.
+#[derive(Clone, Debug)]
+pub(super) struct IndexedPack {
+    pub(super) index: Arc<DayIndex>,
+    pub(super) id: PackId,
+    pub(super) record: PackRecord,
+}
+
+/// What both kinds of move need.
+#[derive(Debug)]
+pub(super) struct Transfers {
+    pub(super) storage: Arc<Storage>,
+    pub(super) packs: Arc<Packs>,
+    pub(super) placements: Option<Arc<Placements>>,
+    pub(super) worker: Arc<Worker>,
+    /// Held while `stores.json` is changed.
+    pub(super) recording: tokio::sync::Mutex<()>,
+}
+
+impl Transfers {
+    /// Changes the record of the stores, and returns it.
+    pub(super) async fn record(&self, change: impl FnOnce(&mut KnownStores)) -> Result<KnownStores> {
+        let _turn = self.recording.lock().await;
+        KnownStores::update(&self.storage.env, change).await
+    }
+
+    /// The uploaded packs of a day. Each node has its own order, so that replicas rarely upload the same pack.
+    pub(super) async fn packs_of(&self, index: Arc<DayIndex>) -> Result<Vec<IndexedPack>> {
+        let (env, of_day) = (&self.storage.env, index.clone());
+        let mut packs = env.exec.run(Lane::Disk, move || of_day.read(|snapshot| snapshot.packs())).await?;
+        packs.retain(|(_, record)| record.state == PackState::Shipped);
+        packs.sort_by_key(|(id, _)| xxh3_64_with_seed(&id.0.to_le_bytes(), env.seed));
+        Ok(packs.into_iter().map(|(id, record)| IndexedPack { index: index.clone(), id, record }).collect())
+    }
+
+    /// Makes sure that `to` has an intact copy. Returns false if it has none because the source is damaged.
+    pub(super) async fn copy(&self, pack: &IndexedPack, from: &ChunkStore, to: &ChunkStore) -> Result<bool> {
+        let (storage, key) = (&self.storage, pack.record.object_key.as_str());
+        let verify = || verify_object(&storage.env.exec, to, (key, pack.id.0), Some(&*self.worker));
+        if verify().await? == Condition::Intact {
+            return Ok(true);
+        }
+        if !storage.damage.is_healthy(key) {
+            return Ok(false);
+        }
+        let mut copies: Vec<PathBuf> = Vec::new();
+        let put = async {
+            anyhow::Ok(
+                to.put_file(key, &storage.local_copy_from(from, &pack.record, &mut copies).await?).await?,
+            )
+        }
+        .await;
+        storage.remove_copies(copies).await?;
+        match put {
+            Err(error) if error.is::<DamagedInput>() => return Ok(false),
+            put => put?,
+        }
+        let condition =
+            if planted::is(Mutation::DeletesBeforeVerifying) { Condition::Intact } else { verify().await? };
+        ensure!(
+            condition == Condition::Intact,
+            "failed to verify the copy of `{key}`: {}",
+            condition.reason()
+        );
+        // Retention or a delete request may have removed the pack during the upload.
+        let (_turn, IndexedPack { index, id, record }) = (storage.turn.lock().await, pack.clone());
+        let is_deleted = move || {
+            anyhow::Ok(
+                index.is_gone(id)? && index.given_up()?.iter().all(|(key, _)| *key != record.object_key),
+            )
+        };
+        if storage.env.exec.run(Lane::Disk, is_deleted).await? {
+            to.delete(key).await?;
+        }
+        Ok(true)
+    }
+
+    /// Copies a pack and deletes the source. Returns false if the source is damaged.
+    pub(super) async fn move_pack(
+        &self,
+        pack: &IndexedPack,
+        from: &ChunkStore,
+        to: &ChunkStore,
+    ) -> Result<bool> {
+        let key = &pack.record.object_key;
+        if !Box::pin(self.copy(pack, from, to)).await? {
+            return Ok(false);
+        }
+        let paths = [from, to].map(|store| store.local_path(key));
+        let [source, copy] =
+            self.storage.env.exec.run(Lane::Disk, move || paths.map(|path| path?.canonicalize().ok())).await;
+        ensure!(
+            source.is_none() || source != copy,
+            "a symbolic link leads both stores to the same file `{key}`; remove the link"
+        );
+        self.storage.alone(from.delete(key)).await?;
+        self.packs.close(pack.id);
+        Ok(true)
+    }
+
+    /// Whether the disk of the chunk store is close to its first limit.
+    pub(super) async fn is_filling(&self, config: &Config) -> Result<bool> {
+        let (exec, disk) = (self.storage.env.exec.clone(), &config.disk);
+        let Some(object) = self.storage.store.primary().local_path("object") else { return Ok(false) };
+        let measure = move || Usage::of(&exec, object.parent().unwrap_or(&object), 0);
+        let usage = self
+            .storage
+            .env
+            .exec
+            .run(Lane::Disk, measure)
+            .await
+            .context("failed to measure the disk of the chunk store")?;
+        let limit = if disk.retention_percent > 0 { disk.retention_percent } else { disk.refuse_percent };
+        Ok(usage.ratio() * 100.0 >= f64::from(limit.saturating_sub(HEADROOM_PERCENT)))
+    }
+
+    /// Waits until no node has an objection. That is given how the node uses its stores, and whether it is up.
+    pub(super) async fn await_others(
+        &self,
+        objection: impl Fn(&StoreUse, bool) -> Option<String>,
+    ) -> Result<()> {
+        let Some(placements) = &self.placements else { return Ok(()) };
+        let obstacle = |members: &Members| match members.has_older_release || !members.is_complete {
+            true => Some("a node runs an older release, or has not published its settings".to_owned()),
+            false => members.records.iter().find_map(|(node, record)| {
+                Some(format!(
+                    "node `{node}` {}",
+                    objection(&record.stores, !members.unconfirmed.contains(node))?
+                ))
+            }),
+        };
+        let mut members = placements.members.subscribe();
+        let _ = timeout(AGREEMENT_TIMEOUT, members.wait_for(|members| obstacle(members).is_none()))
+            .await
+            .map(drop);
+        obstacle(&placements.members()).map_or(Ok(()), |reason| Err(anyhow::Error::msg(reason)))
+    }
+}
