@@ -153,6 +153,7 @@ fn no_password_is_sent_to_a_server_that_is_not_verified() {
         (ldaps(slapd.tls_port), other_ca.as_path(), "invalid peer certificate"),
         (format!("ldap://127.0.0.1:{}", slapd.plain_port), Path::new(""), "invalid peer certificate"),
         (format!("ldaps://localhost:{}", slapd.tls_port), own_ca.as_path(), "not valid for name"),
+        (ldaps(slapd.tls_port), Path::new(""), "set `ldap.ca_cert` to"),
         (format!("ldap://127.0.0.1:{}", plain.plain_port), own_ca.as_path(), "enable TLS on the server"),
     ] {
         let serve = serve(dir.path(), &slapd, &[url]).0.set("ldap.ca_cert", ca_cert.to_str().unwrap());

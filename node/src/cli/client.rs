@@ -45,10 +45,8 @@ impl Client {
                 format!("invalid address `{base}`; include the scheme, as in http://127.0.0.1:3100");
             return Err(ExitError { exit: Exit::Usage, message }.into());
         }
-        let mut builder = grapevine_agent::send::push::client_builder();
-        if let Some(path) = &args.ca_cert {
-            builder = builder.tls_backend_preconfigured(trust::config(path)?);
-        }
+        let tls = args.ca_cert.as_deref().map_or_else(|| Ok(trust::system()), trust::config)?;
+        let builder = reqwest::Client::builder().tls_backend_preconfigured(tls);
         let http = builder.build().context("set up the HTTP client")?;
         let (login, authorities) = (login(args)?, args.ca_cert.clone());
         Ok(Client { http, base, org_id: args.org_id.clone(), login, authorities })

@@ -61,11 +61,8 @@ pub(super) fn of_connection(base: &str, cause: &str) -> String {
         let tls = base.replacen("http", "https", 1);
         return format!("the node may require TLS; try {tls}");
     }
-    if says(&["NotValidForName", "not valid for name"]) {
-        return "use a host name that is listed in the node's certificate".to_owned();
-    }
-    if says(&["invalid peer certificate"]) {
-        return "pass the node's certificate or its CA certificate with --ca-cert".to_owned();
+    if let Some(fix) = grapevine_base::tls::advice::of(cause, "--ca-cert") {
+        return fix;
     }
     "start one with `grapevine serve`, or set another address with --addr".to_owned()
 }

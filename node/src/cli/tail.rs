@@ -125,7 +125,7 @@ impl Tail {
     async fn follow(&mut self, client: &Client, args: &TailArgs, start: Option<i64>) -> Result<(), Ended> {
         let request = request(client, args, start)?;
         let connector = connector(client)?;
-        let connected = connect_async_tls_with_config(request, None, false, connector).await;
+        let connected = connect_async_tls_with_config(request, None, false, Some(connector)).await;
         let (mut socket, _) = connected.map_err(|error| refused(client.base(), error, &args.query))?;
         self.resume.note_connection();
         while let Some(message) = socket.next().await {
@@ -199,10 +199,10 @@ fn request(
     Ok(request)
 }
 
-/// The TLS connector for `--ca-cert`, or `None` to trust the public CAs.
-fn connector(client: &Client) -> Result<Option<Connector>> {
-    let config = client.authorities().map(trust::config).transpose()?;
-    Ok(config.map(|config| Connector::Rustls(Arc::new(config))))
+/// The TLS connector that trusts `--ca-cert`, or else the system's and the public CAs.
+fn connector(client: &Client) -> Result<Connector> {
+    let config = client.authorities().map_or_else(|| trust::bundled_and(Vec::new()), trust::config)?;
+    Ok(Connector::Rustls(Arc::new(config)))
 }
 
 fn refused(base: &str, error: tungstenite::Error, query: &str) -> Ended {

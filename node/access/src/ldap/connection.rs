@@ -4,9 +4,10 @@ use std::os::unix::net::UnixStream as StdUnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use futures_util::FutureExt;
 use grapevine_base::config::sections::ldap::Endpoint;
+use grapevine_base::tls::advice;
 use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, StdStream};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -48,7 +49,10 @@ pub(super) async fn open(
         read_start_tls_response(&mut stream).await.context("StartTLS failed")?;
     }
     let handshake = TlsConnector::from(tls).connect(ServerName::try_from(host.clone())?, stream);
-    Connection::over(handshake.await.context("the TLS handshake failed")?).await
+    let explain = |error: std::io::Error| {
+        anyhow!("the TLS handshake failed: {}", advice::append(&error.to_string(), "`ldap.ca_cert`"))
+    };
+    Connection::over(handshake.await.map_err(explain)?).await
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {

@@ -13,7 +13,7 @@ use grapevine_base::config::sections::ldap::{Endpoint, Ldap};
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
-use grapevine_base::tls;
+use grapevine_base::tls::trust;
 use ldap3::Ldap as Client;
 use rustls::ClientConfig;
 use tokio::sync::Semaphore;
@@ -67,14 +67,11 @@ impl Directory {
                 "invalid `ldap.{key}` `{dn}`; use a DN such as `ou=people,dc=corp,dc=example`"
             );
         }
-        tls::install_crypto();
-        let ca_cert = Some(&settings.ca_cert).filter(|path| !path.as_os_str().is_empty());
-        let tls =
-            ca_cert.map(|path| tls::trust::config(path)).transpose().context("invalid `ldap.ca_cert`")?;
+        let tls = trust::file_or_system(&settings.ca_cert).context("invalid `ldap.ca_cert`")?;
         let endpoints = settings.endpoints().map_err(anyhow::Error::msg)?;
         let servers = Servers {
             settings: settings.clone(),
-            tls: Arc::new(tls.unwrap_or_else(tls::trust::system)),
+            tls: Arc::new(tls),
             failed_at: Mutex::new(vec![None; endpoints.len()]),
             endpoints,
             connections: Semaphore::new(CONNECTIONS_MAX),

@@ -1,6 +1,10 @@
 //! Selects the cryptography provider for the whole process, and verifies servers against a CA file.
 
+pub mod advice;
+#[cfg(test)]
+mod tests;
 pub mod trust;
+mod verifier;
 
 /// Makes ring the provider of every TLS connection. The first call wins; more do no harm.
 pub fn install_crypto() {

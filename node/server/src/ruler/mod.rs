@@ -129,6 +129,8 @@ pub struct Ruler {
     parts: Parts,
     receivers: RwLock<Arc<Receivers>>,
     outbox: OnceLock<Arc<dyn Outbox>>,
+    /// The outbox that is used unless another one is set.
+    network: Arc<SystemOutbox>,
     /// Groups whose evaluation is under way.
     evaluating: Mutex<BTreeSet<Name>>,
     sending: Mutex<DestinationStates>,
@@ -152,7 +154,7 @@ pub struct Ruler {
 
 grapevine_base::thread_safe! {
     Ruler: parts receivers outbox evaluating sending history from_files removed_from_files queue_lock alertmanagers deadman
-    jumps remote complained absences late minority_since
+    jumps remote complained absences late minority_since network
 }
 
 impl Ruler {
@@ -161,6 +163,10 @@ impl Ruler {
     /// # Errors
     /// The receivers file is unreadable or invalid.
     pub async fn open(parts: Parts) -> anyhow::Result<Arc<Self>> {
+        Self::open_with(parts, SystemOutbox::default()).await
+    }
+
+    pub(crate) async fn open_with(parts: Parts, network: SystemOutbox) -> anyhow::Result<Arc<Self>> {
         let receivers = Receivers::open(&parts.env.exec, &parts.config.receivers).await?;
         let url = parts.config.remote_write().map_err(anyhow::Error::msg)?;
         let remote = url.map(|url| Queue::new(url, &parts.env.data_dir));
@@ -170,6 +176,7 @@ impl Ruler {
             parts,
             receivers: RwLock::new(Arc::new(receivers)),
             outbox: OnceLock::new(),
+            network: Arc::new(network),
             evaluating: Mutex::default(),
             sending: Mutex::default(),
             history: Mutex::default(),
@@ -223,7 +230,7 @@ impl Ruler {
     }
 
     fn outbox(&self) -> Arc<dyn Outbox> {
-        self.outbox.get_or_init(|| Arc::new(SystemOutbox::default())).clone()
+        self.outbox.get_or_init(|| self.network.clone()).clone()
     }
 
     /// The current receivers.

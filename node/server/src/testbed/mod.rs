@@ -3,6 +3,7 @@
 
 pub(crate) mod oidc;
 pub(crate) mod sites;
+pub(crate) mod tls;
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};

@@ -15,3 +15,5 @@ pub mod receivers;
 pub(crate) mod redact;
 pub(crate) mod retry;
 pub(crate) mod smtp;
+#[cfg(test)]
+mod tests;

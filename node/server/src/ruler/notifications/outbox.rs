@@ -1,24 +1,28 @@
 //! Sends notifications over HTTP and SMTP. Secrets are read when they are used, and never appear in an error.
 
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use anyhow::Context;
 use async_trait::async_trait;
+use grapevine_base::runtime::exec::{Exec, Lane};
+use grapevine_base::tls::{advice, trust};
 use grapevine_ruler::cut;
 use lettre::Message;
 use lettre::address::Envelope;
 use lettre::message::header::ContentType;
 use lettre::message::{Mailbox, MessageBuilder};
+use lettre::transport::smtp::Error as SmtpError;
 use lettre::transport::smtp::authentication::Credentials;
-use lettre::transport::smtp::client::{Certificate, Tls, TlsParameters};
 use reqwest::header::{AUTHORIZATION, DATE, RETRY_AFTER};
+use rustls::pki_types::CertificateDer;
 use tokio::time::timeout;
 use url::Url;
 
 use super::receivers::{MailServer, MailTls};
 use super::redact::redact;
-use super::smtp;
+use super::smtp::{self, Tls};
 
 /// The timeout for an HTTP request, and for connecting to a mail server.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -146,16 +150,45 @@ pub trait Outbox: Send + Sync + std::fmt::Debug {
 #[derive(Debug, Default)]
 pub struct SystemOutbox {
     http: OnceLock<reqwest::Client>,
+    /// The certificates of `rules.ca_cert`.
+    certificates: Vec<CertificateDer<'static>>,
 }
 
 impl SystemOutbox {
+    /// Reads the CA file, unless its path is empty.
+    pub(crate) async fn open(exec: &Exec, ca_cert: &Path) -> anyhow::Result<Self> {
+        if ca_cert.as_os_str().is_empty() {
+            return Ok(Self::default());
+        }
+        let path = ca_cert.to_owned();
+        let certificates =
+            exec.run(Lane::Disk, move || trust::read(&path)).await.context("invalid `rules.ca_cert`")?;
+        Ok(SystemOutbox { http: OnceLock::new(), certificates })
+    }
+
+    fn mail_tls(&self, server: &MailServer) -> anyhow::Result<Tls> {
+        let config = || {
+            let own = trust::read_if_set(&server.ca_cert)?;
+            trust::bundled_and([own, self.certificates.clone()].concat()).map(Arc::new)
+        };
+        Ok(match server.tls {
+            MailTls::None => Tls::None,
+            MailTls::Starttls => Tls::Starttls(config()?),
+            MailTls::Always => Tls::Always(config()?),
+        })
+    }
+
     fn http(&self) -> Result<&reqwest::Client, SendError> {
         if let Some(http) = self.http.get() {
             return Ok(http);
         }
         // Do not follow redirects: the request must reach only the configured URL.
         let redirect = reqwest::redirect::Policy::none();
-        let http = grapevine_agent::send::push::client_builder().user_agent(USER_AGENT);
+        let tls = match self.certificates.is_empty() {
+            true => trust::system(),
+            false => trust::system_and(self.certificates.clone()).map_err(SendError::later)?,
+        };
+        let http = reqwest::Client::builder().tls_backend_preconfigured(tls).user_agent(USER_AGENT);
         let http = http.timeout(REQUEST_TIMEOUT).redirect(redirect).build();
         let http = http.map_err(|error| SendError::later(format!("set up HTTP: {error}")))?;
         Ok(self.http.get_or_init(|| http))
@@ -195,13 +228,12 @@ impl Outbox for SystemOutbox {
     }
 
     async fn mail_to(&self, mail: Mail, mailbox: &Mailbox) -> Result<(), Failure> {
-        grapevine_base::tls::install_crypto();
         let broken = |reason: String| SendError { is_final: true, reason };
         let invalid = |error: lettre::error::Error| broken(format!("failed to build the mail: {error}"));
         let (server, message) = (&mail.server, message(&mail).map_err(invalid)?.formatted());
         let envelope =
             Envelope::new(Some(server.from.email.clone()), vec![mailbox.email.clone()]).map_err(invalid)?;
-        let tls = tls(server).map_err(|error| broken(format!("set up TLS: {error}")))?;
+        let tls = self.mail_tls(server).map_err(|error| broken(format!("set up TLS: {error:#}")))?;
         let credentials = match &server.username {
             None => None,
             Some(username) => Some(Credentials::new(username.clone(), secret(&server.password_file)?)),
@@ -210,18 +242,24 @@ impl Outbox for SystemOutbox {
             smtp::send((&server.host, server.port, tls), credentials, &envelope, &message, REQUEST_TIMEOUT);
         let timed_out =
             |_| SendError::later(format!("the mail server did not respond within {MAIL_TIMEOUT:?}"));
-        let accepted = timeout(MAIL_TIMEOUT, sending).await.map_err(timed_out)?.map_err(|error| {
-            let (is_final, status) = (error.is_permanent(), error.status().map(u16::from));
-            let reason = format!("mail to {}: {}", mailbox.email, cause(error));
-            Failure { status, ..SendError { is_final, reason }.into() }
-        })?;
+        let accepted =
+            timeout(MAIL_TIMEOUT, Box::pin(sending)).await.map_err(timed_out)?.map_err(|error| {
+                let reply = error.downcast_ref::<SmtpError>();
+                let is_final = reply.is_some_and(SmtpError::is_permanent);
+                let status = reply.and_then(SmtpError::status).map(u16::from);
+                let reason = advice::append(&cause(&*error), "`ca_cert` in `[mail]`");
+                let reason = format!("mail to {}: {reason}", mailbox.email);
+                Failure { status, ..SendError { is_final, reason }.into() }
+            })?;
         accepted.quit().await;
         Ok(())
     }
 }
 
 async fn send(request: reqwest::RequestBuilder) -> Result<(), Failure> {
-    let failed = |error: reqwest::Error| SendError::later(cause(error.without_url()));
+    let failed = |error: reqwest::Error| {
+        SendError::later(advice::append(&cause(error.without_url()), "`rules.ca_cert`"))
+    };
     let (client, request) = request.build_split();
     let request = request.map_err(failed)?;
     let authorization = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
@@ -264,22 +302,6 @@ fn message(mail: &Mail) -> Result<Message, lettre::error::Error> {
     let message =
         message.message_id(Some(format!("<{}@grapevine>", mail.id))).header(ContentType::TEXT_PLAIN);
     mail.to.iter().fold(message, to).body(mail.text.clone())
-}
-
-fn tls(server: &MailServer) -> anyhow::Result<Tls> {
-    let parameters = || -> anyhow::Result<TlsParameters> {
-        let mut parameters = TlsParameters::builder(server.host.clone());
-        if !server.ca_cert.as_os_str().is_empty() {
-            parameters =
-                parameters.add_root_certificate(Certificate::from_pem(&std::fs::read(&server.ca_cert)?)?);
-        }
-        Ok(parameters.build()?)
-    };
-    Ok(match server.tls {
-        MailTls::None => Tls::None,
-        MailTls::Starttls => Tls::Required(parameters()?),
-        MailTls::Always => Tls::Wrapper(parameters()?),
-    })
 }
 
 /// The first line of a file.

@@ -5,6 +5,7 @@ use std::io;
 use anyhow::anyhow;
 use axum::http::header::{CONTENT_TYPE, LOCATION, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderName, StatusCode};
+use grapevine_base::tls::advice;
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
 use url::Url;
@@ -94,6 +95,11 @@ pub(super) fn of_tls(error: &io::Error) -> anyhow::Error {
         Some(InvalidCertificate(cause @ CertificateError::NotValidForNameContext { .. })) => anyhow!(
             "{}; check the URL, and look for a captive portal",
             printable(cause.to_string().as_bytes())
+        ),
+        // Naming a CA does not help with these.
+        Some(InvalidCertificate(CertificateError::Other(_))) => anyhow!(
+            "the server's certificate is not trusted: {}",
+            advice::append(&error.to_string(), "`site.ca_file`")
         ),
         Some(InvalidCertificate(cause)) => anyhow!(
             "the server's certificate is not trusted ({cause}); if the hub or a proxy uses a private CA, set \

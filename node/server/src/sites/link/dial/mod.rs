@@ -17,7 +17,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use grapevine_base::runtime::env::{ByteStream, CertificateTime, Env};
 use grapevine_base::runtime::exec::Lane;
-use grapevine_base::tls::{install_crypto, trust};
+use grapevine_base::tls::trust;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
@@ -135,7 +135,6 @@ impl Attempt<'_> {
             if let Some(path) = ca_file {
                 certificates.extend(trust::read(&path)?);
             }
-            install_crypto();
             trust::system_and(certificates)
         };
         let mut config = self.env.exec.run(Lane::Disk, load).await.context("check `site.ca_file`")?;

@@ -1,0 +1,131 @@
+//! Handshakes with servers that have each kind of private certificate.
+
+use std::sync::Arc;
+
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SigningKey, date_time_ymd};
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ALL_VERSIONS, ClientConnection, Connection, ServerConfig, ServerConnection};
+use x509_cert::der::asn1::BitString;
+use x509_cert::der::{Decode, Encode};
+use x509_cert::{Certificate, Version};
+
+use super::{advice, trust};
+
+const HOST: &str = "node.example";
+const CURRENT: (i32, i32) = (2020, 2200);
+const KINDS: [Kind; 6] =
+    [Kind::Issued, Kind::SelfSigned, Kind::MarkedAsCa, Kind::UnnamedCa, Kind::Unnamed, Kind::Version1];
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Kind {
+    Issued,
+    SelfSigned,
+    MarkedAsCa,
+    UnnamedCa,
+    Unnamed,
+    Version1,
+}
+
+struct Server {
+    kind: Kind,
+    ca: CertificateDer<'static>,
+    certificate: CertificateDer<'static>,
+    key: KeyPair,
+}
+
+impl Server {
+    fn new(kind: Kind, years: (i32, i32)) -> Self {
+        let (key, ca_key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+        let mut ca = CertificateParams::default();
+        ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let mut params = CertificateParams::new([HOST.to_owned()]).unwrap();
+        params.distinguished_name.push(DnType::CommonName, HOST);
+        (params.not_before, params.not_after) = (date_time_ymd(years.0, 1, 1), date_time_ymd(years.1, 1, 1));
+        if matches!(kind, Kind::UnnamedCa | Kind::Unnamed) {
+            params.subject_alt_names.clear();
+        }
+        if matches!(kind, Kind::MarkedAsCa | Kind::UnnamedCa) {
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        }
+        let signed = match kind {
+            Kind::SelfSigned | Kind::MarkedAsCa | Kind::UnnamedCa => params.self_signed(&key),
+            _ => params.signed_by(&key, &Issuer::from_params(&ca, &ca_key)),
+        };
+        let mut certificate = signed.unwrap().der().clone();
+        if kind == Kind::Version1 {
+            let mut parsed = Certificate::from_der(&certificate).unwrap();
+            (parsed.tbs_certificate.version, parsed.tbs_certificate.extensions) = (Version::V1, None);
+            let signature = ca_key.sign(&parsed.tbs_certificate.to_der().unwrap()).unwrap();
+            parsed.signature = BitString::from_bytes(&signature).unwrap();
+            certificate = parsed.to_der().unwrap().into();
+        }
+        Server { kind, ca: ca.self_signed(&ca_key).unwrap().der().clone(), certificate, key }
+    }
+
+    /// Connects with TLS 1.2 and 1.3. `expected` is `connected`, or a part of the error with its advice.
+    #[track_caller]
+    fn check(&self, trusted: &CertificateDer<'static>, host: &'static str, expected: &str) {
+        let client = Arc::new(trust::system_and(vec![trusted.clone()]).unwrap());
+        for version in ALL_VERSIONS {
+            let key = any_supported_type(&PrivateKeyDer::Pkcs8(self.key.serialize_der().into())).unwrap();
+            let resolver = SingleCertAndKey::from(CertifiedKey::new(vec![self.certificate.clone()], key));
+            let server = ServerConfig::builder_with_protocol_versions(&[*version]).with_no_client_auth();
+            let server =
+                ServerConnection::new(Arc::new(server.with_cert_resolver(Arc::new(resolver)))).unwrap();
+            let client = ClientConnection::new(client.clone(), host.try_into().unwrap()).unwrap();
+            let result = match handshake(client.into(), server.into()) {
+                Ok(()) => "connected".to_owned(),
+                Err(error) => advice::append(&error.to_string(), "FILE"),
+            };
+            assert!(result.contains(expected), "{:?} {version:?}: {result}", self.kind);
+        }
+    }
+}
+
+fn handshake(mut sender: Connection, mut receiver: Connection) -> Result<(), rustls::Error> {
+    while sender.is_handshaking() || receiver.is_handshaking() {
+        let mut bytes: Vec<u8> = Vec::new();
+        assert!(sender.write_tls(&mut bytes).unwrap() > 0);
+        assert_eq!(receiver.read_tls(&mut bytes.as_slice()).unwrap(), bytes.len());
+        receiver.process_new_packets()?;
+        std::mem::swap(&mut sender, &mut receiver);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_pinned_certificate_is_trusted_only_with_its_key_and_within_its_dates() {
+    for kind in KINDS {
+        let (server, other) = (Server::new(kind, CURRENT), Server::new(kind, CURRENT));
+        server.check(&server.certificate, HOST, "connected");
+        other.check(&server.certificate, HOST, "set FILE to");
+        let wrong_key = Server { key: other.key, ..server };
+        wrong_key.check(&wrong_key.certificate, HOST, "BadSignature");
+        for years in [(2020, 2021), (2199, 2200)] {
+            let server = Server::new(kind, years);
+            server.check(&server.certificate, HOST, "renew the server's certificate");
+        }
+    }
+}
+
+#[test]
+fn a_pinned_certificate_with_names_is_trusted_only_for_them() {
+    for kind in [Kind::Issued, Kind::SelfSigned, Kind::MarkedAsCa] {
+        let server = Server::new(kind, CURRENT);
+        server.check(&server.certificate, "other.example", "use a host name");
+    }
+}
+
+#[test]
+fn a_ca_is_trusted_only_for_its_own_certificates_that_name_the_host() {
+    let server = Server::new(Kind::Issued, CURRENT);
+    server.check(&server.ca, HOST, "connected");
+    server.check(&server.ca, "other.example", "use a host name");
+    for kind in [Kind::Unnamed, Kind::Version1] {
+        let other = Server::new(kind, CURRENT);
+        other.check(&other.ca, HOST, "alternative name, or set FILE to the server's own certificate");
+        server.check(&other.ca, HOST, "set FILE to the certificate of the server's CA");
+    }
+}
