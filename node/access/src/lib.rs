@@ -25,6 +25,7 @@ use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use grapevine_base::config::Config;
+use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::proxy::ProxySettings;
 use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_base::telemetry::metrics::Metrics;
@@ -91,10 +92,14 @@ impl Access {
     /// Sets up the login methods of a configuration. Returns `None` if it has no users file.
     #[doc(hidden)]
     pub fn configured(config: &Config, metrics: &Arc<Metrics>) -> anyhow::Result<Option<Self>> {
-        let proxies = ProxySettings::parse(&config.http).map_err(anyhow::Error::msg)?.map(Proxies);
+        let proxies = ProxySettings::parse(&config.http, Extension::of(config))
+            .map_err(anyhow::Error::msg)?
+            .map(Proxies);
         let ldap = Some(&config.ldap).filter(|ldap| ldap.is_enabled());
         if config.http.users.as_os_str().is_empty() {
-            for (key, is_set) in [("http.user_header", proxies.is_some()), ("ldap.urls", ldap.is_some())] {
+            for (key, is_set) in
+                [("http.user_header", !config.http.user_header.is_empty()), ("ldap.urls", ldap.is_some())]
+            {
                 anyhow::ensure!(
                     !is_set,
                     "`{key}` needs `http.users`, the file that grants users and groups access"
@@ -243,7 +248,8 @@ fn read(path: &Path, proxies: Option<&Proxies>) -> anyhow::Result<Users> {
         path.display()
     );
     let text = std::fs::read_to_string(path).with_context(wrong)?;
-    let credentials = proxies.map_or(Credentials::Required, |_| Credentials::Optional);
+    let user_header = proxies.and_then(|proxies| proxies.0.user_header.as_ref());
+    let credentials = user_header.map_or(Credentials::Required, |_| Credentials::Optional);
     Users::parse_with(&text, credentials).map_err(anyhow::Error::msg).with_context(wrong)
 }
 

@@ -28,17 +28,19 @@ impl Proxies {
 
     /// Whether a request has the user header, whoever sent it.
     pub(super) fn has_user_header(&self, headers: &HeaderMap) -> bool {
-        headers.contains_key(&self.0.user_header)
+        self.0.user_header.as_ref().is_some_and(|header| headers.contains_key(header))
     }
 
     /// Reads the user from the headers of a request that a trusted proxy sent. The error is the reason for rejecting it.
     pub(super) fn user(&self, headers: &HeaderMap) -> Result<ProxyUser, String> {
-        let name = only_value(headers, &self.0.user_header)?;
+        let header = self.0.user_header.as_ref().ok_or("`http.user_header` is not set")?;
+        let name = only_value(headers, header)?;
         if !is_valid_name(name) {
-            return Err(format!("the header `{}` is not a valid user name", self.0.user_header));
+            return Err(format!("the header `{header}` is not a valid user name"));
         }
         let list = self.0.groups_header.as_ref().map_or(Ok(""), |header| only_value(headers, header))?;
-        let groups = list.split(',').map(str::trim).filter(|group| !group.is_empty());
+        let groups =
+            list.split(self.0.groups_separator.as_str()).map(str::trim).filter(|group| !group.is_empty());
         Ok(ProxyUser { name: name.to_owned(), groups: groups.map(str::to_owned).collect() })
     }
 
@@ -81,6 +83,7 @@ mod tests {
 
     use axum::http::{HeaderMap, HeaderValue};
     use grapevine_base::config::Config;
+    use grapevine_base::config::extension::Extension;
     use grapevine_base::config::sections::proxy::ProxySettings;
     use grapevine_base::runtime::exec::Exec;
     use grapevine_base::telemetry::metrics::Metrics;
@@ -208,11 +211,45 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn a_proxy_without_a_user_header_reports_addresses_but_no_users() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let open = |users: &str| {
+            std::fs::write(file.path(), format!("[{users}]\ntenants = ['a']\npermissions = ['read']"))
+                .unwrap();
+            let settings = format!("[http]\ntrusted_proxies = ['{PROXY}']\nusers = {:?}", file.path());
+            Access::configured(&Config::load(&settings, [], []).unwrap(), &Metrics::new())
+        };
+        assert!(open("users.ada").is_err(), "`ada` still needs credentials");
+        let access = open("groups.'*'").unwrap().unwrap();
+        let sent: Headers<'_> = &[("x-forwarded-user", b"ada"), ("x-forwarded-for", STRANGER.as_bytes())];
+        assert_eq!(login(&access, PROXY, sent).await, Err(Denial::Missing));
+        let attempt = Attempt { headers: &headers(sent), peer: PROXY.parse().ok() };
+        assert_eq!(access.client_address(attempt), STRANGER.parse().ok());
+    }
+
+    #[test]
+    fn groups_are_split_at_one_separator_that_depends_on_the_header() {
+        for (header, separator, expected) in [
+            ("X-Groups", "", ["a", "b|c;d"]),
+            ("X-Authentik-Groups", "", ["a,b", "c;d"]),
+            ("X-Authentik-Groups", ";", ["a,b|c", "d"]),
+        ] {
+            let settings =
+                format!("{}groups_separator = '{separator}'", SETTINGS.replace("X-Groups", header));
+            let config = Config::load(&settings, [], []).unwrap();
+            let proxies =
+                Proxies(ProxySettings::parse(&config.http, Extension::of(&config)).unwrap().unwrap());
+            let user = proxies.user(&headers(&[("x-user", b"ada"), (header, b"a,b|c;d")])).unwrap();
+            assert_eq!(user.groups, expected);
+        }
+    }
+
     proptest! {
         #[test]
         fn a_client_cannot_change_the_address_that_the_proxy_appended(forged in "[0-9a-f.:, \\[\\]é]{0,40}") {
-            let http = Config::load(SETTINGS, [], []).unwrap().http;
-            let proxies = Proxies(ProxySettings::parse(&http).unwrap().unwrap());
+            let config = Config::load(SETTINGS, [], []).unwrap();
+            let proxies = Proxies(ProxySettings::parse(&config.http, Extension::of(&config)).unwrap().unwrap());
             let sent = headers(&[("x-forwarded-for", format!("{forged}, {STRANGER}").as_bytes())]);
             let client = proxies.client_address(&sent, PROXY.parse().unwrap());
             assert_eq!(client, STRANGER.parse::<IpAddr>().unwrap());

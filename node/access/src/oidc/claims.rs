@@ -23,18 +23,31 @@ fn lookup<'a>(claims: &'a Value, path: &str) -> Option<&'a Value> {
 /// The value of a claim in the first source that has it.
 fn find<'a>(sources: &[&'a Value], path: &str) -> Option<&'a Value> {
     // Users can enter any address at some providers.
-    let is_unverified =
-        |claims: &&Value| claims["email_verified"] == false || claims["email_verified"] == "false";
+    let is_unverified = |claims: &&Value| {
+        let flag = &claims["email_verified"];
+        !(flag.is_null() || flag.as_bool() == Some(true) || flag.as_str() == Some("true"))
+    };
     if path == "email" && sources.iter().any(is_unverified) {
         return None;
     }
     sources.iter().find_map(|claims| lookup(claims, path))
 }
 
+fn is_name(text: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control)
+}
+
 fn name(value: &Value) -> Option<&str> {
-    let is_valid =
-        |text: &&str| (1..=NAME_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control);
-    value.as_str().filter(is_valid)
+    value.as_str().filter(|text| is_name(text))
+}
+
+/// The groups in one value of the claim. Zitadel sends `{ROLE: {ORGANIZATION_ID: DOMAIN}}`. The keys of other objects are
+/// field names, which must not grant anything.
+fn group_names(value: &Value) -> Vec<&str> {
+    let Value::Object(roles) = value else { return name(value).into_iter().collect() };
+    let is_granted =
+        |by: &Value| by.as_object().is_some_and(|by| !by.is_empty() && by.values().all(Value::is_string));
+    roles.iter().filter(|(role, by)| is_name(role) && is_granted(by)).map(|(role, _)| role.as_str()).collect()
 }
 
 pub(super) fn has_groups(settings: &Settings, claims: &Value) -> bool {
@@ -61,7 +74,7 @@ pub(super) fn identity(settings: &Settings, token: &Value, user_info: &Value) ->
         Some(value) => std::slice::from_ref(value),
         None => &[],
     };
-    let groups: BTreeSet<&str> = values.iter().filter_map(name).collect();
+    let groups: BTreeSet<&str> = values.iter().flat_map(group_names).collect();
     let groups = groups.into_iter().map(str::to_owned).collect();
     Ok(Identity { subject: subject.to_owned(), name: user.to_owned(), groups })
 }
@@ -78,6 +91,8 @@ mod tests {
         let token = json!({
             "sub": "1", "groups": ["b", "a", 7, "a", "x\ny"], "department": "sales", "realm_access": {"roles": ["r"]},
             "https://logs.test/teams": ["t"], "email": "boss@logs.test", "email_verified": false,
+            "urn:roles": {"z": {"1": "corp.test"}, "revoked": {}, "off": false}, "listed": [{"y": {"1": "corp.test"}}],
+            "resource_access": {"wiki": {"roles": ["r"]}},
         });
         let user_info = json!({"sub": "1", "groups": ["ignored"], "teams": ["u"]});
         for (claim, expected) in [
@@ -86,6 +101,9 @@ mod tests {
             ("realm_access.roles", vec!["r"]),
             ("https://logs.test/teams", vec!["t"]),
             ("teams", vec!["u"]),
+            ("urn:roles", vec!["z"]),
+            ("listed", vec!["y"]),
+            ("resource_access", vec![]),
             ("realm_access", vec![]),
             ("email", vec![]),
         ] {
@@ -102,6 +120,7 @@ mod tests {
             ("upn", json!({"sub": "1", "preferred_username": "p", "email": "e"}), "p"),
             ("", json!({"sub": "1", "preferred_username": "a\nb", "email": "e"}), "e"),
             ("", json!({"sub": "1", "email": "e", "email_verified": "false"}), "1"),
+            ("", json!({"sub": "1", "email": "e", "email_verified": 0}), "1"),
         ] {
             let settings = Settings { user_claim: claim.to_owned(), ..Settings::default() };
             assert_eq!(identity(&settings, &token, &Value::Null).unwrap().name, expected, "{token}");

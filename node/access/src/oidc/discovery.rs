@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use grapevine_base::runtime::env::Env;
 use openidconnect::core::CoreJsonWebKeySet;
-use openidconnect::{AuthUrl, IssuerUrl, TokenUrl};
+use openidconnect::{AuthUrl, IssuerUrl, JsonWebKeySetUrl, TokenUrl};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
+use url::Url;
 
+use super::address::Addresses;
 use super::error::OidcError;
 use super::http::{ProviderClient, REQUEST_TIMEOUT};
 
@@ -33,7 +35,7 @@ pub(super) struct Metadata {
     pub(super) userinfo_endpoint: Option<String>,
     pub(super) scopes_supported: Option<Vec<String>>,
     pub(super) token_endpoint_auth_methods_supported: Option<Vec<String>>,
-    jwks_uri: String,
+    jwks_uri: JsonWebKeySetUrl,
 }
 
 /// The provider's metadata and keys.
@@ -59,18 +61,16 @@ struct FetchState {
 #[derive(Debug)]
 pub(super) struct Discovery {
     env: Env,
-    issuer: String,
+    addresses: Addresses,
     pub(super) http: ProviderClient,
     state: watch::Sender<FetchState>,
 }
 
 impl Discovery {
     /// Starts the first fetch without waiting for it.
-    pub(super) fn start(env: Env, issuer: &str, http: ProviderClient) -> Arc<Self> {
-        // Providers differ in whether the issuer ends with a slash. Tokens must match the discovery document exactly.
-        let issuer = issuer.trim_end_matches('/').to_owned();
+    pub(super) fn start(env: Env, addresses: Addresses, http: ProviderClient) -> Arc<Self> {
         let state = watch::Sender::new(FetchState::default());
-        let discovery = Arc::new(Discovery { env, issuer, http, state });
+        let discovery = Arc::new(Discovery { env, addresses, http, state });
         discovery.start_fetch();
         discovery
     }
@@ -102,7 +102,7 @@ impl Discovery {
         };
         let result = timeout(FETCH_PAUSE + REQUEST_TIMEOUT, waiting).await.ok().flatten();
         result.unwrap_or_else(|| {
-            Err(OidcError::unavailable(format!("`{}` did not respond in time", self.issuer)))
+            Err(OidcError::unavailable(format!("`{}` did not respond in time", self.addresses.internal)))
         })
     }
 
@@ -127,16 +127,24 @@ impl Discovery {
     }
 
     async fn fetch(&self) -> Result<Provider, OidcError> {
-        let metadata: Metadata =
-            self.json(&format!("{}/.well-known/openid-configuration", self.issuer)).await?;
-        let named = metadata.issuer.as_str();
-        if named.trim_end_matches('/') != self.issuer {
-            let expected = &self.issuer;
+        let addresses = &self.addresses;
+        let mut metadata: Metadata = self.json(&addresses.discovery_url()).await?;
+        let (named, expected) = (metadata.issuer.as_str(), addresses.issuer.as_str());
+        if named.trim_end_matches('/') != expected {
             return Err(OidcError::unavailable(format!(
-                "the provider's issuer is `{named}`, but `oidc.issuer` is `{expected}`; they must be equal"
+                "the provider's issuer is `{named}`, but `oidc.issuer` is `{expected}`; they must be equal, and an \
+                 internal address of the provider belongs in `oidc.discovery_url`"
             )));
         }
-        let keys = self.json(&metadata.jwks_uri).await?;
+        metadata.authorization_endpoint =
+            AuthUrl::from_url(addresses.for_browser(metadata.authorization_endpoint.url()));
+        metadata.token_endpoint = TokenUrl::from_url(addresses.for_node(metadata.token_endpoint.url()));
+        if let Some(endpoint) = &mut metadata.userinfo_endpoint
+            && let Ok(url) = Url::parse(endpoint)
+        {
+            *endpoint = addresses.for_node(&url).into();
+        }
+        let keys = self.json(addresses.for_node(metadata.jwks_uri.url()).as_str()).await?;
         Ok(Provider { metadata, keys, fetched_at: self.env.clock.now() })
     }
 

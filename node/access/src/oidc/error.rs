@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 /// Maximum number of characters in a reason, which may quote the provider or a token's claims.
-const REASON_CHARS_MAX: usize = 400;
+const REASON_CHARS_MAX: usize = 600;
 
 /// Why a login or a token was not accepted. The reason never contains a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -7,24 +7,21 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use grapevine_base::config::sections::oidc::Oidc as Settings;
 use openidconnect::core::{CoreAuthenticationFlow, CoreClient, CoreJsonWebKeySet};
-use openidconnect::{
-    AuthType, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointNotSet, EndpointSet, Nonce,
-    OAuth2TokenResponse, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RequestTokenError, Scope,
-    TokenResponse,
-};
+use openidconnect::{ClientId, CsrfToken, Nonce, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope};
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
+use serde_json::Value;
 use url::Url;
 
 use super::discovery::Metadata;
 use super::error::OidcError;
 use super::http::ProviderClient;
 
-/// The scopes that are requested by default if the provider supports them.
-const DEFAULT_SCOPES: [&str; 3] = ["profile", "email", "groups"];
-
-/// A client that knows the authorization endpoint and the token endpoint.
-type Client = CoreClient<EndpointSet, EndpointNotSet, EndpointNotSet, EndpointNotSet, EndpointSet>;
+/// The scopes that successive attempts request by default. A provider may list a scope, but reject it for this client.
+const DEFAULT_SCOPES: [&[&str]; 4] =
+    [&["profile", "email", "groups"], &["profile", "email"], &["profile", "groups"], &["profile"]];
+/// In the secret of a repeated login, this character precedes the number of earlier attempts.
+const ATTEMPT_MARK: char = '~';
 
 /// Returns 256 random bits as text.
 pub fn random_secret() -> Result<String, OidcError> {
@@ -67,32 +64,41 @@ impl Flow<'_> {
         PkceCodeVerifier::new(derive("verifier", self.secret))
     }
 
-    fn client(&self, settings: &Settings, metadata: &Metadata) -> Client {
-        let methods = metadata.token_endpoint_auth_methods_supported.as_deref().unwrap_or_default();
-        let supports = |method: &str| methods.iter().any(|supported| supported == method);
-        let needs_post = supports("client_secret_post") && !supports("client_secret_basic");
-        let id = ClientId::new(settings.client_id.clone());
-        // This client verifies no tokens, so it needs no keys.
-        CoreClient::new(id, metadata.issuer.clone(), CoreJsonWebKeySet::new(Vec::new()))
-            .set_client_secret(ClientSecret::new(settings.client_secret.reveal().to_owned()))
-            .set_auth_type(if needs_post { AuthType::RequestBody } else { AuthType::BasicAuth })
-            .set_auth_uri(metadata.authorization_endpoint.clone())
-            .set_token_uri(metadata.token_endpoint.clone())
-            .set_redirect_uri(RedirectUrl::from_url(self.redirect_uri.clone()))
+    fn attempt(&self) -> u8 {
+        self.secret.split_once(ATTEMPT_MARK).and_then(|(_, number)| number.parse().ok()).unwrap_or(0)
+    }
+
+    /// The secret of the next attempt. It fails if no other scopes are left to try.
+    pub(super) fn retry_secret(&self, settings: &Settings, metadata: &Metadata) -> Result<String, OidcError> {
+        let (attempts, next) = (scope_attempts(settings, metadata), usize::from(self.attempt()) + 1);
+        if next >= attempts.len() {
+            return Err(OidcError::rejected(format!(
+                "the provider rejected the scopes {:?} with `invalid_scope`; assign them to the client, or set `oidc.scopes`",
+                attempts[0]
+            )));
+        }
+        Ok(format!("{}{ATTEMPT_MARK}{next}", random_secret()?))
     }
 
     /// The URL of the provider's login page.
     pub(super) fn authorization_url(&self, settings: &Settings, metadata: &Metadata) -> Url {
         let (state, nonce) = (CsrfToken::new(self.state()), self.nonce());
-        let client = self.client(settings, metadata);
+        let id = ClientId::new(settings.client_id.clone());
+        // This client verifies no tokens, so it needs no keys.
+        let client = CoreClient::new(id, metadata.issuer.clone(), CoreJsonWebKeySet::new(Vec::new()))
+            .set_auth_uri(metadata.authorization_endpoint.clone())
+            .set_redirect_uri(RedirectUrl::from_url(self.redirect_uri.clone()));
+        let scopes =
+            scope_attempts(settings, metadata).into_iter().nth(self.attempt().into()).unwrap_or_default();
         let request = client
             .authorize_url(CoreAuthenticationFlow::AuthorizationCode, move || state, move || nonce)
-            .add_scopes(scopes(settings, metadata).into_iter().map(|scope| Scope::new(scope.to_owned())))
+            .add_scopes(scopes.into_iter().map(|scope| Scope::new(scope.to_owned())))
             .set_pkce_challenge(PkceCodeChallenge::from_code_verifier_sha256(&self.verifier()));
         request.url().0
     }
 
-    /// Exchanges an authorization code for tokens, which are not verified yet.
+    /// Exchanges an authorization code for tokens, which are not verified yet. The library is not used for this, because it
+    /// rejects a response in which an unused field or claim has an unexpected type.
     pub(super) async fn redeem(
         &self,
         settings: &Settings,
@@ -100,39 +106,61 @@ impl Flow<'_> {
         http: &ProviderClient,
         code: &str,
     ) -> Result<Tokens, OidcError> {
-        let client = self.client(settings, metadata);
-        let request = client.exchange_code(AuthorizationCode::new(code.to_owned()));
-        let response = request.set_pkce_verifier(self.verifier()).request_async(http).await;
-        let response = response.map_err(|error| match error {
-            RequestTokenError::Request(error) => error,
-            // The description is left out, because some providers repeat the request's credentials in it.
-            RequestTokenError::ServerResponse(response) => OidcError::rejected(format!(
-                "the provider rejected the token request with `{}`",
-                response.error()
-            )),
-            RequestTokenError::Parse(error, _) => {
-                let reason = error.to_string().replace(settings.client_secret.reveal(), "<secret>");
-                OidcError::rejected(format!("malformed token response: {reason}"))
-            }
-            RequestTokenError::Other(reason) => {
-                OidcError::unavailable(format!("the token request failed: {reason}"))
-            }
+        let methods = metadata.token_endpoint_auth_methods_supported.as_deref().unwrap_or_default();
+        let supports = |method: &str| methods.iter().any(|supported| supported == method);
+        let needs_post = supports("client_secret_post") && !supports("client_secret_basic");
+        let (id, secret, verifier) =
+            (settings.client_id.as_str(), settings.client_secret.reveal(), self.verifier());
+        let mut form: Vec<(&str, &str)> = vec![
+            ("grant_type", "authorization_code"),
+            ("code", code),
+            ("code_verifier", verifier.secret().as_str()),
+            ("redirect_uri", self.redirect_uri.as_str()),
+        ];
+        if needs_post {
+            form.extend([("client_id", id), ("client_secret", secret)]);
+        }
+        let response =
+            http.post(metadata.token_endpoint.as_str(), &form, (!needs_post).then_some([id, secret])).await?;
+        let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+        let field = |name: &str| body[name].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
+        // The description is left out, because some providers repeat the request's credentials in it.
+        if let Some(error) = field("error") {
+            let fix = if error.ends_with("_client") {
+                "; check `oidc.client_id` and `oidc.client_secret`"
+            } else {
+                ""
+            };
+            return Err(OidcError::rejected(format!(
+                "the provider rejected the token request with `{error}`{fix}"
+            )));
+        }
+        let status = response.status();
+        let access_token = field("access_token").filter(|_| status.is_success()).ok_or_else(|| {
+            OidcError::unavailable(format!("the token endpoint responded with status {status} and no token"))
         })?;
         let id_token =
-            response.id_token().ok_or_else(|| OidcError::rejected("the provider sent no ID token"))?;
-        Ok(Tokens { id_token: id_token.to_string(), access_token: response.access_token().secret().clone() })
+            field("id_token").ok_or_else(|| OidcError::rejected("the provider sent no ID token"))?;
+        Ok(Tokens { id_token, access_token })
     }
 }
 
-/// The scopes to request besides `openid`, which the library adds.
-fn scopes<'a>(settings: &'a Settings, metadata: &Metadata) -> Vec<&'a str> {
+/// The scopes of each attempt besides `openid`, which the library adds. There is at least one attempt.
+fn scope_attempts<'a>(settings: &'a Settings, metadata: &Metadata) -> Vec<Vec<&'a str>> {
     if !settings.scopes.is_empty() {
-        return settings.scopes.iter().map(String::as_str).filter(|scope| *scope != "openid").collect();
+        return vec![settings.scopes.iter().map(String::as_str).filter(|scope| *scope != "openid").collect()];
     }
     let is_supported = |scope: &&str| match &metadata.scopes_supported {
         Some(supported) => supported.iter().any(|name| name == scope),
         // The other two are standard scopes.
         None => *scope != "groups",
     };
-    DEFAULT_SCOPES.into_iter().filter(is_supported).collect()
+    let mut attempts: Vec<Vec<&str>> = Vec::new();
+    for scopes in DEFAULT_SCOPES {
+        let scopes: Vec<&str> = scopes.iter().copied().filter(is_supported).collect();
+        if !attempts.contains(&scopes) {
+            attempts.push(scopes);
+        }
+    }
+    attempts
 }

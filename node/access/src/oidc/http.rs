@@ -1,15 +1,15 @@
 //! The HTTP client for requests to the provider. It follows no redirects, and limits the time and the size of a response.
 
+use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
-use futures_util::future::BoxFuture;
-use grapevine_base::config::sections::oidc::Oidc as Settings;
-use openidconnect::{AsyncHttpClient, HttpRequest, HttpResponse};
-use reqwest::header::ACCEPT;
+use anyhow::ensure;
+use grapevine_base::tls::{advice, trust};
+use openidconnect::HttpResponse;
+use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client, RequestBuilder};
-use url::{Host, Url};
+use reqwest::{Client, RequestBuilder};
+use url::{Host, Url, form_urlencoded};
 
 use super::error::OidcError;
 
@@ -22,26 +22,18 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 pub(super) struct ProviderClient(Client);
 
 impl ProviderClient {
-    /// Creates the client. It reads CA certificates from the disk.
-    pub(super) fn new(settings: &Settings) -> anyhow::Result<Self> {
-        let issuer = Url::parse(&settings.issuer)?;
-        let mut builder = grapevine_agent::send::push::client_builder()
+    /// Creates the client for the provider at `address`. It reads CA certificates from the disk.
+    pub(super) fn new(address: &Url, ca_cert: &Path) -> anyhow::Result<Self> {
+        let mut builder = Client::builder()
+            .tls_backend_preconfigured(trust::file_or_system(ca_cert)?)
             .user_agent(concat!("grapevine/", env!("CARGO_PKG_VERSION")))
             .redirect(Policy::none())
             .timeout(REQUEST_TIMEOUT)
-            .https_only(issuer.scheme() == "https")
+            .https_only(address.scheme() == "https")
             // Requests are rare, and an idle connection may have been closed without notice.
             .pool_max_idle_per_host(0);
-        if is_loopback(&issuer) {
+        if is_loopback(address) {
             builder = builder.no_proxy();
-        }
-        let path = &settings.ca_cert;
-        if !path.as_os_str().is_empty() {
-            let failed = || format!("failed to load the CA certificates in `{}`", path.display());
-            let pem = std::fs::read(path).with_context(failed)?;
-            let certificates = Certificate::from_pem_bundle(&pem).with_context(failed)?;
-            ensure!(!certificates.is_empty(), "`{}` contains no PEM certificate", path.display());
-            builder = builder.tls_certs_only(certificates);
         }
         Ok(ProviderClient(builder.build()?))
     }
@@ -55,17 +47,23 @@ impl ProviderClient {
         };
         send(url, request).await
     }
-}
 
-impl<'c> AsyncHttpClient<'c> for ProviderClient {
-    type Error = OidcError;
-    type Future = BoxFuture<'c, Result<HttpResponse, OidcError>>;
-
-    fn call(&'c self, request: HttpRequest) -> Self::Future {
-        let (parts, body) = request.into_parts();
-        let url = parts.uri.to_string();
-        let request = self.0.request(parts.method, &url).headers(parts.headers).body(body);
-        Box::pin(async move { send(&url, request).await })
+    /// Posts a form. `client` is the ID and the secret for Basic authentication.
+    pub(super) async fn post(
+        &self,
+        url: &str,
+        form: &[(&str, &str)],
+        client: Option<[&str; 2]>,
+    ) -> Result<HttpResponse, OidcError> {
+        let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
+        let mut request = self.0.post(url).header(ACCEPT, "application/json").body(body);
+        if let Some(client) = client {
+            // RFC 6749, section 2.3.1, requires this encoding.
+            let [id, secret]: [String; 2] =
+                client.map(|text| form_urlencoded::byte_serialize(text.as_bytes()).collect());
+            request = request.basic_auth(id, Some(secret));
+        }
+        send(url, request.header(CONTENT_TYPE, "application/x-www-form-urlencoded")).await
     }
 }
 
@@ -85,7 +83,10 @@ async fn send(url: &str, request: RequestBuilder) -> Result<HttpResponse, OidcEr
         }
         anyhow::Ok(whole)
     };
-    sending.await.map_err(|error| OidcError::unavailable(format!("the request to `{url}` failed: {error:#}")))
+    sending.await.map_err(|error| {
+        let reason = format!("the request to `{url}` failed: {error:#}");
+        OidcError::unavailable(advice::append(&reason, "`oidc.ca_cert`"))
+    })
 }
 
 pub(super) fn is_loopback(url: &Url) -> bool {

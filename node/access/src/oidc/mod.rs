@@ -1,5 +1,6 @@
 //! OpenID Connect: turns logins, bearer tokens and session cookies into the identities of users.
 
+mod address;
 mod claims;
 mod discovery;
 pub mod error;
@@ -13,6 +14,8 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::http::HeaderMap;
+use grapevine_base::config::Config;
+use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::oidc::Oidc as Settings;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
@@ -22,6 +25,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use url::Url;
 
+use self::address::Addresses;
 use self::discovery::{Discovery, Provider};
 use self::error::OidcError;
 use self::flow::{Flow, derive};
@@ -71,28 +75,30 @@ impl Oidc {
             !settings.client_secret.reveal().is_empty(),
             "`oidc.issuer` needs `oidc.client_secret`"
         );
-        ProviderClient::new(settings).map(drop)
+        ProviderClient::new(&Url::parse(&settings.issuer)?, &settings.ca_cert).map(drop)
     }
 
     /// Loads the sessions, and starts fetching the provider's keys in the background. Returns `None` if OpenID Connect is off.
-    pub async fn open(env: &Env, settings: &Settings) -> anyhow::Result<Option<Self>> {
+    pub async fn open(env: &Env, config: &Config) -> anyhow::Result<Option<Self>> {
+        let (settings, discovery_url) = (&config.oidc, &Extension::of(config).oidc.discovery_url);
         if !settings.is_enabled() {
             return Ok(None);
         }
-        let issuer = Url::parse(&settings.issuer)?;
-        if issuer.scheme() == "http" && !is_loopback(&issuer) {
-            tracing::warn!(
-                "`oidc.issuer` does not use HTTPS; anyone on the network path to it can forge logins"
-            );
+        for (key, url) in [("issuer", &settings.issuer), ("discovery_url", discovery_url)] {
+            if Url::parse(url).is_ok_and(|url| url.scheme() == "http" && !is_loopback(&url)) {
+                tracing::warn!(
+                    "`oidc.{key}` does not use HTTPS; anyone on the network path to it can forge logins"
+                );
+            }
         }
-        let settings = Arc::new(settings.clone());
-        let for_client = settings.clone();
-        let http = env.exec.run(Lane::Disk, move || ProviderClient::new(&for_client)).await?;
+        let addresses = Addresses::new(&settings.issuer, discovery_url);
+        let (address, ca_cert) = (Url::parse(&addresses.internal)?, settings.ca_cert.clone());
+        let http = env.exec.run(Lane::Disk, move || ProviderClient::new(&address, &ca_cert)).await?;
         Ok(Some(Oidc {
             env: env.clone(),
             sessions: Arc::new(Sessions::open(env.clone()).await),
-            discovery: Discovery::start(env.clone(), &settings.issuer, http),
-            settings,
+            discovery: Discovery::start(env.clone(), addresses, http),
+            settings: Arc::new(settings.clone()),
             provider_requests: Semaphore::new(PROVIDER_REQUESTS_MAX),
             cache: Mutex::default(),
         }))
@@ -101,6 +107,11 @@ impl Oidc {
     /// The URL of the provider's login page.
     pub async fn start_login(&self, flow: &Flow<'_>) -> Result<Url, OidcError> {
         Ok(flow.authorization_url(&self.settings, &self.discovery.provider().await?.metadata))
+    }
+
+    /// The secret of another login with fewer scopes, after the provider has rejected those of `flow`.
+    pub async fn retry_secret(&self, flow: &Flow<'_>) -> Result<String, OidcError> {
+        flow.retry_secret(&self.settings, &self.discovery.provider().await?.metadata)
     }
 
     /// Redeems the authorization code of a callback. The caller has checked the state.

@@ -7,9 +7,10 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use grapevine_base::config::sections::oidc::Oidc as Settings;
 use openidconnect::core::{CoreIdToken, CoreIdTokenVerifier, CoreJwsSigningAlgorithm as Algorithm};
 use openidconnect::{
-    ClaimsVerificationError, ClientId, JsonWebTokenType, Nonce, NonceVerifier, SignatureVerificationError,
+    ClaimsVerificationError, ClientId, JsonWebKey, JsonWebTokenType, Nonce, NonceVerifier,
+    SignatureVerificationError,
 };
-use serde_json::Value;
+use serde_json::{Map, Value, json};
 
 use super::discovery::Provider;
 use super::error::OidcError;
@@ -34,6 +35,11 @@ const ALGORITHMS: [Algorithm; 9] = [
 const TYPES: [&str; 3] = ["jwt", "jose", "at+jwt"];
 /// The audience that Keycloak gives an access token by default, whichever client it is for.
 const KEYCLOAK_AUDIENCE: &str = "account";
+/// The claims that the library gets to see. It would reject a token in which an unused claim has an unexpected type, such as
+/// Casdoor's `address`.
+const CHECKED_CLAIMS: [&str; 7] = ["iss", "sub", "aud", "azp", "exp", "iat", "nonce"];
+/// The start of the issuer in Entra ID's version 1 tokens.
+const ENTRA_V1_ISSUER: &str = "https://sts.windows.net/";
 
 /// Why a token was not verified.
 #[derive(Debug)]
@@ -46,7 +52,11 @@ pub(super) enum TokenError {
 /// A token that is well-formed and not yet verified.
 #[derive(Clone)]
 pub(super) struct Token {
+    /// The header and the [`CHECKED_CLAIMS`].
     jwt: CoreIdToken,
+    /// The header and the payload as they were signed.
+    signed: String,
+    signature: Vec<u8>,
     claims: Value,
 }
 
@@ -57,11 +67,45 @@ impl Token {
         }
         let malformed =
             |error: &dyn std::fmt::Display| OidcError::rejected(format!("malformed token: {error}"));
-        let jwt: CoreIdToken = text.parse().map_err(|error: serde_json::Error| malformed(&error))?;
-        let payload = text.split('.').nth(1).unwrap_or_default().trim_end_matches('=');
-        let payload = URL_SAFE_NO_PAD.decode(payload).map_err(|error| malformed(&error))?;
-        let claims = serde_json::from_slice(&payload).map_err(|error| malformed(&error))?;
-        Ok(Token { jwt, claims })
+        let parts: Vec<&str> = text.split('.').collect();
+        let [header, payload, signature] = parts[..] else {
+            return Err(malformed(&"it must have three parts"));
+        };
+        let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).map_err(|error| malformed(&error));
+        let claims: Value = serde_json::from_slice(&decode(payload)?).map_err(|error| malformed(&error))?;
+        let checked: Map<String, Value> = CHECKED_CLAIMS
+            .into_iter()
+            .filter_map(|name| Some((name.to_owned(), claims.get(name)?.clone())))
+            .collect();
+        let reduced = format!("{header}.{}.", URL_SAFE_NO_PAD.encode(Value::Object(checked).to_string()));
+        let jwt: CoreIdToken = reduced.parse().map_err(|error: serde_json::Error| malformed(&error))?;
+        Ok(Token { jwt, signed: format!("{header}.{payload}"), signature: decode(signature)?, claims })
+    }
+
+    fn check_issuer(&self, expected: &str) -> Result<(), String> {
+        let found = self.claims["iss"].as_str().unwrap_or_default();
+        if found == expected {
+            return Ok(());
+        }
+        let fix = match found.starts_with(ENTRA_V1_ISSUER) {
+            true => {
+                "set `requestedAccessTokenVersion` to 2 in the app's manifest, and request a scope of that app"
+            }
+            false => "request the token from the address in `oidc.issuer`",
+        };
+        Err(format!("the token's issuer is `{found}`, not `{expected}`; {fix}"))
+    }
+
+    /// Verifies the algorithm, and the signature of the original payload.
+    fn check_signature(&self, verifier: &CoreIdTokenVerifier<'_>) -> Result<(), SignatureVerificationError> {
+        let algorithm = self.jwt.signing_alg()?;
+        if !ALGORITHMS.contains(algorithm) {
+            return Err(SignatureVerificationError::DisallowedAlg(format!(
+                "algorithm `{}` is not accepted; select an RSA, P-256, P-384 or Ed25519 signing key at the provider",
+                json!(algorithm).as_str().unwrap_or_default()
+            )));
+        }
+        self.jwt.signing_key(verifier)?.verify_signature(algorithm, self.signed.as_bytes(), &self.signature)
     }
 
     /// Verifies the token at a time in seconds, and returns its claims. `nonce` is set for the ID token of a login, and is
@@ -79,19 +123,21 @@ impl Token {
             TYPES.iter().filter_map(|name| JsonWebTokenType::new((*name).to_owned()).normalize().ok());
         let (client, issuer) = (ClientId::new(settings.client_id.clone()), provider.metadata.issuer.clone());
         let verifier = CoreIdTokenVerifier::new_public_client(client, issuer, provider.keys.clone())
-            .set_allowed_algs(ALGORITHMS)
             .set_allowed_jose_types(types)
             // The library accepts only one audience, so `is_for_us` checks it.
             .require_audience_match(false)
             .set_time_fn(move || earliest.into());
+        self.check_issuer(provider.metadata.issuer.as_str()).map_err(invalid)?;
+        self.check_signature(&verifier).map_err(|error| match error {
+            SignatureVerificationError::NoMatchingKey | SignatureVerificationError::CryptoError(_) => {
+                TokenError::UnknownKey
+            }
+            error => invalid(format!("invalid signature: {error}")),
+        })?;
+        // The signature has just been verified. The library's copy of the token has none.
+        let verifier = verifier.insecure_disable_signature_check();
         let check_nonce = |found: Option<&Nonce>| nonce.map_or(Ok(()), |nonce| nonce.verify(found));
         let verified = self.jwt.claims(&verifier, check_nonce).map_err(|error| match error {
-            ClaimsVerificationError::SignatureVerification(
-                SignatureVerificationError::NoMatchingKey | SignatureVerificationError::CryptoError(_),
-            ) => TokenError::UnknownKey,
-            ClaimsVerificationError::SignatureVerification(error) => {
-                invalid(format!("invalid signature: {error}"))
-            }
             ClaimsVerificationError::Expired(_) => invalid("the token has expired".to_owned()),
             error => invalid(error.to_string()),
         })?;
@@ -100,7 +146,9 @@ impl Token {
         if !is_for_us(settings, &audiences, party, nonce.is_some()) {
             let party = party.map(|party| format!(" of client `{party}`")).unwrap_or_default();
             return Err(invalid(format!(
-                "the audience {audiences:?}{party} is not accepted; see `oidc.audiences`"
+                "the audience {audiences:?}{party} is not accepted; add `{}` to the audience at the provider (in Keycloak, \
+                 with an audience mapper), or see `oidc.audiences`",
+                settings.client_id
             )));
         }
         let has_begun =

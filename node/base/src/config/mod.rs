@@ -324,10 +324,12 @@ impl Config {
             ));
         }
         self.http.validate().map_err(ConfigError::Value)?;
-        ProxySettings::parse(&self.http).map_err(ConfigError::Value)?;
+        ProxySettings::parse(&self.http, Extension::of(self)).map_err(ConfigError::Value)?;
         self.ldap.validate().map_err(ConfigError::Value)?;
         self.rules.validate().map_err(ConfigError::Value)?;
-        self.oidc.validate(&self.http).map_err(ConfigError::Value)?;
+        self.oidc
+            .validate(&self.http, &Extension::of(self).oidc.discovery_url)
+            .map_err(ConfigError::Value)?;
         self.syslog.validate().map_err(ConfigError::Value)?;
         self.gelf.validate().map_err(ConfigError::Value)?;
         self.grpc.validate().map_err(ConfigError::Value)?;

@@ -144,13 +144,18 @@ impl TestProvider {
     /// Starts a login at a node and authorizes it. Returns the path of the callback, and the login cookie.
     pub(crate) async fn authorize(&self, bed: &Testbed, fragment: &str, changes: &Value) -> (String, String) {
         let started = browse(bed, "GET", &with_params("/auth/login", &[("fragment", fragment)]), &[]).await;
-        let request: BTreeMap<String, String> = location(&started).query_pairs().into_owned().collect();
+        self.approve(&started, changes)
+    }
+
+    /// Like `authorize`, for the response that started a login.
+    pub(crate) fn approve(&self, started: &Response, changes: &Value) -> (String, String) {
+        let request: BTreeMap<String, String> = location(started).query_pairs().into_owned().collect();
         let mut claims = json!({"nonce": request["nonce"]});
         claims.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
         let (code, token) = (format!("code-{}", request["nonce"]), self.token(&claims));
         let callback = with_params("/auth/callback", &[("code", &code), ("state", &request["state"])]);
         self.state().codes.insert(code, (request, token));
-        (callback, cookie(&started, "grapevine_login").unwrap())
+        (callback, cookie(started, "grapevine_login").unwrap())
     }
 
     /// Starts a login at one node and finishes it at another. Returns the response of the callback.

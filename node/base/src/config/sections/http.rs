@@ -24,11 +24,11 @@ table! {
         /// Header in which an authenticating proxy names the user, such as `X-Forwarded-User`. It is honored only from
         /// `trusted_proxies`, and needs `users`.
         user_header: String = String::new(),
-        /// Header in which the proxy lists the user's groups, separated by commas, such as `X-Forwarded-Groups`. It applies
+        /// Header in which the proxy lists the user's groups, such as `X-Forwarded-Groups`. It applies
         /// to users who are not in the users file.
         groups_header: String = String::new(),
-        /// IP addresses or CIDR ranges of the authenticating proxies. Any client at these addresses can act as any user.
-        /// `X-Forwarded-For` is also honored only from them.
+        /// IP addresses or CIDR ranges of reverse proxies. `X-Forwarded-For` is honored only from them. If `user_header` is
+        /// set, any client at these addresses can act as any user.
         trusted_proxies: Vec<String> = Vec::new(),
         /// Allows a node without `users` to listen on an address other than loopback. To confirm, set it to exactly `anyone
         /// who reaches it may read and write`.

@@ -19,18 +19,18 @@ table! {
         client_id: String = String::new(),
         /// Secret of that client. Prefer the environment variable to storing it in the file.
         client_secret: Secret = Secret::default(),
-        /// Claim whose values are looked up as `[groups.NAME]` in the users file. It holds a string or a list of strings.
-        /// Dots select a nested claim, as in `realm_access.roles`.
+        /// Claim whose values are looked up as `[groups.NAME]` in the users file. It holds a string, a list of strings, or
+        /// Zitadel's object of roles. Dots select a nested claim, as in `realm_access.roles`.
         groups_claim: String = "groups".to_owned(),
         /// Claim that holds the user's name. If it is empty or missing from a token, the first of `preferred_username`,
         /// `email` and `sub` is used.
         user_claim: String = String::new(),
         /// Scopes to request besides `openid`. If empty, those of `profile`, `email` and `groups` that the provider
-        /// supports are requested.
+        /// supports and allows for the client are requested.
         scopes: Vec<String> = Vec::new(),
         /// Audiences that bearer tokens may have besides `client_id`, such as the client ID of Grafana.
         audiences: Vec<String> = Vec::new(),
-        /// PEM file with the CA certificates for connections to the provider. If empty, those of the system are used.
+        /// PEM file with the provider's CA certificates or its own certificate. If empty, the CAs of the system are used.
         ca_cert: PathBuf = PathBuf::new(),
         /// URL of the web UI as browsers see it, such as `https://logs.example.com/`. The redirect URI is this URL followed
         /// by `auth/callback`. If empty, it is derived from the request and its `X-Forwarded-*` headers.
@@ -49,7 +49,7 @@ impl Oidc {
     }
 
     /// Checks the values, and that the settings which depend on each other are all set.
-    pub(crate) fn validate(&self, http: &Http) -> Result<(), String> {
+    pub(crate) fn validate(&self, http: &Http, discovery_url: &str) -> Result<(), String> {
         let missing = [self.issuer.as_str(), &self.client_id, self.client_secret.reveal()].map(str::is_empty);
         if missing == [true; 3] {
             return Ok(());
@@ -67,7 +67,11 @@ impl Oidc {
                     .into(),
             );
         }
-        for (key, url) in [("issuer", &self.issuer), ("external_url", &self.external_url)] {
+        for (key, url) in [
+            ("issuer", self.issuer.as_str()),
+            ("discovery_url", discovery_url),
+            ("external_url", self.external_url.as_str()),
+        ] {
             // The value is not quoted, because it may contain a password.
             if !url.is_empty() && plain_url(url).is_none() {
                 return Err(format!(
@@ -111,6 +115,7 @@ mod tests {
             ("https://sso.test/a", "sso.test", "invalid `oidc.issuer`"),
             ("https://sso.test/a", "https://logs:hush@sso.test", "invalid `oidc.issuer`"),
             ("[oidc]", "[oidc]\nexternal_url = 'https://logs.test/?a'", "invalid `oidc.external_url`"),
+            ("[oidc]", "[oidc]\ndiscovery_url = 'sso:8080'", "invalid `oidc.discovery_url`"),
             ("[oidc]", "[oidc]\nsession_lifetime = '0s'", "too short"),
         ] {
             let error = Config::load(&COMPLETE.replace(old, new), [], []).unwrap_err().to_string();

@@ -1,4 +1,4 @@
-//! Parses the `[http]` settings for an authenticating proxy.
+//! Parses the `[http]` settings for reverse proxies.
 
 use std::net::IpAddr;
 
@@ -6,36 +6,45 @@ use axum::http::{HeaderName, header};
 use ipnet::{IpNet, Ipv4Net};
 
 use super::http::Http;
+use crate::config::extension::Extension;
 
 /// The prefix length of `::ffff:0:0/96`, the range of IPv4-mapped IPv6 addresses.
 const MAPPED_PREFIX: u8 = 96;
 
-/// The proxies that may name the user of a request, and the headers in which they do so.
+/// The proxies that may report a client's address, and the headers in which they name its user.
 #[derive(Clone, Debug)]
 pub struct ProxySettings {
     pub ranges: Vec<IpNet>,
-    pub user_header: HeaderName,
+    /// `None` if the proxies do not authenticate users.
+    pub user_header: Option<HeaderName>,
     pub groups_header: Option<HeaderName>,
+    pub groups_separator: String,
 }
 
 impl ProxySettings {
     /// Returns `None` if no proxy is configured.
-    pub fn parse(http: &Http) -> Result<Option<Self>, String> {
-        if http.user_header.is_empty() != http.trusted_proxies.is_empty() {
-            return Err("`http.user_header` and `http.trusted_proxies` must be set together".to_owned());
-        }
+    pub fn parse(http: &Http, extension: &Extension) -> Result<Option<Self>, String> {
+        let user_header = header_name("user_header", &http.user_header)?;
         let groups_header = header_name("groups_header", &http.groups_header)?;
-        let Some(user_header) = header_name("user_header", &http.user_header)? else {
-            return match groups_header {
-                Some(_) => Err("`http.groups_header` needs `http.user_header`".to_owned()),
-                None => Ok(None),
-            };
-        };
-        if groups_header.as_ref() == Some(&user_header) {
+        if user_header.is_some() && http.trusted_proxies.is_empty() {
+            return Err("`http.user_header` needs `http.trusted_proxies`".to_owned());
+        }
+        if groups_header.is_some() && user_header.is_none() {
+            return Err("`http.groups_header` needs `http.user_header`".to_owned());
+        }
+        if groups_header.is_some() && groups_header == user_header {
             return Err("`http.groups_header` must differ from `http.user_header`".to_owned());
         }
+        if http.trusted_proxies.is_empty() {
+            return Ok(None);
+        }
+        let separator = match extension.http.groups_separator.as_str() {
+            "" if http.groups_header.eq_ignore_ascii_case("x-authentik-groups") => "|",
+            "" => ",",
+            separator => separator,
+        };
         let ranges = http.trusted_proxies.iter().map(|text| range(text)).collect::<Result<_, _>>()?;
-        Ok(Some(ProxySettings { ranges, user_header, groups_header }))
+        Ok(Some(ProxySettings { ranges, user_header, groups_header, groups_separator: separator.to_owned() }))
     }
 }
 
@@ -66,7 +75,7 @@ fn range(text: &str) -> Result<IpNet, String> {
     }
     match range.prefix_len() {
         0 => Err(format!(
-            "`http.trusted_proxies`: `{text}` would let every client log in as any user; list only the \
+            "`http.trusted_proxies`: `{text}` would trust every client as a proxy; list only the \
              addresses of the proxies"
         )),
         _ => Ok(range),
@@ -98,8 +107,7 @@ mod tests {
     fn incomplete_proxy_settings_are_rejected() {
         let proxies = "trusted_proxies = ['::1']";
         for (settings, expected) in [
-            ("user_header = 'X-User'".to_owned(), "must be set together"),
-            (proxies.to_owned(), "must be set together"),
+            ("user_header = 'X-User'".to_owned(), "needs `http.trusted_proxies`"),
             ("groups_header = 'X-Groups'".to_owned(), "needs `http.user_header`"),
             (format!("{proxies}\nuser_header = 'X User'"), "invalid `http.user_header`"),
             (format!("{proxies}\nuser_header = 'Authorization'"), "invalid `http.user_header`"),

@@ -94,19 +94,27 @@ async fn login(
         return Ok(Redirect::to(url.as_str()).into_response());
     }
     let starting = async {
-        let secret = random_secret()?;
-        let flow = Flow { secret: &secret, redirect_uri: site.url(CALLBACK) };
-        let url = oidc.start_login(&flow).await?;
-        let value = format!("{secret}.{}", URL_SAFE_NO_PAD.encode(&fragment));
-        let cookie =
-            [(header::SET_COOKIE, site.cookie(&cookies::login_name(&flow.state()), &value, LOGIN_SECONDS))];
-        let mut response = (cookie, Redirect::to(url.as_str())).into_response();
+        let mut response = redirect_to_provider(oidc, &site, &random_secret()?, fragment.as_bytes()).await?;
         for name in cookies::surplus_logins(&headers) {
             response.headers_mut().append(header::SET_COOKIE, site.cookie(&name, "", 0));
         }
         Ok::<Response, Denial>(response)
     };
     Ok(starting.await.unwrap_or_else(|denial| failure(denial, &headers)))
+}
+
+/// Starts a login, and sets the cookie that its callback needs.
+async fn redirect_to_provider(
+    oidc: &Oidc,
+    site: &Site,
+    secret: &str,
+    fragment: &[u8],
+) -> Result<Response, Denial> {
+    let flow = Flow { secret, redirect_uri: site.url(CALLBACK) };
+    let url = oidc.start_login(&flow).await?;
+    let value = format!("{secret}.{}", URL_SAFE_NO_PAD.encode(fragment));
+    let cookie = site.cookie(&cookies::login_name(&flow.state()), &value, LOGIN_SECONDS);
+    Ok(([(header::SET_COOKIE, cookie)], Redirect::to(url.as_str())).into_response())
 }
 
 /// `GET /auth/callback`: finishes a login, and redirects to the web UI.
@@ -128,10 +136,15 @@ async fn callback(
             "the state does not match the login cookie; the login has expired, or was started elsewhere";
         return Ok(failure(OidcError::rejected(reason).into(), &headers));
     };
+    let fragment = URL_SAFE_NO_PAD.decode(fragment).unwrap_or_default();
     let finishing = async {
         let Some(code) = parameter(query.as_deref(), "code") else {
             let [error, description] = ["error", "error_description"]
                 .map(|name| parameter(query.as_deref(), name).unwrap_or_default());
+            if error == "invalid_scope" {
+                let secret = oidc.retry_secret(&flow).await?;
+                return redirect_to_provider(oidc, &site, &secret, &fragment).await;
+            }
             let reason = format!("the provider sent no authorization code: {error} {description}");
             return Err(OidcError::rejected(reason.trim_end()).into());
         };
@@ -142,7 +155,6 @@ async fn callback(
         let session = Session { has_ended: false, expires, identity: access.fit_into_session(identity)? };
         store(&node, oidc, oidc.session_key(&id), session).await;
         // Only the fragment comes from the client, so the redirect cannot leave the web UI.
-        let fragment = URL_SAFE_NO_PAD.decode(fragment).unwrap_or_default();
         let location = format!("{}#{}", site.url(""), percent_encode(&fragment, FRAGMENT));
         let cookie = [(header::SET_COOKIE, site.cookie(cookies::SESSION, &id, lifetime.0.as_secs()))];
         let mut response = (cookie, Redirect::to(location.trim_end_matches('#'))).into_response();

@@ -16,6 +16,7 @@ use crate::testbed::oidc::{
     CLIENT_SECRET, Health, LABELS, TestProvider, browse, cookie, location, read_with, session_cookie,
     unsigned,
 };
+use crate::testbed::tls::SelfSigned;
 use crate::testbed::{SECOND, Testbed};
 
 const NOW_SECONDS: i64 = 1_700_000_000;
@@ -324,4 +325,78 @@ async fn local_users_sessions_and_known_keys_work_while_the_provider_is_down() {
         status == 200 && config.contains("[oidc]") && !config.contains(CLIENT_SECRET),
         "{status} {config}"
     );
+}
+
+#[tokio::test]
+async fn a_login_is_repeated_without_a_scope_that_the_provider_rejects() {
+    async fn reject(bed: &Testbed, started: &Response) -> Response {
+        let state = super::parameter(location(started).query(), "state").unwrap();
+        let path = format!("/auth/callback?error=invalid_scope&state={state}");
+        browse(bed, "GET", &path, &[("Cookie", &cookie(started, "grapevine_login").unwrap())]).await
+    }
+    let (provider, bed) = start(&[]).await;
+    let repeated = reject(&bed, &browse(&bed, "GET", "/auth/login?fragment=q", &[]).await).await;
+    assert_eq!(super::parameter(location(&repeated).query(), "scope").unwrap(), "openid");
+    assert_rejected(&reject(&bed, &repeated).await, 400, "`oidc.scopes`");
+    let (callback, login) = provider.approve(&repeated, &json!({}));
+    let response = browse(&bed, "GET", &callback, &[("Cookie", &login)]).await;
+    assert_eq!(location(&response).as_str(), "http://logs.test/#q");
+    assert_eq!(read_with(&bed, &session_cookie(&response)).await, 200);
+
+    let (_provider, bed) = start(&[("oidc.scopes", "['groups']")]).await;
+    assert_rejected(
+        &reject(&bed, &browse(&bed, "GET", "/auth/login", &[]).await).await,
+        400,
+        "`oidc.scopes`",
+    );
+}
+
+#[tokio::test]
+async fn a_provider_is_reached_at_an_internal_address_with_a_self_signed_certificate() {
+    let (provider, certificate) = (TestProvider::start(NOW).await, SelfSigned::generate());
+    provider.state().user_info = json!({"sub": "1", "groups": "readers"});
+    let address = provider.issuer.trim_start_matches("http://").trim_end_matches('/');
+    // With an HTTPS address, the node rejects any request to the public address, which is plain HTTP.
+    let internal = certificate.proxy(address.parse().unwrap()).await;
+    let mut settings = provider.settings();
+    settings.push(("oidc.discovery_url", &internal));
+    let bed = Testbed::new(NOW, &settings).await;
+    let (status, body) = bed
+        .call_with(
+            "GET",
+            LABELS,
+            &[("Authorization", &format!("Bearer {}", provider.token(&json!({}))))],
+            None,
+        )
+        .await;
+    assert!(status == 503 && body.contains("set `oidc.ca_cert` to the server's own certificate"), "{body}");
+
+    settings.push(("oidc.ca_cert", certificate.path()));
+    let bed = Testbed::new(NOW, &settings).await;
+    assert!(location(&browse(&bed, "GET", "/auth/login", &[]).await).as_str().starts_with(&provider.issuer));
+    let response = provider.log_in(&bed, &bed, &json!({"groups": null})).await;
+    assert_eq!(read_with(&bed, &session_cookie(&response)).await, 200);
+    assert_rejected(&with_token(&bed, &provider.token(&json!({"iss": internal}))).await, 401, "issuer");
+}
+
+#[tokio::test]
+async fn unused_claims_may_have_any_type_but_are_covered_by_the_signature() {
+    let (provider, bed) = start(&[]).await;
+    let changes = json!({"address": [], "updated_at": "", "amr": "pwd", "locale": {}, "gender": 1});
+    assert_eq!(read_with(&bed, &session_cookie(&provider.log_in(&bed, &bed, &changes).await)).await, 200);
+    let (token, other) = (provider.token(&changes), provider.token(&json!({})));
+    assert_eq!(with_token(&bed, &token).await.status(), 200);
+    let altered = format!("{}.{}", token.rsplit_once('.').unwrap().0, other.rsplit_once('.').unwrap().1);
+    assert_rejected(&with_token(&bed, &altered).await, 401, "matches no key");
+}
+
+#[tokio::test]
+async fn the_reason_for_rejecting_a_providers_default_token_names_the_fix() {
+    let (provider, bed) = start(&[]).await;
+    for (changes, fix) in [
+        (json!({"aud": ["wiki", "account"], "azp": "logs"}), "audience mapper"),
+        (json!({"iss": "https://sts.windows.net/1/"}), "requestedAccessTokenVersion"),
+    ] {
+        assert_rejected(&with_token(&bed, &provider.token(&changes)).await, 401, fix);
+    }
 }
