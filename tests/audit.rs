@@ -57,6 +57,18 @@ fn the_last_records_survive_a_shutdown_a_backup_and_an_index_rebuild() {
 }
 
 #[test]
+fn the_reason_of_a_failed_login_is_logged_without_the_credentials() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(&dir.path().join("data")).set("http.users", &users(dir.path()).0).start();
+    for _ in 0..5 {
+        node.send(Request::get("/config").header("Authorization", "Bearer hush")).unwrap().expect(401);
+    }
+    let log = node.last_words();
+    assert_eq!(log.matches("a login failed").count(), 1, "{log}");
+    assert!(log.contains("wrong token") && !log.contains("hush"), "{log}");
+}
+
+#[test]
 fn records_are_replicated_to_other_nodes() {
     let (site, dir) = (Site::new(), TempDir::new().unwrap());
     let (users, bearer) = users(dir.path());

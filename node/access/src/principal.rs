@@ -26,9 +26,49 @@ pub enum Privilege {
     Admin,
     /// Query the audit trail.
     Audit,
+    /// Push logs in any protocol. `Write` includes it.
+    Push,
+    /// Scrape `/metrics`. `Admin` includes it.
+    Metrics,
 }
 
 impl Privilege {
+    pub const ALL: [Privilege; 7] = [
+        Privilege::Read,
+        Privilege::Push,
+        Privilege::Write,
+        Privilege::Delete,
+        Privilege::Metrics,
+        Privilege::Admin,
+        Privilege::Audit,
+    ];
+
+    /// The name in the users file.
+    pub fn name(self) -> &'static str {
+        match self {
+            Privilege::Read => "read",
+            Privilege::Write => "write",
+            Privilege::Delete => "delete",
+            Privilege::Admin => "admin",
+            Privilege::Audit => "audit",
+            Privilege::Push => "push",
+            Privilege::Metrics => "metrics",
+        }
+    }
+
+    /// Whether it applies to the tenants of its grant, rather than to the whole node.
+    pub fn is_per_tenant(self) -> bool {
+        !matches!(self, Privilege::Admin | Privilege::Metrics)
+    }
+
+    fn includes(self, other: Privilege) -> bool {
+        self == other
+            || matches!(
+                (self, other),
+                (Privilege::Write, Privilege::Push) | (Privilege::Admin, Privilege::Metrics)
+            )
+    }
+
     /// The same value in the published enum, if it has one.
     pub(crate) fn permission(self) -> Option<Permission> {
         match self {
@@ -36,7 +76,7 @@ impl Privilege {
             Privilege::Write => Some(Permission::Write),
             Privilege::Delete => Some(Permission::Delete),
             Privilege::Admin => Some(Permission::Admin),
-            Privilege::Audit => None,
+            Privilege::Audit | Privilege::Push | Privilege::Metrics => None,
         }
     }
 }
@@ -82,7 +122,10 @@ pub struct Principal {
 
 impl Principal {
     fn grants_with(&self, privilege: Privilege) -> impl Iterator<Item = &Grant> {
-        self.grants.iter().map(|grant| &**grant).filter(move |grant| grant.privileges.contains(&privilege))
+        self.grants
+            .iter()
+            .map(|grant| &**grant)
+            .filter(move |grant| grant.privileges.iter().any(|own| own.includes(privilege)))
     }
 
     /// Whether the user has a privilege for at least one tenant.

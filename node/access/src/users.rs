@@ -9,7 +9,7 @@
 //! [users.alloy]
 //! token = "sha256$…"                  # from `grapevine hash token`
 //! tenants = ["shop"]
-//! permissions = ["write"]
+//! permissions = ["push"]
 //! selectors = ['{app="shop"}']        # only these streams
 //!
 //! [groups.support]                    # a group of an identity provider, a directory or a proxy
@@ -43,7 +43,7 @@ const SELECTORS_MAX: usize = 100;
 pub enum Permission {
     /// Query lines and their metadata.
     Read,
-    /// Push lines.
+    /// Push lines, and change rules, silences, saved searches and dashboards.
     Write,
     /// Submit delete requests.
     Delete,

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use grapevine_access::hash::{PasswordHash, new_token, of_token, token_text};
-use grapevine_access::principal::{NAME_BYTES_MAX, is_valid_name};
+use grapevine_access::principal::{NAME_BYTES_MAX, Privilege, is_valid_name};
 use grapevine_access::users::Credentials;
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_ingest::tenant::{SINGLE_TENANT, tenants};
@@ -67,7 +67,7 @@ struct GrantArgs {
         long = "permission",
         value_name = "PERMISSION",
         value_delimiter = ',',
-        value_parser = ["read", "write", "delete", "admin", "audit"]
+        value_parser = Privilege::ALL.map(Privilege::name)
     )]
     permissions: Vec<String>,
     /// Limit the user to the streams that match a selector, such as '{app="shop"}'; can be repeated [default: all streams].
@@ -145,7 +145,7 @@ fn token(args: &GrantArgs) -> Result<()> {
         ensure!(
             document.has(name) || !args.permissions.is_empty(),
             usage(format!(
-                "there is no user `{name}`; to create one, pass its permissions, as in --permission write"
+                "there is no user `{name}`; to create one, pass its permissions, as in --permission push"
             ))
         );
         target.set(document, args, Some(("token", token_text(&of_token(&token)))))

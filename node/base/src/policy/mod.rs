@@ -2,6 +2,8 @@
 //!
 //! The API runs each request within its policy. The querier that a handler receives, and the distributor, take the policy
 //! from there, so a handler neither passes it on nor can forget to.
+//!
+//! Full access is a policy too. A task that a handler spawns has no policy, and [`of_request`] gives it no access.
 
 pub mod stream_filter;
 
@@ -17,19 +19,31 @@ tokio::task_local! {
     static POLICY: Arc<Policy>;
 }
 
-/// The policy of the request that the current task serves, if one applies.
+/// The policy of the request that the current task serves, or `None` in background work and in library calls.
 pub fn current() -> Option<Arc<Policy>> {
     POLICY.try_with(Arc::clone).ok()
 }
 
-/// Runs a request within a policy.
-pub async fn within<T>(policy: Policy, request: impl Future<Output = T>) -> T {
-    POLICY.scope(Arc::new(policy), request).await
+/// The policy for code that runs only on behalf of a request. If the task has none, it allows nothing.
+pub fn of_request() -> Arc<Policy> {
+    current().unwrap_or_default()
 }
 
-/// The streams that a request may access.
+/// Runs a request within a policy.
+pub fn within<T>(policy: Arc<Policy>, request: impl Future<Output = T>) -> impl Future<Output = T> {
+    POLICY.scope(policy, request)
+}
+
+/// Runs a request's call of a component that also serves background work, such as the distributor. The component would
+/// take a task without a policy for such work.
+pub fn enforced<T>(call: impl Future<Output = T>) -> impl Future<Output = T> {
+    within(of_request(), call)
+}
+
+/// The streams that a request may access. By default there are none.
 #[derive(Debug, Default)]
 pub struct Policy {
+    is_unrestricted: bool,
     filters: BTreeMap<Arc<str>, StreamFilter>,
     /// The tenants whose audit records it may read.
     audited: BTreeSet<Arc<str>>,
@@ -38,6 +52,15 @@ pub struct Policy {
 }
 
 impl Policy {
+    /// Allows all streams of all tenants.
+    pub fn unrestricted() -> Self {
+        Policy { is_unrestricted: true, ..Policy::default() }
+    }
+
+    pub fn is_unrestricted(&self) -> bool {
+        self.is_unrestricted
+    }
+
     /// Allows access to some streams of a tenant. Tenants that are not added have no accessible streams.
     pub fn allow(&mut self, tenant: Arc<str>, filter: StreamFilter) {
         self.filters.insert(tenant, filter);
@@ -49,6 +72,9 @@ impl Policy {
     }
 
     pub fn filter(&self, tenant: &str) -> StreamFilter {
+        if self.is_unrestricted {
+            return StreamFilter::default();
+        }
         self.filters.get(tenant).cloned().unwrap_or_else(StreamFilter::nothing)
     }
 

@@ -10,8 +10,10 @@ pub mod middleware;
 pub mod read;
 #[cfg(test)]
 mod reference;
+mod routes;
 pub mod server;
 pub mod state;
+mod stream_access;
 pub mod transport;
 pub mod ui;
 pub mod write;

@@ -75,7 +75,8 @@ pub struct QueryService {
 
 impl From<&Node> for QueryService {
     fn from(node: &Node) -> Self {
-        let querier = match policy::current() {
+        // Only a library call has no policy here: `Tenants` rejects a request that should have one.
+        let querier = match policy::current().filter(|policy| !policy.is_unrestricted()) {
             Some(policy) => Arc::new(node.querier.restricted(policy)),
             None => node.querier.clone(),
         };

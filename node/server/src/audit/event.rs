@@ -75,6 +75,10 @@ impl Fields {
         Fields(self.0.iter().filter(|(name, _)| names.contains(name)).cloned().collect())
     }
 
+    pub(super) fn remove(&mut self, name: &str) {
+        self.0.retain(|(known, _)| *known != name);
+    }
+
     /// Encodes the fields as a JSON object on one line.
     pub(super) fn to_line(&self) -> String {
         let members: Vec<String> = self.0.iter().map(|(name, value)| format!("\"{name}\":{value}")).collect();

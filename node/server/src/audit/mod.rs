@@ -1,8 +1,10 @@
 //! The audit trail: queues records without blocking, and stores them in the internal tenant `__audit__`.
 //!
-//! `api/audit` decides what is recorded. Records are replicated and flushed like any push.
+//! `api/middleware/audit` decides what is recorded. Records are replicated and flushed like any push.
 
 pub(crate) mod event;
+mod login_log;
+mod polls;
 pub(crate) mod queue;
 mod summary;
 
@@ -18,7 +20,9 @@ use grapevine_ingest::push::error::PushError;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::event::Event;
+use self::event::{Event, Fields};
+use self::login_log::LoginLog;
+use self::polls::Polls;
 use self::queue::Queue;
 use self::summary::Summaries;
 use crate::distributor::Distributor;
@@ -29,6 +33,8 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The length of a window of [`Summaries`].
 const WINDOW: Duration = Duration::from_secs(60);
+/// The length of a window of [`Polls`]. A longer one makes fewer records, and a crash loses more counts.
+const POLL_WINDOW: Duration = Duration::from_secs(600);
 /// How long writes may fail before that is reported. A node that restarts or joins has no quorum for a moment.
 const REPORT_AFTER: Duration = Duration::from_secs(30);
 /// How long `grapevine doctor` reports dropped records.
@@ -41,6 +47,8 @@ const PROBLEM: &str = "audit_trail";
 struct State {
     queue: Queue,
     summaries: Summaries,
+    polls: Polls,
+    login_log: LoginLog,
     last_drop: Option<Instant>,
 }
 
@@ -98,6 +106,22 @@ impl Trail {
         }
     }
 
+    /// Records a read that the web UI may repeat on a timer. Repetitions are only counted.
+    pub(crate) fn record_poll(&self, event: Event) {
+        let mut state = lock(&self.state);
+        if !state.polls.count(&event) {
+            self.enqueue(&mut state, event);
+        }
+    }
+
+    /// Writes the reason of a failed login to the node's log, which the operator can read without logging in.
+    pub(crate) fn log_failed_login(&self, fields: &Fields) {
+        if lock(&self.state).login_log.allow(fields, Instant::now()) {
+            let [user, address, reason] = ["user", "address", "reason"].map(|name| fields.text(name));
+            tracing::info!(user, address, reason, "a login failed (repetitions are logged once per minute)");
+        }
+    }
+
     fn enqueue(&self, state: &mut State, mut event: Event) {
         event.fields.set_text("outcome", event.outcome.name());
         if let Some(node) = &self.node {
@@ -130,6 +154,7 @@ impl Trail {
     /// Stores records as they arrive, until it is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
         let (mut window_start, mut failing_since) = (Instant::now(), None);
+        let mut poll_window_start = window_start;
         loop {
             // The timeout lets an idle node close its window too.
             let _ = timeout(RETRY_INTERVAL, self.queued.notified()).await;
@@ -137,6 +162,10 @@ impl Trail {
             if window_start.elapsed() >= WINDOW && lock(&self.state).queue.is_below_half() {
                 window_start = Instant::now();
                 self.close_window();
+            }
+            if poll_window_start.elapsed() >= POLL_WINDOW && lock(&self.state).queue.is_below_half() {
+                poll_window_start = Instant::now();
+                self.close_poll_window();
             }
             if lock(&self.state).last_drop.take_if(|at| at.elapsed() >= DROP_REPORTED_FOR).is_some() {
                 self.metrics.problems.clear(PROBLEM, "dropped");
@@ -178,6 +207,13 @@ impl Trail {
         }
     }
 
+    fn close_poll_window(&self) {
+        let mut state = lock(&self.state);
+        for event in state.polls.close() {
+            self.enqueue(&mut state, event);
+        }
+    }
+
     /// Stores the oldest records. Returns false if there were none.
     async fn write_batch(&self) -> Result<bool, PushError> {
         let _writing = self.writing.lock().await;
@@ -200,6 +236,7 @@ impl Trail {
     pub(crate) async fn flush(&self) -> Result<(), PushError> {
         while self.write_batch().await? {}
         self.close_window();
+        self.close_poll_window();
         while self.write_batch().await? {}
         Ok(())
     }
@@ -213,6 +250,7 @@ impl Trail {
         };
         if timeout(FLUSH_TIMEOUT, retrying).await.is_err() {
             self.close_window();
+            self.close_poll_window();
             let records = lock(&self.state).queue.len();
             tracing::warn!(records, "failed to store audit records before the shutdown; they are lost");
         }

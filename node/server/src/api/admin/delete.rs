@@ -24,7 +24,7 @@ use crate::api::codec::params::Params;
 use crate::api::codec::request::{Tenants, UrlParams};
 use crate::api::codec::respond::json as respond;
 use crate::api::codec::time::rfc3339;
-use crate::api::middleware::policy::{contains, not_contained};
+use crate::api::stream_access::{contains, not_contained, released_handler};
 use crate::node::Node;
 use crate::replication::Replication;
 
@@ -93,26 +93,29 @@ pub async fn create(
     tenants: Tenants,
     UrlParams(params): UrlParams,
 ) -> Result<StatusCode, ApiError> {
-    let tenant = tenant(&service, &tenants)?;
-    let query = params.get("query").ok_or_else(|| bad("query not set"))?;
-    // Loki does not include the parse error either.
-    let log = parse_any_log(query).map_err(|_| bad("invalid query expression"))?;
-    if service.has_audit_trail && log.selector.iter().any(|matcher| matcher.name == AUDIT_LABEL) {
-        let text = "audit records cannot be deleted; they expire after `audit.retention_period`\n";
-        return Err(ApiError::new(StatusCode::FORBIDDEN, text));
-    }
-    if !contains(&tenant, &log.selector) {
-        return Err(not_contained(&tenant, "the selector"));
-    }
-    let (start, end) = bounds(&params, service.env.clock.now())?;
-    if filters(&log) {
-        check_interval(&params, end - start)?;
-    }
-    check_support(&service, &log).await?;
-    Box::pin(check_sites(&service, &tenant, &log, TimeRange { first: start, last: end })).await?;
-    let id = service.deletes.create(&tenant, query, start, end).await?;
-    notify_peers(&service, &tenant, &id).await;
-    Ok(StatusCode::NO_CONTENT)
+    released_handler(async move {
+        let tenant = tenant(&service, &tenants)?;
+        let query = params.get("query").ok_or_else(|| bad("query not set"))?;
+        // Loki does not include the parse error either.
+        let log = parse_any_log(query).map_err(|_| bad("invalid query expression"))?;
+        if service.has_audit_trail && log.selector.iter().any(|matcher| matcher.name == AUDIT_LABEL) {
+            let text = "audit records cannot be deleted; they expire after `audit.retention_period`\n";
+            return Err(ApiError::new(StatusCode::FORBIDDEN, text));
+        }
+        if !contains(&tenant, &log.selector) {
+            return Err(not_contained(&tenant, "the selector"));
+        }
+        let (start, end) = bounds(&params, service.env.clock.now())?;
+        if filters(&log) {
+            check_interval(&params, end - start)?;
+        }
+        check_support(&service, &log).await?;
+        Box::pin(check_sites(&service, &tenant, &log, TimeRange { first: start, last: end })).await?;
+        let id = service.deletes.create(&tenant, query, start, end).await?;
+        notify_peers(&service, &tenant, &id).await;
+        Ok(StatusCode::NO_CONTENT)
+    })
+    .await
 }
 
 /// Rejects a request whose lines the hub would go on showing, because a hub cannot delete at its sites.
@@ -219,10 +222,13 @@ pub async fn list(
     tenants: Tenants,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let mut requests = service.deletes.list(&tenant(&service, &tenants)?);
-    requests.retain(is_accessible);
-    let body: Vec<Value> = requests.iter().map(|request| request_json(&service, request)).collect();
-    Ok(respond(&service.env.exec, &headers, &body).await)
+    released_handler(async move {
+        let mut requests = service.deletes.list(&tenant(&service, &tenants)?);
+        requests.retain(is_accessible);
+        let body: Vec<Value> = requests.iter().map(|request| request_json(&service, request)).collect();
+        Ok(respond(&service.env.exec, &headers, &body).await)
+    })
+    .await
 }
 
 /// Whether a delete request is limited to the streams that the current request may access.
@@ -260,15 +266,18 @@ pub async fn cancel(
     tenants: Tenants,
     UrlParams(params): UrlParams,
 ) -> Result<StatusCode, ApiError> {
-    let tenant = tenant(&service, &tenants)?;
-    let id = params.get("request_id").unwrap_or_default();
-    let force = params.get("force") == Some("true");
-    if service.deletes.find(&tenant, id).is_some_and(|request| !is_accessible(&request)) {
-        return Err(DeleteError::Unknown.into());
-    }
-    service.deletes.cancel(&tenant, id, force).await?;
-    notify_peers(&service, &tenant, id).await;
-    Ok(StatusCode::NO_CONTENT)
+    released_handler(async move {
+        let tenant = tenant(&service, &tenants)?;
+        let id = params.get("request_id").unwrap_or_default();
+        let force = params.get("force") == Some("true");
+        if service.deletes.find(&tenant, id).is_some_and(|request| !is_accessible(&request)) {
+            return Err(DeleteError::Unknown.into());
+        }
+        service.deletes.cancel(&tenant, id, force).await?;
+        notify_peers(&service, &tenant, id).await;
+        Ok(StatusCode::NO_CONTENT)
+    })
+    .await
 }
 
 #[cfg(test)]

@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{FromRequestParts, Path, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{delete, get, post};
 use grapevine_access::basic_credentials;
 use grapevine_access::login::Denial;
 use grapevine_access::principal::{Principal, Privilege};
@@ -21,8 +19,7 @@ use crate::api::codec::header::{org_id, text};
 use crate::api::codec::request::Tenants;
 use crate::api::codec::respond;
 use crate::api::middleware::audit::Notes;
-use crate::api::middleware::policy::LABEL_POLICY;
-use crate::api::state::ApiState;
+use crate::api::stream_access::LABEL_POLICY;
 use crate::metadata::saved::sites::RegistryError;
 use crate::node::Node;
 use crate::sites::hub::admission::Rejection;
@@ -33,15 +30,7 @@ use crate::sites::link::{CONNECT_PATH, Upgrade, accept, reject};
 /// Maximum size of an invitation request.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
-pub(crate) fn routes() -> Router<ApiState> {
-    Router::new()
-        .route("/sites", get(list))
-        .route(CONNECT_PATH, get(connect))
-        .route("/sites/{name}", delete(revoke))
-        .route("/sites/{name}/invite", post(invite))
-}
-
-async fn invite(
+pub(crate) async fn invite(
     State(node): State<Arc<Node>>,
     Path(name): Path<String>,
     request: Request,
@@ -60,7 +49,7 @@ async fn invite(
     Ok(([(header::CACHE_CONTROL, "no-store")], response).into_response())
 }
 
-async fn revoke(
+pub(crate) async fn revoke(
     State(node): State<Arc<Node>>,
     Path(name): Path<String>,
     headers: HeaderMap,
@@ -79,7 +68,7 @@ fn registry_error(error: RegistryError) -> ApiError {
     ApiError::new(status, format!("{error}\n"))
 }
 
-async fn list(State(node): State<Arc<Node>>, mut parts: Parts) -> Result<Response, ApiError> {
+pub(crate) async fn list(State(node): State<Arc<Node>>, mut parts: Parts) -> Result<Response, ApiError> {
     let is_admin = match parts.extensions.get::<Arc<Principal>>() {
         Some(user) => user.has(Privilege::Admin),
         // A gateway in front of a node without users sets the tenant of each of its own users.
@@ -97,8 +86,7 @@ async fn list(State(node): State<Arc<Node>>, mut parts: Parts) -> Result<Respons
 fn for_reader(mut site: SiteStatus, tenants: &[Arc<str>]) -> Option<SiteStatus> {
     let is_readable = |tenant: &String| {
         site.tenants.iter().any(|invited| invited == "*" || invited == tenant)
-            && policy::current()
-                .is_none_or(|policy| filter_at_site(&policy.filter(tenant), &site.name).is_some())
+            && filter_at_site(&policy::of_request().filter(tenant), &site.name).is_some()
     };
     site.tenants = tenants.iter().map(ToString::to_string).filter(is_readable).collect();
     // The error may name the streams of others.
@@ -108,7 +96,7 @@ fn for_reader(mut site: SiteStatus, tenants: &[Arc<str>]) -> Option<SiteStatus> 
 }
 
 /// Authenticates a site by its secret alone, and upgrades the connection to a link.
-async fn connect(
+pub(crate) async fn connect(
     State(node): State<Arc<Node>>,
     headers: HeaderMap,
     upgrade: Result<Upgrade, Response>,

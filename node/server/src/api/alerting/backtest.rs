@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::body::Bytes;
+use grapevine_base::policy;
 use grapevine_base::runtime::budget;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_logql::quantity::parse_prometheus_duration;
@@ -87,7 +88,8 @@ async fn backtest_rules(
         for rule in &group.rules {
             budget::release_held();
             let range = (now.saturating_sub(back), now);
-            let trial = service.ruler.try_rule(tenant, (group, rule), recorded, range).await;
+            let trial =
+                policy::enforced(service.ruler.try_rule(tenant, (group, rule), recorded, range)).await;
             let alerts = &trial.rehearsal.alerts;
             let texts =
                 [&group.name, &rule.alert, &rule.record, &trial.problem].into_iter().chain(&trial.doubts);

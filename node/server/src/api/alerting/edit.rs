@@ -75,7 +75,7 @@ pub(super) fn rule_id(rule: &Rule) -> String {
 }
 
 /// `POST /alerts/rules`: adds the rule in the body, or replaces the rule `id` with it.
-pub(super) async fn save(
+pub(crate) async fn save(
     State(service): State<RuleService>,
     State(cluster): State<Option<Arc<Cluster>>>,
     tenants: Tenants,
@@ -107,7 +107,7 @@ pub(super) async fn save(
 }
 
 /// `DELETE /alerts/rules`: deletes the rule `id`, and its group if no rule is left.
-pub(super) async fn remove(
+pub(crate) async fn remove(
     State(service): State<RuleService>,
     State(cluster): State<Option<Arc<Cluster>>>,
     tenants: Tenants,

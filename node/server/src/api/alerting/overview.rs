@@ -34,7 +34,7 @@ use crate::ruler::identity::identified;
 const ALERTS_MAX: usize = 1000;
 
 /// `GET /alerts/summary`
-pub(super) async fn summary(
+pub(crate) async fn summary(
     State(service): State<RuleService>,
     tenants: Tenants,
 ) -> Result<Response, ApiError> {
@@ -49,7 +49,7 @@ pub(super) async fn summary(
 }
 
 /// `GET /alerts/rules`
-pub(super) async fn rules(
+pub(crate) async fn rules(
     State(service): State<RuleService>,
     State(cluster): State<Option<Arc<Cluster>>>,
     tenants: Tenants,

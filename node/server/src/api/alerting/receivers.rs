@@ -22,7 +22,7 @@ use crate::ruler::notifications::history::{Attempt, DeliveryError, short_name};
 use crate::ruler::status::{ALERTMANAGER, ReceiverStatus};
 
 /// `GET /alerts/receivers`
-pub(super) async fn list(
+pub(crate) async fn list(
     State(service): State<RuleService>,
     State(cluster): State<Option<Arc<Cluster>>>,
     user: Option<Extension<Arc<Principal>>>,
@@ -49,7 +49,7 @@ struct Visibility {
 
 impl Visibility {
     fn new(service: &RuleService, tenant: &str, user: Option<&Principal>) -> Self {
-        let has_all_streams = policy::current().is_none_or(|policy| policy.filter(tenant).is_open());
+        let has_all_streams = policy::of_request().filter(tenant).is_open();
         let is_admin = user.map_or(has_all_streams, |user| user.has(Permission::Admin.into()));
         let mut visibility = Visibility { is_admin, has_all_streams, ..Visibility::default() };
         for listed in service.rules.list(tenant, None) {

@@ -12,8 +12,8 @@ use grapevine_ruler::recorded::LABEL as RECORDED;
 use grapevine_ruler::silence::{Matcher as SilenceMatcher, Silence};
 
 use crate::api::codec::error::ApiError;
-use crate::api::middleware::policy::{contains, not_contained};
 use crate::api::state::RuleService;
+use crate::api::stream_access::{contains, not_contained};
 use crate::metadata::rules::Listed;
 use crate::metadata::rules::group::Group;
 
@@ -26,7 +26,10 @@ pub(crate) fn groups(service: &RuleService, tenant: &str, namespace: Option<&str
 
 /// Checks that a group reads and records only streams that the request may access.
 pub(crate) fn check_group(service: &RuleService, tenant: &str, group: &Group) -> Result<(), ApiError> {
-    let Some(policy) = policy::current() else { return Ok(()) };
+    let policy = policy::of_request();
+    if policy.is_unrestricted() {
+        return Ok(());
+    }
     // The rules of a group may use the series that it records.
     let records: BTreeSet<String> =
         group.rules.iter().map(|rule| rule.record.clone()).filter(|name| !name.is_empty()).collect();

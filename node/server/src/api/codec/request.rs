@@ -13,7 +13,8 @@ use super::error::ApiError;
 use super::header::{org_id, text};
 use super::params::Params;
 use crate::api::middleware::audit::Notes;
-use crate::api::middleware::policy::check_applied;
+use crate::api::stream_access::check_applied;
+use crate::api::transport::long_query::query_string;
 
 /// Maximum size of a form-encoded query body.
 const FORM_BYTES_MAX: usize = 1 << 20;
@@ -48,7 +49,7 @@ impl<S: Send + Sync> FromRequest<S> for Params {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
-        let mut pairs = pairs_of(request.uri().query().unwrap_or_default().as_bytes())?;
+        let mut pairs = pairs_of(query_string(request.uri(), request.headers()).as_bytes())?;
         let form = text(request.headers(), header::CONTENT_TYPE.as_str())
             .is_some_and(|kind| kind.to_ascii_lowercase().starts_with("application/x-www-form-urlencoded"));
         if form {
@@ -72,7 +73,7 @@ impl<S: Send + Sync> FromRequestParts<S> for UrlParams {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
-        Ok(UrlParams(Params(pairs_of(parts.uri.query().unwrap_or_default().as_bytes())?)))
+        Ok(UrlParams(Params(pairs_of(query_string(&parts.uri, &parts.headers).as_bytes())?)))
     }
 }
 

@@ -1,18 +1,17 @@
 //! `/auth/*`: login to the web UI with OpenID Connect, and logout.
 
-mod session;
+pub(crate) mod session;
 mod site;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{RawQuery, Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, map_response};
 use axum::response::{IntoResponse, Redirect, Response};
-use axum::routing::{get, post};
+use axum::routing::MethodRouter;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use grapevine_access::login::Denial;
@@ -27,7 +26,7 @@ use url::form_urlencoded;
 
 use self::site::Site;
 use super::codec::error::ApiError;
-use super::middleware::auth::denial_response;
+use super::middleware::credentials::denial_response;
 use super::state::ApiState;
 use crate::node::Node;
 
@@ -40,17 +39,12 @@ const FRAGMENT_BYTES_MAX: usize = 2800;
 /// The characters that are escaped in a URL fragment.
 const FRAGMENT: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
 
-/// The routes. They need no authentication.
-pub(super) fn routes() -> Router<ApiState> {
-    Router::new()
-        .route("/auth/login", get(login))
-        .route("/auth/callback", get(callback))
-        .route("/auth/logout", post(logout))
-        .route("/auth/session", get(session::describe))
-        .route_layer(map_response(uncached))
+/// Keeps the responses of a handler out of caches, and its URL out of `Referer` headers.
+pub(crate) fn uncached(handler: MethodRouter<ApiState>) -> MethodRouter<ApiState> {
+    handler.route_layer(map_response(add_privacy_headers))
 }
 
-async fn uncached(mut response: Response) -> Response {
+async fn add_privacy_headers(mut response: Response) -> Response {
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response.headers_mut().insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
     response
@@ -79,7 +73,7 @@ fn parameter(query: Option<&str>, name: &str) -> Option<String> {
 }
 
 /// `GET /auth/login`: redirects to the provider.
-async fn login(
+pub(crate) async fn login(
     State(node): State<Arc<Node>>,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
@@ -118,7 +112,7 @@ async fn redirect_to_provider(
 }
 
 /// `GET /auth/callback`: finishes a login, and redirects to the web UI.
-async fn callback(
+pub(crate) async fn callback(
     State(node): State<Arc<Node>>,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
@@ -196,7 +190,7 @@ async fn store(node: &Node, oidc: &Oidc, key: String, session: Session) {
 }
 
 /// `POST /auth/logout`: ends the request's session on all nodes.
-async fn logout(State(node): State<Arc<Node>>, headers: HeaderMap) -> Result<Response, ApiError> {
+pub(crate) async fn logout(State(node): State<Arc<Node>>, headers: HeaderMap) -> Result<Response, ApiError> {
     let (_, oidc) = enabled(&node)?;
     let mut response = StatusCode::NO_CONTENT.into_response();
     if let Some((key, session)) = oidc.session(&headers) {

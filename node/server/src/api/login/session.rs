@@ -13,20 +13,12 @@ use serde_json::json;
 
 use crate::api::codec::header::org_id;
 use crate::api::codec::respond;
-use crate::api::middleware::auth::denial_response;
+use crate::api::middleware::credentials::{authenticate, denial_response};
 use crate::api::transport::listen::Peer;
 use crate::node::Node;
 
-const PRIVILEGES: [(&str, Privilege); 5] = [
-    ("read", Privilege::Read),
-    ("write", Privilege::Write),
-    ("delete", Privilege::Delete),
-    ("admin", Privilege::Admin),
-    ("audit", Privilege::Audit),
-];
-
 /// Describes the request's user. Missing or wrong credentials are not an error, but wrong ones are throttled and audited.
-pub(super) async fn describe(
+pub(crate) async fn describe(
     State(node): State<Arc<Node>>,
     peer: Option<Extension<Peer>>,
     headers: HeaderMap,
@@ -34,7 +26,7 @@ pub(super) async fn describe(
     let clustered = node.replication.is_some();
     let sites = node.hub.has_sites();
     let Some(access) = &node.access else {
-        let permissions = PRIVILEGES.map(|(name, _)| name);
+        let permissions = Privilege::ALL.map(Privilege::name);
         let body = json!({
             "oidc": false, "user": null, "method": "none", "permissions": permissions,
             "clustered": clustered, "sites": sites,
@@ -42,7 +34,7 @@ pub(super) async fn describe(
         return respond::json(&node.env.exec, &headers, &body).await;
     };
     let attempt = Attempt { headers: &headers, peer: peer.map(|Extension(peer)| peer.0) };
-    let outcome = access.authenticate_throttled(&node.env.exec, attempt).await;
+    let outcome = authenticate(access, &node.env.exec, attempt).await;
     let user = outcome.as_deref().ok();
     // A user who has lost all permissions can still log out.
     let oidc = access.oidc().filter(|_| !headers.contains_key(header::AUTHORIZATION));
@@ -73,9 +65,9 @@ fn permissions(node: &Node, user: &Principal, headers: &HeaderMap) -> Vec<&'stat
     let tenants = tenants(node.config.server.tenancy, org_id(headers)).unwrap_or_default();
     let has = |privilege: Privilege| {
         let is_for_tenants = || tenants.iter().all(|tenant| user.has_for(privilege, tenant));
-        user.has(privilege) && (privilege == Privilege::Admin || is_for_tenants())
+        user.has(privilege) && (!privilege.is_per_tenant() || is_for_tenants())
     };
-    PRIVILEGES.into_iter().filter(|(_, privilege)| has(*privilege)).map(|(name, _)| name).collect()
+    Privilege::ALL.into_iter().filter(|privilege| has(*privilege)).map(Privilege::name).collect()
 }
 
 #[cfg(test)]
@@ -96,8 +88,8 @@ mod tests {
         let flags = [("http.users", path.to_str().unwrap()), ("tenancy", "header"), links];
         let bed = Testbed::new(1_700_000_000 * SECOND, &flags).await;
         for (token, tenant, expected, links_status) in [
-            ("Bearer right", "a", json!(["ops", "token", ["read", "admin"]]), 200),
-            ("Bearer right", "a|b", json!(["ops", "token", ["admin"]]), 403),
+            ("Bearer right", "a", json!(["ops", "token", ["read", "metrics", "admin"]]), 200),
+            ("Bearer right", "a|b", json!(["ops", "token", ["metrics", "admin"]]), 403),
             ("Bearer wrong", "a", json!([null, null, []]), 401),
         ] {
             let headers = [("Authorization", token), ("X-Scope-OrgID", tenant)];

@@ -59,5 +59,40 @@ fn requested(config: &Config, headers: &HeaderMap) -> Option<Url> {
     if host.is_empty() || host.contains(['/', '\\']) || !(prefix.is_empty() || prefix.starts_with('/')) {
         return None;
     }
-    plain_url(&format!("{}://{host}{prefix}/", if is_https { "https" } else { "http" }))
+    let mut url = plain_url(&format!("{}://{host}{prefix}/", if is_https { "https" } else { "http" }))?;
+    let has_port = host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    let forwarded: Option<u16> = first("X-Forwarded-Port").and_then(|port| port.parse().ok());
+    // Behind a load balancer that terminates TLS, a proxy reports port 80 for HTTPS.
+    if let Some(port) = forwarded.filter(|port| !has_port && ![80, 443].contains(port)) {
+        url.set_port(Some(port)).ok()?;
+    }
+    Some(url)
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::HeaderMap;
+    use grapevine_base::config::Config;
+
+    use super::requested;
+
+    #[test]
+    fn a_host_without_a_port_gets_the_forwarded_port() {
+        let config = Config::load("", [], []).unwrap();
+        for (host, port, expected) in [
+            ("logs.lan", "8443, 3100", "https://logs.lan:8443/"),
+            ("[::1]", "8443", "https://[::1]:8443/"),
+            ("logs.lan:9443", "8443", "https://logs.lan:9443/"),
+            ("logs.lan:443", "8443", "https://logs.lan/"),
+            ("logs.lan", "80", "https://logs.lan/"),
+            ("logs.lan", "x", "https://logs.lan/"),
+        ] {
+            let mut headers = HeaderMap::new();
+            for (name, value) in [("host", host), ("x-forwarded-port", port), ("x-forwarded-proto", "https")]
+            {
+                headers.insert(name, value.parse().unwrap());
+            }
+            assert_eq!(requested(&config, &headers).unwrap().as_str(), expected);
+        }
+    }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 pub mod auth;
+pub(crate) mod credentials;
 pub mod cross_site;
 pub(crate) mod memory;
 pub(crate) mod misdirected;

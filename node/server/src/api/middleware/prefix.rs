@@ -7,6 +7,8 @@ use axum::http::Uri;
 use axum::http::uri::PathAndQuery;
 use tower::ServiceExt;
 
+use crate::api::routes::table::is_api_path;
+
 /// Also serves the routes under a prefix such as `/logs`. Clients that connect directly may omit the prefix.
 pub(crate) fn below(prefix: &str, routes: Router) -> Router {
     let prefix = prefix.trim_end_matches('/').to_owned();
@@ -15,7 +17,11 @@ pub(crate) fn below(prefix: &str, routes: Router) -> Router {
         if let Some(uri) = with_single_slashes(request.uri()) {
             *request.uri_mut() = uri;
         }
-        if let Some(uri) = without(request.uri(), &prefix).filter(|_| !prefix.is_empty()) {
+        // A prefix such as `/loki` is also the start of paths that are requested without it.
+        if !prefix.is_empty()
+            && let Some(uri) = without(request.uri(), &prefix)
+            && (is_api_path(uri.path()) || !is_api_path(request.uri().path()))
+        {
             *request.uri_mut() = uri;
         }
         request
@@ -56,7 +62,13 @@ fn without(uri: &Uri, prefix: &str) -> Option<Uri> {
 
 #[cfg(test)]
 mod tests {
-    use super::{with_single_slashes, without};
+    use axum::Router;
+    use axum::body::{Body, to_bytes};
+    use axum::http::{Request, Uri};
+    use tower::ServiceExt;
+
+    use super::{below, with_single_slashes, without};
+    use crate::api::routes::table::{endpoints, example_path};
 
     #[test]
     fn repeated_slashes_are_collapsed_in_the_path_but_not_in_the_query() {
@@ -85,6 +97,21 @@ mod tests {
         ] {
             let found = without(&uri.parse().unwrap(), "/logs").map(|uri| uri.to_string());
             assert_eq!(found.as_deref(), rest, "{uri}");
+        }
+    }
+
+    #[tokio::test]
+    async fn every_route_works_with_and_without_a_prefix_that_starts_a_route() {
+        for prefix in ["/logs", "/loki", "/loki/api", "/api", "/prometheus", "/alertmanager"] {
+            let echo = below(prefix, Router::new().fallback(|uri: Uri| async move { uri.to_string() }));
+            for (_, pattern, _) in endpoints() {
+                let path = example_path(pattern);
+                for sent in [path.clone(), format!("{prefix}{path}")] {
+                    let request = Request::get(&sent).body(Body::empty()).unwrap();
+                    let body = echo.clone().oneshot(request).await.unwrap().into_body();
+                    assert_eq!(to_bytes(body, usize::MAX).await.unwrap(), path, "{sent} with {prefix}");
+                }
+            }
         }
     }
 }

@@ -11,9 +11,10 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-use super::auth::needed;
 use crate::api::codec::error::ApiError;
 use crate::api::codec::header::text;
+use crate::api::routes::class::Need;
+use crate::api::routes::table::class_of;
 
 /// Domain suffixes under which nobody can register a public name.
 const LOCAL: [&str; 8] =
@@ -25,8 +26,7 @@ pub struct Names(pub Vec<String>);
 
 /// Middleware that rejects browser requests for an unknown host name, to prevent DNS rebinding.
 pub async fn guard(State(names): State<Names>, request: Request, next: Next) -> Response {
-    let name = foreign_name(request.headers(), &names)
-        .filter(|_| needed(request.method(), request.uri().path()).is_some());
+    let name = foreign_name(request.headers(), &names).filter(|_| class_of(&request).need != Need::Nothing);
     let refusal = name.map(|name| {
         format!(
             "unknown host name `{name}`, rejected to prevent DNS rebinding; add the name to `http.names`, \

@@ -38,7 +38,7 @@ pub async fn fields(
     headers: HeaderMap,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let Fields { found, limit, warnings } = find(&service, &tenants, &params).await?;
+    let Fields { found, limit, warnings } = find(&service, &tenants, &params, Limited::Fields).await?;
     let fields: Vec<Json> = found.iter().map(|(name, field)| field_body(name, field)).collect();
     let body = if fields.is_empty() { json!({}) } else { json!({"fields": fields, "limit": limit}) };
     Ok(respond(&service.env.exec, &headers, &with_warnings(body, &warnings)).await)
@@ -52,7 +52,7 @@ pub async fn field_values(
     headers: HeaderMap,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let Fields { mut found, limit, warnings } = find(&service, &tenants, &params).await?;
+    let Fields { mut found, limit, warnings } = find(&service, &tenants, &params, Limited::Values).await?;
     let values = found.remove(&name).map(|field| field.askable()).unwrap_or_default();
     let values: Vec<String> = values.into_iter().take(limit as usize).collect();
     hold_tree(values.len(), values.iter().map(|value| json_bytes_of(value.as_bytes())).sum())?;
@@ -67,7 +67,19 @@ struct Fields {
     warnings: Vec<String>,
 }
 
-async fn find(service: &QueryService, tenants: &Tenants, params: &Params) -> Result<Fields, ApiError> {
+/// What the parameter `limit` counts.
+#[derive(Clone, Copy)]
+enum Limited {
+    Fields,
+    Values,
+}
+
+async fn find(
+    service: &QueryService,
+    tenants: &Tenants,
+    params: &Params,
+    limited: Limited,
+) -> Result<Fields, ApiError> {
     let now = service.env.clock.now();
     let bounds = params.ascending_bounds(now)?;
     let line_limit = Params::limit_of(params.get("line_limit"), LINE_LIMIT)?;
@@ -83,11 +95,16 @@ async fn find(service: &QueryService, tenants: &Tenants, params: &Params) -> Res
     let limit_of_lines = line_limit.min(LINE_LIMIT_MAX) as usize;
     let query = LogQuery { log: log.clone(), start, end, limit: limit_of_lines, forward: false, interval: 0 };
     let answer = service.querier.lines(&asker(service, tenants), query).await?;
+    let fields_max = match limited {
+        Limited::Fields => limit as usize,
+        // The requested field may be the last one. The memory budget still limits their number.
+        Limited::Values => usize::MAX,
+    };
     let found = match &answer.value {
         Value::Lines(lines) if log.stages.last().is_some_and(is_fields_stage) => {
-            extracted_fields_of(lines, limit as usize)?
+            extracted_fields_of(lines, fields_max)?
         }
-        Value::Lines(lines) => fields_of(lines, limit as usize)?,
+        Value::Lines(lines) => fields_of(lines, fields_max)?,
         Value::Numbers(_) => BTreeMap::new(),
     };
     Ok(Fields { found, limit, warnings: answer.warnings })
@@ -223,6 +240,13 @@ mod tests {
         let path = "/loki/api/v1/detected_field/trace/values";
         let found = bed.get(path, &[("query", r#"{app="a"}"#)]).await;
         assert_eq!(found, json!({"values": ["t1", "t2"], "limit": 1000}));
+        for query in [r#"{app="a"}"#, r#"{app="a"} | __fields__="*""#] {
+            for (field, first) in [("trace", "t1"), ("took", "5ms"), ("user_id", "u1")] {
+                let path = format!("/loki/api/v1/detected_field/{field}/values");
+                let found = bed.get(&path, &[("query", query), ("limit", "1")]).await;
+                assert_eq!(found, json!({"values": [first], "limit": 1}), "{field} of {query}");
+            }
+        }
     }
 
     #[tokio::test]

@@ -21,6 +21,8 @@ const STREAMS_MAX: u32 = 32;
 /// How much of a body is buffered before its handler reads it. The window of the connection is the sum for all requests, so
 /// that those which wait for memory cannot block the one that has it.
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+/// Maximum size of the URL and the headers of a request. A query in the URL and a token can each have 64 KiB.
+const HEAD_BYTES_MAX: u32 = 144 << 10;
 /// A silent client is pinged after this time, and disconnected if it does not respond within the same time.
 const PING_AFTER: Duration = Duration::from_secs(75);
 /// During shutdown, how long a connection without requests stays open. Idle gRPC clients do not notice the shutdown.
@@ -49,6 +51,7 @@ pub(crate) async fn serve(
     let mut http = http2::Builder::new(TokioExecutor::new());
     http.timer(TokioTimer::new())
         .max_concurrent_streams(STREAMS_MAX)
+        .max_header_list_size(HEAD_BYTES_MAX)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(STREAMS_MAX * STREAM_WINDOW_BYTES)
         .keep_alive_interval(PING_AFTER)

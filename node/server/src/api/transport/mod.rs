@@ -2,5 +2,6 @@
 
 pub(crate) mod http2;
 pub mod listen;
+pub(crate) mod long_query;
 pub(crate) mod target;
 pub mod tls;

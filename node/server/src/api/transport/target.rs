@@ -13,9 +13,11 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf, Take};
 
-/// Maximum size of a request head that is inspected. The server accepts larger ones, but their targets must already be
-/// escaped.
-const HEAD_BYTES_MAX: usize = 64 << 10;
+use super::long_query::shorten;
+
+/// Maximum size of a request head that is inspected. It holds the longest query with every byte escaped, and is just below
+/// the size that the server rejects.
+const HEAD_BYTES_MAX: usize = 400 << 10;
 /// The read size while waiting for a request head.
 const READ_BYTES: usize = 8 << 10;
 
@@ -76,11 +78,19 @@ impl<I: AsyncRead> Targets<I> {
                         self.scanned = 0;
                         let head = &self.raw[..len];
                         self.state = state_after_head(head);
+                        let start = self.ready.len();
                         escape(head, &mut self.ready);
+                        if let Some(short) = shorten(&self.ready[start..]) {
+                            self.ready.truncate(start);
+                            self.ready.extend(short);
+                        }
                         self.raw.drain(..len);
+                        self.raw.shrink_to(2 * READ_BYTES);
                         continue;
                     }
-                    None if self.raw.len() < HEAD_BYTES_MAX && begins_a_head(&self.raw) => {
+                    None if self.raw.len() < HEAD_BYTES_MAX
+                        && (self.scanned > READ_BYTES || begins_a_head(&self.raw)) =>
+                    {
                         // The newline before the empty line may be the second to last byte so far.
                         self.scanned = self.raw.len().saturating_sub(2);
                         return;
@@ -188,6 +198,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for Targets<I> {
                 this.delivered += len;
                 if this.delivered == this.ready.len() {
                     this.ready.clear();
+                    this.ready.shrink_to(2 * READ_BYTES);
                     this.delivered = 0;
                 }
                 return Poll::Ready(Ok(()));

@@ -138,10 +138,10 @@ fn check_name(name: &str) -> Result<(), ApiError> {
 mod tests {
     use axum::http::Method;
     use futures_util::future::join_all;
-    use grapevine_access::users::Permission;
     use serde_json::{Value, json};
 
-    use crate::api::middleware::auth::needed;
+    use crate::api::routes::class::Need;
+    use crate::api::routes::table::class_at;
     use crate::testbed::{SECOND, Testbed};
 
     const NOW: i64 = 1_700_000_000 * SECOND;
@@ -214,7 +214,8 @@ mod tests {
 
     #[test]
     fn changes_need_the_write_permission() {
-        let needs = [Method::GET, Method::PUT, Method::DELETE].map(|method| needed(&method, "/dashboards/d"));
-        assert_eq!(needs, [Permission::Read, Permission::Write, Permission::Write].map(Some));
+        let needs =
+            [Method::GET, Method::PUT, Method::DELETE].map(|method| class_at(&method, "/dashboards/d").need);
+        assert_eq!(needs, [Need::Read, Need::Write, Need::Write]);
     }
 }

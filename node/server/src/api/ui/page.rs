@@ -8,7 +8,6 @@ use axum::body::Bytes;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{any, get};
 use axum::{Extension, Router};
 use memchr::memmem;
 use serde_json::json;
@@ -17,6 +16,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::api::admin::ops::not_found;
 use crate::api::codec::header::text;
 use crate::api::codec::respond::{self, takes_gzip};
+use crate::api::routes::route::mount;
+use crate::api::routes::ui::WEB_UI;
 use crate::api::state::ApiState;
 use crate::node::Node;
 
@@ -100,15 +101,10 @@ impl File {
 
 /// The routes of the web UI.
 pub fn routes() -> Router<ApiState> {
-    Router::new()
-        .route("/", any(index))
-        .route("/page/{name}", get(file))
-        .route("/page/links", get(links))
-        .route("/page/manual", get(manual_pages))
-        .route("/page/manual/{name}", get(manual_page))
+    mount(WEB_UI.routes.iter().filter(|route| route.paths == "/" || route.paths.starts_with("/page/")))
 }
 
-async fn index(assets: MaybeAssets, method: Method, headers: HeaderMap) -> Response {
+pub(crate) async fn index(assets: MaybeAssets, method: Method, headers: HeaderMap) -> Response {
     let reads = method == Method::GET || method == Method::HEAD;
     let is_browser = text(&headers, header::ACCEPT.as_str()).is_some_and(|kinds| kinds.contains("text/html"));
     match assets.filter(|_| reads && is_browser).and_then(|assets| assets.0.file(INDEX)) {
@@ -117,11 +113,11 @@ async fn index(assets: MaybeAssets, method: Method, headers: HeaderMap) -> Respo
     }
 }
 
-async fn links(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response {
+pub(crate) async fn links(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response {
     respond::json(&node.env.exec, &headers, &json!({"links": node.config.ui.links})).await
 }
 
-async fn file(
+pub(crate) async fn file(
     assets: MaybeAssets,
     Path(name): Path<String>,
     RawQuery(query): RawQuery,
@@ -164,14 +160,14 @@ fn send(file: &File, is_version: bool, headers: &HeaderMap) -> Response {
 }
 
 /// The names of the manual's pages, starting with the one about the web UI.
-async fn manual_pages(assets: MaybeAssets) -> String {
+pub(crate) async fn manual_pages(assets: MaybeAssets) -> String {
     let others =
         assets.into_iter().flat_map(|assets| assets.0.topics.iter().copied()).filter(|name| *name != "page");
     std::iter::once("page").chain(others).map(|name| format!("{name}\n")).collect()
 }
 
 /// A page of the manual, as Markdown.
-async fn manual_page(assets: MaybeAssets, Path(name): Path<String>) -> Response {
+pub(crate) async fn manual_page(assets: MaybeAssets, Path(name): Path<String>) -> Response {
     match assets.and_then(|assets| (assets.manual_page)(&name)) {
         Some(text) => ([(header::CONTENT_TYPE, "text/markdown; charset=utf-8")], text).into_response(),
         None => not_found().await.into_response(),

@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::disk::{DiskGate, Gate};
+use grapevine_base::policy;
 use grapevine_ingest::push::body::content::PACKED_BYTES_MAX;
 use grapevine_ingest::push::error::{ErrorCode, ErrorShape, PushError};
 use grapevine_ingest::push::formats::otlp::OtlpFormat;
@@ -17,6 +18,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::api::codec::body::read_body;
 use crate::api::codec::header::{org_id, text};
+use crate::api::stream_access::released_push_policy;
 use crate::distributor::{Distributor, PushHeaders};
 use crate::node::Node;
 
@@ -70,7 +72,8 @@ async fn handle_push(service: &Service, endpoint: Endpoint, shape: ErrorShape, r
     };
     let is_json =
         OtlpFormat::of(text(request.headers(), header::CONTENT_TYPE.as_str())) == Ok(OtlpFormat::Json);
-    match try_push(service, endpoint, owner, request).await {
+    let policy = released_push_policy(request.extensions());
+    match policy::within(policy, try_push(service, endpoint, owner, request)).await {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
         // An OTLP response uses the same encoding as the request.
         Err(error) if endpoint == Endpoint::Otlp && is_json => match error.code {
@@ -102,8 +105,10 @@ async fn try_push(
     let key = text(request.headers(), "Idempotency-Key").map(str::to_owned);
     let (body, _room) = admit_body(service, request).await?;
     match key {
-        Some(key) => service.distributor.push_once(key, endpoint, owner, headers, body).await,
-        None => service.distributor.push(endpoint, owner, headers, body).await,
+        Some(key) => {
+            policy::enforced(service.distributor.push_once(key, endpoint, owner, headers, body)).await
+        }
+        None => policy::enforced(service.distributor.push(endpoint, owner, headers, body)).await,
     }
 }
 

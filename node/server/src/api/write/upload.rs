@@ -14,6 +14,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use grapevine_agent::loss::{Effect, Loss};
 use grapevine_base::config::sections::server::Tenancy;
+use grapevine_base::policy;
 use grapevine_base::runtime::env::WallClock;
 use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_ingest::journal::{Gathered, Upload};
@@ -27,6 +28,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::header::{org_id, text};
 use crate::api::state::ApiState;
+use crate::api::stream_access::released_push_policy;
 use crate::api::transport::listen::{Peer, Stopping};
 use crate::distributor::Distributor;
 use crate::listeners::syslog::intake::{Input, Intake, NodeParts, Sender};
@@ -85,7 +87,9 @@ pub async fn upload(
 ) -> Response {
     let peer = request.extensions().get::<Peer>();
     let sender = peer.map_or_else(|| "unknown address".to_owned(), |Peer(address)| address.to_string());
-    match ingest_upload(&service, &sender, stopping.map(|Extension(stopping)| stopping), request).await {
+    let policy = released_push_policy(request.extensions());
+    let stopping = stopping.map(|Extension(stopping)| stopping);
+    match policy::within(policy, ingest_upload(&service, &sender, stopping, request)).await {
         Ok(()) => (StatusCode::ACCEPTED, "OK.\n").into_response(),
         Err(error) => error.into_response(),
     }
@@ -180,7 +184,7 @@ async fn store(intake: &Intake, sender: &str, lines: &mut Gathered) -> Result<()
         Input { source: format!("{host} ({sender})"), stream }
     };
     let inputs = lines.take().into_iter().map(input).collect();
-    intake.store(inputs, Sender::Resends).await.map_err(|error| to_api_error(&error))
+    policy::enforced(intake.store(inputs, Sender::Resends)).await.map_err(|error| to_api_error(&error))
 }
 
 /// Counts an upload while it is open.

@@ -1,7 +1,7 @@
 //! The middleware that records requests in the audit trail.
 //!
-//! It runs outside the authentication middleware, so that it also sees rejected requests. A route is recorded unless it is
-//! exempted here. Only listed parameters are copied into a record, and no header, so that no secret gets into it.
+//! It runs outside the authentication middleware, so that it also sees rejected requests. A route is recorded unless its
+//! class is routine. Only listed parameters are copied into a record, and no header, so that no secret gets into it.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
@@ -20,9 +20,10 @@ use grapevine_ruler::group::Group;
 use percent_encoding::percent_decode_str;
 use tokio::time::Instant;
 
-use super::auth::is_push;
-use crate::api::codec::header::org_id;
+use crate::api::codec::header::{is_from_web_ui, org_id};
+use crate::api::routes::class::{Audit, Class};
 use crate::api::transport::listen::Peer;
+use crate::api::transport::long_query::query_string;
 use crate::audit::Trail;
 use crate::audit::event::{Event, Fields, Outcome};
 use crate::audit::queue::OTHER_TENANT;
@@ -30,43 +31,8 @@ use crate::audit::queue::OTHER_TENANT;
 /// The parameters that are recorded under their own names, beside `query`.
 const PARAMETERS: [&str; 9] =
     ["start", "end", "since", "time", "limit", "cursor", "regexp", "request_id", "log_level"];
-/// Routes that clients poll, and that reveal no logs. Like pushes, they are recorded only if access is denied.
-const POLLED_ROUTES: [&str; 9] = [
-    "/alerts/receivers",
-    "/alerts/summary",
-    "/metrics",
-    "/page/links",
-    "/sites",
-    "/loki/api/v1/status/buildinfo",
-    "/loki/api/v1/drilldown-limits",
-    "/loki/api/v1/cache/generation_numbers",
-    "/config/tenant/v1/limits",
-];
-/// A paged query with at least this page size is an export. The web UI reads smaller pages for display.
+/// A paged query with at least this page size is an export. The web UI displays pages of up to this size.
 const EXPORT_PAGE_MIN: u64 = 1000;
-
-/// The kind of a request, and whether it concerns tenants rather than the whole node.
-fn classify(method: &Method, path: &str) -> (&'static str, bool) {
-    let is_below = |roots: &[&str]| roots.iter().any(|root| path.starts_with(root));
-    let change = |kind: &'static str| if method == Method::GET { "read" } else { kind };
-    match path {
-        _ if is_push(path) => ("push", true),
-        "/prometheus/api/v1/rules/test" => ("query", true),
-        "/alerts/receivers" | "/alerts/rules" | "/alerts/summary" => (change("rules"), true),
-        "/loki/api/v1/delete" => (change("delete"), true),
-        "/config/tenant/v1/limits" | "/sites" => ("read", true),
-        "/auth/logout" => ("logout", false),
-        "/auth/callback" => ("login", false),
-        "/backup/packs" => ("export", false),
-        _ if is_below(&["/auth/"]) => ("read", false),
-        _ if is_below(&["/loki/api/v1/rules", "/api/prom/rules", "/prometheus/"]) => (change("rules"), true),
-        _ if is_below(&["/alertmanager/"]) => (change("silence"), true),
-        _ if is_below(&["/searches"]) => (change("search"), true),
-        _ if is_below(&["/dashboards"]) => (change("dashboard"), true),
-        _ if is_below(&["/loki/api/", "/api/prom/"]) => ("query", true),
-        _ => ("admin", false),
-    }
-}
 
 /// What the inner layers have learned about a request.
 #[derive(Debug, Default)]
@@ -135,6 +101,8 @@ pub(crate) struct Recorder {
 struct Pending {
     recorder: Recorder,
     began: Instant,
+    class: Class,
+    is_from_web_ui: bool,
     method: Method,
     path: String,
     /// The pattern of the route, if there is one for the path.
@@ -152,6 +120,8 @@ pub(crate) async fn record(State(recorder): State<Recorder>, mut request: Reques
     let peer = request.extensions().get::<Peer>().map(|peer| peer.0);
     let mut pending = Pending {
         began: Instant::now(),
+        class: Class::of(request.extensions()),
+        is_from_web_ui: is_from_web_ui(request.headers()),
         method: request.method().clone(),
         path: request.uri().path().to_owned(),
         route: request.extensions().get::<MatchedPath>().map(|route| route.as_str().to_owned()),
@@ -164,9 +134,8 @@ pub(crate) async fn record(State(recorder): State<Recorder>, mut request: Reques
         recorder,
     };
     let notes = Notes(Some(pending.details.clone()));
-    if let Some(query) = request.uri().query() {
-        notes.set_parameters(&url::form_urlencoded::parse(query.as_bytes()).into_owned().collect::<Vec<_>>());
-    }
+    let query = query_string(request.uri(), request.headers());
+    notes.set_parameters(&url::form_urlencoded::parse(query.as_bytes()).into_owned().collect::<Vec<_>>());
     request.extensions_mut().insert(notes);
     let response = next.run(request).await;
     pending.status = Some(response.status());
@@ -203,16 +172,14 @@ impl Pending {
             Some(status) if status.as_u16() < 400 => Outcome::Success,
             Some(_) => Outcome::Error,
         };
-        let (mut kind, has_tenants) = classify(&self.method, &self.path);
-        let is_frequent = kind == "push" || POLLED_ROUTES.contains(&self.path.as_str());
-        if is_frequent && outcome != Outcome::Denied {
+        if self.class.is_routine && outcome != Outcome::Denied {
             return;
         }
         let page: Option<u64> =
             details.text("cursor").and(details.text("limit")).and_then(|n| n.parse().ok());
-        if kind == "query" && page >= Some(EXPORT_PAGE_MIN) {
-            kind = "export";
-        }
+        let is_query = self.class.audit == Audit::Query;
+        let is_export = is_query && page >= Some(EXPORT_PAGE_MIN + u64::from(self.is_from_web_ui));
+        let kind = if is_export { "export" } else { self.class.audit.label() };
         let mut fields = Fields::default();
         fields.set_text("user", &user.name);
         fields.set_text("login", user.method);
@@ -224,10 +191,12 @@ impl Pending {
             }
             fields.extend(details);
         }
-        let tenants = if has_tenants { self.tenants(user) } else { Vec::new() };
+        let tenants = if self.class.has_tenants() { self.tenants(user) } else { Vec::new() };
         let event = Event { kind, outcome, tenants, fields };
-        match is_frequent {
+        let may_be_poll = self.is_from_web_ui && kind != "export" && (is_query || self.method == Method::GET);
+        match self.class.is_routine {
             true => self.recorder.trail.record_or_count(event),
+            false if may_be_poll => self.recorder.trail.record_poll(event),
             false => self.recorder.trail.record(event),
         }
     }
@@ -249,7 +218,7 @@ impl Pending {
                 ("login", outcome, name, reason)
             }
             (None, Some(StatusCode::FORBIDDEN)) => {
-                (classify(&self.method, &self.path).0, Outcome::Denied, None, "cross-site request")
+                (self.class.audit.label(), Outcome::Denied, None, "cross-site request")
             }
             (None, None) if self.has_authorization => ("login", Outcome::Canceled, None, "disconnected"),
             (None, _) => return,
@@ -265,6 +234,9 @@ impl Pending {
         }
         self.describe(&mut fields);
         fields.set_text("reason", reason);
+        if self.denial.is_some() {
+            self.recorder.trail.log_failed_login(&fields);
+        }
         self.recorder.trail.record_or_count(Event { kind, outcome, tenants: Vec::new(), fields });
     }
 

@@ -1,6 +1,5 @@
 //! Tests of the audit trail on a whole node.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -20,6 +19,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tower::ServiceExt;
 
+use crate::api::routes::class::Need;
+use crate::api::routes::table::{endpoints, example_path};
 use crate::api::server::router;
 use crate::api::transport::listen::Peer;
 use crate::testbed::{SECOND, Testbed, with_params};
@@ -30,6 +31,18 @@ const ADMIN: &str = "Bearer secret-of-root";
 const READER: &str = "Bearer secret-of-ada";
 const PUSH: &str = "/loki/api/v1/push";
 const ALL: &str = r#"{__audit__=~".+"}"#;
+/// The routine routes besides pushes. They are listed here too, so that no route leaves the trail by mistake.
+const ROUTINE: [&str; 9] = [
+    "/alerts/receivers",
+    "/alerts/summary",
+    "/config/tenant/v1/limits",
+    "/loki/api/v1/cache/generation_numbers",
+    "/loki/api/v1/drilldown-limits",
+    "/loki/api/v1/status/buildinfo",
+    "/metrics",
+    "/page/links",
+    "/sites",
+];
 
 /// A node on which `root` may do everything, and `ada` may read the tenant `a`.
 async fn bed(flags: &[(&str, &str)]) -> (Testbed, TempDir) {
@@ -181,15 +194,66 @@ async fn only_routine_requests_are_not_recorded() {
     assert_eq!(send(&bed, &query("{}"), "", "a", "").await, 401);
     assert_eq!(records(&bed, ALL).await, [Value::Null; 0]);
 
-    let source = include_str!("../../server.rs").split('"').skip(1).step_by(2);
-    let mut paths: BTreeSet<&str> = source.filter(|text| text.starts_with('/')).collect();
-    paths.retain(|path| *path != "/ready" && !path.starts_with("/auth/"));
-    paths.retain(|path| !super::is_push(path) && !super::POLLED_ROUTES.contains(path));
-    assert!(paths.len() > 40, "{paths:?}");
-    for path in &paths {
-        send(&bed, &format!("GET {}", path.replace(['{', '}'], "")), ADMIN, "a", "").await;
+    let mut endpoints = endpoints();
+    endpoints.retain(|(.., class)| class.need != Need::Nothing);
+    for (method, pattern, _) in &endpoints {
+        send(&bed, &format!("{method} {}", example_path(pattern)), ADMIN, "a", "").await;
     }
-    assert_eq!(records(&bed, ALL).await.len(), paths.len());
+    for (method, pattern, class) in endpoints {
+        let (kind, tenant) = (class.audit.label(), if class.has_tenants() { "a" } else { "" });
+        let found = records(&bed, &format!(r#"{{__audit__="{kind}", tenant="{tenant}"}}"#)).await;
+        let count =
+            found.iter().filter(|record| record["method"] == method && record["route"] == pattern).count();
+        let is_routine = class.need == Need::Push || ROUTINE.contains(&pattern);
+        assert_eq!(count, usize::from(!is_routine), "{method} {pattern}");
+    }
+}
+
+#[tokio::test]
+async fn a_denied_request_is_recorded_on_every_route() {
+    let (bed, _dir) = bed(&[]).await;
+    let guarded = endpoints().into_iter().filter(|(.., class)| class.need != Need::Nothing);
+    for (earlier, (method, pattern, _)) in guarded.enumerate() {
+        let line = format!("{method} {}", example_path(pattern));
+        assert_eq!(send(&bed, &line, READER, "b", "").await, 403, "{line}");
+        assert_eq!(records(&bed, r#"{outcome="denied"}"#).await.len(), earlier + 1, "{line}");
+    }
+}
+
+#[tokio::test]
+async fn repeated_reads_of_the_web_ui_are_combined_but_changes_and_exports_are_not() {
+    let (bed, _dir) = bed(&[]).await;
+    let routes = router(bed.node.clone());
+    for second in 0..20 {
+        let end = NOW - second * SECOND;
+        let page = |app: &str, limit: u32| {
+            let query = query(&format!(r#"{{app="{app}"}}"#));
+            format!("{query}&start={}&end={end}&cursor=start&limit={limit}", end - SECOND)
+        };
+        let others = ["GET /alerts/rules", "GET /ring", "DELETE /searches/s"].map(str::to_owned);
+        for line in [page("x", 1000), page("y", 1000), page("x", 5000)].into_iter().chain(others) {
+            let mut request = request(&line, ADMIN, "a", "");
+            request.headers_mut().insert("X-Requested-With", "XMLHttpRequest".parse().unwrap());
+            routes.clone().oneshot(request).await.unwrap();
+        }
+    }
+    for (kind, expected) in [("query", 4), ("read", 2), ("admin", 2), ("export", 20), ("search", 20)] {
+        assert_eq!(records(&bed, &format!(r#"{{__audit__="{kind}"}}"#)).await.len(), expected, "{kind}");
+    }
+    let (start, end) = ((NOW - 20 * SECOND).to_string(), (NOW - SECOND).to_string());
+    let summary = r#"{__audit__="query"} | json | query=~".*y.*" | count="19""#;
+    assert_record(&bed, summary, json!({"user": "root", "start": start, "end": end})).await;
+}
+
+#[tokio::test]
+async fn a_logout_from_the_web_ui_is_not_a_failed_login() {
+    let (bed, _dir) = bed(&[]).await;
+    let logged_out = format!("Basic {}", STANDARD.encode("logged-out:logged-out"));
+    for _ in 0..20 {
+        assert_eq!(send(&bed, "GET /searches", &logged_out, "a", "").await, 401);
+        assert_eq!(send(&bed, "GET /auth/session", &logged_out, "a", "").await, 200);
+    }
+    assert_eq!(records(&bed, ALL).await, [Value::Null; 0]);
 }
 
 #[tokio::test]

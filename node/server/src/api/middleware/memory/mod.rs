@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody, to_bytes};
-use axum::extract::{FromRequestParts, MatchedPath, Request, State};
+use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use grapevine_access::principal::Principal;
 use grapevine_base::runtime::budget::{self, Account, Busy};
 use grapevine_base::runtime::scan_queue::Client;
+use grapevine_ingest::tenant::tenants;
 use grapevine_logql::reservation::MemoryExhausted;
 use grapevine_logql::series::QueryValue;
 use grapevine_querier::merge::log_query::lines_bytes;
@@ -22,23 +23,11 @@ use tokio::time::timeout;
 
 use crate::api::codec::body::read_body;
 use crate::api::codec::error::ApiError;
-use crate::api::codec::request::Tenants;
+use crate::api::codec::header::org_id;
+use crate::api::routes::class::{Class, Memory};
 use crate::node::Node;
 
-/// The routes that only read, so that a request can be repeated. A route matches if it starts with one of these.
-const QUERY_ROUTES: [&str; 10] = [
-    "/loki/api/v1/query",
-    "/loki/api/v1/label",
-    "/loki/api/v1/series",
-    "/loki/api/v1/index/",
-    "/loki/api/v1/patterns",
-    "/loki/api/v1/detected_",
-    "/api/prom/query",
-    "/api/prom/label",
-    "/api/prom/series",
-    "/prometheus/api/v1/rules/test",
-];
-/// The largest body that one of these routes accepts.
+/// The largest body that a query route accepts.
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// A body up to this size is no larger than the buffers of its connection, and is not counted.
 const SMALL_BODY_BYTES: usize = 16 << 10;
@@ -63,8 +52,7 @@ impl From<Busy> for ApiError {
 
 /// Middleware that gives each query request a memory account.
 pub(crate) async fn within_budget(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
-    let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
-    if !QUERY_ROUTES.iter().any(|start| route.starts_with(start)) {
+    if Class::of(request.extensions()).memory != Memory::QueryBudget {
         return next.run(request).await;
     }
     run(&node, request, next).await.unwrap_or_else(|error| {
@@ -78,9 +66,9 @@ pub(crate) async fn within_budget(State(node): State<Arc<Node>>, request: Reques
 }
 
 async fn run(node: &Arc<Node>, request: Request, next: Next) -> Result<Response, ApiError> {
-    let (mut parts, body) = request.into_parts();
+    let (parts, body) = request.into_parts();
     // Invalid tenants are rejected by the handler.
-    let tenants = Tenants::from_request_parts(&mut parts, node).await.map_or(Vec::new(), |tenants| tenants.0);
+    let tenants = tenants(node.config.server.tenancy, org_id(&parts.headers)).unwrap_or_default();
     let timeouts = tenants.iter().map(|tenant| node.limits.of(tenant).query_timeout.0);
     let admission = admission(&node.env, timeouts.min().unwrap_or(node.limits.everyone().query_timeout.0));
     let budget = node.env.exec.budget();

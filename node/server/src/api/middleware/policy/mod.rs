@@ -5,14 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::HeaderMap;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use grapevine_access::principal::{Principal, Privilege};
-use grapevine_access::users::Permission;
 use grapevine_base::config::sections::audit::OTHER_TENANT;
-use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::policy::{self, Policy};
 use grapevine_ingest::tenant::tenants;
@@ -21,12 +18,12 @@ use grapevine_logql::parse::parse_matchers;
 use grapevine_logql::regex_cost::{self, QUERY_REGEX_BYTES_MAX};
 use percent_encoding::percent_decode_str;
 
-use super::auth::{MayNotRead, is_push, needed};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::header::org_id;
+use crate::api::routes::class::Class;
+use crate::api::stream_access::{LABEL_POLICY, MayNotRead};
+use crate::node::Node;
 
-/// The header with which a gateway restricts a request to some of a tenant's streams.
-pub(crate) const LABEL_POLICY: &str = "X-Prom-Label-Policy";
 /// Maximum number of policies in the header. Each stream that a query finds is checked against all of them.
 const HEADER_POLICIES_MAX: usize = 100;
 
@@ -34,39 +31,30 @@ const HEADER_POLICIES_MAX: usize = 100;
 type HeaderPolicies = BTreeMap<String, Vec<Vec<Matcher>>>;
 
 /// Runs a request within its policy.
-pub(crate) async fn apply(State(tenancy): State<Tenancy>, mut request: Request, next: Next) -> Response {
-    match policy_of(tenancy, &mut request) {
-        Ok(Some(policy)) => policy::within(policy, next.run(request)).await,
-        Ok(None) => next.run(request).await,
+pub(crate) async fn apply(State(node): State<Arc<Node>>, mut request: Request, next: Next) -> Response {
+    match policy_of(&node, &mut request) {
+        Ok(policy) => policy::within(Arc::new(policy), next.run(request)).await,
         Err(error) => error.into_response(),
     }
 }
 
-/// Rejects a restricted request that did not pass [`apply`], as in a router that another program has assembled.
-pub(crate) fn check_applied(parts: &Parts) -> Result<(), ApiError> {
-    let user = parts.extensions.get::<Arc<Principal>>();
-    let is_restricted = parts.headers.contains_key(LABEL_POLICY)
-        || user.is_some_and(|user| user.grants.iter().any(|grant| grant.selectors.is_some()));
-    match is_restricted && policy::current().is_none() {
-        true => Err(ApiError::bad("label policies and selectors are not enforced on this route\n")),
-        false => Ok(()),
-    }
-}
-
-/// The policy of a request, or `None` if the request is not restricted or does not access streams.
-fn policy_of(tenancy: Tenancy, request: &mut Request) -> Result<Option<Policy>, ApiError> {
-    let path = request.uri().path();
-    let Some(needed) = needed(request.method(), path).filter(|needed| *needed != Permission::Admin) else {
-        return Ok(None);
+/// The policy of a request. Public routes and those for the whole node get no streams.
+fn policy_of(node: &Node, request: &mut Request) -> Result<Policy, ApiError> {
+    let class = Class::of(request.extensions());
+    let Some(needed) = class.need.privilege().filter(|needed| needed.is_per_tenant()) else {
+        return Ok(Policy::default());
     };
-    let is_push = is_push(path);
-    let mut from_header = if is_push { HeaderPolicies::new() } else { header_policies(request.headers())? };
+    let mut from_header =
+        if class.is_push() { HeaderPolicies::new() } else { header_policies(request.headers())? };
     let user = request.extensions().get::<Arc<Principal>>().cloned();
+    if user.is_none() && node.access.is_some() {
+        return Ok(Policy::default());
+    }
     if user.is_none() && from_header.is_empty() {
-        return Ok(None);
+        return Ok(Policy::unrestricted());
     }
     // The handler rejects invalid tenants with Loki's error message.
-    let tenants = tenants(tenancy, org_id(request.headers())).unwrap_or_default();
+    let tenants = tenants(node.config.server.tenancy, org_id(request.headers())).unwrap_or_default();
     if !tenants.is_empty()
         && !from_header.is_empty()
         && !tenants.iter().any(|name| from_header.contains_key(name))
@@ -88,9 +76,9 @@ fn policy_of(tenancy: Tenancy, request: &mut Request) -> Result<Option<Policy>, 
             if conditions.is_empty() && user.has_for(Privilege::Audit, &tenant) {
                 policy.allow_audit(tenant.as_str().into());
             }
-            conditions.extend(user.selectors(needed.into(), &tenant));
+            conditions.extend(user.selectors(needed, &tenant));
             // Saving a rule reads streams too.
-            if needed == Permission::Write && !is_push {
+            if needed == Privilege::Write {
                 if user.has_for(Privilege::Read, &tenant) {
                     conditions.extend(user.selectors(Privilege::Read, &tenant));
                 } else {
@@ -105,7 +93,7 @@ fn policy_of(tenancy: Tenancy, request: &mut Request) -> Result<Option<Policy>, 
         }
         policy.allow(tenant.into(), filter);
     }
-    Ok(Some(policy))
+    Ok(policy)
 }
 
 /// Parses all values of the header. Each is a comma-separated list of `TENANT:SELECTOR`, with a URL-escaped selector.
@@ -140,19 +128,6 @@ fn header_policies(headers: &HeaderMap) -> Result<HeaderPolicies, ApiError> {
         }
     }
     Ok(policies)
-}
-
-/// Whether the current request may see and change what this selector of a tenant selects.
-pub(crate) fn contains(tenant: &str, selector: &[Matcher]) -> bool {
-    policy::current().is_none_or(|policy| policy.filter(tenant).contains(selector))
-}
-
-/// The error for a delete request, a rule or a silence that is not limited to the streams of the current request.
-pub(crate) fn not_contained(tenant: &str, what: &str) -> ApiError {
-    let filter = policy::current().map(|policy| policy.filter(tenant)).unwrap_or_default();
-    let text =
-        format!("{what} is not limited to the streams that you may access; it must include {filter}\n");
-    ApiError::new(StatusCode::FORBIDDEN, text)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use grapevine_base::policy;
 use grapevine_ingest::push::error::{ErrorCode, ErrorShape, PushError};
 use grapevine_ingest::push::formats::{otlp, protobuf};
 use grapevine_ingest::push::request::{Context, Endpoint};
@@ -71,14 +72,14 @@ async fn store(service: &Service, endpoint: Endpoint, request: Request) -> Resul
     if endpoint == Endpoint::Otlp {
         let content_type = Some("application/x-protobuf".to_owned());
         let headers = PushHeaders { content_type, content_encoding, backfill_shard: None };
-        return service.distributor.push(endpoint, tenant, headers, message).await;
+        return policy::enforced(service.distributor.push(endpoint, tenant, headers, message)).await;
     }
     // Unlike over HTTP, this message is not in Snappy's format by default.
     let decode = move |context: &Context<'_>| {
         let message = otlp::unpack(&message, content_encoding.as_deref())?;
         Ok((protobuf::decode(message, context.naming(), context.cache)?, ()))
     };
-    service.distributor.ingest_records(tenant, decode).await?.into_result()
+    policy::enforced(service.distributor.ingest_records(tenant, decode)).await?.into_result()
 }
 
 /// Whether the message in a request body is compressed, and the message.

@@ -57,7 +57,7 @@ impl Operation {
 }
 
 /// Handles all requests below `/elasticsearch/`.
-pub(super) async fn handle(
+pub(crate) async fn handle(
     State(node): State<Arc<Node>>,
     State(service): State<Service>,
     Extension(counters): Extension<Counters>,

@@ -13,7 +13,7 @@ use super::receive::{Counters, receive};
 use crate::api::write::ingest::{Service, rejection_response};
 
 /// `POST /ingest/jsonl`
-pub(super) async fn push(
+pub(crate) async fn push(
     State(service): State<Service>,
     Extension(counters): Extension<Counters>,
     request: Request,

@@ -7,6 +7,7 @@ use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use grapevine_agent::clock::Stamps;
+use grapevine_base::policy;
 use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::push::error::PushError;
 use grapevine_ingest::push::formats::records;
@@ -16,11 +17,12 @@ use grapevine_ingest::push::request::Context;
 use grapevine_ingest::tenant::tenant;
 
 use crate::api::codec::header::{org_id, text};
+use crate::api::transport::long_query::query_string;
 use crate::api::write::ingest::{Service, admit_body};
 
 /// The counters that all requests to these routes share.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Counters {
+pub(crate) struct Counters {
     /// The timestamps of records that have none.
     arrivals: Arc<Stamps>,
     /// The acknowledgement IDs of Splunk HEC.
@@ -36,7 +38,7 @@ pub(super) async fn receive<T: Send + 'static>(
     decode: impl FnOnce(&Bytes, &Options, &Context<'_>) -> Result<(PushBatch, T), PushError> + Send + 'static,
 ) -> Result<Receipt<T>, PushError> {
     let owner = tenant(service.tenancy, org_id(request.headers()))?;
-    let query = request.uri().query().unwrap_or_default().as_bytes();
+    let query = query_string(request.uri(), request.headers()).as_bytes();
     let parameters: Vec<(String, String)> = url::form_urlencoded::parse(query).into_owned().collect();
     let options = Options::new(protocol, &parameters, counters.arrivals.clone())?;
     let [encoding, content_type] = [header::CONTENT_ENCODING, header::CONTENT_TYPE]
@@ -45,7 +47,7 @@ pub(super) async fn receive<T: Send + 'static>(
     let decode = move |context: &Context<'_>| {
         decode(&records::body::text(&body, encoding.as_deref(), content_type.as_deref())?, &options, context)
     };
-    service.distributor.ingest_records(owner, decode).await
+    policy::enforced(service.distributor.ingest_records(owner, decode)).await
 }
 
 /// The error that makes a sender repeat its request, if a temporary limit has rejected some records.

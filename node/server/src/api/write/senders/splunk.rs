@@ -22,6 +22,7 @@ use super::receive::{Counters, json_response, receive, retry_error};
 use crate::api::codec::body::read_body;
 use crate::api::codec::error::ApiError;
 use crate::api::transport::listen::Peer;
+use crate::api::transport::long_query::query_string;
 use crate::api::write::ingest::{Service, rejection_response};
 use crate::listeners::syslog::intake::report_loss;
 use crate::node::Node;
@@ -40,7 +41,7 @@ const INVALID_EVENT: Loss = Loss {
 };
 
 /// `POST /services/collector/event`
-pub(super) async fn events(
+pub(crate) async fn events(
     State(node): State<Arc<Node>>,
     State(service): State<Service>,
     Extension(counters): Extension<Counters>,
@@ -50,7 +51,7 @@ pub(super) async fn events(
 }
 
 /// `POST /services/collector/raw`
-pub(super) async fn raw(
+pub(crate) async fn raw(
     State(node): State<Arc<Node>>,
     State(service): State<Service>,
     Extension(counters): Extension<Counters>,
@@ -67,7 +68,7 @@ async fn collect(
     request: Request,
 ) -> Response {
     let has_channel = request.headers().contains_key("X-Splunk-Request-Channel")
-        || request.uri().query().unwrap_or_default().split('&').any(|pair| pair.starts_with("channel="));
+        || query_string(request.uri(), request.headers()).split('&').any(|pair| pair.starts_with("channel="));
     let (sender, has_envelopes) =
         (request.extensions().get::<Peer>().copied(), protocol == Protocol::SplunkEvents);
     let decode = move |body: &Bytes, options: &Options, context: &Context<'_>| {
@@ -123,7 +124,7 @@ async fn collect(
 }
 
 /// `POST /services/collector/ack`. An ID is issued only once its events are durable, so every ID is confirmed.
-pub(super) async fn ack(request: Request) -> Result<Response, ApiError> {
+pub(crate) async fn ack(request: Request) -> Result<Response, ApiError> {
     #[derive(Deserialize)]
     struct Query {
         acks: Vec<u64>,
@@ -135,7 +136,7 @@ pub(super) async fn ack(request: Request) -> Result<Response, ApiError> {
 }
 
 /// `GET /services/collector/health`
-pub(super) async fn health(State(node): State<Arc<Node>>) -> Result<Response, ApiError> {
+pub(crate) async fn health(State(node): State<Arc<Node>>) -> Result<Response, ApiError> {
     match node.disk.closed() {
         Some(_) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the node's disk cannot store events")),
         None => Ok(json_response(StatusCode::OK, json!({"text": "HEC is healthy", "code": HEALTHY}))),
@@ -143,6 +144,6 @@ pub(super) async fn health(State(node): State<Arc<Node>>) -> Result<Response, Ap
 }
 
 /// `OPTIONS`, with which Docker checks the address before it starts a container.
-pub(super) async fn options() -> Response {
+pub(crate) async fn options() -> Response {
     [(header::ALLOW, "POST,OPTIONS")].into_response()
 }

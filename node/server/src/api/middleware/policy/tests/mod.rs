@@ -1,11 +1,15 @@
 //! Tests of access by label. A restricted user's responses are compared with those of a node that has only their streams.
 
 mod changes;
+mod missing;
+mod pushes;
 
-use axum::http::{Method, StatusCode};
+use std::collections::BTreeSet;
+
+use axum::http::StatusCode;
 use futures_util::StreamExt;
 use grapevine_access::hash::{of_token, token_text};
-use grapevine_access::users::Permission;
+use grapevine_access::principal::Privilege;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -13,8 +17,7 @@ use serde_json::{Value as Json, json};
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
-use crate::api::middleware::auth::needed;
-use crate::api::reference::served;
+use crate::api::routes::table::endpoints;
 use crate::api::server::router;
 use crate::testbed::{SECOND, Testbed, with_params};
 
@@ -54,6 +57,8 @@ impl Site {
         let users = [
             user("root", all),
             user("shop", &format!("{all}\nselectors = {}", json!(SELECTORS))),
+            user("agent", "tenants = ['*']\npermissions = ['push']"),
+            user("shop-agent", "tenants = ['*']\npermissions = ['push']\nselectors = ['{app=\"shop\"}']"),
             user("auditor", "tenants = ['*']\npermissions = ['read', 'write', 'audit']"),
             user("auditor-of-a", "tenants = ['a']\npermissions = ['audit']"),
         ];
@@ -187,18 +192,14 @@ fn comparable((status, text): (u16, String), reaches_limit: bool) -> (u16, Json)
     (status, json)
 }
 
-async fn read_routes() -> Vec<String> {
-    let reads = |(path, methods): &(String, std::collections::BTreeSet<String>)| {
-        methods
-            .iter()
-            .any(|method| needed(&method.parse::<Method>().unwrap(), path) == Some(Permission::Read))
-    };
-    served().await.into_iter().filter(reads).map(|(path, _)| path).collect()
+fn read_routes() -> BTreeSet<String> {
+    let reads = endpoints().into_iter().filter(|(.., class)| class.need.privilege() == Some(Privilege::Read));
+    reads.map(|(_, pattern, _)| pattern.to_owned()).collect()
 }
 
-#[tokio::test]
-async fn every_read_route_has_a_test_of_access_by_label() {
-    for route in read_routes().await {
+#[test]
+fn every_read_route_has_a_test_of_access_by_label() {
+    for route in read_routes() {
         let others =
             [&WITHOUT_STREAMS[..], &TAILS, &[RULE_TEST, SITES], &changes::LISTINGS, &changes::ALERT_STATUS]
                 .concat();
@@ -230,7 +231,7 @@ async fn a_restricted_user_gets_the_responses_of_a_node_that_has_only_their_stre
     let rule = json!({"alert": "A", "expr": r#"sum by (app) (count_over_time({app=~".+"}[1h])) > 0"#});
     let rules = json!({"groups": [{"name": "g", "interval": "10m", "rules": [rule]}]}).to_string();
     let mut differences = Vec::new();
-    for route in read_routes().await {
+    for route in read_routes() {
         let (method, uris, body) = match requests(&route) {
             Some(uris) => ("GET", uris, ""),
             None if route == RULE_TEST => ("POST", vec![format!("{route}?since=2h")], rules.as_str()),

@@ -1,32 +1,24 @@
-//! GELF over HTTP: on the API, and for HTTP clients of the GELF port.
+//! The handler of `POST /gelf`, for the API and for the GELF port.
 
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{FromRef, Request, State};
 use axum::http::{StatusCode, header};
-use axum::middleware::from_fn;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use axum::routing::{MethodRouter, post};
-use axum::serve::Listener;
 use grapevine_agent::loss::{Effect, Loss};
 use grapevine_agent::syslog::listen::Splitter;
+use grapevine_base::policy;
 use grapevine_ingest::push::batch::origin::Origin;
 use grapevine_ingest::push::error::{ErrorCode, ErrorShape, PushError};
 use grapevine_ingest::push::request::Context;
 use grapevine_ingest::tenant::tenant;
-use tokio::net::TcpStream;
-use tokio::sync::mpsc;
 
-use super::ingest::{Service, admit_body, rejection_response};
-use crate::api::codec::error::ApiError;
 use crate::api::codec::header::{org_id, text};
-use crate::api::middleware::cross_site;
-use crate::api::middleware::rebinding::{self, Names};
 use crate::api::state::ApiState;
-use crate::api::transport::listen::{self, Peer};
+use crate::api::transport::listen::Peer;
+use crate::api::write::ingest::{Service, admit_body, rejection_response};
 use crate::listeners::gelf::frames::{Messages, UNPACKED_BYTES_MAX, unpack};
 use crate::listeners::gelf::mapping::Mapping;
 use crate::listeners::gelf::message::Message;
@@ -109,53 +101,12 @@ async fn store(
             error,
         ))
     };
-    let receipt = node.distributor.ingest_records(tenant, decode).await?;
+    let receipt = policy::enforced(node.distributor.ingest_records(tenant, decode)).await?;
     receipt
         .losses
         .iter()
         .for_each(|(loss, count)| report_loss(&node.metrics, loss, &sender.to_string(), *count, &""));
     receipt.error.or(receipt.decoded).map_or(Ok(()), Err)
-}
-
-/// Serves the HTTP clients of the GELF port until `stop` completes. Like other senders on that port, they do not log in.
-pub async fn serve(
-    node: Arc<Node>,
-    tenant: String,
-    connections: mpsc::Receiver<TcpStream>,
-    stop: impl Future<Output = ()> + Send + 'static,
-) {
-    let other = async || -> Response {
-        let text = "404 page not found\nthis is the GELF port; send messages to /gelf, and other requests to the HTTP port\n";
-        ApiError::new(StatusCode::NOT_FOUND, text).into_response()
-    };
-    let routes = Router::new()
-        .route("/gelf", route(Some(tenant)))
-        .fallback(other)
-        .layer(axum::middleware::from_fn_with_state(Names(node.config.http.names.clone()), rebinding::guard))
-        .layer(from_fn(cross_site::guard));
-    listen::serve(routes.with_state(ApiState(node)), Accepted(connections), stop).await;
-}
-
-/// Connections that another listener has accepted.
-struct Accepted(mpsc::Receiver<TcpStream>);
-
-impl Listener for Accepted {
-    type Io = TcpStream;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (TcpStream, SocketAddr) {
-        while let Some(stream) = self.0.recv().await {
-            // This fails only if the client has already disconnected.
-            if let Ok(peer) = stream.peer_addr() {
-                return (stream, peer);
-            }
-        }
-        std::future::pending().await
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
 }
 
 #[cfg(test)]
