@@ -21,7 +21,8 @@ export async function hasLinesInMonth(end = Date.now() + HOUR): Promise<boolean>
 }
 
 export async function findOldest(): Promise<Oldest> {
-  const now = Date.now() + HOUR;
+  // An empty node is polled. With a rounded end the queries stay the same, so the audit trail can combine them.
+  const now = Math.ceil(Date.now() / HOUR) * HOUR + HOUR;
   const warnings: string[] = [];
   let from = now;
   while (from > 0 && (await hasLinesInMonth(from).catch(() => false))) from -= QUERY_LENGTH_MAX;
