@@ -221,8 +221,8 @@ mutations! {
     NeedsIntactFooters,
     /// A node claims timestamps from its own ledger instead of the stream's.
     ClaimsLocally,
-/// A pack is deleted from its store before its copy in another store is verified.
-DeletesBeforeVerifying,
+    /// A pack is deleted from its store before its copy in another store is verified.
+    DeletesBeforeVerifying,
 }
 
 /// A [`Bug`] or a [`Mutation`].

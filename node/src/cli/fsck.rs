@@ -166,10 +166,13 @@ async fn check_day(stopped: &Stopped, day: Day, deep: bool) -> Result<Checked> {
         let key = &record.object_key;
         let spooled = stopped.spool.path(key);
         let bytes = stored.remove(key);
-        let local = match record.state {
+        let mut local = match record.state {
             PackState::Spooled if spooled.is_file() => Some(spooled),
             _ => stopped.store.local_path(key),
         };
+        for tier in stopped.store.tiers() {
+            local = local.or(tier.open().await?.local_path(key).filter(|path| path.is_file()));
+        }
         match bytes {
             _ if local.as_deref().is_some_and(|path| path.starts_with(stopped.spool.dir())) => {}
             None => {

@@ -4,7 +4,7 @@
 //! store to the chunk store, and from either to the cold store.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -51,8 +51,12 @@ pub struct Tier {
     role: TierRole,
     /// A directory is opened on first use, because it may not be mounted yet.
     store: tokio::sync::Mutex<Result<ChunkStore, (PathBuf, StoreOptions)>>,
+    check: DirectoryCheck,
     state: Mutex<State>,
 }
+
+/// Returns why a directory must not be opened. It may block.
+type DirectoryCheck = fn(&Path) -> Option<String>;
 
 /// A request that can be sent to any store.
 pub(super) type Request<'a, T> = dyn Fn(ChunkStore) -> BoxFuture<'a, Result<T, StoreError>> + Sync + 'a;
@@ -60,12 +64,18 @@ pub(super) type Request<'a, T> = dyn Fn(ChunkStore) -> BoxFuture<'a, Result<T, S
 impl Tier {
     /// A tier in an open store. `name` identifies it in messages.
     pub fn new(name: String, role: TierRole, store: ChunkStore) -> Self {
-        Tier { name, role, store: Ok(store).into(), state: Mutex::default() }
+        Tier { name, role, store: Ok(store).into(), check: |_| None, state: Mutex::default() }
     }
 
     /// A tier in a directory. Only that of the cold store is created.
     pub fn in_directory(name: String, role: TierRole, path: PathBuf, options: StoreOptions) -> Self {
-        Tier { name, role, store: Err((path, options)).into(), state: Mutex::default() }
+        Tier { name, role, store: Err((path, options)).into(), check: |_| None, state: Mutex::default() }
+    }
+
+    /// Keeps a directory unavailable for as long as `check` returns a reason, for example that it is not mounted.
+    #[must_use]
+    pub fn with_check(self, check: DirectoryCheck) -> Self {
+        Tier { check, ..self }
     }
 
     /// Its name.
@@ -113,10 +123,14 @@ impl Tier {
             Ok(store) => return Ok(store.clone()),
             Err(directory) => (directory.clone(), self.role),
         };
-        let open = tokio::task::spawn_blocking(move || match role == TierRole::Cold || path.is_dir() {
-            true => ChunkStore::open(&StoreLocation::Directory(path), options)
+        let check = self.check;
+        let open = tokio::task::spawn_blocking(move || match check(&path) {
+            Some(reason) => Err(reason),
+            None if role != TierRole::Cold && !path.is_dir() => {
+                Err("the directory does not exist".to_owned())
+            }
+            None => ChunkStore::open(&StoreLocation::Directory(path), options)
                 .map_err(|error| error.source.to_string()),
-            false => Err("the directory does not exist".to_owned()),
         });
         let opened = timeout(options.attempt_timeout, open).await.ok().and_then(Result::ok);
         let opened = opened

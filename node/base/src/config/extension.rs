@@ -15,7 +15,6 @@ use toml::{Table, Value};
 
 use super::keys::{self, table};
 use super::units::{ByteSize, Period};
-use crate::config::sections::server::Disk;
 
 table! {
     /// More settings of `[cluster]`.
@@ -74,7 +73,7 @@ table! {
     /// More settings of `[s3]`.
     "s3": RawS3 => S3 {
         /// PEM file with the server's CA certificates or its own certificate, trusted in addition to the system's CAs.
-        ca_cert: std::path::PathBuf = std::path::PathBuf::new(),
+        ca_cert: PathBuf = PathBuf::new(),
         /// The profile in the AWS credentials file for a bucket that packs are moving out of, if it needs another key.
         previous_profile: String = String::new(),
     }

@@ -148,7 +148,7 @@ impl ReadCache {
         // A query whose worker is not being polled, or a store that hangs, must not hold up other queries for long.
         let turn = self.fetching[(place.pack.0 as u64).wrapping_add(window) as usize % FETCHES_MAX].lock();
         let Ok(_turn) = timeout(Duration::from_secs(2), turn).await else { return Ok(()) };
-        if self.room.load(Ordering::Relaxed) == 0
+        if self.room.load(Ordering::Relaxed) < range.end - range.start
             || self.load(place, std::slice::from_ref(&range)).await.is_some()
         {
             return Ok(());

@@ -16,7 +16,7 @@ use grapevine_ingest::deletes::Deletes;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_ingest::tenant::AUDIT_TENANT;
-use grapevine_storage::chunk_store::ChunkStore;
+use grapevine_storage::chunk_store::{ChunkStore, TierRole};
 use grapevine_storage::durable;
 use grapevine_storage::index::{Day, Index, IndexError, IndexOptions, PackId};
 use xxhash_rust::xxh3::xxh3_64;
@@ -107,6 +107,7 @@ pub async fn restore(
             "only this node's {percent:.0}% of the ring is restored; to get all streams, restore every node with --whole-cluster"
         )
     }));
+    Box::pin(skip_lost_stores(store, &mut report)).await;
     let lost = Box::pin(restore_packs(env, store, place, &plan, share, &mut report)).await?;
     let retention = Arc::new(Retention::new(&config.tenant_limits())?);
     warn_about_days(env, &retention, &plan, &days, &mut report);
@@ -134,6 +135,20 @@ pub async fn restore(
     };
     env.exec.run(Lane::Disk, finish).await.context("finish the restore")?;
     Ok(report)
+}
+
+/// Stops using the previous stores that are unreachable, because their loss is a common reason for a restore.
+async fn skip_lost_stores(store: &ChunkStore, report: &mut RestoreReport) {
+    for tier in store.tiers() {
+        let listing = async { tier.open().await?.folders("").await };
+        if tier.role() != TierRole::Cold && listing.await.is_err() {
+            tier.retire();
+            report.warnings.push(format!(
+                "the previous store `{}` is unreachable, so the restored days lack any packs that only it has",
+                tier.name()
+            ));
+        }
+    }
 }
 
 /// Copies the packs that are missing or damaged on the node. Returns the keys of those that remain so.

@@ -52,10 +52,10 @@ pub async fn begin(node: &Arc<Node>, loops: Loops, rounds: Rounds) -> JoinSet<()
     if rounds == Rounds::InTime {
         Box::pin(node.mover.prepare(&node.config)).await;
         node.housekeeper.prepare().await;
-        if !node.store.tiers().is_empty() {
+        working.spawn({
             let node = node.clone();
-            working.spawn(async move { Box::pin(node.mover.run(|| node.in_effect())).await });
-        }
+            async move { Box::pin(node.mover.run(|| node.in_effect())).await }
+        });
         working.spawn({
             let node = node.clone();
             async move { Box::pin(node.housekeeper.run(&node.ingester)).await }

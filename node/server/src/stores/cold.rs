@@ -4,6 +4,7 @@
 //! all replicas agree on them, and the cold store has one copy. No node moves a day before all live nodes know that.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Mutex;
 
 use anyhow::{Context, Result, ensure};
@@ -21,6 +22,12 @@ use crate::metadata::nodes::StoreUse;
 
 /// The object with a random ID. It shows that a directory is mounted, and that all nodes reach the same store.
 const MARKER: &str = "@cold";
+const MARKER_GONE: &str = "its object `@cold` is gone, so it seems not to be mounted; if its data is lost, create that object with any text";
+
+/// Returns why a directory is not the cold store that it was.
+pub(super) fn lacks_marker(directory: &Path) -> Option<String> {
+    matches!(directory.join(MARKER).try_exists(), Ok(false)).then(|| MARKER_GONE.to_owned())
+}
 
 /// The state of the cold tier.
 #[derive(Debug, Default)]
@@ -28,6 +35,8 @@ pub(super) struct ColdDays {
     id: Mutex<Option<String>>,
     /// The days of which the chunk store has no pack.
     moved: DayCache<()>,
+    /// The last day up to which all days have been moved. Late lines may have added a few packs since.
+    pub(super) moved_until: Mutex<Option<Day>>,
 }
 
 impl ColdDays {
@@ -41,10 +50,8 @@ impl ColdDays {
         let (store, storage) = (tier.open().await?, &transfers.storage);
         let mut id = marker::read(&store, MARKER).await?;
         if id.is_none() {
-            ensure!(
-                transfers.record(|_| {}).await?.marked != tier.name(),
-                "its object `{MARKER}` is gone, so it seems not to be mounted; if its data is lost, create that object with any text"
-            );
+            let known = transfers.record(|_| {}).await?;
+            ensure!(known.marked != tier.name(), MARKER_GONE);
             let new = format!("{:016x}", xxh3_64(&storage.env.seed.to_le_bytes()));
             marker::write(&store, MARKER, new, &storage.spool, &storage.env.exec).await?;
             id = marker::read(&store, MARKER).await?;
@@ -126,13 +133,18 @@ impl ColdDays {
             if !packs.is_empty() {
                 storage.check_owner().await?;
                 let cold = Box::pin(self.target(tier, transfers, day)).await?;
-                for pack in packs.iter().take_while(|_| !worker.is_paused()) {
+                for pack in &packs {
+                    if worker.is_paused() {
+                        return Ok(());
+                    }
                     damaged += usize::from(!transfers.move_pack(pack, &local, &cold).await?);
                 }
                 tracing::info!(%day, packs = packs.len() - (damaged - before), is_early = day > last, "moved packs to the cold store");
             } else {
                 self.moved.put(version, ());
             }
+            let until = lock(&self.moved_until).max(Some(day));
+            *lock(&self.moved_until) = until;
             worker
                 .progress(done as u64 + 1, days.partition_point(|(other, _)| *other <= last.max(day)) as u64);
         }

@@ -1,12 +1,13 @@
 //! The record of the stores in which a node may have packs. It has no secrets.
 
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
 use anyhow::Context;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::state_file::StateFile;
 use grapevine_storage::chunk_store::{S3Options, StoreLocation};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 
 /// A node that has only ever used its own disk does not have this file.
 pub(super) const KNOWN: StateFile<KnownStores> = StateFile::json("stores.json", 1 << 20);
@@ -20,6 +21,8 @@ pub(super) struct KnownStores {
     pub(super) previous: Vec<Address>,
     /// The names of those from which this node has begun to copy.
     pub(super) copied_from: BTreeSet<String>,
+    /// The names of those that were replaced before the node had any pack, such as a misspelled bucket.
+    pub(super) unused: BTreeSet<String>,
     /// The name of the cold store, once its marker has been seen.
     pub(super) marked: String,
 }

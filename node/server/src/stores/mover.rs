@@ -12,6 +12,7 @@ use grapevine_base::workers::Workers;
 use grapevine_base::workers::worker::Rhythm;
 use grapevine_querier::scan::packs::Packs;
 use grapevine_storage::chunk_store::{Tier, TierRole};
+use grapevine_storage::index::Day;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::cold::ColdDays;
@@ -25,6 +26,8 @@ use crate::replication::Placements;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const ROUNDS: Rhythm = Rhythm { every: INTERVAL, after_failure: Duration::from_secs(30) };
+/// A node with one store has nothing to move, but its worker still responds to requests.
+const IDLE: Rhythm = Rhythm::every(Duration::from_secs(24 * 3600));
 /// How often a store that works is checked. Requests to a bucket cost money.
 const PROBE_INTERVAL: Duration = Duration::from_secs(60);
 /// The kinds of problem.
@@ -35,8 +38,7 @@ const BLOCKED: &str = "move_blocked";
 #[derive(Debug)]
 pub(crate) struct Mover {
     expiry: Arc<Expiry>,
-    /// `None` if the node has only its chunk store.
-    transfers: Option<Transfers>,
+    transfers: Transfers,
     /// The names of the configured stores.
     current: BTreeSet<String>,
     cold: ColdDays,
@@ -57,17 +59,15 @@ impl Mover {
             .context("failed to read `stores.json`")?
             .unwrap_or_default();
         let shared = known.current.iter().filter(|address| **address != Address::Own);
-        let transfers = (!tiers.is_empty()).then(|| {
-            let worker = workers
-                .add_forgiving("move", "moves packs out of previous stores, and old days to the cold store");
-            Transfers {
-                storage: storage.clone(),
-                packs,
-                placements,
-                worker,
-                recording: tokio::sync::Mutex::default(),
-            }
-        });
+        let worker = workers
+            .add_forgiving("move", "moves packs out of previous stores, and old days to the cold store");
+        let transfers = Transfers {
+            storage: storage.clone(),
+            packs,
+            placements,
+            worker,
+            recording: tokio::sync::Mutex::default(),
+        };
         Ok(Mover {
             current: shared.map(|address| address.name(&storage.env.data_dir)).collect(),
             progress: tiers.iter().map(|tier| (tier.name().to_owned(), Mutex::default())).collect(),
@@ -90,9 +90,14 @@ impl Mover {
         }
     }
 
+    /// The last day whose packs this node has moved to the cold store.
+    pub(crate) fn moved_until(&self) -> Option<Day> {
+        *lock(&self.cold.moved_until)
+    }
+
     /// Checks the stores before the first scan, which must not take an unmounted directory for an empty one.
     pub(crate) async fn prepare(&self, config: &Config) {
-        if self.transfers.is_some() && timeout(2 * INTERVAL, self.check(config, true)).await.is_err() {
+        if timeout(2 * INTERVAL, self.check(config, true)).await.is_err() {
             self.expiry
                 .storage
                 .store
@@ -104,22 +109,23 @@ impl Mover {
 
     /// Runs until the future is dropped. `config` returns the current configuration.
     pub(crate) async fn run(&self, config: impl Fn() -> Arc<Config>) {
-        let Some(Transfers { worker, .. }) = &self.transfers else { return };
+        let Transfers { worker, storage, .. } = &self.transfers;
+        let rhythm = if storage.store.tiers().is_empty() { IDLE } else { ROUNDS };
         let watch = async {
             let mut due = Instant::now();
-            loop {
+            while !storage.store.tiers().is_empty() {
                 sleep(INTERVAL).await;
                 let is_due = Instant::now() >= due;
                 due = if is_due { Instant::now() + PROBE_INTERVAL } else { due };
                 Box::pin(self.check(&config(), is_due)).await;
             }
         };
-        tokio::join!(watch, worker.keep(ROUNDS, || Box::pin(self.round(config(), worker.is_requested()))));
+        tokio::join!(watch, worker.keep(rhythm, || Box::pin(self.round(config(), worker.is_requested()))));
     }
 
     /// Probes the stores that are suspended, or all.
     async fn check(&self, config: &Config, probes_all: bool) {
-        let (Some(transfers), problems) = (&self.transfers, &self.expiry.metrics.problems) else { return };
+        let (transfers, problems) = (&self.transfers, &self.expiry.metrics.problems);
         for tier in transfers.storage.store.tiers() {
             if !probes_all && tier.available().await.is_ok() {
                 continue;
@@ -130,6 +136,9 @@ impl Mover {
             };
             tier.suspend(probed.as_ref().err().map(|error| format!("{error:#}")));
             match probed {
+                // The store was retired during the probe, so nothing would clear its problem.
+                Err(_) if transfers.storage.store.tiers().iter().all(|other| other.name() != tier.name()) => {
+                }
                 Err(error) => self.report(UNAVAILABLE, tier, &error),
                 // Retention may have skipped the store.
                 Ok(()) if problems.clear(UNAVAILABLE, tier.name()) => {
@@ -148,7 +157,10 @@ impl Mover {
 
     /// Does all the work that is possible now. A round that an operator has requested checks the stores first.
     pub(crate) async fn round(&self, config: Arc<Config>, is_requested: bool) -> Result<()> {
-        let (Some(transfers), mut outcome) = (&self.transfers, Ok(())) else { return Ok(()) };
+        let (transfers, mut outcome) = (&self.transfers, Ok(()));
+        if transfers.storage.store.tiers().is_empty() {
+            return Ok(());
+        }
         if is_requested {
             Box::pin(self.check(&config, true)).await;
         }
@@ -196,7 +208,8 @@ impl Mover {
             }
             _ => (
                 format!("packs are still in the previous store `{name}`: {error:#}"),
-                "if that store is unreachable, mount it, set `s3.previous_profile`, or copy its files to the chunk store",
+                "if that store is unreachable, mount it, set `s3.previous_profile`, or copy its files to the chunk store; \
+                 if it is permanently lost, delete `stores.json` in the data directory and restart",
             ),
         };
         let problem = Problem {

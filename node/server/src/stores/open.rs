@@ -1,6 +1,7 @@
 //! Opens the chunk store, with the cold store and the previous stores behind it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -11,7 +12,9 @@ use grapevine_base::tls::{install_crypto, trust};
 use grapevine_storage::chunk_store::{
     BackoffPolicy, ChunkStore, S3Client, S3Options, StoreLocation, StoreOptions, Tier, TierRole,
 };
+use grapevine_storage::index::Day;
 
+use super::cold::lacks_marker;
 use super::known::{Address, KNOWN, KnownStores};
 use crate::backup::source::Settings;
 
@@ -48,7 +51,14 @@ pub fn open_store(
     for (address, role) in previous.chain(known.current.get(1).map(|address| (address, TierRole::Cold))) {
         let recorded = match address.location(dir) {
             StoreLocation::Directory(path) => {
-                tiers.push(Tier::in_directory(address.name(dir), role, path, options(seed)));
+                let name = address.name(dir);
+                let tier = Tier::in_directory(name.clone(), role, path, options(seed));
+                let may_be_empty = known.copied_from.contains(&name) || known.unused.contains(&name);
+                tiers.push(match role {
+                    _ if known.marked == name => tier.with_check(lacks_marker),
+                    TierRole::PreviousShared if !may_be_empty => tier.with_check(lacks_files),
+                    _ => tier,
+                });
                 continue;
             }
             StoreLocation::S3(recorded) => recorded,
@@ -74,6 +84,20 @@ pub fn open_store(
         ));
     }
     Ok(ChunkStore::open_with(&location(config, &variable)?, options(seed), &client)?.with_tiers(tiers))
+}
+
+fn lacks_files(directory: &Path) -> Option<String> {
+    let is_empty = std::fs::read_dir(directory).ok()?.next().is_none();
+    is_empty.then(|| "the directory is empty, so it seems not to be mounted".to_owned())
+}
+
+/// The chunk store, the cold store and the previous stores, without credentials.
+///
+/// # Errors
+/// An address is invalid, or the record of the stores cannot be read.
+pub fn all_locations(config: &Config, variable: Variables<'_>) -> Result<Vec<StoreLocation>> {
+    let KnownStores { current, previous, .. } = known_stores(config, variable)?;
+    Ok(current.iter().chain(&previous).map(|address| address.location(&config.server.data_dir)).collect())
 }
 
 /// Opens only the store that `chunk_store` names.
@@ -138,10 +162,21 @@ fn known_stores(config: &Config, variable: Variables<'_>) -> Result<KnownStores>
             }
         };
     let mut names: BTreeSet<String> = current.iter().map(|address| address.name(dir)).collect();
+    if has_empty_index(dir) {
+        known.unused.extend(known.current.iter().map(|address| address.name(dir)));
+    }
+    known.unused.retain(|name| !names.contains(name));
     known.previous.extend(std::mem::replace(&mut known.current, current));
     known.copied_from.retain(|name| !names.contains(name));
     known.previous.retain(|address| names.insert(address.name(dir)));
     Ok(known)
+}
+
+/// Whether the index exists and has no day. A lost index says nothing about the stores.
+fn has_empty_index(data_dir: &Path) -> bool {
+    std::fs::read_dir(data_dir.join("index")).is_ok_and(|entries| {
+        !entries.flatten().any(|entry| entry.file_name().to_string_lossy().parse::<Day>().is_ok())
+    })
 }
 
 fn options(seed: u64) -> StoreOptions {

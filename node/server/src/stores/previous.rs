@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use grapevine_base::config::Config;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_ingest::ingester::packs::pack_name::PackName;
@@ -20,6 +20,9 @@ use crate::compactor::catalog::rebuild::Rebuilder;
 use crate::compactor::storage::marker;
 use crate::metadata::nodes::StoreUse;
 use crate::stores::known::KnownStores;
+
+/// How often a round starts over because packs were added to the store during the move.
+const PASSES_MAX: usize = 3;
 
 /// What a node remembers about a previous store between rounds.
 #[derive(Debug, Default)]
@@ -43,7 +46,18 @@ pub(super) struct Drain<'a> {
 }
 
 impl Drain<'_> {
+    /// Succeeds only if the store is no longer needed.
     pub(super) async fn run(&self) -> Result<()> {
+        for _ in 0..PASSES_MAX {
+            if let Some(reason) = Box::pin(self.pass()).await? {
+                return self.retire(reason).await;
+            }
+        }
+        bail!("packs keep arriving there")
+    }
+
+    /// Moves the packs that are known now. Returns why the store is no longer needed, if that is so.
+    async fn pass(&self) -> Result<Option<&'static str>> {
         let (storage, name, is_own) =
             (&self.transfers.storage, self.tier.name(), self.tier.role() == TierRole::PreviousOwn);
         let scanned = Box::pin(self.scan()).await;
@@ -52,37 +66,33 @@ impl Drain<'_> {
         if let Some(cold) = storage.store.cold() {
             present.extend(sizes(&cold.available().await?).await?);
         }
-        let lacking: Vec<IndexedPack> = packs
+        let mut lacking: Vec<IndexedPack> = packs
             .iter()
             .filter(|pack| present.get(&pack.record.object_key) != Some(&pack.record.bytes))
             .cloned()
             .collect();
-        let has_begun = self.transfers.record(|_| {}).await?.copied_from.contains(name);
-        let is_gone = self.tier.open().await.is_err();
+        let known = self.transfers.record(|_| {}).await?;
+        let (has_begun, is_gone) = (known.copied_from.contains(name), self.tier.open().await.is_err());
+        let knows_all = scanned.is_ok() || is_complete || known.unused.contains(name);
+        let has_all = lacking.iter().all(|pack| scanned.is_err() && self.is_loss_accepted(pack));
         // An operator has copied the packs, or has only renamed the store. The original may be meant to stay.
-        if lacking.is_empty() && (is_gone || !is_own && !has_begun) && (scanned.is_ok() || is_complete) {
-            return self
-                .retire("all packs are in the configured stores; the previous store is left as it is")
-                .await;
+        if knows_all && has_all && (is_gone || !is_own && !has_begun) {
+            return Ok(Some("all packs are in the configured stores; the previous store is left as it is"));
         }
         let source = self.tier.available().await?;
         let stored = sizes(&source).await?;
         scanned?;
         if Box::pin(self.is_current(&source)).await? {
-            return self.retire("the previous store is a configured store under another name").await;
+            return Ok(Some("the previous store is a configured store under another name"));
         }
         self.transfers.record(|known| known.copied_from.extend([name.to_owned()])).await?;
-        let (lacking, elsewhere): (Vec<_>, Vec<_>) =
-            lacking.into_iter().partition(|pack| stored.contains_key(&pack.record.object_key));
+        let mut absent: BTreeSet<String> =
+            lacking.iter().map(|pack| pack.record.object_key.clone()).collect();
+        absent.retain(|key| !stored.contains_key(key));
+        lacking.retain(|pack| !absent.contains(&pack.record.object_key));
         if !is_own {
             Box::pin(self.transfer(&lacking, &source, false)).await?;
-            for key in elsewhere.iter().map(|pack| &pack.record.object_key) {
-                let is_accepted = storage.damage.damaged_pack(key).is_some_and(|pack| pack.acknowledged);
-                ensure!(
-                    is_accepted || storage.store.head(key).await.is_ok(),
-                    "it lacks the pack `{key}`, so it may not be mounted"
-                );
-            }
+            self.ensure_found(&absent).await?;
             lock(self.progress).is_copied = true;
             let objection = |stores: &StoreUse, _| {
                 Some(format!("still needs `{}`", stores.needed.difference(self.current).next()?))
@@ -92,10 +102,31 @@ impl Drain<'_> {
         }
         packs.retain(|pack| stored.contains_key(&pack.record.object_key));
         Box::pin(self.transfer(&packs, &source, true)).await?;
-        match Box::pin(self.clean_up(&source, is_own)).await? {
-            true => self.retire("all packs have moved out of the previous store").await,
-            false => Ok(()),
+        if is_own {
+            self.ensure_found(&absent).await?;
         }
+        let is_empty = Box::pin(self.clean_up(&source, is_own)).await?;
+        Ok(is_empty.then_some("all packs have moved out of the previous store"))
+    }
+
+    fn is_loss_accepted(&self, pack: &IndexedPack) -> bool {
+        self.transfers
+            .storage
+            .damage
+            .damaged_pack(&pack.record.object_key)
+            .is_some_and(|pack| pack.acknowledged)
+    }
+
+    /// Fails if this node needs one of these packs and no store has it.
+    async fn ensure_found(&self, keys: &BTreeSet<String>) -> Result<()> {
+        for pack in self.indexed(false).await?.0 {
+            let key = &pack.record.object_key;
+            if keys.contains(key) && !self.is_loss_accepted(&pack) {
+                let is_found = self.transfers.storage.store.head(key).await.is_ok();
+                ensure!(is_found, "it lacks the pack `{key}`, so it may not be mounted");
+            }
+        }
+        Ok(())
     }
 
     /// Indexes the stored packs that the index lacks, so that none is left behind.
@@ -202,6 +233,7 @@ impl Drain<'_> {
         let forget = |known: &mut KnownStores| {
             known.previous.retain(|address| address.name(dir) != store);
             known.copied_from.remove(store);
+            known.unused.remove(store);
             if known.marked == store {
                 known.marked.clear();
             }

@@ -85,7 +85,10 @@ impl Transfers {
         .await;
         storage.remove_copies(copies).await?;
         match put {
-            Err(error) if error.is::<DamagedInput>() => return Ok(false),
+            // Another node may have moved the pack meanwhile, or this node may have deleted it.
+            Err(error) if error.is::<DamagedInput>() => {
+                return Ok(verify().await? == Condition::Intact || self.is_deleted(pack).await?);
+            }
             put => put?,
         }
         let condition =
@@ -96,16 +99,24 @@ impl Transfers {
             condition.reason()
         );
         // Retention or a delete request may have removed the pack during the upload.
-        let (_turn, IndexedPack { index, id, record }) = (storage.turn.lock().await, pack.clone());
-        let is_deleted = move || {
-            anyhow::Ok(
-                index.is_gone(id)? && index.given_up()?.iter().all(|(key, _)| *key != record.object_key),
-            )
-        };
-        if storage.env.exec.run(Lane::Disk, is_deleted).await? {
+        if self.is_deleted(pack).await? {
             to.delete(key).await?;
         }
         Ok(true)
+    }
+
+    /// Whether a pack has left the index, and its object has been deleted.
+    async fn is_deleted(&self, pack: &IndexedPack) -> Result<bool> {
+        let IndexedPack { index, id, record } = pack.clone();
+        let look = move || {
+            anyhow::Ok(
+                index.is_gone(id)?
+                    && index.read(|snapshot| snapshot.pack(id))?.is_none()
+                    && index.given_up()?.iter().all(|(key, _)| *key != record.object_key),
+            )
+        };
+        let _turn = self.storage.turn.lock().await;
+        self.storage.env.exec.run(Lane::Disk, look).await
     }
 
     /// Copies a pack and deletes the source. Returns false if the source is damaged.

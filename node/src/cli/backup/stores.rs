@@ -7,8 +7,8 @@ use grapevine_base::config::Config;
 use grapevine_base::config::sections::server::ChunkStore as Location;
 use grapevine_base::runtime::env::Env;
 use grapevine_server::node::open_store;
-use grapevine_server::stores::open::open_single_store;
-use grapevine_storage::chunk_store::ChunkStore;
+use grapevine_server::stores::open::{all_locations, open_single_store};
+use grapevine_storage::chunk_store::{ChunkStore, StoreLocation};
 
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::service::Place;
@@ -38,21 +38,20 @@ pub(crate) fn backup(node: &Place, env: &Env, place: &str, if_absent: IfAbsent) 
     let mut config = node.config.clone();
     config.server.chunk_store = absolute(place)?;
     // Expiry deletes below `packs/`, which must therefore never be the node's own packs.
-    let is_shared = match (config.chunk_store()?, node.config.chunk_store()?) {
-        (Location::Directory(backup), Location::Directory(own)) => own
+    let location = config.chunk_store()?;
+    let is_shared = |own: &StoreLocation| match (&location, own) {
+        (Location::Directory(backup), StoreLocation::Directory(own)) => own
             .canonicalize()
             .is_ok_and(|own| backup.join("packs").canonicalize().is_ok_and(|packs| packs == own)),
-        (Location::S3 { bucket, prefix }, own) => {
-            own == Location::S3 {
-                bucket,
-                prefix: format!("{prefix}/packs").trim_start_matches('/').to_owned(),
-            }
+        (Location::S3 { bucket, prefix }, StoreLocation::S3(own)) => {
+            own.bucket == *bucket && own.prefix == format!("{prefix}/packs").trim_start_matches('/')
         }
-        (Location::Directory(_), Location::S3 { .. }) => false,
+        _ => false,
     };
-    if is_shared {
+    // A user who cannot read the data directory may still inspect a backup. Commands that write fail later.
+    if all_locations(&node.config, &|name| node.variable(name)).unwrap_or_default().iter().any(is_shared) {
         return Err(usage(format!(
-            "`{place}/packs` is the node's own chunk store; choose another backup location"
+            "`{place}/packs` is the node's own chunk store or cold store; choose another backup location"
         )));
     }
     let open = |()| open_single_store(&config, env.seed, &|name| node.variable(name));

@@ -191,8 +191,9 @@ impl Rebuilder {
     /// scanned.
     pub(crate) async fn note_missing_days(&self) -> anyhow::Result<Vec<Day>> {
         let known: BTreeSet<Day> = self.storage.days().await?.into_iter().collect();
-        // An index that has some days has scanned the chunk store before.
-        self.storage.index.set_unsure(known.is_empty());
+        // An index that has some days has scanned the chunk store before, unless a tier has prevented that.
+        let awaits_tier = self.storage.index.is_unsure() && !self.storage.store.tiers().is_empty();
+        self.storage.index.set_unsure(known.is_empty() || awaits_tier);
         let stored = self.stored_days().await?;
         let missing: Vec<Day> = stored.difference(&known).copied().collect();
         let (index, days) = (self.storage.index.clone(), missing.clone());
@@ -493,10 +494,12 @@ impl Rebuilder {
             let reach = self.storage.ownership.reach();
             reach.clone().into_iter().for_each(|arcs| pack.keep_within(arcs));
             // A pack that contains only other nodes' streams is not indexed, unless this node must hand its file off.
-            if pack.streams.is_empty()
-                && !self.storage.ownership.sees_all()
-                && (!self.storage.ownership.has_own_store() || self.storage.store.may_be_in_tier(day))
-            {
+            // In a tier, it is indexed only so that retention deletes what expired while the tier was unavailable.
+            let is_needed = match self.storage.store.may_be_in_tier(day) {
+                true => self.retention.is_day_expired(name.tenant, day, now),
+                false => self.storage.ownership.has_own_store(),
+            };
+            if pack.streams.is_empty() && !self.storage.ownership.sees_all() && !is_needed {
                 lock(&self.foreign).note(reach, name.content_hash);
                 return Ok(false);
             }
