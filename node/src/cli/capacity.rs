@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
 use grapevine_cluster::capacity::forecast::{Part, a_day, days_left};
-use grapevine_cluster::capacity::{Growth, Member};
+use grapevine_cluster::capacity::{ColdStore, Growth, Member, NodeCapacity};
 use grapevine_server::api::admin::ring::size;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -61,6 +61,9 @@ struct Row {
     /// The stored bytes, the share and the rebalancing of a cluster node with its own chunk store.
     #[serde(skip_serializing_if = "Value::is_null")]
     storage: Value,
+    /// The same for all nodes. The other fields leave its days out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cold_store: Option<ColdStore>,
 }
 
 /// Runs `grapevine capacity`. Exits with code 5 if a node does not respond.
@@ -69,10 +72,12 @@ struct Row {
 /// The node cannot be reached.
 pub async fn run(args: CapacityArgs) -> Result<Exit> {
     let client = Client::new(&args.client)?;
-    let members: Vec<Member> = client.get("/capacity", &[]).await?;
+    let nodes: Vec<NodeCapacity> = client.get("/capacity", &[]).await?;
+    let cold_store = nodes.first().and_then(|node| node.cold_store.clone());
+    let members: Vec<Member> = nodes.into_iter().map(|node| node.member).collect();
     let shares = shares(&client, &args).await?;
     let rows = members.iter().filter_map(|member| Some(row(&member.name, member.growth.as_ref()?, &shares)));
-    let mut rows: Vec<Row> = rows.collect();
+    let mut rows: Vec<Row> = rows.map(|row| Row { cold_store: cold_store.clone(), ..row }).collect();
     let mut balance = String::new();
     if members.len() > 1 {
         let ring: RingResponse = client.get("/ring", &[("format", "json".to_owned())]).await?;
@@ -114,6 +119,7 @@ fn row(name: &str, growth: &Growth, shares: &[(String, f64)]) -> Row {
         name: name.to_owned(),
         room: growth.room,
         storage: Value::Null,
+        cold_store: None,
         days_measured,
         has_forecast: days_measured >= needed,
         a_day: a_day(growth) as u64,
@@ -195,6 +201,10 @@ fn table(rows: &[Row], shares: &[(String, f64)], label: &str) -> String {
         text += &format!("\n{:24} {room:>10} {:>10} {:>8}", row.name, size(row.a_day), days(row.days_left));
         let tried = TRIED.iter().map(|kept| row.days_left_if_kept.get(kept).copied().flatten());
         tried.for_each(|left| text += &format!(" {:>9}", days(left)));
+    }
+    if let Some(ColdStore { name, bytes }) = rows.first().and_then(|row| row.cold_store.as_ref()) {
+        let state = bytes.map_or("could not be listed".to_owned(), |bytes| format!("holds {}", size(bytes)));
+        text += &format!("\n\nThe cold store {name} {state}.");
     }
     if !shares.is_empty() {
         text += &format!("\n\n{:24} {:>10} FULL IN (KEEP 7d)", label.to_uppercase(), "SHARE");

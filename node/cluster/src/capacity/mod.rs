@@ -33,7 +33,7 @@ pub struct Growth {
     pub room: Option<u64>,
     /// The pack bytes of each complete day up to yesterday, without gaps.
     pub days: Vec<u64>,
-    /// The retention period in days, or `None` if it is unlimited.
+    /// The days until retention or the cold tier removes a day from the disk, or `None` if neither does.
     pub kept: Option<u32>,
 }
 
@@ -74,10 +74,35 @@ impl Member {
     }
 }
 
+/// The cold store, which all nodes share.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ColdStore {
+    /// Its directory or bucket.
+    pub name: String,
+    /// The size of its objects, or `None` if it could not be listed in time.
+    pub bytes: Option<u64>,
+}
+
+/// An element of the response of `GET /capacity`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct NodeCapacity {
+    #[serde(flatten)]
+    pub member: Member,
+    /// It is the same for all nodes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cold_store: Option<ColdStore>,
+}
+
 /// Reports the disk growth of the local node.
 pub trait Grows: Send + Sync + std::fmt::Debug {
     /// Measures the growth.
     fn growth(&self) -> BoxFuture<'_, anyhow::Result<Growth>>;
+
+    /// Measures the cold store, if there is one.
+    #[doc(hidden)]
+    fn cold_store(&self) -> BoxFuture<'_, Option<ColdStore>> {
+        Box::pin(async { None })
+    }
 }
 
 /// Handles the method `GROWTH`. The reference is weak because the node owns its handlers.

@@ -1,23 +1,31 @@
 //! Measures how much data this node holds, for its status report to other nodes.
 
+use std::time::Duration;
+
 use futures_util::future::BoxFuture;
+use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::server::ChunkStore;
 use grapevine_base::disk::Usage;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::Cluster;
-use grapevine_cluster::capacity::{Grows, Growth};
+use grapevine_cluster::capacity::{ColdStore, Grows, Growth};
 use grapevine_cluster::reporting::status::{Holds, Load, Transfer};
 use grapevine_storage::index::{Day, Index, IndexError};
+use tokio::time::timeout;
 
 use super::Node;
 use crate::compactor::disk_eviction::sizes;
+
+/// How long `grapevine capacity` waits for the listing of the cold store.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Holds for Node {
     fn load(&self) -> BoxFuture<'_, anyhow::Result<Load>> {
         Box::pin(async {
             let (index, dir, exec) = (self.index.clone(), self.env.data_dir.clone(), self.env.exec.clone());
+            let moved_until = self.mover.moved_until();
             let kept = self.env.exec.run(Lane::Disk, move || {
-                let load = packs(&index)?;
+                let load = packs(&index, moved_until)?;
                 let usage = Usage::of(&exec, &dir, 0)?;
                 anyhow::Ok(Load { disk_used: usage.used, disk_total: usage.total, ..load })
             });
@@ -51,9 +59,23 @@ impl Grows for Node {
                 };
                 anyhow::Ok((room, sizes(&index)?))
             });
-            let (room, sizes) = found.await?;
+            let (room, mut sizes) = found.await?;
+            sizes.retain(|(day, _)| Some(*day) > self.mover.moved_until());
             let today = Day::of(self.env.clock.now());
-            Ok(Growth::new(room, &sizes, today, self.limits.everyone()))
+            let growth = Growth::new(room, &sizes, today, self.limits.everyone());
+            let days = Extension::of(&self.in_effect()).cold.after.0.as_secs() / 86_400 + 1;
+            let local_days = self.store.cold().and(u32::try_from(days).ok());
+            Ok(Growth { kept: growth.kept.into_iter().chain(local_days).min(), ..growth })
+        })
+    }
+
+    fn cold_store(&self) -> BoxFuture<'_, Option<ColdStore>> {
+        Box::pin(async {
+            let tier = self.store.cold()?;
+            let listing = async { tier.available().await?.list("").await };
+            let objects = timeout(LISTING_TIMEOUT, listing).await.ok().and_then(Result::ok);
+            let bytes = objects.map(|objects| objects.iter().map(|object| object.bytes).sum::<u64>());
+            Some(ColdStore { name: tier.name().to_owned(), bytes })
         })
     }
 }
@@ -73,9 +95,10 @@ impl Node {
     }
 }
 
-fn packs(index: &Index) -> Result<Load, IndexError> {
+/// Counts the packs of the days that have not moved to the cold store.
+fn packs(index: &Index, moved_until: Option<Day>) -> Result<Load, IndexError> {
     let mut load = Load::default();
-    for day in index.days()? {
+    for day in index.days()?.into_iter().filter(|day| Some(*day) > moved_until) {
         let Some(open) = index.day(day)? else { continue };
         let overview = open.overview()?;
         load.packs += overview.packs;

@@ -7,7 +7,7 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use grapevine_base::runtime::env::Env;
 use grapevine_cluster::Cluster;
-use grapevine_cluster::capacity::{Grows, members};
+use grapevine_cluster::capacity::{Grows, NodeCapacity, members};
 
 use crate::api::codec::respond;
 
@@ -18,6 +18,8 @@ pub async fn capacity(
     State(env): State<Env>,
     headers: HeaderMap,
 ) -> Response {
-    let members = members(&*own, cluster.as_deref()).await;
+    let (members, cold_store) = tokio::join!(members(&*own, cluster.as_deref()), own.cold_store());
+    let members: Vec<NodeCapacity> =
+        members.into_iter().map(|member| NodeCapacity { member, cold_store: cold_store.clone() }).collect();
     respond::json(&env.exec, &headers, &members).await
 }
