@@ -115,6 +115,8 @@ mod served;
 mod sites;
 /// The agent against journald, Podman and a Kubernetes API server.
 mod sources;
+/// Moves to and from a real S3 server.
+mod stores;
 /// Garbage and foreign certificates on a node's peer port.
 mod strangers;
 /// The unit under a booted systemd.

@@ -191,3 +191,21 @@ async fn keys_come_from_whom_the_surroundings_name() {
     assert!(heads[0].starts_with("GET /keys ") && heads[0].contains("proof"), "{heads:?}");
     assert!(heads[1].contains("Credential=ROLE/"), "{heads:?}");
 }
+
+#[tokio::test]
+async fn an_assigned_key_replaces_the_one_from_the_source() {
+    let server = StandIn::start(|_| (204, String::new())).await;
+    let client = super::S3Client::default().with_key_source(|| Some(with_keys()));
+    let location = StoreLocation::S3(server.bucket(with_keys()));
+    let store = ChunkStore::open_with(&location, StoreOptions::default(), &client).unwrap();
+    store.delete("t/a.gz").await.unwrap();
+    assert!(server.heads()[0].contains("Credential=key/"));
+    store.set_access_key(S3Options { access_key_id: Some("rotated".to_owned()), ..with_keys() });
+    let rotation = async {
+        while !server.heads().concat().contains("Credential=rotated/") {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            store.delete("t/a.gz").await.unwrap();
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), rotation).await.unwrap();
+}

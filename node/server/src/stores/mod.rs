@@ -5,4 +5,6 @@ mod known;
 pub(crate) mod mover;
 pub mod open;
 mod previous;
+#[cfg(test)]
+pub(crate) mod tests;
 mod transfer;

@@ -16,6 +16,7 @@ mod resumed;
 mod rules;
 mod searches;
 mod sessions;
+mod stores;
 mod strict;
 mod tails;
 

@@ -1,4 +1,4 @@
-//! Tests that adjacent ranges of a pack are fetched from an object store in one request.
+//! Tests that adjacent ranges of a pack are fetched from an object store in one request, and then cached.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,7 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
+use grapevine_base::config::Config;
+use grapevine_querier::scan::read_cache::PAGES;
 use grapevine_storage::chunk_store::{ChunkStore, StoreOptions};
+use grapevine_storage::index::Day;
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{
@@ -71,11 +74,15 @@ impl ObjectStore for Counting {
     }
 }
 
+fn uncached() -> Vec<(String, String)> {
+    vec![("disk.read_cache_percent".to_owned(), "0".to_owned())]
+}
+
 /// A node whose only pack, with a chunk of each stream, is in the store and nowhere else.
 async fn bed() -> (Testbed, Arc<Counting>) {
     let counting = Arc::new(Counting::default());
     let store = ChunkStore::from_object_store(counting.clone(), StoreOptions::default());
-    let bed = Testbed::open_over(tempfile::tempdir().unwrap(), NOW, Vec::new(), Some(store)).await;
+    let bed = Testbed::open_over(tempfile::tempdir().unwrap(), NOW, uncached(), Some(store)).await;
     for stream in 0..STREAMS {
         let name = format!("s{stream}");
         let labels = [("app", name.as_str())];
@@ -134,7 +141,7 @@ async fn cached_columns_need_no_request_and_metadata_needs_no_text() {
     let store = ChunkStore::from_object_store(counting.clone(), StoreOptions::default());
     let now = super::reference::NOW;
     let (bed, _) =
-        fill(Testbed::open_over(tempfile::tempdir().unwrap(), now, Vec::new(), Some(store)).await).await;
+        fill(Testbed::open_over(tempfile::tempdir().unwrap(), now, uncached(), Some(store)).await).await;
     for (query, series) in [
         (r#"sum without (detected_level) (count_over_time({app="api"} [1m]))"#, 4),
         (r#"sum by (shard) (sum_over_time({app="api"} | unwrap shard [1m]))"#, 4),
@@ -151,7 +158,7 @@ async fn cached_columns_need_no_request_and_metadata_needs_no_text() {
 async fn a_lookup_by_value_fetches_only_the_chunk_that_has_it() {
     let counting = Arc::new(Counting::default());
     let store = ChunkStore::from_object_store(counting.clone(), StoreOptions::default());
-    let flags = Vec::new();
+    let flags = uncached();
     let bed = Testbed::open_over(tempfile::tempdir().unwrap(), NOW, flags, Some(store)).await;
     lookup::fill(&bed).await;
     bed.node.housekeeper.slice(0).await.unwrap();
@@ -167,4 +174,35 @@ async fn a_lookup_by_value_fetches_only_the_chunk_that_has_it() {
             assert!(requests.contains(&gets), "{query}: {gets} requests");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_read_cache_saves_requests_survives_damage_and_follows_its_limit() {
+    let counting = Arc::new(Counting::default());
+    let store = ChunkStore::from_object_store(counting.clone(), StoreOptions::default());
+    let bed = Testbed::open_over(tempfile::tempdir().unwrap(), NOW, Vec::new(), Some(store)).await;
+    let expected: Vec<String> = (0..STREAMS).map(|stream| format!("s{stream:02}")).collect();
+    for name in &expected {
+        bed.push(&[(&[("app", name)], NOW - SECOND, name.clone(), Vec::new())]).await;
+    }
+    bed.flush().await;
+    let requests = async || {
+        counting.gets.store(0, Ordering::Relaxed);
+        assert_eq!(bed.lines(r#"{app=~".+"}"#, NOW - 60 * SECOND, NOW).await, expected);
+        counting.gets.load(Ordering::Relaxed)
+    };
+    let day = bed.node.index.day(Day::of(NOW)).unwrap().unwrap();
+    let cached = || day.columns().list().into_iter().find(|file| file.has_key(PAGES));
+    assert_eq!([requests().await, requests().await], [1, 0]);
+
+    let path = cached().unwrap().path;
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes[100] ^= 1;
+    std::fs::write(&path, bytes).unwrap();
+    assert_eq!([requests().await, requests().await], [1, 0]);
+
+    let file = format!("data_dir = {:?}", bed.dir.path());
+    bed.node.reload(&Config::load(&file, [], uncached()).unwrap()).unwrap();
+    bed.node.housekeeper.slice(0).await.unwrap();
+    assert!(requests().await > 0 && cached().is_none());
 }

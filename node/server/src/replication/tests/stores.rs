@@ -1,0 +1,84 @@
+//! Tests of moves between stores that several nodes share.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::{NOW, SOON, STREAMS, Trio, in_packs};
+use crate::stores::tests::{DAY, Share, own, packs, query, run_move, text};
+
+async fn fill(trio: &Trio) {
+    trio.push(0, 0).await;
+    trio.bed(0).node.replication.as_ref().unwrap().flush_everywhere().await.unwrap();
+    trio.until("the announcements", |node| in_packs(node) == STREAMS as u64).await;
+    for bed in trio.nodes.iter().flatten() {
+        bed.flush().await;
+    }
+}
+
+/// Moves on all nodes at once, because they wait for each other.
+async fn move_everywhere(trio: &Trio) {
+    let deadline = Instant::now() + SOON;
+    let moves = trio.nodes.iter().flatten().map(|bed| async move {
+        while let Err(error) = run_move(bed).await {
+            assert!(Instant::now() < deadline, "{error:#}");
+            sleep(Duration::from_millis(100)).await;
+        }
+    });
+    futures_util::future::join_all(moves).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cold_day_has_one_copy_that_a_join_leaves_alone_and_that_expires_after_an_outage() {
+    let cold = Share::new();
+    let mut trio =
+        Trio::with(false, &[("cold.store", cold.name()), ("limits.retention_period", "20d")]).await;
+    fill(&trio).await;
+    trio.nodes.iter().flatten().for_each(|bed| bed.set_clock(NOW + 10 * DAY));
+    move_everywhere(&trio).await;
+    let before = packs(&cold.path);
+    trio.join_at(NOW + 10 * DAY).await;
+    move_everywhere(&trio).await;
+    assert_eq!((packs(&cold.path), text(&cold.path).lines().count()), (before, STREAMS));
+    assert_eq!(trio.bed(3).node.metrics.fetched_bytes.get(), 0);
+    for bed in trio.nodes.iter().flatten() {
+        assert!(packs(&own(bed)).is_empty());
+        assert_eq!(query(bed, NOW).await, (STREAMS, String::new()));
+    }
+
+    cold.unmount();
+    for bed in trio.nodes.iter().flatten() {
+        run_move(bed).await.unwrap_err();
+        bed.set_clock(NOW + 30 * DAY);
+        bed.node.housekeeper.expire().await.unwrap();
+    }
+    cold.mount();
+    move_everywhere(&trio).await;
+    trio.bed(0).node.housekeeper.reconcile().await.unwrap();
+    trio.bed(0).node.housekeeper.expire().await.unwrap();
+    assert_eq!(text(&cold.path), "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shared_store_is_emptied_only_after_the_last_node_has_left_it() {
+    let mut trio = Trio::new(true).await;
+    fill(&trio).await;
+    let before = packs(trio.store.path());
+    for n in 0..3 {
+        let (dir, mut flags) = trio.stop(n).await;
+        flags.retain(|(key, _)| key != "chunk_store");
+        trio.start(n, (dir, flags)).await;
+        trio.until_active(3).await;
+        if n == 0 {
+            trio.until("pack sync", |node| node.housekeeper.expiry().storage.ownership.is_informed()).await;
+            let error = run_move(trio.bed(0)).await.unwrap_err().to_string();
+            assert!(error.contains("still needs"), "{error}");
+            assert_eq!(packs(trio.store.path()), before);
+        }
+    }
+    move_everywhere(&trio).await;
+    assert_eq!(text(trio.store.path()), "");
+    for bed in trio.nodes.iter().flatten() {
+        assert_eq!(text(&own(bed)).lines().count(), STREAMS);
+    }
+}

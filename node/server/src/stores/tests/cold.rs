@@ -1,0 +1,152 @@
+//! Tests of the cold tier, and of the maintenance that must cover it.
+
+use std::time::Duration;
+
+use grapevine_cluster::reporting::status::Holds;
+use serde_json::json;
+use tokio::time::{sleep, timeout};
+
+use super::{
+    DAY, NOW, Share, assert_complete, damage, filled, own, packs, problems, query, restart_with, run_move,
+    text,
+};
+use crate::node::open_store;
+use crate::testbed::Testbed;
+
+/// A node that has moved its old days.
+async fn tiered(flags: &[(&str, &str)]) -> (Testbed, Share) {
+    let cold = Share::new();
+    let bed = filled(&[&[("cold.store", cold.name())], flags].concat()).await;
+    run_move(&bed).await.unwrap();
+    (bed, cold)
+}
+
+fn counts(bed: &Testbed, cold: &Share) -> (usize, usize) {
+    (packs(&own(bed)).len(), packs(&cold.path).len())
+}
+
+#[tokio::test]
+async fn old_days_move_and_return_when_the_setting_is_removed() {
+    let (bed, cold) = tiered(&[]).await;
+    assert_eq!(counts(&bed, &cold), (2, 1));
+    assert_complete(&bed).await;
+    let bed = restart_with(bed, &[]).await;
+    run_move(&bed).await.unwrap();
+    assert_eq!(counts(&bed, &cold), (3, 0));
+    assert_complete(&bed).await;
+}
+
+#[tokio::test]
+async fn a_full_disk_moves_days_early_and_evicts_none() {
+    let (bed, cold) = tiered(&[("disk.size_max", "1B")]).await;
+    bed.node.housekeeper.evict_if_full().await.unwrap();
+    assert_eq!(counts(&bed, &cold), (1, 2));
+    let bed = bed.restart().await;
+    bed.node.mover.prepare(&bed.node.config).await;
+    assert_complete(&bed).await;
+}
+
+#[tokio::test]
+async fn only_queries_of_cold_days_warn_while_the_store_is_away() {
+    let (bed, cold) = tiered(&[]).await;
+    cold.unmount();
+    run_move(&bed).await.unwrap_err();
+    bed.push(&[(&[("app", "a")], NOW, "new".to_owned(), Vec::new())]).await;
+    bed.flush().await;
+    assert_eq!(query(&bed, NOW - 2 * DAY).await, (5, String::new()));
+    let (lines, warnings) = query(&bed, NOW - 20 * DAY).await;
+    assert!(lines == 5 && warnings.contains("2026-11-16"), "{lines} {warnings}");
+    assert_eq!(problems(&bed), ["store_unavailable"]);
+    Share::new().back_up(&bed).await.unwrap_err();
+    // Commands open the store in their own process.
+    open_store(&bed.node.config, 1, |_| None).unwrap().list("").await.unwrap_err();
+    cold.mount();
+    run_move(&bed).await.unwrap();
+    assert_eq!(query(&bed, NOW - 20 * DAY).await, (7, String::new()));
+}
+
+#[tokio::test]
+async fn retention_deletes_cold_days() {
+    let (bed, cold) = tiered(&[]).await;
+    let bed = restart_with(bed, &[("cold.store", cold.name()), ("limits.retention_period", "8d")]).await;
+    bed.node.housekeeper.expire().await.unwrap();
+    assert_eq!(counts(&bed, &cold), (2, 0));
+}
+
+#[tokio::test]
+async fn a_delete_request_is_done_only_when_the_cold_store_has_lost_the_lines() {
+    let (bed, cold) = tiered(&[]).await;
+    let (node, mut now) = (&bed.node, NOW);
+    node.deletes.create("fake", r#"{app="a"} |= "secret 10""#, 0, NOW).await.unwrap();
+    let mut round = async || {
+        now += 2 * DAY;
+        bed.set_clock(now);
+        node.housekeeper.expire().await.unwrap();
+        Box::pin(node.housekeeper.erase(&node.ingester)).await.unwrap();
+        bed.flush().await;
+        node.deletes.is_done_here(&node.deletes.list("fake")[0])
+    };
+    round().await;
+    cold.unmount();
+    run_move(&bed).await.unwrap_err();
+    assert_eq!([round().await, round().await], [false; 2]);
+    cold.mount();
+    run_move(&bed).await.unwrap();
+    assert!(round().await);
+    let stored = text(&cold.path);
+    assert!(stored.contains("public 10") && !stored.contains("secret 10"), "{stored}");
+    assert_eq!(query(&bed, NOW - 20 * DAY).await, (5, String::new()));
+}
+
+#[tokio::test]
+async fn the_scrub_finds_a_damaged_cold_pack_and_a_backup_repairs_it() {
+    let ((bed, cold), backup) = (tiered(&[("housekeeping.scrub_bucket_passes", "1")]).await, Share::new());
+    backup.back_up(&bed).await.unwrap();
+    let pack = packs(&cold.path).remove(0);
+    let intact = std::fs::read(&pack).unwrap();
+    damage(&pack);
+    bed.node.housekeeper.scrub(true).await.unwrap_err();
+    await_damage(&bed, true).await;
+    let (bed, report) = backup.restore(bed).await;
+    assert_eq!((report.copied, report.replaced), (0, 1));
+    await_damage(&bed, false).await;
+    run_move(&bed).await.unwrap();
+    assert_eq!((counts(&bed, &cold), std::fs::read(&pack).unwrap()), ((2, 1), intact));
+}
+
+async fn await_damage(bed: &Testbed, is_reported: bool) {
+    let waiting = async {
+        while problems(bed).contains(&"damaged_pack") != is_reported {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(Duration::from_secs(60), waiting).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_lost_index_is_rebuilt_from_both_tiers() {
+    let (bed, _cold) = tiered(&[]).await;
+    let (dir, flags) = bed.stop().await;
+    for folder in ["index", "wal"] {
+        std::fs::remove_dir_all(dir.path().join(folder)).unwrap();
+    }
+    let bed = Testbed::open(dir, NOW, flags).await;
+    bed.node.mover.prepare(&bed.node.config).await;
+    bed.node.housekeeper.prepare().await;
+    assert_eq!(query(&bed, NOW - 20 * DAY).await.0, 6);
+}
+
+#[tokio::test]
+async fn capacity_and_load_count_cold_days_separately() {
+    let (bed, cold) = tiered(&[]).await;
+    let size = |path: &std::path::Path| std::fs::metadata(path).unwrap().len();
+    let local: Vec<u64> = packs(&own(&bed)).iter().map(|path| size(path)).collect();
+    assert_eq!(bed.node.load().await.unwrap().pack_bytes, local[0] + local[1]);
+    let response = bed.get("/capacity", &[]).await;
+    assert_eq!(response[0]["growth"]["days"], json!([local[0]]));
+    assert_eq!(response[0]["growth"]["kept"], 8);
+    assert_eq!(
+        response[0]["cold_store"]["bytes"],
+        size(&packs(&cold.path)[0]) + size(&cold.path.join("@cold"))
+    );
+}
