@@ -31,7 +31,8 @@ pub(crate) enum Invariant {
     Membership,
     /// In the end, no replica misses a push.
     Replication,
-    /// A node deletes its copy of a line only while as many other disks have it as there are replicas.
+    /// A node deletes its copy of a line only while as many other disks have it as there are replicas, and a pack
+    /// that moves is always in one of the two stores.
     DurableCopies,
     /// In the end, no line is on more disks than it has replicas.
     NoSurplusCopies,

@@ -34,6 +34,7 @@ pub mod scenario;
 pub mod schedule;
 pub mod store;
 pub mod tails;
+mod tiers;
 pub mod timeline;
 pub mod trace;
 pub mod traffic;

@@ -32,6 +32,7 @@ use crate::scenario::Scenario;
 use crate::scenario::format::StoreKind;
 use crate::store::FaultyStore;
 use crate::tails::Tails;
+use crate::tiers::Tiers;
 use crate::{det, pods, wire};
 
 /// The port for traffic between nodes.
@@ -125,6 +126,8 @@ fn configuration_with(scenario: &Scenario, node: usize, seed: u64, token: Option
         // The URL is never contacted, but a node treats an explicitly configured store as shared.
         membership.push(("chunk_store", "s3://simulated".into()));
     }
+    // The cache would hide the faults of the store from queries.
+    membership.push(("disk.read_cache_percent", "0".into()));
     membership.extend(token.map(|token| ("site.join", token.clone())));
     if !scenario.sites.is_empty() {
         // The checks read all lines at once, however long the outages were.
@@ -178,11 +181,17 @@ pub struct Onlookers {
     pub(crate) backups: Option<Backups>,
     /// Whether the node accepts connections from sites.
     pub(crate) is_hub: bool,
+    /// Replaces the store and the settings, if the scenario moves packs.
+    pub(crate) tiers: Option<Tiers>,
 }
 
 /// The program of a node without tail or alert checks.
 pub fn program(store: FaultyStore, config: Config, nodes: Nodes) -> Program {
-    followed(store, config, Onlookers { nodes, tails: None, alerts: None, backups: None, is_hub: false })
+    followed(
+        store,
+        config,
+        Onlookers { nodes, tails: None, alerts: None, backups: None, is_hub: false, tiers: None },
+    )
 }
 
 /// The program of a node with the given observers.
@@ -223,12 +232,15 @@ async fn serve(
     birth: Birth,
     store: FaultyStore,
     config: Config,
-    Onlookers { nodes, tails, alerts, backups, is_hub }: Onlookers,
+    Onlookers { nodes, tails, alerts, backups, is_hub, tiers }: Onlookers,
 ) -> Result<()> {
     let env = environment(&birth);
     let Birth { host, network, seed, mut orders, .. } = birth;
     let retries = StoreOptions { seed, ..StoreOptions::default() };
-    let store = ChunkStore::from_object_store(Arc::new(store), retries);
+    let (config, store) = match tiers {
+        Some(tiers) => tiers.open(&env, retries)?,
+        None => (config, ChunkStore::from_object_store(Arc::new(store), retries)),
+    };
     if let Some(backups) = backups {
         backups.restore_if_requested(host, &env, &config, &store).await?;
     }

@@ -11,6 +11,7 @@ mod clones;
 mod damage;
 mod fleet;
 mod inflict;
+mod moves;
 mod rotations;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,6 +46,7 @@ use crate::scenario::{Options, Scenario};
 use crate::schedule::{Event, Fault};
 use crate::store::{FaultyStore, StoreFaults};
 use crate::tails::Tails;
+use crate::tiers::Tiers;
 use crate::timeline::{self, Mark, Stretch};
 use crate::trace;
 use crate::watch::{LOOK_EVERY, Watch};
@@ -138,6 +140,9 @@ struct Run {
     /// The host on which backups are restored at the end, if the run makes any.
     drill_host: Option<usize>,
     stores: Vec<FaultyStore>,
+    /// The further stores of each node, if the scenario moves packs.
+    tiers: Vec<Tiers>,
+    seed: u64,
     effects: Effects,
     /// The remaining faults, with the next one last.
     events: Vec<Event>,
@@ -205,6 +210,7 @@ impl Run {
                 StoreKind::Private => buckets[node].clone(),
             })
             .collect();
+        let tiers = moves::tiers(&scenario, &stores, seed)?;
         let alerts = Alerts::default();
         let clients = Clients::new(Arc::clone(&scenario), alerts.clone(), seed);
         let (nodes, tails) = (Nodes::new(count), Tails::default());
@@ -217,8 +223,14 @@ impl Run {
             let alerts = scenario.expect.alerts.then(|| alerts.clone());
             let site = scenario.site_of(node);
             let is_hub = site.is_none() && !scenario.sites.is_empty();
-            let onlookers =
-                Onlookers { nodes: nodes.clone(), tails, alerts, backups: Some(backups.clone()), is_hub };
+            let onlookers = Onlookers {
+                nodes: nodes.clone(),
+                tails,
+                alerts,
+                backups: Some(backups.clone()),
+                is_hub,
+                tiers: tiers.get(node).cloned(),
+            };
             programs.push(match site {
                 Some(site) => {
                     member::at_site(store.clone(), Arc::clone(&scenario), seed, fleet.token(site), onlookers)
@@ -277,6 +289,8 @@ impl Run {
             backups,
             drill_host,
             stores,
+            tiers,
+            seed,
             effects,
             events,
             due,
@@ -331,6 +345,7 @@ impl Run {
     fn fault_phase(&mut self) -> Result<()> {
         self.began = self.cluster.now();
         self.agent.iter_mut().for_each(|agent| agent.begin(self.began));
+        self.move_packs()?;
         while self.cluster.now() < self.began + self.scenario.length {
             self.begin_faults()?;
             self.step()?;

@@ -104,7 +104,8 @@ pub const SCENARIOS: [Shipped; 42] = shipped![
 ];
 
 /// The length of [`SCENARIOS`] is part of the released API, so new scenarios go here.
-const ADDED: &[Shipped] = &shipped!["scale-out", "differing-retention", "unequal-disks", "empty-disks"];
+const ADDED: &[Shipped] =
+    &shipped!["scale-out", "differing-retention", "unequal-disks", "empty-disks", "moving-packs"];
 
 /// All built-in scenarios.
 pub fn built_in() -> impl Iterator<Item = Shipped> {

@@ -64,6 +64,9 @@ struct Objects {
 struct State {
     random: Random,
     faults: StoreFaults,
+    last_put: Option<String>,
+    /// The key whose puts succeed without effect.
+    lost_key: Option<Path>,
 }
 
 impl fmt::Debug for FaultyStore {
@@ -100,7 +103,12 @@ impl FaultyStore {
     }
 
     fn way(objects: Arc<Objects>, seed: u64, name: &str) -> Self {
-        let state = State { random: Random::of_part(seed, name), faults: StoreFaults::default() };
+        let state = State {
+            random: Random::of_part(seed, name),
+            faults: StoreFaults::default(),
+            last_put: None,
+            lost_key: None,
+        };
         FaultyStore { objects, state: Arc::new(Mutex::new(state)) }
     }
 
@@ -136,6 +144,16 @@ impl FaultyStore {
             in_memory(self.objects.memory.delete(&Path::from(key)));
         }
         objects.into_iter().for_each(|(key, bytes)| self.overwrite(&key, bytes));
+    }
+
+    /// The key of the last put that has begun since the previous call.
+    pub(crate) fn take_last_put(&self) -> Option<String> {
+        self.state().last_put.take()
+    }
+
+    /// Makes the puts of one key succeed without effect, including one that has begun.
+    pub(crate) fn lose_puts_of(&self, key: Option<&str>) {
+        self.state().lost_key = key.map(Path::from);
     }
 
     /// Changes the faults of this handle.
@@ -203,8 +221,10 @@ impl Fate {
 #[async_trait]
 impl ObjectStore for FaultyStore {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        self.state().last_put = Some(location.to_string());
         let fate = self.begin("put", location).await?;
-        if self.state().faults.puts_lie {
+        let is_lost = self.state().lost_key.as_ref() == Some(location);
+        if is_lost || self.state().faults.puts_lie {
             return fate.end(PutResult { e_tag: None, version: None, extensions: Default::default() });
         }
         let put = self.objects.memory.put_opts(location, payload, options).await?;

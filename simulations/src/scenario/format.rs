@@ -494,6 +494,8 @@ pub struct Expect {
     /// With private stores: checks every deletion of a pack, and that each line is on exactly as many disks as it has
     /// replicas this long after the cluster has recovered.
     pub(crate) balanced_within: Option<Period>,
+    /// Moves the packs to a new store, to a cold store and back, each within this time. The fault phase lasts until then.
+    pub(crate) moves_within: Option<Period>,
     /// How long rules may go without an evaluation.
     pub(crate) evaluations_within: Option<Period>,
     /// Whether an alarm may fire again, as it does when a clock jumps over its line and back.
@@ -544,6 +546,7 @@ impl Default for Expect {
             alerts: false,
             alerts_within: None,
             balanced_within: None,
+            moves_within: None,
             evaluations_within: None,
             alarms_may_refire: false,
             ties: Ties::default(),

@@ -25,6 +25,8 @@ injected_bugs! {
         in "empty-disks";
     release_without_confirmation: "releases-early" violates DurableCopies
         in "scale-out --events 0";
+    move_without_verification: "deletes-before-verifying" violates DurableCopies
+        in "moving-packs";
     surplus_copies_are_kept: "never-releases" violates NoSurplusCopies
         in "scale-out --events 0 --minutes 0.5";
     shared_chunks_scanned_twice: "scans-shared-chunks-twice" violates NoDuplicates

@@ -26,6 +26,7 @@ scenarios! {
     differing_retention: 0..1,
     unequal_disks: 0..1,
     empty_disks: 0..1,
+    moving_packs: 0..1,
     partition_and_heal: 10..11,
     restart_behind_a_broken_switch: 10..12,
     leaves_as_a_switch_breaks: 10..12,
