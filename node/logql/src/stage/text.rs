@@ -5,6 +5,9 @@ use std::borrow::Cow;
 /// Appends `key` with every character that is invalid in a label name replaced by `_`. Surrounding whitespace is
 /// trimmed, and a leading digit is prefixed with `_`.
 pub(super) fn push_name(out: &mut String, key: &[u8]) {
+    if let Some(name) = valid_name(key) {
+        return out.push_str(name);
+    }
     for chunk in trim(key).utf8_chunks() {
         for c in chunk.valid().chars() {
             if out.is_empty() && c.is_ascii_digit() {
@@ -16,14 +19,17 @@ pub(super) fn push_name(out: &mut String, key: &[u8]) {
     }
 }
 
+/// The key, if nothing in it needs replacing.
+fn valid_name(key: &[u8]) -> Option<&str> {
+    let is_valid = key.iter().all(|b| b.is_ascii_alphanumeric() || *b == b'_')
+        && !key.first().is_some_and(u8::is_ascii_digit);
+    is_valid.then(|| str::from_utf8(key).ok())?
+}
+
 /// [`push_name`] for a whole name, without a copy if nothing needs replacing.
 pub(super) fn label_name<'k>(key: &'k [u8], buffer: &'k mut String) -> &'k str {
-    let plain = key.iter().all(|b| b.is_ascii_alphanumeric() || *b == b'_');
-    if plain && !key.first().is_some_and(u8::is_ascii_digit) {
-        // All ASCII, as just seen.
-        if let Ok(key) = std::str::from_utf8(key) {
-            return key;
-        }
+    if let Some(name) = valid_name(key) {
+        return name;
     }
     buffer.clear();
     push_name(buffer, key);

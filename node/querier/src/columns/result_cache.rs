@@ -89,10 +89,13 @@ impl LeafResults {
         let is_planted = planted::is(Bug::CachesAcrossPacks);
         let pack = if is_planted { 0 } else { chunk.pack.0 };
         [self.query, pack].iter().chain(&place).for_each(|number| hash.update(&number.to_le_bytes()));
+        // Hashing many small pieces is slow, and a quiet stream spans many windows.
+        let mut edges: Vec<u8> = Vec::with_capacity(1024);
         for (end, is_covered) in windows.division(work.first, work.last).filter(|_| !is_planted) {
-            hash.update(&end.to_le_bytes());
-            hash.update(&[u8::from(is_covered)]);
+            edges.extend(end.to_le_bytes());
+            edges.push(u8::from(is_covered));
         }
+        hash.update(&edges);
         Some(ResultKey(hash.digest128()))
     }
 
