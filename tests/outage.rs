@@ -32,7 +32,7 @@ fn serve(dir: &TempDir) -> Serve {
         Serve::on(dir.path()).listing("the chunk store").listing("failed to flush all entries at shutdown");
     ["wal.segment_size", "wal.size_max", "head.open_size_max", "head.sealed_size_max"]
         .into_iter()
-        .fold(serve, |serve, key| serve.set(key, "1MB"))
+        .fold(serve.set("disk.read_cache_percent", "0"), |serve, key| serve.set(key, "1MB"))
 }
 
 /// Random hex digits, which compress to half at best. Lines cut from different offsets differ from each other.
@@ -107,7 +107,8 @@ fn an_outage_of_the_store_fills_the_disk_not_memory_and_is_made_up_for() {
     let node = store.store_of(serve(&dir)).start();
     check(&node, 1..BATCHES);
     let whole = node.lines(&forward(r#"{stream="0"}"#, START, END));
-    assert!(!whole.warnings.is_empty(), "the answer says that something is missing");
+    let cause = "2026-01-01, because the chunk store is unavailable (Connection refused";
+    assert_eq!(whole.warnings.iter().filter(|text| text.contains(cause)).count(), 1, "{:?}", whole.warnings);
     WORKLOAD.check(0, &whole.all(), LINES, BATCHES * LINES, BATCHES * LINES);
     push(&node, BATCHES);
     store.bring_back();

@@ -52,7 +52,7 @@ fn old_days_move_to_a_bucket_with_a_private_ca_and_back() {
     node.stop();
 
     let node = cold(serve()).start();
-    node.says("set `s3.ca_cert`");
+    node.says("cannot be used: invalid peer certificate: UnknownIssuer: its TLS certificate was rejected");
     node.stop();
 
     let node = cold(trusting()).start();

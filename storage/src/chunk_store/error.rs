@@ -43,7 +43,7 @@ impl ErrorKind {
 
 /// A request to the chunk store failed.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot {action} `{key}` in the chunk store: {}", hint(*.kind, .source.as_ref()))]
+#[error("cannot {action} `{key}`{}", detail(*.kind, .source.as_ref()))]
 pub struct StoreError {
     /// The operation that failed, as a verb.
     pub action: &'static str,
@@ -55,9 +55,38 @@ pub struct StoreError {
     pub source: Box<dyn std::error::Error + Send + Sync>,
 }
 
+/// The source of a [`StoreError`] whose cause is a whole tier.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct TierUnavailable(pub(super) String);
+
 impl StoreError {
-    pub(super) fn hint(&self) -> &'static str {
-        hint(self.kind, self.source.as_ref())
+    /// The root cause and its remedy. It is the same for all requests that fail for one reason.
+    #[doc(hidden)]
+    pub fn reason(&self) -> String {
+        let source: &(dyn std::error::Error + 'static) = self.source.as_ref();
+        let cause = match Answer::of(source) {
+            Some(answer) => {
+                answer.code().map_or_else(|| format!("HTTP status {}", answer.status), str::to_owned)
+            }
+            None => std::iter::successors(Some(source), |error| error.source())
+                .last()
+                .unwrap_or(source)
+                .to_string(),
+        };
+        match hint(self.kind, source) {
+            hint if source.is::<TierUnavailable>() || hint == ErrorKind::Unavailable.hint() => cause,
+            hint => format!("{cause}: {hint}"),
+        }
+    }
+}
+
+/// The end of the message. The error of a tier has the tier as its key, and the reason as its source.
+fn detail(kind: ErrorKind, source: &(dyn std::error::Error + 'static)) -> String {
+    if source.is::<TierUnavailable>() {
+        String::new()
+    } else {
+        format!(" in the chunk store: {}", hint(kind, source))
     }
 }
 
@@ -72,7 +101,9 @@ fn hint(kind: ErrorKind, source: &(dyn std::error::Error + 'static)) -> &'static
         "the bucket is in another region; set the correct region in `s3.region` (`AWS_REGION`)";
     let answer = Answer::of(source);
     match answer.as_ref().and_then(Answer::code).unwrap_or_default() {
-        "NoSuchBucket" => "the bucket does not exist; create it, or set another one in `chunk_store`",
+        "NoSuchBucket" => {
+            "the bucket does not exist; create it, or set another one in `chunk_store` or `cold.store`"
+        }
         "RequestTimeTooSkewed" => {
             "the clocks of this host and the store differ too much; correct this host's clock"
         }

@@ -40,10 +40,10 @@ use tokio::time::{Instant, timeout};
 pub use self::backoff::{Backoff, BackoffPolicy};
 pub use self::client::S3Client;
 use self::error::{Answer, Failure, invalid, of_file, of_store};
-pub use self::error::{ErrorKind, StoreError};
+pub use self::error::{ErrorKind, StoreError, TierUnavailable};
 pub use self::location::{BadLocation, S3Options, StoreLocation};
 pub use self::profile::BadProfile;
-pub use self::tier::{Tier, TierRole, TierUnavailable};
+pub use self::tier::{Tier, TierRole};
 use self::upload::Unfinished;
 use crate::durable;
 

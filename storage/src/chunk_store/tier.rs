@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
+use super::error::TierUnavailable;
 use super::{ChunkStore, ErrorKind, StoreError, StoreLocation, StoreOptions};
 use crate::index::Day;
 
@@ -27,14 +28,6 @@ pub enum TierRole {
     PreviousShared,
     /// The store for old days.
     Cold,
-}
-
-/// The source of a [`StoreError`] whose cause is a whole tier.
-#[derive(Debug, thiserror::Error)]
-#[error("the store `{name}` is unavailable ({reason})")]
-pub struct TierUnavailable {
-    name: String,
-    reason: String,
 }
 
 #[derive(Debug, Default)]
@@ -153,7 +146,7 @@ impl Tier {
     }
 
     fn unavailable(&self, reason: String) -> StoreError {
-        let source = Box::new(TierUnavailable { name: self.name.clone(), reason });
+        let source = Box::new(TierUnavailable(reason));
         StoreError { action: "reach", key: self.name.clone(), kind: ErrorKind::Unavailable, source }
     }
 
@@ -161,10 +154,10 @@ impl Tier {
         let store = self.available().await?;
         request(store).await.map_err(|error| match error.kind {
             ErrorKind::Unavailable => {
-                self.suspend(Some(error.hint().to_owned()));
-                self.unavailable(error.hint().to_owned())
+                self.suspend(Some(error.reason()));
+                self.unavailable(error.reason())
             }
-            ErrorKind::Denied => self.unavailable(error.hint().to_owned()),
+            ErrorKind::Denied => self.unavailable(error.reason()),
             _ => error,
         })
     }

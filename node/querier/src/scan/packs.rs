@@ -173,6 +173,11 @@ impl Packs {
         !self.store.is_directory() || self.has_fallback() || self.store.may_be_in_tier(Day::of(first))
     }
 
+    /// Whether the chunk store is a bucket.
+    pub(crate) fn has_bucket(&self) -> bool {
+        !self.store.is_directory()
+    }
+
     /// Whether some packs are currently read from other nodes.
     pub(crate) fn has_fallback(&self) -> bool {
         self.fallback.as_ref().is_some_and(Fallback::is_active)

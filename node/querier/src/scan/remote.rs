@@ -170,7 +170,7 @@ async fn fetch<J: Job>(packs: &Packs, job: &J, works: &[ScanTask]) -> Vec<Result
     }
     match packs.fetch_chunks(&wanted).await {
         Ok(sources) => sources.into_iter().map(|source: ChunkSource| Ok(vec![Some(source)])).collect(),
-        Err(why) => wanted.iter().map(|(chunk, _)| Err(unfetched(chunk, &why))).collect(),
+        Err(why) => wanted.iter().map(|(chunk, _)| Err(unfetched(packs, chunk, &why))).collect(),
     }
 }
 

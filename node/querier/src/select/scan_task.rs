@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use grapevine_base::pushdown::ParsedLabel;
 use grapevine_ingest::deletes::matcher::Deletion;
-use grapevine_storage::chunk_store::{StoreError, TierUnavailable};
+use grapevine_storage::chunk_store::{ErrorKind, StoreError, TierUnavailable};
 use grapevine_storage::index::{BlockRecord, Day, PackId};
 use grapevine_storage::pack::{BlockText, FormatError, SealedBlock};
 use grapevine_storage::scan::LineFilter;
@@ -142,15 +142,19 @@ pub(crate) fn unreadable(chunk: &PackedChunk, why: impl std::fmt::Display) -> Un
     ))
 }
 
-/// The warning for a chunk that was not fetched. A tier that is away causes one for each day.
-pub(crate) fn unfetched(chunk: &PackedChunk, error: &StoreError) -> Unreadable {
-    match error.source.downcast_ref::<TierUnavailable>() {
-        Some(cause) => Unreadable(format!(
-            "results are missing entries of {}, because {cause}",
-            Day::of(chunk.chunk.first_ts)
-        )),
-        None => unreadable(chunk, with_source(error)),
-    }
+/// The warning for a chunk that was not fetched. A store that is away causes one for each day.
+pub(crate) fn unfetched(packs: &Packs, chunk: &PackedChunk, error: &StoreError) -> Unreadable {
+    let store = match error.kind {
+        _ if error.source.is::<TierUnavailable>() => format!("the store `{}`", error.key),
+        // In a directory, such an error may concern only one file.
+        ErrorKind::Unavailable | ErrorKind::Denied if packs.has_bucket() => "the chunk store".to_owned(),
+        _ => return unreadable(chunk, with_source(error)),
+    };
+    let day = Day::of(chunk.chunk.first_ts);
+    Unreadable(format!(
+        "results are missing entries of {day}, because {store} is unavailable ({})",
+        error.reason()
+    ))
 }
 
 fn unmerged(error: FormatError) -> Unreadable {
@@ -238,7 +242,7 @@ impl ScanTask {
                 Source::Packed(chunk) if packs.needs_fetch(chunk) => {
                     let wanted = Wanted { blocks: blocks.clone(), text };
                     let fetched = packs.fetch_chunks(&[(chunk, wanted)]).await;
-                    fetched.map_err(|error| unfetched(chunk, &error))?.pop()
+                    fetched.map_err(|error| unfetched(packs, chunk, &error))?.pop()
                 }
                 _ => None,
             });

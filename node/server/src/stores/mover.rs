@@ -11,7 +11,7 @@ use grapevine_base::telemetry::problems::Problem;
 use grapevine_base::workers::Workers;
 use grapevine_base::workers::worker::Rhythm;
 use grapevine_querier::scan::packs::Packs;
-use grapevine_storage::chunk_store::{Tier, TierRole};
+use grapevine_storage::chunk_store::{StoreError, Tier, TierRole};
 use grapevine_storage::index::Day;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -134,7 +134,7 @@ impl Mover {
                 TierRole::Cold => Box::pin(self.cold.probe(tier, transfers)).await,
                 _ => async { marker::read(&tier.open().await?, "@probe").await.map(drop) }.await,
             };
-            tier.suspend(probed.as_ref().err().map(|error| format!("{error:#}")));
+            tier.suspend(probed.as_ref().err().map(reason));
             match probed {
                 // The store was retired during the probe, so nothing would clear its problem.
                 Err(_) if transfers.storage.store.tiers().iter().all(|other| other.name() != tier.name()) => {
@@ -197,17 +197,18 @@ impl Mover {
             }
             outcome = outcome.and(moved);
         }
-        outcome
+        outcome.map_err(|error| anyhow::Error::msg(summary(&error)))
     }
 
     fn report(&self, kind: &'static str, tier: &Tier, error: &anyhow::Error) {
-        let name = tier.name();
+        // A blocked move may be due to either store, so its error keeps the request.
+        let (name, error) = (tier.name(), if kind == UNAVAILABLE { reason(error) } else { summary(error) });
         let (description, remedy) = match tier.role() {
             TierRole::Cold => {
-                (format!("the cold store `{name}` cannot be used: {error:#}"), "after fixing the cause")
+                (format!("the cold store `{name}` cannot be used: {error}"), "after fixing the cause")
             }
             _ => (
-                format!("packs are still in the previous store `{name}`: {error:#}"),
+                format!("packs are still in the previous store `{name}`: {error}"),
                 "if that store is unreachable, mount it, set `s3.previous_profile`, or copy its files to the chunk store; \
                  if it is permanently lost, delete `stores.json` in the data directory and restart",
             ),
@@ -219,5 +220,17 @@ impl Mover {
         if self.expiry.metrics.problems.report(kind, name, problem) {
             tracing::warn!(reason = description, "failed to move packs between stores; retrying");
         }
+    }
+}
+
+/// Why a probe failed, without the layers of the HTTP client.
+fn reason(error: &anyhow::Error) -> String {
+    error.downcast_ref::<StoreError>().map_or_else(|| format!("{error:#}"), StoreError::reason)
+}
+
+fn summary(error: &anyhow::Error) -> String {
+    match error.downcast_ref::<StoreError>() {
+        Some(failed) => format!("cannot {} `{}`: {}", failed.action, failed.key, failed.reason()),
+        None => format!("{error:#}"),
     }
 }

@@ -69,6 +69,8 @@ fn filter(text: &str) -> Option<EnvFilter> {
     if !has_default {
         directives.insert(0, "warn".into());
     }
+    // This library logs an error for every rejected handshake. Its callers report the cause once.
+    directives.insert(0, "rustls_platform_verifier=off".into());
     EnvFilter::try_new(directives.join(",")).ok().filter(|_| has_default || has_module)
 }
 
@@ -151,7 +153,9 @@ mod tests {
             ("grapevine::cli=debug", "grapevine::cli=debug,warn"),
             ("grapevine::housekeeping=debug", "grapevine_server::compactor=debug,warn"),
         ] {
-            assert_eq!(filter(text).unwrap().to_string(), expected);
+            let directives = filter(text).unwrap().to_string();
+            let (before, after) = directives.split_once("rustls_platform_verifier=off,").unwrap();
+            assert_eq!([before, after].concat(), expected);
         }
         for text in ["", " ", ",", "verbose", "fatal", "info,hyper=loud"] {
             assert!(filter(text).is_none(), "{text}");

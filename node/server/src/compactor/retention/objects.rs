@@ -99,7 +99,7 @@ async fn has(store: &ChunkStore, key: &str) -> Result<bool> {
 fn unless_away<T>(tier: &Tier, result: Result<T>) -> Option<T> {
     let failed = |error: &anyhow::Error| match error.downcast_ref::<StoreError>() {
         Some(error) if error.source.is::<TierUnavailable>() => {}
-        Some(error) if error.kind.is_retryable() => tier.suspend(Some(error.to_string())),
+        Some(error) if error.kind.is_retryable() => tier.suspend(Some(error.reason())),
         _ => tracing::warn!(
             store = tier.name(),
             error = format!("{error:#}"),
