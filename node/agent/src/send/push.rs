@@ -45,6 +45,11 @@ pub fn client_builder() -> ClientBuilder {
     }
 }
 
+/// Removes byte order marks from PEM text, because the parser would skip the section that follows one.
+pub(crate) fn without_bom(pem: &str) -> Vec<u8> {
+    pem.replace('\u{feff}', "\n").into_bytes()
+}
+
 /// Applies the TLS settings for server verification and the client certificate.
 ///
 /// # Errors
@@ -53,7 +58,7 @@ pub fn with_tls(mut builder: ClientBuilder, tls: &Tls) -> Result<ClientBuilder> 
     install_crypto();
     if let Some(authorities) = &tls.authorities {
         let pem = authorities.read().context("failed to read the CA certificates in `tls_config`")?;
-        let bundle = Certificate::from_pem_bundle(pem.as_bytes())
+        let bundle = Certificate::from_pem_bundle(&without_bom(&pem))
             .context("failed to parse the CA certificates in `tls_config`")?;
         builder = builder.tls_certs_only(bundle);
     }
@@ -63,7 +68,7 @@ pub fn with_tls(mut builder: ClientBuilder, tls: &Tls) -> Result<ClientBuilder> 
         };
         let pem = format!("{}\n{}\n", read(certificate)?, read(key)?);
         builder = builder.identity(
-            Identity::from_pem(pem.as_bytes())
+            Identity::from_pem(&without_bom(&pem))
                 .context("failed to parse the client certificate or key in `tls_config`")?,
         );
     }

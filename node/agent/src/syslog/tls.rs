@@ -9,21 +9,23 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 
+use crate::send::push::{install_crypto, without_bom};
+
 /// Builds an acceptor from PEM texts. With `authorities`, senders must present a certificate that one of them signed.
 ///
 /// # Errors
 /// A certificate or the key is invalid, or they do not match.
 pub fn acceptor(certificate: &str, key: &str, authorities: Option<&str>) -> Result<TlsAcceptor> {
-    crate::send::push::install_crypto();
-    let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<Vec<_>, _>>();
+    install_crypto();
+    let chain = CertificateDer::pem_slice_iter(&without_bom(certificate)).collect::<Result<Vec<_>, _>>();
     let chain = chain.context("invalid certificate")?;
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).context("invalid private key")?;
+    let key = PrivateKeyDer::from_pem_slice(&without_bom(key)).context("invalid private key")?;
     let builder = ServerConfig::builder();
     let builder = match authorities {
         None => builder.with_no_client_auth(),
         Some(authorities) => {
             let mut roots = RootCertStore::empty();
-            for certificate in CertificateDer::pem_slice_iter(authorities.as_bytes()) {
+            for certificate in CertificateDer::pem_slice_iter(&without_bom(authorities)) {
                 roots.add(certificate.context("invalid CA certificate")?)?;
             }
             builder.with_client_cert_verifier(WebPkiClientVerifier::builder(Arc::new(roots)).build()?)

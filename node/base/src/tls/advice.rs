@@ -6,6 +6,11 @@ pub fn of(error: &str, setting: &str) -> Option<String> {
     if error.contains("received corrupt message") {
         return Some("check that the server uses TLS on this port".to_owned());
     }
+    if error.contains("alert: HandshakeFailure") || error.contains("alert: ProtocolVersion") {
+        let fix = "the server needs TLS 1.2 or 1.3 with ECDHE and an RSA, P-256, P-384 or Ed25519 key (not P-521), and \
+                   must not require a client certificate";
+        return Some(fix.to_owned());
+    }
     let (_, cause) = error.split_once("invalid peer certificate")?;
     Some(if cause.contains("not valid for name") {
         "use a host name that is listed in the server's certificate".to_owned()
@@ -14,6 +19,11 @@ pub fn of(error: &str, setting: &str) -> Option<String> {
     } else if cause.contains("NoSubjectAltName") {
         format!(
             "reissue the certificate with a subject alternative name, or set {setting} to the server's own certificate"
+        )
+    } else if cause.contains("UnsupportedCaSignature") {
+        format!(
+            "the CA signs with an unsupported algorithm, such as P-521, ECDSA with SHA-512, or SHA-1; set {setting} \
+             to the server's own certificate"
         )
     } else if cause.contains("UnknownIssuer") || cause.contains("BadSignature") {
         format!("set {setting} to the certificate of the server's CA, or to the server's own certificate")

@@ -1,6 +1,7 @@
 //! Selects the cryptography provider for the whole process, and verifies servers against a CA file.
 
 pub mod advice;
+pub mod pem;
 #[cfg(test)]
 mod tests;
 pub mod trust;

@@ -6,7 +6,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, 
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ALL_VERSIONS, ClientConnection, Connection, ServerConfig, ServerConnection};
+use rustls::{ALL_VERSIONS, ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 use x509_cert::der::asn1::BitString;
 use x509_cert::der::{Decode, Encode};
 use x509_cert::{Certificate, Version};
@@ -30,6 +30,7 @@ enum Kind {
 
 struct Server {
     kind: Kind,
+    ca_pem: String,
     ca: CertificateDer<'static>,
     certificate: CertificateDer<'static>,
     key: KeyPair,
@@ -61,13 +62,18 @@ impl Server {
             parsed.signature = BitString::from_bytes(&signature).unwrap();
             certificate = parsed.to_der().unwrap().into();
         }
-        Server { kind, ca: ca.self_signed(&ca_key).unwrap().der().clone(), certificate, key }
+        let ca = ca.self_signed(&ca_key).unwrap();
+        Server { kind, ca_pem: ca.pem(), ca: ca.der().clone(), certificate, key }
     }
 
     /// Connects with TLS 1.2 and 1.3. `expected` is `connected`, or a part of the error with its advice.
     #[track_caller]
     fn check(&self, trusted: &CertificateDer<'static>, host: &'static str, expected: &str) {
-        let client = Arc::new(trust::system_and(vec![trusted.clone()]).unwrap());
+        self.check_client(&Arc::new(trust::system_and(vec![trusted.clone()]).unwrap()), host, expected);
+    }
+
+    #[track_caller]
+    fn check_client(&self, client: &Arc<ClientConfig>, host: &'static str, expected: &str) {
         for version in ALL_VERSIONS {
             let key = any_supported_type(&PrivateKeyDer::Pkcs8(self.key.serialize_der().into())).unwrap();
             let resolver = SingleCertAndKey::from(CertifiedKey::new(vec![self.certificate.clone()], key));
@@ -128,4 +134,35 @@ fn a_ca_is_trusted_only_for_its_own_certificates_that_name_the_host() {
         other.check(&other.ca, HOST, "alternative name, or set FILE to the server's own certificate");
         server.check(&other.ca, HOST, "set FILE to the certificate of the server's CA");
     }
+}
+
+#[test]
+fn a_client_follows_its_ca_file_and_ignores_an_empty_one() {
+    for open in [trust::config, trust::system_and_file] {
+        let (old, new) = (Server::new(Kind::Issued, CURRENT), Server::new(Kind::Issued, CURRENT));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), &old.ca_pem).unwrap();
+        let client = Arc::new(open(file.path()).unwrap());
+        for (text, trusted, other) in
+            [(old.ca_pem.as_str(), &old, &new), (new.ca_pem.as_str(), &new, &old), ("", &new, &old)]
+        {
+            std::fs::write(file.path(), text).unwrap();
+            trusted.check_client(&client, HOST, "connected");
+            other.check_client(&client, HOST, "set FILE to");
+        }
+    }
+}
+
+#[test]
+fn an_unsupported_algorithm_is_named_and_does_not_affect_a_pinned_certificate() {
+    let mut server = Server::new(Kind::Issued, CURRENT);
+    let mut parsed = Certificate::from_der(&server.certificate).unwrap();
+    let ecdsa_with_sha512 = "1.2.840.10045.4.3.4";
+    parsed.signature_algorithm.oid = ecdsa_with_sha512.parse().unwrap();
+    parsed.tbs_certificate.signature = parsed.signature_algorithm.clone();
+    server.certificate = parsed.to_der().unwrap().into();
+    server.check(&server.ca, HOST, "(UnsupportedCaSignature)); the CA signs with an unsupported algorithm");
+    server.check(&server.certificate, HOST, "connected");
+    let alert = rustls::Error::AlertReceived(rustls::AlertDescription::HandshakeFailure);
+    assert!(advice::append(&alert.to_string(), "FILE").contains("P-521"));
 }

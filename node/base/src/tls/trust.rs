@@ -4,19 +4,28 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
+use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 
+use super::pem;
 use super::verifier::Verifier;
 
-/// A TLS configuration that trusts the certificates in a PEM file, both as CAs and as server certificates.
+/// A TLS configuration that trusts the certificates in a PEM file, both as CAs and as server certificates. The file
+/// is read again for each connection.
 ///
 /// # Errors
 /// The file cannot be read or contains no certificate.
 pub fn config(path: &Path) -> Result<ClientConfig> {
-    with_roots(RootCertStore::empty(), read(path)?)
-        .with_context(|| format!("read the CA file `{}`", path.display()))
+    with_file(RootCertStore::empty(), path)
+}
+
+/// Like [`config`], with the CAs of the operating system too. The path may be empty.
+///
+/// # Errors
+/// The file cannot be read or contains no certificate.
+pub fn system_and_file(path: &Path) -> Result<ClientConfig> {
+    if path.as_os_str().is_empty() { Ok(system()) } else { with_file(system_roots(), path) }
 }
 
 /// The [`config`] for a CA file, or [`system`] if the path is empty.
@@ -41,15 +50,14 @@ pub fn read_if_set(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
 /// The file cannot be read or contains no certificate.
 pub fn read(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     let action = || format!("read the CA file `{}`", path.display());
-    let certificates: Vec<CertificateDer<'static>> =
-        CertificateDer::pem_file_iter(path).and_then(Iterator::collect).with_context(action)?;
+    let certificates: Vec<CertificateDer<'static>> = pem::certificates(path).with_context(action)?;
     ensure!(!certificates.is_empty(), "{}: it contains no PEM certificate", action());
     Ok(certificates)
 }
 
 /// A TLS configuration that trusts the CAs of the operating system.
 pub fn system() -> ClientConfig {
-    with_verifier(Verifier::new(system_roots(), Vec::new()))
+    with_verifier(Verifier::new(system_roots(), Vec::new(), None))
 }
 
 /// A TLS configuration that trusts the CAs of the operating system, and `certificates` both as CAs and as server
@@ -74,14 +82,30 @@ pub fn bundled_and(certificates: Vec<CertificateDer<'static>>) -> Result<ClientC
 
 fn system_roots() -> RootCertStore {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let mut certificates = rustls_native_certs::load_native_certs().certs;
+    // The library misses a certificate that follows a byte order mark.
+    if let Some(path) = std::env::var_os("SSL_CERT_FILE") {
+        let mut missed = pem::certificates(Path::new(&path)).unwrap_or_default();
+        missed.retain(|certificate| !certificates.contains(certificate));
+        certificates.extend(missed);
+    }
+    roots.add_parsable_certificates(certificates);
     roots
 }
 
-fn with_roots(mut roots: RootCertStore, certificates: Vec<CertificateDer<'static>>) -> Result<ClientConfig> {
-    roots.add_parsable_certificates(certificates.iter().cloned());
-    ensure!(!roots.is_empty(), "no valid certificate was found");
-    Ok(with_verifier(Verifier::new(roots, certificates)))
+fn with_roots(roots: RootCertStore, certificates: Vec<CertificateDer<'static>>) -> Result<ClientConfig> {
+    let verifier = Verifier::new(roots, certificates, None);
+    ensure!(!verifier.is_empty(), "no valid certificate was found");
+    Ok(with_verifier(verifier))
+}
+
+fn with_file(roots: RootCertStore, path: &Path) -> Result<ClientConfig> {
+    let verifier = Verifier::new(roots, read(path)?, Some(path.to_owned()));
+    ensure!(!verifier.is_empty(), "read the CA file `{}`: it contains no valid certificate", path.display());
+    let mut config = with_verifier(verifier);
+    // A resumed session is not verified, so it would outlive the removal of a certificate from the file.
+    config.resumption = Resumption::disabled();
+    Ok(config)
 }
 
 fn with_verifier(verifier: Verifier) -> ClientConfig {

@@ -4,7 +4,8 @@
 //! a CA, one of version 1, and one without a subject alternative name. These are accepted only if they are pinned, which
 //! means that the CA file contains exactly that certificate. The server must still prove that it has the private key.
 
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -18,30 +19,76 @@ use x509_cert::der::{Decode, Encode};
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::{Certificate, TbsCertificate};
 
+use super::pem;
+
 /// The error for a certificate that no CA can make valid. rustls prints the name of this type.
 #[derive(Debug, thiserror::Error)]
 #[error("the certificate has no subject alternative name")]
 struct NoSubjectAltName;
 
+/// Replaces the errors of rustls that list all supported algorithms as bytes.
+#[derive(Debug, thiserror::Error)]
+#[error("the certificate is signed with an unsupported algorithm")]
+struct UnsupportedCaSignature;
+
+/// What a client trusts at one time.
 #[derive(Debug)]
-pub(super) struct Verifier {
+struct Anchors {
     roots: RootCertStore,
     pinned: Vec<CertificateDer<'static>>,
+}
+
+impl Anchors {
+    fn new(mut roots: RootCertStore, pinned: Vec<CertificateDer<'static>>) -> Self {
+        roots.add_parsable_certificates(pinned.iter().cloned());
+        Anchors { roots, pinned }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Verifier {
+    /// The CAs that are trusted besides the pinned certificates.
+    public: RootCertStore,
+    /// The file from which the pinned certificates are reloaded.
+    file: Option<PathBuf>,
+    anchors: Mutex<Arc<Anchors>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl Verifier {
-    pub(super) fn new(roots: RootCertStore, pinned: Vec<CertificateDer<'static>>) -> Self {
-        Verifier {
-            roots,
-            pinned,
-            algorithms: crypto::ring::default_provider().signature_verification_algorithms,
+    pub(super) fn new(
+        public: RootCertStore,
+        pinned: Vec<CertificateDer<'static>>,
+        file: Option<PathBuf>,
+    ) -> Self {
+        let anchors = Mutex::new(Arc::new(Anchors::new(public.clone(), pinned)));
+        let algorithms = crypto::ring::default_provider().signature_verification_algorithms;
+        Verifier { public, file, anchors, algorithms }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.anchors().roots.is_empty()
+    }
+
+    fn anchors(&self) -> Arc<Anchors> {
+        self.anchors.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Rereads the file. If it is missing or empty, as while it is replaced, the previous certificates stay in use.
+    fn reload(&self) -> Arc<Anchors> {
+        // A pipe can be read only once.
+        let file = self.file.as_deref().filter(|path| path.is_file());
+        let pinned = file.and_then(|path| pem::certificates(path).ok()).unwrap_or_default();
+        let mut anchors = self.anchors.lock().unwrap_or_else(PoisonError::into_inner);
+        if !pinned.is_empty() && pinned != anchors.pinned {
+            *anchors = Arc::new(Anchors::new(self.public.clone(), pinned));
         }
+        anchors.clone()
     }
 
     /// The key of a pinned certificate that rustls cannot parse, such as one of version 1.
     fn raw_key(&self, certificate: &CertificateDer<'_>) -> Option<SubjectPublicKeyInfoDer<'static>> {
-        if !self.pinned.contains(certificate) || ParsedCertificate::try_from(certificate).is_ok() {
+        if !self.anchors().pinned.contains(certificate) || ParsedCertificate::try_from(certificate).is_ok() {
             return None;
         }
         Some(parse(certificate)?.subject_public_key_info.to_der().ok()?.into())
@@ -50,6 +97,16 @@ impl Verifier {
 
 fn parse(certificate: &[u8]) -> Option<TbsCertificate> {
     Some(Certificate::from_der(certificate).ok()?.tbs_certificate)
+}
+
+fn shorten(error: Error) -> Error {
+    match error {
+        Error::InvalidCertificate(
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+        ) => CertificateError::Other(OtherError(Arc::new(UnsupportedCaSignature))).into(),
+        error => error,
+    }
 }
 
 fn check_dates(fields: &TbsCertificate, time: UnixTime) -> Result<(), CertificateError> {
@@ -73,10 +130,11 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        let anchors = self.reload();
         let strict = ParsedCertificate::try_from(certificate).and_then(|parsed| {
             verify_server_cert_signed_by_trust_anchor(
                 &parsed,
-                &self.roots,
+                &anchors.roots,
                 intermediates,
                 now,
                 self.algorithms.all,
@@ -88,9 +146,9 @@ impl ServerCertVerifier for Verifier {
         check_dates(&fields, now)?;
         let has_names =
             fields.extensions.iter().flatten().any(|extension| extension.extn_id == SubjectAltName::OID);
-        if !self.pinned.contains(certificate) {
+        if !anchors.pinned.contains(certificate) {
             let unnamed = CertificateError::Other(OtherError(Arc::new(NoSubjectAltName)));
-            return Err(if has_names { error } else { unnamed.into() });
+            return Err(if has_names { shorten(error) } else { unnamed.into() });
         }
         if has_names {
             verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;

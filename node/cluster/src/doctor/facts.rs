@@ -6,11 +6,10 @@ use bincode::{Decode, Encode};
 use grapevine_base::config::Config;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
+use grapevine_base::tls::pem;
 use grapevine_storage::chunk_store::{ChunkStore, ErrorKind};
 use grapevine_storage::index::network_fuse;
 use rustix::process::{Resource, getrlimit};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 
 use super::certificate;
 
@@ -78,7 +77,7 @@ fn certificate_expiry(chain: &Path) -> Option<i64> {
     if chain.as_os_str().is_empty() {
         return None;
     }
-    certificate::end(&CertificateDer::pem_file_iter(chain).ok()?.next()?.ok()?)
+    certificate::end(pem::certificates(chain).ok()?.first()?)
 }
 
 /// The host names in the configuration that do not resolve.

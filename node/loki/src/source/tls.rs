@@ -16,14 +16,9 @@ pub(super) fn client(trust: &Trust) -> Result<S3Client> {
     tls::install_crypto();
     let config = match trust {
         Trust::System => return Ok(S3Client::default()),
-        Trust::CaFile(path) => {
-            let certificates = tls::trust::read(path).map_err(|error| {
-                Failure::Usage(format!(
-                    "cannot {error:#}; if it has another path on this host, use --path-map"
-                ))
-            })?;
-            tls::trust::system_and(certificates)?
-        }
+        Trust::CaFile(path) => tls::trust::system_and_file(path).map_err(|error| {
+            Failure::Usage(format!("cannot {error:#}; if it has another path on this host, use --path-map"))
+        })?,
         Trust::Any => ClientConfig::builder()
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(AnyCertificate))

@@ -193,7 +193,7 @@ fn client(config: &Config, given: S3Options, variable: Variables<'_>) -> Result<
         return Ok(client);
     }
     install_crypto();
-    Ok(client.with_tls(trust::system_and(trust::read(ca_cert).context("invalid `s3.ca_cert`")?)?))
+    Ok(client.with_tls(trust::system_and_file(ca_cert).context("invalid `s3.ca_cert`")?))
 }
 
 fn location(config: &Config, variable: Variables<'_>) -> Result<StoreLocation, ConfigError> {

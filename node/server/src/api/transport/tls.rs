@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use anyhow::Context;
 use axum::serve::Listener;
+use grapevine_base::tls::pem;
 use rustls::ServerConfig;
 use rustls::crypto::ring::sign::any_supported_type;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tokio::net::{TcpListener, TcpStream};
@@ -67,12 +66,11 @@ impl Certificate {
 }
 
 fn read(chain: &Path, key: &Path) -> anyhow::Result<CertifiedKey> {
-    let certificates =
-        CertificateDer::pem_file_iter(chain).and_then(|all| all.collect::<Result<Vec<_>, _>>());
+    let certificates = pem::certificates(chain);
     let certificates =
         certificates.with_context(|| format!("failed to read the certificate in `{}`", chain.display()))?;
     anyhow::ensure!(!certificates.is_empty(), "`{}` contains no PEM certificate", chain.display());
-    let secret = PrivateKeyDer::from_pem_file(key);
+    let secret = pem::private_key(key);
     let secret = secret.with_context(|| format!("failed to read the key in `{}`", key.display()))?;
     let secret =
         any_supported_type(&secret).with_context(|| format!("unsupported key in `{}`", key.display()))?;

@@ -16,7 +16,6 @@ use lettre::message::{Mailbox, MessageBuilder};
 use lettre::transport::smtp::Error as SmtpError;
 use lettre::transport::smtp::authentication::Credentials;
 use reqwest::header::{AUTHORIZATION, DATE, RETRY_AFTER};
-use rustls::pki_types::CertificateDer;
 use tokio::time::timeout;
 use url::Url;
 
@@ -150,26 +149,25 @@ pub trait Outbox: Send + Sync + std::fmt::Debug {
 #[derive(Debug, Default)]
 pub struct SystemOutbox {
     http: OnceLock<reqwest::Client>,
-    /// The certificates of `rules.ca_cert`.
-    certificates: Vec<CertificateDer<'static>>,
+    /// The value of `rules.ca_cert`.
+    ca_cert: PathBuf,
 }
 
 impl SystemOutbox {
-    /// Reads the CA file, unless its path is empty.
+    /// Checks the CA file, unless its path is empty.
     pub(crate) async fn open(exec: &Exec, ca_cert: &Path) -> anyhow::Result<Self> {
         if ca_cert.as_os_str().is_empty() {
             return Ok(Self::default());
         }
         let path = ca_cert.to_owned();
-        let certificates =
-            exec.run(Lane::Disk, move || trust::read(&path)).await.context("invalid `rules.ca_cert`")?;
-        Ok(SystemOutbox { http: OnceLock::new(), certificates })
+        exec.run(Lane::Disk, move || trust::read(&path)).await.context("invalid `rules.ca_cert`")?;
+        Ok(SystemOutbox { http: OnceLock::new(), ca_cert: ca_cert.to_owned() })
     }
 
     fn mail_tls(&self, server: &MailServer) -> anyhow::Result<Tls> {
         let config = || {
             let own = trust::read_if_set(&server.ca_cert)?;
-            trust::bundled_and([own, self.certificates.clone()].concat()).map(Arc::new)
+            trust::bundled_and([own, trust::read_if_set(&self.ca_cert)?].concat()).map(Arc::new)
         };
         Ok(match server.tls {
             MailTls::None => Tls::None,
@@ -184,10 +182,8 @@ impl SystemOutbox {
         }
         // Do not follow redirects: the request must reach only the configured URL.
         let redirect = reqwest::redirect::Policy::none();
-        let tls = match self.certificates.is_empty() {
-            true => trust::system(),
-            false => trust::system_and(self.certificates.clone()).map_err(SendError::later)?,
-        };
+        let tls = trust::system_and_file(&self.ca_cert)
+            .map_err(|error| SendError::later(format!("set up TLS: {error:#}")))?;
         let http = reqwest::Client::builder().tls_backend_preconfigured(tls).user_agent(USER_AGENT);
         let http = http.timeout(REQUEST_TIMEOUT).redirect(redirect).build();
         let http = http.map_err(|error| SendError::later(format!("set up HTTP: {error}")))?;
@@ -233,7 +229,8 @@ impl Outbox for SystemOutbox {
         let (server, message) = (&mail.server, message(&mail).map_err(invalid)?.formatted());
         let envelope =
             Envelope::new(Some(server.from.email.clone()), vec![mailbox.email.clone()]).map_err(invalid)?;
-        let tls = self.mail_tls(server).map_err(|error| broken(format!("set up TLS: {error:#}")))?;
+        let tls =
+            self.mail_tls(server).map_err(|error| SendError::later(format!("set up TLS: {error:#}")))?;
         let credentials = match &server.username {
             None => None,
             Some(username) => Some(Credentials::new(username.clone(), secret(&server.password_file)?)),

@@ -108,7 +108,7 @@ pub(super) fn of_tls(error: &io::Error) -> anyhow::Error {
         Some(InvalidMessage(_)) => {
             anyhow!("the server did not respond with TLS; check that this port serves HTTPS")
         }
-        _ => anyhow!("the TLS handshake failed: {error}"),
+        _ => anyhow!("the TLS handshake failed: {}", advice::append(&error.to_string(), "`site.ca_file`")),
     }
 }
 

@@ -1,0 +1,39 @@
+//! Reads PEM files.
+
+use std::path::Path;
+
+use rustls::pki_types::pem::{Error, PemObject};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+/// The certificates in a file.
+pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
+    CertificateDer::pem_slice_iter(&read(path)?).collect()
+}
+
+/// The first private key in a file.
+pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
+    PrivateKeyDer::from_pem_slice(&read(path)?)
+}
+
+/// The parser would skip a section that follows a byte order mark. Concatenated files have such marks in the middle.
+fn read(path: &Path) -> Result<Vec<u8>, Error> {
+    let bytes = std::fs::read(path).map_err(Error::Io)?;
+    Ok(String::from_utf8_lossy(&bytes).replace('\u{feff}', "\n").into_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn byte_order_marks_hide_no_certificate_or_key() {
+        let made = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap();
+        let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(
+            file.path(),
+            format!("\u{feff}{}\u{feff}{certificate}\u{feff}{key}", certificate.trim()),
+        )
+        .unwrap();
+        assert_eq!(super::certificates(file.path()).unwrap(), vec![made.cert.der().clone(); 2]);
+        assert_eq!(super::private_key(file.path()).unwrap().secret_der(), made.signing_key.serialize_der());
+    }
+}
