@@ -13,7 +13,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, header};
 use grapevine_base::config::Config;
 use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::oidc::Oidc as Settings;
@@ -172,13 +172,21 @@ impl Oidc {
         self.env.clock.now() / 1_000_000_000
     }
 
-    /// Returns the claims of a valid token. The keys are fetched again if none of them has signed it.
+    /// Returns the claims of a valid token.
     async fn verify(&self, text: &str, nonce: Option<Nonce>) -> Result<Value, OidcError> {
         let token = Box::new(Token::parse(text)?);
+        self.with_keys(move |provider, settings, now| token.verify(provider, settings, nonce.as_ref(), now))
+            .await
+    }
+
+    /// Runs a verification, which gets the time in seconds. If no key matches, it is repeated with newly fetched keys.
+    async fn with_keys<F>(&self, verify: F) -> Result<Value, OidcError>
+    where
+        F: FnOnce(&Provider, &Settings, i64) -> Result<Value, TokenError> + Clone + Send + Sync + 'static,
+    {
         let verify_with = |provider: Arc<Provider>| {
-            let (token, settings, nonce, now) =
-                (token.clone(), self.settings.clone(), nonce.clone(), self.now_seconds());
-            self.env.exec.run(Lane::Decode, move || token.verify(&provider, &settings, nonce.as_ref(), now))
+            let (verify, settings, now) = (verify.clone(), self.settings.clone(), self.now_seconds());
+            self.env.exec.run(Lane::Decode, move || verify(&provider, &settings, now))
         };
         let mut result = verify_with(self.discovery.provider().await?).await;
         if matches!(result, Err(TokenError::UnknownKey)) {
@@ -200,6 +208,20 @@ impl Oidc {
         let response = self.discovery.http.get(url, Some(access_token)).await?;
         if !response.status().is_success() {
             return Ok(Value::Null);
+        }
+        let content_type = response.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        if content_type.is_some_and(|value| value.to_ascii_lowercase().starts_with("application/jwt")) {
+            let explain = |error: OidcError| match error {
+                OidcError::Rejected(reason) => {
+                    OidcError::rejected(format!("invalid userinfo response: {reason}"))
+                }
+                error => error,
+            };
+            let text = String::from_utf8_lossy(response.body());
+            let token = Box::new(Token::parse_user_info(text.trim()).map_err(explain)?);
+            let verifying =
+                self.with_keys(move |provider, settings, _| token.verify_user_info(provider, settings));
+            return verifying.await.map_err(explain);
         }
         Ok(serde_json::from_slice(response.body()).unwrap_or_else(|error| {
             tracing::warn!(%error, "the userinfo response is not JSON; using only the claims of the token");

@@ -62,6 +62,15 @@ pub(super) struct Token {
 
 impl Token {
     pub(super) fn parse(text: &str) -> Result<Self, OidcError> {
+        Self::parse_with(text, &Value::Null)
+    }
+
+    /// Parses a signed userinfo response. It has no validity period, which the library's parser requires.
+    pub(super) fn parse_user_info(text: &str) -> Result<Self, OidcError> {
+        Self::parse_with(text, &json!({"iat": 0, "exp": 0}))
+    }
+
+    fn parse_with(text: &str, defaults: &Value) -> Result<Self, OidcError> {
         if text.len() > TOKEN_BYTES_MAX {
             return Err(OidcError::rejected(format!("the token is larger than {TOKEN_BYTES_MAX} bytes")));
         }
@@ -69,13 +78,13 @@ impl Token {
             |error: &dyn std::fmt::Display| OidcError::rejected(format!("malformed token: {error}"));
         let parts: Vec<&str> = text.split('.').collect();
         let [header, payload, signature] = parts[..] else {
-            return Err(malformed(&"it must have three parts"));
+            return Err(malformed(&"it must have three parts, and must not be encrypted"));
         };
         let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).map_err(|error| malformed(&error));
         let claims: Value = serde_json::from_slice(&decode(payload)?).map_err(|error| malformed(&error))?;
         let checked: Map<String, Value> = CHECKED_CLAIMS
             .into_iter()
-            .filter_map(|name| Some((name.to_owned(), claims.get(name)?.clone())))
+            .filter_map(|name| Some((name.to_owned(), claims.get(name).or(defaults.get(name))?.clone())))
             .collect();
         let reduced = format!("{header}.{}.", URL_SAFE_NO_PAD.encode(Value::Object(checked).to_string()));
         let jwt: CoreIdToken = reduced.parse().map_err(|error: serde_json::Error| malformed(&error))?;
@@ -108,6 +117,37 @@ impl Token {
         self.jwt.signing_key(verifier)?.verify_signature(algorithm, self.signed.as_bytes(), &self.signature)
     }
 
+    /// Verifies that the provider has issued and signed the token.
+    fn check_origin(
+        &self,
+        provider: &Provider,
+        verifier: &CoreIdTokenVerifier<'_>,
+    ) -> Result<(), TokenError> {
+        let invalid = |reason: String| TokenError::Invalid(OidcError::rejected(reason));
+        self.check_issuer(provider.metadata.issuer.as_str()).map_err(invalid)?;
+        self.check_signature(verifier).map_err(|error| match error {
+            SignatureVerificationError::NoMatchingKey | SignatureVerificationError::CryptoError(_) => {
+                TokenError::UnknownKey
+            }
+            error => invalid(format!("invalid signature: {error}")),
+        })
+    }
+
+    /// Verifies a userinfo response that came directly from the provider, and returns its claims. Its audience is whichever
+    /// client requested the access token, so it is not checked.
+    pub(super) fn verify_user_info(
+        self,
+        provider: &Provider,
+        settings: &Settings,
+    ) -> Result<Value, TokenError> {
+        let (client, issuer) = (ClientId::new(settings.client_id.clone()), provider.metadata.issuer.clone());
+        self.check_origin(
+            provider,
+            &CoreIdTokenVerifier::new_public_client(client, issuer, provider.keys.clone()),
+        )?;
+        Ok(self.claims)
+    }
+
     /// Verifies the token at a time in seconds, and returns its claims. `nonce` is set for the ID token of a login, and is
     /// `None` for a bearer token.
     pub(super) fn verify(
@@ -127,13 +167,7 @@ impl Token {
             // The library accepts only one audience, so `is_for_us` checks it.
             .require_audience_match(false)
             .set_time_fn(move || earliest.into());
-        self.check_issuer(provider.metadata.issuer.as_str()).map_err(invalid)?;
-        self.check_signature(&verifier).map_err(|error| match error {
-            SignatureVerificationError::NoMatchingKey | SignatureVerificationError::CryptoError(_) => {
-                TokenError::UnknownKey
-            }
-            error => invalid(format!("invalid signature: {error}")),
-        })?;
+        self.check_origin(provider, &verifier)?;
         // The signature has just been verified. The library's copy of the token has none.
         let verifier = verifier.insecure_disable_signature_check();
         let check_nonce = |found: Option<&Nonce>| nonce.map_or(Ok(()), |nonce| nonce.verify(found));

@@ -178,6 +178,9 @@ async fn serve(
         Health::Hanging => std::future::pending::<()>().await,
     }
     let (status, body) = state.lock().unwrap().respond(uri.path(), &headers, &body);
+    if let Value::String(token) = body {
+        return (status, [(header::CONTENT_TYPE, "application/jwt")], token).into_response();
+    }
     (status, [(header::CONTENT_TYPE, "application/json")], body.to_string()).into_response()
 }
 

@@ -400,3 +400,24 @@ async fn the_reason_for_rejecting_a_providers_default_token_names_the_fix() {
         assert_rejected(&with_token(&bed, &provider.token(&changes)).await, 401, fix);
     }
 }
+
+#[tokio::test]
+async fn a_signed_userinfo_response_supplies_groups_only_if_it_is_valid() {
+    let (provider, bed) = start(&[]).await;
+    let (changes, valid) = (json!({"groups": null}), provider.token(&json!({"exp": null, "iat": null})));
+    let header = json!({"alg": "ES256"});
+    let altered =
+        format!("{}.{}", unsigned(&header, &provider.claims(&json!({}))), valid.rsplit_once('.').unwrap().1);
+    for (response, reason) in [
+        (altered, "matches no key"),
+        (provider.token(&json!({"iss": "https://other.test/"})), "issuer"),
+        (provider.token(&json!({"sub": "2"})), "another user"),
+        ("a.b.c.d.e".to_owned(), "encrypted"),
+    ] {
+        provider.state().user_info = response.into();
+        assert_rejected(&provider.log_in(&bed, &bed, &changes).await, 400, reason);
+    }
+    provider.state().user_info = valid.into();
+    assert_eq!(read_with(&bed, &session_cookie(&provider.log_in(&bed, &bed, &changes).await)).await, 200);
+    assert_eq!(with_token(&bed, &provider.token(&changes)).await.status(), 200);
+}
