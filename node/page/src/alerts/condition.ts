@@ -2,7 +2,7 @@
 
 import { fieldName, LINE_COUNT, metricQuery, readMeasure, type Measure } from "../charts/measure";
 import { dropEmpty, type Extraction } from "../extraction";
-import { FIELDS_STAGE, isLogQL, isMetric, logql, parserFor } from "../query";
+import { FIELDS_STAGE, isLogQL, isMetric, LEVEL, logql, parserFor, searchStage } from "../query";
 import { DAY, HOUR, MINUTE, SECOND } from "../when";
 
 /** A condition on the lines that a search finds. Its `by` can have several names, separated by commas. */
@@ -48,7 +48,13 @@ const namesOf = (by: string): string[] => [...new Set(by.split(/[\s,]+/).filter(
 /** The grouping names that can have several values. */
 export const varyingNames = ({ search, by }: Threshold): string[] => namesOf(by).filter((name) => !fixedLabels(search).includes(name));
 
-export const logQuery = ({ search }: Threshold): string => closed(logql(search, []));
+export function logQuery(condition: Threshold): string {
+  const query = closed(logql(condition.search, []));
+  return query.includes(LEVEL) || varyingNames(condition).includes(LEVEL) ? query : withoutEmptySearch(query);
+}
+
+/** An empty search only defines the level. A rule without it is plain LogQL. */
+const withoutEmptySearch = (query: string): string => query.replace(`}${searchStage("")}`, "}");
 
 /** Whether the condition fires for each group whose lines are missing. */
 export const expectsGroups = (condition: Threshold): boolean => condition.function === "count" && condition.test !== "more" && varyingNames(condition).length > 0;
@@ -81,7 +87,7 @@ function expressionWith(condition: Threshold, parser: string): string {
 /** The search terms from which a query was generated, or else the query itself. */
 function searchTerms(query: string): string {
   const terms = query.match(STRINGS)?.at(-1)?.slice(1, -1).replace(/\\(.)/g, "$1") ?? "";
-  return ["", terms].find((text) => logql(text, []) === query) ?? query;
+  return ["", terms].find((text) => [logql(text, []), withoutEmptySearch(logql(text, []))].includes(query)) ?? query;
 }
 
 /** The fields that produce exactly this expression, apart from a legacy parser, or else the expression itself. */
