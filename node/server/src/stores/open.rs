@@ -1,6 +1,7 @@
 //! Opens the chunk store, with the cold store and the previous stores behind it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -117,9 +118,25 @@ pub fn open_single_store(config: &Config, seed: u64, variable: Variables<'_>) ->
 /// # Errors
 /// The stores have changed, and that cannot be recorded.
 pub fn record_stores(config: &Config, variable: Variables<'_>) -> Result<()> {
-    let (known, dir) = (known_stores(config, variable)?, &config.server.data_dir);
+    let (mut known, dir) = (known_stores(config, variable)?, &config.server.data_dir);
     let default = KnownStores { current: vec![Address::Own], ..KnownStores::default() };
-    if known == KNOWN.load_blocking(dir)?.unwrap_or(default) {
+    let (before, inode) = (KNOWN.load_blocking(dir)?.unwrap_or(default), std::fs::metadata(dir)?.ino());
+    let exists = |address: &&Address| match address {
+        Address::Own => false,
+        Address::Directory(path) => path.is_dir(),
+        Address::Bucket { .. } => true,
+    };
+    if before.inode.is_some_and(|recorded| recorded != inode)
+        && let Some(store) = before.current.iter().filter(|old| known.previous.contains(old)).find(exists)
+    {
+        anyhow::bail!(
+            "the data directory was copied or moved, and its store has changed, which would empty `{}`; if no other node \
+             needs that store, start once with the former settings, and otherwise delete `stores.json` and `storage.settings`",
+            store.name(dir)
+        );
+    }
+    known.inode = (known.current != [Address::Own]).then_some(inode);
+    if known == before {
         return Ok(());
     }
     match KNOWN.write_blocking(dir, &known) {

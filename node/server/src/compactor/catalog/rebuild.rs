@@ -192,9 +192,15 @@ impl Rebuilder {
     pub(crate) async fn note_missing_days(&self) -> anyhow::Result<Vec<Day>> {
         let known: BTreeSet<Day> = self.storage.days().await?.into_iter().collect();
         // An index that has some days has scanned the chunk store before, unless a tier has prevented that.
-        let awaits_tier = self.storage.index.is_unsure() && !self.storage.store.tiers().is_empty();
+        let (index, has_tiers) = (self.storage.index.clone(), !self.storage.store.tiers().is_empty());
+        let awaits_tier = has_tiers && (index.is_unsure() || index.is_search_due());
         self.storage.index.set_unsure(known.is_empty() || awaits_tier);
-        let stored = self.stored_days().await?;
+        let stored = self.stored_days().await;
+        if stored.is_err() && has_tiers && known.is_empty() {
+            // After a flush and a restart, the index would look complete.
+            self.storage.env.exec.run(Lane::Disk, move || index.want_search()).await?;
+        }
+        let stored = stored?;
         let missing: Vec<Day> = stored.difference(&known).copied().collect();
         let (index, days) = (self.storage.index.clone(), missing.clone());
         let mark =

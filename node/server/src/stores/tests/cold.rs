@@ -150,3 +150,29 @@ async fn capacity_and_load_count_cold_days_separately() {
         size(&packs(&cold.path)[0]) + size(&cold.path.join("@cold"))
     );
 }
+
+#[tokio::test]
+async fn an_index_that_was_lost_while_the_store_was_away_still_warns_after_a_restart() {
+    let (bed, cold) = tiered(&[]).await;
+    let (dir, flags) = bed.stop().await;
+    cold.unmount();
+    std::fs::remove_dir_all(dir.path().join("index")).unwrap();
+    let mut bed = Box::pin(Testbed::open(dir, NOW, flags)).await;
+    for round in 0..2 {
+        bed.node.housekeeper.prepare().await;
+        assert_ne!(query(&bed, NOW - 20 * DAY).await.1, "");
+        bed.push(&[(&[("app", "a")], NOW, round.to_string(), Vec::new())]).await;
+        bed.flush().await;
+        bed = Box::pin(bed.restart()).await;
+    }
+}
+
+#[tokio::test]
+async fn a_copied_data_directory_does_not_empty_the_store_of_the_original() {
+    let ((bed, cold), copy) = (tiered(&[]).await, tempfile::tempdir().unwrap());
+    std::fs::copy(bed.dir.path().join("stores.json"), copy.path().join("stores.json")).unwrap();
+    let mut config = grapevine_base::config::Config::default();
+    config.server.data_dir = copy.path().to_owned();
+    let error = crate::stores::open::record_stores(&config, &|_| None).unwrap_err().to_string();
+    assert!(error.contains("was copied") && error.contains(cold.name()), "{error}");
+}
