@@ -44,7 +44,11 @@ impl Host<'_> {
         let spec = &self.get(controller)["spec"]["template"]["spec"];
         let container = &spec["containers"][0];
         let mut options = security_options(&spec["securityContext"], &container["securityContext"]);
-        options.extend(items(&container["env"]).map(|variable| variable_option(self, variable, pod)));
+        // The test must not depend on how full this disk is. The rendered limits have their own test.
+        let variables = items(&container["env"]).filter(|variable| {
+            !variable["name"].as_str().is_some_and(|name| name.starts_with("GRAPEVINE_DISK_"))
+        });
+        options.extend(variables.map(|variable| variable_option(self, variable, pod)));
         options.extend(items(&container["volumeMounts"]).map(|mount| self.mount_option(spec, mount, pod)));
         options.extend(self.service_options(spec));
         if spec["automountServiceAccountToken"] != false {
