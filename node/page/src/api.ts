@@ -146,8 +146,25 @@ export function isAborted(error: unknown): boolean {
   return error instanceof DOMException && error.name === "AbortError";
 }
 
-export interface StreamsAnswer {
+export interface SiteWarningJson {
+  site: string;
+  /** "offline", "not_responding", "failed", "partial" or "reconnected". A newer node may send other kinds. */
+  kind: string;
+  /** An RFC 3339 time. */
+  lastSeen?: string;
+  /** The warning without the name of the site. */
+  detail: string;
+  /** The element of `warnings` that this describes. */
+  warning: string;
+}
+
+/** The warnings of a response or tail frame. Read them with `warningsOf`. */
+export interface WarningFields {
   warnings?: string[];
+  siteWarnings?: SiteWarningJson[];
+}
+
+export interface StreamsAnswer extends WarningFields {
   data: {
     resultType: string;
     next?: string;
@@ -161,7 +178,6 @@ export interface Series {
   values?: [number, string][];
 }
 
-export interface NumbersAnswer {
-  warnings?: string[];
+export interface NumbersAnswer extends WarningFields {
   data: { resultType: string; result: Series[] };
 }

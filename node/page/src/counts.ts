@@ -6,6 +6,7 @@ import { overRange, perInterval, type Span } from "./intervals";
 import { tone, type Tone } from "./line";
 import { fetcherOf, type Fetcher } from "./loader";
 import { LEVEL, SERVICE, SITE, type Source } from "./query";
+import { warningsOf, type Warning } from "./warnings";
 import { DAY, HOUR, MINUTE, SECOND } from "./when";
 
 export interface Bar {
@@ -58,13 +59,14 @@ export class Counts {
   isDone = false;
   /** Whether all requests for counts and values have ended. */
   isSettled = false;
-  warnings = new Set<string>();
+  /** The warnings by their text. */
+  readonly warnings = new Map<string, Warning>();
   problem = "";
   leftMs = 0;
   /** Incremented on each change. */
   changes = 0;
   private readonly stopping = new AbortController();
-  private readonly fetcher = fetcherOf(this.stopping.signal, (text) => this.warnings.add(text));
+  private readonly fetcher = fetcherOf(this.stopping.signal, (warning) => this.warnings.set(warning.text, warning));
 
   constructor(readonly query: string, readonly from: number, readonly to: number, readonly step: number, private readonly draw: () => void) {
     this.back = to;
@@ -170,10 +172,10 @@ export class Counts {
 }
 
 /** Counts the lines from `from` until before `to`. Warnings about a partial result are appended to `warnings`. */
-export async function countOf(query: string, from: number, to: number, warnings: string[] = [], signal?: AbortSignal): Promise<number> {
+export async function countOf(query: string, from: number, to: number, warnings: Warning[] = [], signal?: AbortSignal): Promise<number> {
   const length = Math.max(1, Math.round(to - from));
   const response = await ask<NumbersAnswer>("loki/api/v1/query", { query: `sum(count_over_time(${query} [${length}ms]))`, time: instantBefore(to) }, signal);
-  warnings.push(...(response.warnings ?? []));
+  warnings.push(...warningsOf(response));
   return Number(response.data.result[0]?.value?.[1] ?? 0);
 }
 

@@ -2,6 +2,7 @@
 
 import { ask, timestamp, toNs, type StreamsAnswer } from "./api";
 import { fieldOf, hostOf, levelOf, linesOf, serviceOf, type Line } from "./line";
+import { distinct, warningsOf, type Warning } from "./warnings";
 
 export type Format = "text" | "json" | "csv";
 
@@ -35,9 +36,9 @@ export function heading(format: Format, columns: readonly string[]): string {
 /** Fetches all lines, oldest first, and saves them as a file. Returns the warnings of the queries. */
 export async function download(
   query: string, from: number, to: number, format: Format, columns: readonly string[], signal: AbortSignal, told: (lines: number) => void,
-): Promise<string[]> {
+): Promise<Warning[]> {
   const parts: BlobPart[] = [heading(format, columns)];
-  const warnings = new Set<string>();
+  let warnings: Warning[] = [];
   let count = 0;
   // This is the default `limits.max_query_length`.
   const month = toNs(30 * 86_400_000);
@@ -49,7 +50,7 @@ export async function download(
       const params = { query, start: timestamp(start), end: timestamp(stop), limit: PAGE, direction: "forward", cursor };
       const answer = await ask<StreamsAnswer>("loki/api/v1/query_range", params, signal);
       const lines = linesOf(answer, true);
-      answer.warnings?.forEach((text) => warnings.add(text));
+      warnings = distinct([...warnings, ...warningsOf(answer)]);
       parts.push(new Blob([written(lines, format, columns)]));
       told((count += lines.length));
       cursor = answer.data.next ?? "";
@@ -57,7 +58,7 @@ export async function download(
   }
   const name = `lines-${new Date(from).toISOString().slice(0, 16).replace(":", "")}.${FORMATS.find(([name]) => name === format)?.[2] ?? "txt"}`;
   saveFile(new Blob(parts, { type: "application/octet-stream" }), name);
-  return [...warnings];
+  return warnings;
 }
 
 export function saveFile(file: Blob, name: string): void {

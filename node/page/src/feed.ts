@@ -7,7 +7,8 @@ import { countOf } from "./counts";
 import { identity, linesOf, sorted, type Line } from "./line";
 import { findOldest, type Oldest } from "./oldest";
 import { askLines, type Snapshot } from "./sites/progress";
-import { condensed, parseWarning, withoutSites } from "./sites/warnings";
+import { condensed, withoutSites } from "./sites/warnings";
+import { warningsOf, type Warning } from "./warnings";
 import { DAY, HOUR, MINUTE } from "./when";
 
 /** Lines per request. The first page fills the screen, and later ones are small enough to process within a frame. */
@@ -52,7 +53,7 @@ export class Feed {
   /** The array keeps its identity while lines are only appended. */
   lines: Line[] = [];
   notes: Note[] = [];
-  warnings = new Set<string>();
+  readonly warnings: Warning[] = [];
   problem: Refused | undefined;
   /** Whether more lines are being fetched. `readTo` is the time that has been reached. */
   isReading = false;
@@ -166,7 +167,7 @@ export class Feed {
     if (this.isComplete && !this.isForward) this.oldest ??= await findOldest();
     const floor = !this.isComplete ? this.floor : this.isForward ? -toNs(now) : toNs(this.oldest?.from ?? this.from);
     if (this.isComplete && !this.next && this.tail <= floor) {
-      if (this.oldest?.warning && !this.isForward) this.note(padded(floor), `The list may be incomplete: ${this.oldest.warning}`, "warn");
+      if (this.oldest?.warning && !this.isForward) this.note(padded(floor), `The list may be incomplete: ${this.oldest.warning.text}`, "warn");
       this.isExhausted = true;
       return;
     }
@@ -222,10 +223,10 @@ export class Feed {
     for (let [length, factor] = [2 * WINDOW_MAX, 2]; length >= WINDOW_MAX && !this.isHalted; length *= factor) {
       const to = Number(this.tail / NS) + 1;
       const from = this.isForward ? -to : to - length;
-      const warnings: string[] = [];
+      const warnings: Warning[] = [];
       const count = to - length > floor ? await countOf(this.query, from, from + length, warnings, this.stopping.signal).catch(() => undefined) : undefined;
       // A site that the list already reports as absent would be missing from the range queries too.
-      if (count === 0 && warnings.every((text) => this.warnings.has(text) && parseWarning(text))) this.tail = toNs(to - length);
+      if (count === 0 && warnings.every(({ text, about }) => about && this.warnings.some((known) => known.text === text))) this.tail = toNs(to - length);
       else factor = 0.5;
     }
   }
@@ -295,10 +296,10 @@ export class Feed {
 
   private warn(answer: StreamsAnswer, t: string): void {
     // The text of a warning about a site changes with the time at which it was last seen.
-    const subject = (text: string): string => parseWarning(text)?.site ?? text;
-    const known = new Set([...this.warnings].map(subject));
-    const news = (answer.warnings ?? []).filter((text) => !known.has(subject(text)));
-    news.forEach((text) => this.warnings.add(text));
+    const subject = ({ text, about }: Warning): string => about?.site ?? text;
+    const known = new Set(this.warnings.map(subject));
+    const news = warningsOf(answer).filter((warning) => !known.has(subject(warning)));
+    this.warnings.push(...news);
     // The notice above the list already names the sites that are missing from the first page.
     this.noteIncomplete(t, this.lines.length ? condensed(news) : withoutSites(news));
   }

@@ -1,9 +1,10 @@
 // Live tail: receives lines over a WebSocket, and fills gaps with range queries.
 
-import { address, ask, fitsSocket, hub, isAborted, type Labels, toNs, type StreamsAnswer } from "./api";
+import { address, ask, fitsSocket, hub, isAborted, type Labels, toNs, type StreamsAnswer, type WarningFields } from "./api";
 import { hostOf, line, linesOf, siteOf, sorted, type Line } from "./line";
 import { LEVEL, logql, ofSite, SERVICE } from "./query";
-import { bySite, withoutSites, type SiteWarning } from "./sites/warnings";
+import { bySite, withoutSites } from "./sites/warnings";
+import { warningsOf, type SiteWarning, type Warning } from "./warnings";
 
 /** The state of the connection. */
 export type State = "following" | "lost" | "refused";
@@ -18,10 +19,9 @@ export interface Heard {
   gaps(sites: readonly SiteWarning[]): void;
 }
 
-interface Frame {
+interface Frame extends WarningFields {
   streams?: { stream: Record<string, string>; values: [string, string][] }[] | null;
   dropped_entries?: { timestamp: string }[] | null;
-  warnings?: string[];
 }
 
 /** The number of recent lines that are remembered to detect duplicates. */
@@ -131,7 +131,7 @@ export class Live {
     this.isFilling = true;
     const { warned } = this;
     const [from, lostAt] = [Math.min(this.since - LATE, Math.max(this.gapAt || Infinity, this.knownFrom)), this.lostAt];
-    let found: Line[], warnings: string[];
+    let found: Line[], warnings: Warning[];
     try {
       ({ found, warnings } = await this.fetchSince(this.query, from));
     } catch (error) {
@@ -156,14 +156,14 @@ export class Live {
     this.noteSites(missing, from);
   }
 
-  private async fetchSince(query: string, from: number): Promise<{ found: Line[]; warnings: string[] }> {
-    const [found, warnings]: [Line[], string[]] = [[], []];
+  private async fetchSince(query: string, from: number): Promise<{ found: Line[]; warnings: Warning[] }> {
+    const [found, warnings]: [Line[], Warning[]] = [[], []];
     const end = toNs(Date.now() + LATE).toString();
     for (let [page, cursor] = [0, "start"]; page < PAGES_MAX && cursor; page++) {
       const params = { query, start: toNs(from).toString(), end, limit: PAGE, direction: "backward", cursor };
       const answer = await ask<StreamsAnswer>("loki/api/v1/query_range", params, this.stopping.signal);
       found.push(...linesOf(answer));
-      warnings.push(...(answer.warnings ?? []));
+      warnings.push(...warningsOf(answer));
       cursor = answer.data.next ?? "";
     }
     return { found, warnings };
@@ -201,13 +201,14 @@ export class Live {
       this.batch = 0;
       if (!this.isFilling && !this.ended) this.take(this.held.splice(0).reverse());
     }, BATCH_MS);
-    const sites = bySite(frame.warnings ?? []);
+    const warnings = warningsOf(frame);
+    const sites = bySite(warnings);
     for (const { site, kind } of sites) {
       if (kind === "returned") this.unsubscribed.delete(site);
       else this.unsubscribed.add(site);
     }
     if (sites.length) this.noteSites(sites, Date.now() - UNNOTICED);
-    const hasGap = withoutSites(frame.warnings ?? []).length > 0;
+    const hasGap = withoutSites(warnings).length > 0;
     if (hasGap) [this.gapAt, this.warned] = [this.gapAt || Date.now() - UNNOTICED, this.warned + 1];
     if ((frame.dropped_entries?.length || hasGap) && !this.isFilling) void this.fill();
   }

@@ -2,32 +2,33 @@
 
 import { createContext, type ComponentChildren, type JSX } from "preact";
 import { useContext, useLayoutEffect, useState } from "preact/hooks";
-import { ask, type Params } from "./api";
+import { ask, type Params, type WarningFields } from "./api";
 import { condensed } from "./sites/warnings";
 import { withCode } from "./warning";
+import { distinct, warningsOf, type Warning } from "./warnings";
 
 /** Requests a path below `loki/api/v1/`, and records the warnings of the response. */
 export type Fetcher = <R>(path: string, params: Params) => Promise<R>;
 
-export function fetcherOf(signal: AbortSignal | undefined, warn: (text: string) => void): Fetcher {
+export function fetcherOf(signal: AbortSignal | undefined, warn: (warning: Warning) => void): Fetcher {
   return async <R,>(path: string, params: Params): Promise<R> => {
-    const response = await ask<R & { warnings?: string[] }>(`loki/api/v1/${path}`, params, signal);
-    response.warnings?.forEach((text) => warn(text));
+    const response = await ask<R & WarningFields>(`loki/api/v1/${path}`, params, signal);
+    warningsOf(response).forEach((warning) => warn(warning));
     return response;
   };
 }
 
 /** Adds warnings to a banner, and returns the function that removes them. */
-const Banner = createContext<((warnings: readonly string[]) => () => void) | undefined>(undefined);
+const Banner = createContext<((warnings: readonly Warning[]) => () => void) | undefined>(undefined);
 
-function PartialResult({ warnings, retry }: { readonly warnings: readonly string[]; retry(): void }): JSX.Element {
-  return <p class="warn partial" role="status">Partial result: {withCode(condensed([...new Set(warnings)]).join("; "))} <button type="button" class="do" onClick={retry}>Retry</button></p>;
+function PartialResult({ warnings, retry }: { readonly warnings: readonly Warning[]; retry(): void }): JSX.Element {
+  return <p class="warn partial" role="status">Partial result: {withCode(condensed(distinct(warnings)).join("; "))} <button type="button" class="do" onClick={retry}>Retry</button></p>;
 }
 
 /** Shows the warnings of all loaders inside it in one banner. */
 export function SharedWarnings({ children, retry }: { readonly children: ComponentChildren; retry(): void }): JSX.Element {
-  const [lists, setLists] = useState<(readonly string[])[]>([]);
-  const [report] = useState(() => (warnings: readonly string[]) => {
+  const [lists, setLists] = useState<(readonly Warning[])[]>([]);
+  const [report] = useState(() => (warnings: readonly Warning[]) => {
     setLists((old) => [...old, warnings]);
     return () => setLists((old) => old.filter((list) => list !== warnings));
   });
@@ -40,13 +41,13 @@ interface Props {
   /** The result is loaded again when the JSON form of this value changes. */
   readonly inputs: unknown;
   /** Loads and renders the result. The previous result stays visible meanwhile. */
-  load(fetcher: Fetcher, warn: (text: string) => void): Promise<ComponentChildren>;
+  load(fetcher: Fetcher, warn: (warning: Warning) => void): Promise<ComponentChildren>;
 }
 
 interface Outcome {
   readonly id: string;
   readonly content?: ComponentChildren;
-  readonly warnings?: readonly string[];
+  readonly warnings?: readonly Warning[];
   readonly error?: string;
 }
 
@@ -56,10 +57,10 @@ export function Loader({ inputs, load }: Props): JSX.Element {
   const id = JSON.stringify([inputs, attempt]);
   useLayoutEffect(() => {
     const controller = new AbortController();
-    const warnings = new Set<string>();
-    const warn = (text: string): void => void warnings.add(text);
+    const warnings: Warning[] = [];
+    const warn = (warning: Warning): void => void warnings.push(warning);
     void load(fetcherOf(controller.signal, warn), warn)
-      .then((content) => ({ id, content, warnings: [...warnings] }), (error) => ({ id, error: messageOf(error) }))
+      .then((content) => ({ id, content, warnings: distinct(warnings) }), (error) => ({ id, error: messageOf(error) }))
       .then((next) => controller.signal.aborted || setOutcome(next));
     return () => controller.abort();
   }, [id]);

@@ -4,6 +4,7 @@ import { ask, bounds, Refused, type StreamsAnswer } from "./api";
 import { countOf } from "./counts";
 import { linesOf } from "./line";
 import { SERVICE } from "./query";
+import type { Warning } from "./warnings";
 import { brief, HOUR, QUERY_LENGTH_MAX } from "./when";
 
 const ALL = `{${SERVICE}=~".+"}`;
@@ -12,7 +13,7 @@ export interface Oldest {
   /** A time just before the oldest line, or undefined if there are no lines. */
   readonly from: number | undefined;
   /** Explains why there may be older lines nevertheless. */
-  readonly warning: string | undefined;
+  readonly warning: Warning | undefined;
 }
 
 /** Whether there are lines in the 30 days before `end`. It reads only the index. */
@@ -23,7 +24,7 @@ export async function hasLinesInMonth(end = Date.now() + HOUR): Promise<boolean>
 export async function findOldest(): Promise<Oldest> {
   // An empty node is polled. With a rounded end the queries stay the same, so the audit trail can combine them.
   const now = Math.ceil(Date.now() / HOUR) * HOUR + HOUR;
-  const warnings: string[] = [];
+  const warnings: Warning[] = [];
   let from = now;
   while (from > 0 && (await hasLinesInMonth(from).catch(() => false))) from -= QUERY_LENGTH_MAX;
   try {
@@ -32,7 +33,7 @@ export async function findOldest(): Promise<Oldest> {
     else if (from === now) return { from: undefined, warning: warnings[0] };
   } catch (error) {
     from -= QUERY_LENGTH_MAX;
-    return { from, warning: `lines before ${brief(from)} were not searched: ${error instanceof Refused ? error.message : String(error)}` };
+    return { from, warning: { text: `lines before ${brief(from)} were not searched: ${error instanceof Refused ? error.message : String(error)}` } };
   }
   const params = { query: ALL, ...bounds(from, from + QUERY_LENGTH_MAX), limit: 1, direction: "forward" };
   const [first] = await ask<StreamsAnswer>("loki/api/v1/query_range", params).then(linesOf, () => []);
@@ -40,7 +41,7 @@ export async function findOldest(): Promise<Oldest> {
 }
 
 /** Bisects the time before `end`, which must have lines, and returns the start of a month that has the oldest one. */
-async function firstMonth(end: number, warnings: string[]): Promise<number> {
+async function firstMonth(end: number, warnings: Warning[]): Promise<number> {
   let [low, high] = [0, end];
   while (high - low > QUERY_LENGTH_MAX) {
     const middle = Math.floor((low + high) / 2);

@@ -8,8 +8,9 @@ import { hostLabel, hostOf, identity, levelOf, linesOf, OTLP_HOST, tone, type Li
 import { categorized, Live, type State } from "./live";
 import { findOldest, hasLinesInMonth } from "./oldest";
 import { isLogQL, isMetric, logql, ofSite, SITE, type Kept } from "./query";
-import { bySite, condensed, summarize, type SiteWarning } from "./sites/warnings";
+import { bySite, condensed, summarize } from "./sites/warnings";
 import { SORTED_LINES, type Sort } from "./sorting";
+import { distinct, warningsOf, type SiteWarning, type Warning } from "./warnings";
 import { brief, clock, DAY, HOUR, last, MINUTE, QUERY_LENGTH_MAX, SECOND } from "./when";
 
 /** Limits on the lines of a live tail. They apply separately to the list and to the lines that are buffered during a pause. */
@@ -104,8 +105,8 @@ class Page {
   }
 
   /** The warnings about partial results, without duplicates. */
-  get warnings(): string[] {
-    return [...new Set([...(this.feed?.warnings ?? []), ...(this.counts?.warnings ?? [])])];
+  get warnings(): Warning[] {
+    return distinct([...(this.feed?.warnings ?? []), ...(this.counts?.warnings.values() ?? [])]);
   }
 
   /** Whether the first request of the search is different on a hub. That of the default search is not. */
@@ -262,7 +263,7 @@ class Page {
     if (this.isMetric) return this.draw();
     early?.startAt(from);
     const { feed, counts } = early ? { feed: early, counts: (this.counts = new Counts(this.query, from, to, step, this.draw)) } : this.find(from, to, step);
-    if (oldest?.warning) feed.warnings.add(oldest.warning);
+    if (oldest?.warning) feed.warnings.push(oldest.warning);
     if (!feed.lines.length && !feed.problem) await feed.loadMore();
     if (turn !== this.turn) return;
     if (feed.problem) {
@@ -368,7 +369,8 @@ class Page {
       const found = linesOf(response);
       const line = found.find((one) => identity(one) === around.id) ?? found[0];
       if (turn !== this.turn) return;
-      const reason = response.warnings?.length ? `is unavailable: ${condensed(response.warnings).join("; ")}` : "no longer exists";
+      const warnings = warningsOf(response);
+      const reason = warnings.length ? `is unavailable: ${condensed(warnings).join("; ")}` : "no longer exists";
       if (!line) throw new Refused(404, `The line at ${clock(Number(t / 1_000_000n))} ${reason}.`);
       this.selected = line;
       this.around = { line, counts: {} };

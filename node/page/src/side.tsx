@@ -14,6 +14,7 @@ import { grouped } from "./number";
 import { LEVEL, parserFor, SERVICE, type Kept } from "./query";
 import { similarLines } from "./similar";
 import { withCode } from "./warning";
+import type { Warning } from "./warnings";
 import { HOUR, QUERY_LENGTH_MAX, type Range } from "./when";
 
 /** The number of values that a list starts with, and that each click adds. */
@@ -115,7 +116,7 @@ export class Fields extends Component<FieldsProps, FieldsState> {
     for (const { name } of columns) {
       if (this.state.values[name]) continue;
       let warning = "";
-      const fetcher = fetcherOf(this.leaving.signal, (text) => (warning = text));
+      const fetcher = fetcherOf(this.leaving.signal, ({ text }) => (warning = text));
       const facet = await findExtraction(fetcher, feed.query, [name], feed)
         .then(async (source) => ({ ...(await topValues(fetcher, name, source, `${feed.query}${parserFor(source)} | ${name}!=""`, feed)), warning }))
         .catch((error: unknown) => ({ name, values: [], source: "any" as const, warning: messageOf(error) }));
@@ -178,7 +179,7 @@ export class ThisLine extends Component<LineProps, { now?: string; before?: stri
   override componentDidMount(): void {
     const count = async (hours: number): Promise<string> => {
       const { from, to } = hourBefore(this.props.line, hours);
-      const warnings: string[] = [];
+      const warnings: Warning[] = [];
       return grouped(await countOf(similarLines(this.props.line), from, to, warnings)) + (warnings.length ? "+" : "");
     };
     count(0).then((now) => this.setState({ now }), () => undefined);

@@ -52,7 +52,7 @@ export class Sources extends Component<Props, { warning?: string; sources?: Sour
   }
 
   private async look(): Promise<void> {
-    const fetcher = fetcherOf(this.leaving.signal, (warning) => this.setState({ warning }));
+    const fetcher = fetcherOf(this.leaving.signal, ({ text }) => this.setState({ warning: text }));
     const { data: labels = [] } = await fetcher<{ data?: string[] }>("labels", { query: ownStreams(`${SERVICE}=~".+"`), ...bounds(this.now - DAY, this.now) });
     const sourcesOf = async (field: HostField): Promise<Source[]> => {
       const query = (host?: string): string => logql("", [...field.filters(host), ...(hub.hasSites ? [ofSite("")] : [])]);

@@ -1,16 +1,19 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { blank, read, write } from "../src/address";
-import { hub } from "../src/api";
+import { hub, type SiteWarningJson, type WarningFields } from "../src/api";
 import { Feed } from "../src/feed";
 import type { Line } from "../src/line";
 import { arranged, type Choices, type Site } from "../src/sites/model";
-import { condensed, parseWarning } from "../src/sites/warnings";
+import { bySite, condensed } from "../src/sites/warnings";
+import { distinct, warningsOf } from "../src/warnings";
 import { DAY } from "../src/when";
 import { seeded } from "./seeded";
 
 const NOW = 1_800_000_000_000;
-const offline = (site: string, second = 10): string => `site \`${site}\` is offline (last seen 2027-01-15T08:00:${second}Z); lines are missing`;
+const offline = (site: string, second = 10): SiteWarningJson =>
+  ({ site, kind: "offline", lastSeen: `2027-01-15T08:00:${second}Z`, detail: "lines are missing", warning: `any wording about ${site} at ${second}` });
+const fieldsOf = (siteWarnings: SiteWarningJson[], ...others: string[]): WarningFields => ({ warnings: [...others, ...siteWarnings.map(({ warning }) => warning)], siteWarnings });
 /** A result with lines of these ages, in milliseconds. */
 const dataOf = (...ages: number[]): object => ({ result: [{ stream: { site: "a" }, values: ages.map((age) => [`${NOW - age}000000`, `ü€ ${age}`]) }] });
 const ndjson = (...messages: object[]): string => messages.map((message) => `${JSON.stringify(message)}\n`).join("");
@@ -65,17 +68,43 @@ test("a page takes one request, and hundreds of sites that go offline between pa
   for (const page of [0, 1, 2]) {
     const data = { ...dataOf(...Array.from({ length: 199 }, (_, at) => 199 * page + at)), next: "more" };
     const warnings = Array.from({ length: page ? 301 : 1 }, (_, at) => offline(`s${100 + at}`, 10 + page));
-    assert.equal(await load(feed, ndjson({ status: "success", data, warnings })), 1);
+    assert.equal(await load(feed, ndjson({ status: "success", data, ...fieldsOf(warnings) })), 1);
   }
   assert.deepEqual(feed.notes.map(({ text }) => text), ["Lines below this point may be incomplete: no response from 300 sites (s101, s102, s103, …)"]);
 });
 
-test("condensing keeps other warnings, and a site's own text does not change its state", () => {
-  const warnings = [offline("a"), "a pack is damaged", offline("a", 11), "site `b`: disk error"];
+test("condensing keeps other warnings, and names each site once", () => {
+  const partial = { site: "b", kind: "partial", detail: "disk error", warning: "site `b`: disk error" };
+  const warnings = warningsOf(fieldsOf([offline("a"), offline("a", 11), partial], "a pack is damaged"));
   assert.deepEqual(condensed(warnings), ["a pack is damaged", "no response from site a", "site b: disk error"]);
-  for (const text of [offline("c"), "is connected again"]) {
-    assert.deepEqual(parseWarning(`site \`b\`: ${text}`), { site: "b", kind: "problem", lastSeen: NaN, text });
+});
+
+test("the kind of a warning decides the state of a site, and its wording does not", () => {
+  const detail = "is connected again";
+  const problem = { kind: "problem", lastSeen: NaN, text: detail };
+  const expected = {
+    offline: { kind: "absent", lastSeen: NOW + 10_000, text: "offline" },
+    not_responding: { kind: "absent", lastSeen: NOW + 10_000, text: "not responding" },
+    reconnected: { ...problem, kind: "returned" },
+    failed: problem,
+    partial: problem,
+    future_kind: problem,
+  };
+  for (const [kind, state] of Object.entries(expected)) {
+    assert.deepEqual(bySite(warningsOf(fieldsOf([{ ...offline("a"), kind, detail }]))), [{ site: "a", ...state }]);
   }
+  const neverSeen = { site: "a", kind: "offline", detail, warning: "never seen" };
+  assert.deepEqual(bySite(warningsOf(fieldsOf([neverSeen]))), [{ site: "a", ...expected.offline, lastSeen: NaN }]);
+});
+
+test("without `siteWarnings`, a warning that names a site is an ordinary warning", () => {
+  const warnings = ["site `a` is offline (last seen 2027-01-15T08:00:10Z); lines are missing"];
+  assert.deepEqual(condensed(warningsOf({ warnings })), warnings);
+});
+
+test("equal warnings of several responses are shown once", () => {
+  const warnings = [["b", "a"], ["c", "b"]].flatMap((texts) => warningsOf({ warnings: texts }));
+  assert.deepEqual(condensed(distinct(warnings)), ["b", "a", "c"]);
 });
 
 test("a link to a context keeps its site", () => {

@@ -4,6 +4,7 @@ import { bounds, type NumbersAnswer, type Params, type Series, type StreamsAnswe
 import { linesOf, type Line } from "../line";
 import type { Fetcher } from "../loader";
 import { findOldest, type Oldest } from "../oldest";
+import type { Warning } from "../warnings";
 import { HOUR, QUERY_LENGTH_MAX, SECOND, type Range } from "../when";
 
 /** The bounds of the newest part of a range that one query may cover. */
@@ -13,7 +14,7 @@ export const recentBounds = ({ from, to }: Range): Params => bounds(Math.max(fro
 let cached: { readonly to: number; readonly oldest: Promise<Oldest> } | undefined;
 
 /** Makes "All time" start at the oldest line. */
-export async function resolveRange(range: Range, warn: (text: string) => void): Promise<Range> {
+export async function resolveRange(range: Range, warn: (warning: Warning) => void): Promise<Range> {
   const { words, to } = range;
   if (words !== "all") return range;
   if (cached?.to !== to) cached = { to, oldest: findOldest() };

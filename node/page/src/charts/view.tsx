@@ -5,6 +5,7 @@ import type { Search } from "../address";
 import { Loader, type Fetcher } from "../loader";
 import { page } from "../page";
 import { SERVICE } from "../query";
+import type { Warning } from "../warnings";
 import { zone, type Range } from "../when";
 import { resolveRange } from "./long-ranges";
 import { loadChart } from "./chart";
@@ -29,7 +30,7 @@ export function MeasureView({ range }: { readonly range: Range }): JSX.Element {
   const measure = measureOf(search);
   const request = { query, measure, range };
   const type = isMetric || search.view === "chart" ? "chart" : "top";
-  const load = async (fetcher: Fetcher, warn: (text: string) => void): Promise<JSX.Element> => type === "top"
+  const load = async (fetcher: Fetcher, warn: (warning: Warning) => void): Promise<JSX.Element> => type === "top"
     ? loadTopValues(fetcher, request, ROWS_MAX, (kept) => page.keep(kept), (kept) => page.keep(kept, "lines"))
     : loadChart(fetcher, { ...request, range: await resolveRange(search.range, warn) }, (zoomed) => page.go({ range: zoomed }), (text) => page.go({ text, kept: [], view: "lines" }));
   return (

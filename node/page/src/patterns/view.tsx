@@ -12,6 +12,7 @@ import { grouped } from "../number";
 import { page } from "../page";
 import { logql } from "../query";
 import { withCode } from "../warning";
+import type { Warning } from "../warnings";
 import { brief, QUERY_LENGTH_MAX, SECOND, zone, type Range } from "../when";
 import type { Group } from "./groups";
 import { groupsByMessage, messageFields, messageStages } from "./messages";
@@ -41,7 +42,7 @@ function useExact(rows: readonly Row[], range: Range, isCounting: boolean): { co
   useEffect(() => {
     const controller = new AbortController();
     const { counts, firsts } = exact;
-    const fetcher = fetcherOf(controller.signal, (warning) => { throw new Error(warning); });
+    const fetcher = fetcherOf(controller.signal, (warning) => { throw new Error(warning.text); });
     const load = async (): Promise<void> => {
       for (const row of rows) {
         if (row.isNew && !firsts.has(row) && (isCounting || !hub.hasSites)) {
@@ -90,13 +91,13 @@ function Table({ rows, range, isCheap }: { readonly rows: readonly Row[]; readon
   );
 }
 
-async function loadPatterns(fetcher: Fetcher, range: Range, warn: (text: string) => void): Promise<JSX.Element> {
+async function loadPatterns(fetcher: Fetcher, range: Range, warn: (warning: Warning) => void): Promise<JSX.Element> {
   const { query, search } = page;
   // The patterns of several requests cannot be merged, so a long range is cut to the part that ends with its newest line.
   const [newest] = range.to - range.from > QUERY_LENGTH_MAX ? await newestLines(fetcher, query, range, 1) : [];
   const to = newest ? newest.ms + 1 : range.to;
   const from = Math.max(range.from, to - QUERY_LENGTH_MAX);
-  if (from > range.from) warn(`lines before ${brief(from)} are not included`);
+  if (from > range.from) warn({ text: `lines before ${brief(from)} are not included` });
   const step = Math.max(10, Math.ceil((to - from) / SECOND / 60));
   const mine = (stages: string): Promise<PatternsResponse> => fetcher("patterns", { query: query + stages, ...bounds(from, to), step, min_lines: 1 });
   const ofLines = await mine("");
