@@ -68,9 +68,19 @@ fn silent_and_offline_sites_are_named_in_warnings() {
         ("label/app/values", ("since", "1h")),
         ("series", ("match[]", ALL)),
         ("index/volume", ("query", ALL)),
+        ("index/stats", ("query", ALL)),
+        ("query_range", ("query", ALL)),
+        ("detected_fields", ("query", ALL)),
+        ("patterns", ("query", ALL)),
     ] {
         let response = hub.ask(&format!("/loki/api/v1/{path}"), &[parameter]).expect(200).json();
         assert!(response["warnings"].to_string().contains("site `a` is offline"), "{path}: {response}");
+        let typed = &response["siteWarnings"][0];
+        assert!(
+            typed["site"] == "a" && typed["kind"] == "offline" && typed["lastSeen"].is_string(),
+            "{path}: {response}"
+        );
+        assert_eq!(typed["warning"], response["warnings"][0], "{path}");
     }
 }
 

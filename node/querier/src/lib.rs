@@ -49,6 +49,7 @@ use self::sharing::named_task::NamedTask;
 use self::sites::links::SiteLinks;
 use self::sites::progress::Progress;
 use self::sites::view::View;
+use self::sites::warnings::{Recorder, SiteWarning};
 use crate::columns::prebuild::ColumnPrebuilder;
 
 /// Executes queries.
@@ -73,6 +74,7 @@ pub struct Querier {
     sites: Arc<Mutex<Option<Arc<dyn SiteLinks>>>>,
     view: Arc<View>,
     progress: Option<watch::Sender<Progress>>,
+    site_warnings: Recorder,
     /// The amount of text from which the replicas of a stream share its scan.
     shared_bytes_min: Arc<AtomicU64>,
     /// If set, a subquery scans exactly these tasks for another replica.
@@ -81,7 +83,7 @@ pub struct Querier {
 
 grapevine_base::thread_safe! {
     Querier: env ingester index packs columns results summaries deletes metrics neighbours freshness policy
-    sites view progress shared_bytes_min delegated
+    sites view progress site_warnings shared_bytes_min delegated
 }
 
 /// A log query.
@@ -133,6 +135,7 @@ impl Querier {
             sites: Arc::default(),
             view: Arc::default(),
             progress: None,
+            site_warnings: Recorder::default(),
             shared_bytes_min: Arc::new(AtomicU64::new(SHARED_BYTES_MIN)),
             delegated: None,
         }
@@ -199,6 +202,18 @@ impl Querier {
     #[doc(hidden)]
     pub fn with_progress(&self, progress: watch::Sender<Progress>) -> Querier {
         Querier { progress: Some(progress), ..self.clone() }
+    }
+
+    /// A querier for one request, which supports [`Self::take_site_warnings`].
+    #[doc(hidden)]
+    pub fn with_site_warnings(&self) -> Querier {
+        Querier { site_warnings: Recorder::enabled(), ..self.clone() }
+    }
+
+    /// Returns the site and kind for those of the latest warnings that are about sites.
+    #[doc(hidden)]
+    pub fn take_site_warnings(&self, warnings: &[String]) -> Vec<SiteWarning> {
+        self.site_warnings.take(warnings)
     }
 
     fn with_view(&self, view: View) -> Querier {

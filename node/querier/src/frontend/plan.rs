@@ -21,7 +21,7 @@ use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::response::explain;
 use crate::response::result::{LogLine, QueryResult, Value};
-use crate::response::warnings::WarningKind;
+
 use crate::scan::Span;
 use crate::sites::fan_out::SiteFanOut;
 use crate::{LogQuery, Querier};
@@ -67,17 +67,6 @@ impl Querier {
         expr: &Expr,
         steps: &Steps,
     ) -> Result<QueryResult, QueryError> {
-        Ok(self.numbers_with_kinds(asker, expr, steps).await?.0)
-    }
-
-    /// Like [`Self::numbers`], and also returns the kind of each warning.
-    #[doc(hidden)]
-    pub async fn numbers_with_kinds(
-        &self,
-        asker: &QueryContext,
-        expr: &Expr,
-        steps: &Steps,
-    ) -> Result<(QueryResult, Vec<WarningKind>), QueryError> {
         let (querier, asker) = &self.route(asker, selectors(expr))?;
         within_budget(&self.env, asker.timeout, || querier.evaluate_metric_query(asker, expr, steps)).await
     }
@@ -87,7 +76,7 @@ impl Querier {
         asker: &QueryContext,
         expr: &Expr,
         steps: &Steps,
-    ) -> Result<(QueryResult, Vec<WarningKind>), QueryError> {
+    ) -> Result<QueryResult, QueryError> {
         let began = Instant::now();
         let Expr::Sample(sample) = expr else {
             return Err(QueryError::Bad("expected a metric query, but got a log query".into()));
@@ -110,9 +99,7 @@ impl Querier {
         let query =
             MetricQuery { querier: self, asker, text: query, plan: Arc::new(plan), options, deadline };
         let value = query.evaluate(&mut scatter, steps).await?;
-        let notes = scatter.finish();
-        let kinds = notes.warnings.kinds();
-        Ok((self.answer(Value::Numbers(value), asker, notes, began), kinds))
+        Ok(self.answer(Value::Numbers(value), asker, scatter.finish(), began))
     }
 
     fn answer(

@@ -251,5 +251,5 @@ async fn call<Q: Subquery>(
         None => response.await,
     };
     let (found, notes) = response.ok()?;
-    notes.warnings.into_texts().is_empty().then_some((node, found, notes.stats))
+    notes.warnings.is_empty().then_some((node, found, notes.stats))
 }

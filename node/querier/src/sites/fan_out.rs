@@ -20,14 +20,13 @@ use super::progress::Progress;
 use super::subquery::SiteSubquery;
 use super::target::Target;
 use super::view::{Counted, View};
-use super::warnings;
+use super::warnings::{SiteWarning, attributed};
 use crate::Querier;
 use crate::frontend::fan_out::FanOut;
 use crate::request::context::QueryContext;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::response::result::Stats;
-use crate::response::warnings::WarningKind;
 
 /// The part of a query's remaining time that sites may use. The rest is for returning a partial result.
 const TIME_SHARE: f64 = 0.75;
@@ -48,9 +47,9 @@ pub(crate) struct SiteFanOut<'q> {
 #[derive(Debug, Default)]
 struct Reports {
     /// The warning for each site that has failed.
-    absent: BTreeMap<Arc<str>, String>,
+    absent: BTreeMap<Arc<str>, SiteWarning>,
     /// The warnings about each site that has responded.
-    warnings: BTreeMap<Arc<str>, BTreeSet<String>>,
+    warnings: BTreeMap<Arc<str>, BTreeSet<SiteWarning>>,
     /// The statistics of the current subquery.
     stats: Stats,
     /// The `explain` lines of the current subquery.
@@ -182,7 +181,7 @@ impl<'q> SiteFanOut<'q> {
             for (Target { site, .. }, _) in
                 losses.into_iter().filter(|(target, lost)| in_gaps.lines_of(target) < *lost)
             {
-                self.reports.warnings.entry(site.clone()).or_default().insert(warnings::uncounted(site));
+                self.reports.warnings.entry(site.clone()).or_default().insert(SiteWarning::uncounted(site));
             }
         }
         subquery.unite(self.ring.run_through(&uncounted, subquery).await?, found)
@@ -191,13 +190,9 @@ impl<'q> SiteFanOut<'q> {
     /// Returns the final diagnostics.
     pub(crate) fn finish(self) -> QueryDiagnostics {
         let mut notes = self.ring.finish();
-        let absent = self.reports.absent.into_iter().filter(|_| !planted::is(Bug::HidesAbsentSites));
-        notes.warnings.add_all(absent.map(|(site, text)| (WarningKind::AbsentSite(site), text)));
-        for (site, texts) in self.reports.warnings {
-            notes
-                .warnings
-                .add_all(texts.into_iter().map(|text| (WarningKind::PartialSite(site.clone()), text)));
-        }
+        let absent = self.reports.absent.into_values().filter(|_| !planted::is(Bug::HidesAbsentSites));
+        let warnings = absent.chain(self.reports.warnings.into_values().flatten());
+        notes.warnings.add_all(warnings.map(|warning| self.querier.site_warnings.record(warning)));
         notes
     }
 }
@@ -214,11 +209,12 @@ fn report_progress<Q: SiteSubquery>(querier: &Querier, found: &Q::Found, pending
 impl Reports {
     fn on_response(&mut self, Target { site, .. }: &Target, notes: QueryDiagnostics) {
         self.stats.merge(&notes.stats);
-        self.explain
-            .extend(notes.explain.iter().take(EXPLAIN_LINES_MAX).map(|line| warnings::relayed(site, line)));
+        self.explain.extend(notes.explain.iter().take(EXPLAIN_LINES_MAX).map(|line| attributed(site, line)));
         let known = self.warnings.entry(site.clone()).or_default();
         let room = WARNINGS_MAX.saturating_sub(known.len());
-        known.extend(notes.warnings.into_texts().iter().take(room).map(|text| warnings::relayed(site, text)));
+        known.extend(
+            notes.warnings.into_texts().iter().take(room).map(|text| SiteWarning::relayed(site, text)),
+        );
     }
 
     fn on_failure(&mut self, Target { links, site, .. }: &Target, failure: Failure) {
@@ -227,6 +223,6 @@ impl Reports {
             Failure::Query(error) => SiteError::Failed(error.to_string()),
         };
         let effect = "results are missing the lines that it has not forwarded";
-        self.absent.insert(site.clone(), warnings::absent(&**links, site, &error, effect));
+        self.absent.insert(site.clone(), SiteWarning::absent(&**links, site, &error, effect));
     }
 }

@@ -40,8 +40,8 @@ impl Querier {
             let call = SiteCall::new(target, &self.env.exec, &context, deadline);
             calls.push(async move {
                 let response = call.ask(subquery).await;
-                let has_none = response
-                    .is_ok_and(|(lines, notes)| lines.is_empty() && notes.warnings.kinds().is_empty());
+                let has_none =
+                    response.is_ok_and(|(lines, notes)| lines.is_empty() && notes.warnings.is_empty());
                 (!has_none).then(|| call.target.site.clone())
             });
         }

@@ -1,43 +1,110 @@
-//! The warnings about sites. Each begins with the name of its site, by which the web UI groups them.
+//! The warnings about sites. Code acts on their kinds and site names; only people read their texts.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 
 use grapevine_base::clock::rfc3339;
+use grapevine_base::runtime::exec::lock;
 use grapevine_ruler::cut;
+use serde::Serialize;
 
 use super::links::{SiteError, SiteLinks};
 
-const PREFIX: &str = "site `";
 /// The maximum size of a text from a site.
 const TEXT_BYTES_MAX: usize = 500;
 
-/// The warning for a site that did not respond. `effect` says what is missing.
-pub(crate) fn absent(links: &dyn SiteLinks, site: &str, error: &SiteError, effect: &str) -> String {
-    let seen = links.last_seen(site).map_or_else(|| "at an unknown time".to_owned(), rfc3339);
-    let (state, reason) = match error {
-        SiteError::Offline => ("is offline", String::new()),
-        SiteError::Silent => ("is not responding", String::new()),
-        SiteError::Failed(why) => ("failed", format!(": {}", printable(why))),
-    };
-    format!("{PREFIX}{site}` {state} (last seen {seen}){reason}; {effect}")
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Kind {
+    Offline,
+    NotResponding,
+    Failed,
+    Partial,
+    Reconnected,
 }
 
-/// The warning for a site that a live tail has reached again.
-pub(crate) fn returned(site: &str) -> String {
-    format!(
-        "{PREFIX}{site}` is connected again; run a query to see the entries that it ingested in the meantime"
-    )
+/// A warning about one site, as an element of `siteWarnings` in a response.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SiteWarning {
+    /// The name of the site.
+    pub site: String,
+    kind: Kind,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_seen: Option<String>,
+    /// The text without the name of the site.
+    detail: String,
+    /// The whole text.
+    warning: String,
 }
 
-/// The warning for a site whose lost lines are scattered among those that it still has.
-pub(crate) fn uncounted(site: &str) -> String {
-    format!(
-        "{PREFIX}{site}` has lost or deleted lines that it had forwarded, and some of them are not counted, unless only its \
-         forwarding rules have changed; shorten the time range, or select `__forwarded__=\"true\"` to count the hub's copies"
-    )
+impl SiteWarning {
+    fn new(site: &str, kind: Kind, detail: &str) -> Self {
+        let warning = format!("site `{site}` {detail}");
+        SiteWarning { site: site.to_owned(), kind, last_seen: None, detail: detail.to_owned(), warning }
+    }
+
+    /// The site did not respond. `effect` says what is missing.
+    pub(crate) fn absent(links: &dyn SiteLinks, site: &str, error: &SiteError, effect: &str) -> Self {
+        let last_seen = links.last_seen(site).map(rfc3339);
+        let (kind, state, reason) = match error {
+            SiteError::Offline => (Kind::Offline, "is offline", String::new()),
+            SiteError::Silent => (Kind::NotResponding, "is not responding", String::new()),
+            SiteError::Failed(why) => (Kind::Failed, "failed", format!(": {}", printable(why))),
+        };
+        let seen = last_seen.as_deref().unwrap_or("at an unknown time");
+        let detail = format!("{state} (last seen {seen}){reason}; {effect}");
+        SiteWarning { last_seen, ..Self::new(site, kind, &detail) }
+    }
+
+    /// A live tail has reached the site again.
+    pub(crate) fn reconnected(site: &str) -> Self {
+        let detail = "is connected again; run a query to see the entries that it ingested in the meantime";
+        Self::new(site, Kind::Reconnected, detail)
+    }
+
+    /// The site's lost lines are scattered among those that it still has.
+    pub(crate) fn uncounted(site: &str) -> Self {
+        let detail = "has lost or deleted lines that it had forwarded, and some of them are not counted, unless only its \
+                      forwarding rules have changed; shorten the time range, or select `__forwarded__=\"true\"` to count \
+                      the hub's copies";
+        Self::new(site, Kind::Partial, detail)
+    }
+
+    /// The site has sent this warning.
+    pub(crate) fn relayed(site: &str, text: &str) -> Self {
+        SiteWarning { warning: attributed(site, text), ..Self::new(site, Kind::Partial, &printable(text)) }
+    }
+}
+
+/// The site warnings of one request, by their text. The public result types have only the text. The default records nothing.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Recorder(Option<Arc<Mutex<BTreeMap<String, SiteWarning>>>>);
+
+impl Recorder {
+    pub(crate) fn enabled() -> Self {
+        Recorder(Some(Arc::default()))
+    }
+
+    /// Records a warning and returns its text.
+    pub(crate) fn record(&self, warning: SiteWarning) -> String {
+        let text = warning.warning.clone();
+        if let Some(recorded) = &self.0 {
+            lock(recorded).insert(text.clone(), warning);
+        }
+        text
+    }
+
+    /// Returns the warnings with these texts, and forgets all.
+    pub(crate) fn take(&self, texts: &[String]) -> Vec<SiteWarning> {
+        let recorded = self.0.as_ref().map(|all| std::mem::take(&mut *lock(all))).unwrap_or_default();
+        texts.iter().filter_map(|text| recorded.get(text).cloned()).collect()
+    }
 }
 
 /// Attributes a text that a site has sent to that site.
-pub(crate) fn relayed(site: &str, text: &str) -> String {
-    format!("{PREFIX}{site}`: {}", printable(text))
+pub(crate) fn attributed(site: &str, text: &str) -> String {
+    format!("site `{site}`: {}", printable(text))
 }
 
 /// Limits a text from a site, and removes its control characters.

@@ -35,7 +35,7 @@ impl Querier {
             if planted::is(Bug::HidesDamagedPacks) && !keys.is_empty() {
                 return Ok(found);
             }
-            let has_failed = !keys.is_empty() && !attempt.warnings.clone().into_texts().is_empty();
+            let has_failed = !keys.is_empty() && !attempt.warnings.is_empty();
             if has_failed && reads < READS_MAX && Instant::now() < deadline {
                 let known = failed.len();
                 failed.extend(keys.iter().cloned());

@@ -163,9 +163,10 @@ impl Querier {
         let mut tail = ClusterTail {
             incoming,
             sent_lines: SentLines::default(),
-            gaps: Arc::default(),
+            gaps: Arc::new(Mutex::new(Gaps::new(self.site_warnings.clone()))),
             tasks: JoinSet::new(),
         };
+
         let mut confirmations = Vec::new();
         let mut confirmation = || {
             let (ready, confirmed) = oneshot::channel();

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_base::planted::{self, Bug};
 use grapevine_gossip::ring::NodeId;
 
+use crate::sites::warnings::{Recorder, SiteWarning};
+
 const LEFT_OUT: &str = "omitted older entries from a node that runs release 0.1.0, because they look like repaired entries; if \
      any were pushed late, run a query to see them";
 
@@ -16,11 +18,16 @@ pub(crate) struct Gaps {
     untold: BTreeMap<NodeId, String>,
     absent_sites: BTreeSet<String>,
     /// The latest warning about each site.
-    site_warnings: BTreeMap<String, String>,
+    site_warnings: BTreeMap<String, SiteWarning>,
+    recorder: Recorder,
     has_left_out: bool,
 }
 
 impl Gaps {
+    pub(crate) fn new(recorder: Recorder) -> Self {
+        Gaps { recorder, ..Gaps::default() }
+    }
+
     /// Records that there is no subscription to a node.
     pub(crate) fn on_lost(&mut self, member: &NodeId) {
         if self.unheard.insert(member.clone()) {
@@ -44,21 +51,21 @@ impl Gaps {
     }
 
     /// Records that there is no subscription to a site. The client gets the warning if that is new.
-    pub(crate) fn on_site_lost(&mut self, site: &str, warning: String) {
-        if self.absent_sites.insert(site.to_owned()) {
-            self.on_site_warning(site, warning);
+    pub(crate) fn on_site_lost(&mut self, warning: SiteWarning) {
+        if self.absent_sites.insert(warning.site.clone()) {
+            self.on_site_warning(warning);
         }
     }
 
-    /// The subscription to a site is established. The client gets the warning if the site was absent.
-    pub(crate) fn on_site_subscribed(&mut self, site: &str, warning: String) {
+    /// The subscription to a site is established. The client gets a warning if the site was absent.
+    pub(crate) fn on_site_subscribed(&mut self, site: &str) {
         if self.absent_sites.remove(site) {
-            self.on_site_warning(site, warning);
+            self.on_site_warning(SiteWarning::reconnected(site));
         }
     }
 
-    pub(crate) fn on_site_warning(&mut self, site: &str, warning: String) {
-        self.site_warnings.insert(site.to_owned(), warning);
+    pub(crate) fn on_site_warning(&mut self, warning: SiteWarning) {
+        self.site_warnings.insert(warning.site.clone(), warning);
     }
 
     /// Records that lines without entry IDs were omitted because they were too old to deduplicate.
@@ -69,7 +76,9 @@ impl Gaps {
     /// Takes the warnings since the last call.
     pub(crate) fn take_warnings(&mut self) -> Vec<String> {
         let left_out = std::mem::take(&mut self.has_left_out).then(|| LEFT_OUT.to_owned());
-        let of_sites = std::mem::take(&mut self.site_warnings).into_values();
+        let of_sites = std::mem::take(&mut self.site_warnings)
+            .into_values()
+            .map(|warning| self.recorder.record(warning));
         let untold = std::mem::take(&mut self.untold).into_values().chain(left_out).chain(of_sites);
         untold.filter(|_| !planted::is(Bug::HidesGaps)).collect()
     }

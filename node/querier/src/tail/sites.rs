@@ -15,7 +15,7 @@ use super::wire::{Batch, CALL_TIMEOUT, SiteTailMessage, TailRequest, TailRespons
 use crate::sites::links::SiteError;
 use crate::sites::site_label::SiteLabel;
 use crate::sites::target::Target;
-use crate::sites::warnings;
+use crate::sites::warnings::SiteWarning;
 
 /// The pause before the next attempt. An attempt for an offline site sends nothing.
 const RETRY_MIN: Duration = Duration::from_secs(1);
@@ -49,10 +49,12 @@ impl SiteTail {
 
     fn on_lost(&self, error: &SiteError) {
         let Target { links, site, .. } = &self.target;
-        lock(&self.gaps).on_site_lost(
+        lock(&self.gaps).on_site_lost(SiteWarning::absent(
+            &**links,
             site,
-            warnings::absent(&**links, site, error, "its new entries are missing from this tail"),
-        );
+            error,
+            "its new entries are missing from this tail",
+        ));
     }
 
     /// Runs one subscription. It returns without an error when the tail has ended.
@@ -78,11 +80,11 @@ impl SiteTail {
                 SiteTailMessage::Entries(response) => drop(room.send(self.validate(response)?)),
                 SiteTailMessage::Warning(text) => {
                     drop(room);
-                    lock(&self.gaps).on_site_warning(site, warnings::relayed(site, &text));
+                    lock(&self.gaps).on_site_warning(SiteWarning::relayed(site, &text));
                 }
                 SiteTailMessage::Subscribed => {
                     drop((room, ready.take()));
-                    lock(&self.gaps).on_site_subscribed(site, warnings::returned(site));
+                    lock(&self.gaps).on_site_subscribed(site);
                 }
             }
             next = messages.next().await;

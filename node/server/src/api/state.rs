@@ -18,8 +18,10 @@ use grapevine_ingest::ingester::Ingester;
 use grapevine_querier::Querier;
 use grapevine_querier::sites::progress::Progress;
 use grapevine_storage::index::Index;
+use serde_json::{Value as Json, json};
 use tokio::sync::watch;
 
+use super::codec::respond::with_warnings;
 use crate::metadata::dashboards::Dashboards;
 use crate::metadata::rules::Rules;
 use crate::metadata::searches::Searches;
@@ -73,6 +75,17 @@ pub struct QueryService {
     pub strict: bool,
 }
 
+impl QueryService {
+    /// Adds `warnings` and `siteWarnings` to a response body, if there are any.
+    pub(super) fn with_warnings(&self, mut body: Json, warnings: &[String]) -> Json {
+        let of_sites = self.querier.take_site_warnings(warnings);
+        if !of_sites.is_empty() {
+            body["siteWarnings"] = json!(of_sites);
+        }
+        with_warnings(body, warnings)
+    }
+}
+
 impl From<&Node> for QueryService {
     fn from(node: &Node) -> Self {
         // Only a library call has no policy here: `Tenants` rejects a request that should have one.
@@ -80,11 +93,12 @@ impl From<&Node> for QueryService {
             Some(policy) => Arc::new(node.querier.restricted(policy)),
             None => node.querier.clone(),
         };
-        let reporting = PROGRESS.try_with(|progress| Arc::new(querier.with_progress(progress.clone())));
+        let querier = querier.with_site_warnings();
+        let reporting = PROGRESS.try_with(|progress| querier.with_progress(progress.clone()));
         QueryService {
             env: node.env.clone(),
             limits: node.limits.clone(),
-            querier: reporting.unwrap_or(querier),
+            querier: Arc::new(reporting.unwrap_or(querier)),
             strict: node.config.server.strict,
         }
     }

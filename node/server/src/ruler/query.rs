@@ -11,7 +11,7 @@ use grapevine_logql::ast::Expr;
 use grapevine_logql::range::Steps;
 use grapevine_logql::series::QueryValue;
 use grapevine_querier::response::result::Value;
-use grapevine_querier::response::warnings::WarningKind;
+
 use grapevine_querier::sites::labels::SITE_LABEL;
 use grapevine_querier::{LogQuery, Querier, QueryContext};
 use grapevine_ruler::evaluate::{Alert, Context, Phase, Proof, Sample, evaluate_in};
@@ -89,9 +89,8 @@ impl Ruler {
     ) -> Result<Vec<Recorded>, EvaluationError> {
         let asked_at = at.saturating_sub(group.query_offset.unwrap_or(0));
         let asker = QueryContext::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
-        let (mut samples, warnings, kinds) = self.samples(&asker, expr, asked_at).await?;
-        let mut missing = Missing::default();
-        missing.add(&kinds);
+        let (mut samples, warnings, missing) = self.samples(&asker, expr, asked_at).await?;
+
         if let Some(since) = self.absences.update((&name.tenant, &rule.expr), &missing, asked_at) {
             self.note_returned_site(&name.tenant, since.saturating_sub(self.interval(group)), asked_at);
         }
@@ -187,11 +186,10 @@ impl Ruler {
         asker: &QueryContext,
         expr: &Expr,
         at: i64,
-    ) -> Result<(Vec<Sample>, Vec<String>, Vec<WarningKind>), EvaluationError> {
-        let answer = Client::Ruler
-            .scope(self.querier(asker).numbers_with_kinds(asker, expr, &Steps::instant(at)))
-            .await;
-        let (answer, kinds) = answer.map_err(|error| EvaluationError::Bad(error.to_string()))?;
+    ) -> Result<(Vec<Sample>, Vec<String>, Missing), EvaluationError> {
+        let querier = self.querier(asker).with_site_warnings();
+        let answer = Client::Ruler.scope(querier.numbers(asker, expr, &Steps::instant(at))).await;
+        let answer = answer.map_err(|error| EvaluationError::Bad(error.to_string()))?;
 
         let samples = match answer.value {
             Value::Numbers(QueryValue::Vector(vector)) => {
@@ -208,7 +206,9 @@ impl Ruler {
             }
             Value::Numbers(QueryValue::Matrix(_)) | Value::Lines(_) => Vec::new(),
         };
-        Ok((samples, answer.warnings, kinds))
+        let mut missing = Missing::default();
+        missing.add(&querier, &answer.warnings);
+        Ok((samples, answer.warnings, missing))
     }
 
     /// The most recent lines of an alert. Returns `None` if they are unavailable; the alert is then sent without them.

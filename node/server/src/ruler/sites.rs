@@ -8,7 +8,7 @@ use std::sync::Mutex;
 
 use grapevine_base::runtime::exec::lock;
 use grapevine_logql::ast::{Expr, Grouping, RangeOp, SampleExpr, VectorOp};
-use grapevine_querier::response::warnings::WarningKind;
+use grapevine_querier::Querier;
 use grapevine_querier::sites::labels::SITE_LABEL;
 use grapevine_querier::sites::site_label::SiteLabel;
 use grapevine_ruler::{Labels, SECOND};
@@ -26,16 +26,11 @@ pub(super) struct Missing {
 }
 
 impl Missing {
-    /// Adds the warnings of a result.
-    pub(super) fn add(&mut self, warnings: &[WarningKind]) {
-        for warning in warnings {
-            match warning {
-                WarningKind::AbsentSite(site) | WarningKind::PartialSite(site) => {
-                    self.sites.insert(site.to_string());
-                }
-                WarningKind::MissingData => self.has_other = true,
-            }
-        }
+    /// Adds the warnings of the latest result of a querier.
+    pub(super) fn add(&mut self, querier: &Querier, warnings: &[String]) {
+        let of_sites = querier.take_site_warnings(warnings);
+        self.has_other |= warnings.len() > of_sites.len();
+        self.sites.extend(of_sites.into_iter().map(|warning| warning.site));
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -8,8 +8,9 @@ use axum::response::{IntoResponse, Response};
 use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_logql::series::{QueryValue, SeriesLabels, format_value};
 use grapevine_querier::response::result::{LineLabels, LogLine, QueryResult, Stats, Value};
+use grapevine_querier::sites::warnings::SiteWarning;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
 /// Smaller bodies cost more to compress than to send.
 const GZIP_BYTES_MIN: usize = 1024;
@@ -60,6 +61,24 @@ fn gzip(body: &[u8]) -> Vec<u8> {
 /// Encodes a query result. `categorize` groups labels by category, and `next` is the cursor of the next page of a
 /// paginated result.
 pub fn query_body(answer: &QueryResult, categorize: bool, next: Option<String>) -> Vec<u8> {
+    query_body_with_sites(answer, categorize, next, &[])
+}
+
+/// Adds the warnings to a response body, if there are any.
+pub fn with_warnings(mut body: Json, warnings: &[String]) -> Json {
+    if !warnings.is_empty() {
+        body["warnings"] = json!(warnings);
+    }
+    body
+}
+
+/// Like [`query_body`], with the field `siteWarnings`.
+pub(crate) fn query_body_with_sites(
+    answer: &QueryResult,
+    categorize: bool,
+    next: Option<String>,
+    site_warnings: &[SiteWarning],
+) -> Vec<u8> {
     let mut out = Vec::with_capacity(4096);
     out.extend_from_slice(br#"{"status":"success","data":{"resultType":""#);
     let kind = match &answer.value {
@@ -92,6 +111,10 @@ pub fn query_body(answer: &QueryResult, categorize: bool, next: Option<String>) 
     if !answer.warnings.is_empty() {
         out.extend_from_slice(br#","warnings":"#);
         write(&mut out, &answer.warnings);
+    }
+    if !site_warnings.is_empty() {
+        out.extend_from_slice(br#","siteWarnings":"#);
+        write(&mut out, &site_warnings);
     }
     out.push(b'}');
     out

@@ -58,7 +58,7 @@ pub async fn query(
         Value::Numbers(_) => Vec::new(),
     };
     let body =
-        query::with_warnings(json!({"streams": streams, "stats": stats(&answer.stats)}), &answer.warnings);
+        service.with_warnings(json!({"streams": streams, "stats": stats(&answer.stats)}), &answer.warnings);
     Ok(respond(&service.env.exec, &headers, &body).await)
 }
 

@@ -58,7 +58,12 @@ pub async fn patterns(
     for pattern in answer.patterns.iter().take(PATTERNS_MAX) {
         hold_tree(8 + 2 * pattern.counts.len(), json_bytes_of(pattern.text.as_bytes()))?;
     }
-    Ok(respond(&service.env.exec, &headers, &body(&answer, lines_min)).await)
+    Ok(respond(
+        &service.env.exec,
+        &headers,
+        &service.with_warnings(body(&answer, lines_min), &answer.warnings),
+    )
+    .await)
 }
 
 fn lines_min(params: &Params) -> Result<u64, ApiError> {
@@ -69,8 +74,7 @@ fn lines_min(params: &Params) -> Result<u64, ApiError> {
 fn body(answer: &PatternResult, lines_min: u64) -> Value {
     let frequent = answer.patterns.iter().filter(|pattern| pattern.counts.values().sum::<u64>() >= lines_min);
     let data: Vec<Value> = frequent.take(PATTERNS_MAX).map(pattern).collect();
-    let mut body = json!({
-        "status": "success",
+    json!({ "status": "success",
         "data": data,
         "stats": {
             "linesMatched": answer.stats.lines_passed,
@@ -78,11 +82,7 @@ fn body(answer: &PatternResult, lines_min: u64) -> Value {
             "bytesProcessed": answer.stats.text_bytes,
             "execTime": answer.stats.elapsed.as_secs_f64(),
         },
-    });
-    if !answer.warnings.is_empty() {
-        body["warnings"] = json!(answer.warnings);
-    }
-    body
+    })
 }
 
 fn pattern(pattern: &Pattern) -> Value {

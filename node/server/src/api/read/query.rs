@@ -13,11 +13,12 @@ use grapevine_logql::range::Steps;
 use grapevine_querier::label_queries::series::LabelResult;
 use grapevine_querier::response::error::QueryError;
 use grapevine_querier::response::result::QueryResult;
+use grapevine_querier::sites::warnings::SiteWarning;
 use grapevine_querier::{LogQuery, Querier, QueryContext};
 use grapevine_storage::index::TimeRange;
 use grapevine_storage::stream::Labels;
 use serde::{Serialize, Serializer};
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
 use super::guard::{self, strictest};
 use super::{cursor, estimate as reach, partial, strict};
@@ -25,7 +26,8 @@ use crate::api::codec::error::ApiError;
 use crate::api::codec::header::text;
 use crate::api::codec::params::{Bounds, Direction, Params, RangeParams};
 use crate::api::codec::request::Tenants;
-use crate::api::codec::respond::{json as respond, json_bytes, query_body};
+pub use crate::api::codec::respond::with_warnings;
+use crate::api::codec::respond::{json as respond, json_bytes, query_body_with_sites};
 use crate::api::middleware::memory::{encoded_bytes, hold_text, hold_tree, json_bytes_of, labels_json_bytes};
 use crate::api::state::QueryService;
 
@@ -41,14 +43,6 @@ impl From<QueryError> for ApiError {
 /// Builds the query context: the tenants and their limits.
 pub fn asker(service: impl Into<QueryService>, tenants: &Tenants) -> QueryContext {
     QueryContext::of(&service.into().limits, &tenants.0)
-}
-
-/// Adds the warnings to a response body, if there are any.
-pub fn with_warnings(mut body: Json, warnings: &[String]) -> Json {
-    if !warnings.is_empty() {
-        body["warnings"] = json!(warnings);
-    }
-    body
 }
 
 /// Whether the client requests labels grouped by category (stream, structured metadata, parsed).
@@ -92,7 +86,8 @@ async fn encode(
     const BLOCKING_BYTES_MIN: usize = 1 << 20;
     let bytes = encoded_bytes(&answer);
     hold_text(bytes)?;
-    let encode = move || query_body(&answer, categorize, next);
+    let site_warnings = service.querier.take_site_warnings(&answer.warnings);
+    let encode = move || query_body_with_sites(&answer, categorize, next, &site_warnings);
     Ok(if bytes < BLOCKING_BYTES_MIN { encode() } else { service.env.exec.run(Lane::Scan, encode).await })
 }
 
@@ -252,7 +247,7 @@ async fn names_response(
         true => json!({"status": "success"}),
         false => json!({"status": "success", "data": names.found}),
     };
-    let body = with_warnings(body, &names.warnings);
+    let body = service.with_warnings(body, &names.warnings);
     Ok(respond(&service.env.exec, headers, &body).await)
 }
 
@@ -268,7 +263,8 @@ pub async fn series(
     let LabelResult { found, warnings } =
         service.querier.series(&asker(&service, &tenants), &groups, range).await?;
     hold_text(found.iter().map(|labels| labels_json_bytes(labels.iter())).sum())?;
-    let body = SeriesBody { data: found, status: "success", warnings };
+    let site_warnings = service.querier.take_site_warnings(&warnings);
+    let body = SeriesBody { data: found, status: "success", warnings, site_warnings };
     Ok(respond(&service.env.exec, &headers, &body).await)
 }
 
@@ -280,6 +276,8 @@ struct SeriesBody {
     status: &'static str,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    #[serde(rename = "siteWarnings", skip_serializing_if = "Vec::is_empty")]
+    site_warnings: Vec<SiteWarning>,
 }
 
 fn as_objects<S: Serializer>(streams: &BTreeSet<Labels>, to: S) -> std::result::Result<S::Ok, S::Error> {

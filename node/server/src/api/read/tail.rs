@@ -216,7 +216,7 @@ async fn follow(
     let (lines, warnings) = history(service, tenants, tail_params, log).await?;
     tailer.note_past(&lines);
     send_lines(socket, tail_params.shape, &lines, &[]).await?;
-    warn(socket, warnings).await?;
+    warn(service, socket, &warnings).await?;
     let mut ping = interval(PING_INTERVAL);
     ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut missed_elsewhere = Vec::new();
@@ -259,15 +259,16 @@ async fn follow(
         let is_due = tailer.next_due().is_some_and(|first| first + gather <= now);
         let lines = if is_due { tailer.due(now) } else { Vec::new() };
         send_lines(socket, tail_params.shape, &lines, &missed).await?;
-        warn(socket, warnings).await?;
+        warn(service, socket, &warnings).await?;
     }
 }
 
-async fn warn(socket: &mut WebSocket, warnings: Vec<String>) -> Result<(), EndReason> {
+async fn warn(service: &QueryService, socket: &mut WebSocket, warnings: &[String]) -> Result<(), EndReason> {
     if warnings.is_empty() {
         return Ok(());
     }
-    send(socket, Message::Text(json!({"streams": [], "warnings": warnings}).to_string().into())).await
+    send(socket, Message::Text(service.with_warnings(json!({"streams": []}), warnings).to_string().into()))
+        .await
 }
 
 async fn send(socket: &mut WebSocket, message: Message) -> Result<(), EndReason> {

@@ -19,7 +19,7 @@ use grapevine_storage::index::TimeRange;
 use serde_json::{Value as Json, json};
 
 use super::guard::{self, strictest};
-use super::query::{asker, with_warnings};
+use super::query::asker;
 use crate::api::codec::error::ApiError;
 use crate::api::codec::params::{Bounds, Params};
 use crate::api::codec::request::Tenants;
@@ -65,7 +65,7 @@ pub async fn stats(
     params: Params,
 ) -> Result<Response> {
     let totals = totals(&service, &tenants, &params).await?;
-    let body = with_warnings(stats_of(&totals.found), &totals.warnings);
+    let body = service.with_warnings(stats_of(&totals.found), &totals.warnings);
     Ok(respond(&service.env.exec, &headers, &body).await)
 }
 
@@ -83,7 +83,7 @@ pub async fn shards(
     }
     let totals = totals(&service, &tenants, &params).await?;
     let shard = json!({"bounds": {"min": 0, "max": u64::MAX}, "stats": stats_of(&totals.found)});
-    let body = with_warnings(json!({"shards": [shard], "statistics": {}}), &totals.warnings);
+    let body = service.with_warnings(json!({"shards": [shard], "statistics": {}}), &totals.warnings);
     Ok(respond(&service.env.exec, &headers, &body).await)
 }
 
@@ -145,7 +145,7 @@ pub async fn instant(
     let LabelResult { found, warnings } =
         service.querier.count(&asker(&service, &tenants), &volume_params.selector, range, volumes).await?;
     let body = volume_response(largest(found, volume_params.limit)?, &[bounds.end]);
-    Ok(respond(&service.env.exec, &headers, &with_warnings(body, &warnings)).await)
+    Ok(respond(&service.env.exec, &headers, &service.with_warnings(body, &warnings)).await)
 }
 
 /// `/loki/api/v1/index/volume_range`
@@ -164,7 +164,7 @@ pub async fn range(
     let LabelResult { found, warnings } =
         service.querier.count(&asker(&service, &tenants), &volume_params.selector, range, volumes).await?;
     let body = volume_response(largest(found, volume_params.limit)?, &ends);
-    Ok(respond(&service.env.exec, &headers, &with_warnings(body, &warnings)).await)
+    Ok(respond(&service.env.exec, &headers, &service.with_warnings(body, &warnings)).await)
 }
 
 /// The largest groups. The query is charged for their response.
