@@ -296,7 +296,7 @@ impl Sender {
             Ok(_) => self.sent += taken,
             Err(error) if status != StatusCode::BAD_REQUEST => return Err(error),
             Err(error) => {
-                let (count, reason) = rejected(&error.to_string(), reported).ok_or(error)?;
+                let (count, reason) = rejected(&error.to_string(), reported, taken).ok_or(error)?;
                 self.sent += taken.saturating_sub(count);
                 let total = self.rejected.entry(reason.clone()).or_default();
                 // A pipe may stay open for a long time, so the first rejection is shown at once.
@@ -341,11 +341,14 @@ impl Sender {
 
 /// The number of lines that a node rejected while it stored the others, and why. Returns `None` for any other error.
 /// `reported` is the count from the response header. Loki and nodes before 0.3.0 have it only in the text.
-fn rejected(response: &str, reported: Option<u64>) -> Option<(u64, String)> {
+fn rejected(response: &str, reported: Option<u64>, sent: u64) -> Option<(u64, String)> {
     let reasons: Vec<_> =
         REJECTIONS.iter().filter(|(part, _)| response.contains(part)).map(|(_, why)| *why).collect();
     if reasons.is_empty() {
-        return None;
+        // If the node has stored some lines, the request itself is valid.
+        return reported
+            .filter(|count| *count < sent)
+            .map(|count| (count, "they violate the tenant's limits".to_owned()));
     }
     let number = |word: Option<&str>| word?.parse::<u64>().ok();
     let before = |part: &str| -> u64 {
@@ -419,7 +422,7 @@ mod tests {
     #[test]
     fn lines_that_a_node_rejected_are_counted() {
         let count = |text: &str| {
-            rejected(&format!("the node returned 400 Bad Request: {text}"), None).map(|(count, _)| count)
+            rejected(&format!("the node returned 400 Bad Request: {text}"), None, 50).map(|(count, _)| count)
         };
         assert_eq!(count("max entry size '10' bytes exceeded"), Some(1));
         assert_eq!(
@@ -428,7 +431,9 @@ mod tests {
         );
         assert_eq!(count("reason: 'entry too far behind', user 'a', total ignored: 40 out of 50"), Some(40));
         assert_eq!(count("has label name too long"), None);
-        assert_eq!(rejected("2 errors like: max entry size", Some(5)).unwrap().0, 5);
+        assert_eq!(rejected("2 errors like: max entry size", Some(5), 50).unwrap().0, 5);
+        assert_eq!(rejected("a new reason", Some(5), 50).unwrap().0, 5);
+        assert_eq!(rejected("has label name too long", Some(50), 50), None);
     }
 
     #[test]
