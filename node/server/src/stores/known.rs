@@ -25,8 +25,6 @@ pub(super) struct KnownStores {
     pub(super) unused: BTreeSet<String>,
     /// The name of the cold store, once its marker has been seen.
     pub(super) marked: String,
-    /// The inode of the data directory at the last start with a configured store. A copy has another.
-    pub(super) inode: Option<u64>,
 }
 
 /// Where a store is.

@@ -4,6 +4,7 @@ mod cold;
 mod known;
 pub(crate) mod mover;
 pub mod open;
+mod origin;
 mod previous;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -1,7 +1,7 @@
 //! Opens the chunk store, with the cold store and the previous stores behind it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use grapevine_storage::index::Day;
 
 use super::cold::lacks_marker;
 use super::known::{Address, KNOWN, KnownStores};
+use super::origin;
 use crate::backup::source::Settings;
 
 /// How long the chunk store may take to respond to a request, or stall while it transfers an object.
@@ -116,26 +117,12 @@ pub fn open_single_store(config: &Config, seed: u64, variable: Variables<'_>) ->
 /// Records the stores of a node that starts, so that it finds its packs after the settings change.
 ///
 /// # Errors
-/// The stores have changed, and that cannot be recorded.
+/// The stores have changed, and that cannot be recorded, or the data directory is a copy.
 pub fn record_stores(config: &Config, variable: Variables<'_>) -> Result<()> {
-    let (mut known, dir) = (known_stores(config, variable)?, &config.server.data_dir);
+    let (known, dir) = (known_stores(config, variable)?, &config.server.data_dir);
     let default = KnownStores { current: vec![Address::Own], ..KnownStores::default() };
-    let (before, inode) = (KNOWN.load_blocking(dir)?.unwrap_or(default), std::fs::metadata(dir)?.ino());
-    let exists = |address: &&Address| match address {
-        Address::Own => false,
-        Address::Directory(path) => path.is_dir(),
-        Address::Bucket { .. } => true,
-    };
-    if before.inode.is_some_and(|recorded| recorded != inode)
-        && let Some(store) = before.current.iter().filter(|old| known.previous.contains(old)).find(exists)
-    {
-        anyhow::bail!(
-            "the data directory was copied or moved, and its store has changed, which would empty `{}`; if no other node \
-             needs that store, start once with the former settings, and otherwise delete `stores.json` and `storage.settings`",
-            store.name(dir)
-        );
-    }
-    known.inode = (known.current != [Address::Own]).then_some(inode);
+    let before = KNOWN.load_blocking(dir)?.unwrap_or(default);
+    origin::check(dir, origin::identity(dir)?, &before, &known)?;
     if known == before {
         return Ok(());
     }

@@ -119,6 +119,9 @@ impl Drain<'_> {
 
     /// Fails if this node needs one of these packs and no store has it.
     async fn ensure_found(&self, keys: &BTreeSet<String>) -> Result<()> {
+        if keys.is_empty() {
+            return Ok(());
+        }
         for pack in self.indexed(false).await?.0 {
             let key = &pack.record.object_key;
             if keys.contains(key) && !self.is_loss_accepted(&pack) {

@@ -153,6 +153,9 @@ impl Deleter {
             // Entries whose primary is another node stay in the heads until that node announces their pack.
             batch.in_heads(ingester).into_iter().for_each(|n| rounds[n].is_pending = true);
         }
+        for (request, round) in batch.requests.iter().zip(&mut rounds) {
+            round.is_pending |= Box::pin(self.may_have_unindexed_packs(Day::of(request.start))).await;
+        }
         for day in self.storage.days().await?.into_iter().filter(|day| batch.overlaps_day(*day)) {
             outcome = outcome.and(self.apply_to_day(day, &batch, &mut rounds, budget).await);
         }
@@ -172,6 +175,18 @@ impl Deleter {
             }
         }
         outcome
+    }
+
+    /// Whether a store may have packs of this day or a later one that the index does not list.
+    async fn may_have_unindexed_packs(&self, first: Day) -> bool {
+        let Storage { index, store, .. } = &*self.storage;
+        // Retention drops the index of a day even while its tier is unavailable.
+        for tier in store.tiers() {
+            if store.may_be_in_tier(first) && tier.available().await.is_err() {
+                return true;
+            }
+        }
+        index.is_unsure() || index.is_search_due()
     }
 
     fn is_done(&self, request: &DeleteRequest, round: &Round) -> bool {

@@ -170,9 +170,27 @@ async fn an_index_that_was_lost_while_the_store_was_away_still_warns_after_a_res
 #[tokio::test]
 async fn a_copied_data_directory_does_not_empty_the_store_of_the_original() {
     let ((bed, cold), copy) = (tiered(&[]).await, tempfile::tempdir().unwrap());
-    std::fs::copy(bed.dir.path().join("stores.json"), copy.path().join("stores.json")).unwrap();
+    for name in ["stores.json", "stores.origin"] {
+        std::fs::copy(bed.dir.path().join(name), copy.path().join(name)).unwrap();
+    }
     let mut config = grapevine_base::config::Config::default();
     config.server.data_dir = copy.path().to_owned();
     let error = crate::stores::open::record_stores(&config, &|_| None).unwrap_err().to_string();
     assert!(error.contains("was copied") && error.contains(cold.name()), "{error}");
+}
+
+#[tokio::test]
+async fn a_delete_request_waits_for_a_cold_store_whose_index_is_lost() {
+    let (bed, cold) = tiered(&[]).await;
+    bed.node.deletes.create("fake", r#"{app="a"} |= "secret 10""#, 0, NOW).await.unwrap();
+    let (dir, flags) = bed.stop().await;
+    cold.unmount();
+    std::fs::remove_dir_all(dir.path().join("index")).unwrap();
+    let bed = Box::pin(Testbed::open(dir, NOW, flags)).await;
+    bed.node.housekeeper.prepare().await;
+    for days in 2..5 {
+        bed.set_clock(NOW + days * DAY);
+        Box::pin(bed.node.housekeeper.erase(&bed.node.ingester)).await.unwrap();
+    }
+    assert!(!bed.node.deletes.is_done_here(&bed.node.deletes.list("fake")[0]));
 }

@@ -1,0 +1,89 @@
+//! Detects a copy of a data directory, which must not move the packs out of the stores of the original.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use anyhow::{Result, bail};
+use grapevine_base::state_file::StateFile;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::known::{Address, KnownStores};
+
+const ORIGIN: StateFile<Origin> = StateFile::json("stores.origin", 1 << 20);
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Origin {
+    /// The [`identity`] at the last start.
+    identity: u64,
+    /// The names of the stores that the directory has used under another identity.
+    inherited: BTreeSet<String>,
+}
+
+/// A number that differs in a copy of the files, which has another inode, and in a cloned disk image with a new machine ID.
+pub(super) fn identity(data_dir: &Path) -> Result<u64> {
+    // Most containers have no machine ID.
+    let machine = std::fs::read("/etc/machine-id").unwrap_or_default();
+    Ok(xxh3_64_with_seed(&machine, std::fs::metadata(data_dir)?.ino()))
+}
+
+/// Fails if the node would empty a store that it has inherited. `before` has the stores of the last start.
+pub(super) fn check(dir: &Path, identity: u64, before: &KnownStores, now: &KnownStores) -> Result<()> {
+    let (recorded, in_use) = (ORIGIN.load_blocking(dir)?, external(now, dir));
+    let mut inherited = match &recorded {
+        None if in_use.is_empty() => return Ok(()),
+        None => BTreeSet::new(),
+        Some(origin) if origin.identity == identity => origin.inherited.clone(),
+        Some(_) => external(before, dir),
+    };
+    inherited.retain(|name| in_use.contains(name));
+    let exists = |address: &&Address| !matches!(address, Address::Directory(path) if !path.is_dir());
+    let mut emptied = now.previous.iter().filter(exists).map(|address| address.name(dir));
+    if let Some(store) = emptied.find(|name| inherited.contains(name)) {
+        bail!(
+            "the data directory was copied or moved, and this node would empty its previous store `{store}`; if the original \
+             is no longer in use, delete `stores.origin` in the data directory, and otherwise delete `stores.json` and \
+             `storage.settings`"
+        );
+    }
+    let origin = Origin { identity, inherited };
+    // A full disk must not prevent the start. The next start writes the file.
+    if recorded.as_ref() != Some(&origin)
+        && let Err(error) = ORIGIN.write_blocking(dir, &origin)
+    {
+        tracing::warn!(%error, "failed to write `stores.origin`");
+    }
+    Ok(())
+}
+
+/// The names of the stores outside the data directory.
+fn external(stores: &KnownStores, dir: &Path) -> BTreeSet<String> {
+    let all = stores.current.iter().chain(&stores.previous);
+    all.filter(|address| **address != Address::Own).map(|address| address.name(dir)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Address, KnownStores, check};
+
+    #[test]
+    fn a_copy_empties_an_inherited_store_only_after_a_confirmation() {
+        let store = tempfile::tempdir().unwrap();
+        let stores = vec![Address::Directory(store.path().to_owned())];
+        let using = &KnownStores { current: stores.clone(), ..KnownStores::default() };
+        let moving = &KnownStores { current: vec![Address::Own], previous: stores, ..KnownStores::default() };
+        // The copy was made before the move, was first started with the former settings, or was made during the move.
+        for (identity, last) in [(1, using), (2, using), (1, moving)] {
+            let dir = tempfile::tempdir().unwrap();
+            check(dir.path(), 1, &KnownStores::default(), using).unwrap();
+            check(dir.path(), identity, using, last).unwrap();
+            for _ in 0..2 {
+                assert!(check(dir.path(), 2, last, moving).unwrap_err().to_string().contains("was copied"));
+            }
+            std::fs::remove_file(dir.path().join("stores.origin")).unwrap();
+            check(dir.path(), 2, last, moving).unwrap();
+            check(dir.path(), 2, moving, moving).unwrap();
+        }
+    }
+}
