@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use bincode::{Decode, Encode};
 use tokio::sync::oneshot;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -22,12 +23,12 @@ tokio::task_local! {
 }
 
 /// Who runs a query.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum Client {
     Ruler,
     /// By the hash of the name.
     User(u64),
-    /// Another node, or background work.
+    /// A hub, a node of an older release, or background work.
     Internal,
 }
 
@@ -35,6 +36,11 @@ impl Client {
     /// The client with this user name, which is empty without authentication.
     pub fn user(name: &str) -> Self {
         Client::User(xxh3_64(name.as_bytes()))
+    }
+
+    /// The client of the current task.
+    pub fn current() -> Self {
+        CLIENT.try_with(|client| *client).unwrap_or(Client::Internal)
     }
 
     /// Attributes the scans of a future to this client.
@@ -56,8 +62,7 @@ pub(super) struct Request {
 impl Request {
     /// The request of the current task.
     pub(super) fn new(tenant: &str, arrived: i64, spent: Duration) -> Self {
-        let client = CLIENT.try_with(|client| *client).unwrap_or(Client::Internal);
-        Request { tenant: xxh3_64(tenant.as_bytes()), client, arrived, spent }
+        Request { tenant: xxh3_64(tenant.as_bytes()), client: Client::current(), arrived, spent }
     }
 
     fn is_short(&self) -> bool {

@@ -47,6 +47,11 @@ pub fn publishes_record(peer: &Peer) -> bool {
     divides_packs(peer)
 }
 
+/// Whether a node has the method [`methods::WITH_CLIENT`].
+pub fn schedules_by_client(peer: &Peer) -> bool {
+    divides_packs(peer)
+}
+
 /// Whether a call failed because the node does not have the method.
 pub fn lacks_method(error: &CallError) -> bool {
     matches!(error, CallError::Refused { refusal, .. } if refusal.code == RefusalCode::UnknownMethod)

@@ -52,15 +52,15 @@ pub const FLUSH: Method = first(21);
 /// Syncs delete requests.
 pub const DELETES: Method = first(22);
 /// Asks for which ring a node has completed pack sync, and whether it has synced with the caller.
-pub const LEARNT: Method = first(23);
+pub const PACK_SYNC_STATUS: Method = first(23);
 /// Syncs rule groups.
 pub const RULES: Method = first(24);
 /// Makes the node send other replicas the pushes that they are missing.
 pub const SETTLE: Method = first(25);
 /// Checks whether the node has seen the caller leave the cluster.
-pub const FAREWELL: Method = first(26);
+pub const LEAVE_ACK: Method = first(26);
 /// Checks whether a pack was marked for deletion or replaced.
-pub const GIVEN_UP: Method = first(27);
+pub const PACK_TOMBSTONE: Method = first(27);
 /// The liveness probe.
 pub const ALIVE: Method = first(28);
 /// Syncs alert state.
@@ -129,6 +129,8 @@ pub const NODE_RECORDS: Method = first(96);
 pub const TYPED_PROBLEMS: Method = first(97);
 /// Claims the nanoseconds after coarse timestamps, so that equal lines of different requests stay apart.
 pub const CLAIM_TIMES: Method = first(98);
+/// Wraps a subquery with the user or the ruler for which it runs.
+pub const WITH_CLIENT: Method = first(99);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -141,6 +143,7 @@ const ADDED: &[Method] = &[
     NODE_RECORDS,
     TYPED_PROBLEMS,
     CLAIM_TIMES,
+    WITH_CLIENT,
 ];
 
 fn known() -> impl Iterator<Item = Method> {
@@ -168,11 +171,11 @@ pub const ALL: [Method; 49] = [
     STATUS,
     FLUSH,
     DELETES,
-    LEARNT,
+    PACK_SYNC_STATUS,
     RULES,
     SETTLE,
-    FAREWELL,
-    GIVEN_UP,
+    LEAVE_ACK,
+    PACK_TOMBSTONE,
     ALIVE,
     SEARCHES,
     DASHBOARDS,

@@ -21,8 +21,9 @@ use crate::Querier;
 use crate::read_repair::{UNCONFIRMED_MAX, UNCONFIRMED_USUAL, UnconfirmedItem};
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
+use crate::subquery::client;
 use crate::subquery::wire::{Frame, Message};
-use crate::subquery::{Subquery, SubqueryContext, Taken};
+use crate::subquery::{Subquery, SubqueryContext, Taken, failure};
 
 /// A node that takes longer than this is logged as slow.
 const SLOW: Duration = Duration::from_secs(1);
@@ -163,7 +164,10 @@ impl ShardReader {
         piece: &SubqueryContext,
         receiving: &Semaphore,
     ) -> Result<(Q::Found, QueryDiagnostics), ShardError> {
-        let request = querier.restrict_request(&piece.asker.tenants, method, body);
+        let view = querier.neighbours.get().map(|cluster| cluster.view());
+        let request = querier
+            .restrict_request(&piece.asker.tenants, method, body)
+            .and_then(|request| client::wrap(view.as_deref(), address, request));
         let (method, body) = request.map_err(|error| ShardError::Reader(error.to_string()))?;
         let call = self.peers.stream(address, method, body, self.deadline).await;
         let mut call = call.map_err(ShardError::from)?;
@@ -178,7 +182,8 @@ impl ShardReader {
                     if let Some(account) = budget::current().filter(|_| status == Busy::STATUS) {
                         account.on_busy_peer();
                     }
-                    return Err(QueryError::Elsewhere { status, text }.into());
+                    let next = call.next().await.ok().flatten();
+                    return Err(failure::received(status, text, next.as_deref()).into());
                 }
                 Frame::Item(item) => {
                     items += 1;

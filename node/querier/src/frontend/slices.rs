@@ -271,38 +271,3 @@ impl Split {
         ]
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use grapevine_logql::eval_error::EvalError;
-    use grapevine_logql::reservation::MemoryExhausted;
-
-    use super::QueryError;
-
-    fn remote(text: &dyn ToString) -> QueryError {
-        QueryError::Elsewhere { status: 400, text: text.to_string() }
-    }
-
-    #[test]
-    fn limits_on_intermediate_results_are_recognized_in_the_errors_of_both_releases() {
-        let limit = 7;
-        for text in [
-            EvalError::TooManyGroups { limit }.to_string(),
-            EvalError::TooMuchState { limit }.to_string(),
-            EvalError::TooManyPoints { limit }.to_string(),
-            MemoryExhausted { limit }.to_string(),
-            "the query groups its lines into more than `100000` series before aggregating them; group".into(),
-            "the query needs more than `134217728` bytes of intermediate results; shorten its time range"
-                .into(),
-            "the query makes more than `8388608` points; shorten its time range".into(),
-        ] {
-            assert!(remote(&text).is_too_large(), "{text}");
-        }
-        assert!(QueryError::from(MemoryExhausted { limit }).is_too_large());
-        for error in
-            [EvalError::TooManySeries { limit }.into(), QueryError::TooManyStreams, QueryError::TimedOut]
-        {
-            assert!(!error.is_too_large() && !remote(&error).is_too_large(), "{error}");
-        }
-    }
-}

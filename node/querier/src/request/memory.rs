@@ -9,7 +9,7 @@ use grapevine_logql::regex_cost;
 use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 use tokio::time::Instant;
 
-use crate::response::error::QueryError;
+use crate::response::error::{QueryError, TOO_LARGE};
 
 /// A filter is compiled for whole blocks, for single lines, and for the pipeline.
 const REGEX_COPIES: usize = 3;
@@ -18,7 +18,7 @@ const BYTES_PER_QUERY_BYTE: usize = 64;
 
 impl From<MemoryExhausted> for QueryError {
     fn from(error: MemoryExhausted) -> Self {
-        QueryError::Bad(error.to_string())
+        QueryError::Elsewhere { status: TOO_LARGE, text: error.to_string() }
     }
 }
 

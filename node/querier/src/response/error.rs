@@ -10,13 +10,8 @@ use grapevine_storage::index::IndexError;
 
 use crate::select::STREAMS_MAX;
 
-/// How the errors about intermediate results begin. Other nodes send only the text; the last two are those of 0.1.1.
-const TOO_LARGE_PREFIXES: [&str; 4] = [
-    "the query needs more than ",
-    "the query produces more than `",
-    "the query groups its lines into more than `",
-    "the query makes more than `",
-];
+/// The status of a [`QueryError::Elsewhere`] about intermediate results. Clients and other nodes get 400 instead.
+pub(crate) const TOO_LARGE: u16 = 413;
 
 /// Why a query failed. A problem that only makes the result partial is a warning instead.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +28,7 @@ pub enum QueryError {
     /// The query exceeded the tenant's `query_timeout`.
     #[error("the query took longer than query_timeout; narrow it, or raise the limit")]
     TimedOut,
-    /// Another node rejected the query.
+    /// Another node or the memory budget rejected the query.
     #[error("{text}")]
     Elsewhere {
         /// The HTTP status code.
@@ -59,7 +54,9 @@ impl QueryError {
     /// The HTTP status code for this error.
     pub fn status(&self) -> u16 {
         match self {
-            QueryError::Bad(_) | QueryError::TooManyStreams => 400,
+            QueryError::Bad(_)
+            | QueryError::TooManyStreams
+            | QueryError::Elsewhere { status: TOO_LARGE, .. } => 400,
             QueryError::Evaluation(error) if error.is_client_error() => 400,
             QueryError::TimedOut => 504,
             QueryError::Elsewhere { status, .. } => *status,
@@ -77,9 +74,7 @@ impl QueryError {
                     | EvalError::TooMuchState { .. }
                     | EvalError::TooManyPoints { .. }
             ),
-            QueryError::Bad(text) | QueryError::Elsewhere { status: 400, text } => {
-                TOO_LARGE_PREFIXES.iter().any(|prefix| text.starts_with(prefix))
-            }
+            QueryError::Elsewhere { status, .. } => *status == TOO_LARGE,
             _ => false,
         }
     }

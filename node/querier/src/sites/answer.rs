@@ -26,6 +26,7 @@ use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::subquery::SubqueryContext;
 use crate::subquery::dispatch::{Runner, dispatch};
+use crate::subquery::failure::FailureKind;
 use crate::subquery::selectors::invalid;
 use crate::subquery::wire::Frame;
 use crate::tail::cluster::TailEvent;
@@ -112,9 +113,9 @@ impl Runner for Responder<'_> {
                 Ok(read) => read,
                 Err(error) => {
                     self.observer.on_error(&error.to_string());
-                    return self
-                        .send(Frame::<Q::Item>::Failed { status: error.status(), text: error.to_string() })
-                        .await;
+                    self.send(Frame::<Q::Item>::Failed { status: error.status(), text: error.to_string() })
+                        .await?;
+                    return self.send(FailureKind::of(&error)).await;
                 }
             };
         self.send(Frame::<Q::Item>::Notes(notes.into_sent())).await?;

@@ -17,7 +17,7 @@ use crate::request::context::QueryContext;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::subquery::wire::{Frame, Message};
-use crate::subquery::{SubqueryContext, Taken};
+use crate::subquery::{SubqueryContext, Taken, failure};
 
 /// The response of one site may take one part in so many of the memory of a query.
 const RESPONSE_SHARE: usize = 4;
@@ -136,10 +136,13 @@ impl Response {
         site: &str,
     ) -> Result<(Q::Found, QueryDiagnostics), Failure> {
         let (mut found, mut notes) = (subquery.nothing(asker), None);
-        for message in &self.messages {
+        let mut messages = self.messages.iter().map(|message| &**message);
+        while let Some(message) = messages.next() {
             match decode::<Frame<Q::Item>>(message).map_err(invalid)? {
                 Frame::Notes(sent) => notes = Some(QueryDiagnostics::from(sent)),
-                Frame::Failed { status, text } => return Err(QueryError::Elsewhere { status, text }.into()),
+                Frame::Failed { status, text } => {
+                    return Err(failure::received(status, text, messages.next()).into());
+                }
                 Frame::Item(item) => match subquery.take(item, &mut found)? {
                     Taken::More => {}
                     Taken::Enough => break,

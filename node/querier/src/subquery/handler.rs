@@ -25,6 +25,7 @@ use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::sharing::named_task::ScanRequest;
 use crate::sites::subquery::SiteSubquery;
+use crate::subquery::failure::FailureKind;
 
 /// The round-trip time from which results are compressed. Between sites, bandwidth costs more than CPU. Within a
 /// site, sending a thousand lines uncompressed is faster.
@@ -57,7 +58,8 @@ impl SubqueryHandler {
 
     /// The further methods that it handles, which are not part of the public interface.
     #[doc(hidden)]
-    pub const INTERNAL_METHODS: [Method; 6] = [
+    pub const INTERNAL_METHODS: [Method; 7] = [
+        methods::WITH_CLIENT,
         methods::RESTRICTED,
         methods::VIEWED,
         methods::BUCKET_COUNTS,
@@ -76,7 +78,11 @@ impl SubqueryHandler {
         self.querier.upgrade().ok_or_else(going)
     }
 
-    async fn respond(&self, request: Request, reply: &mut Reply) -> Result<(), Refusal> {
+    async fn respond(&self, mut request: Request, reply: &mut Reply) -> Result<(), Refusal> {
+        super::client::unwrap(&mut request)?.scope(Box::pin(self.execute(request, reply))).await
+    }
+
+    async fn execute(&self, request: Request, reply: &mut Reply) -> Result<(), Refusal> {
         let (querier, mut request) = self.querier()?.unwrap_request(request)?;
         if request.method == methods::TAIL {
             return querier.stream_to_peer(decode(&request.body)?, reply).await;
@@ -128,7 +134,8 @@ impl Responder<'_> {
             }
             Err(error) => {
                 let failed = Frame::<Q::Item>::Failed { status: error.status(), text: error.to_string() };
-                return Ok(reply.send(encode(&failed)?).await?);
+                reply.send(encode(&failed)?).await?;
+                return Ok(reply.send(encode(&FailureKind::of(&error))?).await?);
             }
         };
         reply.send(encode(&Frame::<Q::Item>::Notes(notes.into_sent()))?).await?;

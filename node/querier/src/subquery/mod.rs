@@ -3,8 +3,10 @@
 //! Each kind of subquery defines how a node executes it, how its result is split into messages, and how the
 //! results of several shards are merged. A single node executes the same subqueries locally.
 
+pub(crate) mod client;
 pub mod completeness;
 pub(super) mod dispatch;
+pub(crate) mod failure;
 pub mod handler;
 mod retry_damaged;
 pub mod selectors;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::workers::worker::Worker;
-use grapevine_cluster::rpc::methods::{FAREWELL, LEARNT};
+use grapevine_cluster::rpc::methods::{LEAVE_ACK, PACK_SYNC_STATUS};
 use grapevine_cluster::rpc::typed::Rpc;
 use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::ring::NodeId;
@@ -31,9 +31,9 @@ use super::placement::Placement;
 use super::replicas::ReplicaState;
 use super::storage_report::of_peers;
 
-const HAS_LEFT: Rpc<(), bool> = Rpc::new(FAREWELL);
+const HAS_LEFT: Rpc<(), bool> = Rpc::new(LEAVE_ACK);
 
-pub(super) const SYNC_STATUS: Rpc<(), (u64, bool)> = Rpc::new(LEARNT);
+pub(super) const SYNC_STATUS: Rpc<(), (u64, bool)> = Rpc::new(PACK_SYNC_STATUS);
 
 /// How often the progress of the handoff is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

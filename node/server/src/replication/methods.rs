@@ -4,8 +4,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use grapevine_cluster::rpc::methods::{
-    ANNOUNCE, CATCH_UP, COMPARE, FAREWELL, FLUSH, GIVEN_UP, LEARNT, PACK, PACK_LIST, PACK_RANGES, PACK_SETS,
-    REPLICATE, SETTLE, STAND_BY, STOP_PROMISE, UNCONFIRMED, UNCONFIRMED_TIMED,
+    ANNOUNCE, CATCH_UP, COMPARE, FLUSH, LEAVE_ACK, PACK, PACK_LIST, PACK_RANGES, PACK_SETS, PACK_SYNC_STATUS,
+    PACK_TOMBSTONE, REPLICATE, SETTLE, STAND_BY, STOP_PROMISE, UNCONFIRMED, UNCONFIRMED_TIMED,
 };
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
 use grapevine_querier::frontend::standby::Standby;
@@ -133,8 +133,8 @@ impl Replication {
         methods.register(&[REPLICATE], Arc::new(ReplicateHandler(replica_writer.clone(), promises.clone())));
         methods.register(&[COMPARE], Arc::new(CompareHandler(anti_entropy.clone())));
         methods.register(&[ANNOUNCE], Arc::new(apply_announcement::AnnounceHandler(applier)));
-        methods.register(&[LEARNT], Arc::new(decommission::SyncStatusHandler(owners.clone())));
-        methods.register(&[FAREWELL], Arc::new(decommission::LeaveAckHandler(owners.clone())));
+        methods.register(&[PACK_SYNC_STATUS], Arc::new(decommission::SyncStatusHandler(owners.clone())));
+        methods.register(&[LEAVE_ACK], Arc::new(decommission::LeaveAckHandler(owners.clone())));
         methods.register(
             &[UNCONFIRMED, UNCONFIRMED_TIMED],
             Arc::new(UnconfirmedHandler(unconfirmed_collector.clone())),
@@ -146,7 +146,7 @@ impl Replication {
         methods.register(&[SETTLE], Arc::new(flush::RepairHandler(anti_entropy.clone())));
         methods.register(&[PACK], Arc::new(transfer::FetchPackHandler(locator.clone())));
         methods.register(&[PACK_RANGES], Arc::new(ranges));
-        methods.register(&[GIVEN_UP], Arc::new(locate::TombstoneHandler(locator)));
+        methods.register(&[PACK_TOMBSTONE], Arc::new(locate::TombstoneHandler(locator)));
         methods.register(
             &[PACK_SETS, PACK_LIST],
             Arc::new(pack_sync::listing::PackListHandler(pack_sync.clone())),

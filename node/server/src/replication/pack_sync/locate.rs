@@ -12,7 +12,7 @@ use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
 use grapevine_cluster::rpc::capabilities::is_unsupported;
-use grapevine_cluster::rpc::methods::GIVEN_UP;
+use grapevine_cluster::rpc::methods::PACK_TOMBSTONE;
 use grapevine_cluster::rpc::typed::{Rpc, failed};
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
@@ -28,7 +28,7 @@ use super::pending::Pending;
 use crate::compactor::catalog::pack_footer::{FooterReader, tail_bytes};
 use crate::replication::replicas::ReplicaState;
 
-const HAS_TOMBSTONE: Rpc<String, bool> = Rpc::new(GIVEN_UP);
+const HAS_TOMBSTONE: Rpc<String, bool> = Rpc::new(PACK_TOMBSTONE);
 
 /// How long a node may take to report whether it has a tombstone for a pack.
 const TOMBSTONE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_base::runtime::env::CertificateTime;
+use grapevine_base::runtime::scan_queue::Client;
 use grapevine_cluster::rpc::methods::Dispatch;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::endpoint::{Peers, bind_udp};
@@ -501,4 +502,46 @@ async fn a_node_that_does_not_serve_reads_yet_queries_the_others() {
     let answer = cluster.querier(0).lines(&asker, everything(r#"{app=~".+"}"#, 500)).await.unwrap();
     assert_eq!((texts(&answer).len(), &answer.warnings[..]), (60, &[][..]));
     assert!(!answer.explain.iter().any(|line| line.starts_with("`n1`")), "{:#?}", answer.explain);
+}
+
+/// Reports the client of each subquery as a warning.
+#[derive(Debug)]
+struct ClientReporter(usize);
+
+#[async_trait::async_trait]
+impl ReadRepair for ClientReporter {
+    async fn unconfirmed(
+        &self,
+        _: &[Arc<str>],
+        _: TimeRange,
+        _: &ShardAssigner,
+        _: Instant,
+    ) -> UnconfirmedSet {
+        UnconfirmedSet { unconfirmed: unconfirmed(), warnings: Vec::new() }
+    }
+
+    async fn catch_up(&self, _: &TokenRangeSet, _: &[Unconfirmed], _: Instant) -> Vec<String> {
+        vec![format!("{} {:?}", self.0, Client::current())]
+    }
+}
+
+#[tokio::test]
+async fn subqueries_keep_their_client_except_on_an_older_release() {
+    let tokens: Vec<Vec<u64>> = (0..3).map(|n| vec![n * (u64::MAX / 3)]).collect();
+    let cluster =
+        TestCluster::with(&tokens, 3, |n| -> Arc<dyn ReadRepair> { Arc::new(ClientReporter(n)) }).await;
+    cluster.see(|peer| {
+        if peer.id == id(2) {
+            peer.profile.build = "0.1.1".into();
+        }
+    });
+    for client in [Client::Ruler, Client::user("reader")] {
+        let mut result =
+            client.scope(cluster.querier(0).lines(&asker(), everything(r#"{app=~".+"}"#, 5))).await.unwrap();
+        result.warnings.sort();
+        assert_eq!(
+            result.warnings,
+            [format!("0 {client:?}"), format!("1 {client:?}"), "2 Internal".to_owned()]
+        );
+    }
 }
