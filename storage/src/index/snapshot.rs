@@ -284,6 +284,12 @@ impl Snapshot<'_> {
         Ok(all)
     }
 
+    /// Visits the covers of all packs, without holding them in memory together.
+    #[doc(hidden)]
+    pub fn each_cover(&self, on_cover: impl FnMut(KnownCover)) -> Result<(), IndexError> {
+        covers::each(self.tables.covers, self.txn, None, on_cover)
+    }
+
     /// Visits the covers of one pack, encoded by [`PushSet::to_bytes`](crate::push_id::PushSet::to_bytes).
     pub fn covers_of(&self, pack: PackId, on_cover: impl FnMut(StreamId, &[u8])) -> Result<(), IndexError> {
         covers::each_of(self.tables.covers, self.txn, pack, on_cover)

@@ -20,6 +20,9 @@ const EXPIRIES_PER_WINDOW: u32 = 12;
 /// The number of most recent days whose flushed pushes are loaded at startup.
 const LOADED_DAYS: usize = 3;
 
+/// The approximate memory of one run in a set.
+const RUN_BYTES: usize = 40;
+
 /// The highest sequence number of each origin.
 type Watermark = BTreeMap<u64, u64>;
 
@@ -32,8 +35,10 @@ struct Ages {
     current: Watermark,
     /// Earlier values of `current`, oldest first, each with its time.
     history: VecDeque<(i64, Watermark)>,
-    /// Pushes up to these numbers were flushed before the window.
+    /// Pushes up to these numbers were flushed before the window, or do not fit into memory.
     expired: Watermark,
+    /// The number of runs in all sets.
+    runs: usize,
 }
 
 impl Ages {
@@ -77,6 +82,8 @@ pub struct Covered {
     sets: Mutex<BTreeMap<HeadKey, CoveredPushes>>,
     turns: Mutex<Turns>,
     ages: Mutex<Ages>,
+    /// The number of runs beyond which the oldest expire early.
+    runs_max: Option<usize>,
 }
 
 /// The turn of the last addition to each day. Entries that disappeared from a head were flushed in a later turn.
@@ -99,16 +106,28 @@ impl Covered {
     /// # Errors
     /// The index cannot be read.
     pub fn load(index: &Index) -> Result<Self, IndexError> {
-        let covered = Covered::default();
+        Self::load_within(index, usize::MAX)
+    }
+
+    /// An empty instance whose runs take about `bytes` of memory at most.
+    pub(super) fn within(bytes: usize) -> Self {
+        Covered { runs_max: Some(bytes / RUN_BYTES), ..Covered::default() }
+    }
+
+    /// Like [`Self::load`], with a memory limit.
+    pub(super) fn load_within(index: &Index, bytes: usize) -> Result<Self, IndexError> {
+        let covered = Covered::within(bytes);
         for day in index.days()?.into_iter().rev().take(LOADED_DAYS) {
             let Some(open) = index.day(day)? else { continue };
             if !open.overview()?.has_covers {
                 continue;
             }
-            for known in open.read(|snapshot| snapshot.covers(None))? {
-                let key = HeadKey { tenant: known.tenant.into(), day, id: known.cover.stream };
-                covered.insert(&mut lock(&covered.ages), &key, &known.cover.pushes, known.at);
-            }
+            open.read(|snapshot| {
+                snapshot.each_cover(|known| {
+                    let key = HeadKey { tenant: known.tenant.into(), day, id: known.cover.stream };
+                    covered.insert(&mut lock(&covered.ages), &key, &known.cover.pushes, known.at);
+                })
+            })?;
         }
         Ok(covered)
     }
@@ -131,19 +150,43 @@ impl Covered {
     pub fn add(&self, key: &HeadKey, pushes: &PushSet, at: i64) {
         let mut ages = lock(&self.ages);
         if ages.advance(at) {
-            self.sets().retain(|_, known| {
-                known.pushes = ages.recent(&known.pushes).collect();
-                !known.pushes.is_empty()
-            });
+            self.remove_expired(&mut ages);
         }
         self.insert(&mut ages, key, pushes, at);
     }
 
+    fn remove_expired(&self, ages: &mut Ages) {
+        ages.runs = 0;
+        self.sets().retain(|_, known| {
+            known.pushes = ages.recent(&known.pushes).collect();
+            ages.runs += known.pushes.run_count();
+            !known.pushes.is_empty()
+        });
+    }
+
+    /// Expires the older half of the runs of each origin.
+    fn shrink(&self, ages: &mut Ages) {
+        let mut ends: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+        for run in self.sets().values().flat_map(|known| known.pushes.runs()) {
+            ends.entry(run.origin).or_default().push(last_of(&run));
+        }
+        for (origin, mut ends) in ends {
+            let middle = (ends.len() - 1) / 2;
+            raise(&mut ages.expired, origin, *ends.select_nth_unstable(middle).1);
+        }
+        self.remove_expired(ages);
+    }
+
     fn insert(&self, ages: &mut Ages, key: &HeadKey, pushes: &PushSet, at: i64) {
+        if self.runs_max.is_some_and(|most| ages.runs > most) {
+            self.shrink(ages);
+        }
         ages.record(pushes);
         let mut sets = self.sets();
         let known = sets.entry(key.clone()).or_default();
+        ages.runs -= known.pushes.run_count();
         ages.recent(pushes).for_each(|run| known.pushes.insert_run(run));
+        ages.runs += known.pushes.run_count();
         known.at = known.at.max(at);
         drop(sets);
         let mut turns = self.turns();
@@ -215,6 +258,16 @@ mod tests {
             assert!(covered.sets()[&key(1)].pushes.run_count() <= 7 * 60, "minute {minute}");
         }
         assert_eq!(covered.sets().len(), 1, "the idle stream is forgotten");
+    }
+
+    #[test]
+    fn many_interleaved_streams_stay_within_the_memory_limit_and_keep_their_latest_pushes() {
+        let key = |n: u64| HeadKey { tenant: "t".into(), day: Day(1), id: StreamId((n % 100).into()) };
+        let (covered, push) =
+            (Covered::within(1000 * super::RUN_BYTES), |sequence| PushId { origin: 1, sequence });
+        (0..20_000).for_each(|n| covered.add(&key(n), &[push(n)].into_iter().collect(), 0));
+        assert!(covered.sets().values().map(|known| known.pushes.run_count()).sum::<usize>() <= 1001);
+        assert!((19_500..20_000).all(|n| covered.contains(&key(n), push(n))));
     }
 
     #[test]

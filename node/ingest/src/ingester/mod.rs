@@ -151,12 +151,12 @@ impl Ingester {
         let work = open_log(wal_dir, id, options, fed, index.clone(), told);
         let log = env.exec.run(Lane::Log, work).await.context("failed to replay the write-ahead log")?;
         let log = log.with_decoded_bytes_max(env.exec.budget().buffer_bytes() as u64);
-        let remembered = index.clone();
-        let covered = env.exec.run(Lane::Disk, move || Covered::load(&remembered)).await;
+        let (remembered, bytes) = (index.clone(), env.exec.budget().cache_bytes());
+        let covered = env.exec.run(Lane::Disk, move || Covered::load_within(&remembered, bytes)).await;
         let covered = covered.unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to read from the index which pushes are already flushed; some entries may be stored \
                  twice");
-            Covered::default()
+            Covered::within(bytes)
         });
         let covered = Arc::new(covered);
         let flusher = Flusher::new(

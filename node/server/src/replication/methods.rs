@@ -36,6 +36,7 @@ use super::write::coordinator::WriteCoordinator;
 use super::write::keyed_lock::KeyedLock;
 use super::write::replica::{ReplicaWriter, ReplicateHandler};
 use super::{Parts, Replication};
+use crate::replication::anti_entropy::recent_pushes::{RecentPushes, SeenPushes};
 use crate::replication::pack_sync::layout::Layout;
 
 impl Replication {
@@ -101,8 +102,8 @@ impl Replication {
             ingester: ingester.clone(),
             disk,
             cache: cache.clone(),
-            taken: Mutex::new(held.clone()),
-            delivered: Mutex::new(held),
+            taken: Mutex::new(SeenPushes::new(held.clone())),
+            delivered: Mutex::new(RecentPushes::new(held)),
             taking: KeyedLock::default(),
         });
         let anti_entropy = Arc::new(AntiEntropy {

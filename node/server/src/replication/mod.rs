@@ -142,6 +142,7 @@ impl Replication {
         tokio::join!(
             self.anti_entropy.broadcast_confirmations(),
             self.anti_entropy.compare_all(),
+            self.catch_up.replica_writer.expire_push_ids(),
             self.announcer.announce_all(),
             self.pack_sync.run_sync_loop(),
             self.promises.withdraw()

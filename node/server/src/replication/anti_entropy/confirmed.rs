@@ -2,7 +2,7 @@
 //! I/O.
 //!
 //! Confirmations come from the node that coordinated a push, or from the replica itself. Each node has a set
-//! of push IDs, usually one contiguous run for each origin. The set is reset when the node returns, because
+//! of push IDs, from which flushed pushes expire. The set is reset when the node returns, because
 //! it may have lost its disk, and when its token ranges grow, because it was not sent the new streams.
 
 use std::collections::BTreeMap;
@@ -12,8 +12,7 @@ use grapevine_gossip::ring::{NodeId, RingHash};
 use grapevine_querier::read_repair::Moment;
 use grapevine_storage::push_id::{PushId, PushRun, PushSet};
 
-/// The maximum number of runs for one node. Beyond it the set is reset, which only costs extra comparisons.
-const RUNS_MAX: usize = 65_536;
+use super::recent_pushes::RecentPushes;
 
 /// The confirmed pushes of each node.
 #[derive(Debug, Default)]
@@ -28,7 +27,7 @@ struct Member {
     /// Whether two processes run under its name. One of them may then hold the confirmed pushes while the
     /// other is queried.
     is_cloned: bool,
-    pushes: PushSet,
+    pushes: RecentPushes,
     /// The incarnation and turn at which read repair fetched `pushes` from the node.
     moment: Moment,
 }
@@ -53,14 +52,14 @@ impl Confirmed {
 
     /// Discards all confirmations.
     pub fn forget(&mut self) {
-        self.members.values_mut().for_each(|member| member.pushes = PushSet::default());
+        self.members.values_mut().for_each(|member| member.pushes = RecentPushes::default());
     }
 
     /// Discards what was fetched from a node if it has changed its heads since. Returns whether `moment` is its latest one.
     pub(crate) fn advance_to(&mut self, holder: &NodeId, moment: Moment) -> bool {
         let Some(member) = self.members.get_mut(holder) else { return false };
         if moment > member.moment {
-            (member.moment, member.pushes) = (moment, PushSet::default());
+            (member.moment, member.pushes) = (moment, RecentPushes::default());
         }
         moment == member.moment
     }
@@ -77,10 +76,12 @@ impl Confirmed {
             return;
         }
         let Some(member) = self.members.get_mut(member) else { return };
-        runs.into_iter().for_each(|run| member.pushes.insert_run(run));
-        if member.pushes.run_count() > RUNS_MAX {
-            member.pushes = PushSet::default();
-        }
+        member.pushes.add(runs);
+    }
+
+    /// See [`RecentPushes::expire`].
+    pub(crate) fn expire(&mut self, unflushed: &PushSet) {
+        self.members.values_mut().for_each(|member| member.pushes.expire(unflushed));
     }
 }
 
@@ -95,7 +96,8 @@ mod tests {
     use grapevine_gossip::ring::{NodeId, Token};
     use grapevine_storage::push_id::PushId;
 
-    use super::{Confirmed, RUNS_MAX, run_of};
+    use super::super::recent_pushes::RUNS_MAX;
+    use super::{Confirmed, run_of};
 
     fn view(members: &[(&str, u64, u64)]) -> View {
         let peer = |(name, incarnation, token): &(&str, u64, u64)| Peer {

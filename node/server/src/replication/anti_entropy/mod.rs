@@ -8,6 +8,7 @@
 
 pub mod confirmed;
 pub(super) mod outbox;
+pub(super) mod recent_pushes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use grapevine_base::disk::{DiskGate, Gate};
@@ -21,13 +22,13 @@ use grapevine_storage::stream::StreamId;
 use super::keyed_lock::KeyedLock;
 use crate::replication::anti_entropy::confirmed::run_of;
 use crate::replication::anti_entropy::fragment_status;
+use crate::replication::anti_entropy::recent_pushes::{RecentPushes, SeenPushes};
 use crate::replication::clean_stop::promise::Promises;
 use crate::replication::message::{ReplicaStatus, Replicate};
 use crate::replication::replicas::ReplicaState;
 
-/// The maximum number of runs of written pushes to remember. Beyond it all are forgotten, and some are
-/// fetched again, which is harmless.
-const WRITTEN_RUNS_MAX: usize = 65_536;
+/// How often the IDs of flushed pushes are forgotten.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The metadata of an incoming push.
 pub(crate) struct IncomingPush {
@@ -63,9 +64,9 @@ pub(crate) struct ReplicaWriter {
     pub(crate) disk: Arc<DiskGate>,
     pub(crate) cache: Arc<StreamCache>,
     /// The pushes of which this node has written everything that it received.
-    pub(crate) taken: Mutex<PushSet>,
+    pub(crate) taken: Mutex<SeenPushes>,
     /// Those that came from their coordinator or were in the WAL at startup, as opposed to later repairs.
-    pub(crate) delivered: Mutex<PushSet>,
+    pub(crate) delivered: Mutex<RecentPushes>,
     /// The pushes that are being written.
     pub(crate) taking: KeyedLock,
 }
@@ -74,7 +75,7 @@ impl ReplicaWriter {
     /// The streams of a push that are not stored here yet. The lookup is skipped for a push that was never
     /// seen.
     fn missing_streams(&self, tenant: &Arc<str>, push: PushId, batch: &PushBatch) -> BTreeSet<StreamId> {
-        let is_new = !lock(&self.taken).contains(push);
+        let is_new = !lock(&self.taken).may_contain(push);
         let is_missing = |id, day| {
             let key = HeadKey { tenant: tenant.clone(), day, id };
             fragment_status(&self.ingester, &key, push) == ReplicaStatus::Missing
@@ -116,7 +117,7 @@ impl ReplicaWriter {
         }
         let _turn = self.taking.begin(push).await;
         let missing_streams = self.missing_streams(&tenant, push, &batch);
-        let extends_push = !missing_streams.is_empty() && lock(&self.taken).contains(push);
+        let extends_push = !missing_streams.is_empty() && lock(&self.taken).may_contain(push);
         let ingester = &self.ingester;
         let held = if batch.streams().iter().all(|stream| missing_streams.contains(&stream.id())) {
             match is_news {
@@ -158,12 +159,22 @@ impl ReplicaWriter {
             self.owners.placement();
             lock(&self.owners.caught_up).add(RingHash(ring), me, [run_of(push)]);
         }
-        for pushes in std::iter::once(&self.taken).chain(is_news.then_some(&self.delivered)) {
-            let mut pushes = lock(pushes);
-            if pushes.run_count() > WRITTEN_RUNS_MAX {
-                *pushes = PushSet::default();
-            }
-            pushes.insert(push);
+        lock(&self.taken).insert(push);
+        if is_news {
+            lock(&self.delivered).add([run_of(push)]);
+        }
+    }
+
+    /// Periodically forgets what replication knows about flushed pushes.
+    pub(crate) async fn expire_push_ids(&self) {
+        loop {
+            tokio::time::sleep(EXPIRY_INTERVAL).await;
+            let heads = self.ingester.heads().all();
+            let list = move || heads.iter().flat_map(|(_, head)| head.pushes()).collect::<PushSet>();
+            let unflushed = self.env.exec.run(Lane::Scan, list).await;
+            lock(&self.owners.confirmed).expire(&unflushed);
+            lock(&self.owners.caught_up).expire(&unflushed);
+            lock(&self.delivered).expire(&unflushed);
         }
     }
 }
