@@ -133,7 +133,7 @@ impl Storage {
     pub(crate) async fn check_tier_owner(&self, tier: &Tier) -> anyhow::Result<ChunkStore> {
         let store = tier.available().await?;
         if let Some(owner) = self.tier_owners.get(tier.name()) {
-            Box::pin(owner.check(&store, &self.spool, &self.env.exec)).await?;
+            Box::pin(owner.check(&store, &self.spool, &self.env)).await?;
         }
         Ok(store)
     }
@@ -141,7 +141,7 @@ impl Storage {
     /// Fails unless this node may delete in the chunk store.
     pub(crate) async fn check_owner(&self) -> anyhow::Result<()> {
         let Some(owner) = &self.owner else { return Ok(()) };
-        Box::pin(owner.check(&self.store.primary(), &self.spool, &self.env.exec)).await
+        Box::pin(owner.check(&self.store.primary(), &self.spool, &self.env)).await
     }
 
     /// Runs `work` with exclusive access to modify days.
