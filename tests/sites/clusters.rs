@@ -104,3 +104,20 @@ fn a_link_survives_the_site_node_that_joined() {
     wait_for_links(3);
     check(&hub, 3);
 }
+
+#[test]
+fn the_hub_reads_only_what_all_nodes_of_a_site_share() {
+    let (dir, cluster) = (TempDir::new().unwrap(), Cluster::new());
+    let hub = node(dir.path(), "hub").start();
+    let nodes =
+        [cluster.serve(1), cluster.joining(2).set("site.selectors", r#"['{app!="camera"}']"#)].map(start);
+    agreed(&nodes);
+    push(&nodes[0], "camera", "private");
+    push(&nodes[0], "pos", "shared");
+    printed(&nodes[0].run(&["site", "join", &invite(&hub, "shop", &[])]));
+    until("both links", || (status(&hub, "shop")["links"] == 2).then_some(()));
+    assert_lines(&hub, ALL, &["shop: shared"]);
+    let [_wide, narrow] = nodes;
+    narrow.kill();
+    assert_lines(&hub, ALL, &["shop: shared"]);
+}

@@ -250,6 +250,19 @@ impl Cluster {
         &self.stopped
     }
 
+    /// The members and the forgotten nodes. It also includes a node that is just changing from one to the other.
+    #[doc(hidden)]
+    pub fn roster(&self) -> BTreeSet<NodeId> {
+        let (mut names, view) = (self.forgotten.roster(), self.view());
+        names.extend(
+            view.peers()
+                .values()
+                .filter(|peer| peer.profile.state != State::Left)
+                .map(|peer| peer.id.clone()),
+        );
+        names
+    }
+
     /// Stops reporting a forgotten node on all nodes. Returns whether any node reported it.
     #[doc(hidden)]
     pub async fn dismiss(&self, name: &NodeId) -> Result<bool> {

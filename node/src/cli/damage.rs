@@ -4,7 +4,7 @@ use std::io::Write;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use grapevine_ingest::ingester::damage::DamageReport;
+use grapevine_server::api::admin::damage::DamageResponse;
 
 use super::arguments::ClientArgs;
 use super::client::Client;
@@ -34,15 +34,18 @@ enum Action {
 /// Runs `grapevine damage`.
 pub(super) async fn run(args: DamageArgs) -> Result<Exit> {
     let client = Client::new(&args.client)?;
-    let report: DamageReport = match args.action.unwrap_or(Action::List) {
+    let is_acknowledged = matches!(args.action, Some(Action::Acknowledge));
+    let DamageResponse { report, lost_days } = match args.action.unwrap_or(Action::List) {
         Action::List => client.get("/damage", &[]).await?,
         Action::Acknowledge => client.order("/damage/acknowledge").await?,
     };
     let packs = report.packs.iter().map(|(key, pack)| {
         (format!("pack {key}: {}", pack.reason.as_deref().unwrap_or_default()), pack.acknowledged)
     });
-    let items: Vec<_> =
-        packs.chain(report.wal.values().map(|loss| (loss.description(), loss.acknowledged))).collect();
+    let items: Vec<_> = packs
+        .chain(report.wal.values().map(|loss| (loss.description(), loss.acknowledged)))
+        .chain(lost_days.map(|text| (text, is_acknowledged)))
+        .collect();
     let line = |(text, acknowledged): &(String, bool)| {
         format!("{text}{}\n", if *acknowledged { " (acknowledged)" } else { "" })
     };

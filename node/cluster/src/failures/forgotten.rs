@@ -75,6 +75,11 @@ impl Forgotten {
         lock(&self.roster).forgotten.clone()
     }
 
+    pub(crate) fn roster(&self) -> BTreeSet<NodeId> {
+        let roster = lock(&self.roster);
+        &roster.present | &roster.forgotten
+    }
+
     /// Keeps the names up to date until the sender of `views` is dropped.
     pub(crate) async fn watch(self: Arc<Self>, mut views: watch::Receiver<Arc<View>>, unheard: Arc<Unheard>) {
         while !matches!(timeout(CHECK_INTERVAL, views.changed()).await, Ok(Err(_))) {

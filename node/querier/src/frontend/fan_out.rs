@@ -98,9 +98,7 @@ impl<'q> FanOut<'q> {
             for node in &fan.stopped {
                 fan.spread.handle_failure(node, &TokenRangeSet::of([]), "the node has stopped");
             }
-            for node in querier.freshness().evicted_by(range) {
-                fan.spread.pass_over(&node, &TokenRangeSet::all());
-            }
+            fan.spread.avoid(querier.freshness().evicted_by(range));
             let standby = Standby { exec: querier.env.exec.clone(), ingester: querier.ingester.clone() };
             fan.standby.spawn(standby.watch(
                 fan.neighbours.clone(),

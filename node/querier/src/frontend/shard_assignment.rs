@@ -26,6 +26,8 @@ pub struct ShardAssigner {
     silent: BTreeSet<NodeId>,
     /// The nodes that failed during the query, with the reason.
     failed: BTreeMap<NodeId, String>,
+    /// The nodes that have evicted days of the query. One with a higher number lacks more.
+    avoided: BTreeMap<NodeId, usize>,
 }
 
 /// The assignment of shards to nodes.
@@ -56,7 +58,15 @@ impl ShardAssigner {
     fn of(me: NodeId, ring: Ring, replicas: usize, live: BTreeSet<NodeId>) -> Self {
         let silent = ring.members().iter().map(|member| member.id.clone()).filter(|id| !live.contains(id));
         let silent = silent.collect();
-        ShardAssigner { me, ring: Arc::new(ring), replicas, live, silent, failed: BTreeMap::new() }
+        ShardAssigner {
+            me,
+            ring: Arc::new(ring),
+            replicas,
+            live,
+            silent,
+            failed: BTreeMap::new(),
+            avoided: BTreeMap::new(),
+        }
     }
 
     /// The ring of the nodes that serve reads.
@@ -74,6 +84,11 @@ impl ShardAssigner {
         self.live.contains(node)
     }
 
+    /// Gives these nodes only the ranges that have no better replica. The node that lacks the most comes first.
+    pub(crate) fn avoid(&mut self, nodes: Vec<NodeId>) {
+        self.avoided = nodes.into_iter().rev().zip(0..).collect();
+    }
+
     /// Assigns the ranges of a shard to nodes.
     pub fn assign(&self, share: &TokenRangeSet) -> ShardAssignment {
         if self.ring.is_empty() {
@@ -86,7 +101,10 @@ impl ShardAssigner {
             if !share.holds_token(range.last.0) {
                 continue;
             }
-            let owner = owners.iter().find(|member| self.is_live(&member.id));
+            let owner = owners
+                .iter()
+                .filter(|member| self.is_live(&member.id))
+                .min_by_key(|member| self.avoided.get(&member.id));
             let stand_in = || {
                 let mut order = self.ring.preference(range.last, self.replicas);
                 order.find(|member| self.is_live(&member.id))
@@ -131,7 +149,8 @@ impl ShardAssigner {
     /// Reassigns the shard of a busy node. Returns `None` if other live replicas do not cover the whole shard. The
     /// busy node has already reported the data that only it holds, so the result stays complete.
     pub fn pass_over(&mut self, node: &NodeId, share: &TokenRangeSet) -> Option<ShardAssignment> {
-        let others = |id: &NodeId| id != node && self.is_live(id);
+        let others =
+            |id: &NodeId| id != node && self.is_live(id) && self.avoided.get(id) <= self.avoided.get(node);
         let ranges = self.ring.owned_ranges(self.replicas);
         let mut wanted = ranges.filter(|(range, _)| share.holds_token(range.last.0));
         if self.ring.is_empty() || !wanted.all(|(_, owners)| owners.iter().any(|member| others(&member.id))) {

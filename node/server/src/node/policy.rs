@@ -12,6 +12,7 @@ use grapevine_base::telemetry::metrics::SettingLabel;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_cluster::Cluster;
 use grapevine_gossip::membership::State;
+use grapevine_storage::chunk_store::TierRole;
 use grapevine_storage::index::TimeRange;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -19,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Node;
 use crate::compactor::disk_eviction::days_with_logs;
 use crate::metadata::nodes::members::Members;
-use crate::metadata::nodes::{NodeRecord, NodeSettings};
+use crate::metadata::nodes::{LOST_DAYS, NodeRecord, NodeSettings};
 use crate::replication::rebalance::Rebalancer;
 use crate::replication::records::NodeRecords;
 
@@ -28,7 +29,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the days and the members are listed without a sign of change.
 const LIST_INTERVAL: Duration = Duration::from_secs(30);
 const DIFFERING_SETTING: &str = "differing_setting";
-const LOST_DAYS: &str = "lost_days";
 
 impl Node {
     /// Runs until it is dropped. It returns at once on a standalone node.
@@ -79,28 +79,35 @@ impl Node {
                 settings = NodeSettings::new(&config);
             }
             let (placements, is_synced) = (records.placements(), *is_synced.borrow());
-            if is_synced && cluster.has_own_store() {
+            let has_own_packs = cluster.has_own_store()
+                || self.store.tiers().iter().any(|tier| tier.role() == TierRole::PreviousOwn);
+            if is_synced && has_own_packs {
                 listing.update(self).await;
             }
             let is_leaving =
                 cluster.view().peer(cluster.me()).is_some_and(|me| me.profile.state > State::Active);
-            let is_restored =
-                is_synced && placements.is_up_to_date() && placements.is_synced(&placements.now());
+            let placement = placements.now();
+            let has_all_ranges = placements.is_synced(&placement);
+            let is_restored = is_synced && has_all_ranges && placements.is_up_to_date();
             let members = placements.members();
             let update = |record: &mut NodeRecord| {
                 (record.settings, record.is_full) = (settings.clone(), self.disk.closed().is_some());
                 record.needs_room = self.rebalancer.as_ref().is_some_and(Rebalancer::needs_room);
                 self.ruler.describe(record);
                 record.stores = self.mover.describe();
-                if let Some(days) = &listing.days {
-                    record.stored_days = if is_leaving { BTreeSet::new() } else { days.clone() };
+                record.roster = cluster.roster().iter().map(ToString::to_string).collect();
+                record.is_syncing = has_own_packs && !has_all_ranges;
+                if is_synced && (is_leaving || !has_own_packs) {
+                    record.stored_days.clear();
+                } else if let Some(days) = &listing.days {
+                    record.stored_days.clone_from(days);
                 }
-                // A loss must have been published before the remaining copies can be counted.
-                let published =
-                    members.records.get(cluster.me()).filter(|_| is_restored).map(|own| &own.lost_days);
-                record.lost_days.retain(|day| {
-                    !(published.is_some_and(|days| days.contains(day)) && members.has_copy_of(*day))
-                });
+                if is_restored {
+                    records.clear_repaired_days(record, &members);
+                }
+                if is_synced && has_own_packs && has_all_ranges && !placement.kept().is_empty() {
+                    record.set_ranges(placement.kept());
+                }
             };
             if let Err(error) = records.publish(update).await {
                 tracing::warn!(error = format!("{error:#}"), "failed to publish the node's record; retrying");
@@ -161,11 +168,17 @@ impl Node {
 
     fn report_losses(&self, members: &Members, cluster: &Cluster) {
         let own = members.records.get(cluster.me());
-        let has_lost = own.is_some_and(|own| !own.lost_days.is_empty());
+        let is_affected = own
+            .is_some_and(|own| !own.lost_days.is_empty() || own.evicted_days != own.acknowledged_days)
+            || !members.departed.is_empty();
         let unrestored =
             members.restore_warning().filter(|_| own.is_some_and(|own| !own.awaited_restores.is_empty()));
         let fix = "grapevine damage acknowledge # after the restore, or to accept the loss".to_owned();
-        let description = members.loss_warning(TimeRange::ALL).filter(|_| has_lost).or(unrestored);
+        let description = members
+            .loss_warning(TimeRange::ALL)
+            .or_else(|| members.eviction_warning(None, TimeRange::ALL))
+            .filter(|_| is_affected)
+            .or(unrestored);
         let problem = description.map(|description| (String::new(), Problem { description, fix }));
         self.metrics.problems.replace(LOST_DAYS, problem.into_iter());
     }

@@ -27,6 +27,10 @@ pub(crate) struct NodeRecords {
     started_empty: bool,
     /// For each node that has returned with an empty disk, the incarnation of the record that describes its former disk.
     former_disks: Mutex<BTreeMap<NodeId, u64>>,
+    /// The days that were evicted since the start. The first pack sync after a start fetches all others again.
+    evicted: Mutex<BTreeSet<i32>>,
+    /// Held while the record is compared and changed.
+    changing: tokio::sync::Mutex<()>,
 }
 
 impl NodeRecords {
@@ -39,7 +43,14 @@ impl NodeRecords {
         let restore_id = CLUSTER_RESTORE.read(&env).await.ok().flatten();
         let store = Arc::new(Store::open(env).await?);
         replication.share(store.clone());
-        let records = NodeRecords { store, replication, started_empty, former_disks: Mutex::default() };
+        let records = NodeRecords {
+            store,
+            replication,
+            started_empty,
+            former_disks: Mutex::default(),
+            evicted: Mutex::default(),
+            changing: tokio::sync::Mutex::default(),
+        };
         if let Some(id) = restore_id {
             Box::pin(records.note_restore(id)).await?;
         }
@@ -76,13 +87,14 @@ impl NodeRecords {
     pub(crate) async fn publish(&self, change: impl Fn(&mut NodeRecord)) -> Result<()> {
         let cluster = &self.replication.owners.cluster;
         let changed = |mut record: NodeRecord| {
-            if record.incarnation != cluster.life() && self.started_empty && cluster.has_own_store() {
-                record.lost_days.append(&mut record.stored_days);
+            if record.incarnation != cluster.life() && self.started_empty {
+                record.on_empty_disk();
             }
             record.incarnation = cluster.life();
             change(&mut record);
             record
         };
+        let turn = self.changing.lock().await;
         if self
             .placements()
             .members()
@@ -105,6 +117,7 @@ impl NodeRecords {
         let key = StoredRecord::key(cluster.me());
         self.store.update(key.clone(), next).await?;
         self.refresh();
+        drop(turn);
         self.replication.send_entries(&*self.store, &[key]).await;
         Ok(())
     }
@@ -115,10 +128,34 @@ impl NodeRecords {
         self.publish(|record| {
             record.lost_days.clear();
             record.awaited_restores.clear();
-            // Queries must keep avoiding this node for the days that other replicas have.
-            record.evicted_days.retain(|day| members.is_replicated(*day));
+            record
+                .acknowledged
+                .extend(members.departed.iter().map(|(node, last)| (node.to_string(), last.incarnation)));
+            // Queries must keep avoiding this node for the ranges that other replicas have.
+            record
+                .acknowledged_days
+                .extend(record.evicted_days.iter().filter(|day| !members.is_replicated(**day)));
         })
         .await
+    }
+
+    /// Removes the days from this node's record that it has fetched again. Its pack sync must be complete.
+    pub(crate) fn clear_repaired_days(&self, record: &mut NodeRecord, members: &Members) {
+        // A loss must have been published before the remaining copies can be counted.
+        let Some(published) = members.records.get(self.replication.owners.cluster.me()) else { return };
+        // Other nodes may have taken over ranges of the lost disk.
+        if !members.is_syncing() {
+            record.lost_days.retain(|day| !(published.lost_days.contains(day) && members.has_copy_of(*day)));
+        }
+        let evicted = lock(&self.evicted);
+        let is_repaired = |day: &i32| {
+            let is_accepted = record.acknowledged_days.contains(day) && members.unconfirmed.is_empty();
+            !evicted.contains(day)
+                && record.stored_days.contains(day)
+                && (is_accepted || members.has_copy_of(*day))
+        };
+        record.evicted_days.retain(|day| members.has_older_release || !is_repaired(day));
+        record.acknowledged_days.retain(|day| record.evicted_days.contains(day));
     }
 
     /// Updates the members after the records or the membership have changed.
@@ -135,7 +172,7 @@ impl NodeRecords {
         let (cluster, mut former) = (&self.replication.owners.cluster, lock(&self.former_disks));
         let is_empty =
             if peer.id == *cluster.me() { self.started_empty } else { peer.profile.tokens.is_empty() };
-        if is_empty && record.incarnation != peer.incarnation && cluster.has_own_store() {
+        if is_empty && record.incarnation != peer.incarnation {
             former.insert(peer.id.clone(), record.incarnation);
         }
         former.get(&peer.id) == Some(&record.incarnation)
@@ -143,26 +180,43 @@ impl NodeRecords {
 
     fn members(&self) -> Members {
         let (cluster, stored) = (&self.replication.owners.cluster, self.store.known());
-        let (view, forgotten) = (cluster.view(), cluster.forgotten());
+        let (view, mut forgotten) = (cluster.view(), cluster.roster());
+        let mut stored: BTreeMap<NodeId, NodeRecord> = stored
+            .iter()
+            .filter_map(|(key, record)| Some((key.tenant.parse().ok()?, record.parse()?)))
+            .collect();
+        let acknowledged: BTreeSet<(String, u64)> =
+            stored.values().flat_map(|record| record.acknowledged.clone()).collect();
         let mut names: BTreeSet<NodeId> =
             view.peers().keys().chain([cluster.me()]).cloned().chain(cluster.unheard()).collect();
         names.retain(|name| {
             name == cluster.me() || view.peer(name).is_none_or(|peer| peer.profile.state != State::Left)
         });
-        let copies = cluster.replication_factor().min(names.len());
-        let mut members = Members { copies, is_complete: !cluster.is_stranger(), ..Members::default() };
-        // A forgotten node may only be cut off, so its settings count until an operator dismisses it.
+        let reported = names
+            .iter()
+            .filter(|name| *name != cluster.me())
+            .filter_map(|name| stored.get(name))
+            .flat_map(|record| &record.roster);
+        forgotten.extend(reported.filter_map(|name| name.parse::<NodeId>().ok()));
+        forgotten.retain(|name| !names.contains(name) && view.peer(name).is_none());
+        let mut members = Members {
+            size: names.len(),
+            replication_factor: cluster.replication_factor(),
+            is_complete: !cluster.is_stranger(),
+            ..Members::default()
+        };
         for name in names.union(&forgotten) {
             let peer = view.peer(name);
             if peer.is_some_and(|peer| !publishes_record(peer)) {
                 members.has_older_release = true;
+                stored.remove(name);
                 continue;
             }
-            let mut record = stored.get(&StoredRecord::key(name)).and_then(StoredRecord::parse);
+            let mut record = stored.remove(name);
             if let Some((peer, record)) = peer.zip(record.as_mut())
                 && self.describes_former_disk(record, peer)
             {
-                record.lost_days.append(&mut record.stored_days);
+                record.on_empty_disk();
             }
             let is_current = peer
                 .zip(record.as_ref())
@@ -173,7 +227,10 @@ impl NodeRecords {
             }
             members.records.extend(record.map(|record| (name.clone(), record)));
         }
-        members
+        stored.retain(|name, last| {
+            last.lacks_days() && !acknowledged.contains(&(name.to_string(), last.incarnation))
+        });
+        Members { forgotten, departed: stored, ..members }
     }
 }
 
@@ -200,6 +257,7 @@ impl ClusterEviction for NodeRecords {
         if !self.replication.owners.cluster.has_own_store() {
             return Ok(());
         }
+        lock(&self.evicted).insert(day.0);
         self.publish(|record| record.evicted_days.extend([day.0])).await
     }
 }

@@ -59,7 +59,12 @@ impl ReplicaState {
 
     /// The warning for queries if all disks that hold some packs may have dropped out of the ring.
     pub(crate) fn lost_replicas_warning(&self) -> Option<String> {
-        let lost = self.cluster.has_own_store().then(|| self.cluster.forgotten())?;
+        let (mut lost, members) = (self.cluster.forgotten(), self.placements.members());
+        // During a move to a shared store, nodes still have packs on their own disks.
+        lost.retain(|node| {
+            self.cluster.has_own_store()
+                || members.records.get(node).is_some_and(|record| !record.stored_days.is_empty())
+        });
         let names: Vec<String> = lost.iter().map(|name| format!("`{name}`")).collect();
         (names.len() >= self.cluster.replication_factor()).then(|| {
             format!(

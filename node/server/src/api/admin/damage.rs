@@ -5,38 +5,67 @@ use std::sync::Arc;
 use axum::extract::{FromRef, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use grapevine_ingest::ingester::damage::Damage;
+use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_ingest::ingester::damage::{Damage, DamageReport};
+use serde::{Deserialize, Serialize};
 
 use crate::api::codec::error::ApiError;
 use crate::api::state::ApiState;
+use crate::metadata::nodes::LOST_DAYS;
 use crate::replication::records::NodeRecords;
 
 /// The node's registry of damage.
 #[derive(Clone, Debug)]
 pub(crate) struct Registry {
     damage: Arc<Damage>,
+    metrics: Arc<Metrics>,
     records: Option<Arc<NodeRecords>>,
 }
 
 impl FromRef<ApiState> for Registry {
     fn from_ref(state: &ApiState) -> Self {
-        Registry { damage: state.0.damage.clone(), records: state.0.records.clone() }
+        Registry {
+            damage: state.0.damage.clone(),
+            metrics: state.0.metrics.clone(),
+            records: state.0.records.clone(),
+        }
     }
 }
 
+impl Registry {
+    fn lost_days(&self) -> Option<String> {
+        Some(self.metrics.problems.find(LOST_DAYS, "")?.description)
+    }
+}
+
+/// The response of both endpoints.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DamageResponse {
+    /// The damage on this node.
+    #[serde(flatten)]
+    pub report: DamageReport,
+    /// Describes the days of which the cluster may have no copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_days: Option<String>,
+}
+
 /// `GET /damage`
-pub(crate) async fn list(State(Registry { damage, .. }): State<Registry>) -> Result<Response, ApiError> {
-    let body =
-        serde_json::to_string(&damage.report()).map_err(|error| ApiError::internal(error.to_string()))?;
+pub(crate) async fn list(State(registry): State<Registry>) -> Result<Response, ApiError> {
+    respond(&DamageResponse { report: registry.damage.report(), lost_days: registry.lost_days() })
+}
+
+fn respond(response: &DamageResponse) -> Result<Response, ApiError> {
+    let body = serde_json::to_string(response).map_err(|error| ApiError::internal(error.to_string()))?;
     Ok(([(header::CONTENT_TYPE, "application/json; charset=UTF-8")], body).into_response())
 }
 
 /// `POST /damage/acknowledge`: accepts all current damage as permanent, and lists it.
 pub(crate) async fn acknowledge(State(registry): State<Registry>) -> Result<Response, ApiError> {
+    let lost_days = registry.lost_days();
     let mut saved = registry.damage.acknowledge().await.map_err(anyhow::Error::from);
     if let Some(records) = &registry.records {
         saved = saved.and(Box::pin(records.acknowledge()).await);
     }
     saved.map_err(|error| ApiError::internal(format!("failed to save the acknowledgement: {error}\n")))?;
-    list(State(registry)).await
+    respond(&DamageResponse { report: registry.damage.report(), lost_days })
 }

@@ -241,7 +241,8 @@ fn request_json(service: &Service, request: &DeleteRequest) -> Value {
     let status = match (service.deletes.status(request), service.deletes.cluster_progress(request)) {
         (Status::Processed, _) => "processed".to_owned(),
         (Status::Received, 0) => "received".to_owned(),
-        (Status::Received, percent) => format!("{percent}% Complete"),
+        // The replaced packs still have the lines.
+        (Status::Received, percent) => format!("{}% Complete", percent.min(99)),
     };
     json!({
         "request_id": request.id,

@@ -4,7 +4,7 @@ pub(crate) mod backup;
 pub(crate) mod balance;
 pub mod capacity;
 pub(crate) mod clock;
-pub(crate) mod damage;
+pub mod damage;
 pub mod delete;
 pub mod doctor;
 mod leave_check;

@@ -1,6 +1,7 @@
 //! The record that each node publishes about its settings and its data. All nodes store all records, so they also know
 //! those of nodes that are down.
 
+mod copies;
 pub(crate) mod members;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +13,7 @@ use grapevine_base::config::scope::cluster_wide_hashes;
 use grapevine_base::config::sections::site::PerTenant;
 use grapevine_base::state_file::StateFile;
 use grapevine_cluster::rpc::methods::NODE_RECORDS;
+use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::Method;
 use grapevine_ruler::lww::Deletable;
@@ -21,6 +23,9 @@ use super::saved::{Entry, Name};
 
 /// A random ID that the last `grapevine restore --whole-cluster` on this node has written.
 pub(crate) const CLUSTER_RESTORE: StateFile<u64> = StateFile::json("cluster/restore.json", 1024);
+
+/// The kind of the problem that names the days without a copy.
+pub(crate) const LOST_DAYS: &str = "lost_days";
 
 /// What a node publishes. It is encoded as JSON, so that later releases can add fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -37,16 +42,60 @@ pub(crate) struct NodeRecord {
     pub(crate) needs_room: bool,
     /// The days of which its own disk has logs.
     pub(crate) stored_days: BTreeSet<i32>,
-    /// The days that it has deleted to free disk space.
+    /// The token ranges that it stores, or `None` if they may be any. They only grow while it has evicted days.
+    pub(crate) ranges: Option<Vec<(u64, u64)>>,
+    /// Whether it has yet to fetch the packs of some of its token ranges.
+    pub(crate) is_syncing: bool,
+    /// The days that it has deleted to free disk space, until it has fetched them again.
     pub(crate) evicted_days: BTreeSet<i32>,
+    /// Those of them whose loss an operator has acknowledged.
+    pub(crate) acknowledged_days: BTreeSet<i32>,
     /// The days that it had before it returned with an empty disk, until other replicas are sure to have restored them.
     pub(crate) lost_days: BTreeSet<i32>,
+    /// The token ranges that the lost disk had.
+    pub(crate) lost_ranges: Vec<(u64, u64)>,
+    /// The members and forgotten nodes that it knows. Nodes that join later learn of the forgotten ones here.
+    pub(crate) roster: BTreeSet<String>,
+    /// The former members whose losses an operator has acknowledged on this node, each with its last incarnation.
+    pub(crate) acknowledged: BTreeMap<String, u64>,
     /// The content of [`CLUSTER_RESTORE`].
     pub(crate) restore_id: u64,
     /// The nodes that must be restored with this one, each with the `restore_id` that it had before.
     pub(crate) awaited_restores: BTreeMap<String, u64>,
     #[serde(skip_serializing_if = "StoreUse::is_empty")]
     pub(crate) stores: StoreUse,
+}
+
+impl NodeRecord {
+    pub(crate) fn lacks_days(&self) -> bool {
+        !self.lost_days.is_empty() || !self.evicted_days.is_empty()
+    }
+
+    fn ranges_or_all(&self) -> &[(u64, u64)] {
+        self.ranges.as_deref().unwrap_or(&[(0, u64::MAX)])
+    }
+
+    /// Records that the stored days are lost.
+    pub(crate) fn on_empty_disk(&mut self) {
+        if self.lost_days.is_empty() {
+            self.lost_ranges.clear();
+        }
+        if !self.stored_days.is_empty() {
+            self.lost_ranges =
+                TokenRangeSet::of_arcs(&[&self.lost_ranges, self.ranges_or_all()].concat()).arcs();
+            self.lost_days.append(&mut self.stored_days);
+        }
+    }
+
+    /// Records that the node has synchronized these token ranges.
+    pub(crate) fn set_ranges(&mut self, ranges: &TokenRangeSet) {
+        self.ranges = match self.ranges.take() {
+            former if !self.evicted_days.is_empty() => {
+                former.map(|former| TokenRangeSet::of_arcs(&[former, ranges.arcs()].concat()).arcs())
+            }
+            _ => Some(ranges.arcs()),
+        };
+    }
 }
 
 /// How a node uses the stores that it may share with others.

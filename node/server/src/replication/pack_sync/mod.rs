@@ -258,7 +258,11 @@ impl PackSync {
             .with_context(|| format!("failed to list the days of node `{}`", peer.id))?;
         let forgotten = usize::from(planted::is(Bug::ForgetsADay));
         let latest = theirs.into_iter().rev().enumerate().skip(forgotten);
-        let wanted = latest.filter(|(at, day)| *at < days || asked.contains(day));
+        // The periodic sync would fetch a day every minute, only for it to be evicted again.
+        let members = self.owners.placements.members();
+        let own = members.records.get(self.owners.cluster.me()).filter(|_| days != usize::MAX);
+        let is_evicted = |day: &Day| own.is_some_and(|own| own.evicted_days.contains(&day.0));
+        let wanted = latest.filter(|(at, day)| *at < days && !is_evicted(day) || asked.contains(day));
         let wanted: Vec<Day> = wanted.map(|(_, day)| day).collect();
         steps.add_steps(wanted.len());
         for day in wanted {

@@ -137,7 +137,7 @@ impl ReadRepair for ClusterReadRepair {
 
     fn missing_days(&self, range: TimeRange) -> Vec<String> {
         let members = self.0.owners.placements.members();
-        let evicted = members.eviction_warning(self.0.owners.cluster.me(), range);
+        let evicted = members.eviction_warning(Some(self.0.owners.cluster.me()), range);
         evicted
             .filter(|_| !planted::is(Mutation::IgnoresEvictions))
             .into_iter()

@@ -6,8 +6,9 @@ use std::time::Duration;
 use grapevine_base::config::Config;
 use grapevine_base::config::units::{ByteSize, Period};
 use grapevine_base::disk::Watermark;
+use grapevine_ingest::deletes::Status;
 use grapevine_storage::chunk_store::{ChunkStore, StoreOptions};
-use grapevine_storage::index::Day;
+use grapevine_storage::index::{Day, TimeRange};
 
 use super::{NOW, STREAMS, Trio, in_packs, stored};
 use crate::backup::{BackupOptions, RestoreOptions};
@@ -50,6 +51,19 @@ impl Trio {
     }
 }
 
+/// Three nodes with two copies of each line on their own disks.
+async fn with_two_copies() -> Trio {
+    let trio =
+        Trio::with(false, &[("cluster.replication_factor", "2"), ("cluster.forget_after", "30s")]).await;
+    trio.store_lines().await;
+    trio.until_members("the days", |members| storing(members) == 3).await;
+    trio.until("all copies", |_| {
+        (0..3).map(|n| in_packs(&trio.bed(n).node)).sum::<u64>() == 2 * STREAMS as u64
+    })
+    .await;
+    trio
+}
+
 fn storing(members: &Members) -> usize {
     members.records.values().filter(|record| !record.stored_days.is_empty()).count()
 }
@@ -84,38 +98,58 @@ async fn a_shorter_retention_is_reported_and_applies_once_the_last_node_has_it()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn neither_one_nodes_size_limit_nor_a_foreign_node_empties_a_shared_store() {
-    let trio = Trio::new(true).await;
+    let mut trio = Trio::new(true).await;
     trio.store_lines().await;
     trio.bed(0).node.housekeeper.expire().await.unwrap();
     trio.evict(1).await;
+    // The foreign node starts before the store is claimed.
+    let marker = trio.store.path().join("@cluster");
+    let owner = std::fs::read(&marker).unwrap();
+    std::fs::remove_file(&marker).unwrap();
     let flags = [("chunk_store", trio.store.path().to_str().unwrap()), ("limits.retention_period", "2d")];
     let foreign = Testbed::new(NOW, &flags).await;
     foreign.node.housekeeper.reconcile().await.unwrap();
+    foreign.node.housekeeper.expire().await.unwrap();
+    std::fs::write(&marker, owner).unwrap();
     foreign.set_clock(LATER);
     assert!(
         foreign.node.housekeeper.expire().await.unwrap_err().to_string().contains("belongs to the cluster")
     );
     assert_eq!(trio.result(0).await, (STREAMS, String::new()));
-    std::fs::remove_file(trio.store.path().join("@cluster")).unwrap();
+    for n in 0..3 {
+        trio.stop(n).await;
+    }
+    std::fs::remove_file(marker).unwrap();
     foreign.node.housekeeper.expire().await.unwrap();
     assert_eq!(stored(trio.store.path()), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_evicted_day_is_complete_or_has_a_warning_or_is_gone() {
-    let trio = Trio::with(false, &[("cluster.replication_factor", "2")]).await;
-    trio.store_lines().await;
-    trio.until_members("the days", |members| storing(members) == 3).await;
-    trio.until("all copies", |_| {
-        (0..3).map(|n| in_packs(&trio.bed(n).node)).sum::<u64>() == 2 * STREAMS as u64
-    })
-    .await;
+    let trio = with_two_copies().await;
     trio.evict(2).await;
     for n in 0..3 {
         assert_eq!(trio.result(n).await, (STREAMS, String::new()));
     }
     trio.evict(1).await;
     assert!(trio.result(0).await.1.contains("evicted 2026-11-26"));
+    trio.until("the problem", |_| {
+        trio.bed(1)
+            .node
+            .metrics
+            .problems
+            .find("lost_days", "")
+            .is_some_and(|problem| problem.description.contains("2026-11-26"))
+    })
+    .await;
+    let replication = trio.bed(1).node.replication.as_ref().unwrap();
+    replication.pack_sync.sync_with_all(&replication.placement(), 2).await.unwrap();
+    assert_eq!(in_packs(&trio.bed(1).node), 0, "the periodic sync skips an evicted day");
+    assert!(trio.bed(1).call("POST", "/damage/acknowledge", None).await.1.contains("evicted 2026-11-26"));
+    trio.bed(2).call("POST", "/damage/acknowledge", None).await;
+    for n in 0..3 {
+        assert_eq!(trio.result(n).await, (in_packs(&trio.bed(0).node) as usize, String::new()));
+    }
     trio.evict(0).await;
     trio.until_members("the last eviction", |members| storing(members) == 0).await;
     assert_eq!(trio.result(0).await, (0, String::new()));
@@ -223,5 +257,62 @@ async fn undoing_a_retention_rule_needs_a_restore_of_every_node_and_says_so() {
         })
         .await;
         assert_eq!(trio.result(1).await.1.contains("restored without"), unrestored > 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_evicted_day_is_repaired_after_a_restart_with_enough_room() {
+    let mut trio = with_two_copies().await;
+    let lines = in_packs(&trio.bed(2).node);
+    trio.evict(2).await;
+    trio.until_members("the eviction", |members| members.evicted_by(TimeRange::ALL).len() == 1).await;
+    let stopped = trio.stop(2).await;
+    trio.start_at(LATER, 2, stopped).await;
+    trio.until_members("the repair", |members| {
+        members.evicted_by(TimeRange::ALL).is_empty() && members.unconfirmed.is_empty()
+    })
+    .await;
+    assert_eq!(in_packs(&trio.bed(2).node), lines);
+    trio.evict(1).await;
+    assert_eq!(trio.result(2).await.0, STREAMS);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_loss_is_still_reported_after_one_of_the_affected_nodes_has_left() {
+    let mut trio = with_two_copies().await;
+    trio.evict(1).await;
+    trio.evict(2).await;
+    trio.bed(2).node.replication.as_ref().unwrap().hand_over(super::SOON, |_| {}).await.unwrap();
+    trio.stop(2).await;
+    trio.until_members("the departure", |members| members.size == 2).await;
+    assert!(trio.result(0).await.1.contains("evicted 2026-11-26"));
+    trio.bed(0).call("POST", "/damage/acknowledge", None).await;
+    trio.until_members("the end of the warning", |members| members.is_replicated(Day::of(NOW).0)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replacing_forgotten_nodes_one_by_one_does_not_hide_the_loss() {
+    let mut trio = with_two_copies().await;
+    let stopped = [(1, trio.stop(1).await.1), (2, trio.stop(2).await.1)];
+    trio.until_members("the failures", |members| members.unconfirmed.len() + members.forgotten.len() == 2)
+        .await;
+    trio.until_members("the removal", |members| members.forgotten.len() == 2).await;
+    let deletes = trio.bed(0).node.deletes.clone();
+    deletes.create("other", r#"{app="a"}"#, 0, NOW).await.unwrap();
+    deletes.mark_processed("other", &deletes.list("other")[0].id).await.unwrap();
+    trio.until_members("the takeover", |members| {
+        members.records.values().any(|record| record.ranges == Some(vec![(0, u64::MAX)]))
+    })
+    .await;
+    assert_ne!(deletes.status(&deletes.list("other")[0]), Status::Processed);
+    for (n, flags) in stopped {
+        trio.start_at(NOW + 100 * SECOND, n, (tempfile::tempdir().unwrap(), flags)).await;
+        trio.until_active(n + 1).await;
+        trio.until_members("the repair", |members| {
+            members.unconfirmed.is_empty() && !members.is_syncing() && storing(members) == 3
+        })
+        .await;
+        let (_, warnings) = trio.result(n).await;
+        assert!(warnings.contains("entries of 2026-11-26 may be missing"), "n{n}: {warnings}");
     }
 }

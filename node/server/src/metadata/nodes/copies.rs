@@ -1,0 +1,206 @@
+//! Finds the days of which no copy may be left, from the days and token ranges in the node records. It does no I/O.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use grapevine_cluster::token_ranges::TokenRangeSet;
+use grapevine_gossip::ring::NodeId;
+use grapevine_storage::index::{Day, TimeRange};
+
+use super::NodeRecord;
+use super::members::Members;
+
+/// The lists of token ranges that each node lacks.
+type Lacking<'a> = BTreeMap<&'a NodeId, Vec<&'a [(u64, u64)]>>;
+
+impl Members {
+    /// The nodes that lack days of a range which are still stored, starting with the one that has evicted the latest day.
+    pub(crate) fn evicted_by(&self, range: TimeRange) -> Vec<NodeId> {
+        let latest = |record: &NodeRecord| {
+            within(&record.evicted_days, range).filter(|day| self.is_stored(*day)).max()
+        };
+        let nodes = self.records.iter().filter_map(|(node, record)| Some((Reverse(latest(record)?), node)));
+        nodes.collect::<BTreeSet<_>>().into_iter().map(|(_, node)| node.clone()).collect()
+    }
+
+    /// Warns about the days of a range that the cluster or `reader` has only in part. A day that all nodes have evicted is simply gone.
+    pub(crate) fn eviction_warning(&self, reader: Option<&NodeId>, range: TimeRange) -> Option<String> {
+        let is_evicted_here = |day: &i32| {
+            reader.and_then(|node| self.records.get(node)).is_some_and(|own| own.evicted_days.contains(day))
+        };
+        let mut days: BTreeSet<i32> = self
+            .all()
+            .flat_map(|(_, record)| {
+                within(&record.evicted_days, range).filter(|day| !record.acknowledged_days.contains(day))
+            })
+            .collect();
+        // If all replicas have evicted a day, a node that takes their ranges over lacks it too.
+        days.retain(|day| self.is_stored(*day) && (is_evicted_here(day) || !self.is_replicated(*day)));
+        Some(format!(
+            "some nodes have evicted {} to free disk space; results may be missing entries of that time",
+            describe(&days)?
+        ))
+    }
+
+    /// Warns about the days of a range that were on lost disks, if so many nodes lack them that no copy may be left.
+    pub(crate) fn loss_warning(&self, range: TimeRange) -> Option<String> {
+        let mut days: BTreeSet<i32> =
+            self.all().flat_map(|(_, record)| within(&record.lost_days, range)).collect();
+        days.retain(|day| !self.is_replicated(*day));
+        let nodes: BTreeSet<&str> =
+            days.iter().flat_map(|day| self.lacking(*day).into_keys()).map(NodeId::as_str).collect();
+        Some(format!(
+            "entries of {} may be missing, because `{}` lost their data at the same time; restore those days from a backup",
+            describe(&days)?,
+            Vec::from_iter(nodes).join("`, `")
+        ))
+    }
+
+    /// Whether no token range lacks a day on all its replicas.
+    pub(crate) fn is_replicated(&self, day: i32) -> bool {
+        !self.includes_all_replicas(self.lacking(day))
+    }
+
+    /// Whether every line of a day is sure to have a copy on a live node.
+    pub(crate) fn has_copy_of(&self, day: i32) -> bool {
+        let unknown = NodeRecord::default();
+        let mut lacking = self.lacking(day);
+        for node in &self.unconfirmed {
+            lacking.entry(node).or_default().push(self.records.get(node).unwrap_or(&unknown).ranges_or_all());
+        }
+        !self.includes_all_replicas(lacking)
+    }
+
+    /// Whether a live member is still fetching token ranges that it has taken over.
+    pub(crate) fn is_syncing(&self) -> bool {
+        self.records.iter().any(|(node, record)| {
+            record.is_syncing && self.is_in_ring(node) && !self.unconfirmed.contains(node)
+        })
+    }
+
+    /// Whether all replicas of some token range may be among these nodes.
+    fn includes_all_replicas(&self, nodes: Lacking<'_>) -> bool {
+        if nodes.keys().filter(|node| self.is_in_ring(node)).count() >= self.size {
+            return true;
+        }
+        if nodes.len() < self.replication_factor {
+            return false;
+        }
+        // How the number of covering nodes changes at each token.
+        let mut changes: BTreeMap<u128, isize> = BTreeMap::new();
+        for ranges in nodes.into_values() {
+            for (first, last) in TokenRangeSet::of_arcs(&ranges.concat()).arcs() {
+                *changes.entry(u128::from(first)).or_default() += 1;
+                *changes.entry(u128::from(last) + 1).or_default() -= 1;
+            }
+        }
+        let mut covering: usize = 0;
+        changes.into_values().any(|change| {
+            covering = covering.saturating_add_signed(change);
+            covering >= self.replication_factor
+        })
+    }
+
+    fn is_in_ring(&self, node: &NodeId) -> bool {
+        !self.forgotten.contains(node) && !self.departed.contains_key(node)
+    }
+
+    fn is_stored(&self, day: i32) -> bool {
+        self.has_older_release || self.records.values().any(|record| record.stored_days.contains(&day))
+    }
+
+    fn lacking(&self, day: i32) -> Lacking<'_> {
+        let mut lacking = Lacking::new();
+        for (node, record) in self.all() {
+            if record.lost_days.contains(&day) {
+                lacking.entry(node).or_default().push(&record.lost_ranges);
+            }
+            if record.evicted_days.contains(&day)
+                || self.forgotten.contains(node) && record.stored_days.contains(&day)
+            {
+                lacking.entry(node).or_default().push(record.ranges_or_all());
+            }
+        }
+        lacking
+    }
+
+    fn all(&self) -> impl Iterator<Item = (&NodeId, &NodeRecord)> {
+        self.records.iter().chain(&self.departed)
+    }
+}
+
+fn within(days: &BTreeSet<i32>, range: TimeRange) -> impl Iterator<Item = i32> {
+    days.range(Day::of(range.first).0..).copied().take_while(move |day| *day <= Day::of(range.last).0)
+}
+
+fn describe(days: &BTreeSet<i32>) -> Option<String> {
+    let (first, last) = (Day(*days.first()?), Day(*days.last()?));
+    Some(if first == last { first.to_string() } else { format!("{first} to {last}") })
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::{Members, NodeId, NodeRecord, TimeRange, TokenRangeSet};
+
+    fn name(n: u64) -> NodeId {
+        format!("n{n}").parse().unwrap()
+    }
+
+    /// Nine nodes that store day 0. Any three neighbors share one token.
+    fn nine() -> Members {
+        let record = |n: u64| NodeRecord {
+            stored_days: [0].into(),
+            ranges: Some((n..n + 3).map(|token| (token % 9, token % 9)).collect()),
+            ..NodeRecord::default()
+        };
+        Members {
+            records: (0..9).map(|n| (name(n), record(n))).collect(),
+            size: 9,
+            replication_factor: 3,
+            ..Members::default()
+        }
+    }
+
+    #[test]
+    fn a_day_is_reported_exactly_if_all_replicas_of_a_token_lack_it_for_any_reason() {
+        for subset in (1..512_u64).step_by(2) {
+            let has = |n: u64| (subset >> (n % 9)) & 1 == 1;
+            let mut members = nine();
+            for n in (0..9).filter(|n| has(*n)) {
+                let record = members.records.get_mut(&name(n)).unwrap();
+                match n % 4 {
+                    0 => {
+                        record.on_empty_disk();
+                        // The first node of a zone to return gets all ranges.
+                        record.set_ranges(&TokenRangeSet::all());
+                    }
+                    1 => members.forgotten.extend([name(n)]),
+                    _ => record.evicted_days.extend([0]),
+                }
+                members.size -= usize::from(n % 2 == 1);
+                if n % 4 == 3 {
+                    members.departed.extend(members.records.remove_entry(&name(n)));
+                }
+            }
+            let is_lost = (0..9).any(|n| (n..n + 3).all(has));
+            assert_eq!(
+                (members.loss_warning(TimeRange::ALL).is_some(), members.has_copy_of(0)),
+                (is_lost, !is_lost),
+                "{subset:b}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_node_keeps_its_former_ranges_while_it_has_an_evicted_day() {
+        let mut record =
+            NodeRecord { evicted_days: [0].into(), ranges: Some(vec![(1, 2)]), ..NodeRecord::default() };
+        let new = TokenRangeSet::of_arcs(&[(5, 6)]);
+        record.set_ranges(&new);
+        assert_eq!(record.ranges, Some(vec![(1, 2), (5, 6)]));
+        record.evicted_days.clear();
+        record.set_ranges(&new);
+        assert_eq!(record.ranges, Some(vec![(5, 6)]));
+    }
+}
