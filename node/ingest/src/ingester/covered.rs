@@ -35,7 +35,7 @@ struct Ages {
     current: Watermark,
     /// Earlier values of `current`, oldest first, each with its time.
     history: VecDeque<(i64, Watermark)>,
-    /// Pushes up to these numbers were flushed before the window, or do not fit into memory.
+    /// Pushes up to these numbers were flushed before the window.
     expired: Watermark,
     /// The number of runs in all sets.
     runs: usize,
@@ -57,14 +57,14 @@ impl Ages {
         has_expired
     }
 
-    /// The runs of a set that have not wholly expired.
-    fn recent<'a>(&'a self, pushes: &'a PushSet) -> impl Iterator<Item = PushRun> + 'a {
-        pushes.runs().filter(|run| self.expired.get(&run.origin).is_none_or(|last| last_of(run) > *last))
-    }
-
     fn record(&mut self, pushes: &PushSet) {
         pushes.runs().for_each(|run| raise(&mut self.current, run.origin, last_of(&run)));
     }
+}
+
+/// The runs of a set that end after a watermark.
+fn runs_after<'a>(watermark: &'a Watermark, pushes: &'a PushSet) -> impl Iterator<Item = PushRun> + 'a {
+    pushes.runs().filter(|run| watermark.get(&run.origin).is_none_or(|last| last_of(run) > *last))
 }
 
 fn raise(watermark: &mut Watermark, origin: u64, sequence: u64) {
@@ -150,42 +150,43 @@ impl Covered {
     pub fn add(&self, key: &HeadKey, pushes: &PushSet, at: i64) {
         let mut ages = lock(&self.ages);
         if ages.advance(at) {
-            self.remove_expired(&mut ages);
+            ages.runs = self.remove_until(&ages.expired);
         }
         self.insert(&mut ages, key, pushes, at);
     }
 
-    fn remove_expired(&self, ages: &mut Ages) {
-        ages.runs = 0;
-        self.sets().retain(|_, known| {
-            known.pushes = ages.recent(&known.pushes).collect();
-            ages.runs += known.pushes.run_count();
+    /// Removes the runs up to a watermark, and returns the number of the others.
+    fn remove_until(&self, watermark: &Watermark) -> usize {
+        let mut sets = self.sets();
+        sets.retain(|_, known| {
+            known.pushes = runs_after(watermark, &known.pushes).collect();
             !known.pushes.is_empty()
         });
+        sets.values().map(|known| known.pushes.run_count()).sum()
     }
 
-    /// Expires the older half of the runs of each origin.
-    fn shrink(&self, ages: &mut Ages) {
+    /// The watermark below which each origin has half of its runs.
+    fn median(&self) -> Watermark {
         let mut ends: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
         for run in self.sets().values().flat_map(|known| known.pushes.runs()) {
             ends.entry(run.origin).or_default().push(last_of(&run));
         }
-        for (origin, mut ends) in ends {
-            let middle = (ends.len() - 1) / 2;
-            raise(&mut ages.expired, origin, *ends.select_nth_unstable(middle).1);
-        }
-        self.remove_expired(ages);
+        let median = |(origin, mut ends): (u64, Vec<u64>)| {
+            let middle = (ends.len() / 2).checked_sub(1)?;
+            Some((origin, *ends.select_nth_unstable(middle).1))
+        };
+        ends.into_iter().filter_map(median).collect()
     }
 
     fn insert(&self, ages: &mut Ages, key: &HeadKey, pushes: &PushSet, at: i64) {
         if self.runs_max.is_some_and(|most| ages.runs > most) {
-            self.shrink(ages);
+            ages.runs = self.remove_until(&self.median());
         }
         ages.record(pushes);
         let mut sets = self.sets();
         let known = sets.entry(key.clone()).or_default();
         ages.runs -= known.pushes.run_count();
-        ages.recent(pushes).for_each(|run| known.pushes.insert_run(run));
+        runs_after(&ages.expired, pushes).for_each(|run| known.pushes.insert_run(run));
         ages.runs += known.pushes.run_count();
         known.at = known.at.max(at);
         drop(sets);
@@ -268,6 +269,8 @@ mod tests {
         (0..20_000).for_each(|n| covered.add(&key(n), &[push(n)].into_iter().collect(), 0));
         assert!(covered.sets().values().map(|known| known.pushes.run_count()).sum::<usize>() <= 1001);
         assert!((19_500..20_000).all(|n| covered.contains(&key(n), push(n))));
+        covered.add(&key(0), &[push(1)].into_iter().collect(), 0);
+        assert!(covered.contains(&key(0), push(1)), "a slow stream flushes old pushes");
     }
 
     #[test]
