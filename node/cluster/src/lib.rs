@@ -263,6 +263,12 @@ impl Cluster {
         names
     }
 
+    /// Also reports these nodes, which dropped out before this one joined.
+    #[doc(hidden)]
+    pub async fn adopt_forgotten(&self, names: Vec<NodeId>) -> Result<()> {
+        self.forgotten.adopt(names).await
+    }
+
     /// Stops reporting a forgotten node on all nodes. Returns whether any node reported it.
     #[doc(hidden)]
     pub async fn dismiss(&self, name: &NodeId) -> Result<bool> {

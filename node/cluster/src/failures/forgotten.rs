@@ -75,6 +75,11 @@ impl Forgotten {
         lock(&self.roster).forgotten.clone()
     }
 
+    pub(crate) async fn adopt(&self, names: Vec<NodeId>) -> anyhow::Result<()> {
+        lock(&self.roster).forgotten.extend(names.into_iter().take(NAMES_MAX));
+        self.store().await
+    }
+
     pub(crate) fn roster(&self) -> BTreeSet<NodeId> {
         let roster = lock(&self.roster);
         &roster.present | &roster.forgotten

@@ -72,7 +72,7 @@ impl Node {
         is_synced: &watch::Sender<bool>,
     ) {
         let (mut config, mut views, mut listing) = (self.in_effect(), cluster.watch(), DayListing::default());
-        let mut settings = NodeSettings::new(&config);
+        let (mut settings, mut has_adopted) = (NodeSettings::new(&config), false);
         loop {
             if !Arc::ptr_eq(&config, &self.in_effect()) {
                 config = self.in_effect();
@@ -90,12 +90,16 @@ impl Node {
             let has_all_ranges = placements.is_synced(&placement);
             let is_restored = is_synced && has_all_ranges && placements.is_up_to_date();
             let members = placements.members();
+            if is_restored && members.unconfirmed.is_empty() && !std::mem::replace(&mut has_adopted, true) {
+                Box::pin(records.adopt_forgotten(&members)).await;
+            }
             let update = |record: &mut NodeRecord| {
                 (record.settings, record.is_full) = (settings.clone(), self.disk.closed().is_some());
                 record.needs_room = self.rebalancer.as_ref().is_some_and(Rebalancer::needs_room);
                 self.ruler.describe(record);
                 record.stores = self.mover.describe();
                 record.roster = cluster.roster().iter().map(ToString::to_string).collect();
+                record.has_shared_store = !cluster.has_own_store();
                 record.is_syncing = has_own_packs && !has_all_ranges;
                 if is_synced && (is_leaving || !has_own_packs) {
                     record.stored_days.clear();
@@ -107,6 +111,9 @@ impl Node {
                 }
                 if is_synced && has_own_packs && has_all_ranges && !placement.kept().is_empty() {
                     record.set_ranges(placement.kept());
+                    if record.lost_days.is_empty() {
+                        record.copies = Some(members.replication_factor.min(members.size));
+                    }
                 }
             };
             if let Err(error) = records.publish(update).await {

@@ -139,7 +139,20 @@ impl NodeRecords {
         .await
     }
 
-    /// Removes the days from this node's record that it has fetched again. Its pack sync must be complete.
+    /// Lets a new node report the forgotten nodes that had data, so that they are not lost with the last older member.
+    pub(crate) async fn adopt_forgotten(&self, members: &Members) {
+        let had_data =
+            |node: &&NodeId| members.records.get(*node).is_some_and(|record| !record.stored_days.is_empty());
+        let names: Vec<NodeId> = members.forgotten.iter().filter(had_data).cloned().collect();
+        if self.started_empty
+            && !names.is_empty()
+            && let Err(error) = self.replication.owners.cluster.adopt_forgotten(names).await
+        {
+            tracing::warn!(%error, "failed to store the names of forgotten nodes");
+        }
+    }
+
+    /// Removes the days from this node's record that it has fetched again, or that no node has. Its pack sync must be complete.
     pub(crate) fn clear_repaired_days(&self, record: &mut NodeRecord, members: &Members) {
         // A loss must have been published before the remaining copies can be counted.
         let Some(published) = members.records.get(self.replication.owners.cluster.me()) else { return };
@@ -150,9 +163,9 @@ impl NodeRecords {
         let evicted = lock(&self.evicted);
         let is_repaired = |day: &i32| {
             let is_accepted = record.acknowledged_days.contains(day) && members.unconfirmed.is_empty();
+            let is_gone = members.unconfirmed.is_empty() && !members.is_stored(*day);
             !evicted.contains(day)
-                && record.stored_days.contains(day)
-                && (is_accepted || members.has_copy_of(*day))
+                && (is_gone || record.stored_days.contains(day) && (is_accepted || members.has_copy_of(*day)))
         };
         record.evicted_days.retain(|day| members.has_older_release || !is_repaired(day));
         record.acknowledged_days.retain(|day| record.evicted_days.contains(day));

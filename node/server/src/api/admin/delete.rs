@@ -238,11 +238,14 @@ fn is_accessible(request: &DeleteRequest) -> bool {
 }
 
 fn request_json(service: &Service, request: &DeleteRequest) -> Value {
+    // The disk of a forgotten node still has the lines.
+    let mut forgotten = service.cluster.iter().flat_map(|cluster| cluster.forgotten());
+    let is_everywhere = forgotten.all(|node| request.processed.contains_key(node.as_str()));
     let status = match (service.deletes.status(request), service.deletes.cluster_progress(request)) {
-        (Status::Processed, _) => "processed".to_owned(),
+        (Status::Processed, _) if is_everywhere => "processed".to_owned(),
         (Status::Received, 0) => "received".to_owned(),
         // The replaced packs still have the lines.
-        (Status::Received, percent) => format!("{}% Complete", percent.min(99)),
+        (_, percent) => format!("{}% Complete", percent.min(99)),
     };
     json!({
         "request_id": request.id,

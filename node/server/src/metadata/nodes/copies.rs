@@ -2,7 +2,9 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 
+use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::ring::NodeId;
 use grapevine_storage::index::{Day, TimeRange};
@@ -10,8 +12,24 @@ use grapevine_storage::index::{Day, TimeRange};
 use super::NodeRecord;
 use super::members::Members;
 
-/// The lists of token ranges that each node lacks.
-type Lacking<'a> = BTreeMap<&'a NodeId, Vec<&'a [(u64, u64)]>>;
+/// Which of its token ranges a node lacks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Lack {
+    lost: bool,
+    current: bool,
+}
+
+type Lacking = BTreeMap<NodeId, Lack>;
+
+/// The results of [`Members::includes_all_replicas`]. Every subquery needs one for each day, and most days have the same.
+#[derive(Debug, Default)]
+pub(crate) struct OverlapCache(Mutex<BTreeMap<Lacking, bool>>);
+
+impl PartialEq for OverlapCache {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
 
 impl Members {
     /// The nodes that lack days of a range which are still stored, starting with the one that has evicted the latest day.
@@ -47,8 +65,8 @@ impl Members {
         let mut days: BTreeSet<i32> =
             self.all().flat_map(|(_, record)| within(&record.lost_days, range)).collect();
         days.retain(|day| !self.is_replicated(*day));
-        let nodes: BTreeSet<&str> =
-            days.iter().flat_map(|day| self.lacking(*day).into_keys()).map(NodeId::as_str).collect();
+        let nodes: BTreeSet<String> =
+            days.iter().flat_map(|day| self.lacking(*day).into_keys()).map(|node| node.to_string()).collect();
         Some(format!(
             "entries of {} may be missing, because `{}` lost their data at the same time; restore those days from a backup",
             describe(&days)?,
@@ -63,10 +81,9 @@ impl Members {
 
     /// Whether every line of a day is sure to have a copy on a live node.
     pub(crate) fn has_copy_of(&self, day: i32) -> bool {
-        let unknown = NodeRecord::default();
         let mut lacking = self.lacking(day);
         for node in &self.unconfirmed {
-            lacking.entry(node).or_default().push(self.records.get(node).unwrap_or(&unknown).ranges_or_all());
+            lacking.entry(node.clone()).or_default().current = true;
         }
         !self.includes_all_replicas(lacking)
     }
@@ -79,17 +96,27 @@ impl Members {
     }
 
     /// Whether all replicas of some token range may be among these nodes.
-    fn includes_all_replicas(&self, nodes: Lacking<'_>) -> bool {
-        if nodes.keys().filter(|node| self.is_in_ring(node)).count() >= self.size {
-            return true;
-        }
-        if nodes.len() < self.replication_factor {
-            return false;
-        }
+    fn includes_all_replicas(&self, nodes: Lacking) -> bool {
+        nodes.keys().filter(|node| self.is_in_ring(node)).count() >= self.size
+            || *lock(&self.overlaps.0).entry(nodes).or_insert_with_key(|nodes| self.share_a_token(nodes))
+    }
+
+    /// Whether as many of these nodes lack one token as it had copies.
+    fn share_a_token(&self, nodes: &Lacking) -> bool {
+        let (unknown, mut copies) = (NodeRecord::default(), self.replication_factor);
         // How the number of covering nodes changes at each token.
         let mut changes: BTreeMap<u128, isize> = BTreeMap::new();
-        for ranges in nodes.into_values() {
-            for (first, last) in TokenRangeSet::of_arcs(&ranges.concat()).arcs() {
+        for (node, lack) in nodes {
+            let record = self.records.get(node).or(self.departed.get(node)).unwrap_or(&unknown);
+            let mut ranges: Vec<(u64, u64)> = Vec::new();
+            if lack.current {
+                ranges.extend(record.ranges_or_all());
+            }
+            if lack.lost {
+                ranges.extend(&record.lost_ranges);
+                copies = copies.min(record.copies.unwrap_or(copies));
+            }
+            for (first, last) in TokenRangeSet::of_arcs(&ranges).arcs() {
                 *changes.entry(u128::from(first)).or_default() += 1;
                 *changes.entry(u128::from(last) + 1).or_default() -= 1;
             }
@@ -97,7 +124,7 @@ impl Members {
         let mut covering: usize = 0;
         changes.into_values().any(|change| {
             covering = covering.saturating_add_signed(change);
-            covering >= self.replication_factor
+            covering >= copies
         })
     }
 
@@ -105,23 +132,23 @@ impl Members {
         !self.forgotten.contains(node) && !self.departed.contains_key(node)
     }
 
-    fn is_stored(&self, day: i32) -> bool {
-        self.has_older_release || self.records.values().any(|record| record.stored_days.contains(&day))
+    /// Whether any node may still have lines of a day.
+    pub(crate) fn is_stored(&self, day: i32) -> bool {
+        self.has_older_release
+            || self
+                .records
+                .values()
+                .any(|record| record.has_shared_store || record.stored_days.contains(&day))
     }
 
-    fn lacking(&self, day: i32) -> Lacking<'_> {
-        let mut lacking = Lacking::new();
-        for (node, record) in self.all() {
-            if record.lost_days.contains(&day) {
-                lacking.entry(node).or_default().push(&record.lost_ranges);
-            }
-            if record.evicted_days.contains(&day)
-                || self.forgotten.contains(node) && record.stored_days.contains(&day)
-            {
-                lacking.entry(node).or_default().push(record.ranges_or_all());
-            }
-        }
-        lacking
+    fn lacking(&self, day: i32) -> Lacking {
+        let lack = |(node, record): (&NodeId, &NodeRecord)| {
+            let lost = record.lost_days.contains(&day);
+            let current = record.evicted_days.contains(&day)
+                || self.forgotten.contains(node) && record.stored_days.contains(&day);
+            (lost || current).then(|| (node.clone(), Lack { lost, current }))
+        };
+        self.all().filter_map(lack).collect()
     }
 
     fn all(&self) -> impl Iterator<Item = (&NodeId, &NodeRecord)> {
@@ -190,6 +217,27 @@ mod tests {
                 "{subset:b}"
             );
         }
+    }
+
+    #[test]
+    fn a_loss_in_a_ring_of_two_stays_reported_after_it_has_grown() {
+        let mut members = nine();
+        let record = members.records.get_mut(&name(0)).unwrap();
+        record.copies = Some(2);
+        record.on_empty_disk();
+        assert!(members.has_copy_of(0));
+        members.forgotten.insert(name(1));
+        assert!(!members.has_copy_of(0));
+    }
+
+    #[test]
+    fn a_partly_evicted_day_stays_reported_after_a_move_to_a_shared_store() {
+        let mut members = nine();
+        for (n, record) in members.records.values_mut().enumerate() {
+            (record.has_shared_store, record.stored_days) = (true, [].into());
+            record.evicted_days.extend((n < 3).then_some(0));
+        }
+        assert!(members.eviction_warning(None, TimeRange::ALL).is_some());
     }
 
     #[test]

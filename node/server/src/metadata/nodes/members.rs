@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_gossip::ring::NodeId;
 
 use super::NodeRecord;
+use super::copies::OverlapCache;
 
 /// The records of the cluster's members, including this node. Nodes of older releases have none.
 #[derive(Debug, Default, PartialEq)]
@@ -24,6 +25,7 @@ pub(crate) struct Members {
     /// The number of nodes in the ring.
     pub(crate) size: usize,
     pub(crate) replication_factor: usize,
+    pub(crate) overlaps: OverlapCache,
 }
 
 impl Members {

@@ -40,6 +40,8 @@ pub(crate) struct NodeRecord {
     pub(crate) is_full: bool,
     /// Whether its disk has no room for the packs that other nodes would compact.
     pub(crate) needs_room: bool,
+    /// Whether it writes to a shared store, whose days no record lists.
+    pub(crate) has_shared_store: bool,
     /// The days of which its own disk has logs.
     pub(crate) stored_days: BTreeSet<i32>,
     /// The token ranges that it stores, or `None` if they may be any. They only grow while it has evicted days.
@@ -54,6 +56,8 @@ pub(crate) struct NodeRecord {
     pub(crate) lost_days: BTreeSet<i32>,
     /// The token ranges that the lost disk had.
     pub(crate) lost_ranges: Vec<(u64, u64)>,
+    /// The number of copies of each line, which is lower in a small ring. It does not change while the node has lost days.
+    pub(crate) copies: Option<usize>,
     /// The members and forgotten nodes that it knows. Nodes that join later learn of the forgotten ones here.
     pub(crate) roster: BTreeSet<String>,
     /// The former members whose losses an operator has acknowledged on this node, each with its last incarnation.

@@ -45,16 +45,7 @@ impl MetadataSync {
     /// Updates the list of nodes that must process delete requests. A returning node may have entries that all others
     /// have deleted, so this must hide them before any data is fetched from that node.
     pub(crate) async fn note_members(&self, placement: &Placement) {
-        // The disk of a forgotten node still has the text.
-        let forgotten = self.owners.cluster.forgotten();
-        let members = placement
-            .ring()
-            .members()
-            .iter()
-            .map(|member| &member.id)
-            .chain(&forgotten)
-            .map(ToString::to_string)
-            .collect();
+        let members = placement.ring().members().iter().map(|member| member.id.to_string()).collect();
         if let Err(error) = self.deletes.set_members(members).await {
             let error = format!("{error:#}");
             tracing::error!(error, "failed to update the list of nodes that must process delete requests");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use grapevine_base::config::Config;
 use grapevine_base::config::units::{ByteSize, Period};
 use grapevine_base::disk::Watermark;
-use grapevine_ingest::deletes::Status;
+
 use grapevine_storage::chunk_store::{ChunkStore, StoreOptions};
 use grapevine_storage::index::{Day, TimeRange};
 
@@ -298,13 +298,13 @@ async fn replacing_forgotten_nodes_one_by_one_does_not_hide_the_loss() {
         .await;
     trio.until_members("the removal", |members| members.forgotten.len() == 2).await;
     let deletes = trio.bed(0).node.deletes.clone();
-    deletes.create("other", r#"{app="a"}"#, 0, NOW).await.unwrap();
-    deletes.mark_processed("other", &deletes.list("other")[0].id).await.unwrap();
+    deletes.create("fake", r#"{app="a"}"#, 0, NOW).await.unwrap();
+    deletes.mark_processed("fake", &deletes.list("fake")[0].id).await.unwrap();
     trio.until_members("the takeover", |members| {
         members.records.values().any(|record| record.ranges == Some(vec![(0, u64::MAX)]))
     })
     .await;
-    assert_ne!(deletes.status(&deletes.list("other")[0]), Status::Processed);
+    assert_eq!(trio.bed(0).get("/loki/api/v1/delete", &[]).await[0]["status"], "99% Complete");
     for (n, flags) in stopped {
         trio.start_at(NOW + 100 * SECOND, n, (tempfile::tempdir().unwrap(), flags)).await;
         trio.until_active(n + 1).await;
@@ -314,5 +314,9 @@ async fn replacing_forgotten_nodes_one_by_one_does_not_hide_the_loss() {
         .await;
         let (_, warnings) = trio.result(n).await;
         assert!(warnings.contains("entries of 2026-11-26 may be missing"), "n{n}: {warnings}");
+        trio.until("the same forgotten nodes", |node| {
+            node.cluster.as_ref().unwrap().forgotten().len() == 2 - n
+        })
+        .await;
     }
 }
