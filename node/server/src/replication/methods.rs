@@ -67,6 +67,7 @@ impl Replication {
             announcing: announcing.clone(),
             metrics: metrics.clone(),
             fetching: tokio::sync::Mutex::default(),
+            damaged: Mutex::default(),
             worker: background.learn.clone(),
         });
         let applier = Arc::new(AnnouncementApplier {

@@ -1,14 +1,15 @@
 //! Locates a pack in the chunk store, in the spool or on another node. A pack that is found nowhere is
 //! recorded as missing, so that queries warn about it and nothing waits for it.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures_util::future::join_all;
 use grapevine_base::runtime::env::Env;
-use grapevine_base::runtime::exec::Lane;
+use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
 use grapevine_cluster::rpc::capabilities::is_unsupported;
@@ -47,6 +48,8 @@ pub(crate) struct PackLocator {
     pub(crate) metrics: Arc<Metrics>,
     /// Held while a pack is being fetched.
     pub(crate) fetching: tokio::sync::Mutex<()>,
+    /// The packs of which another node has sent a damaged copy since the last complete sync.
+    pub(crate) damaged: Mutex<BTreeSet<String>>,
     /// The worker whose rate limit applies to reading packs.
     pub(crate) worker: Arc<Worker>,
 }
@@ -132,7 +135,13 @@ impl PackLocator {
         }
         self.metrics.missing_packs.inc();
         let hint = "queries return a warning until the object is restored";
-        if self.owners.placement().is_any_away() {
+        if lock(&self.damaged).remove(object_key) {
+            // That node logs an error if it cannot repair its copy.
+            tracing::warn!(
+                object_key,
+                "a pack is missing from the chunk store; another node has a damaged copy: {hint}"
+            );
+        } else if self.owners.placement().is_any_away() {
             tracing::warn!(
                 object_key,
                 "a pack is missing from the chunk store; an unreachable node may have a copy: {hint}"

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use grapevine_base::runtime::exec::Lane;
+use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_cluster::rpc::methods::PACK;
 use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
@@ -87,6 +87,9 @@ impl PackLocator {
         }
         let (spool, key) = (self.spool.clone(), object_key.to_owned());
         let expected = name.content_hash;
+        if incoming.bytes > 0 && incoming.hash.digest128() != expected {
+            lock(&self.damaged).insert(key.clone());
+        }
         let keep = move || {
             if incoming.hash.digest128() != expected {
                 std::fs::remove_file(&path)?;
@@ -108,6 +111,7 @@ impl PackLocator {
     /// Removes partial downloads. Call it once pack sync is complete and no download is pending.
     pub(crate) async fn forget_parts(&self) -> Result<()> {
         let _turn = self.fetching.lock().await;
+        lock(&self.damaged).clear();
         let spool = self.spool.clone();
         let forget = move || spool.forget_incoming();
         self.env.exec.run(Lane::Disk, forget).await.context("failed to remove partial downloads of packs")
