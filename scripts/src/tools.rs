@@ -282,5 +282,6 @@ fn cargo_install(tools: &Path, (name, version): (&str, &str), options: &[&str]) 
         .arg("--root")
         .arg(tools)
         .arg("--target-dir")
-        .arg(tools.join("build")))
+        .arg(tools.join("build")))?;
+    Ok(std::fs::remove_dir_all(tools.join("build"))?)
 }

@@ -10,6 +10,7 @@ use super::client::{Client, LIMIT};
 use super::log::{Log, is_trouble};
 use super::net::Namespace;
 use super::tls::write_certificates;
+use super::tools::tool;
 use super::until;
 
 /// The binary under test.
@@ -84,6 +85,8 @@ impl Serve {
 
     /// Offsets the wall clock, for example by `+1h`.
     pub fn with_clock(self, offset: &str) -> Self {
+        // The library is installed with the tools, so a quick test must not use it even where it is present.
+        tool("debian").expect("libfaketime is installed by `cargo xtask tools`");
         self.variable("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1")
             .variable("FAKETIME", offset)
             .variable("FAKETIME_DONT_FAKE_MONOTONIC", "1")

@@ -5,6 +5,7 @@
 
 mod dependencies;
 pub(crate) mod lint;
+mod scratch;
 mod suite;
 mod timings;
 

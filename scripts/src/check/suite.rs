@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::Result;
 
 use super::lint::ALL_OF_XTASK;
+use super::scratch;
 use super::timings::Timings;
 use crate::run::{command, root, run, target_dir, tools_dir};
 use crate::tools;
@@ -78,7 +79,7 @@ impl Suite {
             tests.arg("--filterset=not default()");
         }
         // The runner hides the output of passing tests, so a test that cannot run here must fail instead of being skipped.
-        tests.env("CI", "true");
+        tests.env("CI", "true").env("TMPDIR", scratch::choose()?);
         let report = root().join("target/nextest").join(self.profile()).join("junit.xml");
         // There is no report before the first run.
         let _ = std::fs::remove_file(&report);
