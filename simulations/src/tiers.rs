@@ -7,7 +7,7 @@ use anyhow::Result;
 use grapevine_base::config::Config;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
-use grapevine_server::stores::open::record_stores;
+use grapevine_server::stores::open::record_stores_as;
 use grapevine_storage::chunk_store::{ChunkStore, StoreOptions, Tier, TierRole};
 
 use crate::store::FaultyStore;
@@ -65,7 +65,7 @@ impl Tiers {
     pub(crate) fn open(&self, env: &Env, mut options: StoreOptions) -> Result<(Config, ChunkStore)> {
         let (stage, mut config) = lock(&self.next).clone();
         config.server.data_dir.clone_from(&env.data_dir);
-        record_stores(&config, &|_| None)?;
+        record_stores_as(0, &config, &|_| None)?;
         options.backoff.give_up_after = GIVE_UP_AFTER;
         let open = |store: &FaultyStore| ChunkStore::from_object_store(Arc::new(store.clone()), options);
         let (name, role, store) = match stage {

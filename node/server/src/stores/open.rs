@@ -1,7 +1,6 @@
 //! Opens the chunk store, with the cold store and the previous stores behind it.
 
 use std::collections::{BTreeMap, BTreeSet};
-
 use std::path::Path;
 use std::time::Duration;
 
@@ -119,10 +118,15 @@ pub fn open_single_store(config: &Config, seed: u64, variable: Variables<'_>) ->
 /// # Errors
 /// The stores have changed, and that cannot be recorded, or the data directory is a copy.
 pub fn record_stores(config: &Config, variable: Variables<'_>) -> Result<()> {
+    record_stores_as(origin::identity(&config.server.data_dir)?, config, variable)
+}
+
+/// Like [`record_stores`], with a given identity of the data directory. A simulation must not depend on real inodes.
+pub fn record_stores_as(identity: u64, config: &Config, variable: Variables<'_>) -> Result<()> {
     let (known, dir) = (known_stores(config, variable)?, &config.server.data_dir);
     let default = KnownStores { current: vec![Address::Own], ..KnownStores::default() };
     let before = KNOWN.load_blocking(dir)?.unwrap_or(default);
-    origin::check(dir, origin::identity(dir)?, &before, &known)?;
+    origin::check(dir, identity, &before, &known)?;
     if known == before {
         return Ok(());
     }

@@ -194,3 +194,15 @@ async fn a_delete_request_waits_for_a_cold_store_whose_index_is_lost() {
     }
     assert!(!bed.node.deletes.is_done_here(&bed.node.deletes.list("fake")[0]));
 }
+
+#[tokio::test]
+async fn neither_retention_nor_a_move_deletes_in_the_cold_store_of_another_cluster() {
+    let (bed, cold) = tiered(&[]).await;
+    std::fs::write(cold.path.join("@cluster"), "other").unwrap();
+    let bed = restart_with(bed, &[]).await;
+    let error = run_move(&bed).await.unwrap_err().to_string();
+    assert!(error.contains("belongs to the cluster"), "{error}");
+    let bed = restart_with(bed, &[("cold.store", cold.name()), ("limits.retention_period", "8d")]).await;
+    bed.node.housekeeper.expire().await.unwrap();
+    assert_eq!(counts(&bed, &cold), (2, 1));
+}
