@@ -485,6 +485,14 @@ mod tests {
     }
 
     #[test]
+    fn a_name_or_path_in_a_flag_or_variable_may_look_like_a_number() {
+        for text in ["1", "1.10", "1e3", "true"] {
+            let config = load("", &[("GRAPEVINE_CLUSTER_ZONE", text)], &[("data_dir", text)]).unwrap();
+            assert_eq!((config.cluster.zone.as_str(), config.server.data_dir.to_str()), (text, Some(text)));
+        }
+    }
+
+    #[test]
     fn the_search_index_limit_has_two_names_in_every_source() {
         let percent = |config: Result<Config, ConfigError>| config.unwrap().disk.sliced_filters_percent;
         let (new, old) = ("[disk]\nsearch_index_percent = 1", "[disk]\nsliced_filters_percent = 2");

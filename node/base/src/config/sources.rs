@@ -138,8 +138,18 @@ fn put(table: &mut Table, path: &str, text: &str) {
         return put_value(table, path, quoted);
     }
     let value = format!("v = {text}").parse::<Table>().ok().and_then(|mut table| table.remove("v"));
-    let value = value.filter(|value| !value.is_datetime()).unwrap_or_else(|| Value::String(text.to_owned()));
-    put_value(table, path, value);
+    let value = value.filter(|value| match value {
+        Value::Integer(_) | Value::Float(_) | Value::Boolean(_) => !takes_text(path),
+        value => !value.is_datetime(),
+    });
+    put_value(table, path, value.unwrap_or_else(|| Value::String(text.to_owned())));
+}
+
+/// Whether a setting is a name, a path or other text, which may look like a number.
+fn takes_text(path: &str) -> bool {
+    let (section, name) = path.split_once('.').unwrap_or(("", path));
+    let mut keys = tables().into_iter().filter(|table| table.path == section).flat_map(|table| table.keys);
+    keys.any(|key| key.name == name && ["String", "PathBuf", "Secret"].contains(&key.kind))
 }
 
 fn put_value(table: &mut Table, path: &str, value: Value) {
