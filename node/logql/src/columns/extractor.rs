@@ -170,9 +170,12 @@ impl<'p> Extractor<'p> {
         for (named, probe) in &mut self.named {
             let Some(id) = named.id.filter(|id| self.parsers.contains(id)) else { continue };
             let status = named.read(line, probe, &mut self.scratch, |label, value| {
-let is_own = |slot: &&mut Slot| matches!(&slot.source, Source::Field(of, name) if *of == id && name == label);
-self.slots.iter_mut().filter(is_own).for_each(|slot| slot.set(|text| text.push_str(value)));
-});
+                let is_own = |slot: &&mut Slot| match &slot.source {
+                    Source::Field(of, name) => *of == id && name == label,
+                    _ => false,
+                };
+                self.slots.iter_mut().filter(is_own).for_each(|slot| slot.set(|text| text.push_str(value)));
+            });
             if let Some((slot, status)) =
                 self.slots.iter_mut().find(|slot| slot.source == Source::Errors(id)).zip(status)
             {

@@ -293,7 +293,9 @@ proptest! {
         entries in prop::collection::vec((prop::collection::vec(PIECES, 0..12), PIECES), 20),
     ) {
         let search = search.concat();
-if parse(&query(&search)).is_err() { return Ok(()); }
+        if parse(&query(&search)).is_err() {
+            return Ok(());
+        }
         for (line, value) in entries.iter().filter(|(line, value)| matches(&search, &line.concat(), &[("ab", value)])) {
             for one in required(&search) {
                 let labels = if one.may_be_in_label { "web-1\nshop" } else { "" };

@@ -45,16 +45,28 @@ fn record(protocol: &str, line: &str, fields: &Value) -> String {
         json!({"message": line, "app": protocol, "level": "error", "timestamp": THEN / SECOND});
     document.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
     match protocol {
-"syslog" => format!("<11>1 {} host syslog - - - {}", jiff::Timestamp::from_second(THEN / SECOND).unwrap(), if fields == &json!({}) { line.to_owned() } else { document.to_string() }),
-"loki" => json!({"streams": [{"stream": {"app": "loki"}, "values": [[THEN.to_string(), document.to_string()]]}]}).to_string(),
-"hec" => json!({"event": document}).to_string(),
-"otlp" => {
-let record = json!({"timeUnixNano": THEN.to_string(), "severityNumber": 17, "body": {"stringValue": line}, "attributes": attributes(fields)});
-let resource = json!({"attributes": attributes(&json!({"service.name": "otlp"}))});
-json!({"resourceLogs": [{"resource": resource, "scopeLogs": [{"logRecords": [record]}]}]}).to_string()
-}
-_ => document.to_string(),
-}
+        "syslog" => {
+            let text = if fields == &json!({}) { line.to_owned() } else { document.to_string() };
+            format!("<11>1 {} host syslog - - - {text}", jiff::Timestamp::from_second(THEN / SECOND).unwrap())
+        }
+        "loki" => {
+            let values = [[THEN.to_string(), document.to_string()]];
+            json!({"streams": [{"stream": {"app": "loki"}, "values": values}]}).to_string()
+        }
+        "hec" => json!({"event": document}).to_string(),
+        "otlp" => {
+            let record = json!({
+                "timeUnixNano": THEN.to_string(),
+                "severityNumber": 17,
+                "body": {"stringValue": line},
+                "attributes": attributes(fields),
+            });
+            let resource = json!({"attributes": attributes(&json!({"service.name": "otlp"}))});
+            json!({"resourceLogs": [{"resource": resource, "scopeLogs": [{"logRecords": [record]}]}]})
+                .to_string()
+        }
+        _ => document.to_string(),
+    }
 }
 
 /// Sends records in one request, and returns whether it succeeded.
