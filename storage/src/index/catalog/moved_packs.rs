@@ -84,6 +84,18 @@ impl DayIndex {
         })
     }
 
+    /// Removes a pack from the index without recording what became of it.
+    ///
+    /// # Errors
+    /// The index cannot be read or written.
+    #[doc(hidden)]
+    pub fn forget_pack(&self, id: PackId) -> Result<(), IndexError> {
+        self.env.write(|tables, txn| {
+            group_filters::forget(tables, txn, id)?;
+            packs::delete(tables, txn, id).map(drop)
+        })
+    }
+
     /// The packs that were split or released, each with its parts.
     ///
     /// # Errors

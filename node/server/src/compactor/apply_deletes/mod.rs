@@ -204,6 +204,7 @@ impl Deleter {
         budget: &mut usize,
     ) -> anyhow::Result<()> {
         let Some(index) = self.storage.open(day).await? else { return Ok(()) };
+        Box::pin(self.storage.forget_stale_packs(&index)).await?;
         let (of_day, tenant) = (index.clone(), batch.tenant.clone());
         let look = move || {
             // Record this first, so that no pack from before the deletion is mistaken for its result.

@@ -3,6 +3,7 @@
 
 pub(crate) mod marker;
 pub(crate) mod owner;
+mod stale_packs;
 mod unchanged;
 
 use std::collections::BTreeMap;

@@ -10,6 +10,7 @@ use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::{Day, DayIndex, IndexError, PackId, PackRecord};
 use tokio::sync::Notify;
 
+use super::origins::Origins;
 use crate::compactor::storage::{DayCache, streams_of};
 use crate::replication::placement::Placement;
 
@@ -31,14 +32,25 @@ pub(crate) struct DayLayout {
     pub(crate) partly_indexed: Vec<(PackId, PackRecord)>,
 }
 
+impl DayLayout {
+    /// The packs of all three kinds. One may occur twice.
+    pub(crate) fn packs(&self) -> impl Iterator<Item = (PackId, &PackRecord)> {
+        let mixed = self.mixed.iter().map(|(id, record)| (*id, record));
+        let foreign = self.foreign.iter().map(|pack| (pack.id, &pack.record));
+        mixed.chain(foreign).chain(self.partly_indexed.iter().map(|(id, record)| (*id, record)))
+    }
+}
+
 /// What pack sync and the rebalancer both need to know about this node's packs.
 #[derive(Debug, Default)]
 pub(crate) struct Layout {
     pub(crate) days: DayCache<(RingHash, Arc<DayLayout>)>,
     /// Whether the rebalancer cannot split packs at the moment.
     pub(crate) is_blocked: AtomicBool,
-    /// The packs that cannot be split because they are damaged.
+    /// The packs that the rebalancer has found damaged or missing.
     pub(crate) damaged: Mutex<BTreeSet<PackId>>,
+    /// The sources of the parts that other nodes have listed.
+    pub(crate) origins: Mutex<Origins>,
     /// Signals that another node waits for a split.
     pub(crate) awaited: Notify,
     /// The chunk store, whose tiers hold packs for several nodes.

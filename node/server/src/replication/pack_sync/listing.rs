@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use grapevine_base::runtime::exec::Lane;
+use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_cluster::rpc::methods::PACK_LIST;
 use grapevine_gossip::limits::REPLICAS_MAX;
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
 use grapevine_ingest::ingester::packs::pack_name::PackName;
-use grapevine_storage::index::{Day, IndexError, PackId};
+use grapevine_storage::index::{Day, DayIndex, IndexError, PackId};
 use grapevine_storage::stream::StreamId;
 
 use super::PackSync;
@@ -69,6 +69,15 @@ impl PackSync {
         Ok(news)
     }
 
+    /// The known parts of each pack that this node or another one has split.
+    fn parts_by_source(&self, index: &DayIndex) -> Result<BTreeMap<PackId, Vec<PackId>>, IndexError> {
+        let mut parts = index.moved_packs()?;
+        for (source, part) in lock(&self.layout.origins).of(index.day()) {
+            parts.entry(source).or_default().push(part);
+        }
+        Ok(parts)
+    }
+
     /// Builds the pack list of a day in a cluster that divides packs by replica set.
     fn divided_list(
         &self,
@@ -84,30 +93,37 @@ impl PackSync {
         let keeps = |stream: StreamId| other.as_ref().unwrap_or(placement).keeps(name, stream);
         let items = self.packs_for(day, known, keeps, |_| false)?;
         let Some(index) = self.index.day(day)?.filter(|_| !items.is_empty()) else { return Ok(Vec::new()) };
-        let (own_parts, mut listed, mut missing) =
-            (caller.own_parts(&index.moved_packs()?), Vec::new(), None);
+        let parts = self.parts_by_source(&index)?;
+        let sources: BTreeMap<PackId, PackId> =
+            parts.iter().flat_map(|(source, parts)| parts.iter().map(|part| (*part, *source))).collect();
+        let (own_parts, mut listed, mut missing) = (caller.own_parts(&parts), Vec::new(), None);
         for item in items {
             let name =
                 if let PackListItem::Pack(pack) = &item { PackName::parse(&pack.object_key) } else { None };
-            let withheld =
-                match name.map(|name| PackId(name.content_hash)).filter(|id| !known.contains_key(id)) {
-                    None => None,
-                    Some(id) if own_parts.contains(&id) => Some(Missing::Nothing),
-                    Some(id) => match index.read(|snapshot| streams_of(snapshot, id))? {
-                        streams if !placement.is_mixed(&streams) => None,
-                        _ if caller.moved.is_none() => return Ok(vec![Listed::NeedsMoved]),
-                        mut streams => {
-                            streams.retain(|stream| keeps(*stream));
-                            caller.withholds_mixed(
-                                id,
-                                &streams,
-                                other.is_none() && self.layout.will_split(index.day(), id),
-                            )
-                        }
-                    },
-                };
+            let unknown = name.map(|name| PackId(name.content_hash)).filter(|id| !known.contains_key(id));
+            let withheld = match unknown {
+                None => None,
+                Some(id) if own_parts.contains(&id) => Some(Missing::Nothing),
+                Some(id) => match index.read(|snapshot| streams_of(snapshot, id))? {
+                    streams if !placement.is_mixed(&streams) => None,
+                    _ if caller.moved.is_none() => return Ok(vec![Listed::NeedsMoved]),
+                    mut streams => {
+                        streams.retain(|stream| keeps(*stream));
+                        caller.withholds_mixed(
+                            id,
+                            &streams,
+                            other.is_none() && self.layout.will_split(index.day(), id),
+                        )
+                    }
+                },
+            };
             missing = missing.max(withheld);
-            listed.extend(withheld.is_none().then_some(Listed::Item(item)));
+            if withheld.is_none() {
+                listed.extend(
+                    unknown.and_then(|id| Some(Listed::Origin { source: sources.get(&id)?.0, part: id.0 })),
+                );
+                listed.push(Listed::Item(item));
+            }
         }
         if missing > Some(Missing::Nothing) {
             self.layout.awaited.notify_one();

@@ -7,6 +7,7 @@ pub(super) mod last_holders;
 pub(crate) mod layout;
 pub(super) mod listing;
 pub(super) mod locate;
+mod origins;
 pub mod pending;
 pub(super) mod reindex_ranges;
 pub(super) mod synced_ranges;
@@ -306,6 +307,7 @@ impl PackSync {
         // once for the full details of every pack.
         let is_new = !lock(&self.owners.placements.synced).from(peer);
         let (index, placement, teller) = (self.index.clone(), self.owners.placement(), peer.id.clone());
+        let ring = placement.ring().hash();
         let (hash, layout, mut caller) =
             (placement.hash().0, self.layout.clone(), self.as_caller(&placement, is_repeated));
         let look = move || {
@@ -360,6 +362,9 @@ impl PackSync {
                     caller.iter().for_each(|caller| self.on_withheld(day, caller, missing))
                 }
                 Listed::NeedsMoved => must_repeat = true,
+                Listed::Origin { source, part } => {
+                    lock(&self.layout.origins).insert(ring, day, PackId(source), PackId(part))
+                }
             }
         }
         outcome.map(|()| must_repeat)

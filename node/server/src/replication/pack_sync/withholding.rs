@@ -43,6 +43,11 @@ pub(crate) enum Listed {
     Withheld(Missing),
     /// The list depends on [`Caller::moved`].
     NeedsMoved,
+    /// The pack of the next item was cut from another one.
+    Origin {
+        source: u128,
+        part: u128,
+    },
 }
 
 /// The caller's ranges in which withheld packs may have lines that it lacks.
@@ -54,7 +59,7 @@ pub(crate) enum Missing {
 }
 
 impl Caller {
-    /// The parts that this node has cut, directly or not, from packs that the caller is about to split.
+    /// The parts that were cut, directly or not, from packs that the caller is about to split.
     pub(crate) fn own_parts(&self, moved: &BTreeMap<PackId, Vec<PackId>>) -> BTreeSet<PackId> {
         let (mut parts, mut next): (_, Vec<PackId>) =
             (BTreeSet::new(), self.splitting.iter().copied().map(PackId).collect());

@@ -176,7 +176,11 @@ impl Rebalancer {
         };
         let survey = self.sync.env.exec.run(Lane::Disk, look).await?;
         let layouts = || survey.iter().map(|(_, layout)| layout);
-        lock(&self.sync.layout.damaged).retain(|id| layouts().any(|layout| layout.mixed.contains_key(id)));
+        {
+            let mut damaged = lock(&self.sync.layout.damaged);
+            let misplaced = layouts().flat_map(|layout| layout.packs()).map(|(id, _)| id);
+            *damaged = misplaced.filter(|id| damaged.contains(id)).collect();
+        }
         let to_split = layouts().flat_map(|layout| layout.mixed.values()).map(|record| record.bytes).sum();
         let to_release = layouts().flat_map(|layout| &layout.foreign).map(|pack| pack.record.bytes).sum();
         self.reporter.set_remaining(to_split, to_release);
@@ -202,6 +206,9 @@ impl Rebalancer {
             if may_release && is_known && !layout.foreign.is_empty() && !self.is_interrupted(placement) {
                 let released = self.releaser.release(index, &layout.foreign, placement).await;
                 outcome = outcome.and(released.map(|bytes| self.on_done(0, bytes)));
+            }
+            if layout.packs().any(|(id, _)| lock(&self.sync.layout.damaged).contains(&id)) {
+                storage.alone(storage.forget_stale_packs(index)).await?;
             }
             storage.alone(self.expiry.delete_marked_objects(index.day(), *self.expiry.delete_after)).await?;
         }

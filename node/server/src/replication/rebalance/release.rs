@@ -93,6 +93,9 @@ impl Releaser {
         let mut requests: BTreeMap<NodeId, ConfirmRequest> = BTreeMap::new();
         for pack in batch.iter() {
             let file = self.copies.file_id(&pack.record.object_key).await;
+            if file.is_none() && self.storage.store.local_path(&pack.record.object_key).is_some() {
+                lock(&self.sync.layout.damaged).insert(pack.id);
+            }
             for owner in &pack.owners {
                 let empty =
                     ConfirmRequest { placement: placement.hash().0, day: day.0, packs: Vec::new(), verify };

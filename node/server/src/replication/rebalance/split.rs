@@ -54,7 +54,10 @@ impl Splitter {
             let (tenant, key) = (&record.tenant, &record.object_key);
             let bytes = (record.state == PackState::Shipped).then_some(record.bytes);
             // The scrub reports a pack that cannot be read.
-            let Ok(Ok(summary)) = storage.footer_reader().summary(key, bytes).await else { continue };
+            let Ok(Ok(summary)) = storage.footer_reader().summary(key, bytes).await else {
+                lock(&self.sync.layout.damaged).insert(*id);
+                continue;
+            };
             let (mut pack, now) = (
                 NewPack::of_summary(tenant, key, record.state, &summary, Vec::new()),
                 storage.env.clock.now(),

@@ -49,7 +49,7 @@ impl Trio {
     }
 
     /// Makes all nodes sync their delete requests, and the packs of recent and queued days.
-    async fn sync_all(&self, days: usize) {
+    pub(super) async fn sync_all(&self, days: usize) {
         for bed in self.nodes.iter().flatten() {
             let replication = bed.node.replication.as_ref().unwrap();
             // Pack sync fails until all nodes agree on the membership.
@@ -215,4 +215,27 @@ async fn a_deleted_pack_that_reappears_is_marked_for_deletion_by_a_node_that_nev
     // Like the periodic pack sync, but only for the queued days.
     trio.sync_all(0).await;
     assert!(in_packs(&trio.bed(2).node) < STREAMS as u64);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_is_processed_although_nodes_still_index_packs_of_ranges_that_they_gave_up() {
+    let mut trio =
+        Trio::with(true, &[("cluster.replication_factor", "1"), ("cluster.write_acks", "1")]).await;
+    // Each pack has one stream, so that the new node takes over whole packs.
+    for n in 0..30 {
+        let name = format!("s{n}");
+        for round in [1, 2] {
+            trio.bed(0)
+                .push(&[(&[("app", &name)], NOW + round, format!("line {round} of {n}"), Vec::new())])
+                .await;
+        }
+        for bed in trio.nodes.iter().flatten() {
+            bed.flush().await;
+        }
+    }
+    trio.join().await;
+    trio.request().await;
+    trio.run_deletes_until(&mut (NOW + 25 * HOUR), "the request is processed", is_done_here).await;
+    assert!(!trio.stores("line 1 of"));
+    assert_eq!(trio.found().await, [(0, 30); 4]);
 }

@@ -95,11 +95,17 @@ impl Trio {
     }
 
     async fn join_at(&mut self, now: i64) -> usize {
+        let n = self.begin_join(now).await;
+        self.until_active(n + 1).await;
+        n
+    }
+
+    /// Starts a new node, without waiting until it is active.
+    async fn begin_join(&mut self, now: i64) -> usize {
         let n = self.nodes.len();
         let name = ("cluster.name".to_owned(), format!("n{n}"));
         let flags = self.joining.iter().cloned().chain([name]).collect();
         self.nodes.push(Some(Testbed::open(tempfile::tempdir().unwrap(), now, flags).await));
-        self.until_active(n + 1).await;
         n
     }
 

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use grapevine_storage::index::{Day, PackRecord};
+use grapevine_storage::index::{Day, NewPack, PackRecord};
 
 use super::{NOW, Trio};
 use crate::node::Node;
-use crate::testbed::SECOND;
+use crate::stores::tests::own;
+use crate::testbed::{SECOND, Testbed};
 
 const LINES: u64 = 200;
 
@@ -76,6 +77,27 @@ async fn a_join_moves_only_the_share_of_the_new_node_and_a_restart_moves_nothing
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_splits_late_does_not_fetch_the_parts_from_the_new_node() {
+    let mut trio = loaded().await;
+    let (slow, before) = (trio.bed(1).node.clone(), fetched(&trio)[1]);
+    let busy = slow.housekeeper.expiry().storage.turn.lock().await;
+    trio.begin_join(NOW).await;
+    let (sync, new) = (&slow.replication.as_ref().unwrap().pack_sync, &trio.bed(3).node);
+    let placement = |node: &Node| node.replication.as_ref().unwrap().placement();
+    trio.until("the first part", |node| {
+        !packs(new).is_empty() && placement(node).hash() == placement(new).hash()
+    })
+    .await;
+    let peer = placement(&slow).view().peer(placement(new).me()).unwrap().clone();
+    sync.sync_packs(&peer, Day::of(NOW)).await.unwrap();
+    assert_eq!(fetched(&trio)[1], before);
+    drop(busy);
+    trio.until_active(4).await;
+    balanced(&trio, LINES).await;
+    assert_all_lines(&trio, LINES).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_released_while_a_node_has_another_replication_factor() {
     let mut trio = loaded().await;
     trio.joining.push(("cluster.replication_factor".to_owned(), "2".to_owned()));
@@ -104,4 +126,43 @@ async fn a_damaged_pack_is_replaced_with_its_parts_after_the_other_nodes_have_de
     worker.resume();
     balanced(&trio, LINES).await;
     assert_all_lines(&trio, LINES).await;
+}
+
+/// A node does not bring back the packs of ranges that it gave up while they were in the cold store.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pack_without_a_file_or_an_own_stream_leaves_the_index() {
+    let trio = Trio::with(
+        false,
+        &[
+            ("cluster.replication_factor", "1"),
+            ("cluster.write_acks", "1"),
+            ("housekeeping.delete_after", "1s"),
+        ],
+    )
+    .await;
+    let source = Testbed::new(NOW, &[]).await;
+    for n in 0..40 {
+        source.push(&[(&[("app", &format!("s{n}"))], NOW, "line".to_owned(), Vec::new())]).await;
+    }
+    source.flush().await;
+    let PackRecord { object_key: key, bytes, state, .. } = packs(&source.node).remove(0);
+    let reader = source.node.housekeeper.expiry().storage.footer_reader();
+    let summary = reader.summary(&key, Some(bytes)).await.unwrap().unwrap();
+    let whole = || NewPack::of_summary("fake", &key, state, &summary, Vec::new());
+    let day = |node: &Node| node.index.day_or_create(Day::of(NOW)).unwrap();
+    trio.bed(0).node.store.put_file(&key, &own(&source).join(&key)).await.unwrap();
+    day(&trio.bed(0).node).replace_packs(&[], &whole(), NOW).unwrap();
+    let is_gone = |node: &Node| packs(node).iter().all(|pack| pack.object_key != key);
+    trio.until("the split", is_gone).await;
+    // The pack was never announced.
+    trio.sync_all(1).await;
+    // With one indexed stream, the pack seems to have one replica set.
+    for (node, streams) in [(&trio.bed(1).node, 1), (&trio.bed(2).node, usize::MAX)] {
+        let (mut pack, placement) = (whole(), node.replication.as_ref().unwrap().placement());
+        pack.streams.retain(|stream| !placement.kept().holds(stream.id));
+        pack.streams.truncate(streams);
+        day(node).replace_packs(&[], &pack, NOW).unwrap();
+    }
+    trio.until("the end of the pack", |node| is_gone(node) && day(node).lost().unwrap().is_empty()).await;
+    assert_all_lines(&trio, 40).await;
 }
