@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -22,6 +22,8 @@ use crate::loss::{Effect, Loss, Warnings};
 
 /// Default maximum number of open connections.
 const CONNECTIONS_MAX: usize = 2000;
+/// How many connections can have a large batch at once. It limits the memory while lines cannot be stored.
+const LARGE_BATCHES_MAX: usize = 4;
 /// The pause after a socket error.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 /// During shutdown, a socket counts as drained after this much silence.
@@ -84,6 +86,8 @@ pub struct Listener {
     framing: Arc<dyn Framing>,
     http: Option<mpsc::Sender<TcpStream>>,
     connections_max: usize,
+    /// A permit lets a connection combine several reads into one batch.
+    large_batches: Arc<Semaphore>,
     stop: Option<watch::Receiver<bool>>,
 }
 
@@ -91,7 +95,16 @@ impl Listener {
     /// A listener that runs until its future is dropped.
     pub fn new(bounds: Bounds, taker: Arc<dyn Take>) -> Listener {
         let framing = Arc::new(framing::Syslog);
-        Listener { bounds, taker, framing, http: None, connections_max: CONNECTIONS_MAX, stop: None }
+        let large_batches = Arc::new(Semaphore::new(LARGE_BATCHES_MAX));
+        Listener {
+            bounds,
+            taker,
+            framing,
+            http: None,
+            connections_max: CONNECTIONS_MAX,
+            large_batches,
+            stop: None,
+        }
     }
 
     /// Replaces syslog's framing.

@@ -2,6 +2,8 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
@@ -11,13 +13,17 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
-use super::{ERROR_PAUSE, InFlight, Listener, SHUTDOWN, SOCKET_ERROR, Stopped, Transport};
+use super::{ERROR_PAUSE, InFlight, Listener, SHUTDOWN, SOCKET_ERROR, Splitter, Stopped, Transport};
 use crate::loss::{Effect, Loss};
 use crate::syslog::foreign::{begins_like_http, respond};
+use crate::syslog::frame::Frame;
 
 /// Buffer space for one read from a connection that sends little, and from one that filled the last buffer.
 const READ_BYTES_MIN: usize = 2 << 10;
 const READ_BYTES_MAX: usize = 32 << 10;
+/// A batch of a busy connection grows to either size. A connection waits for one sync of the disk for each batch.
+const BATCH_BYTES: usize = 256 << 10;
+const BATCH_FRAMES: usize = 2048;
 const HANDSHAKE_MAX: Duration = Duration::from_secs(60);
 /// How long a message may be incomplete before a warning is logged. The message is not affected.
 const STALL_WARNING: Duration = Duration::from_secs(10);
@@ -112,13 +118,7 @@ impl Listener {
                 stream.read_buf(frames.buffer()).await
             };
             let length = match shutdown.read(read).await {
-                Ok(Ok(length)) => length,
-                // Many senders close a TLS connection without announcing it.
-                Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => 0,
-                Ok(Err(error)) => {
-                    self.taker.report(&SOCKET_ERROR, &source, 1, &error);
-                    0
-                }
+                Ok(read) => self.length_of(read, sender),
                 Err(stopped) => {
                     if stopped == Stopped::Busy || is_partial {
                         self.taker.report(&SHUTDOWN, &source, 1, &"the sender was still sending");
@@ -133,13 +133,48 @@ impl Listener {
                 self.report_foreign(foreign, sender);
                 return respond(stream, foreign.response).await;
             }
-            let batch: Vec<_> =
+            let mut batch: Vec<_> =
                 std::iter::from_fn(|| frames.next_frame(ends)).map(|frame| (sender, frame)).collect();
+            let permit = self.large_batches.try_acquire().ok().filter(|_| length >= READ_BYTES_MIN);
+            if permit.is_some() {
+                ends = self.read_backlog(&mut stream, &mut *frames, sender, &mut batch);
+            }
             if !batch.is_empty() {
                 (has_frames, in_flight.count) = (true, batch.len());
                 self.taker.take_frames(batch, Transport::Tcp).await;
             }
         }
         in_flight.count = 0;
+    }
+
+    /// Adds the frames that have already arrived to a batch. Returns whether the connection has ended.
+    fn read_backlog(
+        &self,
+        stream: &mut (impl AsyncRead + Unpin),
+        frames: &mut dyn Splitter,
+        sender: IpAddr,
+        batch: &mut Vec<(IpAddr, Frame)>,
+    ) -> bool {
+        let (mut bytes, mut ends) = (0, false);
+        while !ends && bytes < BATCH_BYTES && batch.len() < BATCH_FRAMES {
+            frames.buffer().reserve(READ_BYTES_MAX);
+            let polled = pin!(stream.read_buf(frames.buffer())).poll(&mut Context::from_waker(Waker::noop()));
+            let Poll::Ready(read) = polled else { break };
+            let length = self.length_of(read, sender);
+            (bytes, ends) = (bytes + length, length == 0);
+            batch.extend(std::iter::from_fn(|| frames.next_frame(ends)).map(|frame| (sender, frame)));
+        }
+        ends
+    }
+
+    /// The number of bytes that were read. An error is reported, and counts as the end of the connection.
+    fn length_of(&self, read: io::Result<usize>, sender: IpAddr) -> usize {
+        read.unwrap_or_else(|error| {
+            // Many senders close a TLS connection without announcing it.
+            if error.kind() != io::ErrorKind::UnexpectedEof {
+                self.taker.report(&SOCKET_ERROR, &sender.to_string(), 1, &error);
+            }
+            0
+        })
     }
 }

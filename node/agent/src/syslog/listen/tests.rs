@@ -24,6 +24,7 @@ const LONG: Duration = Duration::from_secs(120);
 #[derive(Debug, Default)]
 struct Collector {
     messages: Mutex<Vec<Bytes>>,
+    batch_sizes: Mutex<Vec<usize>>,
     losses: Mutex<BTreeMap<&'static str, u64>>,
     /// Processing waits while a test holds the write lock.
     gate: RwLock<()>,
@@ -33,6 +34,7 @@ struct Collector {
 impl Take for Collector {
     async fn take(&self, messages: Vec<(IpAddr, Bytes)>) {
         drop(self.gate.read().await);
+        self.batch_sizes.lock().unwrap().push(messages.len());
         self.messages.lock().unwrap().extend(messages.into_iter().map(|(_, message)| message));
     }
 
@@ -210,4 +212,17 @@ async fn every_datagram_of_a_flood_is_processed_or_counted() {
     drop(closed);
     until(|| collector.messages().len() as u64 + collector.lost("receive_buffer_full") == SENT).await;
     assert!(collector.lost("receive_buffer_full") > 0);
+}
+
+#[tokio::test]
+async fn a_backlog_is_stored_in_large_batches_unless_other_connections_use_the_memory() {
+    let messages: Vec<String> = (0..1000).map(|n| format!("<14>{n:01020}")).collect();
+    for (taken, largest) in [(0, 256..400), (super::LARGE_BATCHES_MAX as u32, 1..70)] {
+        let (listener, collector) = listener();
+        let _others = listener.large_batches.try_acquire_many(taken).unwrap();
+        listener.read(std::io::Cursor::new(messages.join("\n").into_bytes()), [127, 0, 0, 1].into()).await;
+        assert_eq!(collector.messages(), messages);
+        let sizes = collector.batch_sizes.lock().unwrap();
+        assert!(largest.contains(sizes.iter().max().unwrap()), "{sizes:?}");
+    }
 }
