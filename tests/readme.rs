@@ -338,6 +338,7 @@ fn every_page_of_the_manual_is_in_the_program() {
         assert!(overview.split_whitespace().any(|word| word == topic), "{topic}: {overview}");
         let shown = sandbox.shell(&[], &format!("grapevine help {topic}"));
         assert!(shown.contains(manual_page(&topic).lines().next().unwrap()), "{topic}: {shown}");
+        assert!(!shown.contains("<a id="), "{topic}: {shown}");
     }
     assert_eq!(sandbox.shell(&[], "grapevine help ui"), sandbox.shell(&[], "grapevine help page"));
 }
@@ -370,10 +371,8 @@ fn every_relative_link_leads_to_a_file_and_a_heading() {
             assert!(target.exists(), "{name}: {link}");
             if !heading.is_empty() {
                 let text = prose(&std::fs::read_to_string(target).unwrap());
-                assert!(
-                    text.lines().any(|line| line.starts_with('#') && anchor(line) == heading),
-                    "{name}: {link}"
-                );
+                let is_heading = text.lines().any(|line| line.starts_with('#') && anchor(line) == heading);
+                assert!(is_heading || text.contains(&format!("<a id=\"{heading}\">")), "{name}: {link}");
             }
         }
     }
