@@ -3,7 +3,8 @@
 import { Component, type JSX } from "preact";
 import type { Counts } from "./counts";
 import { grouped, many } from "./number";
-import { brief, DAY, dayName, dayShort, HOUR, lasted, MINUTE, minutes, clock, offset, SECOND, zone } from "./when";
+import { ticks } from "./ticks";
+import { brief, lasted, zone } from "./when";
 
 interface Props {
   own(bars: Bars | null): void;
@@ -16,13 +17,15 @@ interface Props {
 interface State {
   drag: [number, number] | undefined;
   over: number;
+  /** In pixels. */
+  width: number;
 }
 
 const HEIGHT = 46;
-const TICKS = [1, 2, 5, 10, 15, 30].flatMap((step) => [step * SECOND, step * MINUTE]).concat([1, 2, 3, 6, 12].map((step) => step * HOUR), [1, 2, 5, 10, 30, 90, 365, 730, 1826, 3652].map((step) => step * DAY)).sort((a, b) => a - b);
 
 export class Bars extends Component<Props, State> {
-  override state: State = { drag: undefined, over: -1 };
+  override state: State = { drag: undefined, over: -1, width: 0 };
+  private readonly resized = new ResizeObserver(([entry]) => this.setState({ width: entry?.contentRect.width ?? 0 }));
   private svg: SVGSVGElement | null = null;
   private mark: SVGRectElement | null = null;
   private shown = { newest: 0, oldest: 0 };
@@ -31,9 +34,11 @@ export class Bars extends Component<Props, State> {
 
   override componentDidMount(): void {
     this.props.own(this);
+    if (this.svg?.parentElement) this.resized.observe(this.svg.parentElement);
   }
 
   override componentWillUnmount(): void {
+    this.resized.disconnect();
     this.props.own(null);
   }
 
@@ -99,7 +104,7 @@ export class Bars extends Component<Props, State> {
   override render(): JSX.Element {
     const { counts, isLive, isPartial } = this.props;
     const { bars, step } = counts;
-    const { drag, over } = this.state;
+    const { drag, over, width } = this.state;
     this.drawn = this.stateOf(this.props);
     const most = Math.max(1, ...bars.map((bar) => bar.error + bar.warn + bar.other));
     const [from, to] = [bars[0]?.at ?? 0, (bars.at(-1)?.at ?? 0) + step];
@@ -119,7 +124,7 @@ export class Bars extends Component<Props, State> {
     return (
       <div class="times">
         <svg ref={(svg) => void (this.svg = svg)} viewBox={`0 0 ${Math.max(1, bars.length)} ${HEIGHT + 3}`} preserveAspectRatio="none" role="img"
-          aria-label={`Log volume by level, up to ${most} lines per ${interval}`}
+          aria-label={`Log volume by level, up to ${many(most, "line")} per ${interval}`}
           onPointerDown={this.down} onPointerMove={this.move} onPointerUp={this.up} onPointerLeave={() => this.setState({ over: -1 })}>
           {pointed && <rect class="over" x={over} y={0} width={1} height={HEIGHT} />}
           {isPartial && <rect class="missing" x={0} y={0} width={bars.length} height={HEIGHT} />}
@@ -132,22 +137,9 @@ export class Bars extends Component<Props, State> {
         {isPartial && <small class="warn">incomplete</small>}
         <div class="ticks" aria-hidden="true">
           <small>{says}</small>
-          {ticks(from, to).map(({ at, text }) => <span key={at} style={{ left: `${((at - from) / (to - from)) * 100}%` }}>{text}</span>)}
+          {ticks(from, to, width).map(({ at, text }) => <span key={at} style={{ left: `${((at - from) / (to - from)) * 100}%` }}>{text}</span>)}
         </div>
       </div>
     );
   }
-}
-
-/** About six round local times for the axis, without those whose label would not fit at an edge. */
-function ticks(from: number, to: number): { at: number; text: string }[] {
-  const step = TICKS.find((step) => (to - from) / step <= 7) ?? 365 * DAY;
-  const found: { at: number; text: string }[] = [];
-  const ahead = offset(from);
-  for (let at = Math.ceil((from + ahead) / step) * step - ahead; at <= to; at += step) {
-    const share = (at - from) / (to - from);
-    if (share < 0.13 || share > 0.97) continue;
-    found.push({ at, text: step >= 90 * DAY ? dayName(at).replace(/^\w+ \d+ (\w{3})\w*/, "$1") : step >= DAY ? dayShort(at) : step < MINUTE ? clock(at).slice(0, 8) : to - from > DAY ? brief(at, from + 10 * 365 * DAY) : minutes(at) });
-  }
-  return found;
 }

@@ -74,13 +74,18 @@ export class Box extends Component<Props, State> {
     this.setState({ text, offers: QUIET, isTyping: false });
   }
 
+  /** The state follows the input only at the next render, and further keys can arrive before that. */
+  private get text(): string {
+    return this.input?.value ?? this.state.text;
+  }
+
   focus(): void {
     this.input?.focus();
     this.input?.select();
   }
 
   private readonly change = async (): Promise<void> => {
-    const text = this.input?.value ?? "";
+    const { text } = this;
     const turn = ++this.asking;
     this.setState({ text, isTyping: true });
     clearTimeout(this.pause);
@@ -91,8 +96,8 @@ export class Box extends Component<Props, State> {
 
   private readonly paused = (): void => {
     this.pause = 0;
-    this.typed = this.state.text;
-    this.props.type(this.state.text);
+    this.typed = this.text;
+    this.props.type(this.text);
   };
 
   /** Cancels the pending search of the typed text. */
@@ -102,7 +107,7 @@ export class Box extends Component<Props, State> {
   }
 
   private take(offer: Offer): void {
-    const { text, offers } = this.state;
+    const { text, state: { offers } } = this;
     const caret = this.input?.selectionStart ?? text.length;
     if (offer.keep) {
       const rest = (text.slice(0, offers.from) + text.slice(caret)).trim();
@@ -126,7 +131,7 @@ export class Box extends Component<Props, State> {
     this.setState({ offers: QUIET, isTyping: false });
     // Without the focus in the input, the keyboard shortcuts work again.
     this.input?.blur();
-    this.props.ask(this.state.text);
+    this.props.ask(this.text);
   }
 
   private readonly key = (event: KeyboardEvent): void => {
@@ -135,12 +140,12 @@ export class Box extends Component<Props, State> {
     const step = event.key === "ArrowDown" ? 1 : event.key === "ArrowUp" ? -1 : 0;
     const offer = items[chosen];
     if (step && items.length) this.setState({ chosen: (chosen + step + items.length + 1) % (items.length + 1) === items.length ? -1 : Math.max(-1, chosen + step) });
-    else if (event.key === "Tab" && !event.shiftKey && items.length && isLogQL(this.state.text)) this.take(offer ?? (items[0] as Offer));
+    else if (event.key === "Tab" && !event.shiftKey && items.length && isLogQL(this.text)) this.take(offer ?? (items[0] as Offer));
     else if (event.key === "Enter") offer ? this.take(offer) : this.submit();
     else if (event.key === "Escape") {
       if (items.length) this.setState({ offers: QUIET });
       else this.input?.blur();
-    } else if (event.key === "Backspace" && !this.state.text && this.props.kept.length) this.props.drop(this.props.kept.at(-1) as Kept);
+    } else if (event.key === "Backspace" && !this.text && this.props.kept.length) this.props.drop(this.props.kept.at(-1) as Kept);
     else return;
     event.preventDefault();
     event.stopPropagation();

@@ -3,7 +3,7 @@
 import { Component, type JSX } from "preact";
 import { ask, needsLogin, Refused, text } from "./api";
 import { Login } from "./login";
-import { grouped, many, size } from "./number";
+import { many, size } from "./number";
 import { SERVICE } from "./query";
 import { ownStreams, Sources } from "./sources";
 import { may, mayRead, session } from "./session";
@@ -88,7 +88,7 @@ function state(member: Member): [string, string] {
   if (!member.live) return ["unreachable", "warn"];
   if (member.error) return ["busy", "warn"];
   const { to_learn: all = 0, learnt = 0, lacking = 0 } = member.load?.transfer ?? {};
-  if (all > learnt) return [`syncing packs, ${learnt} of ${all} days`, "warn"];
+  if (all > learnt) return [`syncing packs, ${learnt} of ${many(all, "day")}`, "warn"];
   if (lacking) return [`replicating ${many(lacking, "push", "pushes")}`, ""];
   return [member.state === "active" ? "healthy" : member.state, ""];
 }
@@ -145,7 +145,7 @@ export class Cluster extends Component<{ search(query: string, range: Range): vo
         {alone && <><h1>Single node</h1>
           <p>This node stores the only copy of each line. A cluster of three nodes stores three copies and keeps working when one node fails. See <code>grapevine cluster --help</code>.{disk !== undefined && ` The disk is ${Math.round(100 * disk)}% full.`}</p></>}
         {ring && this.members(ring, linesADay)}
-        {linesADay > 0 && <><h2>Ingestion</h2><p>About {grouped(linesADay)} lines in the last 24 hours, {(linesADay / 86_400).toLocaleString("en", { maximumSignificantDigits: 2 })} per second.</p></>}
+        {linesADay > 0 && <><h2>Ingestion</h2><p>About {many(linesADay, "line")} in the last 24 hours, {(linesADay / 86_400).toLocaleString("en", { maximumSignificantDigits: 2 })} per second.</p></>}
         {mayRead() && <Sources search={this.props.search} />}
         {workers && <><h2>Background workers</h2><p>{busy.length ? busy.map(({ name, about, state }) => `${name} is ${state} (${about})`).join("; ") : "All workers are idle."}</p></>}
       </div>
@@ -160,7 +160,7 @@ export class Cluster extends Component<{ search(query: string, range: Range): vo
     const differing = Object.entries(ring.differing_settings ?? {});
     return (
       <>
-        <h1>{silent.length ? `${count - silent.length} of ${count} nodes are up` : `All ${count} nodes are up${moving.length || differing.length || ring.storage?.under_replicated ? "" : " and healthy"}`}</h1>
+        <h1>{silent.length ? `${count - silent.length} of ${count} nodes are up` : `${count === 1 ? "The only node is" : `All ${count} nodes are`} up${moving.length || differing.length || ring.storage?.under_replicated ? "" : " and healthy"}`}</h1>
         <p>The replication factor is {ring.replication_factor}.{silent.length > 0 && ` ${silent.map((one) => one.name).join(", ")} cannot be reached. Queries miss any lines that have no other replica.`}
           {ring.disagreements.length > 0 && ` The ring differs on ${ring.disagreements.map((one) => one.name).join(", ")}. If this persists, check for a network partition.`}
           {versions.size > 1 && " Nodes run different versions. New features become available once all nodes are upgraded."}</p>
@@ -177,7 +177,7 @@ export class Cluster extends Component<{ search(query: string, range: Range): vo
                 <td><b>{member.name}</b>{member.name === ring.node && <small> this node</small>}</td>
                 <td class={kind}>{says}</td>
                 <td data-label="disk used">{used !== undefined && <>{used}%<svg class="used" viewBox="0 0 100 1" preserveAspectRatio="none" aria-hidden="true"><rect width={used} height="1" /></svg></>}</td>
-                <td data-label="full in" class={`n ${days !== undefined && days < 30 ? "warn" : ""}`}>{days === undefined ? null : days > 3650 ? "over 10 years" : `about ${Math.floor(days)} days`}</td>
+                <td data-label="full in" class={`n ${days !== undefined && days < 30 ? "warn" : ""}`}>{days === undefined ? null : days > 3650 ? "over 10 years" : `about ${many(Math.floor(days), "day")}`}</td>
                 <td class="n" data-label="stored">{member.load && size(member.load.pack_bytes + member.load.head_bytes)}</td>
                 <td class="n" data-label="ring ownership">{Math.round(100 * member.owned)}%</td>
                 <td data-label="zone">{member.zone || null}</td>

@@ -2,7 +2,7 @@
 
 import { ask, hub } from "./api";
 import type { Facet } from "./counts";
-import { grouped } from "./number";
+import { many } from "./number";
 import { isLogQL, LEVEL, ofSite, phrase, SERVICE, SITE, type Kept } from "./query";
 
 export interface Offer {
@@ -121,7 +121,7 @@ function ofWord(text: string, facets: readonly Facet[]): Offers {
   if (word.length < 2 || /^-|^(OR|AND|NOT)$/.test(word) || /\b(OR|NOT)\s+\S+$/.test(text)) return NONE;
   const items = facets.flatMap(({ name, values }) => values.filter(([value]) => value.toLowerCase().includes(word.toLowerCase())).slice(0, 3).map(([value, count]) => ({
     text: `${spoken(name)} is ${value}`,
-    says: `${grouped(count)} lines`,
+    says: many(count, "line"),
     keep: { name, value, not: false, source: name === LEVEL ? "line" : "label" } as const,
   })));
   return { from: text.length - word.length, items: items.slice(0, 5) };

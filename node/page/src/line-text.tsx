@@ -7,7 +7,10 @@ import { shortForm } from "./summary";
 const CHARACTERS_MAX = 500;
 
 export function piece({ text, is, as }: Piece): JSX.Element | string {
-  return is === "found" ? <mark>{text}</mark> : is === "low" ? <q>{text}</q> : (is ?? as) ? <span class={is ?? as}>{text}</span> : text;
+  if (is === "found") return <mark>{text}</mark>;
+
+  const style = is ?? as;
+  return style ? <span class={style}>{text}</span> : text;
 }
 
 /** The short form of a line outside the results list. The style sheet cuts it to the available width, and keeps its mark visible. */

@@ -7,7 +7,7 @@ import { hub } from "./api";
 import { Columns } from "./columns";
 import { BREAK, breaks, clean, coloured, cut, fieldOf, hostOf, inked, levelShown, oneLine, pieces, rowsOf, serviceOf, SHOWN_MAX, siteOf, tone, type Line, type Piece } from "./line";
 import { piece } from "./line-text";
-import { grouped } from "./number";
+import { many } from "./number";
 import { isTold, type Row } from "./rows";
 import type { Sort } from "./sorting";
 import { shortForm } from "./summary";
@@ -168,7 +168,7 @@ export class List extends Component<Shown, Place> {
 
   private wholeText(line: Line): string {
     const left = line.text.length - SHOWN_MAX;
-    return clean(line.text) + (left > 0 ? ` … and ${grouped(left)} more characters; copy or download the line to see them` : "");
+    return clean(line.text) + (left > 0 ? ` … and ${many(left, "more character")}; copy or download the line to see all of it` : "");
   }
 
   /** Computes the offset of each row. */

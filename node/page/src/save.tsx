@@ -3,7 +3,7 @@
 import { Component, type JSX } from "preact";
 import { hub, isAborted } from "./api";
 import { download, FORMATS, type Format } from "./download";
-import { grouped } from "./number";
+import { many } from "./number";
 import { page } from "./page";
 import { SITE } from "./query";
 import { condensed } from "./sites/warnings";
@@ -41,7 +41,7 @@ export class Download extends Component<object, State> {
         {isOpen && <div class="fits">
           {says && <p class="warn" role="alert">{says}</p>}
           {lines !== undefined
-            ? <p role="status">{grouped(lines)} lines <button type="button" class="do" onClick={() => this.stopping.abort()}>Stop</button></p>
+            ? <p role="status">{many(lines, "line")} <button type="button" class="do" onClick={() => this.stopping.abort()}>Stop</button></p>
             : <ul>{FORMATS.map(([format, says]) => <li key={format}><button type="button" onClick={() => void this.save(format)}>{says}</button></li>)}</ul>}
         </div>}
       </span>

@@ -6,7 +6,7 @@ import { hostFields, type HostField } from "./hosts";
 import { overRange } from "./intervals";
 import { linesOf } from "./line";
 import { fetcherOf, messageOf } from "./loader";
-import { grouped } from "./number";
+import { grouped, many } from "./number";
 import { logql, ofSite, SERVICE, SITE } from "./query";
 import { withCode } from "./warning";
 import { DAY, lasted, MINUTE, type Range } from "./when";
@@ -95,7 +95,7 @@ export class Sources extends Component<Props, { warning?: string; sources?: Sour
             </tr>
           ))}</tbody>
         </table>
-        {sources.length > SHOWN_MAX && <p>{sources.length - SHOWN_MAX} more sources are not shown.</p>}
+        {sources.length > SHOWN_MAX && <p>{many(sources.length - SHOWN_MAX, "more source is", "more sources are")} not shown.</p>}
       </>
     );
   }

@@ -2,6 +2,7 @@
 
 import { textFields, type Field } from "./details/fields";
 import { findJson } from "./details/json";
+import { layoutPrefix } from "./layout";
 import { clean, coloured, folded, inked, IS_ID, SHOWN_MAX, type Line, type Piece } from "./line";
 
 /** The names of the message, in order of preference. */
@@ -9,8 +10,6 @@ const MESSAGES = ["msg", "message", "@message", "@m", "@mt", "fields.message", "
 /** Fields that repeat a column or say little about the event. They come last. */
 const ROUTINE = /^(@?(t|ts|time|timestamp)|(log\.)?level|lvl|severity|.*(trace|span)[\W_]?(id|parent))$/i;
 const LOGFMT = /^(?:[a-zA-Z_@][\w.@/-]*=(?:"(?:[^"\\]|\\.)*"|[^\s"]*)(?:\s+|$))+$/;
-/** What Logback, Log4j and Spring write before the message. It ends with the logger, or else with the trace and the span. */
-const JAVA_PREFIX = /^\d[\d:.,TZ+ -]{7,35}(?:\[[^\]\n]*\] +)?(?:TRACE|DEBUG|INFO|WARN|ERROR|FATAL)(?:(?: +(?:\[[^\]\n]*\]|\d+|---))* +[\w$]*\.[\w.$]+ +[:-]| +\[[\w.-]*,[\da-f]+,[\w,]+\]) /;
 
 /** Longer lines are shown as they are. */
 const JSON_MAX = 100_000;
@@ -35,7 +34,7 @@ function summarize(text: string): Summary {
   const json = text.length <= JSON_MAX ? findJson(text) : undefined;
   const fields = json ? [...textFields(json.source)] : text.length <= SHOWN_MAX && LOGFMT.test(text) ? [...textFields(text)] : [];
   if (!fields.length) {
-    const [prefix = ""] = JAVA_PREFIX.exec(text) ?? [];
+    const prefix = layoutPrefix(text);
     return { message: firstLine(text.slice(prefix.length)), rest: prefix.trim(), hidden: extraLines(text) };
   }
   const message = messageField(fields);

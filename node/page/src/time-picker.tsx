@@ -2,9 +2,10 @@
 
 import { Component, type JSX } from "preact";
 import { page } from "./page";
-import { dayName, last, ownZone, readRange, shown, zone, type Range } from "./when";
+import { calendarRange, dayName, last, ownZone, readRange, shown, zone, type Range } from "./when";
 
 const PRESETS = ["15m", "1h", "6h", "24h", "7d", "30d"];
+const CALENDAR_PRESETS = ["Previous week", "Previous month"];
 
 interface Props {
   readonly range: Range;
@@ -21,6 +22,15 @@ export class TimePicker extends Component<Props, { isOpen: boolean; time: string
   private choose(range: Range): void {
     this.setState({ isOpen: false });
     this.props.choose(range);
+  }
+
+  private setZone(name: string): void {
+    zone.name = name;
+    page.go({}, true);
+
+    // A calendar period starts at another time in the new zone.
+    const period = calendarRange(this.props.range.words);
+    if (period && !this.props.label) this.props.choose(period);
   }
 
   private readonly onKeyDown = (event: KeyboardEvent): void => {
@@ -46,20 +56,25 @@ export class TimePicker extends Component<Props, { isOpen: boolean; time: string
     const onEnter = (event: KeyboardEvent): void => {
       if (event.key !== "Enter") return;
       event.preventDefault();
-      if (found[0]) this.choose(found[0].range);
+
+      // The input can be ahead of the state.
+      const typed = this.input?.value;
+      const [offer] = typed ? readRange(typed) : [];
+      if (offer) this.choose(offer.range);
     };
     return (
       <div class="fits time" role="dialog" aria-label="Time range">
-        <input ref={(input) => void (this.input = input)} value={time} aria-label="Enter a time range" placeholder="yesterday 3pm, 15:10, 2 days, 9:00 to 9:30" onKeyDown={onEnter}
+        <input ref={(input) => void (this.input = input)} value={time} aria-label="Enter a time range" placeholder="yesterday 3pm, November, 9:00 to 9:30" onKeyDown={onEnter}
           onInput={(event) => this.setState({ time: event.currentTarget.value })} />
-        {time && !found.length && <p class="error" role="status">Invalid time range. Enter a duration or a time in the past.</p>}
+        {time && !found.length && <p class="error" role="status">Invalid time range. Enter a duration, a month or a time in the past.</p>}
         <ul>
           {found.map(({ says, range }, at) => <li key={says}><button type="button" onClick={() => this.choose(range)}>{says}</button>{at === 0 && <small>Enter</small>}</li>)}
           {!time && PRESETS.map((words) => <li key={words}><button type="button" onClick={() => this.choose(last(words))}>{shown(last(words))}</button><small>or type {words}</small></li>)}
           {!time && <li><button type="button" onClick={() => this.choose(readRange("today")[0]?.range ?? last("24h"))}>Today</button><small>{dayName(Date.now())}</small></li>}
+          {!time && CALENDAR_PRESETS.map((words) => <li key={words}><button type="button" onClick={() => this.choose(last(words))}>{words}</button><small>{shown(last(words))}</small></li>)}
           {!time && <li><button type="button" onClick={() => this.choose(last("all"))}>All time</button><small>or type all</small></li>}
         </ul>
-        <label>Time zone <select value={zone.name || ownZone()} onChange={(event) => setZone(event.currentTarget.value)}>
+        <label>Time zone <select value={zone.name || ownZone()} onChange={(event) => this.setZone(event.currentTarget.value)}>
           {zones().map((name) => <option key={name} value={name}>{name}</option>)}
         </select></label>
       </div>
@@ -70,9 +85,4 @@ export class TimePicker extends Component<Props, { isOpen: boolean; time: string
 function zones(): string[] {
   const all = Intl.supportedValuesOf?.("timeZone") ?? [];
   return [...new Set([zone.name || ownZone(), ownZone(), "UTC", ...all])];
-}
-
-function setZone(name: string): void {
-  zone.name = name;
-  page.go({}, true);
 }

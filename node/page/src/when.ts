@@ -1,5 +1,7 @@
 // Parses and formats times and time ranges in the selected time zone.
 
+import { MONTH_NAMES, parsePeriod, type CalendarDate } from "./calendar";
+
 export const SECOND = 1000;
 export const MINUTE = 60 * SECOND;
 export const HOUR = 60 * MINUTE;
@@ -7,7 +9,7 @@ export const DAY = 24 * HOUR;
 /** The default `limits.max_query_length`. It applies to range and label queries, but not to instant queries. */
 export const QUERY_LENGTH_MAX = 30 * DAY;
 
-/** A time range. `words` is its relative form, such as "1h", or empty for an absolute range. */
+/** A time range. `words` is a duration such as "1h", a calendar period such as "previous month", or empty for two fixed times. */
 export interface Range {
   readonly words: string;
   readonly from: number;
@@ -66,7 +68,6 @@ export const minutes = (at: number): string => local(at).slice(11, 16);
 /** The number of local days since 1970. */
 export const dayNumber = (at: number): number => Math.floor((at + offset(at)) / DAY);
 
-const MONTH_NAMES = ["January", "February", "March", "April", "May", "June", "July", "August", "September", "October", "November", "December"];
 const DAY_NAMES = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 
 /** `Friday 18 December 2026`. It avoids `Intl`, whose first use would interrupt scrolling. */
@@ -78,11 +79,40 @@ export function dayName(at: number): string {
 /** `18 Dec` */
 export const dayShort = (at: number): string => dayName(at).replace(/^\w+ (\d+ \w{3}).*/, "$1");
 
+/** Converts a local time, given as if it were UTC, to a timestamp. When the clocks change, a repeated time means its first
+ * occurrence, and a skipped time moves forward. */
+export function fromLocal(time: number): number {
+  const withOldOffset = time - offset(time - DAY);
+  const withNewOffset = time - offset(time + DAY);
+  return [withOldOffset, withNewOffset].find((at) => at + offset(at) === time) ?? withOldOffset;
+}
+
 /** Converts a local date and time to a timestamp. */
 function moment(year: number, month: number, day: number, hour = 0, minute = 0, second = 0, ms = 0): number {
-  const shown = Date.UTC(year, month, day, hour, minute, second, ms);
-  const first = shown - offset(shown);
-  return shown - offset(first);
+  return fromLocal(Date.UTC(year, month, day, hour, minute, second, ms));
+}
+
+function dateOf(at: number): CalendarDate {
+  const date = new Date(at + offset(at));
+  return [date.getUTCFullYear(), date.getUTCMonth(), date.getUTCDate()];
+}
+
+/** A local day does not always have 24 hours. */
+const endOfDay = (at: number): number => fromLocal((dayNumber(at) + 1) * DAY);
+
+/** The part of a calendar period, such as "last month", that is in the past. */
+export function calendarRange(text: string, now = Date.now()): Range | undefined {
+  const period = parsePeriod(text, dateOf(now));
+  if (!period) return undefined;
+
+  const from = Math.max(0, moment(...period.start));
+  return from < now ? { words: period.words, from, to: Math.min(now, moment(...period.end)) } : undefined;
+}
+
+/** `November 2026`, if the range is exactly that month. */
+function monthLabel({ from, to }: Range): string | undefined {
+  const [year, month] = dateOf(from);
+  return from === moment(year, month, 1) && to === moment(year, month + 1, 1) ? `${MONTH_NAMES[month]} ${year}` : undefined;
 }
 
 /** Formats a time, with the date only if it is not today. */
@@ -97,9 +127,10 @@ export function brief(at: number, now = Date.now()): string {
 export function shown(range: Range, now = Date.now()): string {
   const isNow = Math.abs(now - range.to) < 2 * MINUTE;
   if (range.words === "all") return isNow ? "All time" : `All time until ${brief(range.to, now)}`;
-  if (range.words && isNow) return `Last ${spoken(range.words)}`;
+  if (range.words && isNow && !calendarRange(range.words, now)) return `Last ${spoken(range.words)}`;
+
   const to = dayNumber(range.from) === dayNumber(range.to) ? brief(range.to, range.from) : brief(range.to, now);
-  return isNow ? `Since ${brief(range.from, now)}` : `${brief(range.from, now)} – ${to}`;
+  return monthLabel(range) ?? (isNow ? `Since ${brief(range.from, now)}` : `${brief(range.from, now)} – ${to}`);
 }
 
 const UNITS: Readonly<Record<string, [number, string]>> = {
@@ -195,38 +226,54 @@ export interface Offer {
   range: Range;
 }
 
-/** The range for a relative form such as "1h" or "all". */
+/** The range for the `words` of a `Range`, such as "1h", "all" or "previous month". */
 export function last(words: string, now = Date.now()): Range {
+  const period = calendarRange(words, now);
+  if (period) return period;
+
   const [, count = "1", unit = "h"] = /^(\d+)([smhdwy])$/.exec(words) ?? [];
   const length = words === "all" ? now : Number(count) * (UNITS[unit]?.[0] ?? HOUR);
   return { words, from: Math.max(0, now - length), to: now };
+}
+
+/** Parses the two sides of "A to B". An end that names a day or a longer period includes all of it. */
+function readBounds(start: string, end: string, now: number): Range | undefined {
+  const from = calendarRange(start, now)?.from ?? readMoment(start, now)?.at;
+  if (from === undefined) return undefined;
+
+  // The end can omit the date, as in "yesterday 15:10 to 15:20".
+  const day = /^[\d:apm ]+$/.test(end) ? `${local(from).slice(0, 10)} ` : "";
+  const time = readMoment(day + end, now) ?? readMoment(end, now);
+  const to = calendarRange(end, now)?.to ?? (time?.length === DAY ? endOfDay(time.at) : time?.at);
+  return to !== undefined && from < to ? { words: "", from, to } : undefined;
 }
 
 /** The possible meanings of a typed time range, most likely first. */
 export function readRange(written: string, now = Date.now()): Offer[] {
   const text = written.trim().toLowerCase();
   if (/^(all|everything|ever)$/.test(text)) return [{ says: "All time", range: last("all", now) }];
+
+  const period = calendarRange(text, now);
+  const periods: Offer[] = period ? [{ says: shown(period, now), range: period }] : [];
   const length = /^(?:last |past )?(\d+)? ?(s|sec|second|m|min|minute|h|hr|hour|d|day|w|week|y|year)s?$/.exec(text);
   if (length) {
     const words = `${length[1] ?? 1}${(length[2] ?? "h")[0]}`;
-    return [{ says: `Last ${spoken(words)}`, range: last(words, now) }];
+    return [{ says: `Last ${spoken(words)}`, range: last(words, now) }, ...periods];
   }
+  if (period) return periods;
+
   const cut = /^(.+?) *(?: to | until | till | - |–|\.\.) *(.+)$/.exec(text);
   if (cut) {
-    const from = readMoment(cut[1] ?? "", now);
-    // The end can omit the date, as in "yesterday 15:10 to 15:20".
-    const day = /^[\d:apm ]+$/.test(cut[2] ?? "") && from ? `${local(from.at).slice(0, 10)} ` : "";
-    const to = readMoment(day + (cut[2] ?? ""), now) ?? readMoment(cut[2] ?? "", now);
-    if (!from || !to || to.at <= from.at) return [];
-    const end = to.length === DAY ? to.at + DAY : to.at;
-    return [{ says: `${brief(from.at, now)} until ${brief(end, now)}`, range: { words: "", from: from.at, to: end } }];
+    const range = readBounds(cut[1] ?? "", cut[2] ?? "", now);
+    return range ? [{ says: `${brief(range.from, now)} until ${brief(range.to, now)}`, range }] : [];
   }
+
   const found = readMoment(written, now);
   if (!found || found.at >= now) return [];
   const only = Math.max(found.length, MINUTE);
   const since = { says: `${dayName(found.at)}, ${minutes(found.at)}, until now`, range: { words: "", from: found.at, to: now } };
   if (found.length === 0) return [since];
-  const end = Math.min(found.at + only, now);
+  const end = Math.min(only === DAY ? endOfDay(found.at) : found.at + only, now);
   const name = only === DAY ? "Only that day" : only === HOUR ? "Only that hour" : "Only that minute";
   const alone = { says: `${name}: ${brief(found.at, now)} to ${brief(end, now)}`, range: { words: "", from: found.at, to: end } };
   const around = { says: `Five minutes around ${brief(found.at, now)}`, range: { words: "", from: found.at - 2.5 * MINUTE, to: Math.min(found.at + 2.5 * MINUTE, now) } };

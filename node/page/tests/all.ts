@@ -17,3 +17,5 @@ import "./patterns";
 import "./sorting";
 import "./manual";
 import "./groups";
+import "./calendar";
+import "./ticks";

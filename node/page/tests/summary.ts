@@ -45,3 +45,27 @@ test("lines are similar if their messages differ only in numbers", () => {
   assert.deepEqual(matches(`{"user":"ada","msg":"order 17 (eu) failed"}`, `{"msg":"order a-9 (eu) failed","x":1}`, `{"user":"ada","msg":"order 17 (eu) paid"}`), [true, false]);
   assert.deepEqual(matches("msg=ok a=b", "a=c msg=ok", "msg=okay"), [true, false]);
 });
+
+test("the message comes before the time, level, thread and logger of common layouts", () => {
+  for (const prefix of [
+    "2026-10-18 18:01:47,978 INFO [IPC Server handler 3] org.example.Pool:",
+    "2026-10-18 18:01:47,978 - WARN  [Peer[id=1]/0:0:2181:Election@774] -",
+    "26/10/18 18:01:47 INFO storage.Pool$Worker:",
+    "[2026-10-18T18:01:47,978][WARN ][o.e.Pool     ]",
+    "18-Oct-2026 18:01:47.978 SEVERE [main] org.example.Pool.open",
+    "2026-10-18T18:01:47.978+02:00  INFO 1 --- [shop] [   main] c.e.Pool     :",
+    "2026-10-18 18:01:47 ERROR Pool:42 -",
+    "<_> <_> INFO [main] org.example.Pool:",
+  ]) {
+    assert.equal(row(`${prefix} a.txt: no pool`).replace(/[«»]/g, ""), `a.txt: no pool${prefix}`);
+  }
+});
+
+test("moving a prefix loses no text", () => {
+  const characters = (text: string): string => [...text.replace(/[\s«»]/g, "")].sort().join("");
+
+  for (const rest of texts(["INFO", " ", " ", "[", "]", "[main] ", "a.Pool", ":", "-", "1", "x"], 3000, 12)) {
+    const text = `18:01:47 WARN ${rest}`;
+    assert.equal(characters(row(text)), characters(text), text);
+  }
+});

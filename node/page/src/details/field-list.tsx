@@ -3,7 +3,7 @@
 import { Component, type JSX } from "preact";
 import { CopyButton } from "../clipboard";
 import { clean, oneLine, SHOWN_MAX, type Line } from "../line";
-import { grouped } from "../number";
+import { many } from "../number";
 import { page } from "../page";
 import { filterBy, showAllWith } from "./actions";
 import type { Field } from "./fields";
@@ -29,7 +29,7 @@ export class LongText extends Component<{ readonly text: string; readonly isJson
     return (
       <>
         <pre tabIndex={0}>{isJson && parts.length === 1 ? parts.map(highlighted) : parts}</pre>
-        {more > 0 && <button type="button" class="do" onClick={() => this.setState({ length: length + more })}>Show {grouped(more)} more characters</button>}
+        {more > 0 && <button type="button" class="do" onClick={() => this.setState({ length: length + more })}>Show {many(more, "more character")}</button>}
       </>
     );
   }

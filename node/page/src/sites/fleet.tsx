@@ -66,7 +66,7 @@ function rows({ h, brief, lasted, logsOf, oneLine, size }: Shared, site: Site): 
 }
 
 export function Fleet(props: Props): h.JSX.Element {
-  const { shared, shared: { h, size }, sites, params } = props;
+  const { shared, shared: { h, many, size }, sites, params } = props;
   const total = (field: "sent_bytes" | "received_bytes"): string => size(sites.reduce((sum, site) => sum + site[field], 0));
   const shown = arranged(sites, params);
   return (
@@ -78,7 +78,7 @@ export function Fleet(props: Props): h.JSX.Element {
         <thead><tr>{[...COLUMNS.keys()].map((column) => heading(props, column))}</tr></thead>
         {shown.map((site) => rows(shared, site))}
       </table>
-      <p class="after" role="status">{shown.length < sites.length && `Showing ${shown.length} of ${sites.length} sites.`}</p>
+      <p class="after" role="status">{shown.length < sites.length && `Showing ${shown.length} of ${many(sites.length, "site")}.`}</p>
     </div>
   );
 }

@@ -5,7 +5,7 @@ import { useEffect, useState } from "preact/hooks";
 import { blank, write } from "../address";
 import { usePolled } from "../alerts/requests";
 import { oneLine } from "../line";
-import { size } from "../number";
+import { many, size } from "../number";
 import { page } from "../page";
 import { ofSite } from "../query";
 import { mayRead } from "../session";
@@ -15,7 +15,7 @@ import type { Site } from "./model";
 
 /** What `fleet.tsx` uses of the main bundle. If it imported these, the first visit would need another request. */
 const shared = {
-  h, brief, lasted, oneLine, size,
+  h, brief, lasted, many, oneLine, size,
   logsOf: (site: string): string | undefined => (mayRead() ? `#${write({ ...blank(), kept: [ofSite(site)] }, true)}` : undefined),
   setParams: (params: Record<string, string>): void => page.go({ params: { ...page.search.params, ...params } }, true),
 };
