@@ -164,7 +164,7 @@ export function readMoment(written: string, now = Date.now()): Moment | undefine
   let text = written.trim().toLowerCase();
   if (text === "now") return { at: now, length: 0 };
   const ago = /^(?:last |past )?(\d+(?:\.\d+)?) ?(s|sec|second|m|min|minute|h|hr|hour|d|day|w|week|y|year)s?(?: ago)?$/.exec(text);
-  if (ago) return { at: now - Number(ago[1]) * (UNITS[(ago[2] ?? "s")[0] ?? "s"]?.[0] ?? SECOND), length: 0 };
+  if (ago) return { at: Math.max(0, now - Number(ago[1]) * (UNITS[(ago[2] ?? "s")[0] ?? "s"]?.[0] ?? SECOND)), length: 0 };
   if (/^\d{9,10}(\.\d+)?$/.test(text)) return { at: Number(text) * SECOND, length: SECOND };
   if (/^\d{12,19}$/.test(text)) return { at: Number(text.slice(0, text.length - digitsBelowMs(text.length))), length: 1 };
   if (/\dt\d.*(z|[+-]\d\d:?\d\d)$/.test(text)) {
@@ -239,7 +239,7 @@ export function last(words: string, now = Date.now()): Range {
 /** Parses the two sides of "A to B". An end that names a day or a longer period includes all of it. */
 function readBounds(start: string, end: string, now: number): Range | undefined {
   const from = calendarRange(start, now)?.from ?? readMoment(start, now)?.at;
-  if (from === undefined) return undefined;
+  if (from === undefined || from < 0) return undefined;
 
   // The end can omit the date, as in "yesterday 15:10 to 15:20".
   const day = /^[\d:apm ]+$/.test(end) ? `${local(from).slice(0, 10)} ` : "";
@@ -269,7 +269,7 @@ export function readRange(written: string, now = Date.now()): Offer[] {
   }
 
   const found = readMoment(written, now);
-  if (!found || found.at >= now) return [];
+  if (!found || found.at < 0 || found.at >= now) return [];
   const only = Math.max(found.length, MINUTE);
   const since = { says: `${dayName(found.at)}, ${minutes(found.at)}, until now`, range: { words: "", from: found.at, to: now } };
   if (found.length === 0) return [since];
