@@ -1,6 +1,7 @@
 // Stores the search state in the URL, so that a shared link shows the same results.
 
 import { tenant } from "./api";
+import { groupNames } from "./charts/measure";
 import { identity, siteOf, type Line } from "./line";
 import type { Kept, Source } from "./query";
 import type { Sort } from "./sorting";
@@ -46,7 +47,7 @@ export interface Search {
   readonly sort: Sort | undefined;
   readonly live: boolean;
   readonly around: Around | undefined;
-  /** The label or field whose values are counted. */
+  /** The labels or fields whose values are counted, separated by commas. */
   readonly by: string;
   /** The page of the manual. */
   readonly page: string;
@@ -159,7 +160,7 @@ export function read(hash: string, isFresh: boolean): Search {
     sort: sortName ? { name: sortName, isDescending: Boolean(minus) } : undefined,
     live: get("live") === "1",
     around: /^\d{1,19}$/.test(t) ? { t, id, site: site.length ? site.join(".") : undefined, scope, text: get("with"), isOldestFirst: get("context_first") !== "newest" } : undefined,
-    by: isName(get("by")) ? get("by") : "",
+    by: groupNames(get("by")).join(),
     page: get("page"),
     heading: get("heading"),
     params: hasParams(get("view")) ? Object.fromEntries([...given].filter(([name]) => !RESERVED.has(name))) : {},

@@ -2,10 +2,12 @@
 
 import { Component, type JSX } from "preact";
 import { ask, needsLogin, Refused, text } from "./api";
+import type { CsvRow } from "./csv";
 import { Login } from "./login";
 import { many, size } from "./number";
 import { SERVICE } from "./query";
 import { ownStreams, Sources } from "./sources";
+import { TableDownload } from "./table-download";
 import { may, mayRead, session } from "./session";
 import { DAY, type Range } from "./when";
 
@@ -186,7 +188,17 @@ export class Cluster extends Component<{ search(query: string, range: Range): vo
             );
           })}</tbody>
         </table>
+        <TableDownload name="nodes" rows={() => csvRows(ring, linesADay)} />
       </>
     );
   }
+}
+
+function csvRows({ members }: Ring, linesADay: number): CsvRow[] {
+  const rows = members.map((member): CsvRow => {
+    const { name, load, owned, zone, build } = member;
+    return [name, state(member)[0], load?.disk_used, load?.disk_total, daysLeft(member, linesADay), load && load.pack_bytes + load.head_bytes, 100 * owned, zone, build];
+  });
+
+  return [["node", "state", "disk used (bytes)", "disk size (bytes)", "full in (days)", "stored (bytes)", "ring ownership (%)", "zone", "version"], ...rows];
 }

@@ -1,36 +1,41 @@
-// Exports all matching lines as text, JSON lines or CSV. CSV cells are escaped against formula injection.
+// Exports all matching lines as text, JSON lines or CSV.
 
 import { ask, timestamp, toNs, type StreamsAnswer } from "./api";
-import { fieldOf, hostOf, levelOf, linesOf, serviceOf, type Line } from "./line";
+import { BYTE_ORDER_MARK, csv } from "./csv";
+import { fieldOf, hostOf, levelOf, linesOf, oneLine, serviceOf, siteOf, type Line } from "./line";
 import { distinct, warningsOf, type Warning } from "./warnings";
+import { rfc3339 } from "./when";
 
-export type Format = "text" | "json" | "csv";
+export type Format = "text" | "prefixed" | "json" | "csv";
 
 export const FORMATS: readonly (readonly [Format, string, string])[] = [
-  ["text", "Text", "txt"], ["json", "JSON lines", "jsonl"], ["csv", "CSV for spreadsheets", "csv"],
+  ["text", "Text", "txt"], ["prefixed", "Text with time and source", "txt"], ["json", "JSON lines", "jsonl"], ["csv", "CSV for spreadsheets", "csv"],
 ];
 
 const PAGE = 5000;
 
 /** `2026-12-18T15:10:44.318123456Z` */
-const exact = (line: Line): string => new Date(line.ms).toISOString().replace("Z", `${line.t.slice(-6)}Z`);
+const utcTime = (line: Line): string => new Date(line.ms).toISOString().replace("Z", `${line.t.slice(-6)}Z`);
 
-/** Quotes a CSV cell. A leading apostrophe keeps spreadsheets from evaluating it as a formula. */
-export function cell(text: string): string {
-  const safe = /^[=+\-@\t\r\n＝＋－＠]/.test(text) ? `'${text}` : text;
-  return `"${safe.replaceAll("\"", "\"\"")}"`;
+const localTime = (line: Line): string => rfc3339(line.ms, line.t.slice(-6));
+
+/** The host and the service, after the site on a hub. Each is one word, so that tools such as `cut` can split the line. */
+function sourceOf(line: Line): string {
+  const names = [siteOf(line), hostOf(line), serviceOf(line)].filter((name) => name !== undefined);
+  return names.map((name) => oneLine(name).replace(/\s/g, "_") || "-").join(" ");
 }
 
 /** Formats lines for a file. */
 export function written(lines: readonly Line[], format: Format, columns: readonly string[]): string {
   if (format === "text") return lines.map((line) => `${line.text}\n`).join("");
-  if (format === "json") return lines.map((line) => `${JSON.stringify({ time: exact(line), labels: { ...line.stream, ...line.more }, line: line.text })}\n`).join("");
-  const row = (line: Line): string[] => [exact(line), levelOf(line), hostOf(line), serviceOf(line), ...columns.map((name) => fieldOf(line, name)), line.text];
-  return lines.map((line) => `${row(line).map(cell).join(",")}\r\n`).join("");
+  if (format === "prefixed") return lines.map((line) => `${localTime(line)} ${sourceOf(line)} ${line.text}\n`).join("");
+  if (format === "json") return lines.map((line) => `${JSON.stringify({ time: utcTime(line), labels: { ...line.stream, ...line.more }, line: line.text })}\n`).join("");
+  const row = (line: Line): string[] => [localTime(line), levelOf(line), hostOf(line), serviceOf(line), ...columns.map((name) => fieldOf(line, name)), line.text];
+  return csv(lines.map(row));
 }
 
 export function heading(format: Format, columns: readonly string[]): string {
-  return format === "csv" ? `\ufeff${["time", "level", "host", "service", ...columns, "line"].map(cell).join(",")}\r\n` : "";
+  return format === "csv" ? BYTE_ORDER_MARK + csv([["time", "level", "host", "service", ...columns, "line"]]) : "";
 }
 
 /** Fetches all lines, oldest first, and saves them as a file. Returns the warnings of the queries. */
@@ -56,10 +61,13 @@ export async function download(
       cursor = answer.data.next ?? "";
     }
   }
-  const name = `lines-${new Date(from).toISOString().slice(0, 16).replace(":", "")}.${FORMATS.find(([name]) => name === format)?.[2] ?? "txt"}`;
+  const name = fileName("lines", from, FORMATS.find(([name]) => name === format)?.[2] ?? "txt");
   saveFile(new Blob(parts, { type: "application/octet-stream" }), name);
   return warnings;
 }
+
+/** `lines-2026-11-01T0000.csv`, in the selected zone. */
+export const fileName = (name: string, time: number, extension: string): string => `${name}-${rfc3339(time).slice(0, 16).replace(":", "")}.${extension}`;
 
 export function saveFile(file: Blob, name: string): void {
   const link = document.createElement("a");

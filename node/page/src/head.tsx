@@ -91,7 +91,7 @@ export function Head({ search, narrow }: { search: Search; narrow(): void }): JS
         ))}
       </nav>}
       <div class="head-actions">
-        {!page.isMetric && <Download />}
+        <Download />
         <PinButton />
         <CreateAlertButton />
       </div>

@@ -160,12 +160,16 @@ class Page {
     else this.refine(around ? { around: { ...around, isOldestFirst: !around.isOldestFirst } } : { isOldestFirst: !this.isOldestFirst });
   }
 
-  keep(filter: Kept, view: View = this.search.view): void {
+  private withFilter(filters: readonly Kept[], filter: Kept): readonly Kept[] {
     // A selector would miss the lines that have this name as metadata or as a field.
     const isMixed = filter.source === "label" && this.feed?.lines.some(({ more }) => more?.[filter.name] !== undefined);
-    const kept: Kept = isMixed ? { ...filter, source: "line" } : filter;
-    const others = this.search.kept.filter((one) => one.name !== kept.name || (kept.not && one.not && one.value !== kept.value));
-    const changes: Partial<Search> = { kept: [...others, kept], around: undefined, view: isSearchView(view) ? view : "lines" };
+    const others = filters.filter((one) => one.name !== filter.name || (filter.not && one.not && one.value !== filter.value));
+    return [...others, isMixed ? { ...filter, source: "line" } : filter];
+  }
+
+  keep(added: Kept | Kept[], view: View = this.search.view): void {
+    const kept = [added].flat().reduce((filters, filter) => this.withFilter(filters, filter), this.search.kept);
+    const changes: Partial<Search> = { kept, around: undefined, view: isSearchView(view) ? view : "lines" };
     // Scrolling and contexts reach lines that are newer than the range.
     if (this.search.around || (this.details && this.details.ms >= this.search.range.to)) this.go(changes);
     else this.refine(changes);

@@ -1,48 +1,89 @@
-// The download menu, which saves all results of a search to a file.
+// The download menu, which saves the table of the view, or all lines of the search, to a file.
 
 import { Component, type JSX } from "preact";
 import { hub, isAborted } from "./api";
 import { download, FORMATS, type Format } from "./download";
+import { messageOf } from "./loader";
 import { many } from "./number";
 import { page } from "./page";
 import { SITE } from "./query";
-import { condensed } from "./sites/warnings";
+import { incompleteNotice, saveTable, type Table } from "./table-download";
+import type { Warning } from "./warnings";
 
 interface State {
   isOpen: boolean;
-  lines: number | undefined;
-  says: string;
+  /** Empty unless a download is running. */
+  progress: string;
+  notice: string;
+}
+
+let viewTable: Table | undefined;
+let menu: Download | undefined;
+
+/** Sets the table that the menu offers. */
+export function offerTable(table: Table | undefined): void {
+  viewTable = table;
+  menu?.forceUpdate();
 }
 
 export class Download extends Component<object, State> {
-  override state: State = { isOpen: false, lines: undefined, says: "" };
+  override state: State = { isOpen: false, progress: "", notice: "" };
   private stopping = new AbortController();
 
-  private async save(format: Format): Promise<void> {
+  override componentDidMount(): void {
+    menu = this;
+  }
+
+  override componentWillUnmount(): void {
+    menu = undefined;
+  }
+
+  private async run(save: (signal: AbortSignal) => Promise<Warning[]>): Promise<void> {
+    this.stopping = new AbortController();
+    this.setState({ progress: "Loading…", notice: "" });
+
+    try {
+      const warnings = await save(this.stopping.signal);
+      this.setState({ isOpen: warnings.length > 0, notice: incompleteNotice(warnings) });
+    } catch (error) {
+      this.setState({ notice: isAborted(error) ? "" : messageOf(error) });
+    }
+
+    this.setState({ progress: "" });
+  }
+
+  private saveLines(format: Format): void {
     const { counts, search, query } = page;
     if (!counts) return;
-    this.stopping = new AbortController();
-    this.setState({ lines: 0, says: "" });
-    try {
-      const columns = [...new Set([...(hub.hasSites ? [SITE] : []), ...search.columns.map(({ name }) => name)])];
-      const warnings = await download(query, counts.from, counts.to, format, columns, this.stopping.signal, (lines) => this.setState({ lines }));
-      this.setState({ isOpen: warnings.length > 0, says: warnings.length ? `The file is incomplete: ${condensed(warnings).join("; ")}` : "" });
-    } catch (error) {
-      this.setState({ says: isAborted(error) ? "" : String(error) });
-    }
-    this.setState({ lines: undefined });
+
+    const columns = [...new Set([...(hub.hasSites ? [SITE] : []), ...search.columns.map(({ name }) => name)])];
+    const report = (lines: number): void => this.setState({ progress: many(lines, "line") });
+    void this.run((signal) => download(query, counts.from, counts.to, format, columns, signal, report));
+  }
+
+  private choices(): JSX.Element {
+    const table = viewTable;
+
+    return (
+      <>
+        {table && <ul><li><button type="button" onClick={() => void this.run((signal) => saveTable(table, signal))}>This {table.name === "chart" ? "chart" : "table"} as CSV</button></li></ul>}
+        {page.isMetric ? !table && <p>There is no result to download.</p> : <>
+          <p><small>All matching lines</small></p>
+          <ul>{FORMATS.map(([format, label]) => <li key={format}><button type="button" onClick={() => this.saveLines(format)}>{label}</button></li>)}</ul>
+        </>}
+      </>
+    );
   }
 
   override render(): JSX.Element {
-    const { isOpen, lines, says } = this.state;
+    const { isOpen, progress, notice } = this.state;
+
     return (
-      <span class="menu" onKeyDown={(event) => event.key === "Escape" && this.setState({ isOpen: false })}>
-        <button type="button" aria-expanded={isOpen} onClick={() => this.setState({ isOpen: !isOpen })}>Download</button>
+      <span class="menu download" onKeyDown={(event) => event.key === "Escape" && this.setState({ isOpen: false })}>
+        <button type="button" aria-expanded={isOpen} onClick={() => this.setState({ isOpen: !isOpen, notice: "" })}>Download</button>
         {isOpen && <div class="fits">
-          {says && <p class="warn" role="alert">{says}</p>}
-          {lines !== undefined
-            ? <p role="status">{many(lines, "line")} <button type="button" class="do" onClick={() => this.stopping.abort()}>Stop</button></p>
-            : <ul>{FORMATS.map(([format, says]) => <li key={format}><button type="button" onClick={() => void this.save(format)}>{says}</button></li>)}</ul>}
+          {notice && <p class="warn" role="alert">{notice}</p>}
+          {progress ? <p role="status">{progress} <button type="button" class="do" onClick={() => this.stopping.abort()}>Stop</button></p> : this.choices()}
         </div>}
       </span>
     );

@@ -2,14 +2,16 @@
 
 import { Component, type JSX } from "preact";
 import { bounds, hub, type StreamsAnswer } from "./api";
+import type { CsvRow } from "./csv";
 import { hostFields, type HostField } from "./hosts";
 import { overRange } from "./intervals";
 import { linesOf } from "./line";
 import { fetcherOf, messageOf } from "./loader";
 import { grouped, many } from "./number";
 import { logql, ofSite, SERVICE, SITE } from "./query";
+import { TableDownload } from "./table-download";
 import { withCode } from "./warning";
-import { DAY, lasted, MINUTE, type Range } from "./when";
+import { DAY, lasted, MINUTE, SECOND, type Range } from "./when";
 
 interface Source {
   readonly name: string;
@@ -34,6 +36,11 @@ const SHOWN_MAX = 50;
 export const ownStreams = (matcher: string): string => `{${matcher}${hub.hasSites ? `, ${SITE}=""` : ""}}`;
 
 const isSilent = ({ inDay, now }: Source): boolean => now === 0 && (inDay * RECENT) / DAY >= USUAL_MIN;
+
+const csvRows = (sources: readonly Source[]): CsvRow[] => [
+  ["host", "last 24 h", `last ${RECENT / MINUTE} min`, "age of newest line (seconds)", "state"],
+  ...sources.map((source) => [source.name, source.inDay, source.now, source.lag && source.lag / SECOND, isSilent(source) ? "no recent logs" : ""]),
+];
 
 export class Sources extends Component<Props, { warning?: string; sources?: Source[] }> {
   private readonly leaving = new AbortController();
@@ -96,6 +103,7 @@ export class Sources extends Component<Props, { warning?: string; sources?: Sour
           ))}</tbody>
         </table>
         {sources.length > SHOWN_MAX && <p>{many(sources.length - SHOWN_MAX, "more source is", "more sources are")} not shown.</p>}
+        <TableDownload name="sources" rows={() => csvRows(sources)} />
       </>
     );
   }

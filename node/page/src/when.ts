@@ -61,6 +61,13 @@ function local(at: number): string {
   return new Date(at + offset(at)).toISOString().slice(0, 23);
 }
 
+/** `2026-12-18T15:10:44.318+01:00`. `digits` continue the fraction below a millisecond. */
+export function rfc3339(at: number, digits = ""): string {
+  const ahead = offset(at);
+  const suffix = ahead ? `${ahead < 0 ? "-" : "+"}${new Date(Math.abs(ahead)).toISOString().slice(11, 16)}` : "Z";
+  return local(at) + digits + suffix;
+}
+
 /** `15:10:44.318` */
 export const clock = (at: number): string => local(at).slice(11);
 /** `15:10` */

@@ -1,8 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { cell, written } from "../src/download";
+import { cell, csv } from "../src/csv";
+import { fileName, written } from "../src/download";
 import { line } from "../src/line";
 import { texts } from "./seeded";
+import { inZone } from "./zone";
 
 test("a cell is never a formula", () => {
   assert.equal(cell("=1+1"), `"'=1+1"`);
@@ -13,9 +15,22 @@ test("a cell is never a formula", () => {
   }
 });
 
-test("a line keeps its nanoseconds in every format", () => {
+test("a line keeps its nanoseconds in every format", () => inZone("UTC", () => {
   const one = [line("1797603044318123456", "-x", { service_name: "s" })];
   assert.equal(written(one, "text", []), "-x\n");
   assert.equal(written(one, "json", []), `{"time":"2026-12-18T14:10:44.318123456Z","labels":{"service_name":"s"},"line":"-x"}\n`);
   assert.equal(written(one, "csv", []), `"2026-12-18T14:10:44.318123456Z","","","s","'-x"\r\n`);
+}));
+
+test("IDs stay text, and computed numbers stay numbers", () => {
+  assert.equal(csv([["007", "9007199254740993", "12e45", " =1", "502", -1.5, NaN, undefined]]), `"'007","'9007199254740993","'12e45","' =1","502",-1.5,,\r\n`);
 });
+
+test("text and CSV have the source, and the time in the selected zone", () => inZone("America/St_Johns", () => {
+  const winter = line("1797603044318123456", "a", { service_name: "my app", host: "db\n2" });
+  const summer = line("1783000000000000001", "b", {});
+
+  assert.equal(written([winter, summer], "prefixed", []), "2026-12-18T10:40:44.318123456-03:30 db⏎2 my_app a\n2026-07-02T11:16:40.000000001-02:30 - - b\n");
+  assert.ok(written([winter], "csv", []).startsWith(`"2026-12-18T10:40:44.318123456-03:30",`));
+  assert.equal(fileName("lines", winter.ms, "csv"), "lines-2026-12-18T1040.csv");
+}));

@@ -2,9 +2,10 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { fromSearch, toExpression, type Threshold } from "../src/alerts/condition";
 import { fetchCurves, fetchGroups } from "../src/charts/data";
-import { LINE_COUNT } from "../src/charts/measure";
+import { groupNames, LINE_COUNT } from "../src/charts/measure";
 import { Counts } from "../src/counts";
 import type { Fetcher } from "../src/loader";
+import { texts } from "./seeded";
 
 const range = { words: "", from: 60_000, to: 120_000 };
 
@@ -45,5 +46,15 @@ test("the sidebar uses a selector only for names that are always stream labels",
     assert.deepEqual(await sources(new Response("rejected", { status: 400 })), ["service_name label", "host line", "zone line"]);
   } finally {
     globalThis.fetch = original;
+  }
+});
+
+test("any text becomes a list of distinct, valid names", () => {
+  assert.deepEqual(groupNames(" rhost,user  http.status, user"), ["rhost", "user", "http_status"]);
+
+  for (const text of texts(["a", "B", "1", ",", " ", ")", "\"", ".", "é", "\n"], 3000, 8)) {
+    const names = groupNames(text);
+    assert.ok(names.every((name) => /^[a-zA-Z_]\w*$/.test(name)), text);
+    assert.deepEqual(groupNames(names.join()), names, text);
   }
 });

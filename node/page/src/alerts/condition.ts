@@ -1,11 +1,11 @@
 // Converts between a rule's LogQL expression and the fields of the rule editor.
 
-import { fieldName, LINE_COUNT, metricQuery, readMeasure, type Measure } from "../charts/measure";
+import { groupNames, LINE_COUNT, metricQuery, readMeasure, type Measure } from "../charts/measure";
 import { dropEmpty, type Extraction } from "../extraction";
 import { FIELDS_STAGE, isLogQL, isMetric, LEVEL, logql, parserFor, searchStage } from "../query";
 import { DAY, HOUR, MINUTE, SECOND } from "../when";
 
-/** A condition on the lines that a search finds. Its `by` can have several names, separated by commas. */
+/** A condition on the lines that a search finds. */
 export interface Threshold extends Measure {
   /** Search terms or a log query. */
   readonly search: string;
@@ -43,10 +43,8 @@ function fixedLabels(search: string): string[] {
   return selector.match(/\w+(?=\s*=\s*")/g) ?? [];
 }
 
-const namesOf = (by: string): string[] => [...new Set(by.split(/[\s,]+/).filter(Boolean).map(fieldName))];
-
 /** The grouping names that can have several values. */
-export const varyingNames = ({ search, by }: Threshold): string[] => namesOf(by).filter((name) => !fixedLabels(search).includes(name));
+export const varyingNames = ({ search, by }: Threshold): string[] => groupNames(by).filter((name) => !fixedLabels(search).includes(name));
 
 export function logQuery(condition: Threshold): string {
   const query = closed(logql(condition.search, []));
@@ -75,7 +73,7 @@ export const toExpression = (condition: Condition): string => (typeof condition 
 function expressionWith(condition: Threshold, parser: string): string {
   const { test, threshold, window } = condition;
   const lines = logQuery(condition) + fieldStages(condition, parser);
-  const measure = { ...condition, by: namesOf(condition.by).join(", ") };
+  const measure = { ...condition, by: groupNames(condition.by).join(", ") };
   if (expectsGroups(condition)) {
     const [now, before] = [`[${window}]`, `[${LOOKBACK}] offset ${window}`].map((range) => metricQuery(lines + present(condition), measure, range));
     return test === "none" ? `${before} unless ${now}` : `(${now} or ${before} * 0) < ${threshold}`;
@@ -113,7 +111,7 @@ export function fromSearch(search: string, previous?: Condition, measure = LINE_
   if (isMetric(search) && isLogQL(search)) return fromExpression(withThreshold(search));
   if (typeof previous === "object") return { ...previous, search };
   // The alert keeps the labels that the selector fixes, so that receivers and silences can match them.
-  const by = namesOf([...fixedLabels(search), measure.by].join()).join(", ");
+  const by = groupNames([...fixedLabels(search), measure.by].join()).join(", ");
   return { ...measure, search, test: "more", threshold: "0", window: "5m", by, extraction: "line" };
 }
 

@@ -6,6 +6,7 @@ import { countLines } from "../intervals";
 import { fetcherOf } from "../loader";
 import { page } from "../page";
 import { parserFor } from "../query";
+import { findSpellings, respell, type Spellings } from "../spelling";
 import { DAY } from "../when";
 import { logQuery, varyingNames, type Condition, type Threshold } from "./condition";
 import { usePreview } from "./requests";
@@ -14,6 +15,7 @@ interface Findings {
   readonly extraction: Extraction;
   /** The grouping names that some lines do not have. */
   readonly missing: readonly string[];
+  readonly spellings?: Spellings;
 }
 
 /** Without lines to inspect, a rule always parses its lines. */
@@ -23,17 +25,26 @@ const fieldsOf = (condition: Threshold): string[] => [...varyingNames(condition)
 const inputOf = (condition: Condition): string => (typeof condition === "object" ? JSON.stringify([condition.search, fieldsOf(condition)]) : "");
 
 /** Inspects the last day of the search's time range. */
-async function inspect(condition: Threshold, signal?: AbortSignal): Promise<Findings> {
-  const [query, names, { to }] = [logQuery(condition), fieldsOf(condition), page.search.range];
-  if (!names.length) return { extraction: "line", missing: [] };
+async function inspect(typed: Threshold, signal?: AbortSignal): Promise<Findings> {
+  if (!fieldsOf(typed).length) return { extraction: "line", missing: [] };
+
   let isPartial = false;
-  const [fetcher, range, labels] = [fetcherOf(signal, () => (isPartial = true)), { from: to - DAY, to }, await labelNames()];
-  const areLabels = names.every((name) => labels.includes(name));
+  const fetcher = fetcherOf(signal, () => (isPartial = true));
+  const query = logQuery(typed);
+  const range = { from: page.search.range.to - DAY, to: page.search.range.to };
   if (!(await countLines(fetcher, query, range))) return UNKNOWN;
-  const extraction = areLabels ? await findExtraction(fetcher, query, names, range) : "any";
+
+  // The user may still be typing the name, so only its case can change.
+  const found = await findSpellings(fetcher, query, fieldsOf(typed), range);
+  const spellings = new Map([...found].filter(([name, spelling]) => name.toLowerCase() === spelling.toLowerCase()));
+  const condition = respell(typed, spellings);
+
+  const names = fieldsOf(condition);
+  const labels = await labelNames();
+  const extraction = names.every((name) => labels.includes(name)) ? await findExtraction(fetcher, query, names, range) : "any";
   const groups = varyingNames(condition).filter(mayBeField);
   const counts = await Promise.all(groups.map((name) => countLines(fetcher, query + parserFor(extraction) + lacking([name]), range)));
-  return { extraction: isPartial ? UNKNOWN.extraction : extraction, missing: groups.filter((_, at) => counts[at]) };
+  return { extraction: isPartial ? UNKNOWN.extraction : extraction, missing: groups.filter((_, at) => counts[at]), spellings };
 }
 
 export interface Extracted {
@@ -49,10 +60,11 @@ export function useExtraction(draft: Condition, stored: Condition | undefined): 
   const load = async (signal?: AbortSignal): Promise<Findings> => (typeof draft === "string" ? UNKNOWN : inspect(draft, signal).catch(() => UNKNOWN));
   const { data, isStale } = usePreview(inputOf(draft), load);
   if (typeof draft === "string") return { condition: draft, missing: [], isPending: false, settled: async () => draft };
-  const { extraction = draft.extraction, missing = [] } = data ?? {};
-  const using = (found: Extraction): Threshold => {
+
+  const findings = data ?? { extraction: draft.extraction, missing: [] };
+  const using = ({ extraction: found, spellings = new Map() }: Findings): Threshold => {
     const needed = [fieldsOf(draft).length ? found : "line", typeof stored === "object" ? stored.extraction : "line"];
-    return { ...draft, extraction: needed.includes("any") ? "any" : "line" };
+    return { ...respell(draft, spellings), extraction: needed.includes("any") ? "any" : "line" };
   };
-  return { condition: using(extraction), missing, isPending: isStale, settled: async () => using(isStale ? (await load()).extraction : extraction) };
+  return { condition: using(findings), missing: findings.missing, isPending: isStale, settled: async () => using(isStale ? await load() : findings) };
 }

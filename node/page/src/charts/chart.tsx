@@ -2,13 +2,16 @@
 
 import type { JSX } from "preact";
 import { useContext, useMemo, useState } from "preact/hooks";
+import type { CsvRow } from "../csv";
 import type { Fetcher } from "../loader";
 import { grouped } from "../number";
-import { brief, lasted, type Range } from "../when";
+import { TableDownload } from "../table-download";
+import type { Warning } from "../warnings";
+import { brief, lasted, rfc3339, type Range } from "../when";
 import { Canvas, type CanvasProps } from "./canvas";
 import { Palette, SharedPalette } from "./colors";
 import { fetchCurves, type Curve, type DataRequest } from "./data";
-import { formatValue, isMetricQuery, unitOf } from "./measure";
+import { formatValue, isMetricQuery, unitOf, withBaseUnit } from "./measure";
 import { NoData } from "./no-data";
 
 interface Props extends Omit<CanvasProps, "hover" | "curves"> {
@@ -57,11 +60,23 @@ export async function loadChart(fetcher: Fetcher, request: DataRequest, zoom: (r
   const { from, to } = request.range;
   const partial = isMetric ? [] : times.flatMap((end, index) => (end - step < from || end > Math.min(to, Date.now()) ? [index] : []));
   const heading = isMetric ? "series" : `series, per ${lasted(step).replace(/^an? /, "")}`;
+
+  const csvRows = (_: Fetcher, warn: (warning: Warning) => void): CsvRow[] => {
+    if (curves.length < total) warn({ text: `it has only the ${curves.length} largest of ${grouped(total)} series` });
+
+    const interval = (end: number): number[] => (isMetric ? [end] : [Math.max(from, end - step), Math.min(to, end)]);
+    return [
+      [...(isMetric ? ["time"] : ["from", "to"]), ...curves.map(({ name }) => withBaseUnit(name, request.measure))],
+      ...times.map((end, index) => [...interval(end).map((at) => rfc3339(at)), ...curves.map(({ values }) => values[index])]),
+    ];
+  };
+
   return (
     <>
       {edit && !isMetric && <p><button type="button" class="do" onClick={() => edit(logql)}>Edit as LogQL</button></p>}
       {curves.length < total && <p>Showing the {curves.length} largest of {grouped(total)} series.</p>}
       <Chart library={library} times={times} curves={curves} partial={partial} unit={unitOf(request.measure)} heading={heading} zoom={zoom} />
+      <TableDownload name="chart" time={from} rows={csvRows} />
     </>
   );
 }

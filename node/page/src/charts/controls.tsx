@@ -7,7 +7,7 @@ import { detectFields, type DetectedField } from "../extraction";
 import { LEVEL, SERVICE } from "../query";
 import { recentBounds } from "./long-ranges";
 import type { DataRequest } from "./data";
-import { fieldName, FUNCTIONS, UNITS, type Measure, type Unit } from "./measure";
+import { fieldName, FUNCTIONS, groupNames, UNITS, type Measure, type Unit } from "./measure";
 
 /** The numeric types of `detected_fields`. */
 const UNIT_OF_TYPE: Readonly<Record<string, Unit>> = { int: "number", float: "number", duration: "duration", bytes: "bytes" };
@@ -56,7 +56,7 @@ function NameSelect({ label, value, change, names, empty }: InputProps<string> &
   return (
     <>
       <Select<string> label={label} value={isOther ? OTHER : value} options={{ ...(empty && { "": empty }), ...listed, [OTHER]: "Other…" }} change={choose} />
-      {isOther && <TextInput label={`${label} name`} value={value} change={(text) => change(fieldName(text))} />}
+      {isOther && <TextInput label={`${label} name`} value={value} change={change} />}
     </>
   );
 }
@@ -64,12 +64,14 @@ function NameSelect({ label, value, change, names, empty }: InputProps<string> &
 interface Props extends DataRequest {
   /** What is shown. It decides which controls apply. */
   readonly type: "number" | "top" | "chart" | "silent";
+  /** Whether to offer a second name to group by. */
+  readonly hasSeveralGroups?: boolean;
   change(measure: Measure): void;
 }
 
 const WITHOUT_GROUPS = { top: "", chart: "Nothing", silent: "Host (automatic)" } as const;
 
-export function MeasureControls({ query, range, measure, type, change }: Props): JSX.Element {
+export function MeasureControls({ query, range, measure, type, hasSeveralGroups, change }: Props): JSX.Element {
   const [labels, setLabels] = useState<string[]>([]);
   const [fields, setFields] = useState<DetectedField[]>([]);
   useEffect(() => {
@@ -82,14 +84,20 @@ export function MeasureControls({ query, range, measure, type, change }: Props):
   const numeric = fields.filter((field) => field.type in UNIT_OF_TYPE).map(({ label }) => label).sort();
   const parsed = type === "silent" ? [] : [LEVEL, ...fields.map(({ label }) => label).filter((name) => !name.endsWith("_extracted")).sort()];
   const withUnit = (field: string): Measure => ({ ...measure, field, unit: UNIT_OF_TYPE[fields.find(({ label }) => label === field)?.type ?? ""] ?? measure.unit });
+
+  const names = [SERVICE, ...labels, ...parsed];
+  const [first = "", ...others] = hasSeveralGroups ? groupNames(measure.by) : [measure.by];
+  const groupBy = (...parts: string[]): void => change({ ...measure, by: groupNames(parts.join()).join() });
+
   return (
     <div class="controls">
       {type !== "silent" && <Select label="Show" value={measure.function} options={FUNCTIONS} change={(name) => change({ ...(measure.field ? measure : withUnit(numeric[0] ?? "")), function: name })} />}
       {measure.function !== "count" && <>
-        <NameSelect label="Field" value={measure.field} names={numeric} empty="Choose…" change={(field) => change(withUnit(field))} />
+        <NameSelect label="Field" value={measure.field} names={numeric} empty="Choose…" change={(field) => change(withUnit(fieldName(field)))} />
         <Select label="Format" value={measure.unit} options={UNITS} change={(unit) => change({ ...measure, unit })} />
       </>}
-      {type !== "number" && <NameSelect label="Group by" value={measure.by} names={[SERVICE, ...labels, ...parsed]} empty={WITHOUT_GROUPS[type]} change={(by) => change({ ...measure, by })} />}
+      {type !== "number" && <NameSelect label="Group by" value={first} names={names} empty={WITHOUT_GROUPS[type]} change={(name) => (name ? groupBy(name, ...others) : groupBy())} />}
+      {hasSeveralGroups && first && <NameSelect label="Then by" value={others.join()} names={names.filter((name) => name !== first)} empty="Nothing" change={(name) => groupBy(first, name)} />}
     </div>
   );
 }

@@ -7,8 +7,9 @@ import { dropEmpty, findExtraction, type Extraction } from "../extraction";
 import { overRange, perInterval, windowOf, type Windowed } from "../intervals";
 import type { Fetcher } from "../loader";
 import { parserFor, quoted } from "../query";
+import { findSpellings, respell } from "../spelling";
 import { SECOND, type Range } from "../when";
-import { isAdditive, isMetricQuery, metricQuery, type Measure } from "./measure";
+import { groupNames, isAdditive, isMetricQuery, metricQuery, type Measure } from "./measure";
 
 export interface DataRequest {
   /** A log query, or a metric query, which replaces the measure. */
@@ -44,12 +45,22 @@ export interface Curves {
 /** More series would make drawing and hovering slow. */
 const SERIES_MAX = 100;
 
-async function extractionOf(fetcher: Fetcher, { query, measure, range }: DataRequest): Promise<Extraction> {
-  if (isMetricQuery(query)) return "line";
-  return measure.function === "count" ? findExtraction(fetcher, query, [measure.by], range) : "any";
+/** The value of `limits.max_query_series`, if a query failed because of it, and otherwise 0. */
+export const seriesLimit = (error: unknown): number => (error instanceof Refused ? Number(/maximum number of series \((\d+)\)/.exec(error.message)?.[1] ?? 0) : 0);
+
+/** The measure of a request, with its names as the lines spell them. */
+export async function resolveMeasure(fetcher: Fetcher, { query, measure, range }: DataRequest): Promise<Measure> {
+  const names = [...groupNames(measure.by), measure.function === "count" ? "" : measure.field];
+  const resolved = respell(measure, await findSpellings(fetcher, query, names, range));
+  return { ...resolved, by: groupNames(resolved.by).join() };
 }
 
-const windowed = ({ query, measure }: DataRequest, stages: string): Windowed => (window) => (isMetricQuery(query) ? query : metricQuery(query + stages + dropEmpty([measure.by]), measure, window));
+async function extractionOf(fetcher: Fetcher, { query, measure, range }: DataRequest): Promise<Extraction> {
+  if (isMetricQuery(query)) return "line";
+  return measure.function === "count" ? findExtraction(fetcher, query, groupNames(measure.by), range) : "any";
+}
+
+const windowed = ({ query, measure }: DataRequest, stages: string): Windowed => (window) => (isMetricQuery(query) ? query : metricQuery(query + stages + dropEmpty(groupNames(measure.by)), measure, window));
 
 /** The groups with the highest values over the whole range, in descending order. */
 export async function fetchGroups(fetcher: Fetcher, request: DataRequest, limit: number, known?: Extraction): Promise<{ groups: Group[]; extraction: Extraction }> {
@@ -70,12 +81,13 @@ async function fetchSeries(fetcher: Fetcher, request: DataRequest, step: number)
     const series = await perInterval(fetcher, all, range, step);
     return { series, total: series.length, query: all };
   } catch (error) {
-    const limit = error instanceof Refused && /maximum number of series \((\d+)\)/.exec(error.message)?.[1];
+    const limit = seriesLimit(error);
     if (!limit || !by) throw error;
     const [{ groups }, [count]] = await Promise.all([
-      fetchGroups(fetcher, request, Math.min(SERIES_MAX, Number(limit)), extraction), overRange(fetcher, (window) => `count(${all(window)})`, range),
+      fetchGroups(fetcher, request, Math.min(SERIES_MAX, limit), extraction), overRange(fetcher, (window) => `count(${all(window)})`, range),
     ]);
-    const query = windowed(request, `${parserFor(extraction)} | ${groups.map(({ labels }) => `${by}=${quoted(labels[by] ?? "")}`).join(" or ")}`);
+    const matchers = ({ labels }: Group): string => `(${groupNames(by).map((name) => `${name}=${quoted(labels[name] ?? "")}`).join(" and ")})`;
+    const query = windowed(request, `${parserFor(extraction)} | ${groups.map(matchers).join(" or ")}`);
     return { series: await perInterval(fetcher, query, range, step), total: Number(count?.value?.[1]), query };
   }
 }
@@ -91,7 +103,7 @@ export async function fetchCurves(fetcher: Fetcher, request: DataRequest): Promi
   const curves = series.map(({ metric, values: samples = [] }): Curve => {
     const byIndex = new Map(samples.map(([at, value]) => [Math.round((at * SECOND - start) / step), Number(value)]));
     const values = times.map((_, index) => byIndex.get(index) ?? missing).map((value) => (Number.isFinite(value) ? value : null));
-    return { name: seriesName(metric) || (measure.by ? `no ${spoken(measure.by)}` : "all"), values };
+    return { name: seriesName(metric) || (measure.by ? `no ${groupNames(measure.by).map(spoken).join(" or ")}` : "all"), values };
   });
   const size = ({ values }: Curve): number => values.reduce<number>((sum, value) => sum + Math.abs(value ?? 0), 0);
   return { times, step, curves: curves.sort((one, other) => size(other) - size(one)).slice(0, SERIES_MAX), total, logql: query(windowOf(step)) };

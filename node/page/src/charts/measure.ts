@@ -16,7 +16,7 @@ export interface Measure {
   readonly field: string;
   /** The format of the field's values. */
   readonly unit: Unit;
-  /** The label or field to group by, or empty for a total. */
+  /** The labels or fields to group by, separated by commas, or empty for a total. */
   readonly by: string;
 }
 
@@ -32,6 +32,14 @@ export const unitOf = (measure: Measure): Unit => (measure.function === "count" 
 /** The name that LogQL's parsers give to a field: `http.status` becomes `http_status`. */
 export const fieldName = (text: string): string => text.trim().replace(/\W/g, "_").replace(/^\d/, "_$&");
 
+/** The distinct names in a list that is separated by commas or spaces. */
+export const groupNames = (by: string): string[] => [...new Set(by.split(/[\s,]+/).filter(Boolean).map(fieldName))];
+
+const BASE_UNITS: Readonly<Record<Unit, string>> = { number: "", duration: " (seconds)", bytes: " (bytes)" };
+
+/** The heading of a column whose values are not formatted. */
+export const withBaseUnit = (heading: string, measure: Measure): string => heading + BASE_UNITS[unitOf(measure)];
+
 const keyOf = <K extends string>(options: Readonly<Record<K, string>>, text = ""): K | undefined => (Object.hasOwn(options, text) ? (text as K) : undefined);
 
 /** Reads a measure from untrusted text, such as URL parameters. */
@@ -42,7 +50,7 @@ export function readMeasure(given: Readonly<Record<string, string | undefined>>,
 /** For example `Average of took by service`. */
 export function describe(measure: Measure): string {
   const what = measure.function === "count" ? "Lines" : `${FUNCTIONS[measure.function]} of ${measure.field}`;
-  return measure.by ? `${what} by ${spoken(measure.by)}` : what;
+  return measure.by ? `${what} by ${groupNames(measure.by).map(spoken).join(" and ")}` : what;
 }
 
 /** The metric query that applies a measure to the lines of a log query, which must extract its fields. */

@@ -5,11 +5,14 @@ import type { Search } from "../address";
 import { Loader, type Fetcher } from "../loader";
 import { page } from "../page";
 import { SERVICE } from "../query";
+import { offerTable } from "../save";
+import { OfferTable } from "../table-download";
 import type { Warning } from "../warnings";
 import { zone, type Range } from "../when";
 import { resolveRange } from "./long-ranges";
 import { loadChart } from "./chart";
 import { MeasureControls } from "./controls";
+import { resolveMeasure } from "./data";
 import { isMetricQuery, LINE_COUNT, readMeasure, type Measure } from "./measure";
 import { loadTopValues } from "./top-values";
 
@@ -30,14 +33,25 @@ export function MeasureView({ range }: { readonly range: Range }): JSX.Element {
   const measure = measureOf(search);
   const request = { query, measure, range };
   const type = isMetric || search.view === "chart" ? "chart" : "top";
-  const load = async (fetcher: Fetcher, warn: (warning: Warning) => void): Promise<JSX.Element> => type === "top"
-    ? loadTopValues(fetcher, request, ROWS_MAX, (kept) => page.keep(kept), (kept) => page.keep(kept, "lines"))
-    : loadChart(fetcher, { ...request, range: await resolveRange(search.range, warn) }, (zoomed) => page.go({ range: zoomed }), (text) => page.go({ text, kept: [], view: "lines" }));
+
+  const load = async (fetcher: Fetcher, warn: (warning: Warning) => void): Promise<JSX.Element | null> => {
+    const resolved = await resolveMeasure(fetcher, request);
+    if (resolved.by !== measure.by || resolved.field !== measure.field) {
+      // This loads the view again. The controls, a pinned panel and a new alert then have the corrected names too.
+      page.go(searchWith(resolved), true);
+      return null;
+    }
+
+    return type === "top"
+      ? loadTopValues(fetcher, request, ROWS_MAX, (kept) => page.keep(kept), (kept) => page.keep(kept, "lines"))
+      : loadChart(fetcher, { ...request, range: await resolveRange(search.range, warn) }, (zoomed) => page.go({ range: zoomed }), (text) => page.go({ text, kept: [], view: "lines" }));
+  };
+
   return (
     <div class="page measure-view">
-      {!isMetric && <MeasureControls {...request} type={type} change={(next) => page.go(searchWith(next), true)} />}
+      {!isMetric && <MeasureControls {...request} type={type} hasSeveralGroups change={(next) => page.go(searchWith(next), true)} />}
       {measure.function === "count" || measure.field
-        ? <Loader key={JSON.stringify([type, measure])} inputs={[turn, zone.name]} load={load} />
+        ? <OfferTable.Provider value={offerTable}><Loader key={JSON.stringify([type, measure])} inputs={[turn, zone.name]} load={load} /></OfferTable.Provider>
         : <p>Choose a numeric field.</p>}
     </div>
   );

@@ -4,8 +4,8 @@ import type { JSX } from "preact";
 import { blank, contextOf, type Search } from "../address";
 import { newestLines, resolveRange } from "../charts/long-ranges";
 import { loadChart } from "../charts/chart";
-import { fetchGroups, type DataRequest } from "../charts/data";
-import { formatValue, isMetricQuery, unitOf } from "../charts/measure";
+import { fetchGroups, resolveMeasure, type DataRequest } from "../charts/data";
+import { formatValue, groupNames, isMetricQuery, unitOf } from "../charts/measure";
 import { NoData } from "../charts/no-data";
 import { loadTopValues } from "../charts/top-values";
 import { searchWith } from "../charts/view";
@@ -64,25 +64,29 @@ async function loadNumber(fetcher: Fetcher, request: DataRequest, search: Search
 }
 
 async function loadPanel(fetcher: Fetcher, panel: Panel, scope: Scope): Promise<JSX.Element> {
-  const search = searchOf(panel, scope);
-  const request = { query: logql(search.text, search.kept), measure: panelMeasure(panel), range: search.range };
   const problem = problemOf(panel);
   if (problem) throw new Error(problem);
-  const showLines = (kept: Kept): void => void (location.hash = searchLink({ ...search, view: "lines", kept: [...search.kept, kept] }));
+
+  const search = searchOf(panel, scope);
+  const stored = { query: logql(search.text, search.kept), measure: panelMeasure(panel), range: search.range };
+  const request = { ...stored, measure: await resolveMeasure(fetcher, stored) };
+
+  const showLines = (kept: Kept[]): void => void (location.hash = searchLink({ ...search, view: "lines", kept: [...search.kept, ...kept] }));
   const filter = (kept: Kept): void => scope.filter?.(kept);
   switch (panel.type) {
     case "lines": return loadLines(fetcher, request, search);
     case "number": return loadNumber(fetcher, request, search);
     case "top": return loadTopValues(fetcher, request, TOP_VALUES_MAX, filter, showLines);
     case "chart": return loadChart(fetcher, request, (range) => scope.zoom?.(range));
-    case "silent": return loadSilentHosts(fetcher, search);
+    case "silent": return loadSilentHosts(fetcher, { ...search, by: request.measure.by });
     default: throw new Error("This type of panel needs a newer release of Grapevine.");
   }
 }
 
 /** Why the settings of a panel do not fit together, or an empty string. */
 export function problemOf(panel: Panel): string {
-  const { function: name, field } = panelMeasure(panel);
+  const { function: name, field, by } = panelMeasure(panel);
+  if (groupNames(by).length > 1) return "A panel can group by only one name. Choose one, or enter a metric query.";
   if (name !== "count" && !field) return "Choose a numeric field.";
   return isMetricQuery(panel.query) && (panel.type === "lines" || panel.type === "silent") ? "This type of panel cannot show a metric query." : "";
 }

@@ -5,11 +5,14 @@ import type { Search } from "../address";
 import { newestLines, recentBounds } from "../charts/long-ranges";
 import { LINE_COUNT, metricQuery } from "../charts/measure";
 import { spoken } from "../complete";
-import { hostField, hostFields } from "../hosts";
+import type { CsvRow } from "../csv";
+import { hostField, hostFields, type HostField } from "../hosts";
 import { countLines, overRange, windowOf } from "../intervals";
+import type { Line } from "../line";
 import type { Fetcher } from "../loader";
 import { logql } from "../query";
-import { brief, DAY, lasted, MINUTE } from "../when";
+import { TableDownload } from "../table-download";
+import { brief, DAY, lasted, MINUTE, rfc3339, SECOND } from "../when";
 import { searchLink } from "./links";
 
 const SILENCE = 10 * MINUTE;
@@ -35,9 +38,21 @@ export async function loadSilentHosts(fetcher: Fetcher, { text, kept, by, range:
     return <p role="status">{hasHosts ? `No ${spoken(name)} has been silent for ${lasted(SILENCE)}.` : `No stream has the label ${by || "host, hostname or a similar one"}.`}</p>;
   }
 
+  const lastLine = async (client: Fetcher, field: HostField, host: string): Promise<Line | undefined> =>
+    (await newestLines(client, logql(text, [...kept, ...field.filters(host)]), range, 1))[0];
+
+  const csvRows = async (downloader: Fetcher): Promise<CsvRow[]> => {
+    const table: CsvRow[] = [[spoken(name), "last line", "silent for (seconds)"]];
+    for (const { field, host } of silent) {
+      const newest = await lastLine(downloader, field, host);
+      table.push([host, newest && rfc3339(newest.ms), newest && (end - newest.ms) / SECOND]);
+    }
+    return table;
+  };
+
   const rows = await Promise.all(silent.slice(0, ROWS_MAX).map(async ({ field, host }) => {
     const filters = [...kept, ...field.filters(host)];
-    const [newest] = await newestLines(fetcher, logql(text, filters), range, 1);
+    const newest = await lastLine(fetcher, field, host);
     return (
       <tr key={`${field.name} ${host}`}>
         <td class="fill"><a class="do" href={searchLink({ text, kept: filters, range })}>{host}</a></td>
@@ -53,6 +68,7 @@ export async function loadSilentHosts(fetcher: Fetcher, { text, kept, by, range:
         <thead><tr><th scope="col">{spoken(name)}</th><th scope="col" class="n">last line</th><th scope="col" class="n">silent for</th></tr></thead>
         <tbody>{rows}</tbody>
       </table></div>
+      <TableDownload name="silent-hosts" time={end} rows={csvRows} />
     </>
   );
 }

@@ -3,6 +3,7 @@
 /** @jsx h */
 
 import type { h } from "preact";
+import type { CsvRow } from "../csv";
 import { arranged, COLUMNS, DEFAULT_SORT, GROUPS, isIn, type Choices, type Site } from "./model";
 import type { Shared } from "./view";
 
@@ -65,6 +66,16 @@ function rows({ h, brief, lasted, logsOf, oneLine, size }: Shared, site: Site): 
   );
 }
 
+function csvRows({ rfc3339 }: Shared, sites: readonly Site[]): CsvRow[] {
+  return [
+    ["site", "link", "last seen", "version", "forwarding lag (seconds)", "received (bytes)", "sent (bytes)", "forwarding error", "clock skew (seconds)", "duplicate token"],
+    ...sites.map((site) => [
+      site.name, site.state, site.last_seen && rfc3339(Date.parse(site.last_seen)), site.version, site.lag_seconds,
+      site.received_bytes, site.sent_bytes, site.forward_error, site.clock_skew_seconds, site.duplicate ? "yes" : "no",
+    ]),
+  ];
+}
+
 export function Fleet(props: Props): h.JSX.Element {
   const { shared, shared: { h, many, size }, sites, params } = props;
   const total = (field: "sent_bytes" | "received_bytes"): string => size(sites.reduce((sum, site) => sum + site[field], 0));
@@ -78,6 +89,7 @@ export function Fleet(props: Props): h.JSX.Element {
         <thead><tr>{[...COLUMNS.keys()].map((column) => heading(props, column))}</tr></thead>
         {shown.map((site) => rows(shared, site))}
       </table>
+      <shared.TableDownload name="sites" rows={() => csvRows(shared, shown)} />
       <p class="after" role="status">{shown.length < sites.length && `Showing ${shown.length} of ${many(sites.length, "site")}.`}</p>
     </div>
   );

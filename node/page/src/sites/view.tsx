@@ -9,13 +9,14 @@ import { many, size } from "../number";
 import { page } from "../page";
 import { ofSite } from "../query";
 import { mayRead } from "../session";
+import { TableDownload } from "../table-download";
 import { TenantForm } from "../tenant-form";
-import { brief, lasted } from "../when";
+import { brief, lasted, rfc3339 } from "../when";
 import type { Site } from "./model";
 
 /** What `fleet.tsx` uses of the main bundle. If it imported these, the first visit would need another request. */
 const shared = {
-  h, brief, lasted, many, oneLine, size,
+  h, brief, lasted, many, oneLine, rfc3339, size, TableDownload,
   logsOf: (site: string): string | undefined => (mayRead() ? `#${write({ ...blank(), kept: [ofSite(site)] }, true)}` : undefined),
   setParams: (params: Record<string, string>): void => page.go({ params: { ...page.search.params, ...params } }, true),
 };
