@@ -3,7 +3,7 @@ const assert = require("node:assert/strict");
 const { appendFileSync } = require("node:fs");
 const { join } = require("node:path");
 const { startNode, push, PATIENCE_MS } = require("./site.cjs");
-const { binary, dir, run, step, text, shows, search, accessible, usersSetting, submitLogin, DESKTOP, PHONE, PASSWORD } = require("./steps.cjs");
+const { binary, dir, run, step, text, shows, search, downloadedLines, accessible, usersSetting, submitLogin, DESKTOP, PHONE, PASSWORD } = require("./steps.cjs");
 
 const NAMES = ["ferry", "mill", "shop"];
 const LINES_PER_SITE = 150;
@@ -162,6 +162,7 @@ async function sitesView(page, hub) {
   await page.route("**/sites", (route) => route.fulfill({ json: { sites: Array.from({ length: 500 }, copy) } }));
   await tab(page).click();
   await shows(page, "495 of 500 sites online");
+  assert.equal((await downloadedLines(page.getByRole("button", { name: "Download CSV" }))).length, 1 + await page.locator(".sites tbody").count());
   await shows(page, `Forwarding failed: ${MARKUP}`);
   await shows(page, "2 hours behind");
   await page.getByLabel("Filter sites").pressSequentially("shop-49");

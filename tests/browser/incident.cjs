@@ -1,7 +1,7 @@
-// Tests reading the logs of an incident, and making alerts from its views.
+// Tests reading the logs of an incident, comparing and exporting them, and making alerts from its views.
 const assert = require("node:assert/strict");
 const { push } = require("./site.cjs");
-const { run, step, text, shows, becomes, screenshot, accessible, DESKTOP, PHONE } = require("./steps.cjs");
+const { run, step, text, shows, becomes, downloadedLines, screenshot, accessible, DESKTOP, PHONE } = require("./steps.cjs");
 
 const MINUTE = 60_000;
 const NOW = Date.now();
@@ -19,6 +19,11 @@ const json = (ms, level, fields) => [ms, JSON.stringify({ ts: new Date(ms).toISO
 async function open(page, site, hash) {
   await page.goto("about:blank");
   await page.goto(`${site.url}#${hash}`);
+}
+
+async function download(page, format) {
+  await button(page, "Download").click();
+  return downloadedLines(button(page, format));
 }
 
 async function fill(site) {
@@ -80,8 +85,8 @@ async function reading(page, site) {
 async function views(page, site) {
   step("a new pattern has the time of its first line");
   await open(page, site, "view=patterns&zone=UTC");
-  await page.getByRole("row", { name: new RegExp(`^3 new, [^≈]*${new Date(ONSET).toISOString().slice(11, 19)} error checkout failed`) }).waitFor();
-  await page.getByRole("row", { name: /^1 new.*pool is closed.*\+\d+ lines/ }).waitFor();
+  await page.getByRole("row", { name: new RegExp(`^3 0 new, [^≈]*${new Date(ONSET).toISOString().slice(11, 19)} error checkout failed`) }).waitFor();
+  await page.getByRole("row", { name: /^1 0 new.*pool is closed.*\+\d+ lines/ }).waitFor();
   await screenshot(page, "patterns");
   await fitsPhone(page, "patterns");
 
@@ -89,6 +94,13 @@ async function views(page, site) {
   await open(page, site, "view=chart&by=user_id&q=user_id");
   await shows(page, `Showing the 100 largest of ${USERS} series.`);
   assert.equal(await text(page, ".legend td"), "user_id u99");
+  await open(page, site, "view=chart&by=user_id,host&q=user_id");
+  await shows(page, `Showing the 100 largest of ${USERS} series.`);
+
+  step("a downloaded table has the rows that the view leaves out, and warns about the series limit");
+  await button(page, "Top values").click();
+  assert.equal((await download(page, "This table as CSV")).length, 501);
+  await shows(page, "The file is incomplete: it has only the top 500 rows");
 
   step("fields of JSON after a prefix are offered, calculated, filtered by and pinned");
   await open(page, site, "view=values&by=ip&is=app:edge&is=embedded.status:404");
@@ -105,8 +117,11 @@ async function views(page, site) {
   step("an OTLP host is a silent host and a log source, and is shown with its lines");
   await open(page, site, "view=dashboards");
   for (const host of ["batch-1", "otel-1"]) await shows(page.locator(".silent-hosts"), host);
+  assert.match((await downloadedLines(button(page.getByRole("region", { name: "Silent hosts" }), "Download CSV")))[1], /^"batch-1","\d{4}-.*",[\d.]+$/);
+  await screenshot(page, "overview");
   await open(page, site, "view=cluster");
   await button(page, "otel-1").waitFor();
+  assert.match((await downloadedLines(button(page, "Download CSV"))).join("\n"), /^"batch-1",3,0,/m);
   await fitsPhone(page, "log sources");
   await button(page, "otel-1").click();
   await page.locator(".lines li", { hasText: /otel-1.*card accepted/ }).waitFor();
@@ -139,7 +154,133 @@ async function alerts(page, site) {
   assert.deepEqual(await firing(page, site, "view=values&by=host", "host", { Name: "Quiet", Lines: "2" }, "fewer"), ["batch-1 0", "java-1 1"]);
 }
 
+async function comparison(page, site) {
+  step("patterns are compared with the preceding period");
+  const start = NOW - 100 * MINUTE;
+  const before = ["Dec  9 23:59:01 db backup: done", "Dec  9 23:59:02 db health check passed"];
+  const after = ["Dec 10 00:00:00 db ERROR (disk) is full", "Dec 10 00:00:01 db health check passed", "Dec 10 00:00:02 db health check passed"];
+  await push(site, [[{ app: "db" }, [...before.map((line) => [start - 10 * MINUTE, line]), ...after.map((line) => [start, line])]]]);
+
+  const hash = `view=patterns&is=app:db&from=${new Date(start).toISOString()}&to=${new Date(start + 10 * MINUTE).toISOString()}`;
+  const changes = () => page.locator(".patterns tbody tr").evaluateAll((all) => all.map((row) => [...row.cells].slice(0, 3).map((cell) => cell.textContent.split(",")[0]).join(" ")));
+  await open(page, site, `${hash}&q=level:error`);
+  await becomes(changes, ["1 0 new"]);
+  await open(page, site, hash);
+  await becomes(changes, ["1 0 new", "0 1 stopped", "2 1 +100%"]);
+  assert.equal((await download(page, "This table as CSV"))[2], `"<_> db backup: done","",0,"exact",1,"exact","stopped",`);
+  await button(page, "<_> db backup: done").click();
+  await becomes(() => rows(page).allTextContents(), [before[0]]);
+
+  step("a pattern is not new because a sample or a partial result lacks it");
+  const isBaseline = ({ pathname, searchParams }) => pathname.endsWith("/patterns") && searchParams.get("end") === `${start}000000`;
+  await page.route(isBaseline, (route) => route.fulfill({ json: { data: [], stats: { sampledOneIn: 1000, bytesProcessed: 1e9 } } }));
+  await open(page, site, hash);
+  await becomes(changes, ["≈ 1 0 new", "≈ 2 1 ≈ +100%"]);
+  await page.route(/\/query\?/, (route) => route.fulfill({ json: { data: { result: [] }, warnings: ["a node is down"] } }));
+  await open(page, site, hash);
+  await shows(page, "remain estimates: a node is down");
+  assert.deepEqual(await changes(), ["≈ 2 ≈ 0 possibly new", "≈ 1 ≈ 0 possibly new"]);
+
+  step("patterns are shown even if the preceding period cannot be read");
+  await page.unrouteAll();
+  await page.route(isBaseline, (route) => route.fulfill({ status: 504, body: "timeout" }));
+  await open(page, site, hash);
+  await shows(page, "failed to read the preceding period: timeout");
+  await page.getByRole("row", { name: "2 <_> db health check passed" }).waitFor();
+  await page.unrouteAll();
+}
+
+async function grouping(page, site) {
+  step("grouping accepts several names in any case");
+  const lines = ["SRC=10.0.0.1 user=@ada", "SRC=10.0.0.1 user=@ada", "SRC=10.0.0.1 user=bob", "SRC=10.0.0.2 user=@ada"];
+  await push(site, [[{ app: "firewall" }, lines.map((line, at) => [NOW - MINUTE + at, `2026-12-09 14:00:00 blocked ${line}`])]]);
+  await open(page, site, "view=values&is=app:firewall");
+  await page.getByLabel("Group by", { exact: true }).selectOption("Other…");
+  await page.getByLabel("Group by name").fill("src, USER");
+  await page.keyboard.press("Enter");
+
+  const row = page.getByRole("row", { name: "10.0.0.1 @ada 2 50.0%" });
+  await row.waitFor();
+  await fitsPhone(page, "two groups");
+  assert.deepEqual((await download(page, "This table as CSV")).slice(0, 2), [`"SRC","user","lines","share (%)"`, `"10.0.0.1","'@ada",2,50`]);
+  await button(row, "2").click();
+  await shows(page, /^2 lines$/);
+
+  await button(page, "Chart").click();
+  const [header, ...intervals] = await download(page, "This chart as CSV");
+  assert.equal(header, `"from","to","SRC 10.0.0.1, user @ada"`);
+  assert.equal(intervals.reduce((sum, interval) => sum + Number(interval.split(",")[2]), 0), 2);
+
+  step("the alert form corrects the case of a name");
+  await button(page, "Create alert").click();
+  await field(page, "Group by").fill("src");
+  await shows(page, "sum by (SRC)");
+}
+
+async function calendar(page, site) {
+  step("a month and its download follow the selected zone");
+  const today = new Date(NOW);
+  const start = Date.UTC(today.getUTCFullYear(), today.getUTCMonth() - 1);
+  const month = new Date(start).toISOString().slice(0, 7);
+  await push(site, [[{ app: "audit", host: "gate" }, [[start - MINUTE, "early"], [start, "late"]]]]);
+
+  await open(page, site, `is=app:audit&zone=UTC&t=${month}`);
+  await becomes(() => text(page, ".head h1"), "1 line");
+  await page.locator(".when").click();
+  await page.getByLabel("Time zone").selectOption("Asia/Tokyo");
+  await becomes(() => text(page, ".head h1"), "2 lines");
+  await fitsPhone(page, "time ranges");
+  await page.keyboard.press("Escape");
+  assert.equal((await download(page, "Text with time and source"))[0], `${month}-01T08:59:00.000000000+09:00 gate audit early`);
+}
+
+async function typing(page, site) {
+  step("Enter uses text that was typed since the last render");
+  const burst = (input, value) => {
+    input.value = value;
+    input.dispatchEvent(new Event("input"));
+    input.dispatchEvent(new KeyboardEvent("keydown", { key: "Enter" }));
+  };
+
+  await open(page, site, "");
+  await page.getByLabel("Search logs").evaluate(burst, "checkout");
+  await page.locator(".when").click();
+  await page.getByLabel("Enter a time range").evaluate(burst, "3h");
+  await page.waitForURL(/#q=checkout&t=3h/);
+
+  step("a suggestion counts one line in the singular");
+  await open(page, site, "");
+  await button(page.locator("aside"), "java-1").waitFor();
+  await page.getByLabel("Search logs").fill("java");
+  await shows(page.getByRole("listbox"), /^1 line$/);
+}
+
+async function appearance(page, site) {
+  step("a timestamp outside the list has no quotation marks");
+  await push(site, [[{ app: "plain" }, [[NOW - 2 * MINUTE, "2026-12-09 14:00:00 door opened"]]]]);
+  await open(page, site, "is=app:plain");
+  await button(page, "Create alert").click();
+  const timestamp = page.locator(".alert-preview").getByText("2026-12-09 14:00:00", { exact: true });
+  assert.equal(await timestamp.evaluate((element) => getComputedStyle(element, "::before").content), "none");
+
+  step("the search box shows underscores");
+  await open(page, site, "t=24h");
+  const box = page.getByLabel("Search logs");
+  const picture = async (value) => {
+    await box.evaluate((input, text) => void (input.value = text), value);
+    return box.screenshot();
+  };
+  await shows(page, /^complete/);
+  assert.ok(!(await picture("a_b")).equals(await picture("a b")));
+
+  step("the labels of the histogram do not overlap on a phone");
+  await page.setViewportSize(PHONE.viewport);
+  const areApart = (all) => all.length > 1 && all.slice(1).every((label, at) => label.getBoundingClientRect().left > all[at].getBoundingClientRect().right);
+  await becomes(() => page.locator(".ticks span").evaluateAll(areApart), true);
+  await screenshot(page, "a day on a phone");
+}
+
 void run({}, async ({ page, site }) => {
   await fill(site);
-  for (const part of [reading, views, alerts]) await part(page, site);
+  for (const part of [reading, views, alerts, comparison, grouping, calendar, typing, appearance]) await part(page, site);
 });

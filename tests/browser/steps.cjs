@@ -35,6 +35,12 @@ async function search(page, words) {
   await page.keyboard.press("Enter");
 }
 
+/** Clicks a button, and returns the lines of the file that it downloads. */
+async function downloadedLines(button) {
+  const [file] = await Promise.all([button.page().waitForEvent("download"), button.click()]);
+  return readFileSync(await file.path(), "utf8").trim().split(/\r?\n/);
+}
+
 async function screenshot(page, name) {
   const { SCREENSHOTS } = process.env;
   if (SCREENSHOTS) await page.screenshot({ path: join(SCREENSHOTS, `${name.match(/\w+/g).join("-")}.png`) });
@@ -105,4 +111,4 @@ async function run({ settings = [], flags = [], browserFlags = [] }, test) {
   }
 }
 
-module.exports = { binary, dir, run, step, text, shows, becomes, search, screenshot, accessible, usersSetting, submitLogin, DESKTOP, PHONE, PASSWORD };
+module.exports = { binary, dir, run, step, text, shows, becomes, search, downloadedLines, screenshot, accessible, usersSetting, submitLogin, DESKTOP, PHONE, PASSWORD };

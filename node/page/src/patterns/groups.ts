@@ -1,13 +1,14 @@
 // Turns the patterns that the node mined into rows that do not repeat each other, each with the filter that selects its lines.
 
 import { escaped, LEVEL, quoted } from "../query";
+import { maskTimestamps } from "./timestamps";
 
 export interface Mined {
   readonly pattern: string;
   readonly level: string;
   readonly count: number;
-  /** The start of the first interval with lines, in milliseconds. */
-  readonly first: number;
+  /** The number of lines in the preceding period. */
+  readonly before: number;
 }
 
 export interface Group extends Omit<Mined, "level"> {
@@ -24,6 +25,7 @@ interface Template extends Mined {
   readonly levels: readonly string[];
   /** Separators and words, in turn. */
   readonly parts: readonly string[];
+  readonly hasTimestamp: boolean;
 }
 
 const isVariable = (word: string): boolean => word === ANY || /\d/.test(word);
@@ -46,23 +48,41 @@ function covers(pattern: string, other: string): boolean {
   });
 }
 
-/** Each node mines its own lines, so a value can be constant in one pattern and a placeholder in another.
- * The most specific template comes first. */
-function merged(mined: readonly Mined[], acrossLevels: boolean): Template[] {
+/** The filter `|>` does not backtrack, so the second of three placeholders in a row would be empty in `Dec  9`, and fail. */
+function allowPadding(template: Template): Template {
+  const pattern = template.pattern.replace(/(?:<_> ){2,}<_>/g, "<_> <_>");
+  return template.hasTimestamp ? { ...template, pattern, parts: pattern.split(WORD) } : template;
+}
+
+function templateOf(mined: Mined): Template {
+  const pattern = maskTimestamps(mined.pattern);
+  return { ...mined, pattern, levels: [mined.level], parts: pattern.split(WORD), hasTimestamp: pattern !== mined.pattern };
+}
+
+/** Each node and period is mined separately, so a value can be constant in one pattern and a placeholder in another. */
+function unifyAll(inputs: readonly Template[], acrossLevels: boolean): Template[] {
   let templates: Template[] = [];
-  for (const one of mined) {
-    let next: Template = { ...one, levels: [one.level], parts: one.pattern.split(WORD) };
+  for (let next of inputs) {
     templates = templates.filter((other) => {
       const parts = (acrossLevels || other.level === next.level) && unified(other, next);
       if (!parts || constants(parts) < 0.6 * Math.max(constants(other.parts), constants(next.parts))) return true;
       const levels = [...new Set([...other.levels, ...next.levels])].sort();
-      next = { pattern: parts.join("").replace(/(<_>)+/g, ANY), parts, level: next.level, levels, count: other.count + next.count, first: Math.min(other.first, next.first) };
+      const hasTimestamp = other.hasTimestamp || next.hasTimestamp;
+      next = { pattern: parts.join("").replace(/(<_>)+/g, ANY), parts, hasTimestamp, level: next.level, levels, count: other.count + next.count, before: other.before + next.before };
       return false;
     });
     templates.push(next);
   }
+  return templates;
+}
+
+/** The most specific template comes first. */
+function merged(mined: readonly Mined[], acrossLevels: boolean): Template[] {
+  const templates = unifyAll(mined.map(templateOf), acrossLevels).map(allowPadding);
   const length = ({ pattern }: Mined): number => pattern.replaceAll(ANY, "").length;
-  return templates.sort((one, other) => length(other) - length(one));
+
+  // Templates that lost placeholders can now be equal.
+  return unifyAll(templates, acrossLevels).sort((one, other) => length(other) - length(one));
 }
 
 const overlaps = (one: Template, other: Template): boolean => covers(one.pattern, other.pattern) || unified(one, other) !== undefined;
