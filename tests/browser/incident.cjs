@@ -264,16 +264,13 @@ async function appearance(page, site) {
   assert.equal(await timestamp.evaluate((element) => getComputedStyle(element, "::before").content), "none");
 
   step("the search box shows underscores");
-  await open(page, site, "t=24h");
-  const box = page.getByLabel("Search logs");
-  const picture = async (value) => {
-    await box.evaluate((input, text) => void (input.value = text), value);
-    return box.screenshot();
-  };
-  await shows(page, /^complete/);
-  assert.ok(!(await picture("a_b")).equals(await picture("a b")));
+  await open(page, site, "q=____");
+  const { x, y, height } = await page.getByLabel("Search logs").boundingBox();
+  const picture = (left) => page.screenshot({ clip: { x: x + left, y: y + 2, width: 40, height: height - 4 } });
+  assert.ok(!(await picture(10)).equals(await picture(200)), "the text must differ from the empty part of the box");
 
   step("the labels of the histogram do not overlap on a phone");
+  await open(page, site, "t=24h");
   await page.setViewportSize(PHONE.viewport);
   const areApart = (all) => all.length > 1 && all.slice(1).every((label, at) => label.getBoundingClientRect().left > all[at].getBoundingClientRect().right);
   await becomes(() => page.locator(".ticks span").evaluateAll(areApart), true);

@@ -5,7 +5,7 @@ const { readFileSync } = require("node:fs");
 const { join } = require("node:path");
 const { promisify } = require("node:util");
 const { startNode, startCluster, openSite, push, PATIENCE_MS } = require("./site.cjs");
-const { binary, dir, run, step, text, shows, search, accessible, usersSetting, submitLogin, PASSWORD, PHONE } = require("./steps.cjs");
+const { binary, dir, run, step, text, shows, search, downloadedLines, accessible, usersSetting, submitLogin, PASSWORD, PHONE } = require("./steps.cjs");
 
 const SETTINGS = ["limits.max_line_size=8MB"];
 const HOSTILE = "<img src=x onerror=\"document.title='run'\"> \u001b[31mred\u001b[0m javascript:alert(1) needle";
@@ -280,6 +280,8 @@ async function memberDies(browser) {
     await shows(page, "n2 cannot be reached");
     await page.getByRole("row", { name: /slow.*3 hours ago/ }).waitFor();
     await accessible(page, "a cluster with a dead member");
+    const nodes = await downloadedLines(page.getByRole("button", { name: "Download CSV" }).first());
+    assert.deepEqual(nodes.map((row) => row.split(",")[0]).sort(), [`"n0"`, `"n1"`, `"n2"`, `"node"`]);
     await page.setViewportSize(PHONE.viewport);
     await accessible(page, "a cluster on a phone");
     assert.ok(await page.locator("main td").evaluateAll((all) => all.every((cell) => cell.getBoundingClientRect().right <= innerWidth)));
