@@ -223,6 +223,8 @@ mutations! {
     ClaimsLocally,
     /// A pack is deleted from its store before its copy in another store is verified.
     DeletesBeforeVerifying,
+    /// Retention and eviction delete every file in the folders of a day.
+    DeletesForeignFiles,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -29,6 +29,17 @@ impl<'a> PackName<'a> {
         is_last.then_some(PackName { tenant, day: day.parse().ok()?, ends, content_hash })
     }
 
+    /// Whether a key is exactly one that a node would give a pack. No other object in a store may be deleted.
+    #[doc(hidden)]
+    pub fn is_own(object_key: &str) -> bool {
+        let Some(PackName { tenant, day, ends: Some((first, last)), content_hash }) =
+            PackName::parse(object_key)
+        else {
+            return false;
+        };
+        object_key == format!("{tenant}/{day}/{first:04x}-{last:04x}/{content_hash:032x}.gz")
+    }
+
     /// The token range from its first to its last stream, or the whole ring if the key has no valid range.
     pub fn span(&self) -> TokenRangeSet {
         match self.ends {

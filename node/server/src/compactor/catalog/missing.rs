@@ -158,7 +158,7 @@ impl Reconciler {
         let seen = self.storage.env.exec.run(Lane::Disk, move || index.note_orphans(&keys, now)).await?;
         let confirmed = self.storage.env.clock.confirmed();
         let due = seen.into_iter().filter(|(_, since)| confirmed.saturating_sub(*since) >= ORPHAN_GRACE);
-        for (key, _) in due.filter(|(key, _)| self.storage.ownership.deletes(key)) {
+        for (key, _) in due.filter(|(key, _)| PackName::is_own(key) && self.storage.ownership.deletes(key)) {
             self.storage.check_owner().await?;
             tracing::warn!(key, "deleting an object that has not been a valid pack for a week");
             self.storage.store.delete(&key).await?;

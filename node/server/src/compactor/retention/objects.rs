@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
+use grapevine_base::planted::{self, Mutation};
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::chunk_store::{ChunkStore, ErrorKind, StoreError, Tier, TierRole, TierUnavailable};
 use grapevine_storage::index::{Day, DayIndex, IndexError, PackId, Whereabouts};
@@ -68,22 +69,25 @@ pub(super) async fn delete(storage: &Storage, day: Day, key: &str, reason: &Reas
     Ok(is_done)
 }
 
-/// Deletes the objects of a day for the tenants that `of` selects. The next scan finds those in a tier that is away.
+/// Deletes the packs of a day for the tenants that `of` selects. The next scan finds those in a tier that is away.
 pub(super) async fn delete_day(storage: &Storage, day: Day, of: impl Fn(&str) -> bool) -> Result<()> {
-    delete_folders(&storage.store.primary(), day, &of).await?;
+    delete_packs(&storage.store.primary(), day, &of).await?;
     for tier in storage.store.tiers() {
-        let deleted = async { delete_folders(&storage.check_tier_owner(tier).await?, day, &of).await };
+        let deleted = async { delete_packs(&storage.check_tier_owner(tier).await?, day, &of).await };
         unless_away(tier, Box::pin(deleted).await);
     }
     Ok(())
 }
 
-async fn delete_folders(store: &ChunkStore, day: Day, of: &impl Fn(&str) -> bool) -> Result<()> {
+/// Other programs may have files in folders with the same date, and those stay.
+async fn delete_packs(store: &ChunkStore, day: Day, of: &impl Fn(&str) -> bool) -> Result<()> {
     let mut tenants = store.folders("").await?;
     tenants.retain(|tenant| of(tenant));
     for tenant in tenants {
         for object in store.list(&format!("{tenant}/{day}")).await? {
-            store.delete(&object.key).await?;
+            if PackName::is_own(&object.key) || planted::is(Mutation::DeletesForeignFiles) {
+                store.delete(&object.key).await?;
+            }
         }
     }
     Ok(())

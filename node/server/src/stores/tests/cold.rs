@@ -74,6 +74,32 @@ async fn retention_deletes_cold_days() {
 }
 
 #[tokio::test]
+async fn retention_leaves_the_files_of_other_programs() {
+    let (bed, cold) = tiered(&[]).await;
+    let bed = restart_with(bed, &[("cold.store", cold.name()), ("limits.retention_period", "8d")]).await;
+    let pack = packs(&cold.path).remove(0);
+    let day = pack.iter().nth_back(2).unwrap().display();
+
+    let names = [
+        format!("db-dumps/{day}/shop.sql"),
+        format!("db-dumps/{day}/pg/{:032x}.gz", 1),
+        format!("db-dumps/{day}/10-30/{:032x}.gz", 1),
+        format!("fake/{day}/notes.txt"),
+    ];
+    let files = Vec::from_iter(names.iter().flat_map(|name| [cold.path.join(name), own(&bed).join(name)]));
+    for file in &files {
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, "not a pack").unwrap();
+    }
+    bed.node.housekeeper.expire().await.unwrap();
+
+    assert!(!pack.exists());
+    for file in &files {
+        assert!(file.exists(), "{} is gone", file.display());
+    }
+}
+
+#[tokio::test]
 async fn a_delete_request_is_done_only_when_the_cold_store_has_lost_the_lines() {
     let (bed, cold) = tiered(&[]).await;
     let (node, mut now) = (&bed.node, NOW);
