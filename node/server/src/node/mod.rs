@@ -188,6 +188,7 @@ impl Node {
         let pipeline = open_pipeline(&env, &config).await?;
         // Open the cluster first, so that its errors are reported before a long WAL replay.
         let cluster = Cluster::open(&env, &config).await?;
+        let mut unfinished = UnfinishedStart(cluster.clone());
         let (index, spool) = open_index_and_spool(&env).await?;
         let announcing = Arc::new(Pending::default());
         let placements = cluster.clone().map(|cluster| Arc::new(Placements::new(cluster)));
@@ -376,6 +377,7 @@ impl Node {
             cluster.methods().register(&[methods::ANNOUNCED], Arc::new(AnnouncedHandler(announcing)));
         }
         node.join_cluster();
+        unfinished.0.take();
         Ok((node, loops))
     }
 
@@ -431,6 +433,18 @@ impl Node {
             cluster.start();
             cluster.run_beside(self.checkup().watch_forgotten(Arc::downgrade(cluster)));
             cluster.run_beside(replication.clone().run());
+        }
+    }
+}
+
+/// Removes the RPC handlers if a start fails or is cancelled. They and the cluster refer to each other, so the index would
+/// stay open, and the next start in the same process would fail.
+struct UnfinishedStart(Option<Arc<Cluster>>);
+
+impl Drop for UnfinishedStart {
+    fn drop(&mut self) {
+        if let Some(cluster) = &self.0 {
+            cluster.methods().clear();
         }
     }
 }
