@@ -57,8 +57,8 @@ impl Usage {
     /// # Errors
     /// The file system cannot be queried.
     pub fn of(exec: &Exec, path: &Path, spool: u64) -> std::io::Result<Self> {
-        if let Some(total) = exec.disk_bytes() {
-            return Ok(Usage { used: 0, total, spool });
+        if let Some((used, total)) = exec.simulated_usage() {
+            return Ok(Usage { used, total, spool });
         }
         let fs = rustix::fs::statvfs(path)?;
         // Calculate as `df` does: the total is the used space plus what this user may still fill. A quota or a

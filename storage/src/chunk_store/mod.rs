@@ -113,10 +113,23 @@ impl std::fmt::Debug for Inner {
 }
 
 #[derive(Debug)]
-struct Directory {
-    files: LocalFileSystem,
-    /// The mount point of the directory's file system, unless that is the root file system.
-    mount: Option<PathBuf>,
+enum Directory {
+    Real {
+        files: LocalFileSystem,
+        /// The mount point of the directory's file system, unless that is the root file system.
+        mount: Option<PathBuf>,
+    },
+    /// A directory on a simulated disk, which no other thread may touch.
+    Simulated(PathBuf),
+}
+
+impl Directory {
+    fn path(&self, key: &Key) -> Result<PathBuf, Failure> {
+        match self {
+            Directory::Real { files, .. } => files.path_to_filesystem(key).map_err(of_store),
+            Directory::Simulated(root) => Ok(root.join(key.as_ref())),
+        }
+    }
 }
 
 impl ChunkStore {
@@ -151,11 +164,17 @@ impl ChunkStore {
         Self::new(store, None, "", None, options)
     }
 
+    /// A directory in the simulator. `files` reads, lists and deletes below `root`. All work runs on the calling task.
+    #[doc(hidden)]
+    pub fn simulated_directory(root: PathBuf, files: Arc<dyn ObjectStore>, options: StoreOptions) -> Self {
+        Self::new(files, None, "", Some(Directory::Simulated(root)), options)
+    }
+
     fn open_directory(root: &Path, options: StoreOptions) -> Result<Self, Failure> {
         durable::create_dir_all(root).map_err(of_file)?;
         let root = root.canonicalize().map_err(of_file)?;
         let files = LocalFileSystem::new_with_prefix(&root).map_err(of_store)?.with_automatic_cleanup(true);
-        let directory = Directory { files: files.clone(), mount: directory::mount_of(&root) };
+        let directory = Directory::Real { files: files.clone(), mount: directory::mount_of(&root) };
         Ok(Self::new(Arc::new(files), None, "", Some(directory), options))
     }
 
@@ -329,15 +348,15 @@ impl ChunkStore {
     /// directly. With tiers, only a file that exists has a path.
     pub fn local_path(&self, key: &str) -> Option<PathBuf> {
         let directory = self.inner.directory.as_ref()?;
-        directory
-            .files
-            .path_to_filesystem(&self.key(key).ok()?)
-            .ok()
-            .filter(|path| self.tiers().is_empty() || path.exists())
+        directory.path(&self.key(key).ok()?).ok().filter(|path| self.tiers().is_empty() || path.exists())
     }
 
     async fn put_in_directory(&self, directory: &Directory, key: &str, file: &Path) -> Result<(), Failure> {
-        let target = directory.files.path_to_filesystem(&self.key(key)?).map_err(of_store)?;
+        let target = directory.path(&self.key(key)?)?;
+        if let Directory::Simulated(_) = directory {
+            return directory::put(&target, file).map_err(of_file);
+        }
+
         let file = file.to_owned();
         let put = tokio::task::spawn_blocking(move || directory::put(&target, &file));
         let done = put.await.map_err(|error| (ErrorKind::Unavailable, error.into()))?;
@@ -430,8 +449,8 @@ impl ChunkStore {
     /// Whether the directory's file system is still mounted. An empty mount point must not be interpreted as the loss
     /// of all objects.
     async fn is_mounted(&self) -> bool {
-        let mount = self.inner.directory.as_ref().and_then(|directory| directory.mount.clone());
-        let Some(mount) = mount else { return true };
+        let Some(Directory::Real { mount: Some(mount), .. }) = &self.inner.directory else { return true };
+        let mount = mount.clone();
         let look = tokio::task::spawn_blocking(move || directory::is_mount(&mount));
         matches!(timeout(self.inner.options.attempt_timeout, look).await, Ok(Ok(true)))
     }

@@ -50,6 +50,8 @@ pub struct Exec {
     scans: Arc<ScanQueue>,
     budget: Arc<Budget>,
     disk_bytes: Option<u64>,
+    /// The used and the total bytes of a simulated disk that fills up.
+    disk_usage: Option<Arc<Mutex<(u64, u64)>>>,
     /// Set only by the simulator.
     slow_disk: Option<Arc<SlowDisk>>,
 }
@@ -70,6 +72,7 @@ impl Exec {
             cores,
             budget: default_budget(detect::limit()),
             disk_bytes: None,
+            disk_usage: None,
             slow_disk: None,
         }
     }
@@ -82,6 +85,7 @@ impl Exec {
             scans: ScanQueue::new(1),
             budget: default_budget(budget::SIMULATED_BYTES),
             disk_bytes: None,
+            disk_usage: None,
             slow_disk: None,
         }
     }
@@ -89,6 +93,17 @@ impl Exec {
     /// Simulates a disk of this size that never fills up. A simulated disk is a directory on a shared file system.
     pub fn over_disk(self, bytes: u64) -> Self {
         Exec { disk_bytes: Some(bytes), ..self }
+    }
+
+    /// Lets a simulator set the used and the total bytes of the disk while the node runs.
+    #[doc(hidden)]
+    pub fn with_disk_usage(self, usage: Arc<Mutex<(u64, u64)>>) -> Self {
+        Exec { disk_usage: Some(usage), ..self }
+    }
+
+    /// The used and the total bytes of a simulated disk.
+    pub(crate) fn simulated_usage(&self) -> Option<(u64, u64)> {
+        self.disk_usage.as_deref().map(|usage| *lock(usage)).or(self.disk_bytes.map(|total| (0, total)))
     }
 
     /// Delays inline work by the latency of a simulated disk.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::state_file::StateFile;
-use grapevine_storage::chunk_store::{S3Options, StoreLocation};
+use grapevine_storage::chunk_store::{S3Options, StoreLocation, TierRole};
 use serde::{Deserialize, Serialize};
 
 /// A node that has only ever used its own disk does not have this file.
@@ -88,6 +88,15 @@ fn absolute(path: PathBuf) -> PathBuf {
 }
 
 impl KnownStores {
+    /// The stores behind the chunk store.
+    pub(super) fn tiers(&self) -> impl Iterator<Item = (&Address, TierRole)> {
+        let previous = self.previous.iter().map(|address| match address {
+            Address::Own => (address, TierRole::PreviousOwn),
+            _ => (address, TierRole::PreviousShared),
+        });
+        previous.chain(self.current.get(1).map(|address| (address, TierRole::Cold)))
+    }
+
     /// Changes the file. The caller must not do so concurrently.
     pub(super) async fn update(env: &Env, change: impl FnOnce(&mut Self)) -> anyhow::Result<Self> {
         let before = KNOWN.read(env).await?.unwrap_or_default();

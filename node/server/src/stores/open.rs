@@ -44,12 +44,8 @@ pub fn open_store(
     let (known, dir) = (known_stores(config, &variable)?, &config.server.data_dir);
     let (client, profile) =
         (client(config, s3_settings(config), &variable)?, &Extension::of(config).s3.previous_profile);
-    let role = |address: &Address| {
-        if *address == Address::Own { TierRole::PreviousOwn } else { TierRole::PreviousShared }
-    };
-    let previous = known.previous.iter().map(|address| (address, role(address)));
     let mut tiers: Vec<Tier> = Vec::new();
-    for (address, role) in previous.chain(known.current.get(1).map(|address| (address, TierRole::Cold))) {
+    for (address, role) in known.tiers() {
         let recorded = match address.location(dir) {
             StoreLocation::Directory(path) => {
                 let name = address.name(dir);
@@ -85,6 +81,23 @@ pub fn open_store(
         ));
     }
     Ok(ChunkStore::open_with(&location(config, &variable)?, options(seed), &client)?.with_tiers(tiers))
+}
+
+/// Like [`open_store`], with stores that the simulator provides.
+///
+/// # Errors
+/// As [`open_store`].
+pub fn open_simulated(
+    config: &Config,
+    seed: u64,
+    open: &dyn Fn(StoreLocation, StoreOptions) -> Result<ChunkStore>,
+) -> Result<ChunkStore> {
+    let known = known_stores(config, &|_| None)?;
+    let dir = &config.server.data_dir;
+    let store = |address: &Address| open(address.location(dir), options(seed));
+
+    let tiers = known.tiers().map(|(address, role)| Ok(Tier::new(address.name(dir), role, store(address)?)));
+    Ok(store(&known.current[0])?.with_tiers(tiers.collect::<Result<_>>()?))
 }
 
 fn lacks_files(directory: &Path) -> Option<String> {
