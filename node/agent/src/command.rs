@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
+use grapevine_macros::compile_once;
 
 use crate::check;
 use crate::clock::{Clock, SystemClock};
@@ -142,6 +143,7 @@ fn check_size(bytes: usize) -> Result<()> {
 ///
 /// # Errors
 /// It cannot start.
+#[compile_once]
 pub async fn run(config: Config, flags: &Flags) -> Result<()> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     if flags.stdin {

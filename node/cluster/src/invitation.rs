@@ -10,6 +10,7 @@ use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::identity::{ClusterKey, Invitation, JoinToken};
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::rpc::{CallError, Handler, NoMethods, Refusal, RefusalCode, Reply, Request, Served};
+use grapevine_macros::compile_once;
 use tokio::time::{Instant, sleep};
 
 use super::rpc::capabilities::lacks_method;
@@ -80,6 +81,7 @@ pub enum JoinError {
 ///
 /// # Errors
 /// No node returned the key.
+#[compile_once]
 pub async fn ask(env: &Env, invitation: &Invitation, patience: Duration) -> Result<Admission, JoinError> {
     let until = Instant::now() + patience;
     loop {

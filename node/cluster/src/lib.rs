@@ -38,6 +38,7 @@ use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::identity::{Identity, JoinToken, KeySet, VALIDITY};
 use grapevine_gossip::membership::{Membership, Peer, Profile, Settings, State, Tuning, View};
 use grapevine_gossip::ring::NodeId;
+use grapevine_macros::compile_once;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustls::time_provider::TimeProvider;
@@ -119,6 +120,7 @@ impl Cluster {
     /// # Errors
     /// The stored state is damaged or conflicts with the configuration, the port cannot be bound, or the address to
     /// advertise cannot be determined.
+    #[compile_once(Self)]
     pub async fn open(env: &Env, config: &Config) -> Result<Option<Arc<Self>>> {
         let meant = config.cluster.meant()?;
         let Some(home) = open_node_state(env, config, &meant).await? else { return Ok(None) };
@@ -290,6 +292,7 @@ impl Cluster {
     }
 
     /// Stops gossip and RPC, drops the handlers, and notifies the other nodes so that they do not wait for responses.
+    #[compile_once]
     pub async fn stop(&self) {
         let view = self.view();
         self.end();

@@ -88,7 +88,7 @@ impl Sources {
                 node.clone(),
                 tenant.to_owned(),
                 http,
-                stop,
+                Box::pin(stop),
             ));
         }
         if let Some(sockets) = self.syslog {

@@ -1,7 +1,7 @@
 //! The entry point: parses the command line, runs the command and returns its exit code.
 //!
-//! It is in the library because a task is compiled in the crate that polls it. In the binary, much of the
-//! node would be compiled a second time.
+//! It is in the library because a task is compiled in the crate that polls it. In the binary, the commands
+//! would be compiled a second time.
 
 use std::process::ExitCode;
 

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use axum::Router;
 use clap::Args;
 use futures_util::FutureExt;
-use futures_util::future::OptionFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use grapevine_access::Access;
 use grapevine_access::oidc::Oidc;
 use grapevine_base::config::Config;
@@ -16,6 +16,7 @@ use grapevine_base::runtime::env::Env;
 use grapevine_base::telemetry::logging;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_ingest::pipeline::PipelineFile;
+use grapevine_macros::compile_once;
 use grapevine_server::api::middleware::starting::Door;
 use grapevine_server::api::server;
 use grapevine_server::api::transport::listen;
@@ -72,7 +73,7 @@ pub(super) async fn run_with(args: ServeArgs, config: Config) -> Result<Exit> {
         }
     };
     let (ready, _) = oneshot::channel();
-    Box::pin(serve_with(config, stop, ready, Some(hangups))).await?;
+    serve_with(config, stop.boxed(), ready, Some(hangups)).await?;
     Ok(Exit::Done)
 }
 
@@ -100,12 +101,13 @@ pub async fn serve(
     stop: impl Future<Output = ()> + Send + 'static,
     ready: oneshot::Sender<SocketAddr>,
 ) -> Result<()> {
-    serve_with(config, stop, ready, None).await
+    serve_with(config, stop.boxed(), ready, None).await
 }
 
+#[compile_once]
 async fn serve_with(
     config: Config,
-    stop: impl Future<Output = ()> + Send + 'static,
+    stop: BoxFuture<'static, ()>,
     ready: oneshot::Sender<SocketAddr>,
     hangups: Option<Hangups>,
 ) -> Result<()> {

@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
+use grapevine_macros::compile_once;
 use object_store::local::LocalFileSystem;
 use object_store::multipart::MultipartStore;
 use object_store::path::Path as Key;
@@ -194,6 +195,7 @@ impl ChunkStore {
 
     /// Stores a file under a key, durably and atomically. The file must not change, even after the call returns.
     /// Putting the same file again is harmless.
+    #[compile_once]
     pub async fn put_file(&self, key: &str, file: &Path) -> Result<(), StoreError> {
         self.attempts("put", key, || async {
             if !file.is_file() {
@@ -221,6 +223,7 @@ impl ChunkStore {
     /// # Errors
     /// [`ErrorKind::Invalid`] if a range extends beyond the end of the object, or the total size of the ranges exceeds
     /// [`MAX_RANGE_BYTES`].
+    #[compile_once]
     pub async fn get_ranges(&self, key: &str, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, StoreError> {
         self.find(&move |store| Box::pin(async move { store.own_ranges(key, ranges).await })).await
     }
@@ -243,6 +246,7 @@ impl ChunkStore {
     }
 
     /// The size of an object.
+    #[compile_once]
     pub async fn head(&self, key: &str) -> Result<StoredObject, StoreError> {
         self.find(&move |store| Box::pin(async move { store.own_head(key).await })).await
     }
@@ -258,6 +262,7 @@ impl ChunkStore {
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`] when there are more than [`MAX_LISTED`].
+    #[compile_once]
     pub async fn list(&self, prefix: &str) -> Result<Vec<StoredObject>, StoreError> {
         self.list_all::<StoredObject>(
             &move |store| Box::pin(async move { store.own_list(prefix).await }),
@@ -309,6 +314,7 @@ impl ChunkStore {
     }
 
     /// The folders directly below a prefix, sorted. This finds tenants and days without listing every object.
+    #[compile_once]
     pub async fn folders(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
         self.list_all(&move |store| Box::pin(async move { store.own_folders(prefix).await }), String::clone)
             .await
@@ -327,6 +333,7 @@ impl ChunkStore {
     }
 
     /// Deletes an object. A missing object is not an error.
+    #[compile_once]
     pub async fn delete(&self, key: &str) -> Result<(), StoreError> {
         self.attempts("delete", key, || async {
             let location = self.key(key)?;

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use grapevine_macros::compile_once;
 use tokio::time::{Instant, timeout};
 
 use super::error::TierUnavailable;
@@ -110,6 +111,7 @@ impl Tier {
     ///
     /// # Errors
     /// The directory cannot be opened.
+    #[compile_once]
     pub async fn open(&self) -> Result<ChunkStore, StoreError> {
         let mut store = self.store.lock().await;
         let ((path, options), role) = match &*store {

@@ -19,6 +19,7 @@ use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::oidc::Oidc as Settings;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
+use grapevine_macros::compile_once;
 use openidconnect::Nonce;
 use serde_json::Value;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -105,16 +106,19 @@ impl Oidc {
     }
 
     /// The URL of the provider's login page.
+    #[compile_once]
     pub async fn start_login(&self, flow: &Flow<'_>) -> Result<Url, OidcError> {
         Ok(flow.authorization_url(&self.settings, &self.discovery.provider().await?.metadata))
     }
 
     /// The secret of another login with fewer scopes, after the provider has rejected those of `flow`.
+    #[compile_once]
     pub async fn retry_secret(&self, flow: &Flow<'_>) -> Result<String, OidcError> {
         flow.retry_secret(&self.settings, &self.discovery.provider().await?.metadata)
     }
 
     /// Redeems the authorization code of a callback. The caller has checked the state.
+    #[compile_once]
     pub async fn finish_login(&self, flow: &Flow<'_>, code: &str) -> Result<Identity, OidcError> {
         let provider = self.discovery.provider().await?;
         let permit = self.request_permit().await?;

@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, Result};
 use encoding_rs::{Encoding, UTF_8};
+use grapevine_macros::compile_once;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
@@ -184,6 +185,7 @@ async fn save(exec: Exec, book: &Arc<Book>, lanes: &[Arc<Lane>]) {
 }
 
 impl Agent {
+    #[compile_once]
     async fn start(&mut self) -> Result<()> {
         let jobs = self.config.jobs.clone();
         for job in &jobs {

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use grapevine_macros::compile_once;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant, sleep, sleep_until};
@@ -196,6 +197,7 @@ impl Lane {
 
     /// Sends batches until `end` is set, then sends the remaining ones. If the future is dropped earlier, undelivered
     /// lines are sent after the next start.
+    #[compile_once]
     pub async fn run(self: Arc<Self>, mut end: watch::Receiver<bool>) {
         let mut sending = JoinSet::new();
         let mut ready =

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, panic};
 
+use grapevine_macros::compile_once;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -146,15 +147,7 @@ impl Exec {
         tenant: &str,
         work: impl FnOnce() -> R + Send + 'static,
     ) -> R {
-        let Some(slots) = &self.slots else { return self.run(Lane::Scan, work).await };
-        let work = budget::inherit(work);
-        let done = in_turn(
-            &self.scans,
-            slots[Lane::Scan as usize].clone(),
-            tenant,
-            Box::new(move || Box::new(work())),
-        )
-        .await;
+        let done = self.run_scan_task(tenant, Box::new(move || Box::new(work()))).await;
         *done.downcast().expect("it is what the work returned")
     }
 
@@ -165,6 +158,19 @@ impl Exec {
         R: Send + 'static,
         F: FnOnce() -> R + Send + 'static,
     {
+        let done = self.run_task(lane, Box::new(move || Box::new(work()))).await;
+        *done.downcast().expect("it is what the work returned")
+    }
+
+    #[compile_once]
+    async fn run_scan_task(&self, tenant: &str, work: Task) -> TaskOutput {
+        let Some(slots) = &self.slots else { return self.run_task(Lane::Scan, work).await };
+        in_turn(&self.scans, slots[Lane::Scan as usize].clone(), tenant, Box::new(budget::inherit(work)))
+            .await
+    }
+
+    #[compile_once]
+    async fn run_task(&self, lane: Lane, work: Task) -> TaskOutput {
         let (slots, latency) = match (&self.slots, &self.slow_disk) {
             (Some(slots), _) => (&slots[lane as usize], None),
             (None, Some(disk)) if disk.delays(lane) => {
@@ -172,9 +178,7 @@ impl Exec {
             }
             (None, _) => return work(),
         };
-        let work = budget::inherit(work);
-        let done = on_thread(slots, latency, Box::new(move || Box::new(work()))).await;
-        *done.downcast().expect("it is what the work returned")
+        on_thread(slots, latency, Box::new(budget::inherit(work))).await
     }
 }
 
@@ -212,13 +216,11 @@ fn default_budget(bytes: usize) -> Arc<Budget> {
 
 /// One result type for all work. Otherwise the runtime's task code would be instantiated hundreds of times.
 type TaskOutput = Box<dyn Any + Send>;
+/// Blocking work of any type. Hundreds of callers then share one copy of the code that schedules it.
+type Task = Box<dyn FnOnce() -> TaskOutput + Send>;
 
 /// With a simulated `latency`, a task that sleeps before and after the work takes the place of the thread.
-async fn on_thread(
-    slots: &Arc<Semaphore>,
-    latency: Option<Duration>,
-    work: Box<dyn FnOnce() -> TaskOutput + Send>,
-) -> TaskOutput {
+async fn on_thread(slots: &Arc<Semaphore>, latency: Option<Duration>, work: Task) -> TaskOutput {
     let start = move |place| match latency {
         None => tokio::task::spawn_blocking(move || {
             let result = work();
@@ -249,12 +251,7 @@ async fn on_thread(
 }
 
 /// Runs a scan in its turn. Work without an account is background work, and counts as a long query.
-async fn in_turn(
-    queue: &Arc<ScanQueue>,
-    slots: Arc<Semaphore>,
-    tenant: &str,
-    work: Box<dyn FnOnce() -> TaskOutput + Send>,
-) -> TaskOutput {
+async fn in_turn(queue: &Arc<ScanQueue>, slots: Arc<Semaphore>, tenant: &str, work: Task) -> TaskOutput {
     let account = budget::current();
     let (arrived, spent) = account
         .as_ref()

@@ -253,8 +253,12 @@ impl Worker {
     /// The round's error message.
     pub async fn round(&self, work: impl Future<Output = anyhow::Result<()>>) -> Result<(), String> {
         lock(&self.report).state = State::Working;
+        self.record_round(work.await)
+    }
+
+    fn record_round(&self, outcome: anyhow::Result<()>) -> Result<(), String> {
         let label = HousekeepingLabel { worker: self.name };
-        let done = work.await.map_err(|error| format!("{error:#}"));
+        let done = outcome.map_err(|error| format!("{error:#}"));
         if let Err(error) = &done {
             match self.forgiving {
                 true => {

@@ -16,6 +16,7 @@ use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::rpc::{CallError, Handler, Reply, Request, Served};
+use grapevine_macros::compile_once;
 use grapevine_storage::chunk_store::ChunkStore;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -85,6 +86,7 @@ impl Handler for Doctor {
 
 impl Doctor {
     /// Checks all nodes of a cluster, or a standalone node.
+    #[compile_once]
     pub async fn examine(&self, cluster: Option<&Cluster>) -> Vec<Finding> {
         let marker = self.write_probe_object().await;
         let own = facts::facts(&self.env, &self.config, &self.store, &marker).await;

@@ -16,6 +16,7 @@ use grapevine_base::runtime::exec::lock;
 use grapevine_gossip::membership::{State, View};
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::CallError;
+use grapevine_macros::compile_once;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -95,6 +96,7 @@ impl Cluster {
     ///
     /// # Errors
     /// See [`RotationError`]. The call can be repeated on any node.
+    #[compile_once]
     pub async fn rotate_key(&self, excluded: &Exclusions) -> Result<Rotation, RotationError> {
         if self.is_stranger() {
             return Err(RotationError::Rejected("this node has not joined its cluster yet".to_owned()));

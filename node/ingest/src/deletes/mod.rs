@@ -21,6 +21,7 @@ use grapevine_base::runtime::exec::Lane;
 use grapevine_base::state_file::StateFile;
 use grapevine_base::state_store::{Durability, StateStore};
 use grapevine_logql::quantity::format_go_duration;
+use grapevine_macros::compile_once;
 use grapevine_storage::index::{Day, TimeRange};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
@@ -134,6 +135,7 @@ impl Deletes {
     ///
     /// # Errors
     /// The file cannot be read. Continuing without it would make deleted lines visible again.
+    #[compile_once(Self)]
     pub async fn open(
         env: Env,
         limits: Arc<TenantLimits>,

@@ -31,6 +31,7 @@ use grapevine_base::runtime::allocator;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_macros::compile_once;
 use grapevine_storage::head::Head;
 use grapevine_storage::index::Index;
 use grapevine_storage::pack::Level;
@@ -130,6 +131,7 @@ impl Ingester {
     ///
     /// # Errors
     /// A file cannot be read or written. Damage is not an error: it is logged, and the intact records are kept.
+    #[compile_once(Self)]
     pub async fn open(
         env: Env,
         options: IngesterOptions,
@@ -286,6 +288,7 @@ impl Ingester {
     ///
     /// # Errors
     /// A flush or an upload failed. The data is kept, and the operation is retried later.
+    #[compile_once]
     pub async fn flush_all(&self) -> anyhow::Result<()> {
         let ours = self.heads.all().into_iter().filter(|(key, _)| self.duty.packs(key.id));
         self.flush(ours.map(|(key, head)| (key, head, Extent::Everything)).collect(), true).await?;
@@ -423,6 +426,7 @@ impl Ingester {
 
 impl Loops {
     /// Appends, flushes and uploads until every [`Ingester`] handle that pushes is dropped.
+    #[compile_once]
     pub async fn run(self) {
         let Loops { ingester, queue } = self;
         let policy = async {

@@ -8,6 +8,7 @@ use grapevine_base::pushdown::{compile, matches};
 use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_logql::columns::{ColumnPlan, Extractor};
 use grapevine_logql::pipeline::Options;
+use grapevine_macros::compile_once;
 use grapevine_storage::index::{DayIndex, IndexError, Matcher, PackId, PackRecord, Snapshot, TimeRange};
 use grapevine_storage::scan::LineFilter;
 
@@ -44,6 +45,7 @@ impl ColumnPrebuilder {
     ///
     /// # Errors
     /// The index cannot be read.
+    #[compile_once]
     pub async fn plan(
         &self,
         day: Arc<DayIndex>,
@@ -72,6 +74,7 @@ impl ColumnPrebuilder {
     ///
     /// # Errors
     /// As for a query.
+    #[compile_once]
     pub async fn step(&self, pack: &mut PackColumns) -> Result<Option<u64>, QueryError> {
         let (mut tasks, mut bytes) = (Vec::new(), 0_u64);
         while bytes < STEP_BYTES

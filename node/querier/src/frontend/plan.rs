@@ -9,6 +9,7 @@ use grapevine_logql::log_select::{Direction, LineSelection};
 use grapevine_logql::plan::{MetricPlan, PlanOptions};
 use grapevine_logql::print::to_query;
 use grapevine_logql::range::Steps;
+use grapevine_macros::compile_once;
 use grapevine_storage::index::TimeRange;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -34,6 +35,7 @@ impl Querier {
     ///
     /// # Errors
     /// The query is invalid or exceeds a limit. Unreadable data causes a warning in the result instead.
+    #[compile_once]
     pub async fn lines(&self, asker: &QueryContext, query: LogQuery) -> Result<QueryResult, QueryError> {
         let (querier, asker) = &self.route(asker, [&query.log.selector[..]])?;
         within_budget(&self.env, asker.timeout, || querier.find_lines(asker, &query)).await
@@ -61,6 +63,7 @@ impl Querier {
     ///
     /// # Errors
     /// As [`Self::lines`].
+    #[compile_once]
     pub async fn numbers(
         &self,
         asker: &QueryContext,

@@ -13,6 +13,7 @@ use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{CallError, Method, RefusalCode};
+use grapevine_macros::compile_once;
 use grapevine_storage::index::TimeRange;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -119,6 +120,7 @@ impl ShardReader {
     /// Narrows the unconfirmed pushes to those of this replica. Nodes first list what any replica may be missing. If
     /// that list is long, it is collected again for this replica alone, which would otherwise mistake another
     /// replica's backlog for its own. Returns warnings about data that may be missing.
+    #[compile_once]
     async fn narrow(&self, querier: &Querier, range: TimeRange, piece: &mut SubqueryContext) -> Vec<String> {
         if self.is_pressed {
             piece.unconfirmed = Arc::default();

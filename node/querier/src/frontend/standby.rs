@@ -16,6 +16,7 @@ use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_ingest::ingester::Ingester;
+use grapevine_macros::compile_once;
 use grapevine_storage::index::{Day, TimeRange};
 use tokio::time::{Instant, sleep};
 
@@ -74,6 +75,7 @@ impl Standby {
 
     /// Asks nodes to prepare for their shards. A node that fails to, or does not support the call, decodes the pushes
     /// when it reads them.
+    #[compile_once]
     pub async fn alert(
         &self,
         neighbours: &dyn ClusterView,

@@ -11,6 +11,7 @@ use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::rpc::Method;
 use grapevine_ingest::ingester::heads::Heads;
 use grapevine_logql::ast::Matcher as AstMatcher;
+use grapevine_macros::compile_once;
 use grapevine_storage::index::{Day, DayIndex, Index, IndexError, Matcher, Snapshot, TimeRange};
 use grapevine_storage::stream::Labels;
 use tokio::time::timeout;
@@ -48,6 +49,7 @@ impl Querier {
     ///
     /// # Errors
     /// There are too many results, or the index cannot be read.
+    #[compile_once]
     pub async fn label_names(
         &self,
         asker: &QueryContext,
@@ -63,6 +65,7 @@ impl Querier {
     ///
     /// # Errors
     /// As [`Self::label_names`].
+    #[compile_once]
     pub async fn label_values(
         &self,
         asker: &QueryContext,
@@ -85,6 +88,7 @@ impl Querier {
     ///
     /// # Errors
     /// As [`Self::label_names`].
+    #[compile_once]
     pub async fn series(
         &self,
         asker: &QueryContext,

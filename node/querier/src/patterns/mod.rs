@@ -25,6 +25,7 @@ use grapevine_logql::pipeline::{Pipeline, Wanted};
 use grapevine_logql::print::to_query;
 use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 use grapevine_logql::search;
+use grapevine_macros::compile_once;
 use grapevine_storage::index::TimeRange;
 use grapevine_storage::scan::{LineFilter, ParsedLabel};
 use tokio::time::Instant;
@@ -263,6 +264,7 @@ impl Querier {
     ///
     /// # Errors
     /// As [`Querier::lines`].
+    #[compile_once]
     pub async fn patterns(
         &self,
         asker: &QueryContext,

@@ -15,6 +15,7 @@ use grapevine_base::runtime::exec::Exec;
 use grapevine_ingest::ingester::damage::Damage;
 use grapevine_ingest::ingester::damage::replicas::Replicas;
 use grapevine_ingest::ingester::packs::spool::Spool;
+use grapevine_macros::compile_once;
 use grapevine_storage::chunk_store::{ChunkStore, ErrorKind, StoreError};
 use grapevine_storage::index::{Day, PackId, PackRecord};
 use grapevine_storage::pack::column::Column;
@@ -235,6 +236,7 @@ impl Packs {
     ///
     /// # Errors
     /// The chunk store's error, as text.
+    #[compile_once]
     pub async fn fetch(&self, wanted: &[(&PackedChunk, Wanted)]) -> Result<Vec<ChunkSource>, String> {
         self.fetch_chunks(wanted).await.map_err(|error| with_source(&error))
     }
@@ -284,6 +286,7 @@ impl Packs {
     ///
     /// # Errors
     /// The chunk store's error, as text.
+    #[compile_once]
     pub async fn fetch_filters(&self, chunks: &[&PackedChunk]) -> Result<Vec<Option<ChunkSource>>, String> {
         let range = |chunk: &&PackedChunk| {
             let range = chunk.chunk.entry().filter.filter(|_| !self.knows_filter(chunk));

@@ -11,6 +11,7 @@ use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::rpc::message::{compressed, decode, encode};
 use grapevine_cluster::rpc::methods;
 use grapevine_gossip::rpc::{Method, Refusal, RefusalCode};
+use grapevine_macros::compile_once;
 use grapevine_storage::index::TimeRange;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -68,6 +69,7 @@ struct Responder<'a> {
 impl Querier {
     /// Runs a hub's request on this node's ring, and sends the response to `reply`.
     #[doc(hidden)]
+    #[compile_once]
     pub async fn answer_hub(
         &self,
         request: SiteRequest,

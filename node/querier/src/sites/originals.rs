@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use grapevine_logql::ast::LogExpr;
+use grapevine_macros::compile_once;
 use grapevine_storage::index::TimeRange;
 use tokio::time::Instant;
 
@@ -18,6 +19,7 @@ use crate::scan::Span;
 impl Querier {
     /// The sites that have a line which `log` selects in a range, or that cannot rule it out.
     #[doc(hidden)]
+    #[compile_once]
     pub async fn sites_with_lines(
         &self,
         asker: &QueryContext,

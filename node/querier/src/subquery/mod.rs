@@ -19,6 +19,7 @@ use bincode::{Decode, Encode};
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::rpc::Method;
+use grapevine_macros::compile_once;
 use grapevine_storage::index::{Day, IndexError, TimeRange};
 use tokio::time::Instant;
 
@@ -133,18 +134,27 @@ impl Querier {
     ) -> Result<Q::Found, QueryError> {
         let began = self.index.moment();
         let found = self.read_with_repair(question, piece, notes).await?;
-        self.packs
-            .damage()
-            .wal_warnings(question.range())
-            .into_iter()
-            .for_each(|text| notes.warnings.add(text));
+        self.warn_about_storage(question.range(), piece, began, notes).await?;
+        Ok(found)
+    }
+
+    /// `began` is the moment of the index before the read.
+    #[compile_once]
+    async fn warn_about_storage(
+        &self,
+        range: TimeRange,
+        piece: &SubqueryContext,
+        began: u64,
+        notes: &mut QueryDiagnostics,
+    ) -> Result<(), QueryError> {
+        self.packs.damage().wal_warnings(range).into_iter().for_each(|text| notes.warnings.add(text));
         if let Some(problem) =
             self.metrics.problems.find(grapevine_base::telemetry::problems::INCOMPLETE_RESTORE, "")
         {
             notes.warnings.add(problem.description);
         }
         // Check after the read, so that days that it found corrupt are reported as incomplete.
-        let (index, range) = (self.index.clone(), question.range());
+        let index = self.index.clone();
         let (asker, share) = (piece.asker.clone(), piece.share.clone());
         let look = move || {
             let mut missing = lacks(&index, &asker.tenants, range, &share)?;
@@ -159,7 +169,7 @@ impl Querier {
         };
         let missing = self.env.exec.run(Lane::Disk, look).await?;
         missing.into_iter().for_each(|text| notes.warnings.add(text));
-        Ok(found)
+        Ok(())
     }
 }
 

@@ -27,6 +27,7 @@ use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::tenant::AUDIT_TENANT;
 use grapevine_logql::ast::LogExpr;
 use grapevine_logql::pipeline::Options;
+use grapevine_macros::compile_once;
 use grapevine_storage::stream::StreamId;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -128,6 +129,7 @@ impl Querier {
     ///
     /// # Errors
     /// A matcher or a stage does not compile. The inner error means that the tenant has too many live tails.
+    #[compile_once]
     pub async fn follow(
         &self,
         tenant: &Arc<str>,

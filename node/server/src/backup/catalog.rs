@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
 use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_macros::compile_once;
 use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::Day;
 use serde::Serialize;
@@ -204,6 +205,7 @@ pub struct ListedSnapshot {
 ///
 /// # Errors
 /// The backup cannot be read.
+#[compile_once]
 pub async fn list(place: &ChunkStore) -> Result<Vec<ListedSnapshot>> {
     let catalog = Catalog::read(place).await?;
     let mut listed = Vec::new();

@@ -9,6 +9,7 @@ use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::node_state;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_macros::compile_once;
 use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::Day;
 
@@ -79,6 +80,7 @@ pub struct RestorePlan {
 ///
 /// # Errors
 /// The backup cannot be read, or holds no such snapshot.
+#[compile_once]
 pub async fn plan_restore(env: &Env, place: &ChunkStore, options: &RestoreOptions) -> Result<RestorePlan> {
     let catalog = Catalog::read(place).await?;
     let mut plan = RestorePlan::default();

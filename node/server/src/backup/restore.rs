@@ -16,6 +16,7 @@ use grapevine_ingest::deletes::Deletes;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_ingest::tenant::AUDIT_TENANT;
+use grapevine_macros::compile_once;
 use grapevine_storage::chunk_store::{ChunkStore, TierRole};
 use grapevine_storage::durable;
 use grapevine_storage::index::{Day, Index, IndexError, IndexOptions, PackId};
@@ -65,6 +66,7 @@ impl RestoreReport {
 ///
 /// # Errors
 /// One of the stores is unavailable, or the node's disk cannot be written.
+#[compile_once]
 pub async fn restore(
     env: &Env,
     config: &Config,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 use grapevine_base::runtime::env::Env;
+use grapevine_macros::compile_once;
 use grapevine_storage::chunk_store::ChunkStore;
 
 use super::catalog::{Catalog, Entry};
@@ -45,6 +46,7 @@ impl VerifyReport {
 ///
 /// # Errors
 /// The backup is unavailable or holds no snapshot.
+#[compile_once]
 pub async fn verify(env: &Env, place: &ChunkStore, source: Option<&ChunkStore>) -> Result<VerifyReport> {
     let catalog = Catalog::read(place).await?;
     ensure!(!catalog.is_empty(), "it contains no snapshots");

@@ -51,6 +51,7 @@ use grapevine_cluster::Cluster;
 use grapevine_ingest::deletes::Deletes;
 use grapevine_ingest::ingester::Ingester;
 pub use grapevine_ingest::ingester::packs::pack_name;
+use grapevine_macros::compile_once;
 use grapevine_querier::columns::prebuild::ColumnPrebuilder;
 use grapevine_storage::index::Day;
 
@@ -337,6 +338,7 @@ impl Compactor {
     }
 
     /// Runs the workers alongside the ingester until the future is dropped.
+    #[compile_once]
     pub async fn run(&self, ingester: &Ingester) {
         let (background, storage) = (&self.background, &self.storage);
         tokio::join!(
@@ -387,6 +389,7 @@ impl Compactor {
     /// At startup, before requests are served, rebuilds the days whose index is corrupt or missing. After a
     /// time limit the rebuild continues in the background and queries warn, so that a chunk store that has
     /// not been scanned yet is never mistaken for an empty one.
+    #[compile_once]
     pub async fn prepare(&self) {
         // Before the first push, so that a new node is still empty when it looks for evidence of the time.
         let check = OptionFuture::from(self.clock_check.as_ref().map(ClockCheck::check_at_start));
@@ -398,6 +401,7 @@ impl Compactor {
     ///
     /// # Errors
     /// A pack cannot be read or written; the others were compacted.
+    #[compile_once]
     pub async fn compact(&self) -> anyhow::Result<()> {
         self.storage.check_owner().await?;
         self.merger.compact().await
@@ -407,6 +411,7 @@ impl Compactor {
     ///
     /// # Errors
     /// The spool, the index or the chunk store cannot be listed.
+    #[compile_once]
     pub async fn stored_days(&self) -> anyhow::Result<BTreeSet<Day>> {
         self.rebuilder.stored_days().await
     }
@@ -416,6 +421,7 @@ impl Compactor {
     ///
     /// # Errors
     /// As [`Self::reconcile_day`]; the day then stays marked as incomplete.
+    #[compile_once]
     pub async fn rebuild_day(&self, day: Day) -> anyhow::Result<ReconcileReport> {
         self.rebuilder.rebuild_day(day).await
     }
@@ -424,6 +430,7 @@ impl Compactor {
     ///
     /// # Errors
     /// The chunk store, the spool or the index failed. The packs that were already added remain.
+    #[compile_once]
     pub async fn reconcile_day(&self, day: Day) -> anyhow::Result<ReconcileReport> {
         self.rebuilder.reconcile_day(day).await
     }
@@ -432,6 +439,7 @@ impl Compactor {
     ///
     /// # Errors
     /// The chunk store is unavailable.
+    #[compile_once]
     pub async fn damage_of(&self, object_key: &str, bytes: u64) -> anyhow::Result<Option<String>> {
         self.rebuilder.damage_of(object_key, bytes).await
     }

@@ -36,6 +36,7 @@ use grapevine_ingest::push::labeling::stream_cache::{Naming, StreamCache};
 use grapevine_ingest::push::receipt::{Receipt, Tracker};
 use grapevine_ingest::push::request::{Context, Endpoint, Headers, decode};
 use grapevine_ingest::tenant::{AUDIT_TENANT, check_name};
+use grapevine_macros::compile_once;
 use grapevine_storage::stream::StreamId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -225,6 +226,7 @@ impl Distributor {
     ///
     /// # Errors
     /// As [`Self::push`].
+    #[compile_once]
     pub async fn push_once(
         self: &Arc<Self>,
         key: String,
@@ -248,6 +250,7 @@ impl Distributor {
     /// # Errors
     /// The tenant name is invalid; otherwise as [`Self::push`]. If the error code is retryable, the same lines may be
     /// sent again.
+    #[compile_once]
     pub async fn take(self: &Arc<Self>, tenant: String, streams: Vec<StreamLines>) -> Result<(), PushError> {
         self.ingest_lines(tenant, self.pipeline(), streams).await
     }

@@ -41,6 +41,7 @@ use grapevine_ingest::ingester::packs::upload::{Places, Uploader};
 use grapevine_ingest::ingester::policy::FlushLimits;
 use grapevine_ingest::ingester::{Ingester, IngesterOptions, Loops};
 use grapevine_ingest::pipeline::PipelineFile;
+use grapevine_macros::compile_once;
 use grapevine_querier::Querier;
 use grapevine_querier::scan::packs::Packs;
 use grapevine_querier::scan::read_cache::ReadCache;
@@ -176,6 +177,7 @@ impl Node {
     ///
     /// # Errors
     /// A directory cannot be used. Damage is not an error.
+    #[compile_once(Self)]
     pub async fn open(mut env: Env, config: Config, store: ChunkStore) -> anyhow::Result<(Arc<Self>, Loops)> {
         let clock = GuardedClock::install(&mut env).await;
         let metrics = Metrics::new();

@@ -6,6 +6,7 @@ use std::time::Duration;
 use grapevine_base::runtime::allocator;
 use grapevine_ingest::ingester::Loops;
 use grapevine_ingest::ingester::damage::wal_marker;
+use grapevine_macros::compile_once;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -24,6 +25,7 @@ pub enum Rounds {
 }
 
 /// Starts the node's background tasks. Dropping the result stops them.
+#[compile_once]
 pub async fn begin(node: &Arc<Node>, loops: Loops, rounds: Rounds) -> JoinSet<()> {
     let mut working = JoinSet::new();
     working.spawn(loops.run());
@@ -80,6 +82,13 @@ pub async fn begin(node: &Arc<Node>, loops: Loops, rounds: Rounds) -> JoinSet<()
 pub async fn run<T>(node: &Arc<Node>, loops: Loops, serve: impl Future<Output = T>) -> T {
     let _working = begin(node, loops, Rounds::InTime).await;
     let served = serve.await;
+    shut_down(node).await;
+    served
+}
+
+/// Flushes the heads, and notifies the other nodes.
+#[compile_once]
+async fn shut_down(node: &Node) {
     node.hub.finish().await;
     if let Some(trail) = &node.audit {
         Box::pin(trail.finish()).await;
@@ -106,5 +115,4 @@ pub async fn run<T>(node: &Arc<Node>, loops: Loops, serve: impl Future<Output = 
     if node.ingester.heads().all().iter().all(|(_, head)| head.time_range().is_none()) {
         wal_marker::set_active(&node.env, false).await;
     }
-    served
 }

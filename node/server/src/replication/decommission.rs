@@ -22,6 +22,7 @@ use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_ingest::ingester::Ingester;
+use grapevine_macros::compile_once;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
@@ -153,6 +154,7 @@ impl Decommission {
     }
 
     /// Whether a node that lacks packs has fetched some, or a node has split some, since `moved` was last updated.
+    #[compile_once]
     async fn are_packs_moving(&self, moved: &mut BTreeMap<String, (u64, u64)>) -> bool {
         let mut is_moving = false;
         for (name, report) in of_peers(&self.owners.cluster, false).await {
@@ -166,6 +168,7 @@ impl Decommission {
 
     /// Whether all live nodes have acknowledged that this node left; gossip informs the rest. False while no
     /// other node is visible.
+    #[compile_once]
     async fn is_known_to_have_left(&self) -> bool {
         let (placement, peers) = (self.owners.placement(), self.owners.cluster.peers());
         let deadline = Instant::now() + STATUS_TIMEOUT;
@@ -176,6 +179,7 @@ impl Decommission {
         !placement.is_cut_off() && heard.into_iter().all(|heard| heard)
     }
 
+    #[compile_once]
     async fn remainder(&self) -> Remainder {
         let placement = self.owners.placement();
         let is_leaving = placement.ring().member(placement.me()).is_none();

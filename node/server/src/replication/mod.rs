@@ -53,6 +53,7 @@ use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::push::error::{ErrorCode, PushError};
+use grapevine_macros::compile_once;
 use grapevine_ruler::facts::{Fact, Key};
 use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::Index;
@@ -138,6 +139,7 @@ impl Replication {
     }
 
     /// Runs the background work of replication until the future is dropped.
+    #[compile_once]
     pub async fn run(self: Arc<Self>) {
         tokio::join!(
             self.anti_entropy.broadcast_confirmations(),
@@ -188,6 +190,7 @@ impl Replication {
     ///
     /// # Errors
     /// A node failed or was unreachable.
+    #[compile_once]
     pub async fn flush_everywhere(&self) -> Result<()> {
         self.flusher.flush_everywhere().await
     }

@@ -58,6 +58,7 @@ use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_gossip::membership::State;
 use grapevine_gossip::ring::NodeId;
+use grapevine_macros::compile_once;
 use grapevine_querier::Querier;
 use grapevine_ruler::facts::{Key, What};
 use grapevine_ruler::{SECOND, fingerprint};
@@ -195,6 +196,7 @@ impl Ruler {
     }
 
     /// Evaluates rules, sends notifications and saves the state until the future is dropped.
+    #[compile_once]
     pub async fn run(self: Arc<Self>) {
         if !self.parts.config.evaluate {
             tracing::info!(

@@ -11,6 +11,7 @@ use grapevine_base::disk::{DiskGate, Watermark};
 use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::{Rhythm, Worker};
+use grapevine_macros::compile_once;
 use grapevine_storage::chunk_store::{ChunkStore, ErrorKind};
 use grapevine_storage::index::{Day, Index, IndexError, PackId, PackRecord, PackState};
 use tokio::sync::Mutex;
@@ -100,6 +101,7 @@ impl Uploader {
     ///
     /// # Errors
     /// The chunk store or the index failed, or uploads are paused. The remaining packs stay in the spool.
+    #[compile_once]
     pub async fn ship_all(&self) -> anyhow::Result<()> {
         ensure!(
             !self.worker.is_paused(),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::middleware::from_fn;
 use axum::serve::Listener;
 use axum::{Extension, Router};
+use grapevine_macros::compile_once;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -70,7 +71,7 @@ async fn serve_within<L: Listener<Addr = SocketAddr>>(
         tokio::select! {
             (io, address) = listener.accept() => {
                 let peer = Peer(address.ip().to_canonical());
-                tokio::spawn(connection(routes.clone(), io, peer, headers_max, stopped.clone()));
+                tokio::spawn(connection(routes.clone(), Box::new(io), peer, headers_max, stopped.clone()));
             }
             () = &mut stop => break,
         }
@@ -80,15 +81,19 @@ async fn serve_within<L: Listener<Addr = SocketAddr>>(
     stopping.closed().await;
 }
 
-async fn connection<I>(
+/// A connection of any listener. With one type for all, the HTTP/1.1 and HTTP/2 servers are compiled once.
+trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
+
+#[compile_once]
+async fn connection(
     routes: Router,
-    mut io: I,
+    mut io: Box<dyn Connection>,
     peer: Peer,
     headers_max: Duration,
     stopped: watch::Receiver<bool>,
-) where
-    I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
+) {
     let stopping = Stopping(stopped);
     let stop = || Stopping::wait(Some(stopping.clone()));
     let start = tokio::select! {

@@ -24,6 +24,7 @@ use grapevine_base::telemetry::problems::Problem;
 use grapevine_base::workers::worker::Worker;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::spool::Spool;
+use grapevine_macros::compile_once;
 use grapevine_storage::index::{
     Day, DayCatalog, DayIndex, Index, IndexError, NewPack, PackId, PackState, holds,
 };
@@ -247,6 +248,7 @@ impl Rebuilder {
 
     /// Indexes every stored pack of a day that is not in the index. After an error, the packs added so far remain
     /// indexed.
+    #[compile_once]
     pub(crate) async fn reconcile_day(&self, day: Day) -> anyhow::Result<ReconcileReport> {
         let index = self.storage.open(day).await?;
         let DayDiff { unknown, missing, replaced } = self.compared_if_changed(day, index.as_deref()).await?;

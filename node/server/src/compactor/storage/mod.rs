@@ -20,6 +20,7 @@ use grapevine_ingest::ingester::damage::replicas::Replicas;
 use grapevine_ingest::ingester::damage::verify::{Condition, verify_file};
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::spool::{Spool, SpoolError};
+use grapevine_macros::compile_once;
 use grapevine_storage::chunk_store::{ChunkStore, ErrorKind as StoreErrorKind, StoreError, Tier, TierRole};
 use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId, PackRecord, Snapshot};
 use grapevine_storage::stream::StreamId;
@@ -202,6 +203,7 @@ impl Storage {
     }
 
     /// Like [`Self::local_copy`], from one of the stores.
+    #[compile_once]
     pub(crate) async fn local_copy_from(
         &self,
         store: &ChunkStore,

@@ -15,6 +15,7 @@ use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::heads::HeadKey;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::records::marks;
+use grapevine_macros::compile_once;
 use grapevine_storage::index::{Cover, Day, DayIndex, Index, IndexError, NewPack, PackId, PackStatus};
 use grapevine_storage::push_id::{InvalidPushSet, PushSet};
 use grapevine_storage::stream::StreamId;
@@ -69,6 +70,7 @@ impl AnnouncementApplier {
 
     /// Like [`Self::apply`], for an item of a pack list. A pack that `was_known` when the list was requested is not
     /// indexed again, because this node has split or released it since.
+    #[compile_once]
     pub(crate) async fn apply_listed(
         &self,
         announce: Announce,

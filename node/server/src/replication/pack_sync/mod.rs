@@ -30,6 +30,7 @@ use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::ring::NodeId;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_macros::compile_once;
 use grapevine_querier::read_repair::{Moment, Unconfirmed, UnconfirmedItem};
 use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId};
 use tokio::time::Instant;
@@ -292,6 +293,7 @@ impl PackSync {
     ///
     /// # Errors
     /// The node is unreachable, or a pack cannot be fetched. Progress so far is kept.
+    #[compile_once]
     pub(crate) async fn sync_packs(&self, peer: &Peer, day: Day) -> Result<()> {
         let mut is_repeated = false;
         while self.apply_list(peer, day, is_repeated).await? {

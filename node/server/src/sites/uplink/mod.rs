@@ -21,6 +21,7 @@ use grapevine_base::config::sections::site::ALL;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_cluster::Cluster;
+use grapevine_macros::compile_once;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -137,6 +138,7 @@ impl Uplink {
 }
 
 /// Like `Uplink::join`, for a node that is not running. The caller holds the lock of its data directory.
+#[compile_once]
 pub async fn join_stopped(
     env: Env,
     settings: Settings,
@@ -148,6 +150,7 @@ pub async fn join_stopped(
 }
 
 /// Like `Uplink::leave`, for a node that is not running. Returns whether it had a token.
+#[compile_once]
 pub async fn leave_stopped(env: Env, settings: Settings) -> Result<bool, MembershipError> {
     let membership = Membership::open(&env, settings, None).await?;
     membership.check_change(None)?;

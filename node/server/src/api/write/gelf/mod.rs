@@ -12,7 +12,9 @@ use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::serve::Listener;
+use futures_util::future::BoxFuture;
 use grapevine_base::policy::{self, Policy};
+use grapevine_macros::compile_once;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
@@ -25,11 +27,12 @@ use crate::api::transport::listen;
 use crate::node::Node;
 
 /// Serves the HTTP clients of the GELF port until `stop` completes. Like other senders on that port, they do not log in.
+#[compile_once]
 pub async fn serve(
     node: Arc<Node>,
     tenant: String,
     connections: mpsc::Receiver<TcpStream>,
-    stop: impl Future<Output = ()> + Send + 'static,
+    stop: BoxFuture<'static, ()>,
 ) {
     let other = async || -> Response {
         let text = "404 page not found\nthis is the GELF port; send messages to /gelf, and other requests to the HTTP port\n";
