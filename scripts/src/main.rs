@@ -21,12 +21,13 @@ use std::process::ExitCode;
 const HELP: &str = "\
 usage: cargo xtask COMMAND
 
-  test [FILTER...]    run the unit tests, the end-to-end tests that need only the binary, and a few simulator seeds;
+  test [FILTER...]    run the unit tests and the end-to-end tests that need only the binary;
                       it needs no root, and a FILTER selects tests by a part of their name
   check [--install] [--seeds N] [--skip-quick] [FILTER...]
                       check formatting, lints, docs, the Rust API and house rules, and run all tests; --install first
                       installs the test dependencies, --seeds also runs N simulation seeds twice each, --skip-quick
                       leaves out what `test` runs, and with a FILTER only the matching tests run
+  lint                run only the checks of `check` that run no Rust test
   sim ARGUMENTS...    build the simulator incrementally and run it, as in `cargo xtask sim run three-nodes`
   api [--record]      compare the public Rust items with the released ones; --record declares them released
   bench [--search] [--old FILE] [--keep DIR] [--only TEXT] [--mb N] [--binary FILE] [-- SERVE-OPTIONS]
@@ -93,6 +94,7 @@ fn main() -> ExitCode {
     let done = match words.as_slice() {
         ["test", filters @ ..] => check::test(filters),
         ["check", options @ ..] => check::check(options),
+        ["lint"] => check::lint(),
         ["sim", arguments @ ..] => check::sim(arguments),
         ["api"] => check::lint::rust_api(false),
         ["api", "--record"] => check::lint::rust_api(true),

@@ -1,5 +1,6 @@
 //! Runs other programs in the workspace root and reports which one failed.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -21,6 +22,13 @@ pub(crate) fn tools_dir() -> PathBuf {
     target_dir().join("tools")
 }
 
+/// Waits for a lock that all `cargo xtask` commands in this checkout share. Dropping the file releases it.
+pub(crate) fn lock(name: &str) -> Result<File> {
+    let path = target_dir().join(format!("{name}.lock"));
+    let locked = File::create(&path).and_then(|file| file.lock().map(|()| file));
+    locked.with_context(|| format!("lock `{}`", path.display()))
+}
+
 /// A command that runs in the workspace root.
 pub(crate) fn command(program: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new(program);
@@ -31,6 +39,11 @@ pub(crate) fn command(program: &str, arguments: &[&str]) -> Command {
         command.env_remove(name);
     }
     command
+}
+
+/// A command that yields the CPU to the tests with real timers.
+pub(crate) fn low_priority(program: &str, arguments: &[&str]) -> Command {
+    command("nice", &[&["-n", "19", program], arguments].concat())
 }
 
 /// Prints a command, runs it, and fails if it does.

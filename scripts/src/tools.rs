@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use crate::run::{command, present, run, tools_dir};
+use crate::run::{command, lock, present, run, tools_dir};
 
 /// The programs that the tests run, each with the Debian package that provides it.
 const PACKAGES: &[(&str, &str)] = &[
@@ -120,6 +120,7 @@ pub(crate) fn install() -> Result<()> {
 
 /// Creates the tools directory as a link into the user's cache, so that it survives `cargo clean` and serves all checkouts.
 fn create_tools_dir() -> Result<PathBuf> {
+    let _lock = lock("tools")?;
     let tools = tools_dir();
     let cache = std::env::var_os("XDG_CACHE_HOME")
         .map(PathBuf::from)
@@ -128,7 +129,7 @@ fn create_tools_dir() -> Result<PathBuf> {
     let versions = (NODE_PACKAGES, KUBERNETES, S3_SERVER, CARGO_DENY, NEXTEST);
     let name =
         format!("grapevine/tools-{:016x}", BuildHasherDefault::<DefaultHasher>::new().hash_one(versions));
-    if tools.is_symlink() {
+    if tools.is_symlink() && !tools.canonicalize().is_ok_and(|linked| linked.ends_with(&name)) {
         std::fs::remove_file(&tools)?;
     }
     match cache.map(|cache| cache.join(name)) {
@@ -233,8 +234,13 @@ pub(crate) fn cargo_deny() -> Option<PathBuf> {
     program(CARGO_DENY.0)
 }
 
-pub(crate) fn nextest() -> PathBuf {
-    program(NEXTEST.0).unwrap_or_else(|| NEXTEST.0.into())
+pub(crate) fn nextest() -> Option<PathBuf> {
+    program(NEXTEST.0)
+}
+
+/// Installs the test runner if that needs no compilation.
+pub(crate) fn download_nextest() -> Result<()> {
+    download_plugin(&create_tools_dir()?, NEXTEST).map(drop)
 }
 
 /// Installs the test runner, which needs no root.
@@ -249,16 +255,20 @@ fn crates(tools: &Path) -> Result<()> {
 }
 
 /// Installs a missing plugin. It tries conda-forge's build first, which saves several minutes.
-fn cargo_plugin(tools: &Path, (name, version): (&str, &str)) -> Result<()> {
+fn cargo_plugin(tools: &Path, plugin: (&str, &str)) -> Result<()> {
+    if download_plugin(tools, plugin)? { Ok(()) } else { cargo_install(tools, plugin, &[]) }
+}
+
+/// Downloads a missing plugin with micromamba, and returns whether the plugin is available.
+fn download_plugin(tools: &Path, (name, version): (&str, &str)) -> Result<bool> {
     let download = || -> Result<()> {
         conda_forge(&tools.join(name), &[&format!("{name}={version}")])?;
         std::fs::create_dir_all(tools.join("bin"))?;
         Ok(symlink(format!("../{name}/bin/{name}"), tools.join("bin").join(name))?)
     };
-    if program(name).is_some() || present("micromamba") && download().is_ok() {
-        return Ok(());
-    }
-    cargo_install(tools, (name, version), &[])
+
+    let _lock = lock(name)?;
+    Ok(program(name).is_some() || (present("micromamba") && download().is_ok()))
 }
 
 /// Installs packages from conda-forge into a new directory.

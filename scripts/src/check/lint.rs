@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 
 use super::dependencies;
-use crate::run::{command, root, run, target_dir, tools_dir};
+use crate::run::{command, low_priority, root, run, target_dir, tools_dir};
 use crate::{api, order, tidy, tools, version};
 
 /// The checks run from a minimal build of this program, but check it with all features.
@@ -33,7 +33,7 @@ pub(crate) fn house_rules() -> Result<()> {
 
 /// Lints the documentation, and compares the public items with the released ones or records them as released.
 pub(crate) fn rust_api(record: bool) -> Result<()> {
-    let mut doc = command(
+    let mut doc = low_priority(
         "cargo",
         &["doc", "--workspace", ALL_OF_XTASK, "--no-deps", "--locked", "--document-private-items"],
     );
@@ -46,11 +46,11 @@ pub(crate) fn rust_api(record: bool) -> Result<()> {
 
 /// Checks that the embedded web UI matches its source, and runs its tests.
 fn page() -> Result<()> {
-    run(command("node", &["node/page/build.mjs", "--check"]).env("GRAPEVINE_TOOLS", tools_dir()))
+    run(low_priority("node", &["node/page/build.mjs", "--check"]).env("GRAPEVINE_TOOLS", tools_dir()))
 }
 
 fn cargo(arguments: &[&str]) -> Result<()> {
-    run(&mut command("cargo", arguments))
+    run(&mut low_priority("cargo", arguments))
 }
 
 /// Checks licences, bans and sources. Advisories are left out, because they need a database from the network.

@@ -1,15 +1,16 @@
 //! `cargo xtask test` and `cargo xtask check`: the order of the steps, and which of them run concurrently.
 //!
-//! Cluster tests mostly wait for real timers. The simulator does not depend on real time, so it is built and tested
+//! Cluster tests mostly wait for real timers. The linters and the simulator do not depend on real time, so they run
 //! meanwhile at low priority.
 
 mod dependencies;
 pub(crate) mod lint;
+mod quick;
 mod scratch;
 mod suite;
 mod timings;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use self::suite::{Level, Suite};
 use self::timings::Timings;
@@ -45,44 +46,77 @@ impl<'a> Options<'a> {
     }
 }
 
-/// Runs the tests that need neither root nor other programs.
+/// Runs the tests that need neither root, nor other programs, nor a second build.
 pub(crate) fn test(filters: &[&str]) -> Result<()> {
     Timings::report(|timings| {
-        timings.step("install the test runner", tools::install_nextest)?;
-        run_tests(timings, Level::Quick, filters, None)
+        timings.step("download the test runner", tools::download_nextest)?;
+        if tools::nextest().is_none() {
+            return suite::run_quick_with_cargo(filters);
+        }
+
+        timings.step("build the tests", || Suite::Product.build(Level::Quick))?;
+        test_product(timings, Level::Quick, filters)?;
+        ensure!(timings.has_tests(), "no test matches {filters:?}");
+        Ok(())
     })
 }
 
-/// Runs all checks, the quick ones first.
+/// Runs all checks. They continue after a failure, so that one long run reports everything.
 pub(crate) fn check(arguments: &[&str]) -> Result<()> {
     let options = Options::parse(arguments)?;
+    let level = if options.skip_quick { Level::Remaining } else { Level::All };
+
     Timings::report(|timings| {
-        timings
-            .step("install tools", if options.install { tools::install } else { tools::install_nextest })?;
-        if options.filters.is_empty() {
-            lint::STEPS.into_iter().try_for_each(|(name, step)| timings.step(name, step))?;
-        }
-        let level = if options.skip_quick { Level::Remaining } else { Level::All };
-        run_tests(timings, level, &options.filters, options.seeds)
+        timings.step("install the test runner", tools::install_nextest)?;
+        concurrently(
+            || timings.step("build the tests", || Suite::Product.build(level)),
+            || if options.install { timings.step("install tools", tools::install) } else { Ok(()) },
+        )?;
+
+        concurrently(
+            || test_product(timings, level, &options.filters),
+            || simulate_and_lint(timings, &options),
+        )?;
+        ensure!(timings.has_tests(), "no test matches {:?}", options.filters);
+        Ok(())
     })
 }
 
-/// Both suites run even after a failure, so that one long run reports every failing test.
-fn run_tests(timings: &Timings, level: Level, filters: &[&str], seeds: Option<u64>) -> Result<()> {
-    timings.step("build the tests", || Suite::Product.build())?;
+fn test_product(timings: &Timings, level: Level, filters: &[&str]) -> Result<()> {
+    let _turn = Suite::Product.await_turn()?;
+    timings.step("unit and end-to-end tests", || Suite::Product.run(level, filters, timings))
+}
+
+/// Cargo runs one build at a time, so the linters start when the simulator is built.
+fn simulate_and_lint(timings: &Timings, options: &Options<'_>) -> Result<()> {
+    timings.step("build the simulator", || Suite::Simulator.build(Level::All))?;
+
     let simulate = || {
-        timings.step("build the simulator (concurrent)", || Suite::Simulator.build())?;
-        timings.step("simulator tests (concurrent)", || Suite::Simulator.run(level, filters, timings))?;
-        seeds.map_or(Ok(()), |seeds| timings.step("seed search (concurrent)", || search_seeds(seeds)))
+        timings.step("simulator tests", || Suite::Simulator.run(Level::All, &options.filters, timings))?;
+        options.seeds.map_or(Ok(()), |seeds| timings.step("seed search", || search_seeds(seeds)))
     };
+    concurrently(simulate, || if options.filters.is_empty() { run_linters(timings) } else { Ok(()) })
+}
+
+/// Runs the checks that run no Rust test.
+pub(crate) fn lint() -> Result<()> {
+    Timings::report(run_linters)
+}
+
+fn run_linters(timings: &Timings) -> Result<()> {
+    let outcomes = lint::STEPS.map(|(name, step)| timings.step(name, step));
+    outcomes.into_iter().collect()
+}
+
+/// Runs both to their end, and fails if either does.
+fn concurrently(
+    first: impl FnOnce() -> Result<()>,
+    second: impl FnOnce() -> Result<()> + Send,
+) -> Result<()> {
     std::thread::scope(|scope| {
-        let simulated = scope.spawn(simulate);
-        let tested =
-            timings.step("unit and end-to-end tests", || Suite::Product.run(level, filters, timings));
-        tested.and(simulated.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    })?;
-    anyhow::ensure!(timings.has_tests(), "no test matches {filters:?}");
-    Ok(())
+        let second = scope.spawn(second);
+        first().and(second.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
 }
 
 /// Simulates three nodes under all faults, for two minutes with each seed. Each seed runs twice, and all events are compared.
@@ -111,7 +145,17 @@ pub(crate) fn fleet(machines: &str, old: Option<&str>) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::Options;
+    use super::{Options, concurrently};
+
+    #[test]
+    fn a_failure_of_either_concurrent_step_fails_the_check() {
+        let fail = || anyhow::bail!("failed");
+        let pass = || Ok(());
+
+        assert!(concurrently(pass, pass).is_ok());
+        assert!(concurrently(fail, pass).is_err());
+        assert!(concurrently(pass, fail).is_err());
+    }
 
     #[test]
     fn options_are_accepted_in_any_order_and_mistakes_are_rejected() {

@@ -1,15 +1,15 @@
-//! Builds and runs tests with `cargo nextest`. `.config/nextest.toml` says which tests are quick.
+//! Builds and runs tests with `cargo nextest`, or the quick ones with `cargo test`.
 
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::lint::ALL_OF_XTASK;
-use super::scratch;
 use super::timings::Timings;
-use crate::run::{command, root, run, target_dir, tools_dir};
+use super::{quick, scratch};
+use crate::run::{command, lock, output, root, run, target_dir, tools_dir};
 use crate::tools;
 
 /// Which tests of a suite run.
@@ -49,37 +49,41 @@ impl Suite {
     }
 
     /// The list of test binaries. With it, a run does not wait for cargo's lock while the other suite is built.
-    fn binaries(self) -> PathBuf {
-        target_dir().join(format!("{}-tests.json", self.profile()))
+    fn binaries(self, level: Level) -> PathBuf {
+        target_dir().join(format!("{}-{level:?}-tests.json", self.profile()))
     }
 
     fn nextest(self, arguments: &[&str]) -> Command {
         let mut nextest = command("nice", &["-n", if self == Suite::Simulator { "19" } else { "0" }]);
-        nextest.arg(tools::nextest()).arg("nextest").args(arguments);
+        nextest
+            .arg(tools::nextest().unwrap_or_else(|| "cargo-nextest".into()))
+            .arg("nextest")
+            .args(arguments);
         nextest
     }
 
-    pub(super) fn build(self) -> Result<()> {
+    pub(super) fn build(self, level: Level) -> Result<()> {
         let mut list = self.nextest(&["list", "--list-type=binaries-only", "--message-format=json"]);
-        run(list.args(self.selection()).stdout(File::create(self.binaries())?))
+        run(list.args(self.selection()).stdout(File::create(self.binaries(level))?))
+    }
+
+    /// Waits until no other command runs tests of this suite. Two runs at once would starve the nodes of each other.
+    pub(super) fn await_turn(self) -> Result<File> {
+        lock(self.profile())
     }
 
     /// Runs the built tests whose names contain one of the filters, or all if there are none.
     pub(super) fn run(self, level: Level, filters: &[&str], timings: &Timings) -> Result<()> {
         let mut tests =
             self.nextest(&["run", "--profile", self.profile(), "--no-tests=pass", "--hide-progress-bar"]);
-        tests.arg("--binaries-metadata").arg(self.binaries()).args(filters);
-        if level == Level::Quick {
-            // A quick test that needs a tool fails even where the tool is installed.
-            tests.env("GRAPEVINE_TOOLS", target_dir().join("no-tools"));
-        } else {
-            tests.env("GRAPEVINE_TOOLS", tools_dir()).arg("--ignore-default-filter");
-        }
-        if level == Level::Remaining {
-            tests.arg("--filterset=not default()");
-        }
-        // The runner hides the output of passing tests, so a test that cannot run here must fail instead of being skipped.
-        tests.env("CI", "true").env("TMPDIR", scratch::choose()?);
+        tests.arg("--binaries-metadata").arg(self.binaries(level)).args(filters);
+        tests.args(match level {
+            Level::Quick => Some(format!("--filterset={}", quick::filterset())),
+            Level::Remaining => Some(format!("--filterset=not ({})", quick::filterset())),
+            Level::All => None,
+        });
+        set_environment(&mut tests, level)?;
+
         let report = root().join("target/nextest").join(self.profile()).join("junit.xml");
         // There is no report before the first run.
         let _ = std::fs::remove_file(&report);
@@ -87,4 +91,34 @@ impl Suite {
         timings.add_tests(&std::fs::read_to_string(report).unwrap_or_default());
         outcome
     }
+}
+
+/// Builds and runs the quick tests with `cargo test`, which is slower than nextest, but faster than compiling it.
+pub(super) fn run_quick_with_cargo(filters: &[&str]) -> Result<()> {
+    let cargo =
+        |arguments: &[&str]| command("cargo", &[&["test"], Suite::Product.selection(), arguments].concat());
+    run(&mut cargo(&["--tests", "--no-run"]))?;
+
+    let (is_listed, listing) = output(&mut cargo(&["--test=tests", "--", "--list"]))?;
+    ensure!(is_listed, "failed to list the end-to-end tests");
+    let selected = |option: &str| {
+        let mut tests = cargo(&["--tests", "--no-fail-fast", "--", option]);
+        tests.args(quick::skipped(&listing).into_iter().flat_map(|name| ["--skip", name])).args(filters);
+        tests
+    };
+    ensure!(output(&mut selected("--list"))?.1.contains(": test"), "no test matches {filters:?}");
+
+    let mut tests = selected("--test-threads=3");
+    set_environment(&mut tests, Level::Quick)?;
+    let _turn = Suite::Product.await_turn()?;
+    run(&mut tests)
+}
+
+fn set_environment(tests: &mut Command, level: Level) -> Result<()> {
+    // A quick test that needs a tool fails even where the tool is installed.
+    let tools = if level == Level::Quick { target_dir().join("no-tools") } else { tools_dir() };
+
+    // The runner hides the output of passing tests, so a test that cannot run here must fail instead of being skipped.
+    tests.env("GRAPEVINE_TOOLS", tools).env("CI", "true").env("TMPDIR", scratch::choose()?);
+    Ok(())
 }

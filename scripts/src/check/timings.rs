@@ -31,6 +31,11 @@ impl Timings {
     pub(super) fn step(&self, name: &str, step: impl FnOnce() -> Result<()>) -> Result<()> {
         let began = Instant::now();
         let outcome = step();
+        if let Err(error) = &outcome {
+            // A check returns only one of its errors.
+            eprintln!("{name}: {error:#}");
+        }
+
         let name = if outcome.is_ok() { name.to_owned() } else { format!("{name}: FAILED") };
         lock(&self.steps).push((began.elapsed().as_secs_f64(), name));
         outcome

@@ -1,4 +1,4 @@
-//! A few short runs for the quick check.
+//! A few short runs that show that the simulator itself works.
 
 use crate::harness::{assert_detects, assert_holds, assert_holds_and_replays, search};
 

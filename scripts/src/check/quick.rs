@@ -1,0 +1,75 @@
+//! Which tests are quick. A quick test needs nothing but the binary and the programs of a minimal Linux system.
+
+/// The modules of `tests/` with quick tests. All unit tests are quick too.
+const MODULES: &[&str] = &[
+    "audit",
+    "basics",
+    "cluster",
+    "commands",
+    "crash",
+    "damage",
+    "demo",
+    "demo_files",
+    "departure",
+    "doctor",
+    "doors",
+    "harness",
+    "import",
+    "index_damage",
+    "library",
+    "memory",
+    "mending",
+    "ordinary",
+    "pipeline",
+    "process",
+    "progress",
+    "refusals",
+    "revocation",
+    "scale_out",
+    "sites::access",
+    "sites::forwarding",
+    "sites::joining",
+    "sites::mistakes",
+    "sites::queries",
+    "sites::scale",
+    "strangers",
+    "tails",
+    "tenants",
+];
+
+/// Parts of the names of those tests among them that need another program.
+const EXCEPTIONS: [&str; 5] = [
+    "s3_conforms",
+    "requests_in_sqlite",
+    "damage_in_a_bucket",
+    "a_bucket_is_imported",
+    "a_bucket_with_a_private_ca",
+];
+
+/// The quick tests as a filterset of `cargo nextest`.
+pub(super) fn filterset() -> String {
+    let modules = MODULES.join("|");
+    let exceptions = EXCEPTIONS.join("|");
+
+    format!("(not binary_id(grapevine::tests) or test(/^({modules})::/)) and not test(/{exceptions}/)")
+}
+
+/// The names that `cargo test` must skip. `listing` is the output of the end-to-end tests with `--list`.
+pub(super) fn skipped(listing: &str) -> Vec<&str> {
+    let is_quick = |name: &&str| MODULES.iter().any(|module| name.starts_with(&format!("{module}::")));
+    let names = listing.lines().filter_map(|line| line.strip_suffix(": test"));
+
+    names.filter(|name| !is_quick(name)).chain(EXCEPTIONS).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{EXCEPTIONS, skipped};
+
+    #[test]
+    fn only_whole_module_names_make_a_test_quick() {
+        let listing = "demo::a: test\ndemo_more::b: test\nsites::scale::c: test\nsites::d: test\n\n4 tests\n";
+
+        assert_eq!(skipped(listing), [&["demo_more::b", "sites::d"][..], &EXCEPTIONS].concat());
+    }
+}
