@@ -105,7 +105,7 @@ impl Hunt {
         Ok(found.into_iter().map(|(turn, verdict)| (turn * every, verdict)).collect())
     }
 
-    fn each(
+    pub(crate) fn each(
         &self,
         numbers: Range<u64>,
         all: bool,

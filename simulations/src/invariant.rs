@@ -17,8 +17,24 @@ pub(crate) enum Invariant {
     MetricResults,
     /// A fault explains each warning.
     JustifiedWarnings,
-    /// A healthy hub responds to queries.
+    /// Warnings end, and `doctor` reports nothing, once the faults are over and nothing is lost.
+    NoFalseAlarm,
+    /// Queries return the lines that reachable nodes and stores have. A healthy hub responds to queries.
     Availability,
+    /// Pushes are accepted whenever the manual says so.
+    PushAvailability,
+    /// The last copy of a line goes only by a fault, retention, a delete request, or an eviction for new logs.
+    Durability,
+    /// The files of other programs stay unchanged.
+    ForeignFiles,
+    /// Deleted lines leave all files, and do not return.
+    Deletion,
+    /// A known loss is reported until it is repaired or accepted.
+    LossReporting,
+    /// A settled site rewrites and copies nothing, and neither does a restart.
+    Quiet,
+    /// The operator's commands succeed on a healthy site.
+    Maintenance,
     /// Queries finish in time.
     QueryLatency,
     /// Pushes finish in time.

@@ -6,6 +6,8 @@
 
 pub mod agent;
 pub mod alerts;
+#[doc(hidden)]
+pub mod any_site;
 mod backups;
 pub mod canary;
 pub mod check;

@@ -8,9 +8,10 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use grapevine_base::planted;
+use grapevine_simulations::any_site::{self, Search, Source};
 use grapevine_simulations::host::watch_panics;
 use grapevine_simulations::hunt::{EXIT_BROKEN, Hunt, Verdict};
 use grapevine_simulations::logs::Listener;
@@ -54,27 +55,15 @@ enum Task {
     List {
         /// The scenario to print.
         scenario: Option<String>,
+        /// For `any-site`: the seed whose site is printed.
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
     },
     /// Run a seed twice in separate processes, and compare all events.
     Replay(One),
     /// Search a range of seeds for a failure. The first failing seed is minimized by removing faults, and the
     /// command that replays it is printed.
-    Hunt {
-        #[command(flatten)]
-        what: What,
-        /// The range of seeds; the end is exclusive.
-        #[arg(long, value_name = "A..B", value_parser = seeds)]
-        seeds: Range<u64>,
-        /// Run each seed twice, and compare all events.
-        #[arg(long)]
-        twice: bool,
-        /// Continue after the first failing seed, and do not minimize it.
-        #[arg(long)]
-        all: bool,
-        /// Number of processes to run in parallel.
-        #[arg(long, default_value_t = 2)]
-        jobs: usize,
-    },
+    Hunt(SeedSearch),
     /// Repeat one seed, and cut the power of the first node before a different disk operation each time. Other
     /// faults are injected only on request.
     Sweep {
@@ -104,6 +93,31 @@ enum Task {
     },
 }
 
+/// A seed search.
+#[derive(Debug, Args)]
+struct SeedSearch {
+    #[command(flatten)]
+    what: What,
+    /// The range of seeds; the end is exclusive.
+    #[arg(long, value_name = "A..B", value_parser = seeds)]
+    seeds: Range<u64>,
+    /// Run each seed twice, and compare all events.
+    #[arg(long)]
+    twice: bool,
+    /// Continue after the first failing seed, and do not minimize it.
+    #[arg(long)]
+    all: bool,
+    /// For `any-site` and site files: invariants whose violations do not fail a seed.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    expect: Vec<String>,
+    /// For `any-site` and site files: also write the minimized site to a file.
+    #[arg(long, value_name = "FILE", conflicts_with = "all")]
+    output: Option<PathBuf>,
+    /// Number of processes to run in parallel.
+    #[arg(long, default_value_t = 2)]
+    jobs: usize,
+}
+
 /// One run.
 #[derive(Debug, Args)]
 struct One {
@@ -131,6 +145,9 @@ struct What {
     /// Number of nodes, instead of the scenario's.
     #[arg(long)]
     nodes: Option<usize>,
+    /// For `any-site`: a node's configuration file, which replaces the drawn settings.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
     /// Simulated minutes with faults, not including the recovery.
     #[arg(long)]
     minutes: Option<f64>,
@@ -158,12 +175,30 @@ impl What {
         self.scenario.as_deref().unwrap_or(if several { "three-nodes" } else { "lone-node" })
     }
 
+    /// The plans of `any-site` or of a site file, or `None` for another scenario.
+    fn sites(&self) -> Result<Option<Source>> {
+        let Some(source) = Source::open(self.scenario(), self.nodes, self.config.as_deref())? else {
+            return Ok(None);
+        };
+
+        let has_schedule = self.minutes.is_some() || self.faults.is_some() || self.events.is_some();
+        ensure!(
+            !has_schedule && !self.swarm && self.dies_at.is_none(),
+            "sweeps and the options for faults do not apply to sites; edit the output of `list any-site`"
+        );
+        if !source.ignored_settings().is_empty() {
+            eprintln!("these settings are not simulated: {}", source.ignored_settings().join(", "));
+        }
+        Ok(Some(source))
+    }
+
     fn arguments(&self) -> Vec<OsString> {
         let mut arguments = vec![self.scenario().to_owned()];
         let mut option = |name: &str, value: Option<String>| {
             arguments.extend(value.into_iter().flat_map(|value| [name.to_owned(), value]));
         };
         option("--nodes", self.nodes.map(|nodes| nodes.to_string()));
+        option("--config", self.config.as_ref().map(|path| path.display().to_string()));
         option("--minutes", self.minutes.map(|minutes| minutes.to_string()));
         let name = |kind: &Kind| kind.to_possible_value().expect("no kind is hidden").get_name().to_owned();
         let names = |kinds: &Vec<Kind>| kinds.iter().map(name).collect::<Vec<_>>().join(",");
@@ -211,11 +246,11 @@ fn main() -> ExitCode {
             ended
         }),
         Task::Explain { one, html } => explain(&one, html),
-        Task::List { scenario } => list(scenario.as_deref()),
+        Task::List { scenario, seed } => list(scenario.as_deref(), seed),
         Task::Replay(one) => replay(&one),
         Task::Sweep { what, seed, every, jobs } => sweep(what, seed, every, jobs),
         Task::Scale { members, seed, svg } => measure_scale(&members, seed, svg),
-        Task::Hunt { what, seeds, twice, all, jobs } => hunt(&what, seeds, twice, all, jobs),
+        Task::Hunt(options) => hunt(options),
     };
     done.unwrap_or_else(|error| {
         eprintln!("grapevine-sim: {error:#}");
@@ -225,7 +260,21 @@ fn main() -> ExitCode {
 
 fn run_one(one: &One) -> Result<(Outcome, ExitCode)> {
     let options = one.what.options(one.seed, &one.skip)?;
-    let scenario = Scenario::load(one.what.scenario(), &options)?;
+    let trace = one.trace.as_deref();
+    let simulate: Box<dyn FnOnce() -> Result<Outcome>> = match one.what.sites()? {
+        Some(source) => {
+            ensure!(
+                one.skip.is_empty(),
+                "--skip does not apply to sites; edit the output of `list any-site`"
+            );
+            Box::new(move || any_site::run(&source.plan(one.seed), one.seed, options.canary, trace))
+        }
+        None => {
+            let scenario = Scenario::load(one.what.scenario(), &options)?;
+            Box::new(move || run::run(scenario, &options, trace))
+        }
+    };
+
     println!("{}", headline(&one.what, one.seed, &one.skip));
     let shown = one.log.as_ref().map(EnvFilter::try_new).transpose().context("invalid --log")?;
     let shown =
@@ -235,7 +284,7 @@ fn run_one(one: &One) -> Result<(Outcome, ExitCode)> {
     if let Some(Injection::Mutation(mutation)) = one.what.canary {
         planted::inject(mutation);
     }
-    let outcome = run::run(scenario, &options, one.trace.as_deref())?;
+    let outcome = simulate()?;
     let held = outcome.violations.is_empty();
     Ok((outcome, if held { ExitCode::SUCCESS } else { ExitCode::from(EXIT_BROKEN) }))
 }
@@ -245,18 +294,26 @@ fn explain(one: &One, html: Option<PathBuf>) -> Result<ExitCode> {
     print!("{}", outcome.timeline.told(&outcome.names, true));
     println!("{}{}", outcome.report, outcome.summary());
     if let Some(path) = html {
-        let about = Scenario::load(one.what.scenario(), &Options::default())?.about;
+        let about = match one.what.sites()? {
+            Some(_) => any_site::ABOUT.to_owned(),
+            None => Scenario::load(one.what.scenario(), &Options::default())?.about,
+        };
         let page = page::draw(&outcome, &about, &headline(&one.what, one.seed, &one.skip));
         std::fs::write(&path, page).with_context(|| format!("failed to write `{}`", path.display()))?;
     }
     Ok(ended)
 }
 
-fn list(scenario: Option<&str>) -> Result<ExitCode> {
+fn list(scenario: Option<&str>, seed: u64) -> Result<ExitCode> {
     if let Some(name) = scenario {
-        print!("{}", text_of(name)?);
+        match Source::open(name, None, None)? {
+            Some(source) => print!("{}", source.plan(seed)),
+            None => print!("{}", text_of(name)?),
+        }
         return Ok(ExitCode::SUCCESS);
     }
+
+    println!("{:34} {}", any_site::NAME, any_site::ABOUT);
     for shipped in built_in() {
         let scenario = Scenario::load(shipped.name, &Options::default())?;
         println!("{:34} {}", shipped.name, scenario.about);
@@ -268,10 +325,7 @@ fn measure_scale(members: &[usize], seed: u64, svg: Option<PathBuf>) -> Result<E
     println!("seed {seed}, commit {}\n{}", commit(), scale::HEAD);
     let mut rows = Vec::new();
     for count in members {
-        anyhow::ensure!(
-            (3..=2000).contains(count),
-            "invalid number of nodes `{count}`; it must be 3 to 2000"
-        );
+        ensure!((3..=2000).contains(count), "invalid number of nodes `{count}`; it must be 3 to 2000");
         let row = scale::measure(seed, *count)?;
         println!("{row}");
         rows.push(row);
@@ -331,10 +385,19 @@ fn sweep(mut what: What, seed: u64, every: u64, jobs: usize) -> Result<ExitCode>
     Ok(found.first().map_or(ExitCode::SUCCESS, |(_, verdict)| code(verdict)))
 }
 
-fn hunt(what: &What, seeds: Range<u64>, twice: bool, all: bool, jobs: usize) -> Result<ExitCode> {
+fn hunt(options: SeedSearch) -> Result<ExitCode> {
+    let SeedSearch { ref what, ref seeds, twice, all, jobs, .. } = options;
     println!("commit {}, seeds {}..{}, {:?}", commit(), seeds.start, seeds.end, what.arguments());
     let hunt = what.hunt(twice, jobs)?;
-    let found = hunt.run(seeds, all, &|seed, verdict| println!("seed {seed}: {verdict}"))?;
+    if let Some(source) = what.sites()? {
+        return search_sites(source, hunt, options);
+    }
+
+    ensure!(
+        options.expect.is_empty() && options.output.is_none(),
+        "--expect and --output apply only to sites"
+    );
+    let found = hunt.run(seeds.clone(), all, &|seed, verdict| println!("seed {seed}: {verdict}"))?;
     let Some((seed, verdict)) = found.first() else {
         println!("all seeds held");
         return Ok(ExitCode::SUCCESS);
@@ -347,4 +410,26 @@ fn hunt(what: &What, seeds: Range<u64>, twice: bool, all: bool, jobs: usize) -> 
         println!("{}", headline(what, *seed, &hunt.shrink(*seed, events)?));
     }
     Ok(code(verdict))
+}
+
+fn search_sites(source: Source, hunt: Hunt, options: SeedSearch) -> Result<ExitCode> {
+    let arguments = options.what.canary.iter().map(|bug| format!("--canary={bug}").into()).collect();
+    let search =
+        Search { source, hunt: Hunt { arguments, ..hunt }, expected: options.expect.into_iter().collect() };
+
+    let Some((seed, verdict)) = search.run(options.seeds, options.all)? else {
+        println!("all seeds held{}", if search.expected.is_empty() { "" } else { ", except as expected" });
+        return Ok(ExitCode::SUCCESS);
+    };
+    println!("{}", headline(&options.what, seed, &[]));
+
+    if !options.all
+        && let Some(file) = search.shrink(seed, &verdict)?
+    {
+        print!("\n{file}");
+        if let Some(path) = options.output {
+            std::fs::write(&path, file).with_context(|| format!("failed to write `{}`", path.display()))?;
+        }
+    }
+    Ok(code(&verdict))
 }

@@ -64,6 +64,15 @@ const SWEEP_KEEP_PERMILLE: u64 = 500;
 /// # Errors
 /// Fails if the simulator itself fails. Violations by the nodes are reported in the outcome.
 pub fn run(scenario: Scenario, options: &Options, trace: Option<&Path>) -> Result<Outcome> {
+    isolated(options.seed, trace, || run_here(scenario, options, Path::new(".")))
+}
+
+/// Runs a simulation on a deterministic thread, in an empty working directory.
+pub(crate) fn isolated(
+    seed: u64,
+    trace: Option<&Path>,
+    simulate: impl FnOnce() -> Result<Outcome> + Send,
+) -> Result<Outcome> {
     ensure!(
         crate::det::is_linked(),
         "this executable was linked without the simulator's clock and randomness"
@@ -72,11 +81,11 @@ pub fn run(scenario: Scenario, options: &Options, trace: Option<&Path>) -> Resul
     let before = std::env::current_dir()?;
     let ended = std::thread::scope(|scope| {
         let work = || {
-            let _entered = crate::det::enter(options.seed);
+            let _entered = crate::det::enter(seed);
             trace::begin(trace).context("failed to create the trace file")?;
             // Responses can contain file paths, so the paths must be the same in every run.
             std::env::set_current_dir(root.path())?;
-            run_here(scenario, options, Path::new("."))
+            simulate()
         };
         // The stack is large enough for the parsers and compressors of a debug build.
         let thread = std::thread::Builder::new().stack_size(64 << 20).spawn_scoped(scope, work)?;

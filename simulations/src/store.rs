@@ -7,7 +7,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -48,16 +49,31 @@ pub struct StoreFaults {
     pub puts_lie: bool,
 }
 
+/// How a host sees a store that is a network share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mount {
+    Working,
+    /// Requests wait until the share returns, as with a hard NFS mount.
+    Hung,
+    /// Requests reach the empty directory at the mount point.
+    Absent,
+}
+
 /// A handle to a simulated chunk store, with its own faults. Cheap to clone.
 #[derive(Clone)]
 pub struct FaultyStore {
     objects: Arc<Objects>,
+    mount_point: Arc<InMemory>,
     state: Arc<Mutex<State>>,
 }
 
 /// The objects that all handles to one store share.
+#[derive(Default)]
 struct Objects {
     memory: InMemory,
+    changes: AtomicU64,
+    /// A folder that nodes have no permission to list.
+    unreadable: OnceLock<Path>,
     put_at: Mutex<BTreeMap<Path, Duration>>,
 }
 
@@ -67,6 +83,8 @@ struct State {
     last_put: Option<String>,
     /// The key whose puts succeed without effect.
     lost_key: Option<Path>,
+    mount: Mount,
+    hung_requests: usize,
 }
 
 impl fmt::Debug for FaultyStore {
@@ -92,8 +110,7 @@ enum Fate {
 impl FaultyStore {
     /// Creates an empty store without faults.
     pub fn new(seed: u64) -> Self {
-        let objects = Objects { memory: InMemory::new(), put_at: Mutex::default() };
-        Self::way(Arc::new(objects), seed, "store")
+        Self::way(Arc::default(), seed, "store")
     }
 
     /// Creates another handle to the same objects, which fails independently.
@@ -108,8 +125,10 @@ impl FaultyStore {
             faults: StoreFaults::default(),
             last_put: None,
             lost_key: None,
+            mount: Mount::Working,
+            hung_requests: 0,
         };
-        FaultyStore { objects, state: Arc::new(Mutex::new(state)) }
+        FaultyStore { objects, mount_point: Arc::default(), state: Arc::new(Mutex::new(state)) }
     }
 
     /// All objects, read without faults or delay.
@@ -156,6 +175,51 @@ impl FaultyStore {
         self.state().lost_key = key.map(Path::from);
     }
 
+    pub(crate) fn set_mount(&self, mount: Mount) {
+        let mut state = self.state();
+        state.mount = mount;
+        if mount != Mount::Hung {
+            state.hung_requests = 0;
+        }
+    }
+
+    /// The requests that wait for a hung share, including those whose callers have given up.
+    pub(crate) fn hung_requests(&self) -> usize {
+        self.state().hung_requests
+    }
+
+    pub(crate) fn add_unreadable_folder(&self, name: &str) {
+        self.overwrite(&format!("{name}/file"), Bytes::new());
+        self.objects.unreadable.get_or_init(|| name.into());
+    }
+
+    /// The number of puts and deletes through all handles.
+    pub(crate) fn changes(&self) -> u64 {
+        self.objects.changes.load(Ordering::Relaxed)
+    }
+
+    /// The objects that requests through this handle reach.
+    fn mounted(&self) -> &InMemory {
+        if self.state().mount == Mount::Absent { &self.mount_point } else { &self.objects.memory }
+    }
+
+    /// Like [`Self::begin`], for a listing. A recursive one fails at any unreadable folder below its prefix.
+    async fn begin_listing(&self, prefix: Option<&Path>, is_recursive: bool) -> Result<Fate> {
+        let prefix = prefix.cloned().unwrap_or_default();
+        let fate = self.begin("list", &prefix).await?;
+
+        let is_hit = |folder: &&Path| {
+            prefix.prefix_matches(folder) || (is_recursive && folder.prefix_matches(&prefix))
+        };
+        match self.objects.unreadable.get().filter(is_hit) {
+            Some(folder) => Err(object_store::Error::PermissionDenied {
+                path: folder.to_string(),
+                source: "Permission denied".into(),
+            }),
+            None => Ok(fate),
+        }
+    }
+
     /// Changes the faults of this handle.
     pub fn set(&self, change: impl FnOnce(&mut StoreFaults)) {
         change(&mut self.state().faults);
@@ -168,6 +232,13 @@ impl FaultyStore {
     /// Waits for the latency of a request, and decides its outcome.
     async fn begin(&self, what: &str, key: &Path) -> Result<Fate> {
         trace::event(what, usize::MAX, key.as_ref().as_bytes());
+        if self.state().mount == Mount::Hung {
+            self.state().hung_requests += 1;
+        }
+        while self.state().mount == Mount::Hung {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+
         let (wait, fate) = {
             let mut state = self.state();
             let faults = state.faults;
@@ -227,7 +298,8 @@ impl ObjectStore for FaultyStore {
         if is_lost || self.state().faults.puts_lie {
             return fate.end(PutResult { e_tag: None, version: None, extensions: Default::default() });
         }
-        let put = self.objects.memory.put_opts(location, payload, options).await?;
+        let put = self.mounted().put_opts(location, payload, options).await?;
+        self.objects.changes.fetch_add(1, Ordering::Relaxed);
         self.put_at().insert(location.clone(), det::elapsed());
         timeline::mark(Mark::Stored, host::current(), || format!("put {location}"));
         fate.end(put)
@@ -239,7 +311,7 @@ impl ObjectStore for FaultyStore {
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
         let fate = self.begin("put in parts", location).await?;
-        fate.end(self.objects.memory.put_multipart_opts(location, options).await?)
+        fate.end(self.mounted().put_multipart_opts(location, options).await?)
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
@@ -247,7 +319,7 @@ impl ObjectStore for FaultyStore {
         if self.read_fails() {
             return Err(failure("Input/output error"));
         }
-        fate.end(self.objects.memory.get_opts(location, options).await?)
+        fate.end(self.mounted().get_opts(location, options).await?)
     }
 
     fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
@@ -257,7 +329,8 @@ impl ObjectStore for FaultyStore {
             async move {
                 let location = location?;
                 let fate = store.begin("delete", &location).await?;
-                store.objects.memory.delete(&location).await?;
+                store.mounted().delete(&location).await?;
+                store.objects.changes.fetch_add(1, Ordering::Relaxed);
                 fate.end(location)
             }
         };
@@ -267,11 +340,10 @@ impl ObjectStore for FaultyStore {
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
         let (store, prefix) = (self.clone(), prefix.cloned());
         let begin = async move {
-            match store.begin("list", &prefix.clone().unwrap_or_default()).await.and_then(|fate| fate.end(()))
-            {
+            match store.begin_listing(prefix.as_ref(), true).await.and_then(|fate| fate.end(())) {
                 Err(error) => stream::once(async { Err(error) }).boxed(),
                 Ok(()) => {
-                    let listing = store.objects.memory.list(prefix.as_ref());
+                    let listing = store.mounted().list(prefix.as_ref());
                     let listed = move |meta: &ObjectMeta| std::future::ready(store.is_listed(&meta.location));
                     listing.try_filter(listed).boxed()
                 }
@@ -281,15 +353,15 @@ impl ObjectStore for FaultyStore {
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
-        let fate = self.begin("list", &prefix.cloned().unwrap_or_default()).await?;
-        let mut listing = self.objects.memory.list_with_delimiter(prefix).await?;
+        let fate = self.begin_listing(prefix, false).await?;
+        let mut listing = self.mounted().list_with_delimiter(prefix).await?;
         listing.objects.retain(|meta| self.is_listed(&meta.location));
         fate.end(listing)
     }
 
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
         let fate = self.begin("copy", to).await?;
-        fate.end(self.objects.memory.copy_opts(from, to, options).await?)
+        fate.end(self.mounted().copy_opts(from, to, options).await?)
     }
 }
 
@@ -301,7 +373,7 @@ mod tests {
     use object_store::path::Path;
     use object_store::{ObjectStore, ObjectStoreExt};
 
-    use super::{FaultyStore, StoreFaults};
+    use super::{FaultyStore, Mount, StoreFaults};
 
     async fn put(store: &FaultyStore, key: &str) -> bool {
         store.put(&Path::from(key), "text".into()).await.is_ok()
@@ -338,6 +410,27 @@ mod tests {
         other.set(|faults| faults.out = false);
         assert!(has(&other, "a").await);
         assert_eq!(other.contents().await.unwrap().len(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_mount_hides_what_was_written_while_the_share_was_absent() {
+        let store = FaultyStore::new(1);
+        assert!(put(&store, "a").await);
+
+        store.set_mount(Mount::Absent);
+        assert!(!has(&store, "a").await && put(&store, "b").await && has(&store, "b").await);
+
+        store.set_mount(Mount::Working);
+        assert!(has(&store, "a").await && !has(&store, "b").await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_to_a_hung_share_counts_after_its_timeout() {
+        let store = FaultyStore::new(1);
+        store.set_mount(Mount::Hung);
+
+        assert!(tokio::time::timeout(Duration::from_secs(600), put(&store, "a")).await.is_err());
+        assert_eq!(store.hung_requests(), 1);
     }
 
     #[tokio::test(start_paused = true)]

@@ -76,6 +76,7 @@ struct State {
     latency: Arc<Latency>,
     dead: bool,
     operations: u64,
+    name_changes: u64,
     files: BTreeMap<FileId, Logged>,
     names: Names,
 }
@@ -119,6 +120,7 @@ impl Disk {
             latency: Arc::new(Latency::new(Random::of_part(seed, &format!("latency {node}")))),
             dead: false,
             operations: 0,
+            name_changes: 0,
             files: BTreeMap::new(),
             names: Names::new(attic),
         }))))
@@ -159,13 +161,7 @@ impl Disk {
     /// Replaces the contents with a snapshot of another disk, whose node may be running.
     pub(crate) fn copy_from(&self, original: &Disk) -> io::Result<()> {
         self.wipe()?;
-        // Closing LMDB's lock file would release the locks of the original, which runs in this process too.
-        for file in original.files()?.iter().filter(|file| !file.ends_with("lock.mdb")) {
-            let copy = self.data_dir().join(file);
-            copy.parent().map_or(Ok(()), fs::create_dir_all)?;
-            fs::copy(original.data_dir().join(file), copy)?;
-        }
-        Ok(())
+        copy_folder(&original.data_dir(), &self.data_dir())
     }
 
     /// Returns true if power was lost at the chosen operation. The node must then be stopped.
@@ -182,6 +178,11 @@ impl Disk {
     /// The number of writes, syncs and directory changes so far.
     pub fn operations(&self) -> u64 {
         self.0.borrow().operations
+    }
+
+    /// A number that grows when a file is renamed, linked or removed.
+    pub(crate) fn name_changes(&self) -> u64 {
+        self.0.borrow().name_changes
     }
 
     /// Runs `work` with its file operations attributed to this disk.
@@ -325,6 +326,7 @@ impl State {
     }
 
     fn lose_power(&mut self, keep_permille: u64) -> io::Result<()> {
+        self.name_changes += 1;
         self.names.lose_power(&mut self.random)?;
         let mut paths = BTreeMap::new();
         paths_below(&self.root, &mut paths)?;
@@ -340,6 +342,23 @@ impl State {
         self.faults.dies_in = None;
         Ok(())
     }
+}
+
+fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    let mut names: Vec<_> =
+        fs::read_dir(from)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<_>>()?;
+    names.sort();
+
+    // Closing LMDB's lock file would release the locks of the original, which runs in this process too.
+    for name in names.iter().filter(|name| *name != "lock.mdb") {
+        if from.join(name).is_dir() {
+            copy_folder(&from.join(name), &to.join(name))?;
+        } else {
+            fs::copy(from.join(name), to.join(name))?;
+        }
+    }
+    Ok(())
 }
 
 fn paths_below(folder: &Path, paths: &mut BTreeMap<FileId, PathBuf>) -> io::Result<()> {

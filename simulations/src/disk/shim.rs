@@ -345,6 +345,7 @@ fn change_names(
 ) -> Result<c_int, Errno> {
     let logged = Disk::with(|disk| {
         disk.admit(kind)?;
+        disk.name_changes += 1;
         announce(disk).map_err(|error| errno_of(&error))?;
         let done = pass_on();
         if done.is_err() {

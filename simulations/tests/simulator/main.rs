@@ -8,6 +8,7 @@ mod browser;
 #[path = "../../../tests/harness/tools.rs"]
 mod tools;
 
+mod any_site;
 mod fleets;
 mod harness;
 mod index;

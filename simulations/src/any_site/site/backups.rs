@@ -1,0 +1,151 @@
+//! Backups and restores by the manual: into the same site, into a new cluster, and on a spare host.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::Result;
+use futures_util::FutureExt;
+use grapevine_base::runtime::exec::lock;
+
+use super::hosts::{Host, SPARE, TIMEOUT, name};
+use super::{Site, note};
+use crate::any_site::census::LineId;
+use crate::any_site::model::{Deleted, Loss};
+use crate::any_site::plan::NODES_MAX;
+use crate::any_site::process::Command;
+use crate::disk::DISK_BYTES;
+use crate::invariant::Invariant::Backups;
+
+/// How long the nodes of a new cluster need to record their token ranges.
+const RANGES_RECORDED: Duration = Duration::from_secs(60);
+/// How long the spare host of a drill runs with each configuration.
+const DRILL: Duration = Duration::from_secs(20);
+
+/// What the latest snapshots must hold. Nothing is promised if one of them is incomplete.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LastBackup {
+    lines: BTreeSet<LineId>,
+    deleted: Vec<LineId>,
+}
+
+impl Site {
+    pub(super) fn back_up(&mut self) -> Result<()> {
+        let was_calm = self.is_calm();
+        let is_deleted = |id: &LineId| self.model.lines[*id].deleted == Deleted::Confirmed;
+        let promised = LastBackup {
+            lines: self.model.lines_with(Loss::None).collect(),
+            deleted: (0..self.model.lines.len()).filter(is_deleted).collect(),
+        };
+
+        let back_up =
+            |host: usize| self.call(host, self.hosts[host].process.clone().back_up(name(host)).boxed_local());
+        if let Some(failure) = self.first_failure(self.members().into_iter().map(back_up).collect())? {
+            self.command_failed(was_calm, &format!("the backup failed on {failure}"));
+            self.last_backup.iter_mut().for_each(|backup| *backup = LastBackup::default());
+            return Ok(());
+        }
+
+        // The backup may have an earlier copy of a damaged file.
+        let has_damage = self.has_damaged_file();
+        let copies = self.take_census().copies();
+        let lost = self.model.lines_with(Loss::Known).find(|id| !copies.contains_key(id));
+        if let Some(line) = lost.filter(|_| !has_damage) {
+            self.violate(Backups, &format!("every backup is called complete, but line {line} is lost"));
+        }
+
+        // The manual says to repeat backups that ran while data moved.
+        self.last_backup = Some(if self.storage.has_moved { LastBackup::default() } else { promised });
+        Ok(())
+    }
+
+    /// Stops all nodes, restores each, and starts them again.
+    pub(super) fn restore(&mut self) -> Result<()> {
+        let Some(backup) = self.last_backup.clone() else { return Ok(()) };
+        self.await_end_of_faults()?;
+        let members = self.members();
+        members.iter().try_for_each(|host| self.await_ready(*host))?;
+        if self.is_cluster() && self.storage.has_moved {
+            self.pass(RANGES_RECORDED)?;
+        }
+
+        self.pause_clients()?;
+        self.stop(&members, None)?;
+        self.storage.allow_rewrites();
+        let mut is_complete = true;
+        for &host in &members {
+            self.start(host, Command::Restore)?;
+            is_complete &= self.await_exit(host, TIMEOUT)?.is_ok();
+        }
+
+        if is_complete {
+            backup.lines.iter().for_each(|id| self.model.lines[*id].loss = Loss::None);
+            backup.deleted.iter().for_each(|id| self.model.lines[*id].deleted = Deleted::Confirmed);
+        } else {
+            self.command_failed(!backup.lines.is_empty(), "the restore failed");
+            self.model.may_warn = true;
+        }
+
+        self.storage.has_moved = true;
+        self.clients.are_active = true;
+        members.iter().try_for_each(|host| self.start(*host, Command::Serve))
+    }
+
+    /// Replaces the whole site with a new cluster on large disks, and restores the backup there.
+    pub(super) fn migrate(&mut self, nodes: usize) -> Result<()> {
+        if self.last_backup.is_none() {
+            return Ok(());
+        }
+        self.await_end_of_faults()?;
+        self.pause_clients()?;
+        let nodes = nodes.max(self.nodes_min());
+
+        self.destroy(NODES_MAX, Loss::Silent, &mut |site| {
+            site.storage.shares.iter().for_each(|share| share.replace_all(BTreeMap::new()));
+            for host in 0..NODES_MAX {
+                site.kill(host, None);
+                site.cluster.disk(host).wipe()?;
+            }
+            Ok(())
+        })?;
+        self.model.forget_everything();
+        self.model.may_warn = false;
+
+        for host in &mut self.hosts {
+            *host = Host::new(host.process.clone());
+            *lock(&host.process.usage) = (0, DISK_BYTES);
+        }
+        self.storage.limits.clear();
+        self.imaged = None;
+
+        self.install(nodes)?;
+        self.restore()
+    }
+
+    /// Restores the backup on a spare host with the same stores, and then detaches that host from the cold store.
+    pub(super) fn restore_drill(&mut self) -> Result<()> {
+        if self.last_backup.is_none() {
+            return Ok(());
+        }
+        let mut settings = self.hosts[self.members()[0]].settings.clone();
+        settings.retain(|key, _| !key.starts_with("cluster.") && !key.starts_with("disk."));
+        self.hosts[SPARE].settings = settings;
+        self.kill(SPARE, None);
+        self.cluster.disk(SPARE).wipe()?;
+
+        self.start(SPARE, Command::Restore)?;
+        if self.await_exit(SPARE, TIMEOUT)?.is_err() {
+            return Ok(());
+        }
+
+        loop {
+            self.start(SPARE, Command::Serve)?;
+            self.pass(DRILL)?;
+            self.stop(&[SPARE], None)?;
+
+            if self.hosts[SPARE].settings.remove("cold.store").is_none_or(|url| url.is_empty()) {
+                return Ok(());
+            }
+            note(Some(SPARE), "the operator removes `[cold]`");
+        }
+    }
+}

@@ -1,0 +1,323 @@
+//! Begins and ends the faults of a site, and says what they leave reachable.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::Result;
+use grapevine_base::runtime::exec::lock;
+
+use super::hosts::{HOSTS, RESTART, SPARE};
+use super::{Site, note};
+use crate::any_site::census::Place;
+use crate::any_site::model::{DAY, Loss, Situation};
+use crate::any_site::plan::{Action, Step};
+use crate::any_site::process::{Command, share_of};
+use crate::canary::Canary;
+use crate::effects::Effect;
+use crate::net::Weather;
+use crate::scenario::format::Target;
+use crate::store::{Mount, StoreFaults};
+
+/// The stated time: how long nodes may take to adapt to a fault, or to its end.
+pub(super) const ADAPTATION: Duration = Duration::from_secs(60);
+/// The threads that a small node has for all blocking work. A request to a hung share keeps one of them.
+const BLOCKING_THREADS: usize = 32;
+
+/// A fault that lasts.
+#[derive(Debug)]
+pub(super) struct Fault {
+    pub(super) action: Action,
+    hosts: Vec<usize>,
+    share: Option<usize>,
+    /// The hosts that started while the share was not mounted. They see an empty directory instead of errors.
+    started: BTreeSet<usize>,
+    /// Whether it makes requests fail or slow at random, so that no single one must succeed.
+    is_erratic: bool,
+    pub(super) until: Duration,
+}
+
+impl Site {
+    pub(super) fn begin_fault(&mut self, step: &Step, hosts: Vec<usize>) -> Result<()> {
+        let length = step.length.0;
+        let members = self.members();
+
+        match step.action {
+            Action::Crash => hosts.iter().for_each(|host| self.kill(*host, Some(length))),
+            Action::Stop => self.stop(&hosts, Some(length))?,
+            Action::Outage => self.keep_off(&hosts, step)?,
+            Action::PowerCut => {
+                members.iter().try_for_each(|host| self.cut_power(*host, Some(RESTART)))?;
+                self.keep_off(&hosts, step)?;
+            }
+            Action::Shutdown => {
+                self.stop(&members, Some(RESTART))?;
+                self.keep_off(&hosts, step)?;
+            }
+            Action::SwitchedOff => {
+                if step.value == "settled" {
+                    self.settle()?;
+                    self.run_maintenance()?;
+                    self.clients.are_active = true;
+                }
+                self.stop(&members, Some(RESTART))?;
+                self.time_switched_off += step.length.nanos();
+                self.correct_clocks();
+            }
+            Action::Rot => self.flip_bits(hosts[0], step.rot_target()?)?,
+            _ => self.begin_lasting(step, hosts)?,
+        }
+        Ok(())
+    }
+
+    fn keep_off(&mut self, hosts: &[usize], step: &Step) -> Result<()> {
+        for &host in hosts {
+            self.cut_power(host, Some(step.length.0))?;
+
+            let survivors = self.hosts.iter().filter(|host| host.is_member && !host.is_dead).count();
+            self.hosts[host].is_dead |= step.downtime().is_none() && survivors > self.nodes_min();
+        }
+        Ok(())
+    }
+
+    /// The number of nodes without which the site cannot accept pushes.
+    pub(super) fn nodes_min(&self) -> usize {
+        let cluster = &self.config().cluster;
+        if cluster.strict_quorum { cluster.write_acks } else { 1 }
+    }
+
+    fn begin_lasting(&mut self, step: &Step, hosts: Vec<usize>) -> Result<()> {
+        let until = self.now() + step.length.0;
+        let setting = if step.value == "cold" { "cold.store" } else { "chunk_store" };
+        let share =
+            self.settings.get(setting).and_then(|url| share_of(url)).filter(|_| step.action.is_store_fault());
+        if (step.action.is_store_fault() && share.is_none())
+            || (step.action == Action::Clone && !self.is_cluster())
+        {
+            return Ok(());
+        }
+
+        if let Some(effect) = effect(step, hosts.clone()) {
+            self.effects.begin(until, effect, &self.cluster);
+        }
+        for &host in &hosts {
+            match step.action {
+                Action::Pause => self.cluster.pause(host, step.length.0),
+                Action::DiskFull => self.cluster.disk(host).set(|faults| faults.room = Some(0)),
+                Action::DiskError => self.set_disk_errors(host, 2),
+                Action::WrongClock => {
+                    let skew = if step.value == "ahead" { 400 * DAY } else { -400 * DAY };
+                    self.cluster.set_skew(host, self.time_switched_off + skew);
+                }
+                Action::Clone => self.start_clone(host)?,
+                _ => {}
+            }
+        }
+
+        let is_clear_cut = matches!(
+            step.action,
+            Action::Pause
+                | Action::Partition
+                | Action::DiskFull
+                | Action::StoreOut
+                | Action::StoreHangs
+                | Action::StoreUnmounted
+        );
+        let is_erratic = !is_clear_cut || step.value == "one-way";
+        self.faults.push(Fault {
+            action: step.action,
+            hosts,
+            share,
+            started: BTreeSet::new(),
+            is_erratic,
+            until,
+        });
+        self.changed_at = self.now();
+        self.apply_store_faults();
+        Ok(())
+    }
+
+    fn set_disk_errors(&self, host: usize, count: u32) {
+        self.cluster.disk(host).set(|faults| {
+            faults.failing_syncs = count;
+            faults.failing_writes = count;
+        });
+    }
+
+    fn start_clone(&mut self, original: usize) -> Result<()> {
+        self.kill(SPARE, None);
+        self.cluster.disk(SPARE).copy_from(self.cluster.disk(original))?;
+        self.hosts[SPARE].settings = self.hosts[original].settings.clone();
+        self.start(SPARE, Command::Serve)
+    }
+
+    fn flip_bits(&mut self, host: usize, target: Target) -> Result<()> {
+        if target == Target::Pack {
+            return self.destroy(0, Loss::Known, &mut |site| site.damage_stored_file(host));
+        }
+
+        self.kill(host, Some(RESTART));
+        if let Some(done) = self.rot.damage_file(host, self.cluster.disk(host), target, 1)? {
+            note(Some(host), &done);
+        }
+        if target == Target::Wal {
+            self.model.may_warn = true;
+            self.destroy(1, Loss::Known, &mut |_| Ok(()))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn correct_clocks(&mut self) {
+        (0..HOSTS).for_each(|host| self.cluster.set_skew(host, self.time_switched_off));
+    }
+
+    /// Ends the faults that are over, and follows the consequences of the others.
+    pub(super) fn update_faults(&mut self) {
+        let now = self.now();
+        self.effects.end_due(&self.cluster);
+
+        for fault in Vec::from_iter(self.faults.extract_if(.., |fault| fault.until <= now)) {
+            note(None, &format!("the fault `{}` ends", fault.action));
+            match fault.action {
+                Action::WrongClock => self.correct_clocks(),
+                Action::Clone => self.kill(SPARE, None),
+                Action::DiskError => fault.hosts.iter().for_each(|host| self.set_disk_errors(*host, 0)),
+                _ => {}
+            }
+            self.changed_at = now;
+            self.apply_store_faults();
+        }
+
+        self.exhaust_threads();
+        self.track_absences();
+        if self.is_calm() {
+            self.model.confirm_deletions();
+        }
+    }
+
+    /// Suspends a node whose threads all wait for a hung share. Unlike the fault `pause`, this excuses nothing.
+    fn exhaust_threads(&mut self) {
+        for fault in self.faults.iter().filter(|fault| fault.action == Action::StoreHangs) {
+            for &host in &fault.hosts {
+                let blocked: usize =
+                    lock(&self.hosts[host].process.mounts).iter().map(|mount| mount.hung_requests()).sum();
+                if blocked >= BLOCKING_THREADS {
+                    self.cluster.pause(host, fault.until - self.cluster.now());
+                }
+            }
+        }
+    }
+
+    fn track_absences(&mut self) {
+        let now = self.now();
+        for host in self.members() {
+            let is_away = !self.cluster.is_up(host)
+                || self.has_fault(host, Action::Pause)
+                || self.has_fault(host, Action::Partition);
+            let since = self.hosts[host].away_since.unwrap_or(now);
+
+            self.hosts[host].away_since = is_away.then_some(since);
+            if now - since >= self.config().cluster.forget_after.0 {
+                self.forgotten_at = Some(now);
+            }
+        }
+    }
+
+    /// Gives a new process its view of the shares.
+    pub(super) fn boot_mounts(&mut self, host: usize) {
+        self.faults.iter_mut().for_each(|fault| fault.started.extend([host]));
+        lock(&self.hosts[host].process.mounts).iter().for_each(|mount| mount.set_mount(Mount::Working));
+        self.apply_store_faults();
+    }
+
+    fn apply_store_faults(&self) {
+        for (number, host) in self.hosts.iter().enumerate() {
+            for (share, store) in lock(&host.process.mounts).iter().enumerate() {
+                let puts_lie = self.canary == Some(Canary::PutsLie);
+                let mut faults =
+                    StoreFaults { latency: Duration::from_millis(2), puts_lie, ..StoreFaults::default() };
+                let mut mount = Mount::Working;
+
+                for fault in self
+                    .faults
+                    .iter()
+                    .filter(|fault| fault.share == Some(share) && fault.hosts.contains(&number))
+                {
+                    match fault.action {
+                        Action::StoreHangs => mount = Mount::Hung,
+                        Action::StoreUnmounted if fault.started.contains(&number) => mount = Mount::Absent,
+                        Action::StoreSlow => {
+                            faults.jitter = Duration::from_secs(1);
+                            faults.fail_before_permille = 100;
+                            faults.fail_after_permille = 100;
+                        }
+                        _ => faults.out = true,
+                    }
+                }
+
+                store.set(|current| *current = faults);
+                store.set_mount(mount);
+            }
+        }
+    }
+
+    pub(super) fn has_fault(&self, host: usize, action: Action) -> bool {
+        self.faults.iter().any(|fault| fault.action == action && fault.hosts.contains(&host))
+    }
+
+    /// Whether all nodes run, and have had time to recover from the last fault.
+    pub(super) fn is_calm(&self) -> bool {
+        self.faults.is_empty() && self.has_adapted(self.now()) && self.running() == self.members()
+    }
+
+    fn has_adapted(&self, at: Duration) -> bool {
+        self.changed_at + ADAPTATION <= at || self.clients.healthy_at > self.changed_at
+    }
+
+    /// The state of the site for a request that a node received at `sent`.
+    pub(super) fn situation(&self, host: usize, sent: Duration) -> Situation {
+        let is_reachable = |other: &usize| {
+            let mut partitions = self.faults.iter().filter(|fault| fault.action == Action::Partition);
+            let is_connected =
+                partitions.all(|fault| fault.hosts.contains(&host) == fault.hosts.contains(other));
+            is_connected && !self.has_fault(*other, Action::Pause)
+        };
+        let nodes: Vec<usize> = self.running().into_iter().filter(is_reachable).collect();
+        let shares = (0..self.storage.shares.len())
+            .filter(|share| self.faults.iter().all(|fault| fault.share != Some(*share)));
+
+        let is_serving = nodes.contains(&host) && self.hosts[host].has_joined;
+        Situation {
+            is_steady: is_serving
+                && self.has_adapted(sent)
+                && self.faults.iter().all(|fault| !fault.is_erratic),
+            has_forgotten_node: self.forgotten_at.is_some_and(|at| sent < at + ADAPTATION),
+            unreachable_nodes: self.members().len() - nodes.len(),
+            reachable: nodes.into_iter().map(Place::Disk).chain(shares.map(Place::Share)).collect(),
+            has_store_fault: self.faults.iter().any(|fault| fault.share.is_some()),
+            is_flushed: false,
+        }
+    }
+}
+
+/// What a step does to the links or the disks.
+fn effect(step: &Step, hosts: Vec<usize>) -> Option<Effect> {
+    Some(match step.action {
+        Action::Partition => {
+            let others = (0..HOSTS).filter(|other| !hosts.contains(other));
+            let inward = others.flat_map(|other| hosts.iter().map(move |host| (other, *host)));
+            let outward = inward.clone().filter(|_| step.value != "one-way").map(|(from, to)| (to, from));
+            Effect::Partition(inward.chain(outward).collect())
+        }
+        Action::BadNetwork => {
+            let jitter = Duration::from_millis(100);
+            Effect::Weather(
+                hosts,
+                Weather { jitter, loss_permille: 100, duplicate_permille: 50, ..Weather::default() },
+            )
+        }
+        Action::DiskFull => Effect::DiskFull(hosts),
+        Action::ReadError => Effect::ReadErrors(hosts, 100),
+        Action::SlowDisk => Effect::SlowDisk(hosts, Duration::from_millis(200)),
+        _ => return None,
+    })
+}

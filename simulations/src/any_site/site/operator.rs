@@ -1,0 +1,231 @@
+//! What an operator does to nodes, settings and stores, following the manual.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use grapevine_gossip::identity::ClusterKey;
+
+use super::clients::encoded;
+use super::hosts::{IMAGE, RESTART, TIMEOUT, name};
+use super::{Site, note};
+use crate::any_site::census::LineId;
+use crate::any_site::model::{Deleted, Loss};
+use crate::any_site::plan::Step;
+use crate::any_site::process::Command;
+use crate::any_site::settings::TRANSFER_RATE;
+use crate::invariant::Invariant::Maintenance;
+
+impl Site {
+    /// Sets up a new site with empty stores.
+    pub(super) fn install(&mut self, nodes: usize) -> Result<()> {
+        if nodes > 1 {
+            let mut key = [0; 32];
+            self.random.fill(&mut key);
+            self.settings.insert("cluster.key".into(), ClusterKey::from_bytes(key).expose());
+        }
+        for (key, is_used) in
+            [("chunk_store", self.layout.shared_store), ("cold.store", self.layout.cold_store)]
+        {
+            let url = if is_used { self.add_share() } else { String::new() };
+            self.settings.insert(key.into(), url);
+        }
+
+        (0..nodes).for_each(|host| self.enroll(host));
+        (0..nodes).try_for_each(|host| self.start(host, Command::Serve))?;
+        (0..nodes).try_for_each(|host| self.await_ready(host))?;
+        (0..nodes).for_each(|host| self.hosts[host].has_joined = true);
+        Ok(())
+    }
+
+    /// Reports the failure of a command. It is a violation if the site gave no reason for it.
+    pub(super) fn command_failed(&mut self, was_calm: bool, description: &str) {
+        note(None, description);
+        if was_calm && !self.model.may_warn && !self.storage.has_moved && self.storage.limits.is_empty() {
+            self.violate(Maintenance, description);
+        }
+    }
+
+    pub(super) fn join(&mut self) -> Result<()> {
+        let Some(host) = self.unused_host().filter(|_| self.is_cluster()) else { return Ok(()) };
+
+        self.storage.has_moved = true;
+        self.enroll(host);
+        self.start(host, Command::Serve)
+    }
+
+    pub(super) fn leave(&mut self, host: usize) -> Result<()> {
+        if self.running().len() <= self.nodes_min() {
+            return Ok(());
+        }
+
+        let was_calm = self.is_calm();
+        if let Err(error) = self.request(host, "POST /leave")? {
+            self.command_failed(was_calm, &format!("{} refuses to leave: {error:#}", name(host)));
+            return Ok(());
+        }
+
+        self.changed_at = self.now();
+        self.hosts[host].has_joined = false;
+        match self.await_exit(host, 2 * TIMEOUT + self.transfer_time())? {
+            Ok(()) => {
+                note(Some(host), "has left");
+                self.hosts[host].is_member = false;
+            }
+            Err(error) => {
+                self.command_failed(was_calm, &format!("{} failed to leave: {error:#}", name(host)));
+                self.kill(host, Some(RESTART));
+            }
+        }
+        self.storage.has_moved = true;
+        Ok(())
+    }
+
+    pub(super) fn replace_disks(&mut self, hosts: &[usize], downtime: Duration) -> Result<()> {
+        // A new node trusts its clock.
+        self.correct_clocks();
+        hosts.iter().try_for_each(|host| self.cut_power(*host, Some(downtime)))?;
+
+        self.destroy(hosts.len(), Loss::Known, &mut |site| {
+            Ok(hosts.iter().try_for_each(|host| site.cluster.disk(*host).wipe())?)
+        })?;
+        self.record_lost_state(hosts);
+        Ok(())
+    }
+
+    fn record_lost_state(&mut self, hosts: &[usize]) {
+        for &host in hosts {
+            self.hosts[host].has_lost_state = true;
+            self.hosts[host].has_joined = false;
+        }
+
+        // The nodes cannot know whether a lost token range had a stream.
+        let members = || self.hosts.iter().filter(|host| host.is_member);
+        self.model.may_warn |= members().filter(|host| host.has_lost_state).count() >= self.replicas();
+        if members().all(|host| host.has_lost_state || host.is_dead || !host.has_joined) {
+            self.model.forget_everything();
+        }
+    }
+
+    /// Replaces the hosts that never booted again, under their names.
+    pub(super) fn replace_dead_hosts(&mut self) -> Result<()> {
+        let dead: Vec<usize> = self.members().into_iter().filter(|host| self.hosts[*host].is_dead).collect();
+        if !dead.is_empty() {
+            note(None, &format!("the operator replaces the hosts {dead:?}"));
+            self.replace_disks(&dead, RESTART)?;
+        }
+
+        dead.iter().for_each(|host| self.hosts[*host].is_dead = false);
+        Ok(())
+    }
+
+    pub(super) fn change_setting(&mut self, step: &Step, hosts: &[usize]) -> Result<()> {
+        let (key, value) = step.setting()?;
+        if step.nodes.is_empty() {
+            self.settings.insert(key.to_owned(), value.to_owned());
+        }
+        self.roll_out(hosts, key, value)
+    }
+
+    pub(super) fn lift_transfer_limit(&mut self) -> Result<()> {
+        note(None, "the operator lifts the limit on transfers");
+        self.settings.remove(TRANSFER_RATE);
+        for host in self.members() {
+            self.hosts[host].settings.remove(TRANSFER_RATE);
+            self.load_config(host)?;
+        }
+
+        // A node that is starting has read its settings, but does not respond yet.
+        self.pass(5 * RESTART)?;
+        for worker in ["pack-sync", "repair"] {
+            self.request_all(&format!("POST /workers/{worker}/rate?bytes_per_s=64MB"))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn change_store(&mut self, change: &str) -> Result<()> {
+        // A node with a new disk knows the previous store only if it has started with it.
+        for host in self.members() {
+            if self.hosts[host].has_lost_state {
+                self.await_ready(host)?;
+            }
+        }
+
+        let key = if change.ends_with("cold") { "cold.store" } else { "chunk_store" };
+        let url = if ["shared", "cold"].contains(&change) { self.add_share() } else { String::new() };
+
+        self.storage.allow_rewrites();
+        self.settings.insert(key.to_owned(), url.clone());
+        self.roll_out(&self.members(), key, &url)
+    }
+
+    /// Changes a setting on one node after the other. A node that is down gets it at its next start.
+    fn roll_out(&mut self, hosts: &[usize], key: &str, value: &str) -> Result<()> {
+        self.storage.has_moved = true;
+        for &host in hosts {
+            self.hosts[host].settings.insert(key.to_owned(), value.to_owned());
+            if self.cluster.is_up(host) {
+                self.stop(&[host], Some(Duration::ZERO))?;
+                self.await_ready(host)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Requests the deletion of a fifth of one tenant's lines.
+    pub(super) fn delete_lines(&mut self) -> Result<()> {
+        let first = self.random.below(5) as usize;
+        let tenant = self.model.lines[first].tenant;
+        let chosen = (first..self.model.lines.len()).step_by(5);
+        let end = self.wall_time() / 1_000_000_000 - 1;
+        let is_covered = |id: &LineId| {
+            let line = &self.model.lines[*id];
+            line.tenant == tenant && line.acknowledged.is_some() && line.time < end * 1_000_000_000
+        };
+        let ids: Vec<LineId> = chosen.filter(is_covered).collect();
+
+        let numbers = Vec::from_iter(ids.iter().map(LineId::to_string)).join("|");
+        let query = encoded(&format!(r#"{{app="mill"}} |~ "^line=({numbers}) ""#));
+        let start = self.model.lines[0].time / 1_000_000_000 - 1;
+        let request = format!("POST /loki/api/v1/delete?query={query}&start={start}&end={end}");
+
+        self.storage.allow_rewrites();
+        self.mark_deleted(&ids, Deleted::Maybe);
+        let was_calm = self.is_calm();
+        let host = self.any_node();
+        match self.response(self.send(host, &request, tenant, String::new()))? {
+            Ok(_) => {
+                // Queries that began before the request may still return the lines.
+                self.pass_until(TIMEOUT, &mut |site| site.clients.are_idle())?;
+                self.mark_deleted(&ids, Deleted::Accepted);
+                self.pass(3 * RESTART)?;
+                self.run_maintenance()?;
+            }
+            Err(error) => self.command_failed(was_calm, &format!("the delete request failed: {error:#}")),
+        }
+        Ok(())
+    }
+
+    fn mark_deleted(&mut self, ids: &[LineId], state: Deleted) {
+        for &id in ids {
+            self.model.lines[id].deleted = self.model.lines[id].deleted.max(state);
+        }
+    }
+
+    pub(super) fn take_image(&mut self, host: usize) -> Result<()> {
+        self.imaged = Some(host);
+        Ok(self.cluster.disk(IMAGE).copy_from(self.cluster.disk(host))?)
+    }
+
+    /// Reverts a virtual machine to its image. Its node cannot know what it has lost.
+    pub(super) fn revert(&mut self) -> Result<()> {
+        let Some(host) = self.imaged.filter(|host| self.hosts[*host].is_member) else { return Ok(()) };
+        self.cut_power(host, Some(RESTART))?;
+        self.storage.allow_rewrites();
+
+        self.destroy(1, Loss::Silent, &mut |site| {
+            Ok(site.cluster.disk(host).copy_from(site.cluster.disk(IMAGE))?)
+        })?;
+        self.record_lost_state(&[host]);
+        Ok(())
+    }
+}

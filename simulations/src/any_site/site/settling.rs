@@ -1,0 +1,275 @@
+//! The checks of a site without faults: it recovers, stores what it should, and then stays quiet.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::Result;
+use grapevine_base::config::extension::Extension;
+use grapevine_cluster::doctor::Finding;
+
+use super::clients::observe;
+use super::hosts::{TIMEOUT, name};
+use super::{Site, note};
+use crate::any_site::census::{Census, Place};
+use crate::any_site::model::{DAY, Deleted, Loss, Situation};
+use crate::any_site::process::share_of;
+use crate::invariant::Invariant::{
+    self, Deletion, NoFalseAlarm, NoSurplusCopies, Quiet, Recovery, Replication, Retention,
+};
+
+/// How long a site may take to recover or to finish its maintenance, besides the grace period for deletions.
+const RECOVERY: Duration = Duration::from_secs(180);
+/// How long nodes need to react to the usage of their disks.
+const DISK_CHECKS: Duration = Duration::from_secs(15);
+const TRANSFER_MAX: Duration = Duration::from_secs(30);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(24);
+/// How long a node is off in the restart that must move nothing. It is below the lowest `cluster.forget_after`.
+const REBOOT: Duration = Duration::from_secs(15);
+
+/// Parts of those findings of `doctor` that are true of the simulator's host, or of a site with so few streams and backups.
+const TRUE_FINDINGS: [&str; 6] =
+    ["is on tmpfs", "writable layer", "open files", "last backup", "complete backup", "the stream "];
+
+/// A run continues after these violations, because the site still has and returns its lines.
+const HARMLESS: [Invariant; 3] = [NoFalseAlarm, NoSurplusCopies, Quiet];
+
+/// An invariant that is violated unless the site changes in time, with a description.
+type Problem = (Invariant, String);
+
+impl Site {
+    pub(super) fn await_end_of_faults(&mut self) -> Result<()> {
+        let starts = self.hosts.iter().filter_map(|host| host.starts_at);
+        let end = self.faults.iter().map(|fault| fault.until).chain(starts).max().unwrap_or_default();
+
+        self.pass(end.saturating_sub(self.now()))?;
+        self.replace_dead_hosts()?;
+
+        // Waiting for slow transfers would make a run long, and show nothing new.
+        if !self.clients.healthy_at.is_zero() && self.transfer_time() > TRANSFER_MAX {
+            self.lift_transfer_limit()?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn pause_clients(&mut self) -> Result<()> {
+        self.clients.are_active = false;
+        self.pass_until(TIMEOUT, &mut |site| site.clients.are_idle()).map(drop)
+    }
+
+    /// Lets the faults end, and waits until the site is healthy.
+    pub(super) fn settle(&mut self) -> Result<()> {
+        self.await_end_of_faults()?;
+        self.pause_clients()?;
+        note(None, "all faults are over");
+        if !self.storage.limits.is_empty() {
+            self.pass(DISK_CHECKS)?;
+        }
+
+        self.await_no_problem(Self::health_problem)?;
+        self.await_no_problem(Self::storage_problem)?;
+
+        note(None, "the site is healthy");
+        self.clients.healthy_at = self.now();
+        self.model.confirm_deletions();
+        self.record_settled_storage();
+        for host in &mut self.hosts {
+            host.has_joined = host.is_member;
+            host.has_lost_state = false;
+        }
+        Ok(())
+    }
+
+    fn await_no_problem(&mut self, find: fn(&mut Self) -> Result<Option<Problem>>) -> Result<()> {
+        let began = self.now();
+        let mut interval = Duration::from_secs(3);
+
+        while let Some((invariant, description)) = find(self)? {
+            if HARMLESS.contains(&invariant) && self.is_violated(invariant) {
+                break;
+            }
+
+            let limit = RECOVERY + 2 * self.config().housekeeping.delete_after.0;
+            let waited = self.now() - began;
+            if waited >= limit {
+                let error = self.abandon(
+                    invariant,
+                    &format!("after {} s without faults, {description}", waited.as_secs()),
+                );
+                return if HARMLESS.contains(&invariant) { Ok(()) } else { Err(error) };
+            }
+
+            self.pass(interval)?;
+            interval = POLL_INTERVAL_MAX.min(2 * interval);
+        }
+        Ok(())
+    }
+
+    fn health_problem(&mut self) -> Result<Option<Problem>> {
+        if let Some(failure) = self.request_all("GET /ready")? {
+            return Ok(Some((Recovery, failure)));
+        }
+        if self.time_switched_off > 0 {
+            self.request_all("POST /clock/confirm")?;
+        }
+
+        let host = self.any_node();
+        let flush = self.request(host, "POST /flush")?;
+        if let Err(error) = &flush
+            && !self.storage.was_full_since(self.now())
+        {
+            return Ok(Some((Recovery, format!("a flush fails: {error:#}"))));
+        }
+
+        match self.query_problem(flush.is_ok())? {
+            None => self.doctor_problem(host),
+            problem => Ok(problem),
+        }
+    }
+
+    /// Queries all lines on every node.
+    fn query_problem(&mut self, is_flushed: bool) -> Result<Option<Problem>> {
+        let mut warning = None;
+        for host in self.members() {
+            for tenant in 0..self.layout.tenants {
+                let (call, query) = self.query(host, tenant, false);
+                let seen = observe(query, self.response(call)?);
+                self.on_result(host, &seen);
+
+                let situation = Situation { is_steady: true, is_flushed, ..self.situation(host, seen.sent) };
+                if let Some(problem) = self.judge(host, &seen, &situation).pop() {
+                    return Ok(Some(problem));
+                }
+                if !seen.warnings.is_empty() && !self.model.may_warn {
+                    warning = Some((NoFalseAlarm, format!("{} warns: {:?}", name(host), seen.warnings)));
+                }
+            }
+        }
+        Ok(warning)
+    }
+
+    fn doctor_problem(&mut self, host: usize) -> Result<Option<Problem>> {
+        let findings: Vec<Finding> = match self.request(host, "POST /doctor")? {
+            Ok(text) => serde_json::from_str(&text)?,
+            Err(error) => return Ok(Some((Recovery, format!("`doctor` fails: {error:#}")))),
+        };
+        if self.model.may_warn || self.lacks_room() {
+            return Ok(None);
+        }
+
+        let is_small = self.members().len() < self.config().cluster.replication_factor;
+        let is_true = |problem: &str| {
+            TRUE_FINDINGS.iter().any(|part| problem.contains(part))
+                || (is_small && problem.contains("replication_factor"))
+        };
+        let unfounded = findings.into_iter().map(|finding| finding.problem).find(|problem| !is_true(problem));
+        Ok(unfounded.map(|problem| (NoFalseAlarm, format!("`doctor` reports: {problem}"))))
+    }
+
+    /// Whether a disk is so close to its limit that maintenance may wait, and `doctor` may say so.
+    fn lacks_room(&mut self) -> bool {
+        let limits = self.storage.limits.clone();
+        let census = self.take_census();
+
+        limits.into_iter().any(|(host, limit)| census.bytes_since(host, 0) * 100 >= limit * 92)
+    }
+
+    /// Runs the workers now instead of waiting for their next rounds. Their errors show in the stored data.
+    pub(super) fn run_maintenance(&mut self) -> Result<()> {
+        let mut workers = ["delete", "merge", "retention"].into_iter();
+        workers.try_for_each(|worker| self.request_all(&format!("POST /workers/{worker}/run")).map(drop))
+    }
+
+    /// Compares the stored copies of each line with the manual.
+    fn storage_problem(&mut self) -> Result<Option<Problem>> {
+        self.run_maintenance()?;
+        if self.model.may_warn || self.lacks_room() {
+            return Ok(None);
+        }
+        if self.has_damaged_file() {
+            self.request_all("POST /workers/scrub/run")?;
+        }
+
+        let mut census = self.take_census().clone();
+        if self.clients.healthy_at.is_zero() {
+            // Temporary files do not delay the first step. They count at the end.
+            census.0.values_mut().for_each(|files| files.retain(|name, _| !name.starts_with("spool/")));
+        }
+
+        let copies = census.copies();
+        let intact: BTreeSet<usize> = self.model.lines_with(Loss::None).collect();
+        let expired_before = self.retention_limit() / DAY * DAY;
+
+        let problems = copies.iter().filter_map(|(id, places)| {
+            let line = &self.model.lines[*id];
+            let invariant = match () {
+                () if line.deleted == Deleted::Confirmed => Deletion,
+                () if line.time < expired_before => Retention,
+                () if intact.contains(id) => self.misplacement(line.time, places)?,
+                () => return None,
+            };
+            Some((invariant, *id))
+        });
+
+        let worst = problems.min_by_key(|(invariant, _)| HARMLESS.contains(invariant));
+        Ok(worst
+            .map(|(invariant, id)| (invariant, format!("line {id} is stored in {:?}", self.files_with(id)))))
+    }
+
+    /// The invariant that is violated if a line of this time stays in these places.
+    fn misplacement(&self, time: i64, places: &[Place]) -> Option<Invariant> {
+        let distinct = BTreeSet::from_iter(places.iter().copied());
+        let is_today = time / DAY == self.wall_time() / DAY;
+        // Duplicates in one place may wait for the compaction at the end of the day.
+        let count = if is_today { distinct.len() } else { places.len() };
+
+        let cold_before = (self.wall_time() - Extension::of(self.config()).cold.after.nanos()) / DAY * DAY;
+        let cold = self.cold_share().filter(|cold| time < cold_before || distinct.contains(cold));
+        let (found, expected) = match cold.or(share_of(&self.config().server.chunk_store).map(Place::Share)) {
+            Some(share) => (usize::from(distinct.contains(&share)), 1),
+            None => {
+                (distinct.iter().filter(|place| matches!(place, Place::Disk(_))).count(), self.replicas())
+            }
+        };
+
+        if found < expected { Some(Replication) } else { (count > expected).then_some(NoSurplusCopies) }
+    }
+
+    /// Checks that a settled site writes no file, not even while a node restarts, and that it survives a power cut.
+    pub(super) fn check_final_state(&mut self) -> Result<()> {
+        if !self.model.may_warn && !self.lacks_room() {
+            self.await_no_problem(Self::unrest)?;
+
+            let before = self.take_census().clone();
+            let host = self.any_node();
+            note(Some(host), "is restarted, which must move no data");
+            self.stop(&[host], Some(REBOOT))?;
+            self.pass(REBOOT - Duration::from_secs(2))?;
+            self.run_maintenance()?;
+            self.await_ready(host)?;
+            self.run_maintenance()?;
+
+            if let Some(file) = self.new_file(&before) {
+                self.violate(Quiet, &format!("the restart of {} wrote {file}", name(host)));
+            }
+        }
+
+        note(None, "all nodes lose power once more");
+        self.members().into_iter().try_for_each(|host| self.cut_power(host, Some(Duration::ZERO)))?;
+        self.await_no_problem(Self::health_problem)
+    }
+
+    fn unrest(&mut self) -> Result<Option<Problem>> {
+        let before = self.take_census().clone();
+        self.pass(REBOOT)?;
+        self.run_maintenance()?;
+
+        Ok(self.new_file(&before).map(|file| (Quiet, format!("the nodes still write files such as {file}"))))
+    }
+
+    fn new_file(&mut self, before: &Census) -> Option<String> {
+        let existed =
+            |place: &Place, name: &str| before.0.get(place).is_some_and(|files| files.contains_key(name));
+        let (place, name, _) = self.take_census().files().find(|(place, name, _)| !existed(place, name))?;
+        Some(format!("`{name}` in {place:?}"))
+    }
+}

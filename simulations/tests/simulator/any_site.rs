@@ -1,0 +1,144 @@
+//! Tests of the scenario `any-site`: drawn sites, injected bugs, known faults, and the search.
+
+use std::process::Command;
+
+use tempfile::NamedTempFile;
+
+use crate::harness::{assert_detects, assert_holds, search, violates};
+
+/// The invariants that known faults violate in the first seeds.
+const EXPECTED: &str = "--expect=Amplification,NoSurplusCopies,Quiet";
+
+/// Runs the simulator, and returns its exit code and all its output.
+fn simulate(arguments: &[&str]) -> (i32, String) {
+    let output = Command::new(env!("CARGO_BIN_EXE_grapevine-sim")).args(arguments).output().unwrap();
+    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+fn file(text: &str) -> NamedTempFile {
+    let file = NamedTempFile::new().unwrap();
+    std::fs::write(&file, text).unwrap();
+    file
+}
+
+fn path(file: &NamedTempFile) -> &str {
+    file.path().to_str().unwrap()
+}
+
+#[test]
+fn drawn_sites_replay_and_violate_only_the_expected_invariants() {
+    let (code, output) =
+        simulate(&["hunt", "any-site", "--seeds=0..8", "--twice", "--all", "--jobs=1", EXPECTED]);
+
+    assert_eq!(code, 0, "{output}");
+    assert!(output.contains("pairs of features and actions are not yet combined"), "{output}");
+}
+
+#[test]
+fn a_failure_shrinks_to_a_site_that_holds_without_the_bug() {
+    let site = file(
+        "steps = [
+           { action = 'crash', length = '10s' },
+           { action = 'change-setting', value = 'limits.retention_period=1d', wait = '20s' },
+           { action = 'backup' },
+         ]
+         layout = { foreign_files = true, cold_store = true, tenants = 2, old_days = 3 }",
+    );
+    let shrunk = file("");
+    let bug = "--canary=deletes-foreign-files";
+    let (code, output) = simulate(&["hunt", path(&site), "--seeds=1..2", bug, "--output", path(&shrunk)]);
+    assert_eq!(code, 1, "{output}");
+
+    let text = std::fs::read_to_string(&shrunk).unwrap();
+    assert_eq!(text.matches("action =").count(), 1, "{text}");
+    assert!(text.contains("foreign_files = true") && !text.contains("cold_store"), "{text}");
+
+    assert_detects(&search(shrunk.path(), ""), 1..2, "deletes-foreign-files", "ForeignFiles");
+    assert_holds(&search(shrunk.path(), ""), 1..2);
+}
+
+#[test]
+fn a_search_uses_a_configuration_file_and_names_what_it_ignores() {
+    let config = file("http_listen = '127.0.0.1:3200'\n[cold]\nstore = '/mnt/cold'\n");
+    let (code, output) = simulate(&[
+        "hunt",
+        "any-site",
+        "--nodes=1",
+        "--seeds=2..3",
+        "--all",
+        EXPECTED,
+        "--config",
+        path(&config),
+    ]);
+
+    assert_eq!(code, 0, "{output}");
+    assert!(output.contains("these settings are not simulated: http_listen\n"), "{output}");
+    assert!(output.contains("cold-store") && !output.contains("shared-store"), "{output}");
+}
+
+#[test]
+fn options_that_do_not_apply_are_rejected() {
+    for (arguments, expected) in [
+        (&["run", "any-site", "--minutes=1"][..], "do not apply to sites"),
+        (&["run", "any-site", "--nodes=0"], "--nodes must be"),
+        (&["run", "three-nodes", "--config=grapevine.toml"], "applies only to"),
+        (&["hunt", "three-nodes", "--seeds=0..1", EXPECTED], "apply only to sites"),
+    ] {
+        let (code, output) = simulate(arguments);
+        assert!(code == 3 && output.contains(expected), "{arguments:?}: {output}");
+    }
+}
+
+#[test]
+fn a_loss_without_a_warning_is_detected() {
+    let site = file(
+        "steps = [{ action = 'replace-disk', nodes = [0, 1], length = '1s' }]
+         layout.nodes = 3
+         config.'cluster.replication_factor' = '2'",
+    );
+
+    assert_holds(&search(site.path(), ""), 1..2);
+    assert_detects(&search(site.path(), ""), 1..2, "ignores-lost-disks", "LossReporting");
+}
+
+/// Defines a test for each file in `known_faults/`. When its fault is fixed, the test must assert that the site holds.
+macro_rules! known_faults {
+    ($($name:ident,)+) => {
+        mod known_faults {$(
+            #[test]
+            fn $name() {
+                super::assert_is_found(&stringify!($name).replace('_', "-"));
+            }
+        )+}
+    };
+}
+
+known_faults! {
+    cold_days_downloaded,
+    deleted_lines_return,
+    eviction_after_late_boot,
+    eviction_after_leave,
+    hung_share,
+    incomplete_after_revert,
+    late_lines,
+    lost_and_found,
+    queries_wait_for_copies,
+    restart_rewrites,
+    restore_drill,
+    restore_hides_loss,
+    reverted_index,
+    stale_cold_pack,
+    unmounted_chunk_store,
+    zone_outage_warning,
+}
+
+/// Asserts that a site violates the invariant that its first line names.
+fn assert_is_found(name: &str) {
+    let path = format!("{}/tests/simulator/known_faults/{name}.toml", env!("CARGO_MANIFEST_DIR"));
+    let text = std::fs::read_to_string(&path).unwrap();
+    let claim = text.strip_prefix("# This site violates ").unwrap().split('.').next().unwrap();
+    let (invariant, seed) = claim.split_once(" with --seed ").unwrap();
+
+    let verdict = search(&path, "").judge(seed.parse().unwrap(), &[]).unwrap();
+    assert!(violates(&verdict, invariant), "{verdict}");
+}
