@@ -33,7 +33,13 @@ impl Suite {
     /// The arguments of cargo that select the suite's packages.
     pub(super) fn selection(self) -> &'static [&'static str] {
         match self {
-            Suite::Product => &["--locked", "--workspace", ALL_OF_XTASK, "--exclude=grapevine-simulations"],
+            Suite::Product => &[
+                "--locked",
+                "--workspace",
+                ALL_OF_XTASK,
+                "--exclude=grapevine-simulations",
+                "--exclude=grapevine-macros",
+            ],
             Suite::Simulator => {
                 &["--locked", "--package=grapevine-simulations", "--config=.cargo/simulation.toml"]
             }

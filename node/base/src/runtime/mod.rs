@@ -6,3 +6,6 @@ pub mod env;
 pub mod exec;
 pub mod scan_queue;
 mod thread_safe;
+
+#[cfg(test)]
+mod compile_once_tests;

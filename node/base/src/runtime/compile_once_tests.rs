@@ -1,4 +1,7 @@
 //! Tests of the attribute `#[compile_once]`.
+//!
+//! They are not in its own crate, because the test dependencies of a macro change the features of all build dependencies.
+//! The simulator and the other tests would then no longer share one build of the third-party crates.
 
 use futures_util::FutureExt;
 use grapevine_macros::compile_once;
