@@ -56,6 +56,11 @@ impl Copies {
     pub(super) async fn file_id(&self, object_key: &str) -> FileId {
         let path = self.storage.store.local_path(object_key)?;
         let file = self.storage.env.exec.run(Lane::Disk, move || std::fs::metadata(path)).await.ok()?;
+
+        // Simulated nodes share no files, and real inodes and times would make two runs of a seed differ.
+        if self.storage.env.exec.disk_bytes().is_some() {
+            return Some((self.storage.env.seed, 0, 0));
+        }
         Some((file.ino(), file.mtime(), file.mtime_nsec()))
     }
 
