@@ -23,8 +23,10 @@ pub(super) fn check() -> Result<()> {
             ensure!(!forbidden.contains(&name), "`{package}` must not depend on `{name}`");
         }
     }
-    let (all, shared) =
-        (tree(&["--workspace", "--all-features"])?, tree(&["--package=grapevine-test-support"])?);
+
+    // As in the build of the tests, the macro crate is only a dependency of the others.
+    let all = tree(&["--workspace", "--all-features", "--exclude=grapevine-macros"])?;
+    let shared = tree(&["--package=grapevine-test-support"])?;
     // Our own crates are listed with their path.
     let others: Vec<&String> = all.difference(&shared).filter(|line| !line.contains(" (/")).collect();
     ensure!(
