@@ -58,7 +58,7 @@ impl Copies {
         let file = self.storage.env.exec.run(Lane::Disk, move || std::fs::metadata(path)).await.ok()?;
 
         // Simulated nodes share no files, and real inodes and times would make two runs of a seed differ.
-        if self.storage.env.exec.disk_bytes().is_some() {
+        if self.storage.env.exec.is_inline() {
             return Some((self.storage.env.seed, 0, 0));
         }
         Some((file.ino(), file.mtime(), file.mtime_nsec()))
