@@ -41,7 +41,7 @@ impl<const WORDS: usize> BitSet<WORDS> {
     }
 
     fn words(&self, range: &Range<u32>) -> &[u32] {
-        debug_assert!(range.start.is_multiple_of(WORD_BITS) && range.end.is_multiple_of(WORD_BITS));
+        assert!(range.start.is_multiple_of(WORD_BITS) && range.end.is_multiple_of(WORD_BITS));
         &self.0[(range.start / WORD_BITS) as usize..(range.end / WORD_BITS) as usize]
     }
 }

@@ -140,7 +140,7 @@ impl Sidecars {
     pub fn rule_out(&self, pack: PackId, sought: &LineFilter, remaining: &mut RemainingChunks) {
         let pruned =
             self.with_indexes(|indexes| prune::apply(indexes, pack, Condition::Text(sought), remaining));
-        debug_assert!(pruned.is_ok(), "sidecars do not read the index");
+        assert!(pruned.is_ok(), "sidecars do not read the index");
     }
 
     /// The chunks of a pack whose structured metadata may produce `label`, or `None` if that is unknown.
