@@ -15,8 +15,8 @@ use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::Index;
 
 use crate::compactor::Compactor;
-use crate::compactor::ownership::Ownership;
-use crate::compactor::storage::Storage;
+use crate::packs::ownership::Ownership;
+use crate::packs::storage::Storage;
 
 /// The parts of a node that housekeeping works on.
 #[deprecated(note = "pass the parts to `Compactor::over`")]

@@ -5,7 +5,6 @@
 pub mod api;
 pub(crate) mod audit;
 pub mod backup;
-pub mod catalog;
 pub mod compactor;
 pub mod compat;
 pub mod distributor;
@@ -13,6 +12,7 @@ pub mod dry_run;
 pub mod listeners;
 pub mod metadata;
 pub mod node;
+pub mod packs;
 pub mod replication;
 pub mod ruler;
 pub mod sites;

@@ -6,7 +6,7 @@ use std::fs::File;
 use anyhow::Result;
 use clap::Args;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
-use grapevine_server::catalog::replacements::replaced_by;
+use grapevine_server::packs::catalog::replacements::replaced_by;
 use grapevine_storage::index::{Day, PackId, PackState};
 use grapevine_storage::pack::verify;
 use grapevine_storage::wal;

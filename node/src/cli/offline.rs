@@ -15,9 +15,9 @@ use grapevine_ingest::deletes::Deletes;
 use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_server::backup::source::Settings;
 use grapevine_server::compactor::Compactor;
-use grapevine_server::compactor::ownership::Everything;
-use grapevine_server::compactor::storage::Storage;
 use grapevine_server::node::open_store;
+use grapevine_server::packs::ownership::Everything;
+use grapevine_server::packs::storage::Storage;
 use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::{Index, IndexOptions};
 

@@ -10,8 +10,9 @@ pub mod backup {
 
 /// Background maintenance of packs and the index: compaction, retention and repair.
 pub mod compactor {
-    pub use crate::ingester::pack_name;
     pub use grapevine_server::compactor::Compactor;
+
+    pub use crate::ingester::pack_name;
 
     pub mod apply_deletes {
         pub use grapevine_server::compactor::apply_deletes::Progress;
@@ -24,17 +25,17 @@ pub mod compactor {
     pub mod catalog {
 
         pub mod pack_footer {
-            pub use grapevine_server::compactor::catalog::pack_footer::{FooterReader, tail_bytes};
+            pub use grapevine_server::packs::catalog::pack_footer::{FooterReader, tail_bytes};
         }
 
         pub mod rebuild {
-            pub use grapevine_server::compactor::catalog::rebuild::{ReconcileReport, settle_spool};
+            pub use grapevine_server::packs::catalog::rebuild::{ReconcileReport, settle_spool};
         }
 
         pub mod recover {}
 
         pub mod replaced {
-            pub use grapevine_server::compactor::catalog::replaced::successors;
+            pub use grapevine_server::packs::catalog::replaced::successors;
         }
     }
 
@@ -47,13 +48,13 @@ pub mod compactor {
     }
 
     pub mod ownership {
-        pub use grapevine_server::compactor::ownership::{Everything, Ownership};
+        pub use grapevine_server::packs::ownership::{Everything, Ownership};
     }
 
     pub mod retention {}
 
     pub mod storage {
-        pub use grapevine_server::compactor::storage::Storage;
+        pub use grapevine_server::packs::storage::Storage;
     }
 }
 
@@ -247,8 +248,9 @@ pub mod rules {
     }
 
     pub mod kept {
-        pub use crate::compat::lww::{merge, news};
         pub use grapevine_server::metadata::rules::kept::{Groups, Kept, Name};
+
+        pub use crate::compat::lww::{merge, news};
     }
 
     pub mod late {
@@ -282,17 +284,18 @@ pub mod syslog {
 
 #[deprecated(note = "use `compactor`")]
 pub mod housekeeping {
-    pub use crate::config::limits::retention;
-    pub use crate::ingester::pack_name;
     pub use grapevine_server::compactor::Compactor as Housekeeper;
     pub use grapevine_server::compat::Parts;
+
+    pub use crate::config::limits::retention;
+    pub use crate::ingester::pack_name;
 
     pub mod compact {
         pub use grapevine_server::compactor::compaction::{Batch, Candidate, plan};
     }
 
     pub mod custody {
-        pub use grapevine_server::compactor::ownership::{Everything, Ownership as Custody};
+        pub use grapevine_server::packs::ownership::{Everything, Ownership as Custody};
     }
 
     pub mod disk_space {
@@ -308,7 +311,7 @@ pub mod housekeeping {
     }
 
     pub mod ownership {
-        pub use grapevine_server::compactor::ownership::{Everything, Ownership};
+        pub use grapevine_server::packs::ownership::{Everything, Ownership};
     }
 
     pub mod progress {
@@ -316,23 +319,23 @@ pub mod housekeeping {
     }
 
     pub mod rebuild {
-        pub use grapevine_server::compactor::catalog::rebuild::{ReconcileReport as Found, settle_spool};
+        pub use grapevine_server::packs::catalog::rebuild::{ReconcileReport as Found, settle_spool};
     }
 
     pub mod replaced {
-        pub use grapevine_server::compactor::catalog::replaced::successors;
+        pub use grapevine_server::packs::catalog::replaced::successors;
     }
 
     pub mod restored {
-        pub use grapevine_server::catalog::replacements::replaced_by;
+        pub use grapevine_server::packs::catalog::replacements::replaced_by;
     }
 
     pub mod storage {
-        pub use grapevine_server::compactor::storage::Storage;
+        pub use grapevine_server::packs::storage::Storage;
     }
 
     pub mod tails {
-        pub use grapevine_server::compactor::catalog::pack_footer::{FooterReader as Tails, tail_bytes};
+        pub use grapevine_server::packs::catalog::pack_footer::{FooterReader as Tails, tail_bytes};
     }
 
     #[doc(hidden)]

@@ -30,9 +30,9 @@ use super::revived::DayBefore;
 use super::status::{RESTORE_MARKER, Status};
 use super::trim::trim;
 use crate::compactor::Compactor;
-use crate::compactor::ownership::Everything;
-use crate::compactor::storage::Storage;
 use crate::metadata::nodes::CLUSTER_RESTORE;
+use crate::packs::ownership::Everything;
+use crate::packs::storage::Storage;
 
 /// The result of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

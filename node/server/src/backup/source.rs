@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::compactor::catalog::replaced::successors;
+use crate::packs::catalog::replaced::successors;
 use crate::replication::pack_sync::pending::Pending;
 
 /// The file in which a node records its [`Settings`].

@@ -22,7 +22,7 @@ use grapevine_storage::index::Day;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::catalog::rebuild::Rebuilder;
+use crate::packs::catalog::rebuild::Rebuilder;
 
 const CLOCK: Rpc<(), PeerTime> = Rpc::new(methods::CLOCK);
 

@@ -15,7 +15,7 @@ use grapevine_querier::scan::read_cache::{PAGES, ReadCache};
 use grapevine_storage::columns::StoredColumn;
 use grapevine_storage::index::{DayIndex, IndexError, PackId};
 
-use super::storage::{DayCache, Storage};
+use crate::packs::storage::{DayCache, Storage};
 
 /// Eviction leaves this percentage of the allowance free, so that queries can always add new columns.
 const FREE_PERCENT: u64 = 20;

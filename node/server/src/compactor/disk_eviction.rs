@@ -21,7 +21,7 @@ use grapevine_ingest::tenant::AUDIT_TENANT;
 use grapevine_storage::index::{Day, Index, IndexError};
 
 use super::retention::Expiry;
-use super::storage::Storage;
+use crate::packs::storage::Storage;
 
 /// Days that hold only audit records are evicted when they make up more than this share of all packs. A higher value
 /// evicts more logs in favor of old audit records.

@@ -8,7 +8,7 @@ use grapevine_ingest::ingester::damage::verify::{Condition, verify_file};
 use grapevine_storage::index::{PackId, PackRecord};
 use grapevine_storage::pack::area::Footer;
 
-use super::storage::Storage;
+use crate::packs::storage::Storage;
 
 /// The number of bytes that are copied at a time.
 const PIECE_BYTES: u64 = 4 << 20;

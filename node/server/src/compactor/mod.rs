@@ -24,12 +24,10 @@ mod column_eviction;
 pub mod compaction;
 pub mod disk_eviction;
 mod footer_repair;
-pub mod ownership;
 mod repair;
 pub mod retention;
 mod scrub;
 mod search_index;
-pub mod storage;
 #[cfg(test)]
 mod tests;
 
@@ -56,7 +54,6 @@ use grapevine_querier::columns::prebuild::ColumnPrebuilder;
 use grapevine_storage::index::Day;
 
 use self::apply_deletes::Deleter;
-use self::catalog::rebuild::{Rebuilder, ReconcileReport};
 use self::catalog::reconcile::Reconciler;
 use self::catalog::recover::Restorer;
 use self::clock_check::ClockCheck;
@@ -68,8 +65,9 @@ use self::retention::Expiry;
 use self::retention::expiry_check::ExpiryCache;
 use self::scrub::Scrubber;
 use self::search_index::{SearchIndexer, UnindexablePacks};
-use self::storage::Storage;
 use crate::compactor::search_index::columns::NewPackColumns;
+use crate::packs::catalog::rebuild::{Rebuilder, ReconcileReport};
+use crate::packs::storage::Storage;
 
 /// How often disk usage is measured. A fast writer fills about 100 MB in this time.
 const DISK_INTERVAL: Duration = Duration::from_secs(5);

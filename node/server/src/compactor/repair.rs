@@ -19,11 +19,11 @@ use grapevine_ingest::ingester::damage::verify::{Condition, verify_file, verify_
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::index::{Day, IndexError, PackId, PackRecord, PackState, holds};
 
-use super::catalog::rebuild::Rebuilder;
 use super::compaction::Unmergeable;
 use super::footer_repair::repair_footer;
 use super::search_index::UnindexablePacks;
-use super::storage::Storage;
+use crate::packs::catalog::rebuild::Rebuilder;
+use crate::packs::storage::Storage;
 
 /// How often due retries and replaced files are looked for. A new suspect starts a round at once.
 const INTERVAL: Duration = Duration::from_secs(5);

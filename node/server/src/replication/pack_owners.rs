@@ -15,8 +15,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::current_placement::Placements;
 use super::pack_sync::pending::Pending;
 use super::placement::Placement;
-use crate::compactor::ownership::{Ownership, PackRole};
-use crate::compactor::storage::fingerprint;
+use crate::packs::ownership::{Ownership, PackRole};
+use crate::packs::storage::fingerprint;
 
 /// Pack ownership in a cluster.
 #[derive(Debug)]

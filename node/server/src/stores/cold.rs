@@ -17,8 +17,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::transfer::{IndexedPack, Transfers};
 use crate::compactor::disk_eviction::sizes;
-use crate::compactor::storage::{DayCache, marker};
 use crate::metadata::nodes::StoreUse;
+use crate::packs::storage::{DayCache, marker};
 
 /// The object with a random ID. It shows that a directory is mounted, and that all nodes reach the same store.
 const MARKER: &str = "@cold";

@@ -20,8 +20,8 @@ use super::known::{Address, KNOWN};
 use super::previous::{Drain, Progress};
 use super::transfer::Transfers;
 use crate::compactor::retention::Expiry;
-use crate::compactor::storage::marker;
 use crate::metadata::nodes::StoreUse;
+use crate::packs::storage::marker;
 use crate::replication::Placements;
 
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -16,9 +16,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::cold::ColdDays;
 use super::transfer::{IndexedPack, Transfers};
-use crate::compactor::catalog::rebuild::Rebuilder;
-use crate::compactor::storage::marker;
 use crate::metadata::nodes::StoreUse;
+use crate::packs::catalog::rebuild::Rebuilder;
+use crate::packs::storage::marker;
 use crate::stores::known::KnownStores;
 
 /// How often a round starts over because packs were added to the store during the move.

@@ -20,9 +20,9 @@ use tokio::time::timeout;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::known::KnownStores;
-use crate::compactor::storage::{DamagedInput, Storage};
 use crate::metadata::nodes::StoreUse;
 use crate::metadata::nodes::members::Members;
+use crate::packs::storage::{DamagedInput, Storage};
 use crate::replication::Placements;
 
 /// Days move to the cold store, and no more packs are brought back, this many percentage points below the first limit

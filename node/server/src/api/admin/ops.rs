@@ -23,9 +23,9 @@ use crate::api::codec::header::text;
 use crate::api::codec::params::Params;
 use crate::api::codec::request::{Tenants, UrlParams};
 use crate::api::codec::respond;
-use crate::compactor::catalog::replaced::successors;
 use crate::metadata::rules::Rules;
 use crate::node::Node;
+use crate::packs::catalog::replaced::successors;
 use crate::replication::Replication;
 
 /// Levels that a client may set.

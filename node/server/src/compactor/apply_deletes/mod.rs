@@ -33,7 +33,7 @@ use grapevine_storage::stream::StreamId;
 
 pub use self::progress::Progress;
 use super::compaction::{Unmergeable, is_transient};
-use super::storage::Storage;
+use crate::packs::storage::Storage;
 
 /// The maximum number of a tenant's requests that are processed together, so that a pack is rewritten once for all of
 /// them. It corresponds to Loki's `delete_batch_size`.

@@ -15,9 +15,9 @@ use grapevine_base::telemetry::problems::Problem;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::index::{Day, IndexError, PackId};
 
-use super::rebuild::ReconcileReport;
 use super::reconcile::Reconciler;
 use super::rescan_schedule::RescanSchedule;
+use crate::packs::catalog::rebuild::ReconcileReport;
 
 /// The kind of problem for a day with stored packs that are too damaged to be indexed.
 const UNINDEXED_PACK: &str = "unindexed_pack";

@@ -1,10 +1,6 @@
-//! Keeps the index in agreement with the packs in the chunk store and the spool.
+//! The workers that scan the chunk store, and that recover the packs which it lacks.
 
-mod foreign;
 mod missing;
-pub mod pack_footer;
-pub mod rebuild;
 pub(super) mod reconcile;
 pub mod recover;
-pub mod replaced;
 mod rescan_schedule;

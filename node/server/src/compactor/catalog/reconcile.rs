@@ -9,11 +9,11 @@ use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
 
-use super::rebuild::Rebuilder;
 use super::recover::Restorer;
 use super::rescan_schedule::RescanSchedule;
 use crate::compactor::compaction::Unmergeable;
-use crate::compactor::storage::Storage;
+use crate::packs::catalog::rebuild::Rebuilder;
+use crate::packs::storage::Storage;
 
 /// How often to check whether this node has joined the ring or finished pack sync.
 const READY_POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -22,10 +22,10 @@ use grapevine_storage::index::{
     Day, DayIndex, IndexError, NewPack, PackId, PackRecord, PackState, RecoveryAttempt,
 };
 
-use crate::catalog::decision::{Action, Observation, decide};
-use crate::catalog::replacements::replaced_by;
 use crate::compactor::compaction::{Batch, Candidate, Merged, PackCompaction, is_transient};
-use crate::compactor::storage::Storage;
+use crate::packs::catalog::decision::{Action, Observation, decide};
+use crate::packs::catalog::replacements::replaced_by;
+use crate::packs::storage::Storage;
 
 /// A missing pack, with those of its source packs that are in the chunk store.
 struct LostPack {

@@ -16,7 +16,7 @@ use grapevine_storage::push_id::PushSet;
 use grapevine_storage::stream::StreamId;
 
 use super::{Batch, Candidate, MERGED_BYTES_MAX, PackCompaction, runs};
-use crate::compactor::ownership::PackRole;
+use crate::packs::ownership::PackRole;
 
 /// Pairs of packs that contain the same pushes, each with the first stream in which they do.
 type Pairs = BTreeMap<[PackId; 2], StreamId>;

@@ -30,10 +30,10 @@ use grapevine_storage::pack::{Level, PackReader};
 use grapevine_storage::skip_index::GroupBloomFilter;
 use grapevine_storage::stream::StreamId;
 
-use super::catalog::rebuild::is_caused_by_pack;
 use super::retention::expiry_check::ExpiryCache;
-use super::storage::{DamagedInput, Storage, fingerprint};
-use crate::compactor::ownership::PackRole;
+use crate::packs::catalog::rebuild::is_caused_by_pack;
+use crate::packs::ownership::PackRole;
+use crate::packs::storage::{DamagedInput, Storage, fingerprint};
 
 /// Packs below this size count as small: the requests to read one cost more than its bytes.
 const SMALL_BYTES: u64 = 64 << 20;

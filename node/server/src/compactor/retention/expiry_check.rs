@@ -42,7 +42,7 @@ impl ExpiryCache {
     pub(crate) fn fingerprint(&self, day: Day) -> u64 {
         let verdicts = lock(&self.0);
         let of_day: Vec<_> = verdicts.range((day, PackId(0))..=(day, PackId(u128::MAX))).collect();
-        crate::compactor::storage::fingerprint(of_day)
+        crate::packs::storage::fingerprint(of_day)
     }
 
     /// Discards the cached results, because the retention rules have changed.

@@ -22,8 +22,8 @@ use grapevine_storage::stream::StreamId;
 use tokio::time::Instant;
 
 use self::expiry_check::ExpiryCache;
-use super::catalog::rebuild::Rebuilder;
-use super::storage::{Storage, fingerprint};
+use crate::packs::catalog::rebuild::Rebuilder;
+use crate::packs::storage::{Storage, fingerprint};
 
 /// Removes expired data, and deletes the objects that are marked for deletion.
 #[derive(Debug)]

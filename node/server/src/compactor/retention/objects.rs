@@ -8,7 +8,7 @@ use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::chunk_store::{ChunkStore, ErrorKind, StoreError, Tier, TierRole, TierUnavailable};
 use grapevine_storage::index::{Day, DayIndex, IndexError, PackId, Whereabouts};
 
-use crate::compactor::storage::Storage;
+use crate::packs::storage::Storage;
 
 /// Why an object is marked for deletion.
 pub(super) enum Reason {

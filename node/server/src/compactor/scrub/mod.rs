@@ -27,8 +27,8 @@ use grapevine_storage::skip_index::{SidecarKind, escapes, metadata_names};
 use tokio::time::Instant;
 
 use self::schedule::{Cursor, Schedule};
-use super::catalog::rebuild::Rebuilder;
-use super::storage::Storage;
+use crate::packs::catalog::rebuild::Rebuilder;
+use crate::packs::storage::Storage;
 
 const FILE: StateFile<Schedule> = StateFile::json("scrub.json", 32 << 20);
 /// How long the scrub works before it saves its progress. A scheduled round ends then, so that a request can be served.

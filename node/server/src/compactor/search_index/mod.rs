@@ -21,8 +21,8 @@ use grapevine_storage::skip_index::SidecarKind;
 
 use self::sidecar::{PlannedSidecar, SidecarWriteError};
 use super::compaction::is_transient;
-use super::storage::Storage;
 use crate::compactor::search_index::columns::NewPackColumns;
+use crate::packs::storage::Storage;
 
 /// The total bytes of Bloom filters below which no bit-sliced filters are built, because queries cache them all. That
 /// is about 1.2 GB of text. It does not apply to a bucket, where a query cannot otherwise tell which chunks have

@@ -18,7 +18,7 @@ use grapevine_storage::skip_index::metadata_values::MetadataValuesWriter;
 use grapevine_storage::skip_index::ngram::{self, InvertedWriter, Row};
 use grapevine_storage::skip_index::{BloomFilter, NewSidecar, SidecarDirectory, SidecarKind, bit_sliced};
 
-use crate::compactor::storage::Storage;
+use crate::packs::storage::Storage;
 
 /// The bytes of blocks or columns that are fetched and indexed in one turn, which takes about 50 ms.
 const TURN_BYTES: u64 = 4 << 20;

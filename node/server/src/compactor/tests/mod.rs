@@ -115,7 +115,7 @@ async fn small_packs_of_a_past_day_are_compacted_and_deleted_after_the_grace_per
     assert_eq!((bed.objects().len(), bed.found()), (5, pairs(&[("a", 1), ("b", 1)])));
     bed.keeper().expire().await.unwrap();
     assert_eq!(bed.objects().len(), 5, "queries that began before may still read them");
-    let successors = super::catalog::replaced::successors(&bed.node.index).unwrap();
+    let successors = crate::packs::catalog::replaced::successors(&bed.node.index).unwrap();
     assert!(
         successors.len() == 4 && successors.values().all(|new| !successors.contains_key(new)),
         "{successors:?}"
@@ -126,7 +126,7 @@ async fn small_packs_of_a_past_day_are_compacted_and_deleted_after_the_grace_per
     bed.keeper().compact().await.unwrap();
     assert_eq!(
         bed.keeper().reconcile_day(DAY).await.unwrap(),
-        super::catalog::rebuild::ReconcileReport::default()
+        crate::packs::catalog::rebuild::ReconcileReport::default()
     );
 }
 
@@ -206,7 +206,7 @@ async fn a_spooled_pack_without_its_day_is_indexed_and_one_that_was_never_indexe
 
     let other = spooled.with_file_name(format!("fake@{DAY}@0000-0000@{:032x}.gz", 5));
     std::fs::copy(&object, &other).unwrap();
-    super::catalog::rebuild::settle_spool(
+    crate::packs::catalog::rebuild::settle_spool(
         &second.node.index,
         &grapevine_ingest::ingester::packs::spool::Spool::open(other.parent().unwrap()).unwrap(),
     )
@@ -239,7 +239,7 @@ async fn a_pack_that_is_being_written_is_left_to_its_writer() {
     std::fs::copy(&object, &unindexed).unwrap();
     assert_eq!(
         bed.keeper().reconcile_day(DAY).await.unwrap(),
-        super::catalog::rebuild::ReconcileReport::default()
+        crate::packs::catalog::rebuild::ReconcileReport::default()
     );
     assert!(unindexed.exists());
     // If the day's index was lost, this pack may be the only copy.

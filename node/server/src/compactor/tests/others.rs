@@ -11,8 +11,8 @@ use grapevine_storage::stream::StreamId;
 
 use super::{Bed, DAY};
 use crate::compactor::Compactor;
-use crate::compactor::ownership::Ownership;
-use crate::compactor::storage::Storage;
+use crate::packs::ownership::Ownership;
+use crate::packs::storage::Storage;
 
 /// An ownership that covers only the streams with these tokens.
 #[derive(Debug)]

@@ -30,8 +30,8 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::pending::Pending;
-use crate::catalog::replacements::replaced_by;
-use crate::compactor::storage::streams_of;
+use crate::packs::catalog::replacements::replaced_by;
+use crate::packs::storage::streams_of;
 use crate::replication::message::Announce;
 use crate::replication::pack_owners::pack_primary;
 use crate::replication::placement::Placement;

@@ -21,8 +21,8 @@ use grapevine_storage::push_id::{InvalidPushSet, PushSet};
 use grapevine_storage::stream::StreamId;
 
 use super::locate::PackLocator;
-use crate::catalog::decision::{Action, Observation, decide};
-use crate::catalog::replacements::break_cycle;
+use crate::packs::catalog::decision::{Action, Observation, decide};
+use crate::packs::catalog::replacements::break_cycle;
 use crate::replication::message::Announce;
 use crate::replication::placement::Placement;
 use crate::replication::replicas::ReplicaState;

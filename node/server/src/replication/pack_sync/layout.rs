@@ -11,7 +11,7 @@ use grapevine_storage::index::{Day, DayIndex, IndexError, PackId, PackRecord};
 use tokio::sync::Notify;
 
 use super::origins::Origins;
-use crate::compactor::storage::{DayCache, streams_of};
+use crate::packs::storage::{DayCache, streams_of};
 use crate::replication::placement::Placement;
 
 /// A pack of a replica set to which this node does not belong.

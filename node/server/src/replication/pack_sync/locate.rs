@@ -26,7 +26,7 @@ use grapevine_storage::pack::{PackError, PackSummary};
 use tokio::time::Instant;
 
 use super::pending::Pending;
-use crate::compactor::catalog::pack_footer::{FooterReader, tail_bytes};
+use crate::packs::catalog::pack_footer::{FooterReader, tail_bytes};
 use crate::replication::replicas::ReplicaState;
 
 const HAS_TOMBSTONE: Rpc<String, bool> = Rpc::new(PACK_TOMBSTONE);

@@ -47,7 +47,7 @@ use super::message::{PackListItem, PackListRequest};
 use super::metadata::MetadataSync;
 use super::placement::Placement;
 use super::replicas::ReplicaState;
-use crate::catalog::replacements::replaced_by;
+use crate::packs::catalog::replacements::replaced_by;
 
 /// The timeout for syncing the packs of one day.
 const DAY_SYNC_TIMEOUT: Duration = Duration::from_secs(300);

@@ -15,7 +15,7 @@ use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::index::{Day, Index, NewPack, PackId, PackRecord, PackState, TokenRanges};
 
 use super::locate::PackLocator;
-use crate::catalog::decision::{Action, Observation, decide};
+use crate::packs::catalog::decision::{Action, Observation, decide};
 use crate::replication::placement::Placement;
 
 /// Indexes the streams of newly assigned token ranges in packs that are already indexed.

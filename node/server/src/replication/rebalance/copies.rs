@@ -17,7 +17,7 @@ use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_ingest::ingester::damage::verify::{Condition, verify_object};
 use grapevine_storage::index::{Day, PackId, PackState, Whereabouts};
 
-use crate::compactor::storage::Storage;
+use crate::packs::storage::Storage;
 use crate::replication::pack_sync::PackSync;
 
 pub(super) const CONFIRM: Rpc<ConfirmRequest, Vec<u128>> = Rpc::new(methods::CONFIRM_COPIES);

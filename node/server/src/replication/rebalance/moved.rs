@@ -16,7 +16,7 @@ use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::index::{Day, IndexError, PackId};
 use tokio::time::Instant;
 
-use crate::compactor::storage::Storage;
+use crate::packs::storage::Storage;
 use crate::replication::pack_sync::PackSync;
 use crate::replication::placement::Placement;
 

@@ -14,7 +14,7 @@ use grapevine_storage::index::{Day, DayIndex, PackId};
 use tokio::time::Instant;
 
 use super::copies::{ConfirmRequest, Copies, PACKS_MAX};
-use crate::compactor::storage::Storage;
+use crate::packs::storage::Storage;
 use crate::replication::pack_sync::PackSync;
 use crate::replication::pack_sync::layout::ForeignPack;
 use crate::replication::placement::Placement;

@@ -11,14 +11,13 @@ use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_ingest::ingester::packs::group_bloom;
 use grapevine_ingest::ingester::packs::records::object_key;
 use grapevine_storage::index::{Cover, Day, DayIndex, NewPack, PackId, PackRecord, PackState};
-use grapevine_storage::pack::PackReader;
-use grapevine_storage::pack::StreamEntry;
+use grapevine_storage::pack::{PackReader, StreamEntry};
 
-use crate::catalog::replacements::replaced_by;
 use crate::compactor::compaction::duplicate_packs::covers_of;
 use crate::compactor::compaction::memory_bytes;
 use crate::compactor::retention::Expiry;
-use crate::compactor::storage::DamagedInput;
+use crate::packs::catalog::replacements::replaced_by;
+use crate::packs::storage::DamagedInput;
 use crate::replication::pack_sync::PackSync;
 use crate::replication::placement::Placement;
 

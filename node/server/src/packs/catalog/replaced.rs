@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::index::{Index, IndexError, PackId};
 
-use crate::catalog::replacements::replaced_by;
+use crate::packs::catalog::replacements::replaced_by;
 
 /// Maps the key of each replaced pack to the key of the pack that replaced it.
 ///

@@ -31,11 +31,11 @@ use grapevine_storage::index::{
 use grapevine_storage::pack::{PackError, PackSummary};
 use grapevine_storage::stream::StreamId;
 
-use super::foreign::ForeignPacks;
-use super::pack_footer::tail_bytes;
-use crate::catalog::decision::{Action, Observation, decide};
-use crate::catalog::tombstones::Tombstones;
-use crate::compactor::storage::{Storage, fingerprint};
+use crate::packs::catalog::decision::{Action, Observation, decide};
+use crate::packs::catalog::foreign::ForeignPacks;
+use crate::packs::catalog::pack_footer::tail_bytes;
+use crate::packs::catalog::tombstones::Tombstones;
+use crate::packs::storage::{Storage, fingerprint};
 
 /// Maximum number of pack footers that are read concurrently.
 const READS_MAX: usize = 8;

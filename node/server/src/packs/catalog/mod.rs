@@ -1,0 +1,9 @@
+//! Keeps a node's index in agreement with its spool, its stores and the other nodes.
+
+pub(crate) mod decision;
+mod foreign;
+pub mod pack_footer;
+pub mod rebuild;
+pub mod replaced;
+pub mod replacements;
+pub(crate) mod tombstones;
