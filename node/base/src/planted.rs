@@ -225,6 +225,8 @@ mutations! {
     DeletesBeforeVerifying,
     /// Retention and eviction delete every file in the folders of a day.
     DeletesForeignFiles,
+    /// Every folder in the root of a store is taken for a tenant's.
+    ListsForeignFolders,
 }
 
 /// A [`Bug`] or a [`Mutation`].

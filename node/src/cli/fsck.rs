@@ -7,6 +7,7 @@ use anyhow::Result;
 use clap::Args;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_server::packs::catalog::replacements::replaced_by;
+use grapevine_server::packs::listing;
 use grapevine_storage::index::{Day, PackId, PackState};
 use grapevine_storage::pack::verify;
 use grapevine_storage::wal;
@@ -135,11 +136,9 @@ impl Gone {
 async fn check_day(stopped: &Stopped, day: Day, deep: bool) -> Result<Checked> {
     let mut findings = Vec::new();
     let mut find = |what: String, mends| findings.push(Finding { what, mends });
-    let mut stored = BTreeMap::new();
-    for tenant in stopped.store.folders("").await? {
-        let listed = stopped.store.list(&format!("{tenant}/{day}")).await?;
-        stored.extend(listed.into_iter().map(|object| (object.key, object.bytes)));
-    }
+    let listed = listing::objects_of(&stopped.store, day).await?;
+    let mut stored: BTreeMap<String, u64> =
+        listed.into_iter().map(|object| (object.key, object.bytes)).collect();
     let (mut records, mut given_up, mut lost) = (Vec::new(), Vec::new(), Vec::new());
     let (mut gone, mut missing) = (Vec::new(), Vec::new());
     match stopped.index.day(day)? {

@@ -117,6 +117,7 @@ impl std::fmt::Debug for Inner {
 enum Directory {
     Real {
         files: LocalFileSystem,
+        root: PathBuf,
         /// The mount point of the directory's file system, unless that is the root file system.
         mount: Option<PathBuf>,
     },
@@ -175,7 +176,7 @@ impl ChunkStore {
         durable::create_dir_all(root).map_err(of_file)?;
         let root = root.canonicalize().map_err(of_file)?;
         let files = LocalFileSystem::new_with_prefix(&root).map_err(of_store)?.with_automatic_cleanup(true);
-        let directory = Directory::Real { files: files.clone(), mount: directory::mount_of(&root) };
+        let directory = Directory::Real { files: files.clone(), mount: directory::mount_of(&root), root };
         Ok(Self::new(Arc::new(files), None, "", Some(directory), options))
     }
 
@@ -323,6 +324,11 @@ impl ChunkStore {
     async fn own_folders(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
         self.attempts("list", prefix, || async {
             let location = self.key(prefix)?;
+            if let Some(Directory::Real { root, .. }) = &self.inner.directory {
+                let listing = directory::folders(root.clone(), location);
+                return self.bounded(listing).await?.map_err(of_file);
+            }
+
             let listed = self.bounded(self.inner.store.list_with_delimiter(Some(&location))).await?;
             let mut folders: Vec<_> =
                 listed.common_prefixes.iter().map(|folder| self.without_prefix(folder)).collect();
@@ -330,6 +336,22 @@ impl ChunkStore {
             Ok(folders)
         })
         .await
+    }
+
+    /// Like [`Self::folders`], for a prefix that may belong to another program. One that is unreadable has no folders.
+    #[doc(hidden)]
+    #[compile_once]
+    pub async fn readable_folders(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
+        let readable = move |store: ChunkStore| async move {
+            match store.own_folders(prefix).await {
+                // The root shows whether access to the whole store has ended.
+                Err(error) if error.kind == ErrorKind::Denied => {
+                    store.own_folders("").await.map(|_| Vec::new())
+                }
+                listed => listed,
+            }
+        };
+        self.list_all(&move |store| Box::pin(readable(store)), String::clone).await
     }
 
     /// Deletes an object. A missing object is not an error.

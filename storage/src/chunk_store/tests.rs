@@ -198,7 +198,11 @@ async fn directory_whose_share_is_not_mounted_any_more_has_lost_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let files = LocalFileSystem::new_with_prefix(dir.path()).unwrap();
     // Nothing is mounted there, as after `umount`.
-    let directory = Directory::Real { files: files.clone(), mount: Some(dir.path().to_owned()) };
+    let directory = Directory::Real {
+        files: files.clone(),
+        root: dir.path().to_owned(),
+        mount: Some(dir.path().to_owned()),
+    };
     let once = StoreOptions { backoff: ONCE, ..StoreOptions::default() };
     let store = ChunkStore::new(Arc::new(files), None, "", Some(directory), once);
     assert_eq!(store.head("t/a.gz").await.unwrap_err().kind, ErrorKind::Unavailable);

@@ -10,7 +10,6 @@ use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::token_ranges::TokenRangeSet;
-use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::chunk_store::ChunkStore;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -28,6 +27,7 @@ use super::source::{
 };
 use super::state::{self, FILE_NAMES};
 use super::status::{RESTORE_MARKER, SECOND, Status};
+use crate::packs::listing;
 
 /// How often the chunk store is listed at most. Packs are compacted while they are copied.
 const PASSES_MAX: usize = 10;
@@ -393,13 +393,7 @@ impl Run<'_> {
                     None => (Inventory::default(), None),
                 };
             let spooled = spooled_packs(self.env).await?;
-            let listed = self
-                .store
-                .list("")
-                .await?
-                .into_iter()
-                .filter(|object| PackName::parse(&object.key).is_some());
-            let listed: BTreeMap<String, u64> = listed.map(|object| (object.key, object.bytes)).collect();
+            let listed = self.list_packs().await?;
             let ranges = match ranges {
                 Some(arcs) => Some(TokenRangeSet::of_arcs(&arcs)),
                 None => recorded_ranges(self.env).await,
@@ -471,6 +465,16 @@ impl Run<'_> {
             }
             return Ok(packs);
         }
+    }
+
+    /// Lists the node's stores. An unreadable folder is an error if an earlier snapshot shows that it is a tenant's.
+    async fn list_packs(&self) -> Result<BTreeMap<String, u64>> {
+        let tenants: BTreeSet<&str> =
+            self.catalog.packs.keys().filter_map(|key| key.split('/').next()).collect();
+        for tenant in tenants {
+            self.store.folders(tenant).await?;
+        }
+        Ok(listing::sizes(self.store).await?)
     }
 
     /// See [`Snapshot::moved_lines`].

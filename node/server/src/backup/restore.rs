@@ -31,6 +31,7 @@ use super::status::{RESTORE_MARKER, Status};
 use super::trim::trim;
 use crate::compactor::Compactor;
 use crate::metadata::nodes::CLUSTER_RESTORE;
+use crate::packs::listing;
 use crate::packs::ownership::Everything;
 use crate::packs::storage::Storage;
 
@@ -164,10 +165,10 @@ async fn restore_packs(
 ) -> Result<Vec<String>> {
     let name = format!("restore-{:x}", xxh3_64(plan.snapshots.concat().as_bytes()));
     let writer = Writer::new(env, store, &name).await;
-    let own: BTreeSet<String> = store.list("").await?.into_iter().map(|object| object.key).collect();
+    let own = listing::sizes(store).await?;
     let (mut lost, mut failures) = (Vec::new(), ReadFailures::default());
     for (key, lines) in &plan.packs {
-        let is_present = own.contains(key);
+        let is_present = own.contains_key(key);
         if is_present && check(env, Origin::Object(store, key), key).await.is_ok() {
             report.lines = report.lines.saturating_add(lines.unwrap_or(0));
             continue;

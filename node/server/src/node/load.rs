@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use super::Node;
 use crate::compactor::disk_eviction::sizes;
+use crate::packs::listing;
 
 /// How long `grapevine capacity` waits for the listing of the cold store.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(15);
@@ -72,9 +73,9 @@ impl Grows for Node {
     fn cold_store(&self) -> BoxFuture<'_, Option<ColdStore>> {
         Box::pin(async {
             let tier = self.store.cold()?;
-            let listing = async { tier.available().await?.list("").await };
-            let objects = timeout(LISTING_TIMEOUT, listing).await.ok().and_then(Result::ok);
-            let bytes = objects.map(|objects| objects.iter().map(|object| object.bytes).sum::<u64>());
+            let sizes = async { listing::sizes(&tier.available().await?).await };
+            let sizes = timeout(LISTING_TIMEOUT, sizes).await.ok().and_then(Result::ok);
+            let bytes = sizes.map(|sizes| sizes.values().sum::<u64>());
             Some(ColdStore { name: tier.name().to_owned(), bytes })
         })
     }

@@ -64,6 +64,7 @@ use crate::metadata::rules::Rules;
 use crate::metadata::rules::alerts::KnownAlerts;
 use crate::metadata::searches::Searches;
 use crate::packs::catalog::rebuild;
+use crate::packs::listing;
 use crate::packs::ownership::{Everything, Ownership};
 use crate::packs::storage::Storage;
 use crate::replication::background::Background;
@@ -515,7 +516,7 @@ async fn is_empty(
     if !ingester.heads().is_empty() || !days.is_empty() {
         return Ok(false);
     }
-    Ok(!config.server.chunk_store.is_empty() || store.primary().folders("").await?.is_empty())
+    Ok(!config.server.chunk_store.is_empty() || listing::days(&store.primary()).await?.is_empty())
 }
 
 /// Decides which packs the node compacts, rewrites and deletes. A configured chunk store is assumed to be shared.

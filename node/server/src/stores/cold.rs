@@ -18,6 +18,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::transfer::{IndexedPack, Transfers};
 use crate::compactor::disk_eviction::sizes;
 use crate::metadata::nodes::StoreUse;
+use crate::packs::listing;
 use crate::packs::storage::{DayCache, marker};
 
 /// The object with a random ID. It shows that a directory is mounted, and that all nodes reach the same store.
@@ -60,15 +61,7 @@ impl ColdDays {
         transfers.record(|known| tier.name().clone_into(&mut known.marked)).await?;
         *lock(&self.id) = Some(id);
         if tier.last_day().is_none() {
-            let mut last = Day(i32::MIN);
-            for tenant in store.folders("").await? {
-                let days = store.folders(&tenant).await?;
-                last = days
-                    .iter()
-                    .filter_map(|folder| folder.rsplit('/').next()?.parse::<Day>().ok())
-                    .fold(last, Day::max);
-            }
-            tier.extend_to(last);
+            tier.extend_to(listing::days(&store).await?.pop_last().unwrap_or(Day(i32::MIN)));
         }
         Ok(())
     }

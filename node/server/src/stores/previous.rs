@@ -3,7 +3,7 @@
 //! A pack on the node's own disk is deleted as soon as it is copied. In a store that other nodes may use, nothing is
 //! deleted before all of them have their copies.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use anyhow::{Result, bail, ensure};
@@ -18,6 +18,7 @@ use super::cold::ColdDays;
 use super::transfer::{IndexedPack, Transfers};
 use crate::metadata::nodes::StoreUse;
 use crate::packs::catalog::rebuild::Rebuilder;
+use crate::packs::listing::sizes;
 use crate::packs::storage::marker;
 use crate::stores::known::KnownStores;
 
@@ -247,8 +248,4 @@ impl Drain<'_> {
         tracing::info!(store, "{reason}");
         Ok(())
     }
-}
-
-async fn sizes(store: &ChunkStore) -> Result<BTreeMap<String, u64>> {
-    Ok(store.list("").await?.into_iter().map(|object| (object.key, object.bytes)).collect())
 }

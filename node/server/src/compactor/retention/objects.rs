@@ -8,6 +8,7 @@ use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::chunk_store::{ChunkStore, ErrorKind, StoreError, Tier, TierRole, TierUnavailable};
 use grapevine_storage::index::{Day, DayIndex, IndexError, PackId, Whereabouts};
 
+use crate::packs::listing;
 use crate::packs::storage::Storage;
 
 /// Why an object is marked for deletion.
@@ -81,13 +82,10 @@ pub(super) async fn delete_day(storage: &Storage, day: Day, of: impl Fn(&str) ->
 
 /// Other programs may have files in folders with the same date, and those stay.
 async fn delete_packs(store: &ChunkStore, day: Day, of: &impl Fn(&str) -> bool) -> Result<()> {
-    let mut tenants = store.folders("").await?;
-    tenants.retain(|tenant| of(tenant));
-    for tenant in tenants {
-        for object in store.list(&format!("{tenant}/{day}")).await? {
-            if PackName::is_own(&object.key) || planted::is(Mutation::DeletesForeignFiles) {
-                store.delete(&object.key).await?;
-            }
+    for object in listing::objects_of(store, day).await? {
+        let is_pack = PackName::is_own(&object.key) || planted::is(Mutation::DeletesForeignFiles);
+        if is_pack && object.key.split('/').next().is_some_and(of) {
+            store.delete(&object.key).await?;
         }
     }
     Ok(())

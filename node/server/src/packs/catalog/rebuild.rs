@@ -35,6 +35,7 @@ use crate::packs::catalog::decision::{Action, Observation, decide};
 use crate::packs::catalog::foreign::ForeignPacks;
 use crate::packs::catalog::pack_footer::tail_bytes;
 use crate::packs::catalog::tombstones::Tombstones;
+use crate::packs::listing;
 use crate::packs::storage::{Storage, fingerprint};
 
 /// Maximum number of pack footers that are read concurrently.
@@ -225,10 +226,7 @@ impl Rebuilder {
         let mut days: BTreeSet<Day> = self.storage.days().await?.into_iter().collect();
         let spooled = self.spooled().await?;
         days.extend(spooled.iter().filter_map(|key| PackName::parse(key)).map(|name| name.day));
-        for tenant in self.storage.store.folders("").await? {
-            let folders = self.storage.store.folders(&tenant).await?;
-            days.extend(folders.iter().filter_map(|folder| folder.rsplit('/').next()?.parse::<Day>().ok()));
-        }
+        days.extend(listing::days(&self.storage.store).await?);
         Ok(days)
     }
 
@@ -377,11 +375,9 @@ impl Rebuilder {
         let of_day = |key: &str| PackName::parse(key).is_some_and(|name| name.day == day);
         let spooled = self.spooled().await?.into_iter().filter(|key| of_day(key));
         let mut stored: Vec<StoredPack> = spooled.map(|key| StoredPack { key, bytes: None }).collect();
-        for tenant in self.storage.store.folders("").await? {
-            let listed = self.storage.store.list(&format!("{tenant}/{day}")).await?;
-            let packs = listed.into_iter().filter(|object| of_day(&object.key));
-            stored.extend(packs.map(|object| StoredPack { key: object.key, bytes: Some(object.bytes) }));
-        }
+        let listed = listing::objects_of(&self.storage.store, day).await?;
+        let packs = listed.into_iter().filter(|object| of_day(&object.key));
+        stored.extend(packs.map(|object| StoredPack { key: object.key, bytes: Some(object.bytes) }));
         Ok(stored)
     }
 

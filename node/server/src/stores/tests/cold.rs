@@ -1,5 +1,7 @@
 //! Tests of the cold tier, and of the maintenance that must cover it.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use grapevine_cluster::reporting::status::Holds;
@@ -171,10 +173,7 @@ async fn capacity_and_load_count_cold_days_separately() {
     let response = bed.get("/capacity", &[]).await;
     assert_eq!(response[0]["growth"]["days"], json!([local[0]]));
     assert_eq!(response[0]["growth"]["kept"], 8);
-    assert_eq!(
-        response[0]["cold_store"]["bytes"],
-        size(&packs(&cold.path)[0]) + size(&cold.path.join("@cold"))
-    );
+    assert_eq!(response[0]["cold_store"]["bytes"], size(&packs(&cold.path)[0]));
 }
 
 #[tokio::test]
@@ -231,4 +230,21 @@ async fn neither_retention_nor_a_move_deletes_in_the_cold_store_of_another_clust
     let bed = restart_with(bed, &[("cold.store", cold.name()), ("limits.retention_period", "8d")]).await;
     bed.node.housekeeper.expire().await.unwrap();
     assert_eq!(counts(&bed, &cold), (2, 1));
+}
+
+#[tokio::test]
+async fn the_folders_of_other_programs_are_neither_searched_nor_indexed() {
+    let (bed, cold) = tiered(&[]).await;
+    let dumps = cold.path.join("dumps/2020-01-01");
+    std::fs::create_dir_all(dumps.join("line\nbreak")).unwrap();
+    std::fs::write(cold.path.join(OsStr::from_bytes(b"caf\xe9")), "text").unwrap();
+    std::os::unix::fs::symlink(&cold.path, dumps.join("loop")).unwrap();
+
+    let bed = bed.restart().await;
+    run_move(&bed).await.unwrap();
+    bed.node.housekeeper.reconcile().await.unwrap();
+    Share::new().back_up(&bed).await.unwrap();
+
+    assert_eq!(bed.node.housekeeper.stored_days().await.unwrap().len(), 3);
+    assert_complete(&bed).await;
 }
