@@ -118,7 +118,7 @@ fn a_node_of_another_cluster_is_refused_and_told_why() {
         .serve(2)
         .variable("GRAPEVINE_CLUSTER_JOIN", &format!("{key}@{}", site.address(1)))
         .listing("no other node of the cluster is reachable")
-        .listing("the chunk store belongs to the cluster")
+        .listing("packs` belongs to the cluster")
         .start_listening();
     until("the reason", || {
         let answer = stranger.get("/ready").expect(503).text();

@@ -58,7 +58,9 @@ fn a_revoked_node_and_earlier_tokens_are_locked_out_under_load_and_an_offline_no
     );
     std::fs::remove_file(site.data_dir(5).join("cluster/member.json")).unwrap();
     for (number, name) in [(4, "n4"), (5, "copy"), (6, "new")] {
-        assert_locked_out(&member(&site, number, name).listing(REJECTED).start_listening());
+        let serve = member(&site, number, name).listing(REJECTED);
+        let serve = if name == "copy" { serve.listing("was copied or restored") } else { serve };
+        assert_locked_out(&serve.start_listening());
     }
     let members = ring(&two)["members"].clone();
     let members: Vec<String> = members

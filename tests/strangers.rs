@@ -55,7 +55,7 @@ fn noise_and_strangers_are_counted_and_nothing_grows() {
         .serve(2)
         .variable("GRAPEVINE_CLUSTER_JOIN", &format!("{key}@{}", site.address(1)))
         .listing("no other node of the cluster is reachable")
-        .listing("the chunk store belongs to the cluster")
+        .listing("packs` belongs to the cluster")
         .start_listening();
     until("a refused certificate", || (events(&member, "handshake_failed") > failed).then_some(()));
     drop(stranger);

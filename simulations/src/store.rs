@@ -45,7 +45,7 @@ pub struct StoreFaults {
     pub out: bool,
     /// Listings omit objects that were written within this time.
     pub listing_lags: Duration,
-    /// Injected bug: puts succeed without effect.
+    /// Injected bug: puts succeed without effect. Markers are kept, because a node uploads nothing to a store that loses them.
     pub puts_lie: bool,
 }
 
@@ -295,7 +295,8 @@ impl ObjectStore for FaultyStore {
         self.state().last_put = Some(location.to_string());
         let fate = self.begin("put", location).await?;
         let is_lost = self.state().lost_key.as_ref() == Some(location);
-        if is_lost || self.state().faults.puts_lie {
+        let is_marker = location.filename().is_some_and(|name| name.starts_with('@'));
+        if is_lost || (self.state().faults.puts_lie && !is_marker) {
             return fate.end(PutResult { e_tag: None, version: None, extensions: Default::default() });
         }
         let put = self.mounted().put_opts(location, payload, options).await?;

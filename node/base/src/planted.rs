@@ -227,6 +227,12 @@ mutations! {
     DeletesForeignFiles,
     /// Every folder in the root of a store is taken for a tenant's.
     ListsForeignFolders,
+    /// A node deletes in a store that another node has claimed.
+    IgnoresStoreOwner,
+    /// An empty mount point is taken for the store.
+    WritesToMountPoint,
+    /// A store that appears after the start is not scanned.
+    IgnoresLateMounts,
 }
 
 /// A [`Bug`] or a [`Mutation`].

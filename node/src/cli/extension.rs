@@ -9,19 +9,22 @@ use std::ffi::OsString;
 use clap::{CommandFactory, FromArgMatches, Subcommand};
 
 use super::exit::Exit;
-use super::{Cli, Command, global_flags, search, silence};
+use super::{Cli, Command, global_flags, search, silence, store};
 
 // A doc comment here would replace the description of the program in the help.
 #[derive(Debug, Subcommand)]
 pub(super) enum AddedCommand {
     /// Add, list or expire the silences that mute alert notifications.
     Silence(silence::SilenceArgs),
+    /// Take over the chunk store and the cold store after a restore or a reinstallation.
+    Store(store::StoreArgs),
 }
 
 impl AddedCommand {
     pub(super) async fn run(self) -> anyhow::Result<Exit> {
         match self {
             Self::Silence(args) => silence::run(args).await,
+            Self::Store(args) => store::run(args).await,
         }
     }
 }

@@ -53,6 +53,7 @@ mod service;
 mod silence;
 pub mod site;
 mod sources;
+mod store;
 mod table;
 pub mod tail;
 mod terminal;

@@ -10,6 +10,7 @@ mod directory;
 mod error;
 mod listing;
 mod location;
+mod mount_point;
 mod profile;
 mod s3;
 #[cfg(test)]
@@ -43,6 +44,7 @@ pub use self::client::S3Client;
 use self::error::{Answer, Failure, invalid, of_file, of_store};
 pub use self::error::{ErrorKind, StoreError, TierUnavailable};
 pub use self::location::{BadLocation, S3Options, StoreLocation};
+use self::mount_point::EmptyStore;
 pub use self::profile::BadProfile;
 pub use self::tier::{Tier, TierRole};
 use self::upload::Unfinished;
@@ -102,6 +104,8 @@ struct Inner {
     options: StoreOptions,
     random: AtomicU64,
     origin: Instant,
+    /// See [`ChunkStore::expect_marker`].
+    marker: Mutex<Option<&'static str>>,
 }
 
 impl std::fmt::Debug for Inner {
@@ -190,7 +194,17 @@ impl ChunkStore {
         let prefix = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
         let (random, origin) = (AtomicU64::new(options.seed), Instant::now());
         let unfinished = Mutex::default();
-        let inner = Inner { store, parts, unfinished, prefix, directory, options, random, origin };
+        let inner = Inner {
+            store,
+            parts,
+            unfinished,
+            prefix,
+            directory,
+            options,
+            random,
+            origin,
+            marker: Mutex::default(),
+        };
         ChunkStore { inner: Arc::new(inner), tiers: Arc::default(), assigned_key: Arc::default() }
     }
 
@@ -202,6 +216,7 @@ impl ChunkStore {
             if !file.is_file() {
                 return Err(invalid(format!("`{}` is not a file", file.display())));
             }
+            self.ensure_not_empty().await?;
             match &self.inner.directory {
                 Some(directory) => self.put_in_directory(directory, key, file).await,
                 None => self.upload(&self.key(key)?, file).await,
@@ -324,6 +339,9 @@ impl ChunkStore {
     async fn own_folders(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
         self.attempts("list", prefix, || async {
             let location = self.key(prefix)?;
+            if prefix.is_empty() {
+                self.ensure_not_empty().await?;
+            }
             if let Some(Directory::Real { root, .. }) = &self.inner.directory {
                 let listing = directory::folders(root.clone(), location);
                 return self.bounded(listing).await?.map_err(of_file);
@@ -447,7 +465,7 @@ impl ChunkStore {
     }
 
     /// Retries until an attempt succeeds, the error is permanent, or the time limit is reached.
-    async fn attempts<T, F: Future<Output = Result<T, Failure>>>(
+    async fn attempts<T: Send, F: Future<Output = Result<T, Failure>>>(
         &self,
         action: &'static str,
         key: &str,
@@ -456,14 +474,19 @@ impl ChunkStore {
         let mut backoff = Backoff::new(self.inner.options.backoff, self.inner.origin.elapsed());
         loop {
             let tried = match self.is_mounted().await {
-                true => attempt().await,
+                true => match attempt().await {
+                    Err(failure) if failure.0 == ErrorKind::NotFound => {
+                        self.ensure_not_empty().await.and(Err(failure))
+                    }
+                    tried => tried,
+                },
                 false => Err((ErrorKind::Unavailable, "its file system is no longer mounted".into())),
             };
             let (kind, source) = match tried {
                 Ok(done) => return Ok(done),
                 Err(failure) => failure,
             };
-            let wait = match kind.is_retryable() {
+            let wait = match kind.is_retryable() && !source.is::<EmptyStore>() {
                 true => backoff.on_failure(self.inner.origin.elapsed(), self.random()),
                 false => None,
             };

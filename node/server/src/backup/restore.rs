@@ -31,9 +31,13 @@ use super::status::{RESTORE_MARKER, Status};
 use super::trim::trim;
 use crate::compactor::Compactor;
 use crate::metadata::nodes::CLUSTER_RESTORE;
+use crate::packs::claims::inherit_if_used;
 use crate::packs::listing;
 use crate::packs::ownership::Everything;
 use crate::packs::storage::Storage;
+
+const NOT_THE_OWNER: &str = "another node has used the configured stores, so this one will delete nothing there; \
+                             if that node no longer exists, run `grapevine store claim` after the start";
 
 /// The result of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -111,6 +115,9 @@ pub async fn restore(
         )
     }));
     Box::pin(skip_lost_stores(store, &mut report)).await;
+    if Box::pin(inherit_stores(env, config, store)).await? {
+        report.warnings.push(NOT_THE_OWNER.to_owned());
+    }
     let lost = Box::pin(restore_packs(env, store, place, &plan, share, &mut report)).await?;
     let retention = Arc::new(Retention::new(&config.tenant_limits())?);
     warn_about_days(env, &retention, &plan, &days, &mut report);
@@ -138,6 +145,15 @@ pub async fn restore(
     };
     env.exec.run(Lane::Disk, finish).await.context("finish the restore")?;
     Ok(report)
+}
+
+/// Returns whether the configured stores belong to another node, and records that.
+async fn inherit_stores(env: &Env, config: &Config, store: &ChunkStore) -> Result<bool> {
+    let mut stores = Vec::from_iter((!config.server.chunk_store.is_empty()).then(|| store.primary()));
+    if let Some(cold) = store.cold() {
+        stores.push(cold.available().await?);
+    }
+    inherit_if_used(env, &stores).await
 }
 
 /// Stops using the previous stores that are unreachable, because their loss is a common reason for a restore.

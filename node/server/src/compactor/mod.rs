@@ -142,7 +142,7 @@ impl Compactor {
     /// Creates the compactor for a node's packs. `config` has the disk limits and the compaction rate, and `disk`
     /// tells the write path whether the disk has room.
     pub fn over(
-        storage: Storage,
+        mut storage: Storage,
         config: &Config,
         retention: Arc<Retention>,
         deletes: Arc<Deletes>,
@@ -150,7 +150,9 @@ impl Compactor {
         workers: &Workers,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let (storage, background) = (Arc::new(storage), Background::among(workers));
+        storage.metrics = metrics.clone();
+        let storage = Arc::new(storage);
+        let background = Background::among(workers);
         background.merge.set_rate(Some(config.housekeeping.merge_rate_max.0));
         background.slice.set_rate(Some(config.housekeeping.merge_rate_max.0));
         background.scrub.set_rate(Some(config.housekeeping.scrub_rate_max.0));

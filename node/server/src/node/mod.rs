@@ -86,6 +86,7 @@ use crate::sites::settings::Settings as SiteSettings;
 use crate::sites::uplink::Uplink;
 use crate::stores::mover::Mover;
 pub use crate::stores::open::open_store;
+use crate::stores::open::shared_store_name;
 
 /// A node. All its requests share it.
 #[derive(Debug)]
@@ -315,10 +316,11 @@ impl Node {
         ruler.note_replayed(&ingester);
         let ownership = ownership(placements.as_ref(), &announcing, &config);
 
+        let storage = Storage::new(env.clone(), index.clone(), store.clone(), spool, ownership)
+            .with_damage(damage.clone(), replicas);
+        let storage = storage.with_claims(cluster.as_deref().map(Cluster::name), shared_store_name(&config));
         let housekeeper = Compactor::over(
-            Storage::new(env.clone(), index.clone(), store.clone(), spool, ownership)
-                .with_damage(damage.clone(), replicas)
-                .with_owner(cluster.as_deref().map(Cluster::name), !config.server.chunk_store.is_empty()),
+            Box::pin(storage).await?,
             &config,
             retention,
             deletes.clone(),

@@ -21,6 +21,7 @@ use super::Node;
 use crate::compactor::disk_eviction::days_with_logs;
 use crate::metadata::nodes::members::Members;
 use crate::metadata::nodes::{LOST_DAYS, NodeRecord, NodeSettings};
+use crate::packs::storage::Place;
 use crate::replication::rebalance::Rebalancer;
 use crate::replication::records::NodeRecords;
 
@@ -144,6 +145,7 @@ impl Node {
                 self.housekeeper.expiry().set_others(applied.insert(retention));
             }
             self.apply_site_access(&members, cluster);
+            self.housekeeper.expiry().storage.guard(Place::Primary, &self.store);
             self.report_differences(&members);
             self.report_losses(&members, cluster);
             tokio::select! {

@@ -1,6 +1,9 @@
 //! The life of a pack after its flush: where it is, who maintains it, and when it is moved or deleted.
 
 pub mod catalog;
+pub(crate) mod claims;
 pub mod listing;
+pub(crate) mod marker;
+pub(crate) mod origin;
 pub mod ownership;
 pub mod storage;

@@ -62,6 +62,12 @@ pub trait Ownership: Send + Sync + fmt::Debug {
         None
     }
 
+    /// Whether another node has seen a marker in the store with this name, or `None` while that is unknown.
+    #[doc(hidden)]
+    fn is_marked_for_others(&self, _store: &str) -> Option<bool> {
+        Some(false)
+    }
+
     /// Called when a pack has replaced other packs.
     fn on_replaced(&self, day: Day, by: PackId);
 

@@ -133,6 +133,12 @@ impl Ownership for PackOwners {
         )))
     }
 
+    fn is_marked_for_others(&self, store: &str) -> Option<bool> {
+        let members = self.placement.members();
+        let is_marked = members.records.values().any(|record| record.stores.marked.contains(store));
+        (is_marked || (members.is_complete && self.is_settled())).then_some(is_marked)
+    }
+
     fn on_replaced(&self, day: Day, by: PackId) {
         self.announcing.on_packed(day, by);
     }

@@ -18,8 +18,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::transfer::{IndexedPack, Transfers};
 use crate::compactor::disk_eviction::sizes;
 use crate::metadata::nodes::StoreUse;
-use crate::packs::listing;
-use crate::packs::storage::{DayCache, marker};
+use crate::packs::storage::{DayCache, Place};
+use crate::packs::{listing, marker};
 
 /// The object with a random ID. It shows that a directory is mounted, and that all nodes reach the same store.
 const MARKER: &str = "@cold";
@@ -59,10 +59,16 @@ impl ColdDays {
         }
         let id = id.context("it does not keep what is written to it")?;
         transfers.record(|known| tier.name().clone_into(&mut known.marked)).await?;
-        *lock(&self.id) = Some(id);
-        if tier.last_day().is_none() {
+
+        // A share that is mounted after the start hides the marker that this node wrote to the mount point.
+        let has_changed = lock(&self.id).as_ref().is_some_and(|before| *before != id);
+        if has_changed || tier.last_day().is_none() {
             tier.extend_to(listing::days(&store).await?.pop_last().unwrap_or(Day(i32::MIN)));
         }
+        if has_changed {
+            storage.set_changed(true);
+        }
+        *lock(&self.id) = Some(id);
         Ok(())
     }
 
@@ -83,7 +89,7 @@ impl ColdDays {
     pub(super) async fn target(&self, tier: &Tier, transfers: &Transfers, day: Day) -> Result<ChunkStore> {
         let (store, storage) = (tier.available().await?, &transfers.storage);
         Box::pin(self.probe(tier, transfers)).await?;
-        storage.check_tier_owner(tier).await?;
+        storage.owned(Place::Behind(tier)).await?;
         let id = lock(&self.id).clone();
         ensure!(
             marker::read(&storage.store.primary(), MARKER).await? != id,

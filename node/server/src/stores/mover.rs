@@ -21,7 +21,8 @@ use super::previous::{Drain, Progress};
 use super::transfer::Transfers;
 use crate::compactor::retention::Expiry;
 use crate::metadata::nodes::StoreUse;
-use crate::packs::storage::marker;
+use crate::packs::marker;
+use crate::packs::storage::Place;
 use crate::replication::Placements;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -85,6 +86,7 @@ impl Mover {
         };
         let previous = store.tiers().into_iter().filter(is_needed).map(|tier| tier.name().to_owned());
         StoreUse {
+            marked: self.expiry.storage.marked_stores(),
             needed: previous.chain(self.current.clone()).collect(),
             cold: store.cold().and_then(|tier| self.cold.describe(tier)),
         }
@@ -130,11 +132,12 @@ impl Mover {
             if !probes_all && tier.available().await.is_ok() {
                 continue;
             }
-            let probed = match tier.role() {
-                TierRole::Cold => Box::pin(self.cold.probe(tier, transfers)).await,
-                _ => async { marker::read(&tier.open().await?, "@probe").await.map(drop) }.await,
-            };
+            let probed = Box::pin(self.probe(tier)).await;
             tier.suspend(probed.as_ref().err().map(reason));
+            if probed.is_ok() && tier.role() == TierRole::Cold {
+                // A store of another owner is reported as a problem, and can still be read.
+                let _ = transfers.storage.owned(Place::Behind(tier)).await;
+            }
             match probed {
                 // The store was retired during the probe, so nothing would clear its problem.
                 Err(_) if transfers.storage.store.tiers().iter().all(|other| other.name() != tier.name()) => {
@@ -153,6 +156,16 @@ impl Mover {
             .cold()
             .into_iter()
             .for_each(|tier| self.cold.advance(tier, transfers, config));
+    }
+
+    async fn probe(&self, tier: &Tier) -> Result<()> {
+        let store = tier.open().await?;
+        self.transfers.storage.guard(Place::Behind(tier), &store);
+
+        match tier.role() {
+            TierRole::Cold => self.cold.probe(tier, &self.transfers).await,
+            _ => marker::read(&store, "@probe").await.map(drop),
+        }
     }
 
     /// Does all the work that is possible now. A round that an operator has requested checks the stores first.

@@ -114,6 +114,15 @@ pub fn all_locations(config: &Config, variable: Variables<'_>) -> Result<Vec<Sto
     Ok(current.iter().chain(&previous).map(|address| address.location(&config.server.data_dir)).collect())
 }
 
+/// The name under which [`record_stores`] has recorded the chunk store, unless that is in the data directory.
+pub(crate) fn shared_store_name(config: &Config) -> Option<String> {
+    let setting = Some(&config.server.chunk_store).filter(|setting| !setting.is_empty())?;
+    let dir = &config.server.data_dir;
+
+    let known = KNOWN.read_blocking(dir).ok().flatten().unwrap_or_default();
+    Some(known.current.first().map_or_else(|| setting.clone(), |address| address.name(dir)))
+}
+
 /// Opens only the store that `chunk_store` names.
 ///
 /// # Errors

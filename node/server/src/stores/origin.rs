@@ -5,21 +5,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::{Result, bail};
-use grapevine_base::state_file::StateFile;
-use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::known::{Address, KnownStores};
-
-const ORIGIN: StateFile<Origin> = StateFile::json("stores.origin", 1 << 20);
-
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct Origin {
-    /// The [`identity`] at the last start.
-    identity: u64,
-    /// The names of the stores that the directory has used under another identity.
-    inherited: BTreeSet<String>,
-}
+use crate::packs::origin::{ORIGIN, Origin};
 
 /// A number that differs in a copy of the files, which has another inode, and in a cloned disk image with a new machine ID.
 pub(super) fn identity(data_dir: &Path) -> Result<u64> {
@@ -35,6 +24,7 @@ pub(super) fn check(dir: &Path, identity: u64, before: &KnownStores, now: &Known
         None if in_use.is_empty() => return Ok(()),
         None => BTreeSet::new(),
         Some(origin) if origin.identity == identity => origin.inherited.clone(),
+        Some(origin) if origin.identity == Origin::RESTORED => in_use.clone(),
         Some(_) => external(before, dir),
     };
     inherited.retain(|name| in_use.contains(name));

@@ -19,7 +19,8 @@ use super::transfer::{IndexedPack, Transfers};
 use crate::metadata::nodes::StoreUse;
 use crate::packs::catalog::rebuild::Rebuilder;
 use crate::packs::listing::sizes;
-use crate::packs::storage::marker;
+use crate::packs::marker;
+use crate::packs::storage::Place;
 use crate::stores::known::KnownStores;
 
 /// How often a round starts over because packs were added to the store during the move.
@@ -99,7 +100,7 @@ impl Drain<'_> {
                 Some(format!("still needs `{}`", stores.needed.difference(self.current).next()?))
             };
             self.transfers.await_others(objection).await?;
-            storage.check_tier_owner(self.tier).await?;
+            storage.owned(Place::Behind(self.tier)).await?;
         }
         packs.retain(|pack| stored.contains_key(&pack.record.object_key));
         Box::pin(self.transfer(&packs, &source, true)).await?;
@@ -170,7 +171,7 @@ impl Drain<'_> {
         for target in targets {
             marker::write(&target, &key, key.clone(), &storage.spool, &storage.env.exec).await?;
             let found = marker::read(source, &key).await;
-            target.delete(&key).await?;
+            marker::delete(&target, &key).await?;
             if found?.is_some() {
                 return Ok(true);
             }
@@ -244,6 +245,7 @@ impl Drain<'_> {
         };
         self.transfers.record(forget).await?;
         self.tier.retire();
+        self.transfers.storage.report(store, None);
         self.rebuilder.reconciling.wake();
         tracing::info!(store, "{reason}");
         Ok(())

@@ -12,4 +12,5 @@ pub mod ops;
 pub mod ring;
 pub(crate) mod site;
 pub(crate) mod sites;
+pub(crate) mod stores;
 pub mod workers;

@@ -4,7 +4,7 @@ use axum::routing::on;
 
 use super::class::{Audit, Class, Need};
 use super::route::{Route, Section};
-use crate::api::admin::{backup, capacity, clock, damage, doctor, ops, ring, site, sites, workers};
+use crate::api::admin::{backup, capacity, clock, damage, doctor, ops, ring, site, sites, stores, workers};
 use crate::sites::link::CONNECT_PATH;
 
 pub(crate) static HUB: Section = Section {
@@ -177,6 +177,14 @@ pub(crate) static NODE: Section = Section {
             handler: |methods| on(methods, clock::confirm),
             class: Class::ADMIN,
             description: "Confirms the system time after a clock jump, so that retention acts on it.",
+        },
+        Route {
+            methods: "POST",
+            paths: "/stores/claim",
+            handler: |methods| on(methods, stores::claim),
+            class: Class::ADMIN,
+            description: "Makes the node or its cluster the [owner](storage.md#who-owns-a-store) of its \
+                stores, and returns their names.",
         },
         Route {
             methods: "GET",

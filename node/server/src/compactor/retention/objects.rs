@@ -9,7 +9,7 @@ use grapevine_storage::chunk_store::{ChunkStore, ErrorKind, StoreError, Tier, Ti
 use grapevine_storage::index::{Day, DayIndex, IndexError, PackId, Whereabouts};
 
 use crate::packs::listing;
-use crate::packs::storage::Storage;
+use crate::packs::storage::{Place, Storage};
 
 /// Why an object is marked for deletion.
 pub(super) enum Reason {
@@ -44,7 +44,7 @@ pub(super) fn prepare(index: &DayIndex, keys: &[String]) -> Result<Vec<Reason>, 
 /// Deletes a marked object, and returns whether no store has it left.
 pub(super) async fn delete(storage: &Storage, day: Day, key: &str, reason: &Reason) -> Result<bool> {
     let (is_moved, mut is_done) = (matches!(reason, Reason::Moved), true);
-    if !(is_moved && storage.is_shared()) {
+    if !(is_moved && storage.shared_name(Place::Primary).is_some()) {
         storage.store.delete(key).await?;
     }
     for tier in storage.store.tiers() {
@@ -53,7 +53,7 @@ pub(super) async fn delete(storage: &Storage, day: Day, key: &str, reason: &Reas
             continue;
         }
         let deleted = async {
-            let store = storage.check_tier_owner(tier).await?;
+            let store = storage.owned(Place::Behind(tier)).await?;
             // The successor may be on one node's disk only.
             if let (Reason::Replaced(successor), TierRole::Cold) = (reason, tier.role())
                 && storage.ownership.has_own_store()
@@ -74,7 +74,7 @@ pub(super) async fn delete(storage: &Storage, day: Day, key: &str, reason: &Reas
 pub(super) async fn delete_day(storage: &Storage, day: Day, of: impl Fn(&str) -> bool) -> Result<()> {
     delete_packs(&storage.store.primary(), day, &of).await?;
     for tier in storage.store.tiers() {
-        let deleted = async { delete_packs(&storage.check_tier_owner(tier).await?, day, &of).await };
+        let deleted = async { delete_packs(&storage.owned(Place::Behind(tier)).await?, day, &of).await };
         unless_away(tier, Box::pin(deleted).await);
     }
     Ok(())

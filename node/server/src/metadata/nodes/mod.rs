@@ -110,6 +110,8 @@ pub(crate) struct StoreUse {
     pub(crate) needed: BTreeSet<String>,
     /// The ID in the marker of its cold store, and the last day that it looks for there.
     pub(crate) cold: Option<(String, i32)>,
+    /// The names of the stores in which it has seen the marker of an owner.
+    pub(crate) marked: BTreeSet<String>,
 }
 
 impl StoreUse {

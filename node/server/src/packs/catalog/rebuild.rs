@@ -98,6 +98,11 @@ pub(crate) struct Rebuilder {
 impl Rebuilder {
     /// Rebuilds the days whose index was found corrupt or is incomplete, and closes idle days.
     pub(crate) async fn rebuild_indexes(&self) -> anyhow::Result<()> {
+        if self.storage.set_changed(false) && !planted::is(Mutation::IgnoresLateMounts) {
+            self.reconciling.wake();
+            self.note_missing_days().await?;
+        }
+
         let index = self.storage.index.clone();
         let look = move || {
             index.tick();

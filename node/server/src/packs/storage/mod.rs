@@ -1,12 +1,10 @@
 //! The maintenance workers' access to a node's packs: the index, the spool, the chunk store and pack
 //! ownership.
 
-pub(crate) mod marker;
-pub(crate) mod owner;
+mod places;
 mod stale_packs;
 mod unchanged;
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -15,20 +13,22 @@ use std::sync::Arc;
 use anyhow::Context;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
+use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_ingest::ingester::damage::Damage;
 use grapevine_ingest::ingester::damage::replicas::Replicas;
 use grapevine_ingest::ingester::damage::verify::{Condition, verify_file};
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::spool::{Spool, SpoolError};
 use grapevine_macros::compile_once;
-use grapevine_storage::chunk_store::{ChunkStore, ErrorKind as StoreErrorKind, StoreError, Tier, TierRole};
+use grapevine_storage::chunk_store::{ChunkStore, ErrorKind as StoreErrorKind, StoreError};
 use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId, PackRecord, Snapshot};
 use grapevine_storage::stream::StreamId;
 
-use self::owner::StoreOwner;
+pub(crate) use self::places::Place;
 pub(crate) use self::unchanged::{DayCache, fingerprint};
 use super::catalog::pack_footer::FooterReader;
 use super::ownership::Ownership;
+use crate::packs::claims::Claims;
 
 /// The bytes that are fetched at a time from a remote chunk store.
 const FETCH_BYTES: u64 = 8 << 20;
@@ -61,10 +61,11 @@ pub struct Storage {
     /// Held by the worker that is modifying a day.
     pub(crate) turn: tokio::sync::Mutex<()>,
     pub(crate) caches: DayCaches,
-    /// `None` if the chunk store is in the data directory.
-    owner: Option<StoreOwner>,
-    /// By the name of the tier.
-    tier_owners: BTreeMap<String, StoreOwner>,
+    /// The name of the chunk store, unless it is in the data directory.
+    shared_name: Option<String>,
+    /// `None` without such a store, and in commands that work on a stopped node.
+    claims: Option<Claims>,
+    pub(crate) metrics: Arc<Metrics>,
 }
 
 /// What the workers remember about days that have not changed.
@@ -108,42 +109,15 @@ impl Storage {
             caches: DayCaches::default(),
             damage: Arc::default(),
             replicas: None,
-            owner: None,
-            tier_owners: BTreeMap::new(),
+            shared_name: None,
+            claims: None,
+            metrics: Metrics::new(),
         }
     }
 
     /// Reports damage to a node's registry, and repairs it from `replicas`.
     pub(crate) fn with_damage(self, damage: Arc<Damage>, replicas: Option<Arc<dyn Replicas>>) -> Self {
         Storage { damage, replicas, ..self }
-    }
-
-    /// Makes deletions in shared stores depend on their owner. `cluster` is `None` on a standalone node.
-    pub(crate) fn with_owner(self, cluster: Option<&str>, is_shared: bool) -> Self {
-        let owner = || StoreOwner::new(cluster.map(str::to_owned));
-        let tiers = self.store.tiers().into_iter().filter(|tier| tier.role() != TierRole::PreviousOwn);
-        let tier_owners = tiers.map(|tier| (tier.name().to_owned(), owner())).collect();
-        Storage { owner: is_shared.then(owner), tier_owners, ..self }
-    }
-
-    /// Whether other nodes may use the chunk store.
-    pub(crate) fn is_shared(&self) -> bool {
-        self.owner.is_some()
-    }
-
-    /// The store of a tier, if this node may delete in it.
-    pub(crate) async fn check_tier_owner(&self, tier: &Tier) -> anyhow::Result<ChunkStore> {
-        let store = tier.available().await?;
-        if let Some(owner) = self.tier_owners.get(tier.name()) {
-            Box::pin(owner.check(&store, &self.spool, &self.env)).await?;
-        }
-        Ok(store)
-    }
-
-    /// Fails unless this node may delete in the chunk store.
-    pub(crate) async fn check_owner(&self) -> anyhow::Result<()> {
-        let Some(owner) = &self.owner else { return Ok(()) };
-        Box::pin(owner.check(&self.store.primary(), &self.spool, &self.env)).await
     }
 
     /// Runs `work` with exclusive access to modify days.

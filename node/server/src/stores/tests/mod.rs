@@ -1,5 +1,6 @@
 //! Tests of moves between the stores of a single node.
 
+mod claims;
 mod cold;
 mod previous;
 

@@ -30,3 +30,8 @@ pub(crate) async fn write(
     exec.run(Lane::Disk, move || std::fs::remove_file(file)).await?;
     Ok(uploaded?)
 }
+
+pub(crate) async fn delete(store: &ChunkStore, key: &str) -> Result<()> {
+    assert!(key.starts_with('@'), "`{key}` is not a marker");
+    Ok(store.delete(key).await?)
+}

@@ -1,0 +1,20 @@
+//! `POST /stores/claim`: makes a node or its cluster the owner of its stores.
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::response::Response;
+
+use crate::api::codec::error::ApiError;
+use crate::api::codec::respond;
+use crate::node::Node;
+
+/// Returns the names of the claimed stores.
+pub(crate) async fn claim(State(node): State<Arc<Node>>, headers: HeaderMap) -> Result<Response, ApiError> {
+    let claimed = Box::pin(node.housekeeper.expiry().storage.claim_stores()).await;
+    let names = claimed.map_err(|error| ApiError::internal(format!("{error:#}\n")))?;
+
+    Ok(respond::json(&node.env.exec, &headers, &names).await)
+}

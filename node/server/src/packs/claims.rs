@@ -1,0 +1,271 @@
+//! Records in each store outside the data directory who owns it, so that nobody else deletes there.
+//!
+//! A cluster writes its name to `@cluster`. A single node writes a random ID to `@owner`, because release 0.3.0 would
+//! take any `@cluster` for that of another cluster. The marker also shows that the store is mounted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use grapevine_base::planted;
+use grapevine_base::planted::Mutation;
+use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::lock;
+use grapevine_base::state_file::StateFile;
+use grapevine_ingest::ingester::packs::spool::Spool;
+use grapevine_macros::compile_once;
+use grapevine_storage::chunk_store::ChunkStore;
+use serde::{Deserialize, Serialize};
+
+use super::origin::{ORIGIN, Origin};
+use super::{listing, marker};
+
+const CLUSTER_MARKER: &str = "@cluster";
+const NODE_MARKER: &str = "@owner";
+/// How long the markers of a store are relied on.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+const FILE: StateFile<Recorded> = StateFile::json("stores.claims", 1 << 20);
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Recorded {
+    /// The content of this node's `@owner`.
+    id: String,
+    /// The names of the stores in which this node has seen a marker.
+    marked: BTreeSet<String>,
+}
+
+/// What the markers of a store say.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Owner {
+    Nobody,
+    Cluster(String),
+    Node(String),
+}
+
+/// Why a node may only read a store.
+#[derive(Debug, thiserror::Error)]
+#[error("the store `{store}` {reason}, so this node deletes nothing there until `grapevine store claim`")]
+pub(crate) struct NotOwned {
+    store: String,
+    reason: String,
+}
+
+/// A node's rights in its stores.
+#[derive(Debug)]
+pub(crate) struct Claims {
+    env: Env,
+    spool: Spool,
+    /// `None` on a single node.
+    cluster: Option<String>,
+    recorded: Mutex<Recorded>,
+    inherited: Mutex<BTreeSet<String>>,
+    /// The owner of each store at the last check, and the time of that check.
+    checked: Mutex<BTreeMap<String, (Owner, i64)>>,
+    /// Held while the file is written.
+    saving: tokio::sync::Mutex<()>,
+    /// Whether the owner of a store has changed, so that it may have other packs too.
+    pub(super) has_changed: AtomicBool,
+}
+
+impl Claims {
+    /// `stores` has the names of the stores in use.
+    pub(crate) async fn open(
+        env: &Env,
+        spool: Spool,
+        cluster: Option<&str>,
+        stores: &[&str],
+    ) -> Result<Self> {
+        let loaded = FILE
+            .load(env)
+            .await
+            .inspect_err(|error| tracing::warn!(%error, "failed to read `stores.claims`"));
+        let mut recorded = loaded.ok().flatten().unwrap_or_default();
+        recorded.marked.retain(|name| stores.contains(&name.as_str()));
+        let origin = ORIGIN.read(env).await.context("failed to read `stores.origin`")?;
+
+        Ok(Claims {
+            env: env.clone(),
+            spool,
+            cluster: cluster.map(str::to_owned),
+            recorded: recorded.into(),
+            inherited: origin.map(|origin| origin.inherited).unwrap_or_default().into(),
+            checked: Mutex::default(),
+            saving: tokio::sync::Mutex::default(),
+            has_changed: AtomicBool::new(false),
+        })
+    }
+
+    /// The stores in which this node has seen a marker.
+    pub(crate) fn marked(&self) -> BTreeSet<String> {
+        lock(&self.recorded).marked.clone()
+    }
+
+    /// Makes a store unavailable while it is empty, if this node or another one has seen a marker in it.
+    pub(super) fn guard(&self, name: &str, store: &ChunkStore, is_marked_for_others: bool) {
+        if (is_marked_for_others || lock(&self.recorded).marked.contains(name))
+            && !planted::is(Mutation::WritesToMountPoint)
+        {
+            store.expect_marker(Some(if self.cluster.is_some() { CLUSTER_MARKER } else { NODE_MARKER }));
+        }
+    }
+
+    /// Fails unless this node may delete in a store, and claims one without an owner. `is_marked_for_others` is `None`
+    /// until the other nodes have said whether they know the store.
+    #[compile_once]
+    pub(super) async fn check(
+        &self,
+        name: &str,
+        store: &ChunkStore,
+        is_marked_for_others: Option<bool>,
+    ) -> Result<()> {
+        let now = self.env.clock.now();
+        let before = lock(&self.checked).get(name).cloned();
+        let is_recent = |at: i64| Duration::from_nanos(now.abs_diff(at)) < RECHECK_INTERVAL;
+        if before.as_ref().is_some_and(|(owner, at)| is_recent(*at) && *owner == self.me()) {
+            return self.judge(name, &self.me());
+        }
+
+        self.guard(name, store, is_marked_for_others == Some(true));
+        let mut owner = owner_of(store).await?;
+        if before.is_some_and(|(before, _)| before != owner) && owner != self.me() {
+            self.has_changed.store(true, Ordering::Relaxed);
+        }
+
+        let verdict = self.judge(name, &owner);
+        if verdict.is_ok() && owner != self.me() && is_marked_for_others.is_some() {
+            match self.write_marker(store, &owner).await {
+                Ok(()) => owner = self.me(),
+                // Retention must also work in a full store. A later check claims it.
+                Err(error) => {
+                    tracing::info!(store = name, error = format!("{error:#}"), "failed to claim a store")
+                }
+            }
+        }
+        self.remember(name, store, owner).await;
+        verdict
+    }
+
+    /// Takes these stores from whoever owns them, on the operator's word. Empty ones are accepted as they are.
+    pub(super) async fn take_over(&self, stores: &[(&str, ChunkStore)]) -> Result<()> {
+        // The original of a copied data directory has the same ID, and must lose its right.
+        if !lock(&self.inherited).is_empty() {
+            self.record(&|recorded| recorded.id.clear()).await?;
+        }
+
+        for (name, store) in stores {
+            store.expect_marker(None);
+            let written = async { self.write_marker(store, &owner_of(store).await?).await }.await;
+            self.guard(name, store, false);
+            written.with_context(|| format!("failed to claim the store `{name}`"))?;
+
+            self.remember(name, store, self.me()).await;
+            tracing::info!(store = name, "an operator claimed a store for this node");
+        }
+
+        if let Some(origin) = ORIGIN.read(&self.env).await? {
+            ORIGIN.write(&self.env, Origin { inherited: BTreeSet::new(), ..origin }).await?;
+        }
+        lock(&self.inherited).clear();
+        self.has_changed.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn me(&self) -> Owner {
+        self.cluster.clone().map_or_else(|| Owner::Node(lock(&self.recorded).id.clone()), Owner::Cluster)
+    }
+
+    fn judge(&self, name: &str, owner: &Owner) -> Result<()> {
+        let reason = match owner {
+            _ if planted::is(Mutation::IgnoresStoreOwner) => return Ok(()),
+            Owner::Cluster(other) if Some(other) != self.cluster.as_ref() => {
+                format!("belongs to the cluster {other:?}")
+            }
+            // A single node that founds a cluster takes its stores along.
+            Owner::Node(other) if *other != lock(&self.recorded).id => "belongs to another node".to_owned(),
+            _ if lock(&self.inherited).contains(name) => {
+                "belongs to the node from which this one was copied or restored".to_owned()
+            }
+            _ => return Ok(()),
+        };
+        Err(NotOwned { store: name.to_owned(), reason }.into())
+    }
+
+    async fn write_marker(&self, store: &ChunkStore, former: &Owner) -> Result<()> {
+        let (key, text) = match &self.cluster {
+            Some(name) => (CLUSTER_MARKER, name.clone()),
+            None => (NODE_MARKER, self.durable_id().await?),
+        };
+        marker::write(store, key, text, &self.spool, &self.env.exec).await?;
+
+        match (former, &self.cluster) {
+            (Owner::Node(_), Some(_)) => marker::delete(store, NODE_MARKER).await,
+            (Owner::Cluster(_), None) => marker::delete(store, CLUSTER_MARKER).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn durable_id(&self) -> Result<String> {
+        let draw = |recorded: &mut Recorded| {
+            if recorded.id.is_empty() {
+                recorded.id = format!("{:016x}", rand::random::<u64>());
+            }
+        };
+        self.record(&draw).await?;
+        Ok(lock(&self.recorded).id.clone())
+    }
+
+    async fn remember(&self, name: &str, store: &ChunkStore, owner: Owner) {
+        if owner != Owner::Nobody {
+            self.guard(name, store, true);
+            if let Err(error) = self.record(&|recorded| recorded.marked.extend([name.to_owned()])).await {
+                tracing::info!(error = format!("{error:#}"), "failed to record a store; retrying");
+            }
+        }
+        lock(&self.checked).insert(name.to_owned(), (owner, self.env.clock.now()));
+    }
+
+    async fn record(&self, change: &(dyn Fn(&mut Recorded) + Sync)) -> Result<()> {
+        let _turn = self.saving.lock().await;
+        let mut changed = lock(&self.recorded).clone();
+        change(&mut changed);
+
+        if changed != *lock(&self.recorded) {
+            FILE.write(&self.env, changed.clone()).await.context("failed to write `stores.claims`")?;
+            *lock(&self.recorded) = changed;
+        }
+        Ok(())
+    }
+}
+
+async fn owner_of(store: &ChunkStore) -> Result<Owner> {
+    if let Some(name) = marker::read(store, CLUSTER_MARKER).await? {
+        return Ok(Owner::Cluster(name));
+    }
+    Ok(marker::read(store, NODE_MARKER).await?.map_or(Owner::Nobody, Owner::Node))
+}
+
+/// Before a restore into a data directory that has never used these stores, makes it inherit them if they are in use.
+/// Returns whether they are.
+pub(crate) async fn inherit_if_used(env: &Env, stores: &[ChunkStore]) -> Result<bool> {
+    if let Some(origin) = ORIGIN.read(env).await? {
+        return Ok(origin.identity == Origin::RESTORED || !origin.inherited.is_empty());
+    }
+
+    for store in stores {
+        // Single nodes of release 0.3.0 have claimed nothing.
+        if owner_of(store).await? != Owner::Nobody || !listing::days(store).await?.is_empty() {
+            ORIGIN.write(env, Origin { identity: Origin::RESTORED, inherited: BTreeSet::new() }).await?;
+            return Ok(true);
+        }
+    }
+
+    // A second run must not take the packs of this one for those of another node.
+    if !stores.is_empty() {
+        ORIGIN.write(env, Origin { identity: 0, inherited: BTreeSet::new() }).await?;
+    }
+    Ok(false)
+}

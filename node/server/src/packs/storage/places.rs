@@ -1,0 +1,146 @@
+//! The stores of a node, and whether it may delete in them.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+use anyhow::Result;
+use grapevine_base::telemetry::problems::Problem;
+use grapevine_storage::chunk_store::{ChunkStore, StoreError, Tier, TierRole};
+
+use super::Storage;
+use crate::packs::claims::{Claims, NotOwned};
+
+/// The kinds of problem.
+const NOT_OWNED: &str = "store_not_owned";
+const EMPTY: &str = "store_empty";
+
+/// One of a node's stores.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Place<'a> {
+    Primary,
+    Behind(&'a Tier),
+}
+
+impl Storage {
+    /// Makes deletions depend on the owners of the stores. `cluster` is `None` on a single node, and `shared_name` is
+    /// `None` if the chunk store is in the data directory.
+    pub(crate) async fn with_claims(
+        mut self,
+        cluster: Option<&str>,
+        shared_name: Option<String>,
+    ) -> Result<Self> {
+        self.shared_name = shared_name;
+        let names: Vec<&str> =
+            self.places().into_iter().filter_map(|place| self.shared_name(place)).collect();
+        if names.is_empty() {
+            return Ok(self);
+        }
+
+        let claims = Claims::open(&self.env, self.spool.clone(), cluster, &names).await?;
+        if let Some(name) = &self.shared_name {
+            claims.guard(name, &self.store, false);
+        }
+        Ok(Storage { claims: Some(claims), ..self })
+    }
+
+    /// The chunk store and its tiers.
+    pub(crate) fn places(&self) -> Vec<Place<'_>> {
+        [Place::Primary].into_iter().chain(self.store.tiers().into_iter().map(Place::Behind)).collect()
+    }
+
+    /// The name of a store, unless it is in the data directory.
+    pub(crate) fn shared_name<'a>(&'a self, place: Place<'a>) -> Option<&'a str> {
+        match place {
+            Place::Primary => self.shared_name.as_deref(),
+            Place::Behind(tier) => (tier.role() != TierRole::PreviousOwn).then(|| tier.name()),
+        }
+    }
+
+    pub(crate) async fn readable(&self, place: Place<'_>) -> Result<ChunkStore> {
+        match place {
+            Place::Primary => Ok(self.store.primary()),
+            Place::Behind(tier) => Ok(tier.available().await?),
+        }
+    }
+
+    /// A store, if this node may delete in it.
+    pub(crate) async fn owned(&self, place: Place<'_>) -> Result<ChunkStore> {
+        let store = self.readable(place).await?;
+        let Some((claims, name)) = self.claims.as_ref().zip(self.shared_name(place)) else {
+            return Ok(store);
+        };
+
+        let checked = claims.check(name, &store, self.ownership.is_marked_for_others(name)).await;
+        self.report(name, checked.as_ref().err());
+        checked.map(|()| store)
+    }
+
+    /// Fails unless this node may delete in the chunk store.
+    pub(crate) async fn check_owner(&self) -> Result<()> {
+        self.owned(Place::Primary).await.map(drop)
+    }
+
+    /// Keeps this node from using the mount point of a store in which any node has seen a marker.
+    pub(crate) fn guard(&self, place: Place<'_>, store: &ChunkStore) {
+        if let Some((claims, name)) = self.claims.as_ref().zip(self.shared_name(place)) {
+            claims.guard(name, store, self.ownership.is_marked_for_others(name) == Some(true));
+        }
+    }
+
+    /// Makes this node or its cluster the owner of all its stores, and returns their names.
+    pub(crate) async fn claim_stores(&self) -> Result<Vec<&str>> {
+        let Some(claims) = &self.claims else { return Ok(Vec::new()) };
+        let mut stores = Vec::new();
+        for place in self.places() {
+            let Some(name) = self.shared_name(place) else { continue };
+            let store = match place {
+                Place::Primary => self.store.primary(),
+                Place::Behind(tier) => tier.open().await?,
+            };
+            stores.push((name, store));
+        }
+
+        claims.take_over(&stores).await?;
+        stores.iter().for_each(|(name, _)| self.report(name, None));
+        Ok(stores.into_iter().map(|(name, _)| name).collect())
+    }
+
+    /// The names of the stores in which this node has seen a marker.
+    pub(crate) fn marked_stores(&self) -> BTreeSet<String> {
+        self.claims.as_ref().map(Claims::marked).unwrap_or_default()
+    }
+
+    /// Sets whether another volume may have taken the place of a store, and returns the previous value.
+    pub(crate) fn set_changed(&self, has_changed: bool) -> bool {
+        self.claims.as_ref().is_some_and(|claims| claims.has_changed.swap(has_changed, Ordering::Relaxed))
+    }
+
+    /// Updates the problems of a store from the result of its check.
+    pub(crate) fn report(&self, name: &str, error: Option<&anyhow::Error>) {
+        let problems = &self.metrics.problems;
+        let Some(error) = error else {
+            problems.clear(NOT_OWNED, name);
+            if problems.clear(EMPTY, name) {
+                self.set_changed(true);
+            }
+            return;
+        };
+
+        let (kind, description, condition) = if error.is::<NotOwned>() {
+            (NOT_OWNED, error.to_string(), "only if its owner no longer exists")
+        } else if error.downcast_ref().is_some_and(StoreError::is_empty_store) {
+            (
+                EMPTY,
+                format!("the store `{name}` is empty, so it seems not to be mounted"),
+                "only if its data is lost; otherwise mount it",
+            )
+        } else {
+            return;
+        };
+        problems.report(
+            kind,
+            name,
+            Problem { description, fix: format!("grapevine store claim # {condition}") },
+        );
+    }
+}

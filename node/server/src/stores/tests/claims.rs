@@ -1,0 +1,95 @@
+//! Tests that a node deletes only in the stores that it owns, and notices those that are not mounted.
+
+use super::{DAY, NOW, Share, assert_complete, filled, packs, problems, query, restart_with, run_move};
+use crate::testbed::Testbed;
+
+async fn claim(bed: &Testbed) {
+    let (status, body) = bed.call("POST", "/stores/claim", None).await;
+    assert!(status.is_success(), "{body}");
+}
+
+#[tokio::test]
+async fn a_second_node_deletes_nothing_until_it_claims_the_store_from_the_first() {
+    let share = Share::new();
+    let first = filled(&[("chunk_store", share.name())]).await;
+    first.node.housekeeper.expire().await.unwrap();
+
+    let second = Testbed::new(NOW, &[("chunk_store", share.name()), ("limits.retention_period", "8d")]).await;
+    second.node.housekeeper.reconcile().await.unwrap();
+    second.node.housekeeper.expire().await.unwrap_err();
+    assert_eq!(problems(&second), ["store_not_owned"]);
+    assert_complete(&first).await;
+
+    claim(&second).await;
+    let second = second.restart().await;
+    second.node.housekeeper.expire().await.unwrap();
+    assert_eq!(packs(&share.path).len(), 2);
+
+    first.set_clock(NOW + DAY);
+    first.node.housekeeper.expire().await.unwrap_err();
+}
+
+#[tokio::test]
+async fn a_restored_node_does_not_take_a_store_that_an_older_release_left_unclaimed() {
+    let share = Share::new();
+    let backup = Share::new();
+    let original = filled(&[("chunk_store", share.name())]).await;
+    backup.back_up(&original).await.unwrap();
+    assert!(!share.path.join("@owner").exists());
+
+    let spare = Testbed::new(NOW, &[("chunk_store", share.name()), ("limits.retention_period", "8d")]).await;
+    for name in ["stores.origin", "stores.json"] {
+        std::fs::remove_file(spare.dir.path().join(name)).unwrap();
+    }
+    let (spare, report) = backup.restore(spare).await;
+
+    assert!(report.warnings.concat().contains("grapevine store claim"), "{report:?}");
+    spare.node.housekeeper.expire().await.unwrap_err();
+    original.node.housekeeper.expire().await.unwrap();
+    assert_complete(&original).await;
+}
+
+#[tokio::test]
+async fn packs_wait_in_the_spool_until_the_chunk_store_is_mounted_or_given_up() {
+    for is_lost in [false, true] {
+        let share = Share::new();
+        let flags = [("chunk_store", share.name())];
+        let bed = filled(&flags).await;
+        bed.node.housekeeper.expire().await.unwrap();
+        share.unmount();
+
+        let bed = restart_with(bed, &flags).await;
+        bed.push(&[(&[("app", "a")], NOW, "new".to_owned(), Vec::new())]).await;
+        bed.node.ingester.flush_all().await.unwrap_err();
+        bed.node.housekeeper.expire().await.unwrap_err();
+        assert_eq!(problems(&bed), ["store_empty"]);
+
+        if is_lost {
+            claim(&bed).await
+        } else {
+            share.mount()
+        }
+        bed.flush().await;
+        assert_eq!(packs(&share.path).len(), if is_lost { 1 } else { 4 });
+        assert_eq!(query(&bed, NOW - 20 * DAY).await.1.is_empty(), !is_lost);
+    }
+}
+
+#[tokio::test]
+async fn a_reinstalled_node_finds_the_days_of_a_cold_store_that_is_mounted_late() {
+    let cold = Share::new();
+    let flags = [("cold.store", cold.name())];
+    run_move(&filled(&flags).await).await.unwrap();
+    // All test nodes have the same seed, and would draw the same ID.
+    std::fs::write(cold.path.join("@cold"), "0123456789abcdef").unwrap();
+    cold.unmount();
+
+    let bed = Testbed::new(NOW, &flags).await;
+    run_move(&bed).await.unwrap();
+    std::fs::remove_dir_all(&cold.path).unwrap();
+    cold.mount();
+    run_move(&bed).await.unwrap();
+    bed.node.housekeeper.expiry().rebuilder.rebuild_indexes().await.unwrap();
+
+    assert_eq!(query(&bed, NOW - 20 * DAY).await, (2, String::new()));
+}
