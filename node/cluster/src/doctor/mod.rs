@@ -104,6 +104,7 @@ impl Doctor {
             let calls: Vec<_> = others.map(|peer| self.inspect_peer(cluster, peer, &marker)).collect();
             seen.extend(stream::iter(calls).buffered(CALLS_MAX).collect::<Vec<_>>().await);
         }
+        #[expect(clippy::disallowed_methods, reason = "a marker is not a pack")]
         if !marker.is_empty()
             && let Err(error) = self.store.delete(&marker).await
         {

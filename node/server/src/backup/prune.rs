@@ -4,6 +4,8 @@
 //! and reads the manifests afterwards, while the other node writes its manifest first, waits for published deletions, and
 //! then checks its objects. One of the two always sees the other.
 
+#![expect(clippy::disallowed_methods, reason = "a backup destination is not a store of the node")]
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -13,9 +15,8 @@ use tokio::time::{Instant, sleep};
 
 use super::catalog::{Catalog, snapshots};
 use super::copy::{Writer, read_small};
-use super::history;
-use super::legacy;
 use super::manifest::{Manifest, ManifestError, is_content};
+use super::{history, legacy};
 
 const PRUNING: &str = "pruning";
 /// How long a run waits for another node's deletions. That node may have been killed in the middle of them.

@@ -50,6 +50,7 @@ pub(super) async fn trim(
         env.exec.run(Lane::Disk, move || std::fs::remove_file(spooled)).await?;
         lines = part.entries;
     }
+    #[expect(clippy::disallowed_methods, reason = "the restore has just written this file")]
     store.delete(key).await?;
     Ok(Some(lines))
 }

@@ -21,6 +21,8 @@ use grapevine_ingest::tenant::AUDIT_TENANT;
 use grapevine_storage::index::{Day, Index, IndexError};
 
 use super::retention::Expiry;
+use crate::packs::removal::Remover;
+use crate::packs::removal::decision::Reason;
 use crate::packs::storage::Storage;
 
 /// Days that hold only audit records are evicted when they make up more than this share of all packs. A higher value
@@ -128,6 +130,7 @@ impl DiskSpace {
         if is_lost || !is_local || !is_full && limits.size_max.0 == 0 {
             return Ok(());
         }
+        let remover = Remover::lock(&self.storage).await;
         let index = self.storage.index.clone();
         let days = self.storage.env.exec.run(Lane::Disk, move || contents(&index)).await?;
         let today = Day::of(self.storage.env.clock.now());
@@ -139,7 +142,8 @@ impl DiskSpace {
                 cluster.announce(day).await?;
             }
             tracing::warn!(%day, ?watermark, "disk usage is above the limit; evicting the oldest day before its retention ends");
-            self.expiry.drop_day(day, |tenant| tenant != AUDIT_TENANT || has_audit && !has_logs).await?;
+            let is_evicted = |tenant: &str| tenant != AUDIT_TENANT || (has_audit && !has_logs);
+            Box::pin(remover.delete_day(day, &is_evicted, Reason::Evicted)).await?;
             if has_audit && has_logs {
                 self.expiry.rebuilder.rebuild_day(day).await?;
             }

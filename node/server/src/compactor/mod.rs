@@ -344,11 +344,11 @@ impl Compactor {
         tokio::join!(
             OptionFuture::from(self.clock_check.as_ref().map(ClockCheck::run)),
             background.disk.keep(Rhythm::every(DISK_INTERVAL), || self.disk_space.watch_disk()),
-            background.relief.keep(Rhythm::every(DISK_INTERVAL), || storage.alone(self.evict_if_full())),
+            background.relief.keep(Rhythm::every(DISK_INTERVAL), || self.evict_if_full()),
             background
                 .rebuild_indexes
                 .keep(Rhythm::every(INDEX_CHECK_INTERVAL), || storage.alone(self.rebuild_indexes())),
-            background.retention.keep(Rhythm::every(MAINTENANCE_INTERVAL), || storage.alone(self.expire())),
+            background.retention.keep(Rhythm::every(MAINTENANCE_INTERVAL), || self.expire()),
             background.delete.keep(Rhythm::every(MAINTENANCE_INTERVAL), || async {
                 let erased = storage.alone(self.erase(ingester)).await;
                 ingester.wake_shipper();

@@ -23,6 +23,7 @@ use super::compaction::Unmergeable;
 use super::footer_repair::repair_footer;
 use super::search_index::UnindexablePacks;
 use crate::packs::catalog::rebuild::Rebuilder;
+use crate::packs::removal;
 use crate::packs::storage::Storage;
 
 /// How often due retries and replaced files are looked for. A new suspect starts a round at once.
@@ -245,7 +246,7 @@ impl Repairer {
 
     async fn remove_spooled(&self, key: &str) -> std::io::Result<()> {
         let (spool, key) = (self.storage.spool.clone(), key.to_owned());
-        self.storage.env.exec.run(Lane::Disk, move || spool.remove(&key)).await
+        self.storage.env.exec.run(Lane::Disk, move || removal::discard(&spool, &key)).await
     }
 
     /// Closes WAL losses once all other nodes have resent what they hold. They must do so twice in a row: a node that

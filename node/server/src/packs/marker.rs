@@ -31,6 +31,7 @@ pub(crate) async fn write(
     Ok(uploaded?)
 }
 
+#[expect(clippy::disallowed_methods, reason = "a marker is not a pack")]
 pub(crate) async fn delete(store: &ChunkStore, key: &str) -> Result<()> {
     assert!(key.starts_with('@'), "`{key}` is not a marker");
     Ok(store.delete(key).await?)

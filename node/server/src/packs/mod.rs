@@ -2,8 +2,10 @@
 
 pub mod catalog;
 pub(crate) mod claims;
+pub(crate) mod handoff;
 pub mod listing;
 pub(crate) mod marker;
 pub(crate) mod origin;
 pub mod ownership;
+pub(crate) mod removal;
 pub mod storage;

@@ -15,9 +15,10 @@ use grapevine_storage::chunk_store::{ChunkStore, Tier};
 use grapevine_storage::index::Day;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::transfer::{IndexedPack, Transfers};
+use super::transfer::Transfers;
 use crate::compactor::disk_eviction::sizes;
 use crate::metadata::nodes::StoreUse;
+use crate::packs::handoff::IndexedPack;
 use crate::packs::storage::{DayCache, Place};
 use crate::packs::{listing, marker};
 
@@ -86,8 +87,14 @@ impl ColdDays {
     }
 
     /// The cold store, once packs of this day may be moved to it.
-    pub(super) async fn target(&self, tier: &Tier, transfers: &Transfers, day: Day) -> Result<ChunkStore> {
-        let (store, storage) = (tier.available().await?, &transfers.storage);
+    pub(super) async fn target<'a>(
+        &self,
+        tier: &'a Tier,
+        transfers: &Transfers,
+        day: Day,
+    ) -> Result<Place<'a>> {
+        let storage = &transfers.storage;
+        tier.available().await?;
         Box::pin(self.probe(tier, transfers)).await?;
         storage.owned(Place::Behind(tier)).await?;
         let id = lock(&self.id).clone();
@@ -105,7 +112,7 @@ impl ColdDays {
             }
         };
         transfers.await_others(objection).await?;
-        Ok(store)
+        Ok(Place::Behind(tier))
     }
 
     /// Moves the cold days, and then further ones while the disk is filling.
@@ -136,7 +143,7 @@ impl ColdDays {
                     if worker.is_paused() {
                         return Ok(());
                     }
-                    damaged += usize::from(!transfers.move_pack(pack, &local, &cold).await?);
+                    damaged += usize::from(!transfers.move_pack(pack, Place::Primary, cold).await?);
                 }
                 tracing::info!(%day, packs = packs.len() - (damaged - before), is_early = day > last, "moved packs to the cold store");
             } else {

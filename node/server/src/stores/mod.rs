@@ -1,6 +1,7 @@
 //! The stores of a node: opens them, remembers those that it has used, and moves packs between them.
 
 mod cold;
+mod destination;
 mod known;
 pub(crate) mod mover;
 pub mod open;

@@ -8,18 +8,18 @@ use std::sync::Mutex;
 
 use anyhow::{Result, bail, ensure};
 use grapevine_base::config::Config;
-use grapevine_base::runtime::exec::{Lane, lock};
-use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_base::runtime::exec::lock;
 use grapevine_storage::chunk_store::{ChunkStore, Tier, TierRole};
-use grapevine_storage::index::PackId;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::cold::ColdDays;
-use super::transfer::{IndexedPack, Transfers};
+use super::transfer::Transfers;
 use crate::metadata::nodes::StoreUse;
 use crate::packs::catalog::rebuild::Rebuilder;
+use crate::packs::handoff::IndexedPack;
 use crate::packs::listing::sizes;
 use crate::packs::marker;
+use crate::packs::removal::Remover;
 use crate::packs::storage::Place;
 use crate::stores::known::KnownStores;
 
@@ -60,55 +60,79 @@ impl Drain<'_> {
 
     /// Moves the packs that are known now. Returns why the store is no longer needed, if that is so.
     async fn pass(&self) -> Result<Option<&'static str>> {
-        let (storage, name, is_own) =
-            (&self.transfers.storage, self.tier.name(), self.tier.role() == TierRole::PreviousOwn);
         let scanned = Box::pin(self.scan()).await;
-        let (mut packs, is_complete) = self.indexed(is_own).await?;
-        let mut present = sizes(&storage.store.primary()).await?;
-        if let Some(cold) = storage.store.cold() {
-            present.extend(sizes(&cold.available().await?).await?);
-        }
-        let mut lacking: Vec<IndexedPack> = packs
-            .iter()
-            .filter(|pack| present.get(&pack.record.object_key) != Some(&pack.record.bytes))
-            .cloned()
-            .collect();
-        let known = self.transfers.record(|_| {}).await?;
-        let (has_begun, is_gone) = (known.copied_from.contains(name), self.tier.open().await.is_err());
-        let knows_all = scanned.is_ok() || is_complete || known.unused.contains(name);
-        let has_all = lacking.iter().all(|pack| scanned.is_err() && self.is_loss_accepted(pack));
-        // An operator has copied the packs, or has only renamed the store. The original may be meant to stay.
-        if knows_all && has_all && (is_gone || !is_own && !has_begun) {
+        let (mut packs, is_index_complete) = self.indexed(self.is_own()).await?;
+        let lacking = self.without_copy(&packs).await?;
+        if self.is_redundant(&lacking, scanned.is_ok(), is_index_complete).await? {
             return Ok(Some("all packs are in the configured stores; the previous store is left as it is"));
         }
+
         let source = self.tier.available().await?;
         let stored = sizes(&source).await?;
         scanned?;
         if Box::pin(self.is_current(&source)).await? {
             return Ok(Some("the previous store is a configured store under another name"));
         }
-        self.transfers.record(|known| known.copied_from.extend([name.to_owned()])).await?;
-        let mut absent: BTreeSet<String> =
-            lacking.iter().map(|pack| pack.record.object_key.clone()).collect();
-        absent.retain(|key| !stored.contains_key(key));
-        lacking.retain(|pack| !absent.contains(&pack.record.object_key));
-        if !is_own {
-            Box::pin(self.transfer(&lacking, &source, false)).await?;
+        self.transfers.record(|known| known.copied_from.extend([self.tier.name().to_owned()])).await?;
+
+        let is_stored = |pack: &IndexedPack| stored.contains_key(&pack.record.object_key);
+        let (lacking, absent): (Vec<_>, Vec<_>) = lacking.into_iter().partition(is_stored);
+        let absent: BTreeSet<String> = absent.into_iter().map(|pack| pack.record.object_key).collect();
+        if !self.is_own() {
+            Box::pin(self.transfer(&lacking, false)).await?;
             self.ensure_found(&absent).await?;
-            lock(self.progress).is_copied = true;
-            let objection = |stores: &StoreUse, _| {
-                Some(format!("still needs `{}`", stores.needed.difference(self.current).next()?))
-            };
-            self.transfers.await_others(objection).await?;
-            storage.owned(Place::Behind(self.tier)).await?;
+            self.await_other_copies().await?;
         }
-        packs.retain(|pack| stored.contains_key(&pack.record.object_key));
-        Box::pin(self.transfer(&packs, &source, true)).await?;
-        if is_own {
-            self.ensure_found(&absent).await?;
-        }
-        let is_empty = Box::pin(self.clean_up(&source, is_own)).await?;
+
+        packs.retain(is_stored);
+        Box::pin(self.transfer(&packs, true)).await?;
+        self.ensure_found(&absent).await?;
+        let is_empty = Box::pin(self.clean_up(&source)).await?;
         Ok(is_empty.then_some("all packs have moved out of the previous store"))
+    }
+
+    fn is_own(&self) -> bool {
+        self.tier.role() == TierRole::PreviousOwn
+    }
+
+    /// Those of the packs that are in no configured store.
+    async fn without_copy(&self, packs: &[IndexedPack]) -> Result<Vec<IndexedPack>> {
+        let store = &self.transfers.storage.store;
+        let mut present = sizes(&store.primary()).await?;
+        if let Some(cold) = store.cold() {
+            present.extend(sizes(&cold.available().await?).await?);
+        }
+        Ok(packs
+            .iter()
+            .filter(|pack| present.get(&pack.record.object_key) != Some(&pack.record.bytes))
+            .cloned()
+            .collect())
+    }
+
+    /// Whether an operator has copied the packs, or has only renamed the store. The original may be meant to stay.
+    async fn is_redundant(
+        &self,
+        lacking: &[IndexedPack],
+        is_scanned: bool,
+        is_index_complete: bool,
+    ) -> Result<bool> {
+        let known = self.transfers.record(|_| {}).await?;
+        let name = self.tier.name();
+
+        let knows_all = is_scanned || is_index_complete || known.unused.contains(name);
+        let has_all = lacking.iter().all(|pack| !is_scanned && self.is_loss_accepted(pack));
+        let is_untouched = !self.is_own() && !known.copied_from.contains(name);
+        Ok(knows_all && has_all && (is_untouched || self.tier.open().await.is_err()))
+    }
+
+    /// Publishes that this node has its copies, and waits until it may delete in the store.
+    async fn await_other_copies(&self) -> Result<()> {
+        lock(self.progress).is_copied = true;
+        let objection = |stores: &StoreUse, _| {
+            Some(format!("still needs `{}`", stores.needed.difference(self.current).next()?))
+        };
+        self.transfers.await_others(objection).await?;
+        self.transfers.storage.owned(Place::Behind(self.tier)).await.map(drop)
     }
 
     fn is_loss_accepted(&self, pack: &IndexedPack) -> bool {
@@ -179,7 +203,8 @@ impl Drain<'_> {
         Ok(false)
     }
 
-    async fn transfer(&self, packs: &[IndexedPack], source: &ChunkStore, deletes: bool) -> Result<()> {
+    async fn transfer(&self, packs: &[IndexedPack], deletes: bool) -> Result<()> {
+        let source = Place::Behind(self.tier);
         let Transfers { storage, worker, .. } = self.transfers;
         let (mut done, mut damaged) = (0_u64, 0_usize);
         let days: Vec<&[IndexedPack]> =
@@ -189,19 +214,19 @@ impl Drain<'_> {
             let cold = storage.store.cold().filter(|cold| cold.last_day() >= Some(day));
             let target = match cold {
                 Some(cold) => Box::pin(self.cold.target(cold, self.transfers, day)).await?,
-                None => storage.check_owner().await.map(|()| storage.store.primary())?,
+                None => Place::Primary,
             };
             for pack in of_day {
                 worker.progress(done, packs.len() as u64);
                 ensure!(!worker.is_paused(), "the worker `move` is paused");
                 let needs_room = cold.is_none() && self.transfers.is_filling(self.config).await?;
                 ensure!(
-                    !needs_room || target.head(&pack.record.object_key).await.is_ok(),
+                    !needs_room || storage.store.primary().head(&pack.record.object_key).await.is_ok(),
                     "the disk of the chunk store is too full for the remaining packs"
                 );
                 let is_intact = match deletes {
-                    true => self.transfers.move_pack(pack, source, &target).await?,
-                    false => self.transfers.copy(pack, source, &target).await?,
+                    true => self.transfers.move_pack(pack, source, target).await?,
+                    false => self.transfers.copy(pack, source, target).await?,
                 };
                 (done, damaged) = (done + 1, damaged + usize::from(!is_intact));
             }
@@ -212,25 +237,20 @@ impl Drain<'_> {
     }
 
     /// Deletes the objects that only wait for their deletion. Returns whether this node has no pack left in the store.
-    async fn clean_up(&self, source: &ChunkStore, is_own: bool) -> Result<bool> {
-        let (storage, left) = (&self.transfers.storage, sizes(source).await?);
+    async fn clean_up(&self, source: &ChunkStore) -> Result<bool> {
+        let left = sizes(source).await?;
         for key in left.keys() {
-            let Some(name) = PackName::parse(key) else { continue };
-            let (Some(index), id) = (storage.open(name.day).await?, PackId(name.content_hash)) else {
-                continue;
-            };
-            let is_obsolete = move || {
-                let is_released = is_own && index.moved_packs()?.contains_key(&id);
-                anyhow::Ok(
-                    (index.is_gone(id)? || is_released)
-                        && index.read(|snapshot| snapshot.pack(id))?.is_none(),
-                )
-            };
-            if storage.env.exec.run(Lane::Disk, is_obsolete).await? {
-                source.delete(key).await?;
-            }
+            Remover::lock(&self.transfers.storage)
+                .await
+                .delete_if_obsolete(key, Place::Behind(self.tier))
+                .await?;
         }
-        Ok(self.indexed(is_own).await?.0.iter().all(|pack| !left.contains_key(&pack.record.object_key)))
+        Ok(self
+            .indexed(self.is_own())
+            .await?
+            .0
+            .iter()
+            .all(|pack| !left.contains_key(&pack.record.object_key)))
     }
 
     async fn retire(&self, reason: &str) -> Result<()> {

@@ -1,28 +1,25 @@
-//! Moves one pack between two stores. As in a handoff between nodes, the source is deleted only after all bytes of the
-//! copy have been read back. Every step can be repeated, so a move needs no record of its progress.
+//! What moves to the cold store and out of previous stores have in common.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use grapevine_base::config::Config;
 use grapevine_base::disk::Usage;
-use grapevine_base::planted;
-use grapevine_base::planted::Mutation;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::workers::worker::Worker;
-use grapevine_ingest::ingester::damage::verify::{Condition, verify_object};
 use grapevine_querier::scan::packs::Packs;
-use grapevine_storage::chunk_store::ChunkStore;
-use grapevine_storage::index::{DayIndex, PackId, PackRecord, PackState};
+use grapevine_storage::index::{DayIndex, PackState};
 use tokio::time::timeout;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::destination::OtherStore;
 use super::known::KnownStores;
 use crate::metadata::nodes::StoreUse;
 use crate::metadata::nodes::members::Members;
-use crate::packs::storage::{DamagedInput, Storage};
+use crate::packs::handoff;
+use crate::packs::handoff::IndexedPack;
+use crate::packs::storage::{Place, Storage};
 use crate::replication::Placements;
 
 /// Days move to the cold store, and no more packs are brought back, this many percentage points below the first limit
@@ -30,14 +27,6 @@ use crate::replication::Placements;
 const HEADROOM_PERCENT: u8 = 5;
 /// How long a round waits for the other nodes to publish that they are ready.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// An uploaded pack in the index.
-#[derive(Clone, Debug)]
-pub(super) struct IndexedPack {
-    pub(super) index: Arc<DayIndex>,
-    pub(super) id: PackId,
-    pub(super) record: PackRecord,
-}
 
 /// What both kinds of move need.
 #[derive(Debug)]
@@ -67,79 +56,25 @@ impl Transfers {
     }
 
     /// Makes sure that `to` has an intact copy. Returns false if it has none because the source is damaged.
-    pub(super) async fn copy(&self, pack: &IndexedPack, from: &ChunkStore, to: &ChunkStore) -> Result<bool> {
-        let (storage, key) = (&self.storage, pack.record.object_key.as_str());
-        let verify = || verify_object(&storage.env.exec, to, (key, pack.id.0), Some(&*self.worker));
-        if verify().await? == Condition::Intact {
-            return Ok(true);
-        }
-        if !storage.damage.is_healthy(key) {
-            return Ok(false);
-        }
-        let mut copies: Vec<PathBuf> = Vec::new();
-        let put = async {
-            anyhow::Ok(
-                to.put_file(key, &storage.local_copy_from(from, &pack.record, &mut copies).await?).await?,
-            )
-        }
-        .await;
-        storage.remove_copies(copies).await?;
-        match put {
-            // Another node may have moved the pack meanwhile, or this node may have deleted it.
-            Err(error) if error.is::<DamagedInput>() => {
-                return Ok(verify().await? == Condition::Intact || self.is_deleted(pack).await?);
-            }
-            put => put?,
-        }
-        let condition =
-            if planted::is(Mutation::DeletesBeforeVerifying) { Condition::Intact } else { verify().await? };
-        ensure!(
-            condition == Condition::Intact,
-            "failed to verify the copy of `{key}`: {}",
-            condition.reason()
-        );
-        // Retention or a delete request may have removed the pack during the upload.
-        if self.is_deleted(pack).await? {
-            to.delete(key).await?;
-        }
-        Ok(true)
-    }
-
-    /// Whether a pack has left the index, and its object has been deleted.
-    async fn is_deleted(&self, pack: &IndexedPack) -> Result<bool> {
-        let IndexedPack { index, id, record } = pack.clone();
-        let look = move || {
-            anyhow::Ok(
-                index.is_gone(id)?
-                    && index.read(|snapshot| snapshot.pack(id))?.is_none()
-                    && index.given_up()?.iter().all(|(key, _)| *key != record.object_key),
-            )
-        };
-        let _turn = self.storage.turn.lock().await;
-        self.storage.env.exec.run(Lane::Disk, look).await
+    pub(super) async fn copy(&self, pack: &IndexedPack, from: Place<'_>, to: Place<'_>) -> Result<bool> {
+        let mut destination = OtherStore::new(&self.storage, &self.worker, from, to).await?;
+        handoff::replicate(vec![pack.clone()], &mut destination).await?;
+        Ok(!destination.is_source_damaged)
     }
 
     /// Copies a pack and deletes the source. Returns false if the source is damaged.
-    pub(super) async fn move_pack(
-        &self,
-        pack: &IndexedPack,
-        from: &ChunkStore,
-        to: &ChunkStore,
-    ) -> Result<bool> {
-        let key = &pack.record.object_key;
-        if !Box::pin(self.copy(pack, from, to)).await? {
-            return Ok(false);
-        }
-        let paths = [from, to].map(|store| store.local_path(key));
-        let [source, copy] =
-            self.storage.env.exec.run(Lane::Disk, move || paths.map(|path| path?.canonicalize().ok())).await;
-        ensure!(
-            source.is_none() || source != copy,
-            "a symbolic link leads both stores to the same file `{key}`; remove the link"
-        );
-        self.storage.alone(from.delete(key)).await?;
+    pub(super) async fn move_pack(&self, pack: &IndexedPack, from: Place<'_>, to: Place<'_>) -> Result<bool> {
+        let mut destination = OtherStore::new(&self.storage, &self.worker, from, to).await?;
+        Box::pin(handoff::run(
+            &self.storage,
+            vec![pack.clone()],
+            handoff::Source::Store(from),
+            &mut destination,
+        ))
+        .await?;
+
         self.packs.close(pack.id);
-        Ok(true)
+        Ok(!destination.is_source_damaged)
     }
 
     /// Whether the disk of the chunk store is close to its first limit.

@@ -177,6 +177,13 @@ pub struct MemoryRejectionLabel {
     pub reason: &'static str,
 }
 
+/// Labels of deleted packs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct RemovalLabel {
+    /// Why they were deleted.
+    pub reason: &'static str,
+}
+
 /// Lets a message through once in a while, so that a flood of one kind does not drown the log.
 #[derive(Debug, Default)]
 pub struct LogGate {
@@ -361,6 +368,8 @@ metrics! {
     worker_bytes: Family<HousekeepingLabel, Counter> = Family::default(), "grapevine_worker_bytes";
     /// Number of times a day of data was deleted by retention or disk eviction.
     days_dropped: Counter = Counter::default(), "grapevine_days_dropped";
+    /// Number of pack files deleted from any store, by reason.
+    packs_deleted: Family<RemovalLabel, Counter> = Family::default(), "grapevine_packs_deleted";
     /// Number of damaged daily index files that were moved aside to be rebuilt.
     index_days_damaged: Counter = Counter::default(), "grapevine_index_damaged_days";
     /// Number of packs replaced by compaction or a rewrite.

@@ -171,6 +171,7 @@ impl Uploader {
     }
 
     /// Uploads a pack. Returns false if it is damaged: it must not overwrite an intact object, nor block other uploads.
+    #[expect(clippy::disallowed_methods, reason = "the file leaves the spool once the store has it")]
     async fn upload_pack(&self, day: Day, id: PackId, record: PackRecord) -> anyhow::Result<bool> {
         let day_of_pack = day;
         let (key, path) = (&record.object_key, self.spool.path(&record.object_key));

@@ -33,6 +33,7 @@ use grapevine_storage::stream::StreamId;
 
 pub use self::progress::Progress;
 use super::compaction::{Unmergeable, is_transient};
+use crate::packs::removal;
 use crate::packs::storage::Storage;
 
 /// The maximum number of a tenant's requests that are processed together, so that a pack is rewritten once for all of
@@ -356,13 +357,13 @@ impl Deleter {
             };
             let Some(summary) = written else {
                 if holds_any {
-                    index.remove_packs(&[id], now)?;
+                    removal::mark_deleted(&index, &[id], "a delete request", now)?;
                 }
                 return Ok::<_, anyhow::Error>((!holds_any).then_some((id, false)));
             };
             let key = object_key(&record.tenant, day, &summary);
             if is_disk_full && std::fs::metadata(spool.path(&key))?.len() > record.bytes / 2 {
-                spool.remove(&key)?;
+                removal::discard(&spool, &key)?;
                 return Err(TooLittleGain.into());
             }
             let pack = NewPack::of_summary(&record.tenant, &key, PackState::Spooled, &summary, Vec::new());

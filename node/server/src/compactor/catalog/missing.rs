@@ -18,12 +18,12 @@ use grapevine_storage::index::{Day, IndexError, PackId};
 use super::reconcile::Reconciler;
 use super::rescan_schedule::RescanSchedule;
 use crate::packs::catalog::rebuild::ReconcileReport;
+use crate::packs::removal::decision::Reason;
+use crate::packs::removal::{PackKey, Remover};
+use crate::packs::storage::Place;
 
 /// The kind of problem for a day with stored packs that are too damaged to be indexed.
 const UNINDEXED_PACK: &str = "unindexed_pack";
-
-/// The time from first seeing an orphan to deleting it, in nanoseconds.
-const ORPHAN_GRACE: i64 = 7 * 86_400 * 1_000_000_000;
 
 /// How many days with missing packs are rescanned each minute, in addition to those in which some packs are
 /// back. Each rescan lists the objects of a day and tenant.
@@ -157,11 +157,11 @@ impl Reconciler {
         let (count, now) = (keys.len(), self.storage.env.clock.now());
         let seen = self.storage.env.exec.run(Lane::Disk, move || index.note_orphans(&keys, now)).await?;
         let confirmed = self.storage.env.clock.confirmed();
-        let due = seen.into_iter().filter(|(_, since)| confirmed.saturating_sub(*since) >= ORPHAN_GRACE);
-        for (key, _) in due.filter(|(key, _)| PackName::is_own(key) && self.storage.ownership.deletes(key)) {
-            self.storage.check_owner().await?;
-            tracing::warn!(key, "deleting an object that has not been a valid pack for a week");
-            self.storage.store.delete(&key).await?;
+        for (key, since) in &seen {
+            if let Some(pack) = PackKey::listed(key).filter(|_| self.storage.ownership.deletes(key)) {
+                let reason = Reason::Invalid { age: confirmed.saturating_sub(*since) };
+                Remover::lock(&self.storage).await.delete(pack, Place::Primary, reason).await?;
+            }
         }
         Ok(count)
     }

@@ -25,6 +25,7 @@ use grapevine_storage::index::{
 use crate::compactor::compaction::{Batch, Candidate, Merged, PackCompaction, is_transient};
 use crate::packs::catalog::decision::{Action, Observation, decide};
 use crate::packs::catalog::replacements::replaced_by;
+use crate::packs::removal;
 use crate::packs::storage::Storage;
 
 /// A missing pack, with those of its source packs that are in the chunk store.
@@ -138,7 +139,7 @@ impl Restorer {
                 let left_out = AllowedOmissions { expired, was_erased };
                 let is_new = commit(index, &lost, merged, left_out, now)?;
                 if !is_new {
-                    spool.remove(&merged.pack.record.object_key)?;
+                    removal::discard(&spool, &merged.pack.record.object_key)?;
                 }
                 Ok(is_new)
             })
@@ -227,7 +228,7 @@ fn commit(
         // The result is identical to a known pack, usually the missing one, so it is uploaded again.
         if pack.id == lost.id {
             index.set_gone(beside.as_slice(), Some(pack.id), now)?;
-            index.give_up_objects(&keys_of(lost, old), now)?;
+            removal::mark_objects(index, &keys_of(lost, old), now)?;
         } else {
             index.note_made_anew(lost.id, &lost.tried(Some(pack.id)))?;
         }
@@ -240,7 +241,7 @@ fn commit(
         Action::ReplaceMissing => {
             let replaced: Vec<PackId> = old.iter().copied().chain([lost.id]).chain(beside).collect();
             index.put_pack(&replaced, pack, shared, now)?;
-            index.give_up_objects(&keys_of(lost, old), now)?;
+            removal::mark_objects(index, &keys_of(lost, old), now)?;
         }
         Action::Index => {
             index.put_pack(beside.as_slice(), pack, shared, now)?;

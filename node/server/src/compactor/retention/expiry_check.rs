@@ -13,6 +13,7 @@ use grapevine_storage::index::{Day, DayIndex, PackId, PackRecord, PackState};
 use grapevine_storage::pack::PackSummary;
 
 use super::Expiry;
+use crate::packs::removal;
 
 /// The number of pack directories that are read concurrently.
 const READS_MAX: usize = 8;
@@ -93,9 +94,12 @@ impl Expiry {
             }
         }
         if !dead.is_empty() {
-            tracing::info!(%day, packs = dead.len(), "marking packs for deletion because all their streams have expired");
             let index = index.clone();
-            self.storage.env.exec.run(Lane::Disk, move || index.remove_packs(&dead, now)).await?;
+            self.storage
+                .env
+                .exec
+                .run(Lane::Disk, move || removal::mark_deleted(&index, &dead, "retention", now))
+                .await?;
         }
         Ok(())
     }

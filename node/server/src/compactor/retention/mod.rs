@@ -3,7 +3,6 @@
 //! period, which lets running queries finish.
 
 pub(super) mod expiry_check;
-mod objects;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -23,6 +22,9 @@ use tokio::time::Instant;
 
 use self::expiry_check::ExpiryCache;
 use crate::packs::catalog::rebuild::Rebuilder;
+use crate::packs::removal;
+use crate::packs::removal::Remover;
+use crate::packs::removal::decision::Reason;
 use crate::packs::storage::{Storage, fingerprint};
 
 /// Removes expired data, and deletes the objects that are marked for deletion.
@@ -63,6 +65,7 @@ impl Expiry {
 
     /// Runs one round of retention over all days.
     pub(crate) async fn expire(&self) -> anyhow::Result<()> {
+        let remover = Remover::lock(&self.storage).await;
         let days = self.storage.days().await?;
         let total = days.len() as u64;
         for (done, day) in (0..).zip(days) {
@@ -70,14 +73,14 @@ impl Expiry {
             if self.worker.is_paused() {
                 return Ok(());
             }
-            self.expire_day(day).await?;
-            self.delete_marked_objects(day, *self.delete_after).await?;
+            self.expire_day(&remover, day).await?;
+            self.delete_marked_objects(&remover, day, *self.delete_after).await?;
         }
         self.worker.progress(total, total);
         Ok(())
     }
 
-    async fn expire_day(&self, day: Day) -> anyhow::Result<()> {
+    async fn expire_day(&self, remover: &Remover<'_>, day: Day) -> anyhow::Result<()> {
         let now = self.storage.env.clock.now();
         let Some(index) = self.storage.open(day).await? else { return Ok(()) };
         let version = self.storage.caches.expired.version(&index);
@@ -92,7 +95,7 @@ impl Expiry {
         if expired > 0 && expired + usize::from(keeps_audit) == tenants.len() {
             tracing::info!(%day, "deleting a day that is past the retention period of every tenant");
             // A tenant that is not in the index yet may have a longer retention period.
-            self.drop_day(day, is_expired).await?;
+            Box::pin(remover.delete_day(day, &is_expired, Reason::Expired)).await?;
             if keeps_audit {
                 self.rebuilder.rebuild_day(day).await?;
             }
@@ -153,26 +156,6 @@ impl Expiry {
         self.storage.env.exec.run(Lane::Disk, look).await
     }
 
-    /// Drops a day: first its index, so that no query looks for the data, and then the packs of the tenants that `of`
-    /// selects. A crash between the two steps restores the day until retention drops it again.
-    pub(crate) async fn drop_day(&self, day: Day, of: impl Fn(&str) -> bool) -> anyhow::Result<()> {
-        let (index, spool) = (self.storage.index.clone(), self.storage.spool.clone());
-        let spooled = self.storage.env.exec.run(Lane::Disk, move || {
-            index.drop_day(day)?;
-            Ok::<_, anyhow::Error>(spool.keys()?)
-        });
-        let is_doomed = |key: &String| {
-            let mut parts = key.split('/');
-            parts.next().is_some_and(&of) && parts.next() == Some(&day.to_string())
-        };
-        let doomed: Vec<String> = spooled.await?.into_iter().filter(is_doomed).collect();
-        let spool = self.storage.spool.clone();
-        let remove = move || doomed.iter().try_for_each(|key| spool.remove(key));
-        self.storage.env.exec.run(Lane::Disk, remove).await?;
-        self.metrics.days_dropped.inc();
-        Box::pin(objects::delete_day(&self.storage, day, of)).await
-    }
-
     /// For how much uptime (ns) the wall clock has been ahead of the confirmed time, if it is.
     fn unconfirmed_for(&self, now: i64) -> Option<i64> {
         let is_ahead = now.saturating_sub(self.storage.env.clock.confirmed()) > NEGLIGIBLE;
@@ -190,7 +173,12 @@ impl Expiry {
     }
 
     /// Deletes the objects whose grace period has passed.
-    pub(crate) async fn delete_marked_objects(&self, day: Day, grace: Period) -> anyhow::Result<()> {
+    pub(crate) async fn delete_marked_objects(
+        &self,
+        remover: &Remover<'_>,
+        day: Day,
+        grace: Period,
+    ) -> anyhow::Result<()> {
         let Some(index) = self.storage.open(day).await? else { return Ok(()) };
         let given_up = {
             let index = index.clone();
@@ -209,28 +197,11 @@ impl Expiry {
         if due.is_empty() {
             return Ok(());
         }
-        let (of_day, keys) = (index.clone(), due.clone());
-        let reasons = self.storage.env.exec.run(Lane::Disk, move || objects::prepare(&of_day, &keys)).await?;
-        let mut deleted: Vec<String> = Vec::new();
-        for (key, reason) in due.into_iter().zip(reasons) {
-            tracing::debug!(key, "deleting an object that is no longer needed");
-            if Box::pin(objects::delete(&self.storage, day, &key, &reason)).await? {
-                lock(&self.marked_ahead).remove(&key);
-                deleted.push(key);
-            }
+
+        for key in Box::pin(remover.delete_marked(index, due)).await? {
+            lock(&self.marked_ahead).remove(&key);
         }
-        if deleted.is_empty() {
-            return Ok(());
-        }
-        let spool = self.storage.spool.clone();
-        self.storage
-            .env
-            .exec
-            .run(Lane::Disk, move || {
-                deleted.iter().try_for_each(|key| spool.remove(key))?;
-                Ok::<_, anyhow::Error>(index.forget_given_up(&deleted)?)
-            })
-            .await
+        Ok(())
     }
 }
 
@@ -239,7 +210,7 @@ fn tenants(day: &DayIndex) -> Result<BTreeSet<String>, IndexError> {
 }
 
 /// Removes the packs all of whose streams are hidden.
-fn remove_empty(day: &DayIndex, now: i64) -> Result<usize, IndexError> {
+fn remove_empty(day: &DayIndex, now: i64) -> Result<(), IndexError> {
     let empty: Vec<PackId> = day.read(|snapshot| {
         let mut empty = Vec::new();
         for (id, _) in snapshot.packs()? {
@@ -249,8 +220,5 @@ fn remove_empty(day: &DayIndex, now: i64) -> Result<usize, IndexError> {
         }
         Ok(empty)
     })?;
-    match empty.is_empty() {
-        true => Ok(0),
-        false => day.remove_packs(&empty, now),
-    }
+    removal::mark_deleted(day, &empty, "retention", now)
 }

@@ -1,5 +1,7 @@
 //! Tests of compaction, retention, deletion and index rebuilds on a whole node with real files.
 
+#![expect(clippy::disallowed_methods, reason = "the tests damage the index on purpose")]
+
 mod erase;
 mod index;
 mod others;

@@ -35,8 +35,8 @@ use crate::packs::catalog::decision::{Action, Observation, decide};
 use crate::packs::catalog::foreign::ForeignPacks;
 use crate::packs::catalog::pack_footer::tail_bytes;
 use crate::packs::catalog::tombstones::Tombstones;
-use crate::packs::listing;
 use crate::packs::storage::{Storage, fingerprint};
+use crate::packs::{listing, removal};
 
 /// Maximum number of pack footers that are read concurrently.
 const READS_MAX: usize = 8;
@@ -238,14 +238,7 @@ impl Rebuilder {
     /// See [`crate::compactor::Compactor::rebuild_day`].
     pub(crate) async fn rebuild_day(&self, day: Day) -> anyhow::Result<ReconcileReport> {
         let index = self.storage.index.clone();
-        self.storage
-            .env
-            .exec
-            .run(Lane::Disk, move || {
-                index.drop_day(day)?;
-                index.day_or_create(day)?.set_incomplete(true)
-            })
-            .await?;
+        self.storage.env.exec.run(Lane::Disk, move || removal::reset_index(&index, day)).await?;
         self.reconcile_day(day).await
     }
 
@@ -553,7 +546,7 @@ pub fn settle_spool(index: &Index, spool: &Spool) -> anyhow::Result<()> {
                 key,
                 "removing a pack that was never indexed; its entries are still in the write-ahead log"
             );
-            spool.remove(&key)?;
+            removal::discard(spool, &key)?;
         }
     }
     Ok(())

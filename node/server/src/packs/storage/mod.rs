@@ -2,7 +2,6 @@
 //! ownership.
 
 mod places;
-mod stale_packs;
 mod unchanged;
 
 use std::fs::File;

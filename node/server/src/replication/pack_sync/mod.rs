@@ -48,6 +48,7 @@ use super::metadata::MetadataSync;
 use super::placement::Placement;
 use super::replicas::ReplicaState;
 use crate::packs::catalog::replacements::replaced_by;
+use crate::packs::removal;
 
 /// The timeout for syncing the packs of one day.
 const DAY_SYNC_TIMEOUT: Duration = Duration::from_secs(300);
@@ -402,7 +403,7 @@ impl PackSync {
         let (index, now) = (self.index.clone(), self.env.clock.now());
         let packs: Vec<PackId> = packs.into_iter().map(PackId).collect();
         let remove = move || match index.day(day)? {
-            Some(day) => day.remove_packs(&packs, now).map(drop),
+            Some(day) => removal::mark_deleted(&day, &packs, "the tombstone of another node", now),
             None => Ok(()),
         };
         Ok(self.env.exec.run(Lane::Disk, remove).await?)

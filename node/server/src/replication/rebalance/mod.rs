@@ -41,6 +41,7 @@ use super::pack_sync::PackSync;
 use super::pack_sync::layout::DayLayout;
 use super::placement::Placement;
 use crate::compactor::retention::Expiry;
+use crate::packs::removal::Remover;
 
 /// How often the packs are compared with the ring. Days that have not changed are not read.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -210,7 +211,8 @@ impl Rebalancer {
             if layout.packs().any(|(id, _)| lock(&self.sync.layout.damaged).contains(&id)) {
                 storage.alone(storage.forget_stale_packs(index)).await?;
             }
-            storage.alone(self.expiry.delete_marked_objects(index.day(), *self.expiry.delete_after)).await?;
+            let remover = Remover::lock(storage).await;
+            self.expiry.delete_marked_objects(&remover, index.day(), *self.expiry.delete_after).await?;
         }
         outcome
     }

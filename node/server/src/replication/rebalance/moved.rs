@@ -16,6 +16,7 @@ use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::index::{Day, IndexError, PackId};
 use tokio::time::Instant;
 
+use crate::packs::removal;
 use crate::packs::storage::Storage;
 use crate::replication::pack_sync::PackSync;
 use crate::replication::placement::Placement;
@@ -93,8 +94,10 @@ impl MovedPacks {
             let (env, now, keys) =
                 (&self.storage.env, self.storage.env.clock.now(), Vec::from_iter(packs.values().cloned()));
             // A pack that is too damaged to be indexed has a file, but no record.
-            let release =
-                move || index.release_packs(&ids, now).and_then(|()| index.give_up_objects(&keys, now));
+            let release = move || {
+                removal::mark_released(&index, &ids, now)
+                    .and_then(|()| removal::mark_objects(&index, &keys, now))
+            };
             self.storage.alone(env.exec.run(Lane::Disk, release)).await?;
             packs.values().for_each(|key| self.storage.damage.recheck(key));
             tracing::info!(%day, packs = packs.len(), "replaced damaged packs with their parts from other nodes");

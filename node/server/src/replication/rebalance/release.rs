@@ -7,13 +7,15 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use futures_util::future::join_all;
 use grapevine_base::planted::{self, Mutation};
-use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::runtime::exec::lock;
 use grapevine_base::workers::worker::Worker;
 use grapevine_gossip::ring::NodeId;
-use grapevine_storage::index::{Day, DayIndex, PackId};
+use grapevine_storage::index::{DayIndex, PackId};
 use tokio::time::Instant;
 
 use super::copies::{ConfirmRequest, Copies, PACKS_MAX};
+use crate::packs::handoff;
+use crate::packs::handoff::{Destination, IndexedPack};
 use crate::packs::storage::Storage;
 use crate::replication::pack_sync::PackSync;
 use crate::replication::pack_sync::layout::ForeignPack;
@@ -58,17 +60,17 @@ impl Releaser {
                 bytes += pack.record.bytes;
                 batch.push(pack);
             }
-            *lock(&self.copies.marked) = batch.iter().map(|pack| pack.id).collect();
-            if !planted::is(Mutation::ReleasesEarly) {
-                batch.retain(|pack| pack.owners.iter().all(|owner| placement.is_live(owner)));
-                for verify in [false, true] {
-                    outcome =
-                        outcome.and(self.keep_confirmed(index.day(), &mut batch, placement, verify).await);
-                }
-            }
-            let committed = self.commit(index, &batch, placement).await;
-            lock(&self.copies.marked).clear();
-            let bytes = committed?;
+
+            let mut replicas = OtherNodes::new(self, placement, &batch);
+            let batch = batch
+                .iter()
+                .map(|pack| IndexedPack { index: index.clone(), id: pack.id, record: pack.record.clone() })
+                .collect();
+            let moved =
+                Box::pin(handoff::run(&self.storage, batch, handoff::Source::Node, &mut replicas)).await?;
+            outcome = outcome.and(replicas.finish());
+
+            let bytes: u64 = moved.iter().map(|pack| pack.record.bytes).sum();
             released += bytes;
             self.worker.spend(bytes).await;
         }
@@ -80,40 +82,6 @@ impl Releaser {
         let is_same = self.sync.owners.placement().hash() == placement.hash();
         let synced = lock(&self.sync.owners.placements.synced);
         is_same && synced.covers(placement.kept()) && synced.stored == *placement.kept()
-    }
-
-    /// Removes the packs from a batch that one of their replicas does not confirm.
-    async fn keep_confirmed(
-        &self,
-        day: Day,
-        batch: &mut Vec<&ForeignPack>,
-        placement: &Placement,
-        verify: bool,
-    ) -> Result<()> {
-        let mut requests: BTreeMap<NodeId, ConfirmRequest> = BTreeMap::new();
-        for pack in batch.iter() {
-            let file = self.copies.file_id(&pack.record.object_key).await;
-            if file.is_none() && self.storage.store.local_path(&pack.record.object_key).is_some() {
-                lock(&self.sync.layout.damaged).insert(pack.id);
-            }
-            for owner in &pack.owners {
-                let empty =
-                    ConfirmRequest { placement: placement.hash().0, day: day.0, packs: Vec::new(), verify };
-                requests.entry(owner.clone()).or_insert(empty).packs.push((pack.id.0, file));
-            }
-        }
-        let calls: Vec<_> =
-            requests.iter().map(|(owner, request)| self.request(owner, request, placement)).collect();
-        let mut outcome = Ok(());
-        for (owner, response) in requests.keys().zip(join_all(calls).await) {
-            batch.retain(|pack| {
-                !pack.owners.contains(owner) || response.as_ref().is_ok_and(|ids| ids.contains(&pack.id.0))
-            });
-            outcome = outcome.and(
-                response.map(drop).with_context(|| format!("node `{owner}` did not confirm its copies")),
-            );
-        }
-        outcome
     }
 
     async fn request(
@@ -129,27 +97,109 @@ impl Releaser {
         let response = cluster.pulse().while_alive(address, call).await.map_err(anyhow::Error::msg)??;
         Ok(response.into_iter().collect())
     }
+}
 
-    /// Removes confirmed packs from the index, unless the ring has changed. Returns their bytes.
-    async fn commit(
-        &self,
-        index: &Arc<DayIndex>,
-        batch: &[&ForeignPack],
-        placement: &Placement,
-    ) -> Result<u64> {
-        let _turns = (self.storage.turn.lock().await, self.sync.recording.lock().await);
-        if batch.is_empty() || !self.is_current(placement) {
-            return Ok(0);
+/// The replicas of a batch as the destination of its [`handoff`].
+struct OtherNodes<'a> {
+    releaser: &'a Releaser,
+    placement: &'a Placement,
+    /// The nodes that must confirm each pack.
+    owners: BTreeMap<PackId, Vec<NodeId>>,
+    /// The first failure of a replica. The packs of other replicas move nevertheless.
+    failure: Option<anyhow::Error>,
+    /// Keeps the recorded token ranges from changing, from the confirmation on.
+    recording: Option<tokio::sync::MutexGuard<'a, ()>>,
+}
+
+impl<'a> OtherNodes<'a> {
+    fn new(releaser: &'a Releaser, placement: &'a Placement, batch: &[&ForeignPack]) -> Self {
+        *lock(&releaser.copies.marked) = batch.iter().map(|pack| pack.id).collect();
+        let owners = batch.iter().map(|pack| (pack.id, pack.owners.clone())).collect();
+        OtherNodes { releaser, placement, owners, failure: None, recording: None }
+    }
+
+    fn finish(mut self) -> Result<()> {
+        self.failure.take().map_or(Ok(()), Err)
+    }
+
+    /// Reads and syncs that overlap the release at either end must notice it.
+    fn notify_readers(&self) {
+        lock(&self.releaser.sync.owners.placements.synced).on_release(self.placement.kept(), Instant::now());
+    }
+
+    /// Removes the packs from a batch that one of their replicas does not confirm.
+    async fn keep_confirmed(&mut self, batch: &mut Vec<IndexedPack>, verify: bool) {
+        let Self { releaser, placement, owners, failure, .. } = self;
+        if planted::is(Mutation::ReleasesEarly) {
+            return;
         }
-        let (ids, index): (Vec<PackId>, _) = (batch.iter().map(|pack| pack.id).collect(), index.clone());
-        let (env, now) = (&self.storage.env, self.storage.env.clock.now());
-        // Reads and syncs that overlap the transaction at either end must notice it.
-        let notify =
-            || lock(&self.sync.owners.placements.synced).on_release(placement.kept(), Instant::now());
-        notify();
-        let released = env.exec.run(Lane::Disk, move || index.release_packs(&ids, now)).await;
-        notify();
-        released?;
-        Ok(batch.iter().map(|pack| pack.record.bytes).sum())
+        batch.retain(|pack| {
+            !owners[&pack.id].is_empty() && owners[&pack.id].iter().all(|owner| placement.is_live(owner))
+        });
+
+        let mut requests: BTreeMap<NodeId, ConfirmRequest> = BTreeMap::new();
+        for pack in batch.iter() {
+            let file = releaser.copies.file_id(&pack.record.object_key).await;
+            if file.is_none() && releaser.storage.store.local_path(&pack.record.object_key).is_some() {
+                lock(&releaser.sync.layout.damaged).insert(pack.id);
+            }
+            for owner in &owners[&pack.id] {
+                assert_ne!(owner, placement.me(), "a node cannot confirm its own release");
+                let empty = ConfirmRequest {
+                    placement: placement.hash().0,
+                    day: pack.index.day().0,
+                    packs: Vec::new(),
+                    verify,
+                };
+                requests.entry(owner.clone()).or_insert(empty).packs.push((pack.id.0, file));
+            }
+        }
+
+        let calls: Vec<_> =
+            requests.iter().map(|(owner, request)| releaser.request(owner, request, placement)).collect();
+        for (owner, response) in requests.keys().zip(join_all(calls).await) {
+            batch.retain(|pack| {
+                !owners[&pack.id].contains(owner)
+                    || response.as_ref().is_ok_and(|ids| ids.contains(&pack.id.0))
+            });
+            if let Err(error) = response {
+                failure.get_or_insert(error.context(format!("node `{owner}` did not confirm its copies")));
+            }
+        }
+    }
+}
+
+#[async_trait::async_trait]
+impl Destination for OtherNodes<'_> {
+    /// A replica that is asked for a pack which it lacks fetches it with its next pack sync.
+    async fn copy(&mut self, batch: &mut Vec<IndexedPack>) -> Result<()> {
+        self.keep_confirmed(batch, false).await;
+        Ok(())
+    }
+
+    async fn verify(&mut self, batch: &mut Vec<IndexedPack>) -> Result<()> {
+        self.keep_confirmed(batch, true).await;
+        Ok(())
+    }
+
+    async fn confirm(&mut self, batch: &mut Vec<IndexedPack>) -> Result<()> {
+        let recording = self.releaser.sync.recording.lock().await;
+        if batch.is_empty() || !self.releaser.is_current(self.placement) {
+            batch.clear();
+            return Ok(());
+        }
+
+        self.recording = Some(recording);
+        self.notify_readers();
+        Ok(())
+    }
+}
+
+impl Drop for OtherNodes<'_> {
+    fn drop(&mut self) {
+        if self.recording.is_some() {
+            self.notify_readers();
+        }
+        lock(&self.releaser.copies.marked).clear();
     }
 }

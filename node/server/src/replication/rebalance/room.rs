@@ -8,6 +8,7 @@ use grapevine_base::runtime::exec::Lane;
 use grapevine_storage::index::{Index, IndexError};
 
 use crate::compactor::retention::Expiry;
+use crate::packs::removal::Remover;
 
 /// A disk is nearly full within this many percentage points of a watermark.
 const HEADROOM_PERCENT: u64 = 5;
@@ -79,7 +80,7 @@ async fn delete_early(expiry: &Expiry, config: &Config) -> Result<()> {
     let timeouts = config.tenants.values().map(|tenant| tenant.limits.query_timeout);
     let grace = timeouts.fold(config.limits.query_timeout, Ord::max).min(config.housekeeping.delete_after);
     for day in storage.days().await? {
-        storage.alone(expiry.delete_marked_objects(day, grace)).await?;
+        expiry.delete_marked_objects(&Remover::lock(storage).await, day, grace).await?;
     }
     Ok(())
 }

@@ -1,6 +1,8 @@
 //! Tests that a delete request applies on all nodes, and that a returning node does not bring deleted entries
 //! back.
 
+#![expect(clippy::disallowed_methods, reason = "the tests damage the index on purpose")]
+
 use std::io::Read;
 use std::path::Path;
 use std::time::Duration;

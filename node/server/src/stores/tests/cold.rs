@@ -248,3 +248,18 @@ async fn the_folders_of_other_programs_are_neither_searched_nor_indexed() {
     assert_eq!(bed.node.housekeeper.stored_days().await.unwrap().len(), 3);
     assert_complete(&bed).await;
 }
+
+#[tokio::test]
+async fn each_deleted_file_is_counted_once_with_its_reason() {
+    let deleted = |bed: &Testbed| {
+        let text = bed.node.metrics.text();
+        Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("grapevine_packs_deleted_total")))
+            .concat()
+    };
+    let (bed, cold) = tiered(&[]).await;
+    assert_eq!(deleted(&bed), r#"{reason="copied"} 1"#);
+
+    let bed = restart_with(bed, &[("cold.store", cold.name()), ("limits.retention_period", "8d")]).await;
+    bed.node.housekeeper.expire().await.unwrap();
+    assert_eq!(deleted(&bed), r#"{reason="expired"} 1"#);
+}

@@ -5,12 +5,13 @@
 
 use std::sync::Arc;
 
+use anyhow::Result;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_storage::chunk_store::ErrorKind;
 use grapevine_storage::index::{DayIndex, IndexError, PackId, PackState};
 
-use super::{Storage, streams_of};
+use crate::packs::storage::{Storage, streams_of};
 
 impl Storage {
     /// Removes the stale records of a day. The caller holds [`Storage::turn`].
