@@ -233,6 +233,10 @@ mutations! {
     WritesToMountPoint,
     /// A store that appears after the start is not scanned.
     IgnoresLateMounts,
+    /// Copies are fetched whatever the limits of the disk, and days are evicted to make room for them.
+    EvictsForCopies,
+    /// A replica serves a day without a warning, although its copies still wait for room.
+    HidesWaitingCopies,
 }
 
 /// A [`Bug`] or a [`Mutation`].

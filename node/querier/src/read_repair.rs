@@ -121,6 +121,18 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
         Vec::new()
     }
 
+    /// The nodes that have no room for days of a time range, each with the token ranges that it lacks.
+    #[doc(hidden)]
+    fn waiting_replicas(&self, _: TimeRange) -> Vec<(NodeId, TokenRangeSet)> {
+        Vec::new()
+    }
+
+    /// The warning for a shard of which this node lacks days, because it has no room for them.
+    #[doc(hidden)]
+    fn missing_copies(&self, _: &TokenRangeSet, _: TimeRange) -> Option<String> {
+        None
+    }
+
     /// Warnings about the days of a time range that this node cannot return in full.
     fn missing_days(&self, _: TimeRange) -> Vec<String> {
         Vec::new()

@@ -131,6 +131,8 @@ pub const TYPED_PROBLEMS: Method = first(97);
 pub const CLAIM_TIMES: Method = first(98);
 /// Wraps a subquery with the user or the ruler for which it runs.
 pub const WITH_CLIENT: Method = first(99);
+/// Returns the size of a pack, and whether it has streams in some token ranges.
+pub const PACK_SIZE: Method = first(100);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -144,6 +146,7 @@ const ADDED: &[Method] = &[
     TYPED_PROBLEMS,
     CLAIM_TIMES,
     WITH_CLIENT,
+    PACK_SIZE,
 ];
 
 fn known() -> impl Iterator<Item = Method> {

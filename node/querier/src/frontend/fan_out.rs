@@ -65,10 +65,10 @@ struct ClusterState {
 
 impl ClusterState {
     /// Takes a snapshot of the cluster, without the nodes that are known to be unresponsive or lagging.
-    fn now(neighbours: Arc<dyn ClusterView>, evicted_by: Vec<NodeId>) -> Self {
+    fn now(neighbours: Arc<dyn ClusterView>, querier: &Querier, range: TimeRange) -> Self {
         let (view, pulse, me) = (neighbours.view(), neighbours.pulse(), neighbours.me());
         let mut spread = ShardAssigner::new(me.clone(), &view, neighbours.replication_factor());
-        spread.avoid(evicted_by);
+        spread.avoid(querier.freshness().evicted_by(range), querier.freshness().waiting_replicas(range));
         for peer in view.peers().values().filter(|peer| peer.live && peer.id != me) {
             let Some(pulse) = &pulse else { break };
             if pulse.is_silent(peer.address) && peer.profile.state != State::Left {
@@ -91,8 +91,7 @@ impl<'q> FanOut<'q> {
         // Check this before taking the view, because nodes may appear in between.
         let is_cut_off = neighbours.as_ref().is_some_and(|neighbours| neighbours.is_cut_off());
         let unheard = neighbours.as_ref().map(|neighbours| neighbours.unheard()).unwrap_or_default();
-        let mut fan =
-            neighbours.map(|cluster| ClusterState::now(cluster, querier.freshness().evicted_by(range)));
+        let mut fan = neighbours.map(|cluster| ClusterState::now(cluster, querier, range));
         let mut notes = QueryDiagnostics::default();
         let mut unconfirmed: Arc<[Unconfirmed]> = Arc::default();
         if let Some(fan) = &mut fan {

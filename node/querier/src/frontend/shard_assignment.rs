@@ -28,6 +28,8 @@ pub struct ShardAssigner {
     failed: BTreeMap<NodeId, String>,
     /// The nodes that have evicted days of the query. One with a higher number lacks more.
     avoided: BTreeMap<NodeId, usize>,
+    /// The nodes that have no room for days of the query, each with the token ranges that it lacks.
+    waiting: Vec<(NodeId, TokenRangeSet)>,
 }
 
 /// The assignment of shards to nodes.
@@ -66,6 +68,7 @@ impl ShardAssigner {
             silent,
             failed: BTreeMap::new(),
             avoided: BTreeMap::new(),
+            waiting: Vec::new(),
         }
     }
 
@@ -84,9 +87,19 @@ impl ShardAssigner {
         self.live.contains(node)
     }
 
-    /// Gives these nodes only the ranges that have no better replica. The node that lacks the most comes first.
-    pub(crate) fn avoid(&mut self, nodes: Vec<NodeId>) {
-        self.avoided = nodes.into_iter().rev().zip(0..).collect();
+    /// Gives nodes that lack days only the ranges that have no better replica. The node that has evicted the most comes first.
+    pub(crate) fn avoid(&mut self, evicted_by: Vec<NodeId>, waiting: Vec<(NodeId, TokenRangeSet)>) {
+        self.avoided = evicted_by.into_iter().rev().zip(0..).collect();
+        self.waiting = waiting;
+    }
+
+    /// How much a node lacks of a range. The best replica has the lowest value.
+    fn deficit(&self, node: &NodeId, range: TokenRange) -> (bool, Option<&usize>) {
+        let is_waiting = self
+            .waiting
+            .iter()
+            .any(|(other, lacking)| other == node && !lacking.and(&TokenRangeSet::of([range])).is_empty());
+        (is_waiting, self.avoided.get(node))
     }
 
     /// Assigns the ranges of a shard to nodes.
@@ -104,7 +117,7 @@ impl ShardAssigner {
             let owner = owners
                 .iter()
                 .filter(|member| self.is_live(&member.id))
-                .min_by_key(|member| self.avoided.get(&member.id));
+                .min_by_key(|member| self.deficit(&member.id, range));
             let stand_in = || {
                 let mut order = self.ring.preference(range.last, self.replicas);
                 order.find(|member| self.is_live(&member.id))
@@ -149,11 +162,14 @@ impl ShardAssigner {
     /// Reassigns the shard of a busy node. Returns `None` if other live replicas do not cover the whole shard. The
     /// busy node has already reported the data that only it holds, so the result stays complete.
     pub fn pass_over(&mut self, node: &NodeId, share: &TokenRangeSet) -> Option<ShardAssignment> {
-        let others =
-            |id: &NodeId| id != node && self.is_live(id) && self.avoided.get(id) <= self.avoided.get(node);
+        let others = |id: &NodeId, range: TokenRange| {
+            id != node && self.is_live(id) && self.deficit(id, range) <= self.deficit(node, range)
+        };
         let ranges = self.ring.owned_ranges(self.replicas);
         let mut wanted = ranges.filter(|(range, _)| share.holds_token(range.last.0));
-        if self.ring.is_empty() || !wanted.all(|(_, owners)| owners.iter().any(|member| others(&member.id))) {
+        if self.ring.is_empty()
+            || !wanted.all(|(range, owners)| owners.iter().any(|member| others(&member.id, range)))
+        {
             return None;
         }
         self.live.remove(node);

@@ -117,7 +117,13 @@ impl Querier {
         }
         let missing = freshness.catch_up(&piece.share, &piece.unconfirmed, deadline).await;
         missing.into_iter().for_each(|text| notes.warnings.add(text));
+
+        // Copies may arrive or leave during the read.
+        let missing_copies = || freshness.missing_copies(&piece.share, question.range());
+        let missing_before = missing_copies();
         let found = self.read_own(question, piece, notes).await?;
+        missing_before.or_else(missing_copies).into_iter().for_each(|text| notes.warnings.add(text));
+
         freshness.missing_days(question.range()).into_iter().for_each(|text| notes.warnings.add(text));
         if freshness.has_released(&piece.share, began) {
             return Err(QueryError::Unlearnt("the node handed packs off during the query".to_owned()));

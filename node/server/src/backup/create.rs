@@ -208,7 +208,9 @@ pub async fn back_up(
     if snapshot.cluster.as_ref().is_some_and(may_lag) && report.is_complete() {
         let problem = "this node may not have the latest packs of the other nodes";
         match node {
-            Some(_) => report.missing.push(format!("{problem}; run the backup again")),
+            Some(_) => report.missing.push(format!(
+                "{problem}; run the backup again once `grapevine ring` shows no missing copies"
+            )),
             None => report.warnings.push(format!("{problem}; back up every node to the same location")),
         }
     }

@@ -1,6 +1,8 @@
 //! Enforces the disk watermarks. One worker measures disk usage and decides whether pushes are accepted.
 //! Another evicts the oldest day while usage is above the limit, and measures again after each day.
 //!
+//! Only new logs cause an eviction. Files that wait for their deletion and temporary copies do not count, and go first.
+//!
 //! Eviction spares the audit trail while it is small. Otherwise anybody who can push could erase it by filling the disk.
 
 use std::collections::BTreeSet;
@@ -8,21 +10,26 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use grapevine_base::config::latest::Latest;
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::disk::{DiskGate, Usage, Watermark, watermark};
+use grapevine_base::planted;
+use grapevine_base::planted::Mutation;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::{DATA_DIR_LOST, Problem};
 use grapevine_base::workers::worker::Worker;
+use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_ingest::tenant::AUDIT_TENANT;
 use grapevine_storage::index::{Day, Index, IndexError};
 
 use super::retention::Expiry;
 use crate::packs::removal::Remover;
 use crate::packs::removal::decision::Reason;
+use crate::packs::room;
 use crate::packs::storage::Storage;
 
 /// Days that hold only audit records are evicted when they make up more than this share of all packs. A higher value
@@ -36,7 +43,10 @@ pub(crate) trait ClusterEviction: Send + Sync + std::fmt::Debug {
     fn limits(&self, own: Disk) -> Disk;
 
     /// Tells the other nodes that this one is about to evict a day.
-    async fn announce(&self, day: Day) -> anyhow::Result<()>;
+    async fn announce(&self, day: Day, bytes: u64) -> anyhow::Result<()>;
+
+    /// The token ranges that this node stores when all nodes are present, or `None` with a shared chunk store.
+    fn own_ranges(&self) -> Option<TokenRangeSet>;
 }
 
 /// Keeps the disk from filling up.
@@ -99,20 +109,54 @@ impl DiskSpace {
         anyhow::bail!(description)
     }
 
-    /// The watermark of the disk that holds the packs, which is where an eviction frees space.
-    async fn store_watermark(&self, limits: Disk) -> io::Result<Watermark> {
-        let (env, own, has_own_limits) =
-            (self.storage.env.clone(), self.disk.watermark(), limits == *self.limits);
-        let object = self.storage.store.local_path("object").filter(|_| limits.retention_percent > 0);
-        let Some(store) = object.as_deref().and_then(Path::parent).map(Path::to_owned) else {
-            return Ok(own);
+    /// Whether the lasting data exceeds a limit. If temporary copies do, it has them released.
+    async fn needs_eviction(
+        &self,
+        limits: &Disk,
+        pack_bytes: u64,
+        remover: &Remover<'_>,
+    ) -> anyhow::Result<bool> {
+        let (over_disk, is_refusing) = self.disk_excess(limits, remover).await?;
+        let over_size = if limits.size_max.0 > 0 { pack_bytes.saturating_sub(limits.size_max.0) } else { 0 };
+        let excess = over_disk.max(over_size);
+
+        let own = self.cluster.as_ref().and_then(|cluster| cluster.own_ranges());
+        let Some(own) = own.filter(|_| excess > 0 && !planted::is(Mutation::EvictsForCopies)) else {
+            return Ok(excess > 0);
         };
-        let measure =
-            move || match std::fs::metadata(&store)?.dev() == std::fs::metadata(&env.data_dir)?.dev() {
-                true if has_own_limits => Ok(own),
-                _ => Ok(watermark(&limits, Usage::of(&env.exec, &store, 0)?)),
-            };
-        self.storage.env.exec.run(Lane::Disk, measure).await
+        let storage = self.storage.clone();
+        let days = self.storage.env.exec.run(Lane::Disk, move || room::temporary(&storage, &own)).await?;
+
+        // A temporary copy that no other node can confirm must not keep new logs out forever.
+        let is_needed = is_refusing || excess > days.iter().map(|(_, temporary)| temporary.bytes).sum();
+        self.expiry.bytes_to_release.store(if is_needed { 0 } else { excess }, Ordering::Relaxed);
+        Ok(is_needed)
+    }
+
+    /// By how much the disk of the packs will exceed `disk.retention_percent` once the marked files are deleted, and whether it
+    /// will still be too full for pushes.
+    async fn disk_excess(&self, limits: &Disk, remover: &Remover<'_>) -> anyhow::Result<(u64, bool)> {
+        let percent = limits.retention_percent;
+        if percent == 0 {
+            return Ok((0, false));
+        }
+
+        let storage = self.storage.clone();
+        let measure = move || {
+            let usage = room::store_usage(&storage.env, &storage.store)?;
+            let is_over = usage.used > room::percent_of(usage.total, percent)
+                && !planted::is(Mutation::EvictsForCopies);
+            anyhow::Ok((usage, if is_over { room::transient_bytes(&storage)? } else { 0 }))
+        };
+        let (usage, transient) = self.storage.env.exec.run(Lane::Disk, measure).await?;
+        if transient > 0 {
+            self.expiry.delete_early(remover).await?;
+        }
+
+        let over = |percent: u8| {
+            usage.used.saturating_sub(transient).saturating_sub(room::percent_of(usage.total, percent))
+        };
+        Ok((over(percent), over(limits.refuse_percent) > 0))
     }
 
     /// Evicts the oldest day if the disk of the chunk store is too full.
@@ -122,26 +166,25 @@ impl DiskSpace {
             return Ok(());
         }
         let limits = self.cluster.iter().fold(Disk::clone(&self.limits), |own, cluster| cluster.limits(own));
-        let watermark = self.store_watermark(limits.clone()).await?;
+
         // Evicting packs from a remote store frees no local space.
         let is_local = self.storage.store.is_directory() || self.storage.ownership.has_own_store();
-        let is_full = limits.retention_percent > 0 && watermark >= Watermark::Retention;
         let is_lost = self.metrics.problems.find(DATA_DIR_LOST, "").is_some();
-        if is_lost || !is_local || !is_full && limits.size_max.0 == 0 {
+        if is_lost || !is_local || (limits.retention_percent == 0 && limits.size_max.0 == 0) {
             return Ok(());
         }
         let remover = Remover::lock(&self.storage).await;
         let index = self.storage.index.clone();
         let days = self.storage.env.exec.run(Lane::Disk, move || contents(&index)).await?;
         let today = Day::of(self.storage.env.clock.now());
-        if let Some(&DayContents { day, has_audit, has_logs, .. }) =
-            next_eviction(&days, is_full, limits.size_max.0, today)
-        {
+        let is_full = self.needs_eviction(&limits, days.iter().map(|day| day.bytes).sum(), &remover).await?;
+
+        if let Some(&DayContents { day, bytes, has_audit, has_logs }) = next_eviction(&days, is_full, today) {
             self.storage.check_owner().await?;
             if let Some(cluster) = &self.cluster {
-                cluster.announce(day).await?;
+                cluster.announce(day, bytes).await?;
             }
-            tracing::warn!(%day, ?watermark, "disk usage is above the limit; evicting the oldest day before its retention ends");
+            tracing::warn!(%day, bytes, "disk usage is above the limit; evicting the oldest day before its retention ends");
             let is_evicted = |tenant: &str| tenant != AUDIT_TENANT || (has_audit && !has_logs);
             Box::pin(remover.delete_day(day, &is_evicted, Reason::Evicted)).await?;
             if has_audit && has_logs {
@@ -231,14 +274,14 @@ fn contents(index: &Index) -> Result<Vec<DayContents>, IndexError> {
 }
 
 /// Like [`day_to_give_up`], but passes over the days that hold only audit records while those are small.
-fn next_eviction(days: &[DayContents], is_full: bool, size_max: u64, today: Day) -> Option<&DayContents> {
+fn next_eviction(days: &[DayContents], is_full: bool, today: Day) -> Option<&DayContents> {
     let is_audit_only = |day: &DayContents| day.has_audit && !day.has_logs;
     let total: u64 = days.iter().map(|day| day.bytes).sum();
     let audit: u64 = days.iter().filter(|day| is_audit_only(day)).map(|day| day.bytes).sum();
     let spares_audit = audit * 100 <= total * AUDIT_PERCENT_MAX;
     let candidates = days.iter().filter(|day| !(spares_audit && is_audit_only(day)));
     let sizes: Vec<(Day, u64)> = candidates.map(|day| (day.day, day.bytes)).collect();
-    let chosen = day_to_give_up(&sizes, is_full || size_max > 0 && total > size_max, 0, today)?;
+    let chosen = day_to_give_up(&sizes, is_full, 0, today)?;
     days.iter().find(|day| day.day == chosen)
 }
 

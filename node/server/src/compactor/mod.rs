@@ -177,6 +177,8 @@ impl Compactor {
             storage: storage.clone(),
             retention: retention.clone(),
             delete_after: config.housekeeping.delete_after.into(),
+            shortest_grace: retention::shortest_grace(config).into(),
+            bytes_to_release: Default::default(),
             unconfirmed_since: Default::default(),
             marked_ahead: Default::default(),
             judged: judged.clone(),
@@ -321,6 +323,7 @@ impl Compactor {
     /// The configuration was reloaded too often.
     pub fn reload(&self, old: &Config, new: &Config, retention: &Retention) -> Result<(), TooOften> {
         self.expiry.reload(retention, new.housekeeping.delete_after)?;
+        *lock(&self.expiry.shortest_grace) = retention::shortest_grace(new);
         let delay = new.housekeeping.clock_jump_delay;
         self.clock_check.iter().try_for_each(|check| check.delay_max.replace(delay))?;
         let rate = new.housekeeping.merge_rate_max;

@@ -251,6 +251,7 @@ impl Node {
         });
         let mut records = None;
         if let Some(replication) = &replication {
+            replication.set_disk_limits(&config.disk);
             // Nothing expires until the retention of the other nodes is known.
             retention.set_others(&[RetentionSettings::default()]);
             records = Some(NodeRecords::open(env.clone(), replication.clone(), started_empty).await?);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use grapevine_base::config::limits::retention::RetentionSettings;
 use grapevine_base::disk::Gate;
 use grapevine_base::planted::{self, Mutation};
-use grapevine_base::runtime::exec::Lane;
+use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::SettingLabel;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_cluster::Cluster;
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Node;
 use crate::compactor::disk_eviction::days_with_logs;
 use crate::metadata::nodes::members::Members;
-use crate::metadata::nodes::{LOST_DAYS, NodeRecord, NodeSettings};
+use crate::metadata::nodes::{LOST_DAYS, NodeRecord, NodeSettings, WaitingCopies};
 use crate::packs::storage::Place;
 use crate::replication::rebalance::Rebalancer;
 use crate::replication::records::NodeRecords;
@@ -30,6 +30,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the days and the members are listed without a sign of change.
 const LIST_INTERVAL: Duration = Duration::from_secs(30);
 const DIFFERING_SETTING: &str = "differing_setting";
+const MISSING_COPIES: &str = "missing_copies";
 
 impl Node {
     /// Runs until it is dropped. It returns at once on a standalone node.
@@ -100,6 +101,8 @@ impl Node {
                 self.ruler.describe(record);
                 record.stores = self.mover.describe();
                 record.roster = cluster.roster().iter().map(ToString::to_string).collect();
+                record.waiting = placements.waiting();
+                record.evicted_days.extend(lock(&placements.share).evicted_days());
                 record.has_shared_store = !cluster.has_own_store();
                 record.is_syncing = has_own_packs && !has_all_ranges;
                 if is_synced && (is_leaving || !has_own_packs) {
@@ -113,7 +116,7 @@ impl Node {
                 if is_synced && has_own_packs && has_all_ranges && !placement.kept().is_empty() {
                     record.set_ranges(placement.kept());
                     if record.lost_days.is_empty() {
-                        record.copies = Some(members.replication_factor.min(members.size));
+                        record.copies = Some(members.copies_within(placement.kept()));
                     }
                 }
             };
@@ -147,6 +150,7 @@ impl Node {
             self.apply_site_access(&members, cluster);
             self.housekeeper.expiry().storage.guard(Place::Primary, &self.store);
             self.report_differences(&members);
+            self.report_missing_copies(&records.placements().waiting());
             self.report_losses(&members, cluster);
             tokio::select! {
                 biased;
@@ -173,6 +177,19 @@ impl Node {
             )
         });
         self.metrics.problems.replace(DIFFERING_SETTING, problems);
+    }
+
+    fn report_missing_copies(&self, waiting: &WaitingCopies) {
+        let problem = waiting.describe(TimeRange::ALL).map(|days| {
+            let percent = 100.0 * waiting.ranges().fraction();
+            Problem {
+                description: format!("copies of {days} wait for room, in up to {percent:.1}% of the ring"),
+                fix: "grapevine capacity # then start absent nodes, add one, or free disk space".to_owned(),
+            }
+        });
+        self.metrics
+            .problems
+            .replace(MISSING_COPIES, problem.map(|problem| (String::new(), problem)).into_iter());
     }
 
     fn report_losses(&self, members: &Members, cluster: &Cluster) {

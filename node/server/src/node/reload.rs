@@ -33,6 +33,7 @@ impl Node {
         let site = Settings::new(&change.config)?;
         self.limits.replace(&limits)?;
         self.housekeeper.reload(&in_effect, &change.config, &retention)?;
+        self.replication.iter().for_each(|replication| replication.set_disk_limits(&change.config.disk));
         self.ruler.take_over(change.config.rules.clone())?;
         self.uplink.reload(site);
         if change.config.s3 != in_effect.s3 {

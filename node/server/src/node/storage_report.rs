@@ -46,6 +46,7 @@ impl StorageReporter {
             rebalance: self.rebalance.status(),
             fetched_bytes: sync.bytes,
             largest_stream: None,
+            room: self.replication.room_for_copies().await.ok(),
         };
         if with_stream && self.replication.placement().has_several_replica_sets() {
             let (index, today) = (self.index.clone(), Day::of(self.env.clock.now()));

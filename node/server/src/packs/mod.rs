@@ -8,4 +8,5 @@ pub(crate) mod marker;
 pub(crate) mod origin;
 pub mod ownership;
 pub(crate) mod removal;
+pub(crate) mod room;
 pub mod storage;

@@ -8,8 +8,10 @@ use grapevine_cluster::Cluster;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::pack_sync::share::Share;
 use super::pack_sync::synced_ranges::SyncedRanges;
 use super::placement::Placement;
+use crate::metadata::nodes::WaitingCopies;
 use crate::metadata::nodes::members::Members;
 
 /// How long after its start a node waits to see the nodes that it knew before. Then it continues with those
@@ -25,6 +27,8 @@ pub struct Placements {
     latest: Mutex<Arc<Placement>>,
     /// The progress of pack sync for it.
     pub(crate) synced: Mutex<SyncedRanges>,
+    /// Its own token ranges, and the copies for which it has no room.
+    pub(crate) share: Mutex<Share>,
     /// The records of the members.
     pub(crate) members: watch::Sender<Arc<Members>>,
 }
@@ -37,6 +41,7 @@ impl Placements {
             synced: Mutex::new(SyncedRanges::new(cluster.stored_ranges_at_start().clone())),
             cluster,
             members: watch::Sender::default(),
+            share: Mutex::default(),
             since: Instant::now(),
             latest: Mutex::new(Arc::new(latest)),
         }
@@ -75,6 +80,16 @@ impl Placements {
         self.cluster.has_own_store()
             && placement.has_several_replica_sets()
             && placement.outdated_peer().is_none()
+    }
+
+    /// The copies that this node should have, but has no room for.
+    pub(crate) fn waiting(&self) -> WaitingCopies {
+        lock(&self.share).waiting()
+    }
+
+    /// Whether nodes from before the start are missing, so that the ring will change again when they boot.
+    pub(crate) fn awaits_nodes(&self) -> bool {
+        !self.cluster.unheard().is_empty()
     }
 
     pub(crate) fn members(&self) -> Arc<Members> {

@@ -234,12 +234,17 @@ impl Handler for SyncStatusHandler {
         SYNC_STATUS.serve(request, reply, move |()| async move {
             let placement = self.0.placement();
             let asker = placement.peer_at(caller);
+            // The caller may have the only copies of the packs for which this node has no room.
+            let has_all_copies = self.0.placements.waiting().is_empty();
             let synced = {
                 let synced = lock(&self.0.placements.synced);
                 // The last sync may be of an equal ring from before the caller joined.
                 let is_current =
                     synced.ring == Some(placement.ring().hash()) && synced.covers(placement.kept());
-                (synced.ring_hash(), is_current && asker.is_some_and(|asker| synced.from(asker)))
+                (
+                    synced.ring_hash(),
+                    is_current && has_all_copies && asker.is_some_and(|asker| synced.from(asker)),
+                )
             };
             Ok(synced)
         })

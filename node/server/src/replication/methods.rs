@@ -4,8 +4,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use grapevine_cluster::rpc::methods::{
-    ANNOUNCE, CATCH_UP, COMPARE, FLUSH, LEAVE_ACK, PACK, PACK_LIST, PACK_RANGES, PACK_SETS, PACK_SYNC_STATUS,
-    PACK_TOMBSTONE, REPLICATE, SETTLE, STAND_BY, STOP_PROMISE, UNCONFIRMED, UNCONFIRMED_TIMED,
+    ANNOUNCE, CATCH_UP, COMPARE, FLUSH, LEAVE_ACK, PACK, PACK_LIST, PACK_RANGES, PACK_SETS, PACK_SIZE,
+    PACK_SYNC_STATUS, PACK_TOMBSTONE, REPLICATE, SETTLE, STAND_BY, STOP_PROMISE, UNCONFIRMED,
+    UNCONFIRMED_TIMED,
 };
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
 use grapevine_querier::frontend::standby::Standby;
@@ -19,6 +20,7 @@ use super::current_placement::Placements;
 use super::decommission::{self, Decommission};
 use super::flush::{self, Flusher};
 use super::metadata::{MetadataSync, SyncMode};
+use super::pack_sync::admission::Admission;
 use super::pack_sync::announce::Announcer;
 use super::pack_sync::apply_announcement::{self, AnnouncementApplier};
 use super::pack_sync::last_holders::LastHolders;
@@ -70,7 +72,10 @@ impl Replication {
             damaged: Mutex::default(),
             worker: background.learn.clone(),
         });
+        let admission =
+            Arc::new(Admission::new(env.clone(), owners.clone(), index.clone(), locator.store.clone()));
         let applier = Arc::new(AnnouncementApplier {
+            admission: admission.clone(),
             env: env.clone(),
             owners: owners.clone(),
             ingester: ingester.clone(),
@@ -78,6 +83,7 @@ impl Replication {
             locator: locator.clone(),
         });
         let pack_sync = Arc::new(PackSync {
+            admission: admission.clone(),
             env: env.clone(),
             owners: owners.clone(),
             index: index.clone(),
@@ -93,6 +99,7 @@ impl Replication {
             },
             announcing: announcing.clone(),
             layout: Arc::new(Layout { store: Some(locator.store.clone()), ..Layout::default() }),
+            retrying: tokio::sync::Mutex::default(),
             recording: tokio::sync::Mutex::default(),
             turn: tokio::sync::Mutex::default(),
             worker: background.learn.clone(),
@@ -147,6 +154,7 @@ impl Replication {
         methods.register(&[FLUSH], Arc::new(flush::FlushHandler(ingester.clone())));
         methods.register(&[SETTLE], Arc::new(flush::RepairHandler(anti_entropy.clone())));
         methods.register(&[PACK], Arc::new(transfer::FetchPackHandler(locator.clone())));
+        methods.register(&[PACK_SIZE], admission);
         methods.register(&[PACK_RANGES], Arc::new(ranges));
         methods.register(&[PACK_TOMBSTONE], Arc::new(locate::TombstoneHandler(locator)));
         methods.register(

@@ -42,6 +42,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use grapevine_access::sessions::Sessions;
+use grapevine_base::config::sections::server::Disk;
 use grapevine_base::disk::DiskGate;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
@@ -135,7 +136,19 @@ grapevine_base::thread_safe! {
 impl Replication {
     /// The token ranges of which this node has all packs.
     pub(crate) fn synced_ranges(&self) -> TokenRangeSet {
-        lock(&self.owners.placements.synced).kept.clone().unwrap_or_else(|| TokenRangeSet::of([]))
+        let placements = &self.owners.placements;
+        let synced = lock(&placements.synced).kept.clone().unwrap_or_else(|| TokenRangeSet::of([]));
+        synced.without(&placements.waiting().ranges())
+    }
+
+    /// Sets the limits below which copies must stay.
+    pub(crate) fn set_disk_limits(&self, limits: &Disk) {
+        self.pack_sync.admission.set_limits(limits.clone());
+    }
+
+    /// The bytes that copies may still take on this node's disk.
+    pub(crate) async fn room_for_copies(&self) -> Result<u64> {
+        self.pack_sync.admission.room().await
     }
 
     /// Runs the background work of replication until the future is dropped.

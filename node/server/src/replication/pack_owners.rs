@@ -61,16 +61,18 @@ fn role_in_replica_set(placement: &Placement, object_key: &str, streams: &[Strea
 impl Ownership for PackOwners {
     fn role(&self, object_key: &str, streams: &[StreamId]) -> PackRole {
         let placement = self.placement.now();
-        if self.is_settled() && self.placement.divides_packs(&placement) {
-            let role = role_in_replica_set(&placement, object_key, streams);
-            // Every replica stores a compacted pack beside its sources for a while.
-            let replicas = streams.iter().take(1).flat_map(|stream| placement.owners(*stream));
-            return PackRole {
-                group: role.group.filter(|_| !self.placement.members().any_needs_room(replicas)),
-                ..role
-            };
-        }
-        PackRole { is_primary: self.tends(object_key), group: Some(0) }
+        let role = match self.is_settled() && self.placement.divides_packs(&placement) {
+            true => role_in_replica_set(&placement, object_key, streams),
+            false => PackRole { is_primary: self.tends(object_key), group: Some(0) },
+        };
+
+        // Every replica stores a compacted pack beside its sources for a while.
+        let members = self.placement.members();
+        let day = PackName::parse(object_key).map(|name| name.day.0);
+        let mut replicas = streams.iter().take(1).flat_map(|stream| placement.owners(*stream));
+        let must_wait = !self.shared_store
+            && (self.placement.awaits_nodes() || replicas.any(|node| members.needs_room(node, day)));
+        PackRole { group: role.group.filter(|_| !must_wait), ..role }
     }
 
     fn has_own_store(&self) -> bool {
@@ -122,13 +124,15 @@ impl Ownership for PackOwners {
             (
                 placement.is_live(&member.id),
                 placement.is_active(&member.id),
-                records.any_needs_room(std::iter::once(&member.id)),
+                records.needs_room(&member.id, None),
+                records.records.get(&member.id).map(|record| &record.waiting.days),
             )
         });
         Some(fingerprint((
             self.is_settled(),
             self.placement.divides_packs(&placement),
             placement.hash().0,
+            self.placement.awaits_nodes(),
             states.collect::<Vec<_>>(),
         )))
     }

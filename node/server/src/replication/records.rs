@@ -8,6 +8,7 @@ use grapevine_base::config::sections::server::Disk;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::rpc::capabilities::publishes_record;
+use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::ring::NodeId;
 use grapevine_storage::index::Day;
@@ -27,7 +28,7 @@ pub(crate) struct NodeRecords {
     started_empty: bool,
     /// For each node that has returned with an empty disk, the incarnation of the record that describes its former disk.
     former_disks: Mutex<BTreeMap<NodeId, u64>>,
-    /// The days that were evicted since the start. The first pack sync after a start fetches all others again.
+    /// The days that were evicted since the start. Other nodes may not have published yet that they have them.
     evicted: Mutex<BTreeSet<i32>>,
     /// Held while the record is compared and changed.
     changing: tokio::sync::Mutex<()>,
@@ -43,6 +44,7 @@ impl NodeRecords {
         let restore_id = CLUSTER_RESTORE.read(&env).await.ok().flatten();
         let store = Arc::new(Store::open(env).await?);
         replication.share(store.clone());
+        replication.pack_sync.admission.load(started_empty).await;
         let records = NodeRecords {
             store,
             replication,
@@ -161,11 +163,14 @@ impl NodeRecords {
             record.lost_days.retain(|day| !(published.lost_days.contains(day) && members.has_copy_of(*day)));
         }
         let evicted = lock(&self.evicted);
+        let is_gone =
+            |day: i32| members.unconfirmed.is_empty() && !members.is_stored(day) && !evicted.contains(&day);
+        let mut share = lock(&self.placements().share);
+        share.forget_evicted(is_gone);
         let is_repaired = |day: &i32| {
             let is_accepted = record.acknowledged_days.contains(day) && members.unconfirmed.is_empty();
-            let is_gone = members.unconfirmed.is_empty() && !members.is_stored(*day);
-            !evicted.contains(day)
-                && (is_gone || record.stored_days.contains(day) && (is_accepted || members.has_copy_of(*day)))
+            let is_fetched = record.stored_days.contains(day) && !share.lacks(Day(*day));
+            is_gone(*day) || (is_fetched && (is_accepted || members.has_copy_of(*day)))
         };
         record.evicted_days.retain(|day| members.has_older_release || !is_repaired(day));
         record.acknowledged_days.retain(|day| record.evicted_days.contains(day));
@@ -266,11 +271,20 @@ impl ClusterEviction for NodeRecords {
         own
     }
 
-    async fn announce(&self, day: Day) -> Result<()> {
+    fn own_ranges(&self) -> Option<TokenRangeSet> {
+        let own =
+            self.replication.owners.cluster.has_own_store().then(|| lock(&self.placements().share).own())?;
+        // A node has no ranges of its own before its first sync is complete.
+        Some(if own.is_empty() { TokenRangeSet::all() } else { own })
+    }
+
+    async fn announce(&self, day: Day, bytes: u64) -> Result<()> {
         if !self.replication.owners.cluster.has_own_store() {
             return Ok(());
         }
         lock(&self.evicted).insert(day.0);
+        lock(&self.placements().share).on_evicted(day, bytes);
+        self.replication.pack_sync.admission.save().await;
         self.publish(|record| record.evicted_days.extend([day.0])).await
     }
 }

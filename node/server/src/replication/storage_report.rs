@@ -27,6 +27,8 @@ pub(crate) struct StorageReport {
     /// The bytes of packs that the node has fetched since it started.
     pub(crate) fetched_bytes: u64,
     pub(crate) largest_stream: Option<LargestStream>,
+    /// The bytes that copies may still take, below every limit of the disk. Release 0.3.0 does not report it.
+    pub(crate) room: Option<u64>,
 }
 
 /// The largest stream of a node's most recent days.

@@ -5,10 +5,12 @@
 pub(super) mod expiry_check;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
 use grapevine_base::clock::confirmation::NEGLIGIBLE;
 use grapevine_base::clock::nanos;
+use grapevine_base::config::Config;
 use grapevine_base::config::latest::{Latest, TooOften};
 use grapevine_base::config::limits::retention::{Retention, RetentionSettings};
 use grapevine_base::config::units::Period;
@@ -36,6 +38,10 @@ pub(crate) struct Expiry {
     pub(crate) rebuilder: Arc<Rebuilder>,
     /// The grace period between marking an object for deletion and deleting it.
     pub(crate) delete_after: Latest<Period>,
+    /// The same on a full disk: as long as a query may still be reading the object.
+    pub(crate) shortest_grace: Mutex<Period>,
+    /// The bytes of temporary copies that eviction asks the rebalancer to release.
+    pub(crate) bytes_to_release: AtomicU64,
     /// Since when the wall clock has been ahead of the confirmed time.
     pub(crate) unconfirmed_since: Mutex<Option<Instant>>,
     /// The objects that were marked while the clock was ahead, each with the moment at which that was noticed.
@@ -172,6 +178,15 @@ impl Expiry {
         nanos(lock(&self.marked_ahead).entry(key.to_owned()).or_insert_with(Instant::now).elapsed())
     }
 
+    /// Deletes the marked objects that no query can still be reading, without waiting for `housekeeping.delete_after`.
+    pub(crate) async fn delete_early(&self, remover: &Remover<'_>) -> anyhow::Result<()> {
+        let grace = *lock(&self.shortest_grace);
+        for day in self.storage.days().await? {
+            self.delete_marked_objects(remover, day, grace).await?;
+        }
+        Ok(())
+    }
+
     /// Deletes the objects whose grace period has passed.
     pub(crate) async fn delete_marked_objects(
         &self,
@@ -221,4 +236,10 @@ fn remove_empty(day: &DayIndex, now: i64) -> Result<(), IndexError> {
         Ok(empty)
     })?;
     removal::mark_deleted(day, &empty, "retention", now)
+}
+
+/// See [`Expiry::shortest_grace`].
+pub(super) fn shortest_grace(config: &Config) -> Period {
+    let timeouts = config.tenants.values().map(|tenant| tenant.limits.query_timeout);
+    timeouts.fold(config.limits.query_timeout, Ord::max).min(config.housekeeping.delete_after)
 }

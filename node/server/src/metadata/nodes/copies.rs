@@ -9,8 +9,8 @@ use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::ring::NodeId;
 use grapevine_storage::index::{Day, TimeRange};
 
-use super::NodeRecord;
 use super::members::Members;
+use super::{NodeRecord, WaitingCopies};
 
 /// Which of its token ranges a node lacks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,7 +31,37 @@ impl PartialEq for OverlapCache {
     }
 }
 
+impl WaitingCopies {
+    /// Names those of the days that are in a time range.
+    pub(crate) fn describe(&self, range: TimeRange) -> Option<String> {
+        describe(&within(&self.days, range).collect())
+    }
+}
+
 impl Members {
+    /// The nodes that have no room for days of a time range, each with the token ranges that it lacks.
+    pub(crate) fn waiting_replicas(&self, range: TimeRange) -> Vec<(NodeId, TokenRangeSet)> {
+        let waiting =
+            self.records.iter().filter(|(_, record)| within(&record.waiting.days, range).next().is_some());
+        waiting.map(|(node, record)| (node.clone(), record.waiting.ranges())).collect()
+    }
+
+    /// The lowest number of copies that a line in these ranges has. A copy that waits in place of a lost or forgotten one is
+    /// already counted as missing there.
+    pub(crate) fn copies_within(&self, ranges: &TokenRangeSet) -> usize {
+        let wanted = self.replication_factor.min(self.size);
+        let is_counted = !self.forgotten.is_empty()
+            || !self.unconfirmed.is_empty()
+            || self.records.values().any(|record| !record.lost_days.is_empty());
+        let waiting = self.records.values().filter(|record| !is_counted && !record.waiting.is_empty());
+
+        wanted
+            .saturating_sub(deepest_overlap(
+                waiting.map(|record| record.waiting.ranges().and(ranges)).collect(),
+            ))
+            .max(1)
+    }
+
     /// The nodes that lack days of a range which are still stored, starting with the one that has evicted the latest day.
     pub(crate) fn evicted_by(&self, range: TimeRange) -> Vec<NodeId> {
         let latest = |record: &NodeRecord| {
@@ -104,8 +134,7 @@ impl Members {
     /// Whether as many of these nodes lack one token as it had copies.
     fn share_a_token(&self, nodes: &Lacking) -> bool {
         let (unknown, mut copies) = (NodeRecord::default(), self.replication_factor);
-        // How the number of covering nodes changes at each token.
-        let mut changes: BTreeMap<u128, isize> = BTreeMap::new();
+        let mut lacking = Vec::new();
         for (node, lack) in nodes {
             let record = self.records.get(node).or(self.departed.get(node)).unwrap_or(&unknown);
             let mut ranges: Vec<(u64, u64)> = Vec::new();
@@ -116,16 +145,9 @@ impl Members {
                 ranges.extend(&record.lost_ranges);
                 copies = copies.min(record.copies.unwrap_or(copies));
             }
-            for (first, last) in TokenRangeSet::of_arcs(&ranges).arcs() {
-                *changes.entry(u128::from(first)).or_default() += 1;
-                *changes.entry(u128::from(last) + 1).or_default() -= 1;
-            }
+            lacking.push(TokenRangeSet::of_arcs(&ranges));
         }
-        let mut covering: usize = 0;
-        changes.into_values().any(|change| {
-            covering = covering.saturating_add_signed(change);
-            covering >= copies
-        })
+        deepest_overlap(lacking) >= copies.max(1)
     }
 
     fn is_in_ring(&self, node: &NodeId) -> bool {
@@ -163,6 +185,23 @@ fn within(days: &BTreeSet<i32>, range: TimeRange) -> impl Iterator<Item = i32> {
 fn describe(days: &BTreeSet<i32>) -> Option<String> {
     let (first, last) = (Day(*days.first()?), Day(*days.last()?));
     Some(if first == last { first.to_string() } else { format!("{first} to {last}") })
+}
+
+/// The highest number of the sets that have one token.
+fn deepest_overlap(sets: Vec<TokenRangeSet>) -> usize {
+    // How the number of covering sets changes at each token.
+    let mut changes: BTreeMap<u128, isize> = BTreeMap::new();
+    for (first, last) in sets.iter().flat_map(TokenRangeSet::arcs) {
+        *changes.entry(u128::from(first)).or_default() += 1;
+        *changes.entry(u128::from(last) + 1).or_default() -= 1;
+    }
+
+    let mut covering: usize = 0;
+    let depths = changes.into_values().map(|change| {
+        covering = covering.saturating_add_signed(change);
+        covering
+    });
+    depths.max().unwrap_or(0)
 }
 
 #[cfg(test)]

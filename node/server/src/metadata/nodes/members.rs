@@ -62,10 +62,14 @@ impl Members {
         found
     }
 
-    /// Whether a live node among these has asked to pause compaction.
-    pub(crate) fn any_needs_room<'a>(&self, mut nodes: impl Iterator<Item = &'a NodeId>) -> bool {
-        nodes.any(|node| {
-            !self.unconfirmed.contains(node) && self.records.get(node).is_some_and(|record| record.needs_room)
+    /// Whether a node is live, and may have no room for the result of a compaction. That can hold streams which the node has yet to
+    /// fetch. `day` is `None` for a day of which no copies wait.
+    pub(crate) fn needs_room(&self, node: &NodeId, day: Option<i32>) -> bool {
+        let record = self.records.get(node).filter(|_| !self.unconfirmed.contains(node));
+        record.is_some_and(|record| {
+            record.needs_room
+                || record.is_syncing
+                || day.is_some_and(|day| record.waiting.days.contains(&day))
         })
     }
 

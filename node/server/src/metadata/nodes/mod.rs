@@ -48,6 +48,8 @@ pub(crate) struct NodeRecord {
     pub(crate) ranges: Option<Vec<(u64, u64)>>,
     /// Whether it has yet to fetch the packs of some of its token ranges.
     pub(crate) is_syncing: bool,
+    #[serde(skip_serializing_if = "WaitingCopies::is_empty")]
+    pub(crate) waiting: WaitingCopies,
     /// The days that it has deleted to free disk space, until it has fetched them again.
     pub(crate) evicted_days: BTreeSet<i32>,
     /// Those of them whose loss an operator has acknowledged.
@@ -99,6 +101,24 @@ impl NodeRecord {
             }
             _ => Some(ranges.arcs()),
         };
+    }
+}
+
+/// The copies that a node should have, but has no room for.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct WaitingCopies {
+    pub(crate) days: BTreeSet<i32>,
+    pub(crate) ranges: Vec<(u64, u64)>,
+}
+
+impl WaitingCopies {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.days.is_empty()
+    }
+
+    pub(crate) fn ranges(&self) -> TokenRangeSet {
+        TokenRangeSet::of_arcs(&self.ranges)
     }
 }
 

@@ -76,6 +76,8 @@ pub(crate) struct DayCaches {
     pub(crate) compacted: DayCache<u64>,
     /// The fingerprint of the stored packs when the index last matched them.
     pub(crate) reconciled: DayCache<u64>,
+    /// The temporary data, with the fingerprint of the node's own token ranges.
+    pub(crate) temporary: DayCache<(u64, Arc<Temporary>)>,
     /// The packs that are large enough for a sidecar.
     pub(crate) large_packs: DayCache<Arc<Vec<(PackId, PackRecord)>>>,
 }
@@ -85,6 +87,7 @@ impl DayCaches {
     pub(crate) fn retain(&self, days: &[Day]) {
         [&self.expired, &self.compacted, &self.reconciled].iter().for_each(|cache| cache.retain(days));
         self.large_packs.retain(days);
+        self.temporary.retain(days);
     }
 }
 
@@ -243,4 +246,12 @@ fn remove(path: &Path) -> std::io::Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed,
     }
+}
+
+/// The indexed data of a day that a node holds only until other nodes return or take it over.
+#[derive(Debug, Default)]
+pub(crate) struct Temporary {
+    pub(crate) bytes: u64,
+    /// The packs that have nothing else.
+    pub(crate) packs: Vec<PackId>,
 }

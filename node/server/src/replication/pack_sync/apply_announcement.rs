@@ -20,6 +20,7 @@ use grapevine_storage::index::{Cover, Day, DayIndex, Index, IndexError, NewPack,
 use grapevine_storage::push_id::{InvalidPushSet, PushSet};
 use grapevine_storage::stream::StreamId;
 
+use super::admission::Admission;
 use super::locate::PackLocator;
 use crate::packs::catalog::decision::{Action, Observation, decide};
 use crate::packs::catalog::replacements::break_cycle;
@@ -30,7 +31,7 @@ use crate::replication::replicas::ReplicaState;
 /// The result of applying an announcement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ApplyOutcome {
-    /// The announcement was applied.
+    /// The announcement was applied, or the pack was left out for lack of room.
     Noted,
     /// The pack is neither in the chunk store nor on any live node.
     Nowhere,
@@ -57,6 +58,7 @@ pub(crate) struct AnnouncementApplier {
     pub(crate) index: Arc<Index>,
     /// Fetches packs that this node cannot read locally.
     pub(crate) locator: Arc<PackLocator>,
+    pub(crate) admission: Arc<Admission>,
 }
 
 impl AnnouncementApplier {
@@ -88,6 +90,12 @@ impl AnnouncementApplier {
         let (action, replaces) = self.action_for(day, id, replaces).await?;
         let new = match action {
             Action::Index if was_known => return Ok(ApplyOutcome::Noted),
+            Action::Index
+                if self.is_copy(&announce.object_key, &covers, &replaces).await?
+                    && !self.admission.admits(day, id, from).await? =>
+            {
+                return Ok(ApplyOutcome::Noted);
+            }
             Action::Index => match self.locator.find_pack(&announce.object_key, Some(from)).await? {
                 Some((summary, state)) => {
                     Some(NewPack::of_summary(name.tenant, &announce.object_key, state, &summary, Vec::new()))
@@ -101,6 +109,33 @@ impl AnnouncementApplier {
         // A fetched pack must be uploaded to this node's chunk store.
         self.ingester.wake_shipper();
         Ok(ApplyOutcome::Noted)
+    }
+
+    /// Whether a pack needs more room without bringing new logs. That is not so if the node has its lines in heads or in the
+    /// packs that it replaces, or finds it in the cold store.
+    async fn is_copy(&self, key: &str, covers: &[Cover], replaces: &[PackId]) -> Result<bool> {
+        let PackName { tenant, day, .. } = PackName::parse(key).context("invalid pack name")?;
+        let is_in_head = |cover: &Cover| {
+            let head = self.ingester.heads().get(&HeadKey { tenant: tenant.into(), day, id: cover.stream });
+            head.is_some_and(|head| head.pushes().into_iter().any(|push| cover.pushes.contains(push)))
+        };
+        let is_cold = self.locator.store.cold().is_some_and(|cold| cold.last_day() >= Some(day));
+        if !self.owners.cluster.has_own_store() || is_cold || covers.iter().any(is_in_head) {
+            return Ok(false);
+        }
+        if replaces.is_empty() {
+            return Ok(true);
+        }
+
+        let index = self.index.clone();
+        let replaces = replaces.to_vec();
+        let has_no_source = move || {
+            let Some(day) = index.day(day)? else { return Ok(true) };
+            day.read(|snapshot| {
+                replaces.iter().try_fold(true, |has_none, id| Ok(has_none && snapshot.pack(*id)?.is_none()))
+            })
+        };
+        Ok(self.env.exec.run(Lane::Disk, has_no_source).await?)
     }
 
     /// Returns the action for an announced pack, and the packs among `replaces` that it may replace.

@@ -1,6 +1,7 @@
 //! Pack sync: pulls the pack lists of other nodes and indexes the packs that this node is missing. It runs
 //! after downtime, after a change of the ring, and when an announcement was missed.
 
+pub(super) mod admission;
 pub mod announce;
 pub(super) mod apply_announcement;
 pub(super) mod last_holders;
@@ -10,6 +11,7 @@ pub(super) mod locate;
 mod origins;
 pub mod pending;
 pub(super) mod reindex_ranges;
+pub(crate) mod share;
 pub(super) mod synced_ranges;
 pub(super) mod transfer;
 mod withholding;
@@ -35,6 +37,7 @@ use grapevine_querier::read_repair::{Moment, Unconfirmed, UnconfirmedItem};
 use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId};
 use tokio::time::Instant;
 
+use self::admission::Admission;
 use self::announce::{covers_of, digest_of};
 use self::apply_announcement::{AnnouncementApplier, ApplyOutcome};
 use self::last_holders::LastHolders;
@@ -105,8 +108,11 @@ pub(crate) struct PackSync {
     /// The queue of days to request from other nodes.
     pub(crate) announcing: Arc<Pending>,
     pub(crate) layout: Arc<Layout>,
+    pub(crate) admission: Arc<Admission>,
     /// Held while the recorded token ranges change, and while packs outside them are released.
     pub(crate) recording: tokio::sync::Mutex<()>,
+    /// Held while a sync finds out which copies are missing, and while temporary ones are released.
+    pub(crate) retrying: tokio::sync::Mutex<()>,
     /// Held during a sync with nodes that have joined or restarted.
     pub(crate) turn: tokio::sync::Mutex<()>,
     pub(crate) worker: Arc<Worker>,
@@ -141,14 +147,21 @@ impl PackSync {
             synced.syncing = kept.clone();
             synced.ring != Some(hash) || !synced.covers(kept)
         };
-        if !is_new && lock(last).elapsed() < SYNC_INTERVAL {
+        self.admission.follow(&placement).await;
+        if !is_new && lock(last).elapsed() < SYNC_INTERVAL && !self.worker.is_requested() {
             return self.sync_with_new_peers(&[]).await;
+        }
+
+        let _retry = self.retrying.lock().await;
+        for day in self.admission.begin_retry(&placement).await? {
+            self.announcing.ask_about(day);
         }
         self.sync_with_all(&placement, if is_new { usize::MAX } else { RECENT_DAYS }).await?;
         if self.owners.placement().hash() != placement.hash() || self.last_holders.knows_nothing_yet().await?
         {
             return Ok(());
         }
+        self.admission.finish_retry(&placement);
         // This must happen before the node serves queries, so that they warn about packs that may be in no index.
         self.last_holders
             .on_synced_with(placement.ring().members().iter().map(|member| member.id.clone()).collect())
@@ -261,11 +274,9 @@ impl PackSync {
             .with_context(|| format!("failed to list the days of node `{}`", peer.id))?;
         let forgotten = usize::from(planted::is(Bug::ForgetsADay));
         let latest = theirs.into_iter().rev().enumerate().skip(forgotten);
-        // The periodic sync would fetch a day every minute, only for it to be evicted again.
-        let members = self.owners.placements.members();
-        let own = members.records.get(self.owners.cluster.me()).filter(|_| days != usize::MAX);
-        let is_evicted = |day: &Day| own.is_some_and(|own| own.evicted_days.contains(&day.0));
-        let wanted = latest.filter(|(at, day)| *at < days && !is_evicted(day) || asked.contains(day));
+        let wanted = latest.filter(|(at, day)| {
+            (*at < days && !self.admission.share().is_evicted(*day)) || asked.contains(day)
+        });
         let wanted: Vec<Day> = wanted.map(|(_, day)| day).collect();
         steps.add_steps(wanted.len());
         for day in wanted {
@@ -389,6 +400,7 @@ impl PackSync {
     }
 
     fn on_withheld(&self, day: Day, caller: &Caller, missing: Missing) {
+        self.admission.share().on_withheld(day);
         self.announcing.ask_about(day);
         let ranges = match missing {
             Missing::Nothing => return,

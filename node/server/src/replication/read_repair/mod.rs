@@ -135,6 +135,20 @@ impl ReadRepair for ClusterReadRepair {
         self.0.owners.placements.members().evicted_by(range)
     }
 
+    fn waiting_replicas(&self, range: TimeRange) -> Vec<(NodeId, TokenRangeSet)> {
+        self.0.owners.placements.members().waiting_replicas(range)
+    }
+
+    fn missing_copies(&self, share: &TokenRangeSet, range: TimeRange) -> Option<String> {
+        let waiting = self.0.owners.placements.waiting();
+        let days = waiting.describe(range).filter(|_| !planted::is(Mutation::HidesWaitingCopies))?;
+        let me = self.0.owners.cluster.me();
+
+        let warning =
+            format!("node `{me}` has no room for its copies of {days}; results may be missing entries");
+        (!waiting.ranges().and(share).is_empty()).then_some(warning)
+    }
+
     fn missing_days(&self, range: TimeRange) -> Vec<String> {
         let members = self.0.owners.placements.members();
         let evicted = members.eviction_warning(Some(self.0.owners.cluster.me()), range);

@@ -14,6 +14,7 @@ mod release;
 mod room;
 mod split;
 pub(crate) mod status;
+mod temporary;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -123,6 +124,9 @@ impl Rebalancer {
         }
         let may_release =
             self.stable_for(&placement) >= RELEASE_AFTER.min(config.housekeeping.delete_after.0);
+        if let bytes @ 1.. = self.expiry.bytes_to_release.swap(0, Ordering::Relaxed) {
+            Box::pin(self.releaser.release_temporary(&placement, bytes)).await?;
+        }
         let survey = self.survey(&placement).await?;
         let recovered = Box::pin(self.moved.recover(&placement)).await;
         let has_work =

@@ -10,7 +10,7 @@ use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::workers::worker::Worker;
 use grapevine_gossip::ring::NodeId;
-use grapevine_storage::index::{DayIndex, PackId};
+use grapevine_storage::index::{Day, DayIndex, PackId};
 use tokio::time::Instant;
 
 use super::copies::{ConfirmRequest, Copies, PACKS_MAX};
@@ -61,7 +61,7 @@ impl Releaser {
                 batch.push(pack);
             }
 
-            let mut replicas = OtherNodes::new(self, placement, &batch);
+            let mut replicas = OtherNodes::new(self, placement, index.day(), &batch);
             let batch = batch
                 .iter()
                 .map(|pack| IndexedPack { index: index.clone(), id: pack.id, record: pack.record.clone() })
@@ -112,9 +112,18 @@ struct OtherNodes<'a> {
 }
 
 impl<'a> OtherNodes<'a> {
-    fn new(releaser: &'a Releaser, placement: &'a Placement, batch: &[&ForeignPack]) -> Self {
+    fn new(releaser: &'a Releaser, placement: &'a Placement, day: Day, batch: &[&ForeignPack]) -> Self {
         *lock(&releaser.copies.marked) = batch.iter().map(|pack| pack.id).collect();
-        let owners = batch.iter().map(|pack| (pack.id, pack.owners.clone())).collect();
+
+        // A replica does not fetch a day that it has evicted.
+        let members = releaser.sync.owners.placements.members();
+        let wants_day = |owner: &&NodeId| {
+            members.records.get(*owner).is_none_or(|record| !record.evicted_days.contains(&day.0))
+        };
+        let owners = batch
+            .iter()
+            .map(|pack| (pack.id, pack.owners.iter().filter(wants_day).cloned().collect()))
+            .collect();
         OtherNodes { releaser, placement, owners, failure: None, recording: None }
     }
 

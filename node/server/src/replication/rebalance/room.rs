@@ -58,7 +58,7 @@ pub(super) async fn make(
         *baseline = watermark(&config.disk, usage);
         return Ok(true);
     }
-    delete_early(expiry, config).await?;
+    expiry.delete_early(&Remover::lock(storage).await).await?;
     Ok(false)
 }
 
@@ -71,18 +71,8 @@ pub(super) async fn is_needed(expiry: &Expiry, config: &Config, has_work: bool) 
     if watermark(&config.disk, Usage { used, ..usage }) == Watermark::Free {
         return Ok(false);
     }
-    delete_early(expiry, config).await?;
+    expiry.delete_early(&Remover::lock(storage).await).await?;
     Ok(has_work || storage.env.exec.run(Lane::Disk, move || has_marked_objects(&index)).await?)
-}
-
-async fn delete_early(expiry: &Expiry, config: &Config) -> Result<()> {
-    let storage = &expiry.storage;
-    let timeouts = config.tenants.values().map(|tenant| tenant.limits.query_timeout);
-    let grace = timeouts.fold(config.limits.query_timeout, Ord::max).min(config.housekeeping.delete_after);
-    for day in storage.days().await? {
-        expiry.delete_marked_objects(&Remover::lock(storage).await, day, grace).await?;
-    }
-    Ok(())
 }
 
 fn has_marked_objects(index: &Index) -> Result<bool, IndexError> {

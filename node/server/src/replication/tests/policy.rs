@@ -6,7 +6,6 @@ use std::time::Duration;
 use grapevine_base::config::Config;
 use grapevine_base::config::units::{ByteSize, Period};
 use grapevine_base::disk::Watermark;
-
 use grapevine_storage::chunk_store::{ChunkStore, StoreOptions};
 use grapevine_storage::index::{Day, TimeRange};
 
@@ -304,6 +303,7 @@ async fn replacing_forgotten_nodes_one_by_one_does_not_hide_the_loss() {
         members.records.values().any(|record| record.ranges == Some(vec![(0, u64::MAX)]))
     })
     .await;
+    trio.until("the confirmation", |_| deletes.cluster_progress(&deletes.list("fake")[0]) == 100).await;
     assert_eq!(trio.bed(0).get("/loki/api/v1/delete", &[]).await[0]["status"], "99% Complete");
     for (n, flags) in stopped {
         trio.start_at(NOW + 100 * SECOND, n, (tempfile::tempdir().unwrap(), flags)).await;
@@ -319,4 +319,47 @@ async fn replacing_forgotten_nodes_one_by_one_does_not_hide_the_loss() {
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_for_an_absent_node_wait_for_room_and_go_before_any_day() {
+    const LINES: u64 = 100;
+    let mut trio =
+        Trio::with(false, &[("cluster.replication_factor", "2"), ("cluster.forget_after", "30s")]).await;
+    for n in 0..LINES {
+        trio.bed(0).push(&[(&[("app", &format!("s{n}"))], NOW, "line".to_owned(), Vec::new())]).await;
+    }
+    trio.bed(0).node.replication.as_ref().unwrap().flush_everywhere().await.unwrap();
+    trio.until("all copies", |_| (0..3).map(|n| in_packs(&trio.bed(n).node)).sum::<u64>() == 2 * LINES).await;
+
+    let node = trio.bed(0).node.clone();
+    let own_lines = in_packs(&node);
+    let own_bytes = crate::compactor::disk_eviction::sizes(&node.index).unwrap()[0].1;
+    let is_reported = || node.metrics.problems.find("missing_copies", "").is_some();
+    for n in 0..2 {
+        trio.bed(n).set_clock(LATER);
+    }
+
+    // The third node may not leave, and its failure evicts nothing.
+    trio.reload(0, |config| config.disk.size_max = ByteSize(own_bytes));
+    assert!(trio.bed(2).call("POST", "/leave", None).await.1.contains("node `n0` would receive"));
+    trio.stop(2).await;
+    trio.until_members("the failure", |members| members.unconfirmed.len() + members.forgotten.len() == 1)
+        .await;
+    trio.until_members("the takeover", |members| members.waiting_replicas(TimeRange::ALL).len() == 1).await;
+    trio.until_members("the other copy", |members| {
+        in_packs(&trio.bed(1).node) == LINES && !members.is_syncing() && is_reported()
+    })
+    .await;
+    node.housekeeper.evict_if_full().await.unwrap();
+    assert_eq!((in_packs(&node), trio.result(0).await.0), (own_lines, LINES as usize));
+
+    trio.reload(0, |config| config.disk.size_max = ByteSize(0));
+    node.workers.get("learn").unwrap().run_now().await.unwrap();
+    trio.until("the copies", |_| in_packs(&node) == LINES && !is_reported()).await;
+
+    trio.reload(0, |config| config.disk.size_max = ByteSize(own_bytes));
+    node.housekeeper.evict_if_full().await.unwrap();
+    trio.until("the release", |_| in_packs(&node) == own_lines && is_reported()).await;
+    assert_eq!(node.metrics.days_dropped.get(), 0);
 }

@@ -1,0 +1,155 @@
+//! Measures how much room a disk has for copies, and how much of it holds data that will not stay.
+//!
+//! Eviction makes room only for new logs. Copies therefore stop short of the limits, and temporary data does not count.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::Result;
+use grapevine_base::config::sections::server::Disk;
+use grapevine_base::disk::Usage;
+use grapevine_base::runtime::env::Env;
+use grapevine_cluster::token_ranges::TokenRangeSet;
+use grapevine_storage::chunk_store::ChunkStore;
+use grapevine_storage::index::{DayIndex, Index, IndexError, PackId, PackRecord};
+
+use super::storage::Temporary;
+use crate::packs::storage::{Storage, fingerprint};
+
+/// Copies leave this part of each limit free, so that the next push evicts nothing.
+const HEADROOM_PERCENT: u64 = 5;
+
+/// The bytes at which a disk reaches a percentage.
+pub(crate) fn percent_of(total: u64, percent: impl Into<u64>) -> u64 {
+    (u128::from(total) * u128::from(percent.into()) / 100) as u64
+}
+
+/// The bytes that copies may take. With tiers, `evicts` is false, because days move instead.
+fn for_copies(disk: &Disk, usage: Usage, pack_bytes: u64, evicts: bool) -> u64 {
+    let limits = [
+        (percent_of(usage.total, disk.refuse_percent), usage.used, true),
+        (percent_of(usage.total, disk.retention_percent), usage.used, evicts),
+        (disk.size_max.0, pack_bytes, evicts),
+    ];
+    let active = limits.into_iter().filter(|(limit, _, applies)| *limit > 0 && *applies);
+
+    active
+        .map(|(limit, used, _)| percent_of(limit, 100 - HEADROOM_PERCENT).saturating_sub(used))
+        .min()
+        .unwrap_or(u64::MAX)
+}
+
+/// Measures the room for copies on a node's own disk. It blocks.
+pub(crate) fn measure(env: &Env, index: &Index, store: &ChunkStore, disk: &Disk) -> Result<u64> {
+    let mut pack_bytes = 0;
+    if disk.size_max.0 > 0 {
+        for day in index.days()? {
+            let Some(day) = index.day(day)? else { continue };
+            pack_bytes += day.overview()?.pack_bytes;
+        }
+    }
+    Ok(for_copies(disk, store_usage(env, store)?, pack_bytes, store.tiers().is_empty()))
+}
+
+/// The usage of the disk that holds the packs. It blocks.
+pub(crate) fn store_usage(env: &Env, store: &ChunkStore) -> std::io::Result<Usage> {
+    let object = store.primary().local_path("object");
+    let directory = object.as_deref().and_then(Path::parent).filter(|directory| directory.is_dir());
+    Usage::of(&env.exec, directory.unwrap_or(&env.data_dir), 0)
+}
+
+/// The bytes of the files that only wait for their deletion, and of unfinished downloads. It blocks.
+pub(crate) fn transient_bytes(storage: &Storage) -> Result<u64> {
+    let size = |path: PathBuf| path.metadata().map_or(0, |file| file.len());
+    let in_spool: u64 =
+        std::fs::read_dir(storage.env.data_dir.join("spool"))?.flatten().map(|file| size(file.path())).sum();
+    let mut bytes = in_spool.saturating_sub(storage.metrics.spool_bytes.get().unsigned_abs());
+
+    for day in storage.index.days()? {
+        let Some(day) = storage.index.day(day)? else { continue };
+        bytes += day
+            .given_up()?
+            .iter()
+            .filter_map(|(key, _)| storage.store.local_path(key))
+            .map(size)
+            .sum::<u64>();
+    }
+    Ok(bytes)
+}
+
+/// The temporary data of each day, oldest first. `own` has the node's lasting token ranges. It blocks.
+pub(crate) fn temporary(
+    storage: &Storage,
+    own: &TokenRangeSet,
+) -> Result<Vec<(Arc<DayIndex>, Arc<Temporary>)>> {
+    let cache = &storage.caches.temporary;
+    let ranges = fingerprint(own.arcs());
+
+    let mut days = Vec::new();
+    for day in storage.index.days()? {
+        let Some(index) = storage.index.day(day)? else { continue };
+        let version = cache.version(&index);
+        let found = match cache.get(version) {
+            Some((cached, found)) if cached == ranges => found,
+            _ => Arc::new(index.read(|snapshot| survey(snapshot, own))?),
+        };
+        cache.put(version, (ranges, found.clone()));
+        days.push((index, found));
+    }
+    Ok(days)
+}
+
+fn survey(
+    snapshot: &grapevine_storage::index::Snapshot<'_>,
+    own: &TokenRangeSet,
+) -> Result<Temporary, IndexError> {
+    let packs: BTreeMap<PackId, PackRecord> = snapshot.packs()?.into_iter().collect();
+    // Nodes that split or flush under different rings store the same chunks twice, until the next compaction.
+    let pairs = snapshot.packs_with_equal_chunks()?.into_iter();
+    let smaller =
+        |pair: [PackId; 2]| pair.into_iter().min_by_key(|id| (packs.get(id).map(|record| record.bytes), *id));
+    let duplicates: BTreeSet<PackId> = pairs.filter_map(|(pair, _)| smaller(pair)).collect();
+
+    let mut found = Temporary::default();
+    for (id, record) in &packs {
+        let own_chunks = snapshot.places(*id)?.iter().filter(|(stream, _)| own.holds(*stream)).count();
+        if own_chunks == 0 || duplicates.contains(id) {
+            found.bytes += record.bytes;
+            found.packs.extend((own_chunks == 0).then_some(*id));
+        } else if own_chunks < record.chunks as usize {
+            let own_text: u64 = snapshot
+                .contents(*id)?
+                .iter()
+                .filter(|(stream, _)| own.holds(*stream))
+                .map(|(_, bytes)| bytes)
+                .sum();
+            let own_bytes =
+                record.bytes as f64 * own_text as f64 / record.footer().columns_start.max(1) as f64;
+            found.bytes += record.bytes.saturating_sub(own_bytes as u64);
+        }
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_base::config::units::ByteSize;
+
+    use super::{Disk, Usage, for_copies};
+
+    #[test]
+    fn the_nearest_limit_decides_how_much_room_copies_have() {
+        let usage = Usage { used: 5000, total: 10_000, spool: 0 };
+        for (retention_percent, size_max, evicts, expected) in [
+            (0, 0, true, 3740),
+            (60, 0, true, 700),
+            (60, 2000, true, 400),
+            (60, 1550, true, 0),
+            (60, 2000, false, 3740),
+        ] {
+            let disk = Disk { retention_percent, size_max: ByteSize(size_max), ..Disk::default() };
+            assert_eq!(for_copies(&disk, usage, 1500, evicts), expected);
+        }
+    }
+}
