@@ -237,6 +237,8 @@ mutations! {
     EvictsForCopies,
     /// A replica serves a day without a warning, although its copies still wait for room.
     HidesWaitingCopies,
+    /// `doctor` does not report zones that give a node far more than its share.
+    HidesZoneImbalance,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -40,6 +40,8 @@ pub(super) struct Balance {
     /// The fraction of the ring for which too few live nodes confirm that they have all packs.
     under_replicated: f64,
     pub(super) large_streams: Vec<Finding>,
+    #[serde(skip)]
+    pub(super) unequal_zones: Vec<Finding>,
     /// The same facts as text, which the commands and the web UI show.
     pub(super) notices: Vec<String>,
 }
@@ -78,6 +80,15 @@ impl Balance {
     fn new(ring: &Report, placement: &Placement, reports: &StorageReports) -> Self {
         let (mut balance, mut named) = (Balance::default(), BTreeSet::new());
         balance.count_copies(placement, reports);
+        if placement.has_several_replica_sets() {
+            balance.unequal_zones = super::zones::findings(ring, reports);
+            balance.notices.extend(
+                balance
+                    .unequal_zones
+                    .iter()
+                    .map(|Finding { node, problem, mend }| format!("{node}: {problem}; {mend}.")),
+            );
+        }
         let loads =
             || ring.members.iter().filter_map(|member| Some((member, member.load.as_ref()?.pack_bytes)));
         let owned: f64 = loads().map(|(member, _)| member.owned).sum();

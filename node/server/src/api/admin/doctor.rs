@@ -16,14 +16,15 @@ use crate::node::Node;
 /// Returns what [`examine`] finds, and the problems that the nodes themselves have detected.
 pub(crate) async fn diagnose(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response {
     let (doctor, checkup, cluster) = (node.doctor(), node.checkup(), node.cluster.as_deref());
-    let large_streams = async {
+    let imbalances = async {
         let cluster = cluster
             .filter(|cluster| cluster.has_own_store() && cluster.size() > cluster.replication_factor())?;
-        Some(Box::pin(RingReport::collect(&node, cluster, true)).await.storage?.large_streams)
+        let balance = Box::pin(RingReport::collect(&node, cluster, true)).await.storage?;
+        Some([balance.large_streams, balance.unequal_zones].concat())
     };
-    let (of_hosts, of_nodes, of_streams) =
-        tokio::join!(doctor.examine(cluster), checkup.findings(cluster), large_streams);
-    respond::json(&node.env.exec, &headers, &[of_hosts, of_nodes, of_streams.unwrap_or_default()].concat())
+    let (of_hosts, of_nodes, of_disks) =
+        tokio::join!(doctor.examine(cluster), checkup.findings(cluster), imbalances);
+    respond::json(&node.env.exec, &headers, &[of_hosts, of_nodes, of_disks.unwrap_or_default()].concat())
         .await
 }
 

@@ -14,3 +14,4 @@ pub(crate) mod site;
 pub(crate) mod sites;
 pub(crate) mod stores;
 pub mod workers;
+mod zones;
