@@ -239,6 +239,8 @@ mutations! {
     HidesWaitingCopies,
     /// `doctor` does not report zones that give a node far more than its share.
     HidesZoneImbalance,
+    /// A reverted node believes the other nodes that it has processed a delete request.
+    TrustsOwnConfirmation,
 }
 
 /// A [`Bug`] or a [`Mutation`].

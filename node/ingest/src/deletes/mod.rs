@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use anyhow::Context;
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::config::limits::{DeletionMode, TenantLimits};
+use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::state_file::StateFile;
@@ -89,6 +90,8 @@ pub struct Deletes {
     late: i64,
     /// The start time of this process, if the node had no data then.
     began_empty: OnceLock<i64>,
+    /// The days of which the node had data when this process started.
+    days_at_start: OnceLock<Vec<Day>>,
     state: StateStore<State>,
     /// The percentage of each request's packs that are done.
     progress: Mutex<BTreeMap<Name, u8>>,
@@ -150,12 +153,28 @@ impl Deletes {
         let state = state.context("failed to load the delete requests")?;
         let state = StateStore::new(&env, FILE, Durability::Required, state);
         let (progress, began_empty) = (Mutex::default(), OnceLock::new());
-        Ok(Deletes { env, limits, retention, me, late, began_empty, state, progress })
+        Ok(Deletes {
+            env,
+            limits,
+            retention,
+            me,
+            late,
+            began_empty,
+            days_at_start: OnceLock::new(),
+            state,
+            progress,
+        })
     }
 
     /// Records that the node has no data, so that it can skip the requests that other nodes finished earlier.
     pub fn begin_empty(&self) {
         self.began_empty.get_or_init(|| self.env.clock.now());
+    }
+
+    /// Records the days of which the node has data. They may be older than what the other nodes know of this one.
+    #[doc(hidden)]
+    pub fn begin_with(&self, days: Vec<Day>) {
+        self.days_at_start.get_or_init(|| days);
     }
 
     /// Creates a request. Once this returns, queries apply it, even after a crash. Identical requests within the same
@@ -234,7 +253,7 @@ impl Deletes {
     pub async fn mark_processed(&self, tenant: &str, id: &str) -> Result<(), DeleteError> {
         let now = self.env.clock.now();
         self.change(|requests| {
-            uncancelled(requests, tenant, id)?.processed.entry(self.me.clone()).or_insert(now);
+            uncancelled(requests, tenant, id)?.confirm(&self.me, now);
             Ok(())
         })
         .await?;
@@ -266,7 +285,7 @@ impl Deletes {
 
     /// Whether this node has processed a request.
     pub fn is_done_here(&self, request: &DeleteRequest) -> bool {
-        request.processed.contains_key(&self.me)
+        request.confirmed_at(&self.me).is_some()
     }
 
     /// The requests whose cancel period has passed and that must be processed, or processed again for late data.
@@ -331,10 +350,53 @@ impl Deletes {
             }
         });
         self.change(|requests| {
-            *requests = merge(std::mem::take(requests), theirs);
+            let own = std::mem::take(requests);
+            *requests = merge(own.clone(), theirs);
+            self.reopen_after_revert(requests, &own);
             Ok(())
         })
         .await
+    }
+
+    /// Has all nodes process those requests again that this node confirmed with a disk that it no longer has. Its packs may
+    /// have the deleted lines, and the other nodes will fetch them.
+    fn reopen_after_revert(&self, requests: &mut Requests, own: &Requests) {
+        let Some(days) = self.days_at_start.get().filter(|_| !planted::is(Mutation::TrustsOwnConfirmation))
+        else {
+            return;
+        };
+        let now = self.env.clock.now();
+
+        for (name, request) in requests {
+            let covered = Day::of(request.start)..=Day::of(request.end);
+            let has_data = days.iter().any(|day| {
+                covered.contains(day) && !self.retention.is_day_expired(&request.tenant, *day, now)
+            });
+            if has_data && request.reopen_if_reverted(&self.me, own.get(name), now) {
+                tracing::info!(
+                    tenant = request.tenant,
+                    id = request.id,
+                    "processing a delete request again for older data"
+                );
+            }
+        }
+    }
+
+    /// The processed requests that cover a tenant's day. They apply to a pack that turns up from outside.
+    #[doc(hidden)]
+    pub fn processed(&self, tenant: &str, day: Day) -> Result<Vec<Arc<Deletion>>, String> {
+        let applies = |request: &&DeleteRequest| {
+            request.tenant == tenant
+                && !request.processed.is_empty()
+                && (Day::of(request.start)..=Day::of(request.end)).contains(&day)
+        };
+        self.state
+            .get()
+            .requests
+            .values()
+            .filter(applies)
+            .map(|request| self.compile(request).map(Arc::new))
+            .collect()
     }
 
     /// Sets the nodes that must process requests from now on.
@@ -360,7 +422,7 @@ impl Deletes {
         for request in requests.values_mut() {
             let over = request.done_at(&others).filter(|at| at.saturating_add(self.late) <= *began);
             if let Some(at) = over {
-                request.processed.entry(self.me.clone()).or_insert(at);
+                request.confirm(&self.me, at);
             }
         }
     }
@@ -388,7 +450,7 @@ impl Deletes {
     pub fn cluster_progress(&self, request: &DeleteRequest) -> u8 {
         let state = self.state.get();
         let others = state.members.iter().filter(|member| **member != self.me);
-        let done = others.clone().filter(|member| request.processed.contains_key(*member)).count();
+        let done = others.clone().filter(|member| request.confirmed_at(member).is_some()).count();
         ((done * 100 + usize::from(self.progress(request))) / (others.count() + 1)) as u8
     }
 

@@ -2,6 +2,9 @@
 //!
 //! The state is a grow-only CRDT: creation, cancellation and each node's confirmation are never undone. Nodes can therefore
 //! exchange it in any order and any number of times.
+//!
+//! A request is processed in rounds. A node whose disk is older than its own confirmation begins a new one, which all nodes must
+//! confirm. Round N is recorded in `processed` as `#N`, and a confirmation of it as `NAME#N`, so older releases pass both on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,10 +49,43 @@ impl DeleteRequest {
         self.cancelled_at.is_some() && self.processed.is_empty()
     }
 
+    fn round(&self) -> u32 {
+        self.processed.keys().filter_map(|key| key.strip_prefix('#')?.parse().ok()).max().unwrap_or(0)
+    }
+
+    fn confirmation_key(&self, member: &str) -> String {
+        match self.round() {
+            0 => member.to_owned(),
+            // A standalone node has no name, and must not look like the beginning of the round.
+            round if member.is_empty() => format!("##{round}"),
+            round => format!("{member}#{round}"),
+        }
+    }
+
+    /// When a node finished the current round.
+    #[doc(hidden)]
+    pub fn confirmed_at(&self, member: &str) -> Option<i64> {
+        self.processed.get(&self.confirmation_key(member)).copied()
+    }
+
+    pub(super) fn confirm(&mut self, member: &str, at: i64) {
+        self.processed.entry(self.confirmation_key(member)).or_insert(at);
+    }
+
+    /// Begins a new round if the current one has a confirmation of `me` that is not in `own`, the record on its disk.
+    pub(super) fn reopen_if_reverted(&mut self, me: &str, own: Option<&DeleteRequest>, now: i64) -> bool {
+        let key = self.confirmation_key(me);
+        let is_reverted =
+            self.processed.contains_key(&key) && own.is_none_or(|own| !own.processed.contains_key(&key));
+        if is_reverted {
+            self.processed.insert(format!("#{}", self.round().saturating_add(1)), now);
+        }
+        is_reverted
+    }
+
     /// When the last of these nodes processed it, or `None` if one has not yet.
     pub fn done_at(&self, members: &BTreeSet<String>) -> Option<i64> {
-        let times: Option<Vec<i64>> =
-            members.iter().map(|member| self.processed.get(member).copied()).collect();
+        let times: Option<Vec<i64>> = members.iter().map(|member| self.confirmed_at(member)).collect();
         times?.into_iter().max()
     }
 

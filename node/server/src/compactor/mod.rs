@@ -165,6 +165,7 @@ impl Compactor {
         let rebuilder = Arc::new(Rebuilder {
             storage: storage.clone(),
             retention: retention.clone(),
+            deletes: deletes.clone(),
             partial: Default::default(),
             foreign: Default::default(),
             worker: background.rebuild_indexes.clone(),

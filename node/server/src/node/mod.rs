@@ -8,6 +8,7 @@ mod reload;
 mod running;
 pub(crate) mod storage_report;
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, RwLock};
 
 use grapevine_access::Access;
@@ -47,7 +48,7 @@ use grapevine_querier::scan::packs::Packs;
 use grapevine_querier::scan::read_cache::ReadCache;
 use grapevine_querier::subquery::handler::SubqueryHandler;
 use grapevine_storage::chunk_store::ChunkStore;
-use grapevine_storage::index::{Index, IndexOptions};
+use grapevine_storage::index::{Day, Index, IndexOptions};
 use grapevine_storage::pack::Level;
 
 pub use self::running::{Rounds, begin, run};
@@ -223,10 +224,12 @@ impl Node {
         let deletes = Deletes::open(env.clone(), limits.clone(), retention.clone(), me).await?;
         let deletes = Arc::new(deletes);
         // A standalone node has no other nodes that could have processed requests earlier.
-        let started_empty = is_empty(&env, &config, &index, &ingester, &store).await?;
+        let days = local_days(&env, &config, &index, &ingester, &store).await?;
+        let started_empty = days.is_empty();
         if started_empty && cluster.is_some() {
             deletes.begin_empty();
         }
+        deletes.begin_with(days);
         let rules = Arc::new(Rules::open(env.clone(), limits.clone()).await?);
         let searches = Arc::new(Searches::open(env.clone()).await?);
         let dashboards = Arc::new(Dashboards::open(env.clone()).await?);
@@ -505,21 +508,23 @@ fn duty(placements: Option<&Arc<Placements>>, announcing: &Arc<Pending>) -> Arc<
     }
 }
 
-/// Whether the node had no data in heads or packs before this start. A shared chunk store does not count, because
-/// other nodes maintain it.
-async fn is_empty(
+/// The days of which the node had data in heads or packs before this start. A shared chunk store does not count, because other
+/// nodes maintain it.
+async fn local_days(
     env: &Env,
     config: &Config,
     index: &Arc<Index>,
     ingester: &Ingester,
     store: &ChunkStore,
-) -> anyhow::Result<bool> {
+) -> anyhow::Result<Vec<Day>> {
     let index = index.clone();
-    let days = env.exec.run(Lane::Disk, move || index.days()).await?;
-    if !ingester.heads().is_empty() || !days.is_empty() {
-        return Ok(false);
+    let mut days: BTreeSet<Day> = env.exec.run(Lane::Disk, move || index.days()).await?.into_iter().collect();
+    days.extend(ingester.heads().all().iter().map(|(key, _)| key.day));
+
+    if days.is_empty() && config.server.chunk_store.is_empty() {
+        days = listing::days(&store.primary()).await?;
     }
-    Ok(!config.server.chunk_store.is_empty() || listing::days(&store.primary()).await?.is_empty())
+    Ok(days.into_iter().collect())
 }
 
 /// Decides which packs the node compacts, rewrites and deletes. A configured chunk store is assumed to be shared.

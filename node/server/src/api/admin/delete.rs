@@ -240,7 +240,7 @@ fn is_accessible(request: &DeleteRequest) -> bool {
 fn request_json(service: &Service, request: &DeleteRequest) -> Value {
     // The disk of a forgotten node still has the lines.
     let mut forgotten = service.cluster.iter().flat_map(|cluster| cluster.forgotten());
-    let is_everywhere = forgotten.all(|node| request.processed.contains_key(node.as_str()));
+    let is_everywhere = forgotten.all(|node| request.confirmed_at(node.as_str()).is_some());
     let status = match (service.deletes.status(request), service.deletes.cluster_progress(request)) {
         (Status::Processed, _) if is_everywhere => "processed".to_owned(),
         (Status::Received, 0) => "received".to_owned(),

@@ -190,3 +190,35 @@ async fn a_full_disk_postpones_only_the_rewrites_that_free_little_space() {
     }
     assert_eq!((bed.text().lines().count(), bed.statuses()), (3, vec![Status::Processed]));
 }
+
+#[tokio::test]
+async fn a_processed_request_applies_to_packs_that_turn_up_but_not_to_later_pushes() {
+    let bed = Bed::with_secrets().await;
+    let other = Bed::new(&[]).await;
+    other.set_time(DAY, 7);
+    other.push(&["a", "b"], "hour=7 secret=1").await;
+    let saved = [&bed, &other].map(|from| {
+        let relative = |path: &std::path::Path| path.strip_prefix(from.dir.path()).unwrap().to_owned();
+        Vec::from_iter(from.objects().iter().map(|path| (relative(path), std::fs::read(path).unwrap())))
+    });
+
+    bed.request(SECRETS).await;
+    for hour in 9..11 {
+        bed.run_delete_round(tomorrow(), hour).await;
+    }
+    assert_eq!(bed.statuses(), [Status::Processed]);
+    bed.set_time(DAY, 6);
+    bed.push(&["a"], "again secret=1").await;
+
+    bed.set_time(tomorrow(), 11);
+    for (path, content) in saved.concat() {
+        std::fs::create_dir_all(bed.dir.path().join(&path).parent().unwrap()).unwrap();
+        std::fs::write(bed.dir.path().join(path), content).unwrap();
+    }
+    bed.keeper().reconcile().await.unwrap();
+    bed.run_delete_round(tomorrow(), 12).await;
+
+    let text = bed.text();
+    assert_eq!(text.matches("secret=1 of a").count(), 1, "{text}");
+    assert!(text.contains("again secret=1 of a") && text.contains("hour=7 secret=1 of b"), "{text}");
+}

@@ -6,4 +6,5 @@ pub mod pack_footer;
 pub mod rebuild;
 pub mod replaced;
 pub mod replacements;
+mod returned;
 pub(crate) mod tombstones;

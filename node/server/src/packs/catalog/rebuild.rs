@@ -22,20 +22,22 @@ use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_base::workers::worker::Worker;
+use grapevine_ingest::deletes::Deletes;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_macros::compile_once;
 use grapevine_storage::index::{
-    Day, DayCatalog, DayIndex, Index, IndexError, NewPack, PackId, PackState, holds,
+    Day, DayCatalog, DayIndex, Index, IndexError, NewPack, PackId, PackState, PackStatus, holds,
 };
 use grapevine_storage::pack::{PackError, PackSummary};
 use grapevine_storage::stream::StreamId;
 
+use super::returned;
 use crate::packs::catalog::decision::{Action, Observation, decide};
 use crate::packs::catalog::foreign::ForeignPacks;
 use crate::packs::catalog::pack_footer::tail_bytes;
 use crate::packs::catalog::tombstones::Tombstones;
-use crate::packs::storage::{Storage, fingerprint};
+use crate::packs::storage::{DamagedInput, Storage, fingerprint};
 use crate::packs::{listing, removal};
 
 /// Maximum number of pack footers that are read concurrently.
@@ -75,6 +77,8 @@ struct DayDiff {
     missing: Vec<String>,
     /// Replaced packs that are still in the chunk store, with their sizes.
     replaced: Vec<(String, u64)>,
+    /// The keys of those, and of the deleted packs that are still there.
+    obsolete: Vec<String>,
 }
 
 /// Rebuilds the index from the stored packs.
@@ -82,6 +86,7 @@ struct DayDiff {
 pub(crate) struct Rebuilder {
     pub(crate) storage: Arc<Storage>,
     pub(crate) retention: Arc<Retention>,
+    pub(crate) deletes: Arc<Deletes>,
     /// Days whose index stays incomplete, with the keys of the packs that cannot be read.
     pub(crate) partial: Mutex<BTreeMap<Day, BTreeSet<String>>>,
     /// Packs that contain none of this node's streams.
@@ -247,7 +252,17 @@ impl Rebuilder {
     #[compile_once]
     pub(crate) async fn reconcile_day(&self, day: Day) -> anyhow::Result<ReconcileReport> {
         let index = self.storage.open(day).await?;
-        let DayDiff { unknown, missing, replaced } = self.compared_if_changed(day, index.as_deref()).await?;
+        let DayDiff { unknown, missing, replaced, obsolete } =
+            self.compared_if_changed(day, index.as_deref()).await?;
+        if let Some(index) = index.clone().filter(|_| missing.is_empty() && !obsolete.is_empty()) {
+            let now = self.storage.env.clock.now();
+            self.storage
+                .env
+                .exec
+                .run(Lane::Disk, move || returned::mark_obsolete(&index, obsolete, now))
+                .await?;
+        }
+
         let mut found = ReconcileReport { missing, replaced, ..ReconcileReport::default() };
         let mut unknown = unknown.into_iter();
         loop {
@@ -281,6 +296,7 @@ impl Rebuilder {
                         Ok(false) => {}
                         Err(error)
                             if error.downcast_ref().is_some_and(is_caused_by_pack)
+                                || error.is::<DamagedInput>()
                                 || planted::is(Mutation::BlamesPacksForIndexErrors) =>
                         {
                             found.unreadable.push((stored.key, format!("{error:#}")));
@@ -410,7 +426,11 @@ impl Rebuilder {
                 Some(_) => Observation::InStore,
                 None => Observation::InSpool { is_rebuilding },
             };
-            match decide(catalog.status(id, &stored.key), observation) {
+            let status = catalog.status(id, &stored.key);
+            if matches!(status, PackStatus::Replaced | PackStatus::Deleted) {
+                compared.obsolete.push(stored.key.clone());
+            }
+            match decide(status, observation) {
                 Action::Index if !foreign.is_known(&reach, id.0) => compared.unknown.push(stored),
                 Action::OfferAsSource => {
                     compared.replaced.extend(stored.bytes.map(|bytes| (stored.key, bytes)))
@@ -505,6 +525,9 @@ impl Rebuilder {
                 lock(&self.foreign).note(reach, name.content_hash);
                 return Ok(false);
             }
+        }
+        if Box::pin(returned::index_without_deleted_lines(&self.storage, &self.deletes, day, &pack)).await? {
+            return Ok(true);
         }
         let index = self.storage.index.clone();
         self.storage.env.exec.run(Lane::Disk, move || index.day_or_create(day)?.add_pack(&pack)).await?;

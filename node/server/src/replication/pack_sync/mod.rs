@@ -263,6 +263,17 @@ impl PackSync {
         }
         // Metadata comes first, because the synced packs may contain deleted entries.
         self.exchange.sync_all_sets(peer).await?;
+        if self
+            .exchange
+            .deletes
+            .known()
+            .values()
+            .any(|request| request.confirmed_at(peer.id.as_str()).is_some())
+            && days == usize::MAX
+        {
+            // A reverted node has only now learned of its own confirmations, and has reopened those requests.
+            self.exchange.sync_set(&*self.exchange.deletes, peer).await?;
+        }
         // Check the placement before listing days. A node that does not see this node's tokens yet would not announce
         // new packs to it. If that node has no packs so far, no request for a day would reveal the disagreement.
         let alike = self.sync_packs(peer, NO_DAY).await;
