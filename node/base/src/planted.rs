@@ -241,6 +241,10 @@ mutations! {
     HidesZoneImbalance,
     /// A reverted node believes the other nodes that it has processed a delete request.
     TrustsOwnConfirmation,
+    /// A backup ignores the days that the cluster has lost.
+    HidesLossInBackup,
+    /// Any restore of the cluster ends the warnings about lost days.
+    RestoreClearsLosses,
 }
 
 /// A [`Bug`] or a [`Mutation`].

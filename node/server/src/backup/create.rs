@@ -27,6 +27,7 @@ use super::source::{
 };
 use super::state::{self, FILE_NAMES};
 use super::status::{RESTORE_MARKER, SECOND, Status};
+use crate::metadata::nodes::KNOWN_LOSSES;
 use crate::packs::listing;
 
 /// How often the chunk store is listed at most. Packs are compacted while they are copied.
@@ -388,12 +389,14 @@ impl Run<'_> {
                 Some(node) => Some(node.inventory().await),
                 None => None,
             };
-            let (Inventory { packs: indexed, lost, replaced, moved, ranges, is_syncing }, inventory_error) =
-                match inventory {
-                    Some(Ok(inventory)) => (inventory, None),
-                    Some(Err(error)) => (Inventory::default(), Some(error)),
-                    None => (Inventory::default(), None),
-                };
+            let (
+                Inventory { packs: indexed, lost, replaced, moved, ranges, is_syncing, losses },
+                inventory_error,
+            ) = match inventory {
+                Some(Ok(inventory)) => (inventory, None),
+                Some(Err(error)) => (Inventory::default(), Some(error)),
+                None => (Inventory::default(), None),
+            };
             let spooled = spooled_packs(self.env).await?;
             let listed = self.list_packs().await?;
             let ranges = match ranges {
@@ -433,6 +436,14 @@ impl Run<'_> {
                 continue;
             }
 
+            self.report.missing.extend(match losses {
+                Some(losses) => losses,
+                None => KNOWN_LOSSES
+                    .read(self.env)
+                    .await
+                    .unwrap_or_else(|error| Some(vec![error.to_string()]))
+                    .unwrap_or_default(),
+            });
             if !is_proven {
                 self.report
                     .missing

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use anyhow::{Result, bail, ensure};
+use grapevine_base::clock::rfc3339;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::node_state;
@@ -15,8 +16,9 @@ use grapevine_storage::index::Day;
 
 use super::catalog::{Catalog, Entry, snapshots};
 use super::history::before_loss;
-use super::manifest::{PACKS, Snapshot, pack_key};
+use super::manifest::{Manifest, PACKS, Snapshot, pack_key};
 use super::source::recorded_ranges;
+use crate::metadata::nodes::restored::RestoredDays;
 
 /// A node's snapshot does not count toward the coverage of a cluster if it is this much older than the newest one.
 const COVERAGE_SECONDS: i64 = 2 * 86_400;
@@ -70,6 +72,8 @@ pub struct RestorePlan {
     pub(super) continues: Option<(String, i64)>,
     /// The token ranges of the restored node, if it stores only part of its cluster's streams.
     pub(super) share: Option<TokenRangeSet>,
+    /// What the snapshots of cluster nodes hold of each day.
+    pub(super) days: RestoredDays,
     /// Whether the restored node belongs to a cluster.
     pub(super) is_member: bool,
     /// Whether all nodes of that cluster are stopped and restored together.
@@ -177,6 +181,9 @@ impl RestorePlan {
     pub fn limit(&mut self, tenant: Option<&str>, days: RangeInclusive<Day>) -> Result<()> {
         let is_wanted = |of: &str, day: Day| tenant.is_none_or(|tenant| tenant == of) && days.contains(&day);
         self.packs.retain(|key, _| PackName::parse(key).is_some_and(|name| is_wanted(name.tenant, name.day)));
+        for lines in self.days.lines.values_mut() {
+            lines.retain(|day, _| tenant.is_none() && days.contains(&Day(*day)));
+        }
         self.earlier_days.retain(|(tenant, day)| is_wanted(tenant, *day));
         (self.state_of, self.continues) = (BTreeSet::new(), None);
         ensure!(
@@ -184,6 +191,18 @@ impl RestorePlan {
             "the chosen snapshots have no logs of that tenant and those days; --all searches every snapshot"
         );
         Ok(())
+    }
+
+    fn count_days(&mut self, Manifest { snapshot, packs, .. }: &Manifest) {
+        let mut lines: BTreeMap<i32, u64> = BTreeMap::new();
+        for (name, pack) in packs.iter().filter_map(|(key, pack)| Some((PackName::parse(key)?, pack))) {
+            let sum = lines.entry(name.day.0).or_default();
+            *sum = sum.saturating_add(pack.lines);
+        }
+
+        let node = snapshot.cluster.as_ref().map_or(&snapshot.node, |cluster| &cluster.name);
+        self.days.lines.insert(node.clone(), lines);
+        self.days.taken_on = self.days.taken_on.max(Day::of(snapshot.time.saturating_mul(1_000_000_000)).0);
     }
 
     /// Adds the last of a node's snapshots, and those that concurrent runs wrote under the same number.
@@ -207,6 +226,7 @@ impl RestorePlan {
                     large.id()
                 )
             }));
+            self.warnings.extend(fuller_snapshot(history));
             for (tenant, days) in history.iter().flat_map(|entry| &entry.days) {
                 let is_chosen = |day: &&Day| last.days.get(tenant).is_some_and(|chosen| chosen.contains(day));
                 self.earlier_days
@@ -215,6 +235,7 @@ impl RestorePlan {
         }
         for entry in entries {
             let manifest = entry.manifest(place).await?;
+            self.count_days(&manifest);
             self.packs.extend(manifest.packs.into_iter().map(|(key, pack)| (key, Some(pack.lines))));
             let id = manifest.snapshot.id();
             self.missing.extend(
@@ -278,6 +299,21 @@ fn uncovered(chosen: &[Snapshot]) -> Option<String> {
             absent.join(", ")
         )
     })
+}
+
+/// Names the latest complete snapshot of a node, if its last one is incomplete.
+fn fuller_snapshot(history: &[Entry]) -> Option<String> {
+    let position = history.iter().rposition(|entry| entry.snapshot.missing.is_empty())?;
+    let complete = &history[position].snapshot;
+    let next = &history.get(position + 1)?.snapshot;
+
+    // The nodes of a cluster take their snapshots at slightly different times.
+    let at = match complete.cluster {
+        Some(_) => rfc3339(complete.time.midpoint(next.time).saturating_mul(1_000_000_000)),
+        None => complete.id(),
+    };
+    let id = complete.id();
+    Some(format!("the earlier snapshot {id} is complete, and may have more; restore it too, with --at {at}"))
 }
 
 #[cfg(test)]

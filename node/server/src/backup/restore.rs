@@ -31,6 +31,7 @@ use super::status::{RESTORE_MARKER, Status};
 use super::trim::trim;
 use crate::compactor::Compactor;
 use crate::metadata::nodes::CLUSTER_RESTORE;
+use crate::metadata::nodes::restored::{RESTORED_DAYS, RestoredDays};
 use crate::packs::claims::inherit_if_used;
 use crate::packs::listing;
 use crate::packs::ownership::Everything;
@@ -133,6 +134,8 @@ pub async fn restore(
     ))
     .await?;
     if plan.is_member && plan.is_whole_cluster {
+        let restored = if report.is_complete() { plan.days.clone() } else { RestoredDays::default() };
+        RESTORED_DAYS.write(env, restored).await.context("record the restored days")?;
         CLUSTER_RESTORE.write(env, env.seed).await.context("record the restore of the cluster")?;
     }
 

@@ -66,6 +66,9 @@ pub struct Inventory {
     /// Whether the node is still fetching the packs of other ranges.
     #[serde(default)]
     pub(crate) is_syncing: bool,
+    /// Describes the data of which the cluster may have no copy. Release 0.3.0 does not report it.
+    #[serde(default)]
+    pub(crate) losses: Option<Vec<String>>,
 }
 
 /// Whether a pack is in [`Inventory::moved`].

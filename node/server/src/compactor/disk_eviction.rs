@@ -5,7 +5,7 @@
 //!
 //! Eviction spares the audit trail while it is small. Otherwise anybody who can push could erase it by filling the disk.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -247,9 +247,14 @@ pub fn sizes(index: &Index) -> Result<Vec<(Day, u64)>, IndexError> {
     Ok(sizes)
 }
 
-/// The days that have more than audit records.
-pub(crate) fn days_with_logs(index: &Index) -> Result<BTreeSet<i32>, IndexError> {
-    Ok(contents(index)?.iter().filter(|day| day.has_logs).map(|day| day.day.0).collect())
+/// The days that have more than audit records, each with the number of its lines.
+pub(crate) fn days_with_logs(index: &Index) -> Result<BTreeMap<i32, u64>, IndexError> {
+    let mut days = BTreeMap::new();
+    for DayContents { day, .. } in contents(index)?.into_iter().filter(|day| day.has_logs) {
+        let Some(open) = index.day(day)? else { continue };
+        days.insert(day.0, open.overview()?.entries);
+    }
+    Ok(days)
 }
 
 /// What the packs of a day hold.

@@ -13,6 +13,8 @@ use super::Node;
 use crate::backup::source::await_announcements;
 use crate::backup::status::{CHECK_INTERVAL, Status};
 use crate::backup::{BackupOptions, BackupReport, ClusterInfo, Inventory, RunningNode, back_up};
+use crate::compactor::disk_eviction::days_with_logs;
+use crate::metadata::nodes::NodeRecord;
 
 /// How long a backup waits for a node that has just started to catch up with its cluster.
 const ACTIVE_WAIT: Duration = Duration::from_secs(60);
@@ -36,6 +38,25 @@ impl Node {
 
     pub(crate) async fn record_backup(&self, run: Status) {
         self.backups.record(run, self.in_effect().housekeeping.backup_age_max.0).await;
+    }
+
+    /// Publishes what a backup is about to copy. After the loss of this disk, that shows whether a restore is enough.
+    async fn record_backed_up_lines(&self) {
+        let Some(records) = self.records.as_ref().filter(|_| self.config.server.chunk_store.is_empty())
+        else {
+            return;
+        };
+        let index = self.index.clone();
+        let Ok(days) = self.env.exec.run(Lane::Disk, move || days_with_logs(&index)).await else { return };
+
+        let update = |record: &mut NodeRecord| {
+            if record.lost_days.is_empty() {
+                record.backed_up_lines = Some(days.clone());
+            }
+        };
+        if let Err(error) = records.publish(update).await {
+            tracing::info!(error = format!("{error:#}"), "failed to publish what the backup holds");
+        }
     }
 
     /// Updates the problems about backups and restores.
@@ -81,6 +102,7 @@ impl RunningNode for Node {
                 .as_ref()
                 .map_or_else(TokenRangeSet::all, |own| own.placement().kept().clone());
             let on_own_disk = self.replication.as_ref().filter(|_| self.config.server.chunk_store.is_empty());
+            Box::pin(self.record_backed_up_lines()).await;
             let before = on_own_disk.map(|own| own.synced_ranges().and(&share));
             let (index, kept) = (self.index.clone(), share.clone());
             let mut inventory = self.env.exec.run(Lane::Disk, move || Inventory::of(&index, &kept)).await?;
@@ -90,6 +112,11 @@ impl RunningNode for Node {
             {
                 (inventory.ranges, inventory.is_syncing) = (Some(synced.arcs()), !synced.covers(&share));
             }
+
+            // A snapshot without a lost pack is incomplete until an operator accepts the loss.
+            let is_open = |key: &String| !self.damage.damaged_pack(key).is_some_and(|pack| pack.acknowledged);
+            inventory.packs.extend(inventory.lost.extract_if(.., is_open));
+            inventory.losses = self.records.as_ref().map(|records| records.known_losses());
             Ok(inventory)
         })
     }

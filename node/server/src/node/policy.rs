@@ -1,6 +1,6 @@
 //! Keeps a node's record current, and applies the records of the other nodes, so that the cluster follows one policy.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Node;
 use crate::compactor::disk_eviction::days_with_logs;
 use crate::metadata::nodes::members::Members;
-use crate::metadata::nodes::{LOST_DAYS, NodeRecord, NodeSettings, WaitingCopies};
+use crate::metadata::nodes::{KNOWN_LOSSES, LOST_DAYS, NodeRecord, NodeSettings, WaitingCopies};
 use crate::packs::storage::Place;
 use crate::replication::rebalance::Rebalancer;
 use crate::replication::records::NodeRecords;
@@ -108,7 +108,12 @@ impl Node {
                 if is_synced && (is_leaving || !has_own_packs) {
                     record.stored_days.clear();
                 } else if let Some(days) = &listing.days {
-                    record.stored_days.clone_from(days);
+                    record.stored_days = days.keys().copied().collect();
+                    if let Some(backed_up) = &mut record.backed_up_lines {
+                        backed_up.retain(|day, lines| {
+                            record.lost_days.contains(day) || days.get(day) <= Some(&*lines)
+                        });
+                    }
                 }
                 if is_restored {
                     records.clear_repaired_days(record, &members);
@@ -136,6 +141,7 @@ impl Node {
     ) {
         let (mut views, mut stored) = (cluster.watch(), records.store.subscribe());
         let mut applied: Option<Vec<RetentionSettings>> = None;
+        let mut saved_losses = KNOWN_LOSSES.read(&self.env).await.ok().map(Option::unwrap_or_default);
         loop {
             records.refresh();
             let members = records.placements().members();
@@ -152,6 +158,13 @@ impl Node {
             self.report_differences(&members);
             self.report_missing_copies(&records.placements().waiting());
             self.report_losses(&members, cluster);
+
+            let losses = records.known_losses();
+            if saved_losses.as_ref() != Some(&losses)
+                && KNOWN_LOSSES.write(&self.env, losses.clone()).await.is_ok()
+            {
+                saved_losses = Some(losses);
+            }
             tokio::select! {
                 biased;
                 _ = stored.changed() => {}
@@ -213,7 +226,8 @@ impl Node {
 /// The days that a node stores.
 #[derive(Default)]
 struct DayListing {
-    days: Option<BTreeSet<i32>>,
+    /// Each with the number of its lines.
+    days: Option<BTreeMap<i32, u64>>,
     /// The counters of added and removed data at the last listing, and when the next one is due.
     listed: Option<([u64; 3], Instant)>,
 }

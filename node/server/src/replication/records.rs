@@ -5,17 +5,20 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::Result;
 use grapevine_base::config::sections::server::Disk;
+use grapevine_base::planted;
+use grapevine_base::planted::Mutation;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::rpc::capabilities::publishes_record;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::ring::NodeId;
-use grapevine_storage::index::Day;
+use grapevine_storage::index::{Day, TimeRange};
 
 use super::{Placements, Replication};
 use crate::compactor::disk_eviction::ClusterEviction;
 use crate::metadata::nodes::members::Members;
+use crate::metadata::nodes::restored::{RESTORED_DAYS, RestoredDays};
 use crate::metadata::nodes::{CLUSTER_RESTORE, NodeRecord, StoredRecord};
 use crate::metadata::saved::Store;
 
@@ -42,6 +45,7 @@ impl NodeRecords {
         started_empty: bool,
     ) -> Result<Arc<Self>> {
         let restore_id = CLUSTER_RESTORE.read(&env).await.ok().flatten();
+        let restored = RESTORED_DAYS.read(&env).await.ok().flatten().unwrap_or_default();
         let store = Arc::new(Store::open(env).await?);
         replication.share(store.clone());
         replication.pack_sync.admission.load(started_empty).await;
@@ -54,13 +58,13 @@ impl NodeRecords {
             changing: tokio::sync::Mutex::default(),
         };
         if let Some(id) = restore_id {
-            Box::pin(records.note_restore(id)).await?;
+            Box::pin(records.note_restore(id, &restored)).await?;
         }
         Ok(Arc::new(records))
     }
 
     /// After a restore of the whole cluster, records which other nodes must have been restored too.
-    async fn note_restore(&self, id: u64) -> Result<()> {
+    async fn note_restore(&self, id: u64, restored: &RestoredDays) -> Result<()> {
         let (members, me) = (self.members(), self.replication.owners.cluster.me());
         // A node that others wait for completes their restore instead of beginning another.
         let is_late = members.unrestored().contains(&me.as_str());
@@ -69,7 +73,10 @@ impl NodeRecords {
                 let others = members.records.iter().filter(|(node, _)| *node != me && !is_late);
                 record.awaited_restores =
                     others.map(|(node, record)| (node.to_string(), record.restore_id)).collect();
-                record.lost_days.clear();
+                let is_repaired = |day: &i32| {
+                    restored.repairs(me.as_str(), record, *day) || planted::is(Mutation::RestoreClearsLosses)
+                };
+                record.lost_days = record.lost_days.iter().copied().filter(|day| !is_repaired(day)).collect();
             }
         })
         .await
@@ -77,6 +84,17 @@ impl NodeRecords {
 
     pub(crate) fn placements(&self) -> &Placements {
         &self.replication.owners.placements
+    }
+
+    /// Describes the data of which the cluster may have no copy, until it is restored or acknowledged.
+    pub(crate) fn known_losses(&self) -> Vec<String> {
+        let members = self.placements().members();
+        let losses = [
+            members.loss_warning(TimeRange::ALL),
+            members.restore_warning(),
+            self.replication.owners.lost_replicas_warning(),
+        ];
+        losses.into_iter().flatten().filter(|_| !planted::is(Mutation::HidesLossInBackup)).collect()
     }
 
     /// Exchanges the records with all live nodes.

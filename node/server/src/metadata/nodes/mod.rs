@@ -3,6 +3,7 @@
 
 mod copies;
 pub(crate) mod members;
+pub(crate) mod restored;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +24,9 @@ use super::saved::{Entry, Name};
 
 /// A random ID that the last `grapevine restore --whole-cluster` on this node has written.
 pub(crate) const CLUSTER_RESTORE: StateFile<u64> = StateFile::json("cluster/restore.json", 1024);
+
+/// What the cluster knew to be missing when this node last ran, for a backup of the stopped node.
+pub(crate) const KNOWN_LOSSES: StateFile<Vec<String>> = StateFile::json("cluster/losses.json", 1 << 20);
 
 /// The kind of the problem that names the days without a copy.
 pub(crate) const LOST_DAYS: &str = "lost_days";
@@ -56,6 +60,9 @@ pub(crate) struct NodeRecord {
     pub(crate) acknowledged_days: BTreeSet<i32>,
     /// The days that it had before it returned with an empty disk, until other replicas are sure to have restored them.
     pub(crate) lost_days: BTreeSet<i32>,
+    /// The lines of each day at the last backup, without the days that have grown since. `None` before the first backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) backed_up_lines: Option<BTreeMap<i32, u64>>,
     /// The token ranges that the lost disk had.
     pub(crate) lost_ranges: Vec<(u64, u64)>,
     /// The number of copies of each line, which is lower in a small ring. It does not change while the node has lost days.
