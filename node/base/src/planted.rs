@@ -245,6 +245,12 @@ mutations! {
     HidesLossInBackup,
     /// Any restore of the cluster ends the warnings about lost days.
     RestoreClearsLosses,
+    /// Each node of a restored cluster moves its own cut of a pack to the cold store.
+    KeepsColdCopies,
+    /// A late line is compacted with all small packs of its cold day.
+    RewritesColdDays,
+    /// A new node that cannot reach the cold store fetches its packs through the other nodes.
+    DownloadsColdDays,
 }
 
 /// A [`Bug`] or a [`Mutation`].

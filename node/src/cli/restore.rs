@@ -2,9 +2,11 @@
 
 use std::io::IsTerminal;
 use std::ops::RangeInclusive;
+use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::server::ChunkStore as Location;
 use grapevine_base::runtime::env::Env;
 use grapevine_server::backup::source::Settings;
@@ -138,6 +140,8 @@ async fn restore(node: &Place, env: &Env, place: &ChunkStore, plan: RestorePlan)
         ),
         Location::S3 { .. } => (None, node.config.server.chunk_store.clone()),
     };
+    let cold = &Extension::of(&node.config).cold.store;
+    let _cold_owner = Owner::of(Path::new(cold.strip_prefix("file://").unwrap_or(cold)));
     let store = stores::chunk_store(node, env, IfAbsent::Create)?;
     tell(format_args!("restoring {} into `{destination}`", plan.snapshots.join(", ")));
     let report = Box::pin(backup::restore(env, &node.config, &store, place, plan)).await;

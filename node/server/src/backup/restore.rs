@@ -5,8 +5,11 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use grapevine_base::config::Config;
+use grapevine_base::config::extension::Extension;
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::disk::DiskGate;
+use grapevine_base::planted;
+use grapevine_base::planted::Mutation;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::metrics::Metrics;
@@ -116,10 +119,20 @@ pub async fn restore(
         )
     }));
     Box::pin(skip_lost_stores(store, &mut report)).await;
-    if Box::pin(inherit_stores(env, config, store)).await? {
+    let is_owner = !Box::pin(inherit_stores(env, config, store)).await?;
+    if !is_owner {
         report.warnings.push(NOT_THE_OWNER.to_owned());
     }
-    let lost = Box::pin(restore_packs(env, store, place, &plan, share, &mut report)).await?;
+    let cold =
+        match store.cold().filter(|_| share.is_some() && is_owner && !planted::is(Mutation::KeepsColdCopies))
+        {
+            Some(tier) => Some((
+                tier.available().await?,
+                Day::of(env.clock.now().saturating_sub(Extension::of(config).cold.after.nanos())),
+            )),
+            None => None,
+        };
+    let lost = Box::pin(restore_packs(env, (store, cold), place, &plan, share, &mut report)).await?;
     let retention = Arc::new(Retention::new(&config.tenant_limits())?);
     warn_about_days(env, &retention, &plan, &days, &mut report);
     let days = days.into_values().flatten().collect();
@@ -156,7 +169,7 @@ async fn inherit_stores(env: &Env, config: &Config, store: &ChunkStore) -> Resul
     if let Some(cold) = store.cold() {
         stores.push(cold.available().await?);
     }
-    inherit_if_used(env, &stores).await
+    Ok(!planted::is(Mutation::IgnoresStoreOwner) && inherit_if_used(env, &stores).await?)
 }
 
 /// Stops using the previous stores that are unreachable, because their loss is a common reason for a restore.
@@ -174,9 +187,12 @@ async fn skip_lost_stores(store: &ChunkStore, report: &mut RestoreReport) {
 }
 
 /// Copies the packs that are missing or damaged on the node. Returns the keys of those that remain so.
+///
+/// `cold` is the cold store and the first day that is too young for it. Older packs go there whole, because each node would
+/// cut another part from them, and cold packs are never split.
 async fn restore_packs(
     env: &Env,
-    store: &ChunkStore,
+    (store, cold): (&ChunkStore, Option<(ChunkStore, Day)>),
     place: &ChunkStore,
     plan: &RestorePlan,
     share: Option<&TokenRangeSet>,
@@ -184,6 +200,14 @@ async fn restore_packs(
 ) -> Result<Vec<String>> {
     let name = format!("restore-{:x}", xxh3_64(plan.snapshots.concat().as_bytes()));
     let writer = Writer::new(env, store, &name).await;
+    let mut cold_writer = None;
+    if let Some((cold, _)) = &cold {
+        cold_writer = Some(Writer::new(env, cold, &format!("{name}-cold")).await);
+    }
+    let is_cold = |key: &str| {
+        cold.as_ref().zip(PackName::parse(key)).is_some_and(|((_, first), name)| name.day < *first)
+    };
+
     let own = listing::sizes(store).await?;
     let (mut lost, mut failures) = (Vec::new(), ReadFailures::default());
     for (key, lines) in &plan.packs {
@@ -192,11 +216,12 @@ async fn restore_packs(
             report.lines = report.lines.saturating_add(lines.unwrap_or(0));
             continue;
         }
+        let writer = cold_writer.as_ref().filter(|_| !is_present && is_cold(key)).unwrap_or(&writer);
         let copied = writer.copy_pack(Origin::Object(place, &pack_object(key)), key, key, *lines).await?;
         failures.record(copied.as_ref().err())?;
         match copied {
             Ok(mut pack) => {
-                if let Some(share) = share.filter(|_| !is_present) {
+                if let Some(share) = share.filter(|_| !is_present && !is_cold(key)) {
                     let trimmed = Box::pin(trim(env, store, key, share)).await;
                     pack.lines =
                         trimmed.with_context(|| format!("trim the pack `{key}`"))?.unwrap_or(pack.lines);

@@ -10,6 +10,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use grapevine_base::planted;
+use grapevine_base::planted::Mutation;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_storage::index::{Cover, Day, DayIndex, IndexError, KnownCover, PackId, PackState};
 use grapevine_storage::push_id::PushSet;
@@ -48,7 +50,10 @@ impl PackCompaction {
             // Rescan only when the set of packs changes, because a scan reads all covers.
             lock(&self.single).insert(day, live);
         }
-        let group = |id: &PackId| roles.get(id).and_then(|role| role.group);
+        // A cold pack is never split, so duplicates of different replica sets would stay.
+        let is_cold = self.storage.store.cold().is_some_and(|cold| cold.last_day() >= Some(day))
+            && !planted::is(Mutation::KeepsColdCopies);
+        let group = |id: &PackId| roles.get(id).and_then(|role| if is_cold { Some(0) } else { role.group });
         let ours = pairs.into_iter().filter(|([one, other], stream)| {
             match group(one).filter(|_| group(one) == group(other)) {
                 None => false,

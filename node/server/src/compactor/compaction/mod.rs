@@ -48,6 +48,9 @@ const BUFFER_BYTES: usize = 4 << 20;
 /// at a higher compression level, once the day is over.
 const HOT_SMALL_BYTES: u64 = SMALL_BYTES / 4;
 const HOT_MERGED_BYTES_MAX: u64 = SMALL_BYTES - HOT_SMALL_BYTES;
+/// A pack of at least this size is not rewritten while it is this many times as large as all smaller ones together.
+const FINISHED_BYTES_MIN: u64 = 1 << 20;
+const FINISHED_FACTOR: u64 = 16;
 /// The number of small packs that triggers compaction of a day that is still written to.
 const SMALL_PACKS_MIN: usize = 8;
 /// How long after its end a day still counts as being written to. Heads are flushed by age within this time.
@@ -115,6 +118,32 @@ fn without_large_packs(mut packs: Vec<Candidate>) -> Vec<Candidate> {
         sum -= largest.record.bytes;
         packs.pop();
     }
+    packs
+}
+
+/// Leaves out each tenant's packs that a few late lines are no reason to rewrite. A cold pack, which must be downloaded and
+/// uploaded, waits until the smaller ones are half as large together.
+fn without_finished(mut packs: Vec<Candidate>, is_cold: bool) -> Vec<Candidate> {
+    let (bytes_min, factor) = match is_cold && !planted::is(Mutation::RewritesColdDays) {
+        true => (0, 2),
+        false => (FINISHED_BYTES_MIN, FINISHED_FACTOR),
+    };
+    let mut smaller: BTreeMap<String, u64> = BTreeMap::new();
+    let mut compacted_up_to: BTreeMap<String, u64> = BTreeMap::new();
+
+    packs.sort_by_key(|pack| pack.record.bytes);
+    for PackRecord { tenant, bytes, .. } in
+        packs.iter().map(|pack| &pack.record).filter(|record| record.bytes < SMALL_BYTES)
+    {
+        let sum = smaller.entry(tenant.clone()).or_default();
+        if *bytes <= bytes_min.max(*sum * factor) {
+            compacted_up_to.insert(tenant.clone(), *bytes);
+        }
+        *sum += bytes;
+    }
+    packs.retain(|pack| {
+        has_expired_streams(pack) || Some(&pack.record.bytes) <= compacted_up_to.get(&pack.record.tenant)
+    });
     packs
 }
 
@@ -279,7 +308,8 @@ impl PackCompaction {
             }
         }
         let is_over = is_over(day, self.storage.env.clock.now());
-        let batches = groups.into_values().flat_map(|packs| plan(packs, is_over)).collect();
+        let batches =
+            groups.into_values().flat_map(|packs| plan(without_finished(packs, is_cold), is_over)).collect();
         Ok(within_memory(batches, self.storage.env.exec.budget().background_bytes()))
     }
 
@@ -469,5 +499,15 @@ pub(crate) mod tests {
         check(vec![mostly.clone(), barely, pack(3, "a", 100)], false, &[&[1], &[2]]);
         let record = PackRecord { state: PackState::Spooled, ..mostly.record.clone() };
         check(vec![Candidate { record, ..mostly }], true, &[]);
+    }
+
+    #[test]
+    fn late_lines_are_compacted_with_each_other_and_not_with_their_day() {
+        let packs = |mib| vec![pack(1, "a", mib), pack(2, "a", 1), pack(3, "a", 1), pack(4, "b", 50)];
+
+        check(super::without_finished(packs(40), false), true, &[&[2, 3]]);
+        check(super::without_finished(packs(30), false), true, &[&[1, 2, 3]]);
+        check(super::without_finished(packs(5), true), true, &[&[2, 3]]);
+        check(super::without_finished(packs(4), true), true, &[&[1, 2, 3]]);
     }
 }

@@ -6,8 +6,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
+use grapevine_base::planted;
+use grapevine_base::planted::Mutation;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
@@ -69,11 +71,15 @@ impl PackLocator {
         // Ignore a store error for now, because another node may have the pack.
         // A new pack must not wait for a tier that hangs.
         let yesterday = Day(Day::of(self.env.clock.now()).0 - 1);
-        let is_old = PackName::parse(object_key)
-            .is_some_and(|name| name.day < yesterday && self.store.may_be_in_tier(name.day));
-        let store = if is_old { self.store.clone() } else { self.store.primary() };
-        if let Ok(Some(summary)) = self.stored(&store, object_key).await {
-            return Ok(Some((summary, PackState::Shipped)));
+        let old_day = PackName::parse(object_key).map(|name| name.day).filter(|day| *day < yesterday);
+        let may_be_in_tier = old_day.is_some_and(|day| self.store.may_be_in_tier(day));
+        let store = if may_be_in_tier { self.store.clone() } else { self.store.primary() };
+        match self.stored(&store, object_key).await {
+            Ok(Some(summary)) => return Ok(Some((summary, PackState::Shipped))),
+            stored => ensure!(
+                old_day.is_none() || !self.awaits_cold_store(object_key, stored.is_ok()),
+                "this node cannot reach the cold store of the other nodes; mount it, or check `cold.store`"
+            ),
         }
         if self.fetch_from_any(object_key, from).await? {
             return Ok(Some((self.summary(object_key, None).await??, PackState::Spooled)));
@@ -81,6 +87,23 @@ impl PackLocator {
         // Check the store again: the pack may have been uploaded, and removed from its node's spool, since the first
         // check.
         Ok(self.stored(&self.store, object_key).await?.map(|summary| (summary, PackState::Shipped)))
+    }
+
+    /// Whether this is a new node that would download a pack only because it does not see the cold store.
+    fn awaits_cold_store(&self, object_key: &str, has_responded: bool) -> bool {
+        let cluster = &self.owners.cluster;
+        let is_new = !self.owners.placement().is_active(cluster.me()) && !cluster.is_resuming();
+        if !is_new || self.store.cold().is_none() || planted::is(Mutation::DownloadsColdDays) {
+            return false;
+        }
+
+        let day = PackName::parse(object_key).map(|name| name.day.0);
+        let members = self.owners.placements.members();
+        let own = members.records.get(cluster.me()).and_then(|record| record.stores.cold.as_ref());
+        let theirs = members.of_others(cluster.me(), |record| &record.stores.cold);
+        let is_cold = theirs.iter().flatten().any(|(_, last)| Some(*last) >= day);
+        let is_same_store = theirs.iter().flatten().any(|(id, _)| own.is_some_and(|(own, _)| own == id));
+        is_cold && !(is_same_store && has_responded)
     }
 
     /// The summary of a pack in the chunk store, or `None` if the object is missing or invalid.
