@@ -35,6 +35,8 @@ pub(crate) use self::wal::WalLoss;
 const FILE: StateFile<DamageReport> = StateFile::json("damage.json", 32 << 20);
 /// The kind of problem for a pack that is damaged, unreadable or missing, and that no replica could replace.
 const DAMAGED_PACK: &str = "damaged_pack";
+/// The kind of problem for a pack that exists, but cannot be read until its provider restores it.
+const ARCHIVED_PACK: &str = "archived_pack";
 /// The kind of problem for acknowledged WAL records that are lost.
 const DAMAGED_WAL: &str = "damaged_wal";
 
@@ -281,7 +283,15 @@ impl Damage {
 
     fn publish_pack(&self, key: &str, pack: Option<&DamagedPack>) {
         let reason = pack.filter(|pack| !pack.acknowledged).and_then(|pack| pack.reason.as_ref());
-        let description = reason.map(|reason| {
+        let is_archived = reason == Some(&verify::Condition::Archived.reason());
+        let advice = "restore the object in the bucket, and remove the lifecycle rule that archives packs";
+        self.publish(
+            ARCHIVED_PACK,
+            key,
+            is_archived.then(|| format!("the pack {key} is archived; {advice}")),
+        );
+
+        let description = reason.filter(|_| !is_archived).map(|reason| {
             format!("the pack {key} has no intact copy ({reason}); restore it from a backup, or acknowledge the loss")
         });
         self.publish(DAMAGED_PACK, key, description);

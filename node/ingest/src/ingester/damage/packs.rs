@@ -6,6 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::verify::Condition;
+
 /// Maximum number of suspects, and of damaged packs. Each takes about 300 bytes. The scrub finds further ones again.
 const PACKS_MAX: usize = 20_000;
 /// Maximum number of packs whose last query failure is remembered. A query is not retried for older ones.
@@ -149,7 +151,11 @@ impl PackStates {
     }
 
     pub(super) fn acknowledge(&mut self) {
-        self.damaged.values_mut().for_each(|entry| entry.pack.acknowledged = entry.pack.reason.is_some());
+        // An archived pack is not lost.
+        let archived = Condition::Archived.reason();
+        for Entry { pack, .. } in self.damaged.values_mut() {
+            pack.acknowledged = pack.reason.as_ref().is_some_and(|reason| *reason != archived);
+        }
     }
 
     /// The packs that are known to be damaged.

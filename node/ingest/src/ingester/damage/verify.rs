@@ -25,6 +25,8 @@ pub enum Condition {
     Corrupted,
     /// Reading it failed with this error, which may be temporary.
     Unreadable(String),
+    /// The provider of the bucket has archived it.
+    Archived,
 }
 
 impl Condition {
@@ -38,6 +40,7 @@ impl Condition {
             Condition::Intact => "it is intact".to_owned(),
             Condition::Missing => "it is missing".to_owned(),
             Condition::Corrupted => "its checksum does not match".to_owned(),
+            Condition::Archived => "it is archived".to_owned(),
             Condition::Unreadable(error) => format!("it cannot be read: {error}"),
         }
     }
@@ -96,6 +99,7 @@ pub async fn verify_object(
         let piece = match store.get_range(key, start..bytes.min(start + OBJECT_PIECE_BYTES)).await {
             Ok(piece) => piece,
             Err(error) if error.kind == ErrorKind::NotFound => return Ok(Condition::Missing),
+            Err(error) if error.is_archived() => return Ok(Condition::Archived),
             // The object is at fault only if the store still responds to other requests.
             Err(error) => return store.head(key).await.map(|_| Condition::Unreadable(error.to_string())),
         };

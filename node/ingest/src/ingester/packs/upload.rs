@@ -182,7 +182,7 @@ impl Uploader {
                 Err(error) if error.kind == ErrorKind::NotFound => false,
                 object => object.map(|_| true)?,
             },
-            Condition::Corrupted | Condition::Unreadable(_) => false,
+            Condition::Corrupted | Condition::Unreadable(_) | Condition::Archived => false,
         };
         if !is_stored {
             if let Some(pack) = self.damage.damaged_pack(key).filter(|pack| pack.reason.is_some()) {

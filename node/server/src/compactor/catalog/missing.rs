@@ -17,7 +17,7 @@ use grapevine_storage::index::{Day, IndexError, PackId};
 
 use super::reconcile::Reconciler;
 use super::rescan_schedule::RescanSchedule;
-use crate::packs::catalog::rebuild::ReconcileReport;
+use crate::packs::catalog::rebuild::{ReconcileReport, unless_archived};
 use crate::packs::removal::decision::Reason;
 use crate::packs::removal::{PackKey, Remover};
 use crate::packs::storage::Place;
@@ -86,7 +86,7 @@ impl Reconciler {
     /// Scans the stored packs of a day and tries to recover the missing ones. The report lists those that are still
     /// missing.
     pub(crate) async fn scan_day(&self, day: Day) -> anyhow::Result<ReconcileReport> {
-        let mut found = self.rebuilder.index_stored_packs(day).await?;
+        let mut found = unless_archived(self.rebuilder.index_stored_packs(day).await)?.unwrap_or_default();
         let left =
             self.storage.alone(self.restorer.recover_missing(day, found.missing, &found.replaced)).await?;
         found.missing = self.handle_missing(day, left).await?.into_iter().collect();

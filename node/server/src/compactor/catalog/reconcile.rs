@@ -12,7 +12,7 @@ use grapevine_base::workers::worker::Worker;
 use super::recover::Restorer;
 use super::rescan_schedule::RescanSchedule;
 use crate::compactor::compaction::Unmergeable;
-use crate::packs::catalog::rebuild::Rebuilder;
+use crate::packs::catalog::rebuild::{Rebuilder, unless_archived};
 use crate::packs::storage::Storage;
 
 /// How often to check whether this node has joined the ring or finished pack sync.
@@ -57,7 +57,9 @@ impl Reconciler {
             if self.reconciling.is_paused() {
                 return Ok(());
             }
-            let found = self.rebuilder.index_stored_packs(day).await?;
+            let Some(found) = unless_archived(self.rebuilder.index_stored_packs(day).await)? else {
+                continue;
+            };
             orphans += self.handle_orphans(day, found.unreadable).await?;
             if !found.missing.is_empty() || lock(&self.rescan_days).has_missing_packs(day) {
                 rescan_days.push(day);

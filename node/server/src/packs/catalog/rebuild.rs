@@ -26,6 +26,7 @@ use grapevine_ingest::deletes::Deletes;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_macros::compile_once;
+use grapevine_storage::chunk_store::StoreError;
 use grapevine_storage::index::{
     Day, DayCatalog, DayIndex, Index, IndexError, NewPack, PackId, PackState, PackStatus, holds,
 };
@@ -129,7 +130,7 @@ impl Rebuilder {
             match is_incomplete {
                 // Unreadable packs are retried at the next reconciliation.
                 Ok(true) if !lock(&self.partial).contains_key(&day) => {
-                    let found = self.reconcile_day(day).await?;
+                    let Some(found) = unless_archived(self.reconcile_day(day).await)? else { continue };
                     let (packs, unreadable) = (found.added.len(), found.unreadable.len());
                     tracing::info!(%day, packs, unreadable, "rebuilt the index of a day");
                     self.worker.progress(1, 1);
@@ -183,7 +184,7 @@ impl Rebuilder {
                 return Ok(());
             }
             for day in missing {
-                let found = self.reconcile_day(day).await?;
+                let Some(found) = unless_archived(self.reconcile_day(day).await)? else { continue };
                 tracing::warn!(%day, packs = found.added.len(), "a day was missing from the index; it was rebuilt from its packs");
             }
             Ok::<_, anyhow::Error>(())
@@ -264,6 +265,7 @@ impl Rebuilder {
         }
 
         let mut found = ReconcileReport { missing, replaced, ..ReconcileReport::default() };
+        let mut archived = BTreeMap::new();
         let mut unknown = unknown.into_iter();
         loop {
             // Read in batches instead of from a buffered stream. Reads that are not polled while a pack is being added
@@ -276,7 +278,13 @@ impl Rebuilder {
             let read = summaries.iter().flatten().map(tail_bytes).sum();
             self.reconciling.spend(read).await;
             for (stored, summary) in batch.into_iter().zip(summaries) {
-                let mut summary = summary?;
+                let mut summary = match summary {
+                    Err(error) if is_archived(&error) => {
+                        archived.insert(stored.key, error);
+                        continue;
+                    }
+                    summary => summary?,
+                };
                 let is_damaged = summary.is_err();
                 if let Some(bytes) =
                     stored.bytes.filter(|_| is_damaged && !planted::is(Mutation::NeedsIntactFooters))
@@ -320,6 +328,13 @@ impl Rebuilder {
         }
         found.added.sort_unstable();
         found.unreadable.sort_unstable();
+        if !archived.is_empty() {
+            // They are not listed as unreadable, because those packs are deleted after a week.
+            self.await_archived(day, archived.keys().cloned().collect()).await?;
+        }
+        if let Some((_, error)) = archived.pop_first() {
+            return Err(error);
+        }
         // The day stays incomplete, and queries keep warning, while any pack is unreadable.
         if found.unreadable.is_empty() {
             lock(&self.partial).remove(&day);
@@ -329,6 +344,16 @@ impl Rebuilder {
             found.unreadable.iter().for_each(|(key, _)| self.storage.damage.suspect(key));
         }
         Ok(found)
+    }
+
+    /// Makes queries warn about a day, and has its rebuild continue when one of these packs can be read again.
+    async fn await_archived(&self, day: Day, keys: BTreeSet<String>) -> Result<(), IndexError> {
+        let index = self.storage.index.clone();
+        self.storage.env.exec.run(Lane::Disk, move || index.day_or_create(day)?.set_incomplete(true)).await?;
+
+        lock(&self.partial).insert(day, keys.clone());
+        keys.iter().for_each(|key| self.storage.damage.suspect(key));
+        Ok(())
     }
 
     pub(crate) async fn is_incomplete(&self, index: Option<Arc<DayIndex>>) -> Result<bool, IndexError> {
@@ -578,4 +603,18 @@ pub fn settle_spool(index: &Index, spool: &Spool) -> anyhow::Result<()> {
 /// The catalog of a day, which is empty if the day has no index.
 fn catalog_of(index: &Index, day: Day) -> Result<DayCatalog, IndexError> {
     index.day(day)?.map_or_else(|| Ok(DayCatalog::default()), |day| day.catalog())
+}
+
+pub(crate) fn is_archived(error: &anyhow::Error) -> bool {
+    error.downcast_ref().is_some_and(StoreError::is_archived)
+}
+
+/// Returns `None` for a day with archived packs, which are reported as a problem and must not hold up the other days.
+pub(crate) fn unless_archived(
+    found: anyhow::Result<ReconcileReport>,
+) -> anyhow::Result<Option<ReconcileReport>> {
+    match found {
+        Err(error) if is_archived(&error) => Ok(None),
+        found => found.map(Some),
+    }
 }

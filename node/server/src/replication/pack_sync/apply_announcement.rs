@@ -25,6 +25,7 @@ use grapevine_storage::stream::StreamId;
 use super::admission::Admission;
 use super::locate::PackLocator;
 use crate::packs::catalog::decision::{Action, Observation, decide};
+use crate::packs::catalog::rebuild::is_archived;
 use crate::packs::catalog::replacements::break_cycle;
 use crate::replication::message::Announce;
 use crate::replication::placement::Placement;
@@ -98,11 +99,21 @@ impl AnnouncementApplier {
             {
                 return Ok(ApplyOutcome::Noted);
             }
-            Action::Index => match self.locator.find_pack(&announce.object_key, Some(from)).await? {
-                Some((summary, state)) => {
+            Action::Index => match self.locator.find_pack(&announce.object_key, Some(from)).await {
+                Ok(Some((summary, state))) => {
                     Some(NewPack::of_summary(name.tenant, &announce.object_key, state, &summary, Vec::new()))
                 }
-                None => return Ok(ApplyOutcome::Nowhere),
+                Ok(None) => return Ok(ApplyOutcome::Nowhere),
+                // The sync continues. Queries warn about the day until its rebuild can read the pack.
+                Err(error) if is_archived(&error) => {
+                    let index = self.index.clone();
+                    self.env
+                        .exec
+                        .run(Lane::Disk, move || index.day_or_create(day)?.set_incomplete(true))
+                        .await?;
+                    return Ok(ApplyOutcome::Noted);
+                }
+                Err(error) => return Err(error),
             },
             _ => None,
         };

@@ -29,6 +29,7 @@ use tokio::time::Instant;
 
 use super::pending::Pending;
 use crate::packs::catalog::pack_footer::{FooterReader, tail_bytes};
+use crate::packs::catalog::rebuild::is_archived;
 use crate::replication::replicas::ReplicaState;
 
 const HAS_TOMBSTONE: Rpc<String, bool> = Rpc::new(PACK_TOMBSTONE);
@@ -76,6 +77,7 @@ impl PackLocator {
         let store = if may_be_in_tier { self.store.clone() } else { self.store.primary() };
         match self.stored(&store, object_key).await {
             Ok(Some(summary)) => return Ok(Some((summary, PackState::Shipped))),
+            Err(error) if is_archived(&error) => return Err(error),
             stored => ensure!(
                 old_day.is_none() || !self.awaits_cold_store(object_key, stored.is_ok()),
                 "this node cannot reach the cold store of the other nodes; mount it, or check `cold.store`"
@@ -103,7 +105,8 @@ impl PackLocator {
         let theirs = members.of_others(cluster.me(), |record| &record.stores.cold);
         let is_cold = theirs.iter().flatten().any(|(_, last)| Some(*last) >= day);
         let is_same_store = theirs.iter().flatten().any(|(id, _)| own.is_some_and(|(own, _)| own == id));
-        is_cold && !(is_same_store && has_responded)
+        let is_unknown = theirs.is_empty() && !members.has_older_release;
+        is_unknown || (is_cold && !(is_same_store && has_responded))
     }
 
     /// The summary of a pack in the chunk store, or `None` if the object is missing or invalid.

@@ -16,6 +16,7 @@ use grapevine_storage::index::{Day, Index, NewPack, PackId, PackRecord, PackStat
 
 use super::locate::PackLocator;
 use crate::packs::catalog::decision::{Action, Observation, decide};
+use crate::packs::catalog::rebuild::is_archived;
 use crate::replication::placement::Placement;
 
 /// Indexes the streams of newly assigned token ranges in packs that are already indexed.
@@ -84,11 +85,19 @@ impl RangeReindexer {
     async fn reindex_pack(&self, day: Day, record: &PackRecord, within: TokenRanges) -> Result<()> {
         let RangeReindexer { env, index, .. } = self;
         let key = &record.object_key;
-        let found = self
-            .locator
-            .find_pack(key, None)
-            .await
-            .with_context(|| format!("failed to read the pack `{key}`"))?;
+        let found = match self.locator.find_pack(key, None).await {
+            // The scan of missing packs indexes the other streams once the object is restored.
+            Err(error) if is_archived(&error) => {
+                let index = index.clone();
+                let key = key.clone();
+                let id = PackId(PackName::parse(&key).context("invalid pack name")?.content_hash);
+                return Ok(env
+                    .exec
+                    .run(Lane::Disk, move || index.day_or_create(day)?.note_lost(id, &key).map(drop))
+                    .await?);
+            }
+            found => found.with_context(|| format!("failed to read the pack `{key}`"))?,
+        };
         let location = found.as_ref().map(|(_, state)| *state);
         if location != Some(PackState::Shipped) {
             let observation = Observation::NotInStore { has_spooled_copy: location.is_some() };
