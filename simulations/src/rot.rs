@@ -182,6 +182,7 @@ fn target_of(file: &Path) -> Option<Target> {
     let parts: Vec<&str> = file.iter().filter_map(|part| part.to_str()).collect();
     match parts[..] {
         [.., "lock.mdb" | "lock" | "wal.active"] => None,
+        ["wal", name] if name.starts_with("directory-") => None,
         ["wal", ..] => Some(Target::Wal),
         ["spool", ..] => Some(Target::Spool),
         ["index", _, _] => Some(Target::Index),

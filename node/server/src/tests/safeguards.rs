@@ -1,13 +1,14 @@
 //! Tests of a single node's safeguards against lost files, a wrong clock and queries beyond the limits.
 
 use grapevine_base::clock::GuardedClock;
-use grapevine_ingest::ingester::damage::Verdict;
 use grapevine_ingest::ingester::damage::verify::Condition;
+use grapevine_ingest::ingester::damage::{Verdict, wal_marker};
 use grapevine_storage::index::Day;
 use serde_json::json;
 
 use crate::metadata::searches::{Name, Searches};
 use crate::replication::tests::NOW;
+use crate::stores::tests::query;
 use crate::testbed::{SECOND, Testbed};
 
 const DAY: i64 = 86_400 * SECOND;
@@ -18,7 +19,7 @@ async fn queries_warn_about_a_lost_wal_directory_until_the_loss_is_acknowledged(
     bed.push(&[(&[("app", "a")], NOW - SECOND, "line".into(), Vec::new())]).await;
     let (dir, flags) = bed.stop().await;
     std::fs::remove_dir_all(dir.path().join("wal")).unwrap();
-    let bed = Testbed::open(dir, NOW, flags).await.restart().await;
+    let bed = Testbed::open(dir, NOW + SECOND, flags).await.restart().await;
     let query = || bed.get("/loki/api/v1/query_range", &[("query", r#"{app="a"}"#)]);
     assert!(query().await["warnings"].to_string().contains("write-ahead log"));
     bed.call("POST", "/damage/acknowledge", None).await;
@@ -79,4 +80,25 @@ async fn a_pack_without_its_footer_is_indexed_again() {
     file.unwrap().set_len(pack.bytes - 20).unwrap();
     assert_eq!(bed.node.housekeeper.rebuild_day(Day::of(NOW)).await.unwrap().added, [pack.key]);
     assert_eq!(bed.lines(r#"{app="a"}"#, NOW - DAY, NOW).await, ["line"]);
+}
+
+#[tokio::test]
+async fn a_wal_volume_that_is_not_mounted_is_reported_until_it_is_back() {
+    let bed = Testbed::new(NOW, &[]).await;
+    bed.push(&[(&[("app", "a")], NOW - SECOND, "line".into(), Vec::new())]).await;
+    let (dir, flags) = bed.stop().await;
+    let [wal, volume] = ["wal", "volume"].map(|name| dir.path().join(name));
+    std::fs::rename(&wal, &volume).unwrap();
+    std::fs::create_dir(&wal).unwrap();
+
+    let bed = Testbed::open(dir, NOW + SECOND, flags).await;
+    assert!(query(&bed, NOW - DAY).await.1.contains("write-ahead log"));
+
+    // This is what a clean stop does.
+    wal_marker::set_active(&bed.node.env, false).await;
+    let (dir, flags) = bed.stop().await;
+    std::fs::remove_dir_all(&wal).unwrap();
+    std::fs::rename(&volume, &wal).unwrap();
+    let bed = Testbed::open(dir, NOW + SECOND, flags).await;
+    assert_eq!(query(&bed, NOW - DAY).await, (1, String::new()));
 }

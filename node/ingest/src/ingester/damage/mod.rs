@@ -51,7 +51,7 @@ pub struct DamageReport {
 
 /// Describes the open WAL losses that the node of a data directory has recorded. The node need not be running.
 pub fn recorded_wal_losses(data_dir: &Path) -> Vec<String> {
-    if wal_marker::is_directory_lost(data_dir) {
+    if wal_marker::lost_directory(data_dir).is_some() {
         return vec!["the directory `wal` has disappeared, with any unflushed entries".to_owned()];
     }
     match FILE.read_blocking(data_dir) {
@@ -87,11 +87,16 @@ impl Damage {
             wal.insert(FILE.name.to_owned(), WalLoss::unknown(env.clock.now()));
         }
         let (dir, now) = (env.data_dir.clone(), env.clock.now());
-        if env.exec.run(Lane::Disk, move || wal_marker::is_directory_lost(&dir)).await {
+        let look = move || (wal_marker::lost_directory(&dir), wal_marker::directory_id(&dir));
+        let (lost, present) = env.exec.run(Lane::Disk, look).await;
+        if present.is_some_and(|id| wal.remove(&id).is_some()) {
+            tracing::info!("the directory of the write-ahead log is back");
+        }
+        if let Some(id) = lost {
             tracing::error!(
                 "the directory of the write-ahead log has disappeared, with any unflushed entries"
             );
-            wal.insert(format!("directory-{now}"), WalLoss::unknown(now));
+            wal.insert(if id.is_empty() { format!("unknown-{now}") } else { id }, WalLoss::unknown(now));
         }
         let damage = Damage {
             node: Some((env, metrics)),
