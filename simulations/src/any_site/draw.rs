@@ -24,11 +24,12 @@ const THEMES: [&[Action]; 5] = [
 ];
 
 /// The settings that an operator changes.
-const CHANGES: [&str; 7] = [
+const CHANGES: [&str; 8] = [
     "cluster.replication_factor=2",
     "cluster.replication_factor=3",
     "cluster.weight=300",
     "cluster.zone=new",
+    "cluster.zone=zone0",
     "head.age_max=20s",
     "limits.retention_period=1d",
     "limits.retention_period=2d",
@@ -87,7 +88,12 @@ fn layout(random: &mut Random, nodes: Option<usize>) -> Layout {
 }
 
 fn config(random: &mut Random, layout: &Layout) -> Settings {
-    let factor = random.pick(&[1, 2, 2, 3, 3, 3, 3, 3]);
+    // A site with zones usually has one replica in each.
+    let factor = if layout.zones > 1 && random.permille(500) {
+        layout.zones
+    } else {
+        random.pick(&[1, 2, 2, 3, 3, 3, 3, 3])
+    };
     let acks = random.pick(&[1, 2, 2, 2]).min(factor);
     let retention = format!("{}d", layout.old_days + 1);
 
@@ -145,7 +151,9 @@ fn steps(random: &mut Random, plan: &Plan) -> Vec<Step> {
         };
 
         if action != TakeImage && is_possible(action, &plan.layout) {
-            steps.push(step(random, action, plan));
+            let step = step(random, action, plan);
+            steps.extend(late_share(random, &step, plan));
+            steps.push(step);
         }
     }
 
@@ -166,12 +174,27 @@ fn steps(random: &mut Random, plan: &Plan) -> Vec<Step> {
     steps
 }
 
+/// A share is often not there when a host boots, because it has lost power too, or because the host is new.
+fn late_share(random: &mut Random, boot: &Step, plan: &Plan) -> Option<Step> {
+    let is_late = matches!(boot.action, PowerCut | Join | ReplaceDisk)
+        && is_possible(StoreUnmounted, &plan.layout)
+        && random.permille(400);
+    is_late.then(|| Step {
+        wait: Period::ZERO,
+        length: Period::seconds(120),
+        ..step(random, StoreUnmounted, plan)
+    })
+}
+
 fn is_possible(action: Action, layout: &Layout) -> bool {
     if action.is_store_fault() {
         return layout.shared_store || layout.cold_store;
     }
     layout.nodes > 1
-        || !matches!(action, Join | Leave | Action::Partition | Action::BadNetwork | Action::Clone)
+        || !matches!(
+            action,
+            Join | Leave | Action::Partition | Action::BadNetwork | Action::Clone | Action::RotateKey
+        )
 }
 
 fn step(random: &mut Random, action: Action, plan: &Plan) -> Step {
@@ -186,8 +209,17 @@ fn step(random: &mut Random, action: Action, plan: &Plan) -> Step {
     };
 
     match action {
-        Join | Backup | Restore | RestoreDrill | Settle | DeleteLines | LateLines | Burst | ChangeStore
-        | Migrate => {
+        Join
+        | Backup
+        | Restore
+        | RestoreDrill
+        | Settle
+        | DeleteLines
+        | LateLines
+        | Burst
+        | ChangeStore
+        | Migrate
+        | Action::RotateKey => {
             step.nodes.clear();
             step.length = Period::ZERO;
         }
@@ -218,6 +250,11 @@ fn step(random: &mut Random, action: Action, plan: &Plan) -> Step {
                 if random.permille(600) { Vec::new() } else { vec![random.pick(&[one[0], layout.nodes])] };
         }
         _ => {}
+    }
+
+    // What nodes do after they have adapted to an outage shows only if nothing else happens meanwhile.
+    if matches!(action, PowerCut | Outage) && random.permille(400) {
+        step.wait = step.length;
     }
     step
 }

@@ -141,6 +141,7 @@ pub(super) enum Action {
     RestoreDrill,
     TakeImage,
     Revert,
+    RotateKey,
     Settle,
 }
 

@@ -6,8 +6,8 @@ use tempfile::NamedTempFile;
 
 use crate::harness::{assert_detects, assert_holds, search, violates};
 
-/// The invariants that known faults violate in the first seeds.
-const EXPECTED: &str = "--expect=Amplification,NoSurplusCopies,Quiet";
+/// The invariants that known faults violate in these tests.
+const EXPECTED: &str = "--expect=Quiet";
 
 /// Runs the simulator, and returns its exit code and all its output.
 fn simulate(arguments: &[&str]) -> (i32, String) {
@@ -101,44 +101,62 @@ fn a_loss_without_a_warning_is_detected() {
     assert_detects(&search(site.path(), ""), 1..2, "ignores-lost-disks", "LossReporting");
 }
 
-/// Defines a test for each file in `known_faults/`. When its fault is fixed, the test must assert that the site holds.
-macro_rules! known_faults {
-    ($($name:ident,)+) => {
-        mod known_faults {$(
+/// Defines a module with a test for each site file in the folder of the same name.
+macro_rules! sites {
+    ($folder:ident: $($name:ident,)+) => {
+        mod $folder {$(
             #[test]
             fn $name() {
-                super::assert_is_found(&stringify!($name).replace('_', "-"));
+                super::assert_claim(stringify!($folder), &stringify!($name).replace('_', "-"));
             }
         )+}
     };
 }
 
-known_faults! {
+sites! {
+    known_faults:
+    hung_share,
+    incomplete_after_revert,
+    queries_wait_for_copies,
+    restart_rewrites,
+    reverted_index,
+    zone_outage_warning,
+}
+
+sites! {
+    fixed_faults:
+    backup_hides_loss,
+    cold_copies,
     cold_days_downloaded,
     deleted_lines_return,
     eviction_after_late_boot,
     eviction_after_leave,
-    hung_share,
-    incomplete_after_revert,
+    first_zone_label,
+    late_cold_mount,
     late_lines,
     lost_and_found,
-    queries_wait_for_copies,
-    restart_rewrites,
     restore_drill,
     restore_hides_loss,
-    reverted_index,
-    stale_cold_pack,
     unmounted_chunk_store,
-    zone_outage_warning,
+    waiting_copies,
 }
 
-/// Asserts that a site violates the invariant that its first line names.
-fn assert_is_found(name: &str) {
-    let path = format!("{}/tests/simulator/known_faults/{name}.toml", env!("CARGO_MANIFEST_DIR"));
+/// Asserts that a site violates the invariant that its first line names. If that needs an injected bug, the site must have
+/// only the expected violations without it.
+fn assert_claim(folder: &str, name: &str) {
+    let path = format!("{}/tests/simulator/{folder}/{name}.toml", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(&path).unwrap();
     let claim = text.strip_prefix("# This site violates ").unwrap().split('.').next().unwrap();
-    let (invariant, seed) = claim.split_once(" with --seed ").unwrap();
+    let (invariant, options) = claim.split_once(" with --seed ").unwrap();
+    let (seed, bug) = options.split_once(' ').unwrap_or((options, ""));
+    let run = |options: &str| search(&path, options).judge(seed.parse().unwrap(), &[]).unwrap();
 
-    let verdict = search(&path, "").judge(seed.parse().unwrap(), &[]).unwrap();
+    let verdict = run(bug);
     assert!(violates(&verdict, invariant), "{verdict}");
+
+    if !bug.is_empty() {
+        let seeds = format!("--seeds={seed}..{}", seed.parse::<u64>().unwrap() + 1);
+        let (code, output) = simulate(&["hunt", &path, &seeds, "--all", EXPECTED]);
+        assert_eq!(code, 0, "{output}");
+    }
 }

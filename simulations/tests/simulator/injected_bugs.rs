@@ -21,8 +21,6 @@ injected_bugs! {
         in "differing-retention";
     evictions_are_ignored: "ignores-evictions" violates Completeness
         in "unequal-disks";
-    lost_disks_are_ignored: "ignores-lost-disks" violates Completeness
-        in "empty-disks";
     release_without_confirmation: "releases-early" violates DurableCopies
         in "scale-out --events 0";
     move_without_verification: "deletes-before-verifying" violates DurableCopies

@@ -8,7 +8,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use super::Site;
-use super::faults::ADAPTATION;
+use super::faults::{ADAPTATION, MOUNT_NOTICED};
 use super::hosts::{Call, Response, name};
 use crate::any_site::census::{LineId, line_id};
 use crate::any_site::model::{DAY, Line, Observation, Situation};
@@ -186,6 +186,10 @@ impl Site {
     }
 
     pub(super) fn on_result(&mut self, host: usize, seen: &Observation) {
+        if self.unknown_share_at.is_some_and(|at| seen.sent < at + MOUNT_NOTICED) {
+            return;
+        }
+
         let situation = self.situation(host, seen.sent);
         for (invariant, description) in self.judge(host, seen, &situation) {
             self.violate(invariant, &description);

@@ -20,6 +20,8 @@ use crate::store::{Mount, StoreFaults};
 
 /// The stated time: how long nodes may take to adapt to a fault, or to its end.
 pub(super) const ADAPTATION: Duration = Duration::from_secs(60);
+/// How long a node may take to notice that a share has been mounted.
+pub(super) const MOUNT_NOTICED: Duration = Duration::from_secs(90);
 /// The threads that a small node has for all blocking work. A request to a hung share keeps one of them.
 const BLOCKING_THREADS: usize = 32;
 
@@ -174,6 +176,7 @@ impl Site {
     pub(super) fn update_faults(&mut self) {
         let now = self.now();
         self.effects.end_due(&self.cluster);
+        self.track_unknown_shares();
 
         for fault in Vec::from_iter(self.faults.extract_if(.., |fault| fault.until <= now)) {
             note(None, &format!("the fault `{}` ends", fault.action));
@@ -204,6 +207,38 @@ impl Site {
                     self.cluster.pause(host, fault.until - self.cluster.now());
                 }
             }
+        }
+    }
+
+    /// What a site without memory writes to a mount point is lost with the mount, and that must be reported.
+    fn track_unknown_shares(&mut self) {
+        let now = self.now();
+        let unmounted = self.faults.iter().filter(|fault| fault.action == Action::StoreUnmounted);
+        let Some(until) = unmounted
+            .filter(|fault| fault.hosts.iter().any(|host| fault.started.contains(host)))
+            .map(|fault| fault.until)
+            .min()
+        else {
+            return;
+        };
+        if !self
+            .hosts
+            .iter()
+            .filter(|host| host.is_member)
+            .all(|host| host.has_lost_state || host.is_dead || !host.has_joined)
+        {
+            return;
+        }
+
+        self.unknown_share_at = Some(now);
+        if until <= now {
+            let copies = self.take_census().copies();
+            for (_, line) in
+                self.model.lines.iter_mut().enumerate().filter(|(id, _)| !copies.contains_key(id))
+            {
+                line.loss = line.loss.max(Loss::Known);
+            }
+            self.model.may_warn = true;
         }
     }
 

@@ -78,6 +78,8 @@ struct Site {
     changed_at: Duration,
     /// When a node had last been away for longer than `cluster.forget_after`.
     forgotten_at: Option<Duration>,
+    /// Until when a share was not mounted while no node remembered it. Nothing can tell it from a new share then.
+    unknown_share_at: Option<Duration>,
     /// The time that was skipped while all nodes were off, in nanoseconds.
     time_switched_off: i64,
     /// The host of which the operator has an image.
@@ -122,6 +124,7 @@ impl Site {
             rot: Rot::new(seed),
             changed_at: Duration::ZERO,
             forgotten_at: None,
+            unknown_share_at: None,
             time_switched_off: 0,
             imaged: None,
             last_backup: None,
@@ -166,6 +169,7 @@ impl Site {
             Action::RestoreDrill => self.restore_drill(),
             Action::TakeImage => self.take_image(hosts[0]),
             Action::Revert => self.revert(),
+            Action::RotateKey => self.rotate_key(),
             Action::Settle => self.settle(),
             _ => self.begin_fault(step, hosts),
         }

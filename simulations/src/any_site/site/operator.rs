@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use grapevine_cluster::node_state;
 use grapevine_gossip::identity::ClusterKey;
 
 use super::clients::encoded;
@@ -49,6 +50,7 @@ impl Site {
         let Some(host) = self.unused_host().filter(|_| self.is_cluster()) else { return Ok(()) };
 
         self.storage.has_moved = true;
+        self.storage.has_new_shares = true;
         self.enroll(host);
         self.start(host, Command::Serve)
     }
@@ -70,6 +72,12 @@ impl Site {
             Ok(()) => {
                 note(Some(host), "has left");
                 self.hosts[host].is_member = false;
+                self.storage.has_new_shares = true;
+                let replicas = self.replicas();
+                self.model
+                    .lines
+                    .iter_mut()
+                    .for_each(|line| line.promised_copies = line.promised_copies.min(replicas));
             }
             Err(error) => {
                 self.command_failed(was_calm, &format!("{} failed to leave: {error:#}", name(host)));
@@ -88,6 +96,7 @@ impl Site {
         self.destroy(hosts.len(), Loss::Known, &mut |site| {
             Ok(hosts.iter().try_for_each(|host| site.cluster.disk(*host).wipe())?)
         })?;
+        self.storage.has_new_shares = true;
         self.record_lost_state(hosts);
         Ok(())
     }
@@ -120,6 +129,7 @@ impl Site {
 
     pub(super) fn change_setting(&mut self, step: &Step, hosts: &[usize]) -> Result<()> {
         let (key, value) = step.setting()?;
+        self.storage.has_new_shares = true;
         if step.nodes.is_empty() {
             self.settings.insert(key.to_owned(), value.to_owned());
         }
@@ -209,6 +219,32 @@ impl Site {
         for &id in ids {
             self.model.lines[id].deleted = self.model.lines[id].deleted.max(state);
         }
+    }
+
+    /// Replaces the cluster key once all nodes are there, and gives the new one to the hosts that need it later.
+    pub(super) fn rotate_key(&mut self) -> Result<()> {
+        if !self.is_cluster() {
+            return Ok(());
+        }
+        self.await_end_of_faults()?;
+        self.members().into_iter().try_for_each(|host| self.await_ready(host))?;
+        self.pass(10 * RESTART)?;
+
+        let host = self.any_node();
+        let deadline = self.now() + TIMEOUT;
+        while let Err(error) = self.request(host, "POST /ring/rotate-key")? {
+            if self.now() >= deadline {
+                return Err(self.abandon(Maintenance, &format!("the key rotation fails: {error:#}")));
+            }
+            self.pass(RESTART)?;
+        }
+
+        let key = node_state::key(&self.cluster.disk(host).data_dir())?.expect("a member has a key").expose();
+        for host in self.members() {
+            self.hosts[host].settings.insert("cluster.key".into(), key.clone());
+        }
+        self.settings.insert("cluster.key".into(), key);
+        Ok(())
     }
 
     pub(super) fn take_image(&mut self, host: usize) -> Result<()> {

@@ -14,7 +14,7 @@ use crate::any_site::census::{Census, Place};
 use crate::any_site::model::{DAY, Deleted, Loss, Situation};
 use crate::any_site::process::share_of;
 use crate::invariant::Invariant::{
-    self, Deletion, NoFalseAlarm, NoSurplusCopies, Quiet, Recovery, Replication, Retention,
+    self, Deletion, Maintenance, NoFalseAlarm, NoSurplusCopies, Quiet, Recovery, Replication, Retention,
 };
 
 /// How long a site may take to recover or to finish its maintenance, besides the grace period for deletions.
@@ -152,21 +152,60 @@ impl Site {
             Ok(text) => serde_json::from_str(&text)?,
             Err(error) => return Ok(Some((Recovery, format!("`doctor` fails: {error:#}")))),
         };
+        let reports = |text: &str| findings.iter().any(|finding| finding.problem.contains(text));
+        if !self.is_cluster() && self.hosts[host].has_lost_state && reports("grapevine store claim") {
+            note(Some(host), "the operator claims the stores for the reinstalled node");
+            self.request_all("POST /stores/claim")?;
+            return Ok(Some((Recovery, "the node does not own its stores".to_owned())));
+        }
+        self.storage.has_waiting_copies =
+            self.storage.has_new_shares && !self.storage.limits.is_empty() && reports("wait for room");
+        if let Some(full) = self.node_filled_by_zones().filter(|_| !reports("zones")) {
+            self.violate(
+                Maintenance,
+                &format!("its zone gives {} every line, and `doctor` does not say so", name(full)),
+            );
+        }
         if self.model.may_warn || self.lacks_room() {
             return Ok(None);
         }
 
+        let has_unequal_zones = self.storage.has_new_shares
+            && self.configs().any(|config| config.cluster.zone != self.config().cluster.zone);
         let is_small = self.members().len() < self.config().cluster.replication_factor;
         let is_true = |problem: &str| {
             TRUE_FINDINGS.iter().any(|part| problem.contains(part))
+                || (has_unequal_zones && problem.contains("the zones give"))
                 || (is_small && problem.contains("replication_factor"))
         };
         let unfounded = findings.into_iter().map(|finding| finding.problem).find(|problem| !is_true(problem));
         Ok(unfounded.map(|problem| (NoFalseAlarm, format!("`doctor` reports: {problem}"))))
     }
 
+    /// The only node with a zone, if it stores every line although an equal share would be at most three quarters.
+    fn node_filled_by_zones(&mut self) -> Option<usize> {
+        let members = self.members();
+        let labeled = members.iter().filter(|host| self.hosts[**host].settings.contains_key("cluster.zone"));
+        let [&host] = Vec::from_iter(labeled)[..] else { return None };
+        if self.replicas() < 2 || 4 * self.replicas() > 3 * members.len() {
+            return None;
+        }
+
+        let copies = self.take_census().copies();
+        let mut on_disks = copies
+            .values()
+            .filter(|places| places.iter().any(|place| matches!(place, Place::Disk(_))))
+            .peekable();
+        (on_disks.peek().is_some() && on_disks.all(|places| places.contains(&Place::Disk(host))))
+            .then_some(host)
+    }
+
     /// Whether a disk is so close to its limit that maintenance may wait, and `doctor` may say so.
     fn lacks_room(&mut self) -> bool {
+        if self.storage.has_waiting_copies {
+            return true;
+        }
+
         let limits = self.storage.limits.clone();
         let census = self.take_census();
 
@@ -211,6 +250,10 @@ impl Site {
         });
 
         let worst = problems.min_by_key(|(invariant, _)| HARMLESS.contains(invariant));
+        if matches!(worst, Some((Deletion | Retention, _))) {
+            // A file that another host has put back is found by the next scan, which is hours away.
+            self.request_all("POST /workers/reconcile/run")?;
+        }
         Ok(worst
             .map(|(invariant, id)| (invariant, format!("line {id} is stored in {:?}", self.files_with(id)))))
     }

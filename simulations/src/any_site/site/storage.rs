@@ -19,12 +19,14 @@ use crate::any_site::process::{share_of, share_url};
 use crate::invariant::Invariant::{Amplification, ForeignFiles, NoSurplusCopies};
 use crate::store::FaultyStore;
 
-/// How often the disks are measured. Nodes measure theirs every five seconds.
+/// How often the cold store is examined.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a line may be written to the cold store without a reason: once, and after two compactions.
 const COLD_WRITES_MAX: usize = 3;
 /// What a rate limit may count for a file besides its bytes.
 const FILE_OVERHEAD_BYTES: u64 = 64 << 10;
+/// How much of a limit copies may fill.
+const COPIES_PERCENT_MAX: u64 = 95;
 const FOREIGN_TEXT: &[u8] = b"Grapevine did not write this.\n";
 
 #[derive(Debug, Default)]
@@ -43,6 +45,10 @@ pub(super) struct Storage {
     first_new_line: LineId,
     /// Whether the operator has made data move since then.
     pub(super) has_moved: bool,
+    /// Whether the operator has ever changed which lines belong on which disk.
+    pub(super) has_new_shares: bool,
+    /// Whether `doctor` has reported since then that copies wait for room.
+    pub(super) has_waiting_copies: bool,
     /// The lines that are only in the cold store, and have no reason to leave it.
     pub(super) cold_lines: BTreeSet<LineId>,
     /// The files in the cold store that have held each line.
@@ -293,16 +299,13 @@ impl Site {
 
     pub(super) fn watch_storage(&mut self) {
         self.model.expired_before = self.model.expired_before.max(self.retention_limit());
-        if self.now() < self.storage.next_watch {
-            return;
-        }
 
-        self.storage.next_watch = self.now() + WATCH_INTERVAL;
-        for (host, limit) in self.storage.limits.clone() {
+        if !self.storage.limits.is_empty() {
             self.take_census();
-            self.measure_disk(host, limit);
+            self.storage.limits.clone().into_iter().for_each(|(host, limit)| self.measure_disk(host, limit));
         }
-        if let Some(cold) = self.cold_share() {
+        if let Some(cold) = self.cold_share().filter(|_| self.now() >= self.storage.next_watch) {
+            self.storage.next_watch = self.now() + WATCH_INTERVAL;
             self.take_census();
             self.watch_cold_store(cold);
         }
@@ -312,7 +315,11 @@ impl Site {
         let storage = &self.storage;
         let used = storage.census.bytes_since(host, 0);
         let settled = storage.settled_bytes.get(&host);
-        let needed = settled.unwrap_or(&0) + storage.census.bytes_since(host, storage.first_new_line);
+        // The copies of a larger share may fill a disk up to the headroom.
+        let copies =
+            if storage.has_new_shares && used >= limit { limit * COPIES_PERCENT_MAX / 100 } else { 0 };
+        let needed = settled.map_or(0, |bytes| copies.max(*bytes))
+            + storage.census.bytes_since(host, storage.first_new_line);
 
         let mut usage = lock(&self.hosts[host].process.usage);
         usage.0 = used.min(usage.1);
