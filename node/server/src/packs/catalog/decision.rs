@@ -7,7 +7,7 @@
 //! | `InStore` | index | index | index | | | source | index | |
 //! | `InSpool` | | | | | | | | |
 //! | `InSpool`, rebuilding | index | index | index | | | | index | |
-//! | `InSpoolAtStartup` | discard | discard | | | | | | |
+//! | `InSpoolAtStartup` | discard | discard | | | upload | | | |
 //! | `NotInStore`, spooled copy | | | | | upload | | | |
 //! | `NotInStore`, no copy | | | missing | missing | missing | | | |
 //! | `Recompacted`, complete | replace | replace | replace | replace | replace | | | |
@@ -84,7 +84,9 @@ pub(crate) fn decide(status: PackStatus, observation: Observation) -> Action {
         },
         Observation::InSpoolAtStartup => match status {
             Unknown | Missing => Action::Discard,
-            PartlyMissing | Spooled | Uploaded | Replaced | LastCopy | Deleted => Action::Ignore,
+            // A power failure has undone its removal from the spool, which the uploader repeats.
+            Uploaded => Action::UploadAgain,
+            PartlyMissing | Spooled | Replaced | LastCopy | Deleted => Action::Ignore,
         },
         Observation::NotInStore { has_spooled_copy } => match status {
             Uploaded if has_spooled_copy => Action::UploadAgain,
@@ -123,7 +125,7 @@ mod tests {
         (InStore, [Index, Index, Index, Ignore, Ignore, Source, Index, Ignore]),
         (InSpool { is_rebuilding: false }, [Ignore; 8]),
         (InSpool { is_rebuilding: true }, [Index, Index, Index, Ignore, Ignore, Ignore, Index, Ignore]),
-        (InSpoolAtStartup, [Discard, Discard, Ignore, Ignore, Ignore, Ignore, Ignore, Ignore]),
+        (InSpoolAtStartup, [Discard, Discard, Ignore, Ignore, Upload, Ignore, Ignore, Ignore]),
         (
             NotInStore { has_spooled_copy: true },
             [Ignore, Ignore, Ignore, Ignore, Upload, Ignore, Ignore, Ignore],

@@ -589,7 +589,10 @@ pub fn settle_spool(index: &Index, spool: &Spool) -> anyhow::Result<()> {
             continue;
         }
         let status = catalog_of(index, name.day)?.status(PackId(name.content_hash), &key);
-        if decide(status, Observation::InSpoolAtStartup) == Action::Discard {
+        let action = decide(status, Observation::InSpoolAtStartup);
+        if action == Action::UploadAgain {
+            day.mark_spooled(PackId(name.content_hash))?;
+        } else if action == Action::Discard {
             tracing::info!(
                 key,
                 "removing a pack that was never indexed; its entries are still in the write-ahead log"
