@@ -59,7 +59,15 @@ impl ReplicaState {
 
     /// The warning for queries if all disks that hold some packs may have dropped out of the ring.
     pub(crate) fn lost_replicas_warning(&self) -> Option<String> {
-        let (mut lost, members) = (self.cluster.forgotten(), self.placements.members());
+        let members = self.placements.members();
+        // The list of forgotten nodes follows a few seconds after the wait for a node has ended.
+        let expected = self.cluster.unheard();
+        let view = self.cluster.view();
+        let mut lost = self.cluster.roster();
+        lost.retain(|node| {
+            node != self.cluster.me() && view.peer(node).is_none() && !expected.contains(node)
+        });
+
         // During a move to a shared store, nodes still have packs on their own disks.
         lost.retain(|node| {
             self.cluster.has_own_store()
