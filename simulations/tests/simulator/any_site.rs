@@ -101,6 +101,15 @@ fn a_loss_without_a_warning_is_detected() {
     assert_detects(&search(site.path(), ""), 1..2, "ignores-lost-disks", "LossReporting");
 }
 
+#[test]
+fn results_warn_about_copies_that_wait_for_room() {
+    let site = file(include_str!("known_faults/waiting-copies.toml"));
+    let (code, output) = simulate(&["hunt", path(&site), "--seeds=1..2", "--all", "--expect=Availability"]);
+
+    assert_eq!(code, 0, "{output}");
+    assert_detects(&search(site.path(), ""), 1..2, "hides-waiting-copies", "Completeness");
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {
@@ -120,6 +129,7 @@ sites! {
     queries_wait_for_copies,
     restart_rewrites,
     reverted_index,
+    waiting_copies,
     zone_outage_warning,
 }
 
@@ -138,7 +148,6 @@ sites! {
     restore_drill,
     restore_hides_loss,
     unmounted_chunk_store,
-    waiting_copies,
 }
 
 /// Asserts that a site violates the invariant that its first line names. If that needs an injected bug, the site must have
