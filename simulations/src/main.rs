@@ -15,12 +15,10 @@ use grapevine_simulations::any_site::{self, Search, Source};
 use grapevine_simulations::host::watch_panics;
 use grapevine_simulations::hunt::{EXIT_BROKEN, Hunt, Verdict};
 use grapevine_simulations::logs::Listener;
-use grapevine_simulations::page;
 use grapevine_simulations::report::Outcome;
-use grapevine_simulations::run;
-use grapevine_simulations::scale;
 use grapevine_simulations::scenario::format::Kind;
 use grapevine_simulations::scenario::{Options, Scenario, built_in, text_of};
+use grapevine_simulations::{page, run, scale};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::{Layer, SubscriberExt};
@@ -235,7 +233,12 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
         part.parse().map_err(|_| format!("invalid number `{part}`; write a range of seeds as 0..100"))
     };
     let (first, end) = text.split_once("..").ok_or("invalid range of seeds; write it as 0..100")?;
-    Ok(parse(first)?..parse(end)?)
+    let range = parse(first)?..parse(end)?;
+
+    if range.is_empty() {
+        return Err("the range has no seed; its end is exclusive".to_owned());
+    }
+    Ok(range)
 }
 
 fn main() -> ExitCode {

@@ -90,6 +90,14 @@ fn options_that_do_not_apply_are_rejected() {
 }
 
 #[test]
+fn a_search_without_a_seed_is_rejected() {
+    for seeds in ["--seeds=0..0", "--seeds=5..2"] {
+        let (code, output) = simulate(&["hunt", "any-site", seeds]);
+        assert!(code == 2 && output.contains("has no seed"), "{seeds}: {output}");
+    }
+}
+
+#[test]
 fn a_loss_without_a_warning_is_detected() {
     let site = file(
         "steps = [{ action = 'replace-disk', nodes = [0, 1], length = '1s' }]
