@@ -77,7 +77,7 @@ impl Admission {
         *self.saved.lock().await = saved;
     }
 
-    /// A failure does not stop the node, because the first sync after a start finds out again what it lacks.
+    /// A failure does not stop the node, because the first sync after startup detects the missing copies again.
     pub(crate) async fn save(&self) {
         let mut saved = self.saved.lock().await;
         let share = self.share().clone();
