@@ -1,6 +1,7 @@
 //! Decides whether a node's own disk has room for a pack that it lacks, and keeps its [`Share`] current.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -47,6 +48,8 @@ pub(crate) struct Admission {
     limits: Mutex<Disk>,
     /// The room that the last measurement found, less the packs admitted since, and the time of the last change.
     room: Mutex<Option<(u64, Instant)>>,
+    /// Whether the last retry ended while a node was absent or joining.
+    was_inconclusive: AtomicBool,
     /// The content of the file.
     saved: tokio::sync::Mutex<Option<Share>>,
 }
@@ -60,6 +63,7 @@ impl Admission {
             store,
             limits: Mutex::default(),
             room: Mutex::default(),
+            was_inconclusive: AtomicBool::new(false),
             saved: tokio::sync::Mutex::default(),
         }
     }
@@ -70,7 +74,10 @@ impl Admission {
             return;
         }
 
-        let saved = FILE.load(&self.env).await.ok().flatten();
+        let saved = FILE.load(&self.env).await.unwrap_or_else(|error| {
+tracing::warn!(%error, "failed to read `{}`; pack sync finds the missing copies again", FILE.name);
+None
+});
         let stored = self.owners.cluster.stored_ranges_at_start();
         let own = if stored.is_empty() && !started_empty { &TokenRangeSet::all() } else { stored };
         *self.share() = saved.clone().unwrap_or_else(|| Share::new(own));
@@ -175,6 +182,12 @@ impl Admission {
         Ok(self.share().begin_retry(room, placement.kept()))
     }
 
+    /// Whether copies wait, and all nodes have arrived since the last retry.
+    pub(super) fn is_retry_due(&self, placement: &Placement) -> bool {
+        let is_waiting = !self.share().waiting().is_empty();
+        is_waiting && self.was_inconclusive.load(Ordering::Relaxed) && self.has_all_nodes(placement)
+    }
+
     /// Called after a sync with all live nodes.
     pub(super) fn finish_retry(&self, placement: &Placement) {
         let members = self.owners.placements.members();
@@ -185,6 +198,7 @@ impl Admission {
                 .any(|(node, record)| node != placement.me() && record.evicted_days.contains(&day))
         };
         let is_whole = self.has_all_nodes(placement);
+        self.was_inconclusive.store(!is_whole, Ordering::Relaxed);
 
         if !placement.is_any_away() && self.owners.cluster.unheard().is_empty() {
             self.share()

@@ -148,7 +148,8 @@ impl PackSync {
             synced.ring != Some(hash) || !synced.covers(kept)
         };
         self.admission.follow(&placement).await;
-        if !is_new && lock(last).elapsed() < SYNC_INTERVAL && !self.worker.is_requested() {
+        let is_due = lock(last).elapsed() >= SYNC_INTERVAL || self.admission.is_retry_due(&placement);
+        if !is_new && !is_due && !self.worker.is_requested() {
             return self.sync_with_new_peers(&[]).await;
         }
 

@@ -113,7 +113,10 @@ impl Share {
         }
 
         let fitting = self.waiting.iter().filter(|(_, needed)| **needed <= room).map(|(day, _)| day);
-        self.retried = fitting.chain(self.waiting.keys().next()).map(|day| (*day, false)).collect();
+        // A change of the ring can interrupt a retry after it has fetched everything.
+        let has_fetched = |day: &i32| self.retried.get(day) == Some(&true);
+        self.retried =
+            fitting.chain(self.waiting.keys().next()).map(|day| (*day, has_fetched(day))).collect();
         self.retried.keys().copied().map(Day).collect()
     }
 
@@ -181,5 +184,17 @@ mod tests {
         assert_eq!(share.begin_retry(99, &up_to(9)), []);
         assert_eq!(share.begin_retry(140, &up_to(9)), [Day(2)]);
         assert!(share.is_evicted(Day(1)) && share.complete(Day(2)).is_empty());
+    }
+
+    #[test]
+    fn an_interrupted_retry_counts_for_the_next_one() {
+        let mut share = Share::new(&up_to(9));
+        share.on_evicted(Day(1), 50);
+        share.begin_retry(99, &up_to(9));
+        share.on_admitted(Day(1));
+
+        share.begin_retry(49, &up_to(9));
+        share.finish_retry(|_| false);
+        assert!(!share.lacks(Day(1)));
     }
 }
