@@ -251,6 +251,8 @@ mutations! {
     RewritesColdDays,
     /// A new node that cannot reach the cold store fetches its packs through the other nodes.
     DownloadsColdDays,
+    /// A rewrite may produce a pack that its source has replaced.
+    ReusesPackIds,
 }
 
 /// A [`Bug`] or a [`Mutation`].

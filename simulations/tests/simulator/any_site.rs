@@ -155,6 +155,7 @@ sites! {
     lost_and_found,
     restore_drill,
     restore_hides_loss,
+    rewrite_equals_source,
     unmounted_chunk_store,
 }
 

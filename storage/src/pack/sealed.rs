@@ -9,11 +9,10 @@ use super::block::{BLOCK_HEADER_BYTES, BLOCK_OVERHEAD_BYTES, BlockHeader};
 use super::column::{Column, PartOf};
 use super::cursor::Cursor;
 use super::error::FormatError;
-use super::gzip;
 use super::limits::BLOCK_TEXT_BYTES_MAX;
 use super::metadata::Metadata;
 use super::text::BlockText;
-use super::{line_ends, timestamps};
+use super::{gzip, line_ends, timestamps};
 
 const PART: &str = "block";
 
@@ -57,6 +56,20 @@ impl SealedBlock {
     /// The bytes of the column.
     pub fn column_bytes(&self) -> &Bytes {
         &self.column
+    }
+
+    /// The same entries in other bytes: the compressed text starts with an empty stored block (RFC 1951, section 3.2.4).
+    ///
+    /// # Errors
+    /// The block would be too large.
+    #[doc(hidden)]
+    pub fn padded(&self) -> Result<Self, FormatError> {
+        const EMPTY_BLOCK: [u8; 5] = [0, 0, 0, 0xFF, 0xFF];
+
+        let member_length = self.header.member_length.saturating_add(EMPTY_BLOCK.len() as u32);
+        let header = BlockHeader { member_length, ..self.header }.to_bytes();
+        let member = [&header[..], &EMPTY_BLOCK, &self.member[BLOCK_HEADER_BYTES..]].concat();
+        Self::from_parts(member.into(), self.column.clone())
     }
 
     /// Parses the column and verifies its CRC.

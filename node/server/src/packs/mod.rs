@@ -8,5 +8,6 @@ pub(crate) mod marker;
 pub(crate) mod origin;
 pub mod ownership;
 pub(crate) mod removal;
+pub(crate) mod rewrite;
 pub(crate) mod room;
 pub mod storage;

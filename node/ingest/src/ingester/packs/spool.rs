@@ -11,12 +11,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use grapevine_storage::index::Day;
-use grapevine_storage::pack::StreamEntry;
 use grapevine_storage::pack::merge::MergeError;
 use grapevine_storage::pack::seal::SealedChunk;
 use grapevine_storage::pack::writer::{PackSummary, PackWriter, WriteError};
 use grapevine_storage::pack::{
-    DeletePredicate, Level, PackReader, dedup_merge, filter_rewrite, merge, merge_recompressed,
+    DeletePredicate, Level, PackReader, StreamEntry, dedup_merge, filter_rewrite, merge, merge_recompressed,
 };
 use grapevine_storage::stream::{Labels, StreamId};
 
@@ -211,6 +210,29 @@ impl Spool {
                 for chunk in &stream.chunks {
                     let chunk =
                         source.chunk(chunk).map_err(|source| MergeError::Read { number: 0, source })?;
+                    pack.chunk(stream.id, &stream.labels, &chunk)?;
+                }
+            }
+            Ok(pack.finish()?)
+        })
+    }
+
+    /// Copies a pack to one with the same entries and another ID. Each stream changes, so its parts get other IDs too.
+    ///
+    /// # Errors
+    /// As [`Self::merge`].
+    #[doc(hidden)]
+    pub fn pad(&self, tenant: &str, day: Day, source: &PackReader<File>) -> Result<PackSummary, SpoolError> {
+        let unreadable = |source| MergeError::Read { number: 0, source };
+
+        self.written(tenant, day, |output| {
+            let mut pack = PackWriter::new(output);
+            for stream in source.directory().map_err(unreadable)?.streams {
+                for entry in &stream.chunks {
+                    let mut chunk = source.chunk(entry).map_err(unreadable)?;
+                    if let Some(first) = chunk.blocks.first_mut() {
+                        *first = first.padded()?;
+                    }
                     pack.chunk(stream.id, &stream.labels, &chunk)?;
                 }
             }

@@ -34,6 +34,7 @@ use grapevine_storage::stream::StreamId;
 pub use self::progress::Progress;
 use super::compaction::{Unmergeable, is_transient};
 use crate::packs::removal;
+use crate::packs::rewrite::with_unused_id;
 use crate::packs::storage::Storage;
 
 /// The maximum number of a tenant's requests that are processed together, so that a pack is rewritten once for all of
@@ -361,6 +362,7 @@ impl Deleter {
                 }
                 return Ok::<_, anyhow::Error>((!holds_any).then_some((id, false)));
             };
+            let summary = with_unused_id(&index, &spool, &record.tenant, summary)?;
             let key = object_key(&record.tenant, day, &summary);
             if is_disk_full && std::fs::metadata(spool.path(&key))?.len() > record.bytes / 2 {
                 removal::discard(&spool, &key)?;

@@ -33,6 +33,7 @@ use grapevine_storage::stream::StreamId;
 use super::retention::expiry_check::ExpiryCache;
 use crate::packs::catalog::rebuild::is_caused_by_pack;
 use crate::packs::ownership::PackRole;
+use crate::packs::rewrite::with_unused_id;
 use crate::packs::storage::{DamagedInput, Storage, fingerprint};
 
 /// Packs below this size count as small: the requests to read one cost more than its bytes.
@@ -372,7 +373,10 @@ impl PackCompaction {
                     keep.extend(live.map(|stream| stream.id));
                 }
             }
-            let summary = spool.merge(tenant, day, &readers, |id| keep.contains(&id), level)?;
+            let mut summary = spool.merge(tenant, day, &readers, |id| keep.contains(&id), level)?;
+            if batch.iter().any(has_expired_streams) {
+                summary = with_unused_id(&index, &spool, tenant, summary)?;
+            }
             let key = object_key(tenant, day, &summary);
             let shared = group_bloom::filters(&spool, &key, &summary);
             let mut pack = NewPack::of_summary(tenant, &key, PackState::Spooled, &summary, Vec::new());

@@ -222,3 +222,22 @@ async fn a_processed_request_applies_to_packs_that_turn_up_but_not_to_later_push
     assert_eq!(text.matches("secret=1 of a").count(), 1, "{text}");
     assert!(text.contains("again secret=1 of a") && text.contains("hour=7 secret=1 of b"), "{text}");
 }
+
+#[tokio::test]
+async fn a_rewrite_never_has_the_name_of_a_replaced_pack() {
+    let bed = Bed::new(&[]).await;
+    bed.push(&["b"], "secret=0").await;
+    let source = bed.objects();
+    bed.push(&["a"], "secret=1").await;
+    bed.set_time(tomorrow(), 4);
+    bed.keeper().compact().await.unwrap();
+    bed.node.ingester.flush_all().await.unwrap();
+
+    bed.request(SECRETS).await;
+    for hour in 9..11 {
+        bed.run_delete_round(Day(DAY.0 + 2), hour).await;
+    }
+
+    assert_eq!((bed.text().lines().count(), bed.found()), (1, pairs(&[("b", 1)])));
+    assert_ne!(bed.objects(), source);
+}
