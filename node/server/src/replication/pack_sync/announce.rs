@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use grapevine_base::runtime::env::Env;
@@ -80,7 +80,7 @@ impl Announcer {
 
     async fn announce(&self, (day, pack): (Day, PackId), heard: BTreeSet<NodeId>) -> Result<()> {
         let found = self.announcement(day, pack).await;
-        let Some(Announcement { announce, keys, streams, is_shipped }) =
+        let Some(Announcement { announce, keys, streams, is_shipped, may_drop_streams }) =
             found.map_err(|error| anyhow!("failed to announce the pack {pack}: {error}"))?
         else {
             self.owners.handoffs.on_pack();
@@ -88,7 +88,7 @@ impl Announcer {
             return Ok(());
         };
         let placement = self.owners.placement();
-        let owners = self.recipients(&placement, &keys, &streams);
+        let owners = self.recipients(&placement, &keys, &streams, may_drop_streams);
         let Ok(body) = encode(&announce) else {
             tracing::error!(%pack, "a pack announcement is too large to send; the replicas will find the pack through \
                  anti-entropy");
@@ -110,7 +110,7 @@ impl Announcer {
         // A node that is down gets the announcement when it returns, unless it has left the cluster by then. A node
         // that became a replica in the meantime gets it in the next round.
         let placement = self.owners.placement();
-        let owners = self.recipients(&placement, &keys, &streams);
+        let owners = self.recipients(&placement, &keys, &streams, may_drop_streams);
         self.announcing.on_acknowledged((day, pack), is_shipped, told, |heard| {
             owners.iter().all(|owner| heard.contains(owner))
         });
@@ -122,7 +122,19 @@ impl Announcer {
         placement: &'a Placement,
         keys: &[String],
         streams: &[StreamId],
+        may_drop_streams: bool,
     ) -> BTreeSet<&'a NodeId> {
+        // The replicas of those streams would otherwise look for an object that is deleted.
+        if may_drop_streams && !self.owners.cluster.has_own_store() {
+            return placement
+                .ring()
+                .members()
+                .iter()
+                .map(|member| &member.id)
+                .filter(|id| *id != placement.me())
+                .collect();
+        }
+
         // The primary of a replica set's pack is one of the replicas, whatever the pack's name.
         recipients(
             placement,
@@ -149,6 +161,9 @@ impl Announcer {
             let keys = day.given_up()?.into_iter().map(|(key, _)| key);
             let is_replaced = |name: PackName<'_>| replaces.contains(&PackId(name.content_hash));
             let keys = keys.filter(|key| PackName::parse(key).is_some_and(is_replaced)).collect::<Vec<_>>();
+            let source = keys.first().and_then(|key| PackName::parse(key));
+            let may_drop_streams = source.map_or(Ok(false), |name| day.was_erased(name.tenant))?;
+
             day.read(|snapshot| {
                 let Some(record) = snapshot.pack(pack)? else { return Ok(None) };
                 let keys = keys.into_iter().chain([record.object_key.clone()]).collect();
@@ -157,7 +172,7 @@ impl Announcer {
                 let replaces = replaces.iter().map(|id| id.0).collect();
                 let is_shipped = record.state == PackState::Shipped;
                 let announce = Announce { object_key: record.object_key, covers, replaces };
-                Ok(Some(Announcement { announce, keys, streams, is_shipped }))
+                Ok(Some(Announcement { announce, keys, streams, is_shipped, may_drop_streams }))
             })
         };
         self.env.exec.run(Lane::Disk, read).await
@@ -171,6 +186,8 @@ struct Announcement {
     keys: Vec<String>,
     streams: Vec<StreamId>,
     is_shipped: bool,
+    /// Whether a delete request may have removed whole streams of the packs that it replaced.
+    may_drop_streams: bool,
 }
 
 /// The recipients of an announcement: the nodes that keep any of the streams, and the primaries of the pack and of the

@@ -47,13 +47,15 @@ impl PackSync {
                 let replaces = replaced_by(&gone, id);
                 let covers = covers_of(snapshot, id, &replaces, &keeps)?;
                 let has_heard = |heard: &u64| covers.is_empty() || *heard == digest_of(&covers, &replaces);
-                if known.get(&id).is_some_and(has_heard) && !replaces.iter().any(|id| known.contains_key(id))
-                {
+                let replaces_known = replaces.iter().any(|id| known.contains_key(id));
+                if known.get(&id).is_some_and(has_heard) && !replaces_known {
                     continue;
                 }
-                if !snapshot.places(id)?.iter().any(|(stream, _)| keeps(*stream))
-                    && !is_primary_of(&record.object_key)
-                {
+
+                // A rewrite may have removed all streams of the other node, which still refers to the former object.
+                let is_needed = is_primary_of(&record.object_key)
+                    || (replaces_known && !self.owners.cluster.has_own_store());
+                if !is_needed && !snapshot.places(id)?.iter().any(|(stream, _)| keeps(*stream)) {
                     continue;
                 }
                 let replaces = replaces.iter().map(|id| id.0).collect();

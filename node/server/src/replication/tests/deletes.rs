@@ -241,3 +241,26 @@ async fn a_request_is_processed_although_nodes_still_index_packs_of_ranges_that_
     assert!(!trio.stores("line 1 of"));
     assert_eq!(trio.found().await, [(0, 30); 4]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_learns_that_a_shared_pack_has_lost_all_its_streams() {
+    let trio = Trio::with(true, &[("cluster.replication_factor", "2")]).await;
+    let node = &trio.bed(0).node;
+    let placement = node.replication.as_ref().unwrap().placement();
+    for n in 0..60 {
+        trio.bed(0).push(&[(&[("app", &format!("s{n}"))], NOW, format!("line 1 of {n}"), Vec::new())]).await;
+    }
+    let heads = node.ingester.heads().all().into_iter().map(|(_, head)| head);
+    let own = heads.filter(|head| placement.owns(placement.me(), head.id));
+    let apps: Vec<String> = own.map(|head| head.labels.get("app").unwrap().to_owned()).collect();
+    node.replication.as_ref().unwrap().flush_everywhere().await.unwrap();
+
+    node.deletes.create("fake", &format!(r#"{{app=~"{}"}}"#, apps.join("|")), 0, NOW + 1).await.unwrap();
+    trio.sync_all(1).await;
+    trio.run_deletes_until(&mut (NOW + 25 * HOUR), "the deletion", |node| {
+        node.deletes.status(&node.deletes.list("fake")[0]) == Status::Processed
+    })
+    .await;
+
+    assert_eq!(trio.found().await, [(60 - apps.len(), 0); 3]);
+}
