@@ -29,6 +29,14 @@ pub(super) fn put(target: &Path, source: &Path) -> io::Result<()> {
     durable::sync_dir(folder)
 }
 
+/// Makes the deletion of an object durable. Its folders may be gone too.
+pub(super) fn sync_deletion(object: &Path) -> io::Result<()> {
+    let mut synced = object.ancestors().skip(1).map(durable::sync_dir);
+    synced
+        .find(|result| !matches!(result, Err(error) if error.kind() == io::ErrorKind::NotFound))
+        .unwrap_or(Ok(()))
+}
+
 /// The temporary name for an object: `key#` and a number, a form that `object_store` never lists. The number identifies
 /// this source file on this host. Other nodes can therefore put the same object concurrently, and after a crash this
 /// node finds its own leftover.

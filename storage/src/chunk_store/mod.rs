@@ -218,7 +218,10 @@ impl ChunkStore {
             }
             self.ensure_not_empty().await?;
             match &self.inner.directory {
-                Some(directory) => self.put_in_directory(directory, key, file).await,
+                Some(_) => {
+                    let file = file.to_owned();
+                    self.change_directory(&self.key(key)?, move |target| directory::put(&target, &file)).await
+                }
                 None => self.upload(&self.key(key)?, file).await,
             }
         })
@@ -372,7 +375,7 @@ impl ChunkStore {
         self.list_all(&move |store| Box::pin(readable(store)), String::clone).await
     }
 
-    /// Deletes an object. A missing object is not an error.
+    /// Deletes an object durably. A missing object is not an error.
     #[compile_once]
     pub async fn delete(&self, key: &str) -> Result<(), StoreError> {
         self.attempts("delete", key, || async {
@@ -380,7 +383,8 @@ impl ChunkStore {
             let deleted = self.bounded(self.inner.store.delete(&location)).await;
             match self.explained(&location, deleted).await {
                 Err((ErrorKind::NotFound, _)) => Ok(()),
-                deleted => deleted,
+                Err(failure) => Err(failure),
+                Ok(()) => self.change_directory(&location, |object| directory::sync_deletion(&object)).await,
             }
         })
         .await
@@ -398,16 +402,20 @@ impl ChunkStore {
         directory.path(&self.key(key).ok()?).ok().filter(|path| self.tiers().is_empty() || path.exists())
     }
 
-    async fn put_in_directory(&self, directory: &Directory, key: &str, file: &Path) -> Result<(), Failure> {
-        let target = directory.path(&self.key(key)?)?;
+    /// Runs a blocking change with the path of an object, if the store is a directory.
+    async fn change_directory(
+        &self,
+        key: &Key,
+        change: impl FnOnce(PathBuf) -> std::io::Result<()> + Send + 'static,
+    ) -> Result<(), Failure> {
+        let Some(directory) = &self.inner.directory else { return Ok(()) };
+        let path = directory.path(key)?;
         if let Directory::Simulated(_) = directory {
-            return directory::put(&target, file).map_err(of_file);
+            return change(path).map_err(of_file);
         }
 
-        let file = file.to_owned();
-        let put = tokio::task::spawn_blocking(move || directory::put(&target, &file));
-        let done = put.await.map_err(|error| (ErrorKind::Unavailable, error.into()))?;
-        done.map_err(of_file)
+        let done = tokio::task::spawn_blocking(move || change(path)).await;
+        done.map_err(|error| (ErrorKind::Unavailable, error.into()))?.map_err(of_file)
     }
 
     /// Reads non-empty ranges. For a range beyond the object's end, stores return a generic error or a short response,
