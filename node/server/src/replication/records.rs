@@ -181,8 +181,14 @@ impl NodeRecords {
             record.lost_days.retain(|day| !(published.lost_days.contains(day) && members.has_copy_of(*day)));
         }
         let evicted = lock(&self.evicted);
-        let is_gone =
-            |day: i32| members.unconfirmed.is_empty() && !members.is_stored(day) && !evicted.contains(&day);
+        // The eviction shows that a lost disk had the last copy.
+        let is_lost = |day: i32| members.records.values().any(|other| other.lost_days.contains(&day));
+        let is_gone = |day: i32| {
+            members.unconfirmed.is_empty()
+                && !members.is_stored(day)
+                && !is_lost(day)
+                && !evicted.contains(&day)
+        };
         let mut share = lock(&self.placements().share);
         share.forget_evicted(is_gone);
         let is_repaired = |day: &i32| {

@@ -363,3 +363,24 @@ async fn copies_for_an_absent_node_wait_for_room_and_go_before_any_day() {
     trio.until("the release", |_| in_packs(&node) == own_lines && is_reported()).await;
     assert_eq!(node.metrics.days_dropped.get(), 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_loss_of_the_only_disk_that_had_not_evicted_a_day_is_reported_after_restarts() {
+    let mut trio = with_two_copies().await;
+    trio.evict(0).await;
+    trio.evict(1).await;
+    let (_, flags) = trio.stop(2).await;
+    trio.start_at(LATER, 2, (tempfile::tempdir().unwrap(), flags)).await;
+    trio.until_members("the loss", |members| storing(members) == 0 && members.unconfirmed.is_empty()).await;
+
+    let stopped = trio.stop(1).await;
+    trio.start_at(LATER, 1, stopped).await;
+    trio.until_members("the restart", |members| members.unconfirmed.is_empty() && members.size == 3).await;
+    let records = trio.bed(1).node.records.as_ref().unwrap();
+    let members = records.placements().members();
+    let mut record = members.records[&"n1".parse().unwrap()].clone();
+    records.clear_repaired_days(&mut record, &members);
+
+    assert_eq!(record.evicted_days, [Day::of(NOW).0].into());
+    assert!(members.loss_warning(TimeRange::ALL).is_some());
+}
