@@ -147,7 +147,11 @@ pub async fn restore(
     ))
     .await?;
     if plan.is_member && plan.is_whole_cluster {
-        let restored = if report.is_complete() { plan.days.clone() } else { RestoredDays::default() };
+        let restored = if report.is_complete() {
+            plan.days.clone()
+        } else {
+            RestoredDays { is_partial: true, ..RestoredDays::default() }
+        };
         RESTORED_DAYS.write(env, restored).await.context("record the restored days")?;
         CLUSTER_RESTORE.write(env, env.seed).await.context("record the restore of the cluster")?;
     }

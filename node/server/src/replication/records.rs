@@ -69,7 +69,10 @@ impl NodeRecords {
         // A node that others wait for completes their restore instead of beginning another.
         let is_late = members.unrestored().contains(&me.as_str());
         self.publish(|record| {
-            if std::mem::replace(&mut record.restore_id, id) != id {
+            if is_late && restored.is_partial {
+                record.partial_restore_id = id;
+            }
+            if record.partial_restore_id != id && std::mem::replace(&mut record.restore_id, id) != id {
                 let others = members.records.iter().filter(|(node, _)| *node != me && !is_late);
                 record.awaited_restores =
                     others.map(|(node, record)| (node.to_string(), record.restore_id)).collect();

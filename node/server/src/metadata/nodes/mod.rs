@@ -73,6 +73,8 @@ pub(crate) struct NodeRecord {
     pub(crate) acknowledged: BTreeMap<String, u64>,
     /// The content of [`CLUSTER_RESTORE`].
     pub(crate) restore_id: u64,
+    /// The same for an incomplete restore while the other nodes were waiting for this one. They go on waiting.
+    pub(crate) partial_restore_id: u64,
     /// The nodes that must be restored with this one, each with the `restore_id` that it had before.
     pub(crate) awaited_restores: BTreeMap<String, u64>,
     #[serde(skip_serializing_if = "StoreUse::is_empty")]

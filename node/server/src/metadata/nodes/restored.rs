@@ -17,6 +17,8 @@ pub(crate) struct RestoredDays {
     pub(crate) lines: BTreeMap<String, BTreeMap<i32, u64>>,
     /// The day of the newest snapshot. The earlier days had ended by then.
     pub(crate) taken_on: i32,
+    /// Whether the restore was incomplete.
+    pub(crate) is_partial: bool,
 }
 
 impl RestoredDays {
@@ -40,6 +42,7 @@ mod tests {
         let restored = RestoredDays {
             lines: [("a".to_owned(), [(1, 10), (2, 10), (3, 10)].into())].into(),
             taken_on: 3,
+            is_partial: false,
         };
         let repaired = |backed_up_lines| {
             let record = NodeRecord { backed_up_lines, ..NodeRecord::default() };

@@ -11,7 +11,9 @@ use grapevine_storage::index::{Day, TimeRange};
 
 use super::{NOW, STREAMS, Trio, in_packs, stored};
 use crate::backup::{BackupOptions, RestoreOptions};
+use crate::metadata::nodes::CLUSTER_RESTORE;
 use crate::metadata::nodes::members::Members;
+use crate::metadata::nodes::restored::{RESTORED_DAYS, RestoredDays};
 use crate::testbed::{SECOND, Testbed};
 
 const LATER: i64 = NOW + 10 * 86_400 * SECOND;
@@ -256,6 +258,22 @@ async fn undoing_a_retention_rule_needs_a_restore_of_every_node_and_says_so() {
         })
         .await;
         assert_eq!(trio.result(1).await.1.contains("restored without"), unrestored > 0);
+
+        if unrestored == 1 {
+            let env = trio.bed(2).node.env.clone();
+            let stopped = trio.stop(2).await;
+            RESTORED_DAYS
+                .write(&env, RestoredDays { is_partial: true, ..RestoredDays::default() })
+                .await
+                .unwrap();
+            CLUSTER_RESTORE.write(&env, 77).await.unwrap();
+            trio.start(2, stopped).await;
+            trio.until_members("the incomplete restore", |members| {
+                members.records.values().any(|record| record.partial_restore_id == 77)
+                    && members.unrestored() == ["n2"]
+            })
+            .await;
+        }
     }
 }
 
