@@ -59,7 +59,7 @@ fn a_node_that_restarts_keeps_its_name_and_its_tokens() {
     assert_eq!(ring(&two)["ring_hash"], hash.as_str(), "who is away for a moment keeps its ranges");
     let three = site.serve(3).start();
     let (again, second) = life(&three);
-    assert!(again == name && second == first + 1, "{again} {second}, was {name} {first}");
+    assert!(again == name && second > first, "{again} {second}, was {name} {first}");
     assert_eq!(agreed(&[one, two, three]), hash);
 }
 

@@ -99,8 +99,11 @@ fn of_two_copies_that_run_at_once_one_stops_and_no_acknowledged_line_goes_missin
     let [first, second, third] = three(&site, |serve| serve);
     assert!(second.stop().success());
     copy_second(&site);
-    // The copy starts while the original is down, and twice, so that its incarnation is the higher one.
-    named(site.serve(4), 2).start().kill();
+    // The copy starts while the original is down. Its clock was once ahead, so its incarnation is the higher one.
+    let record = site.data_dir(4).join("cluster/member.json");
+    let mut member: serde_json::Value = serde_json::from_slice(&std::fs::read(&record).unwrap()).unwrap();
+    member["incarnation"] = (member["incarnation"].as_u64().unwrap() + 86_400).into();
+    std::fs::write(record, member.to_string()).unwrap();
     let copy = named(site.serve(4), 2).start();
     agreed_among(&[&first, &copy, &third]);
 

@@ -133,7 +133,6 @@ macro_rules! sites {
 sites! {
     known_faults:
     hung_share,
-    incomplete_after_revert,
     queries_wait_for_copies,
     restart_rewrites,
     reverted_index,

@@ -79,8 +79,8 @@ pub struct NodeSettings {
     pub name: Option<NodeId>,
     /// The name to use if none is configured or stored.
     pub fresh_name: NodeId,
-    /// Seconds since the Unix epoch, used as the first incarnation. A node that lost its disk and returns under its
-    /// old name thus has a higher incarnation, unless its clock is behind.
+    /// Seconds since the Unix epoch, used as the lowest incarnation. A node that returns with an empty or a reverted disk
+    /// thus has a higher incarnation, unless its clock is behind.
     pub now: u64,
 }
 
@@ -146,7 +146,10 @@ impl NodeState {
                 let (kept, wished) = (kept.name, node_settings.name.unwrap_or(node_settings.fresh_name));
                 return Err(NodeStateError::OtherName { dir, kept, wished });
             }
-            Some(kept) => StoredIdentity { incarnation: kept.incarnation.saturating_add(1), ..kept },
+            Some(kept) => StoredIdentity {
+                incarnation: kept.incarnation.saturating_add(1).max(node_settings.now),
+                ..kept
+            },
             None => StoredIdentity {
                 name: node_settings.name.unwrap_or(node_settings.fresh_name),
                 incarnation: node_settings.now.max(1),
@@ -652,5 +655,16 @@ mod tests {
             assert_eq!(fresh_name(machine, 0xabc).as_str(), expected);
         }
         assert_eq!(fresh_name(&"x".repeat(200), u32::MAX).as_str().len(), 63);
+    }
+
+    #[test]
+    fn a_reverted_node_does_not_repeat_an_incarnation() {
+        let dir = tempfile::tempdir().unwrap();
+        let image = open(dir.path(), node_settings(Some(1)));
+        let start_at = |now| open(dir.path(), NodeSettings { now, ..node_settings(None) }).incarnation();
+
+        let first = start_at(2_000);
+        image.write_record().unwrap();
+        assert!(start_at(3_000) > first);
     }
 }
