@@ -233,8 +233,18 @@ impl Site {
         self.unknown_share_at = Some(now);
         if until <= now {
             let copies = self.take_census().copies();
+            let midnight = self.wall_time() / DAY * DAY;
+            // A file of a past day on a node's disk may only wait for its deletion.
+            let is_safe = |id: usize, time: i64| {
+                copies
+                    .get(&id)
+                    .into_iter()
+                    .flatten()
+                    .any(|place| time >= midnight || matches!(place, Place::Share(_)))
+            };
+
             for (_, line) in
-                self.model.lines.iter_mut().enumerate().filter(|(id, _)| !copies.contains_key(id))
+                self.model.lines.iter_mut().enumerate().filter(|(id, line)| !is_safe(*id, line.time))
             {
                 line.loss = line.loss.max(Loss::Known);
             }

@@ -7,6 +7,7 @@ use grapevine_cluster::node_state;
 use grapevine_gossip::identity::ClusterKey;
 
 use super::clients::encoded;
+use super::faults::MOUNT_NOTICED;
 use super::hosts::{IMAGE, RESTART, TIMEOUT, name};
 use super::{Site, note};
 use crate::any_site::census::LineId;
@@ -158,6 +159,12 @@ impl Site {
             if self.hosts[host].has_lost_state {
                 self.await_ready(host)?;
             }
+        }
+
+        // A site that has lost all its disks cannot tell a mount point from an empty store, so the manual says to mount it first.
+        if self.unknown_share_at.is_some_and(|at| self.now() < at + MOUNT_NOTICED) {
+            self.await_end_of_faults()?;
+            self.pass(MOUNT_NOTICED)?;
         }
 
         let key = if change.ends_with("cold") { "cold.store" } else { "chunk_store" };
