@@ -30,6 +30,8 @@ const LINES: usize = 2000;
 struct Counting {
     memory: InMemory,
     gets: AtomicUsize,
+    /// Objects below this prefix can be looked up, but not read.
+    archived: std::sync::Mutex<Option<&'static str>>,
 }
 
 impl fmt::Display for Counting {
@@ -54,6 +56,14 @@ impl ObjectStore for Counting {
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         self.gets.fetch_add(1, Ordering::Relaxed);
+        if !options.head
+            && self.archived.lock().unwrap().is_some_and(|prefix| location.as_ref().starts_with(prefix))
+        {
+            return Err(object_store::Error::PermissionDenied {
+                path: location.to_string(),
+                source: "InvalidObjectState".into(),
+            });
+        }
         self.memory.get_opts(location, options).await
     }
 
@@ -205,4 +215,41 @@ async fn the_read_cache_saves_requests_survives_damage_and_follows_its_limit() {
     bed.node.reload(&Config::load(&file, [], uncached()).unwrap()).unwrap();
     bed.node.housekeeper.slice(0).await.unwrap();
     assert!(requests().await > 0 && cached().is_none());
+}
+
+/// A node with one line on each of the last days.
+async fn with_days(days: i64) -> (Testbed, Arc<Counting>) {
+    let counting = Arc::new(Counting::default());
+    let store = ChunkStore::from_object_store(counting.clone(), StoreOptions::default());
+    let bed = Testbed::open_over(tempfile::tempdir().unwrap(), NOW, uncached(), Some(store)).await;
+
+    for age in 0..days {
+        bed.push(&[(&[("app", "a")], NOW - age * 86_400 * SECOND - 1, format!("line {age}"), Vec::new())])
+            .await;
+    }
+    bed.flush().await;
+    (bed, counting)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_archived_day_is_reported_and_does_not_stop_the_rebuild_of_later_days() {
+    let (bed, counting) = with_days(3).await;
+    let store = bed.node.store.clone();
+    let (dir, flags) = bed.stop().await;
+    std::fs::remove_dir_all(dir.path().join("index")).unwrap();
+    *counting.archived.lock().unwrap() = Some("fake/2023-11-12");
+
+    let bed = Testbed::open_over(dir, NOW, flags, Some(store)).await;
+    let count = async || {
+        bed.node.housekeeper.reconcile().await.unwrap();
+        bed.get("/loki/api/v1/query", &[("query", r#"sum(count_over_time({app="a"}[5d]))"#)]).await
+    };
+    let partial = count().await;
+    assert_eq!(partial["data"]["result"][0]["value"][1], "2");
+    assert!(partial["warnings"].to_string().contains("2023-11-12"), "{partial}");
+
+    *counting.archived.lock().unwrap() = None;
+    let whole = count().await;
+    assert_eq!(whole["data"]["result"][0]["value"][1], "3");
+    assert!(whole["warnings"].is_null(), "{whole}");
 }
