@@ -253,6 +253,8 @@ mutations! {
     DownloadsColdDays,
     /// A rewrite may produce a pack that its source has replaced.
     ReusesPackIds,
+    /// Each request to a hung share takes another thread.
+    UnlimitedStoreThreads,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -4,6 +4,7 @@
 //! would be compiled a second time.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use grapevine_base::config::Config;
 use grapevine_base::runtime::budget::detect;
@@ -19,6 +20,8 @@ use super::{
 
 /// The maximum number of blocking threads. The blocking pools use far fewer.
 const BLOCKING_THREADS_MAX: usize = 64;
+/// How long the exit waits for blocking work. A thread that uses a hung share may never return.
+const THREADS_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Runs the `grapevine` binary. It must be called before any thread is started.
 pub fn main() -> ExitCode {
@@ -65,6 +68,8 @@ pub fn main() -> ExitCode {
         eprintln!("grapevine: {}", Destination::stderr().message(&format!("{error:#}")));
         exit::of(&error)
     });
+
+    runtime.shutdown_timeout(THREADS_WAIT_MAX);
     exit.into()
 }
 

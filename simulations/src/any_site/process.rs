@@ -9,6 +9,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use futures_util::future::OptionFuture;
 use grapevine_base::config::Config;
+use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_server::api::server::router;
@@ -112,7 +113,11 @@ impl Process {
             StoreLocation::S3(address) => {
                 let mount =
                     share_of(&address.bucket).and_then(|share| lock(&self.mounts).get(share).cloned());
-                ChunkStore::from_object_store(Arc::new(mount.context("unknown share")?), options)
+                let share = Arc::new(mount.context("unknown share")?);
+                match planted::is(Mutation::UnlimitedStoreThreads) {
+                    true => ChunkStore::from_object_store(share, options),
+                    false => ChunkStore::simulated_share(share, options),
+                }
             }
         })
     }

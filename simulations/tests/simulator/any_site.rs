@@ -132,7 +132,6 @@ macro_rules! sites {
 
 sites! {
     known_faults:
-    hung_share,
     queries_wait_for_copies,
     restart_rewrites,
     reverted_index,
@@ -149,6 +148,7 @@ sites! {
     eviction_after_late_boot,
     eviction_after_leave,
     first_zone_label,
+    hung_share,
     late_cold_mount,
     late_lines,
     lost_and_found,

@@ -92,30 +92,26 @@ pub(super) fn is_mount(folder: &Path) -> bool {
 
 /// The keys of the folders directly below `parent`, sorted. `object_store` would fail at the first entry that is a broken
 /// link or has a name that no key can have, and other programs may have such entries.
-pub(super) async fn folders(root: PathBuf, parent: Key) -> object_store::Result<io::Result<Vec<String>>> {
-    let list = move || {
-        let entries = match fs::read_dir(root.join(parent.as_ref())) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) if error.kind() == io::ErrorKind::NotADirectory && root.is_dir() => {
-                return Ok(Vec::new());
-            }
-            entries => entries?,
-        };
-
-        let mut folders = Vec::new();
-        for entry in entries {
-            let entry = entry?;
-            let kind = entry.file_type()?;
-            if kind.is_dir() || (kind.is_symlink() && entry.path().is_dir()) {
-                let key =
-                    entry.file_name().to_str().and_then(|name| Key::parse(format!("{parent}/{name}")).ok());
-                folders.extend(key.map(String::from));
-            }
+pub(super) fn folders(root: &Path, parent: &Key) -> io::Result<Vec<String>> {
+    let entries = match fs::read_dir(root.join(parent.as_ref())) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory && root.is_dir() => {
+            return Ok(Vec::new());
         }
-        folders.sort_unstable();
-        Ok(folders)
+        entries => entries?,
     };
-    Ok(tokio::task::spawn_blocking(list).await?)
+
+    let mut folders = Vec::new();
+    for entry in entries {
+        let entry = entry?;
+        let kind = entry.file_type()?;
+        if kind.is_dir() || (kind.is_symlink() && entry.path().is_dir()) {
+            let key = entry.file_name().to_str().and_then(|name| Key::parse(format!("{parent}/{name}")).ok());
+            folders.extend(key.map(String::from));
+        }
+    }
+    folders.sort_unstable();
+    Ok(folders)
 }
 
 #[cfg(test)]

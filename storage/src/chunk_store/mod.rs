@@ -17,6 +17,7 @@ mod s3;
 mod s3_test;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod tier;
 mod upload;
 mod versions;
@@ -46,6 +47,7 @@ pub use self::error::{ErrorKind, StoreError, TierUnavailable};
 pub use self::location::{BadLocation, S3Options, StoreLocation};
 use self::mount_point::EmptyStore;
 pub use self::profile::BadProfile;
+use self::threads::{Limited, Threads};
 pub use self::tier::{Tier, TierRole};
 use self::upload::Unfinished;
 use crate::durable;
@@ -124,6 +126,7 @@ enum Directory {
         root: PathBuf,
         /// The mount point of the directory's file system, unless that is the root file system.
         mount: Option<PathBuf>,
+        threads: Threads,
     },
     /// A directory on a simulated disk, which no other thread may touch.
     Simulated(PathBuf),
@@ -176,12 +179,20 @@ impl ChunkStore {
         Self::new(files, None, "", Some(Directory::Simulated(root)), options)
     }
 
+    /// A network share in the simulator. It has as few threads as a real one.
+    #[doc(hidden)]
+    pub fn simulated_share(store: Arc<dyn ObjectStore>, options: StoreOptions) -> Self {
+        Self::from_object_store(Arc::new(Limited { store, threads: Threads::default() }), options)
+    }
+
     fn open_directory(root: &Path, options: StoreOptions) -> Result<Self, Failure> {
         durable::create_dir_all(root).map_err(of_file)?;
         let root = root.canonicalize().map_err(of_file)?;
         let files = LocalFileSystem::new_with_prefix(&root).map_err(of_store)?.with_automatic_cleanup(true);
-        let directory = Directory::Real { files: files.clone(), mount: directory::mount_of(&root), root };
-        Ok(Self::new(Arc::new(files), None, "", Some(directory), options))
+        let threads = Threads::default();
+        let limited = Limited { store: Arc::new(files.clone()), threads: threads.clone() };
+        let directory = Directory::Real { files, mount: directory::mount_of(&root), root, threads };
+        Ok(Self::new(Arc::new(limited), None, "", Some(directory), options))
     }
 
     fn new(
@@ -220,7 +231,11 @@ impl ChunkStore {
             match &self.inner.directory {
                 Some(_) => {
                     let file = file.to_owned();
-                    self.change_directory(&self.key(key)?, move |target| directory::put(&target, &file)).await
+                    let bytes = file.metadata().map_err(of_file)?.len();
+                    self.change_directory(&self.key(key)?, bytes, move |target| {
+                        directory::put(&target, &file)
+                    })
+                    .await
                 }
                 None => self.upload(&self.key(key)?, file).await,
             }
@@ -345,8 +360,9 @@ impl ChunkStore {
             if prefix.is_empty() {
                 self.ensure_not_empty().await?;
             }
-            if let Some(Directory::Real { root, .. }) = &self.inner.directory {
-                let listing = directory::folders(root.clone(), location);
+            if let Some(Directory::Real { root, threads, .. }) = &self.inner.directory {
+                let root = root.clone();
+                let listing = threads.run_blocking(move || directory::folders(&root, &location));
                 return self.bounded(listing).await?.map_err(of_file);
             }
 
@@ -384,7 +400,9 @@ impl ChunkStore {
             match self.explained(&location, deleted).await {
                 Err((ErrorKind::NotFound, _)) => Ok(()),
                 Err(failure) => Err(failure),
-                Ok(()) => self.change_directory(&location, |object| directory::sync_deletion(&object)).await,
+                Ok(()) => {
+                    self.change_directory(&location, 0, |object| directory::sync_deletion(&object)).await
+                }
             }
         })
         .await
@@ -402,20 +420,22 @@ impl ChunkStore {
         directory.path(&self.key(key).ok()?).ok().filter(|path| self.tiers().is_empty() || path.exists())
     }
 
-    /// Runs a blocking change with the path of an object, if the store is a directory.
+    /// Runs a blocking change that writes `bytes` at the path of an object, if the store is a directory.
     async fn change_directory(
         &self,
         key: &Key,
+        bytes: u64,
         change: impl FnOnce(PathBuf) -> std::io::Result<()> + Send + 'static,
     ) -> Result<(), Failure> {
         let Some(directory) = &self.inner.directory else { return Ok(()) };
         let path = directory.path(key)?;
-        if let Directory::Simulated(_) = directory {
-            return change(path).map_err(of_file);
-        }
-
-        let done = tokio::task::spawn_blocking(move || change(path)).await;
-        done.map_err(|error| (ErrorKind::Unavailable, error.into()))?.map_err(of_file)
+        let changed = match directory {
+            Directory::Simulated(_) => change(path),
+            Directory::Real { threads, .. } => {
+                self.bounded_for(bytes, threads.run_blocking(move || change(path))).await?
+            }
+        };
+        changed.map_err(of_file)
     }
 
     /// Reads non-empty ranges. For a range beyond the object's end, stores return a generic error or a short response,
@@ -488,7 +508,10 @@ impl ChunkStore {
                     }
                     tried => tried,
                 },
-                false => Err((ErrorKind::Unavailable, "its file system is no longer mounted".into())),
+                false => Err((
+                    ErrorKind::Unavailable,
+                    "its file system is no longer mounted, or does not respond".into(),
+                )),
             };
             let (kind, source) = match tried {
                 Ok(done) => return Ok(done),
@@ -509,9 +532,11 @@ impl ChunkStore {
     /// Whether the directory's file system is still mounted. An empty mount point must not be interpreted as the loss
     /// of all objects.
     async fn is_mounted(&self) -> bool {
-        let Some(Directory::Real { mount: Some(mount), .. }) = &self.inner.directory else { return true };
+        let Some(Directory::Real { mount: Some(mount), threads, .. }) = &self.inner.directory else {
+            return true;
+        };
         let mount = mount.clone();
-        let look = tokio::task::spawn_blocking(move || directory::is_mount(&mount));
+        let look = threads.run_blocking(move || directory::is_mount(&mount));
         matches!(timeout(self.inner.options.attempt_timeout, look).await, Ok(Ok(true)))
     }
 

@@ -202,6 +202,7 @@ async fn directory_whose_share_is_not_mounted_any_more_has_lost_nothing() {
         files: files.clone(),
         root: dir.path().to_owned(),
         mount: Some(dir.path().to_owned()),
+        threads: super::Threads::default(),
     };
     let once = StoreOptions { backoff: ONCE, ..StoreOptions::default() };
     let store = ChunkStore::new(Arc::new(files), None, "", Some(directory), once);

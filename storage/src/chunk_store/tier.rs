@@ -13,6 +13,7 @@ use grapevine_macros::compile_once;
 use tokio::time::{Instant, timeout};
 
 use super::error::TierUnavailable;
+use super::threads::Threads;
 use super::{ChunkStore, ErrorKind, StoreError, StoreLocation, StoreOptions};
 use crate::index::Day;
 
@@ -46,6 +47,8 @@ pub struct Tier {
     /// A directory is opened on first use, because it may not be mounted yet.
     store: tokio::sync::Mutex<Result<ChunkStore, (PathBuf, StoreOptions)>>,
     check: DirectoryCheck,
+    /// For the attempts to open the directory.
+    threads: Threads,
     state: Mutex<State>,
 }
 
@@ -58,12 +61,26 @@ pub(super) type Request<'a, T> = dyn Fn(ChunkStore) -> BoxFuture<'a, Result<T, S
 impl Tier {
     /// A tier in an open store. `name` identifies it in messages.
     pub fn new(name: String, role: TierRole, store: ChunkStore) -> Self {
-        Tier { name, role, store: Ok(store).into(), check: |_| None, state: Mutex::default() }
+        Tier {
+            name,
+            role,
+            store: Ok(store).into(),
+            check: |_| None,
+            threads: Threads::default(),
+            state: Mutex::default(),
+        }
     }
 
     /// A tier in a directory. Only that of the cold store is created.
     pub fn in_directory(name: String, role: TierRole, path: PathBuf, options: StoreOptions) -> Self {
-        Tier { name, role, store: Err((path, options)).into(), check: |_| None, state: Mutex::default() }
+        Tier {
+            name,
+            role,
+            store: Err((path, options)).into(),
+            check: |_| None,
+            threads: Threads::default(),
+            state: Mutex::default(),
+        }
     }
 
     /// Keeps a directory unavailable for as long as `check` returns a reason, for example that it is not mounted.
@@ -119,7 +136,7 @@ impl Tier {
             Err(directory) => (directory.clone(), self.role),
         };
         let check = self.check;
-        let open = tokio::task::spawn_blocking(move || match check(&path) {
+        let open = self.threads.run_blocking(move || match check(&path) {
             Some(reason) => Err(reason),
             None if role != TierRole::Cold && !path.is_dir() => {
                 Err("the directory does not exist".to_owned())
