@@ -11,6 +11,7 @@ mod error;
 mod listing;
 mod location;
 mod mount_point;
+mod network;
 mod profile;
 mod s3;
 #[cfg(test)]
@@ -93,6 +94,8 @@ pub struct ChunkStore {
     inner: Arc<Inner>,
     tiers: Arc<[Tier]>,
     assigned_key: client::AssignedKey,
+    /// Set by [`Self::external`].
+    network: Option<Arc<network::LastCheck>>,
 }
 
 struct Inner {
@@ -216,7 +219,12 @@ impl ChunkStore {
             origin,
             marker: Mutex::default(),
         };
-        ChunkStore { inner: Arc::new(inner), tiers: Arc::default(), assigned_key: Arc::default() }
+        ChunkStore {
+            inner: Arc::new(inner),
+            tiers: Arc::default(),
+            assigned_key: Arc::default(),
+            network: None,
+        }
     }
 
     /// Stores a file under a key, durably and atomically. The file must not change, even after the call returns.

@@ -148,6 +148,7 @@ impl Tier {
         let opened = opened
             .unwrap_or_else(|| Err("it does not respond".to_owned()))
             .map_err(|reason| self.unavailable(reason))?;
+        let opened = if role == TierRole::PreviousOwn { opened } else { opened.external() };
         *store = Ok(opened.clone());
         Ok(opened)
     }

@@ -171,12 +171,12 @@ impl Packs {
 
     /// Like [`Self::is_remote`], for packs from this timestamp on.
     pub(crate) fn is_remote_from(&self, first: i64) -> bool {
-        !self.store.is_directory() || self.has_fallback() || self.store.may_be_in_tier(Day::of(first))
+        !self.store.has_local_files() || self.has_fallback() || self.store.may_be_in_tier(Day::of(first))
     }
 
-    /// Whether the chunk store is a bucket.
-    pub(crate) fn has_bucket(&self) -> bool {
-        !self.store.is_directory()
+    /// Whether the chunk store is a bucket or a network share.
+    pub(crate) fn has_remote_store(&self) -> bool {
+        !self.store.has_local_files()
     }
 
     /// Whether some packs are currently read from other nodes.
@@ -218,7 +218,7 @@ impl Packs {
         if let Some(file) = lock(&self.files).get(&chunk.pack) {
             return Some(file);
         }
-        let stored = self.store.local_path(&chunk.record.object_key);
+        let stored = self.store.local_file(&chunk.record.object_key);
         let paths = [Some(self.spool.path(&chunk.record.object_key)), stored];
         let file = Arc::new(paths.into_iter().flatten().find_map(|path| PackFile::open(path).ok())?);
         if self.damage.is_healthy(&chunk.record.object_key) {
@@ -229,7 +229,7 @@ impl Packs {
 
     /// Whether packs are read over the network, so that [`Self::fetch`] must be called before a chunk is read.
     pub fn is_remote(&self) -> bool {
-        !self.store.is_directory() || self.has_fallback() || !self.store.tiers().is_empty()
+        !self.store.has_local_files() || self.has_fallback() || !self.store.tiers().is_empty()
     }
 
     /// Fetches parts of chunks of one pack concurrently, in as few requests as possible.
@@ -294,7 +294,7 @@ impl Packs {
         };
         let ranges: Vec<Vec<Range<u64>>> = chunks.iter().map(range).collect();
         let is_remote = |chunk: &&PackedChunk| {
-            !self.store.is_directory() || !self.store.tiers().is_empty() && self.local(chunk).is_none()
+            !self.store.has_local_files() || !self.store.tiers().is_empty() && self.local(chunk).is_none()
         };
         let is_needed =
             chunks.first().is_some_and(is_remote) && ranges.iter().any(|ranges| !ranges.is_empty());

@@ -147,7 +147,9 @@ pub(crate) fn unfetched(packs: &Packs, chunk: &PackedChunk, error: &StoreError) 
     let store = match error.kind {
         _ if error.source.is::<TierUnavailable>() => format!("the store `{}`", error.key),
         // In a directory, such an error may concern only one file.
-        ErrorKind::Unavailable | ErrorKind::Denied if packs.has_bucket() => "the chunk store".to_owned(),
+        ErrorKind::Unavailable | ErrorKind::Denied if packs.has_remote_store() => {
+            "the chunk store".to_owned()
+        }
         _ => return unreadable(chunk, with_source(error)),
     };
     let day = Day::of(chunk.chunk.first_ts);

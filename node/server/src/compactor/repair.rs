@@ -111,7 +111,7 @@ impl Repairer {
         if env.exec.is_inline() {
             return Vec::new();
         }
-        let paths = [Some(spool.path(key)), store.local_path(key)];
+        let paths = [Some(spool.path(key)), store.local_file(key)];
         let version = |path: std::path::PathBuf| {
             let file = std::fs::metadata(path).ok()?;
             Some((file.ino(), file.len(), file.ctime(), file.ctime_nsec()))

@@ -80,7 +80,10 @@ pub fn open_store(
             ChunkStore::open_with(&location, options(seed), &client)?,
         ));
     }
-    Ok(ChunkStore::open_with(&location(config, &variable)?, options(seed), &client)?.with_tiers(tiers))
+
+    let store =
+        ChunkStore::open_with(&location(config, &variable)?, options(seed), &client)?.with_tiers(tiers);
+    Ok(if config.server.chunk_store.is_empty() { store } else { store.external() })
 }
 
 /// Like [`open_store`], with stores that the simulator provides.

@@ -83,7 +83,7 @@ pub async fn verify_object(
     (key, expected): (&str, u128),
     worker: Option<&Worker>,
 ) -> Result<Condition, StoreError> {
-    if let Some(path) = store.local_path(key) {
+    if let Some(path) = store.local_file(key) {
         let condition = verify_file(exec, path, expected, worker).await;
         // The store can tell a missing file from a share that is no longer mounted.
         if condition != Condition::Missing {

@@ -17,6 +17,8 @@ use grapevine_base::state_file::StateFile;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
 use grapevine_ingest::ingester::damage::verify::{Condition, verify_file, verify_object};
+use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::{Day, DayIndex, IndexError, PackId, PackRecord, PackState};
 use grapevine_storage::pack::reader::FixedFile;
 use grapevine_storage::pack::{PackError, ReadAt};
@@ -212,7 +214,7 @@ impl Scrubber {
         let passes = lock(&self.settings).scrub_bucket_passes;
         // In a shared store, the node that deletes an object is also the one that verifies it.
         let is_wanted =
-            ownership.deletes(key) && (store.local_path(key).is_some() || schedule.downloads(id.0, passes));
+            ownership.deletes(key) && (is_in_directory(store, key) || schedule.downloads(id.0, passes));
         let condition = match record.state {
             PackState::Spooled => verify_file(&env.exec, spool.path(key), id.0, worker).await,
             PackState::Shipped if is_wanted => verify_object(&env.exec, store, (key, id.0), worker)
@@ -259,4 +261,12 @@ fn verify_sidecar(index: &DayIndex, kind: SidecarKind, pack: PackId) -> Result<u
         let _ = directory.remove(pack);
     }
     verified.map(|()| file.length().unwrap_or_default())
+}
+
+/// Whether reading a pack costs no download. It does not touch a share, which may hang.
+fn is_in_directory(store: &ChunkStore, key: &str) -> bool {
+    match store.is_network_share() {
+        true => PackName::parse(key).is_some_and(|name| !store.may_be_in_tier(name.day)),
+        false => store.local_path(key).is_some(),
+    }
 }

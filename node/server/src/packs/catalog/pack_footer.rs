@@ -46,7 +46,7 @@ impl FooterReader {
         let name = PackName::parse(key).context("invalid pack name")?;
         let path = match bytes {
             None => Some(self.spool.path(key)),
-            Some(_) => self.store.local_path(key),
+            Some(_) => self.store.local_file(key),
         };
         if let Some(path) = path {
             let content_hash = name.content_hash;

@@ -208,7 +208,7 @@ impl Storage {
         record: &PackRecord,
         copies: &mut Vec<PathBuf>,
     ) -> anyhow::Result<PathBuf> {
-        if let Some(path) = store.local_path(&record.object_key) {
+        if let Some(path) = store.local_file(&record.object_key) {
             return Ok(path);
         }
         let path = self.spool.temporary();

@@ -133,7 +133,7 @@ impl PackLocator {
 
     fn pack_paths(&self, object_key: &str) -> Vec<PathBuf> {
         let spooled = self.spool.path(object_key);
-        [Some(spooled), self.store.local_path(object_key)].into_iter().flatten().collect()
+        [Some(spooled), self.store.local_file(object_key)].into_iter().flatten().collect()
     }
 }
 

@@ -87,7 +87,7 @@ impl Handler for RangesHandler {
             if !request.is_valid() {
                 return Err(Refusal::new(RefusalCode::Invalid, "invalid pack name or ranges"));
             }
-            let paths = [Some(self.spool.path(&request.key)), self.store.local_path(&request.key)];
+            let paths = [Some(self.spool.path(&request.key)), self.store.local_file(&request.key)];
             let open = move || paths.into_iter().flatten().find_map(|path| File::open(path).ok());
             let file = self.exec.run(Lane::Disk, open).await.map(Arc::new);
             for piece in request.ranges.into_iter().flat_map(pieces) {
@@ -97,7 +97,7 @@ impl Handler for RangesHandler {
                             move || ReadAt::read_at(&*file, piece.start, (piece.end - piece.start) as usize);
                         self.exec.run(Lane::Disk, read).await.ok()
                     }
-                    None if self.store.is_directory() && self.store.tiers().is_empty() => None,
+                    None if self.store.has_local_files() && self.store.tiers().is_empty() => None,
                     None => self.store.get_range(&request.key, piece).await.ok(),
                 };
                 let Some(bytes) = bytes else { break };
