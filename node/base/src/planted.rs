@@ -255,6 +255,8 @@ mutations! {
     ReusesPackIds,
     /// Each request to a hung share takes another thread.
     UnlimitedStoreThreads,
+    /// A replica serves no query until it has fetched the packs of all its new token ranges.
+    WaitsForCopies,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -111,6 +111,18 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
         None
     }
 
+    /// The warning with which this node serves a shard that is [unreadable](Self::unreadable), if it may do that.
+    #[doc(hidden)]
+    fn unsynced_warning(&self) -> Option<String> {
+        None
+    }
+
+    /// The nodes that are fetching packs, each with the token ranges that it had before.
+    #[doc(hidden)]
+    fn syncing_replicas(&self) -> Vec<(NodeId, TokenRangeSet)> {
+        Vec::new()
+    }
+
     /// Whether this node has released packs of a shard since a moment, so that a read since then may have missed them.
     fn has_released(&self, _: &TokenRangeSet, _: Instant) -> bool {
         false

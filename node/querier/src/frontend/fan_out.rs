@@ -4,7 +4,7 @@
 //! complete, so the shard of a node that fails or becomes unresponsive can be retried on the next replicas
 //! without duplicates. Dropping the query cancels its calls and the remote work.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
@@ -69,6 +69,7 @@ impl ClusterState {
         let (view, pulse, me) = (neighbours.view(), neighbours.pulse(), neighbours.me());
         let mut spread = ShardAssigner::new(me.clone(), &view, neighbours.replication_factor());
         spread.avoid(querier.freshness().evicted_by(range), querier.freshness().waiting_replicas(range));
+        spread.syncing = querier.freshness().syncing_replicas();
         for peer in view.peers().values().filter(|peer| peer.live && peer.id != me) {
             let Some(pulse) = &pulse else { break };
             if pulse.is_silent(peer.address) && peer.profile.state != State::Left {
@@ -160,8 +161,7 @@ impl<'q> FanOut<'q> {
         let receiving = Semaphore::new(RECEIVING_MAX);
         let ClusterState { neighbours, view, spread, pulse, .. } = fan;
         let address = |node: &NodeId| view.peer(node).map(|peer| peer.address);
-        // Lagging nodes that are queried anyway, because no other replicas cover their whole shard.
-        let mut pressed: BTreeSet<NodeId> = BTreeSet::new();
+
         let (me, deadline) = (neighbours.me(), self.deadline);
         let mut reading: FuturesUnordered<Reading<'_, Q::Found>> = FuturesUnordered::new();
         let mut assigned = spread.assign(&TokenRangeSet::all());
@@ -176,8 +176,14 @@ impl<'q> FanOut<'q> {
                 ));
             }
             for (node, share) in readers {
-                let (piece, is_pressed) =
-                    (SubqueryContext { share, ..piece.clone() }, pressed.contains(&node));
+                let is_pressed = spread.is_last_resort(&node);
+                if is_pressed {
+                    self.notes.warnings.add(format!(
+                        "node `{node}` is still catching up; results may be missing recent entries"
+                    ));
+                }
+
+                let piece = SubqueryContext { share, ..piece.clone() };
                 let address = address(&node).filter(|_| node != me);
                 let (peers, pulse) = (neighbours.peers(), pulse.clone());
                 let reader = ShardReader { node, address, peers, pulse, deadline, is_pressed };
@@ -205,16 +211,7 @@ impl<'q> FanOut<'q> {
                     if let (Some(pulse), Some(address)) = (pulse.as_ref(), address(&node)) {
                         pulse.spare(address);
                     }
-                    match spread.pass_over(&node, &share) {
-                        Some(next) => next,
-                        None => {
-                            self.notes.warnings.add(format!(
-                                "node `{node}` is still catching up; results may be missing recent entries"
-                            ));
-                            pressed.insert(node.clone());
-                            ShardAssignment { readers: vec![(node, share)], orphaned: TokenRangeSet::of([]) }
-                        }
-                    }
+                    spread.handle_lag(&node, &share)
                 }
                 ShardError::Busy(why) | ShardError::Reader(why) => {
                     tracing::warn!(%node, why, "a subquery failed; retrying on the next replicas");

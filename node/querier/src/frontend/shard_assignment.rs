@@ -30,6 +30,19 @@ pub struct ShardAssigner {
     avoided: BTreeMap<NodeId, usize>,
     /// The nodes that have no room for days of the query, each with the token ranges that it lacks.
     waiting: Vec<(NodeId, TokenRangeSet)>,
+    /// The nodes that are fetching packs, each with the token ranges that it had before.
+    pub(super) syncing: Vec<(NodeId, TokenRangeSet)>,
+    /// The running nodes that get only the ranges without a better replica.
+    lagging: BTreeMap<NodeId, Lag>,
+}
+
+/// Why a node is avoided, the milder reason first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Lag {
+    /// It has rejected a subquery of an earlier query.
+    Recent,
+    /// It has rejected one of this query.
+    Current,
 }
 
 /// The assignment of shards to nodes.
@@ -69,6 +82,8 @@ impl ShardAssigner {
             failed: BTreeMap::new(),
             avoided: BTreeMap::new(),
             waiting: Vec::new(),
+            syncing: Vec::new(),
+            lagging: BTreeMap::new(),
         }
     }
 
@@ -102,6 +117,25 @@ impl ShardAssigner {
         (is_waiting, self.avoided.get(node))
     }
 
+    fn is_fetching(&self, node: &NodeId, range: TokenRange) -> bool {
+        self.syncing
+            .iter()
+            .any(|(other, stored)| other == node && !stored.covers(&TokenRangeSet::of([range])))
+    }
+
+    /// Reassigns the shard of a node that has rejected it. A range whose replicas have all done so goes to the best of them.
+    pub(super) fn handle_lag(&mut self, node: &NodeId, share: &TokenRangeSet) -> ShardAssignment {
+        if !self.failed.contains_key(node) {
+            self.lagging.insert(node.clone(), Lag::Current);
+        }
+        self.assign(share)
+    }
+
+    /// Whether a node has rejected a subquery, so that it must respond to the next one with what it has.
+    pub(super) fn is_last_resort(&self, node: &NodeId) -> bool {
+        self.lagging.get(node) == Some(&Lag::Current)
+    }
+
     /// Assigns the ranges of a shard to nodes.
     pub fn assign(&self, share: &TokenRangeSet) -> ShardAssignment {
         if self.ring.is_empty() {
@@ -116,8 +150,14 @@ impl ShardAssigner {
             }
             let owner = owners
                 .iter()
-                .filter(|member| self.is_live(&member.id))
-                .min_by_key(|member| self.deficit(&member.id, range));
+                .filter(|member| self.is_live(&member.id) || self.lagging.contains_key(&member.id))
+                .min_by_key(|member| {
+                    (
+                        self.deficit(&member.id, range),
+                        self.lagging.get(&member.id),
+                        self.is_fetching(&member.id, range),
+                    )
+                });
             let stand_in = || {
                 let mut order = self.ring.preference(range.last, self.replicas);
                 order.find(|member| self.is_live(&member.id))
@@ -155,6 +195,7 @@ impl ShardAssigner {
         why: impl Into<String>,
     ) -> ShardAssignment {
         self.live.remove(node);
+        self.lagging.remove(node);
         self.failed.entry(node.clone()).or_insert_with(|| why.into());
         self.assign(share)
     }
@@ -172,7 +213,9 @@ impl ShardAssigner {
         {
             return None;
         }
-        self.live.remove(node);
+        if self.live.remove(node) {
+            self.lagging.insert(node.clone(), Lag::Recent);
+        }
         Some(self.assign(share))
     }
 
@@ -215,6 +258,20 @@ mod tests {
     }
 
     const QUARTER: u64 = 1 << 62;
+
+    #[test]
+    fn a_range_whose_replicas_all_lag_goes_to_one_that_had_it_before() {
+        let members = [vec![QUARTER], vec![2 * QUARTER], vec![3 * QUARTER]];
+        let mut spread = spread(&members, 3, &[0, 1, 2]);
+        let all = TokenRangeSet::all();
+        spread.syncing = vec![(id(0), TokenRangeSet::of([])), (id(1), all.clone())];
+        spread.pass_over(&id(1), &all).unwrap();
+
+        for (lagging, next, is_last_resort) in [(2, 0, false), (0, 1, false), (1, 1, true)] {
+            assert_eq!(read_by(&spread.handle_lag(&id(lagging), &all), QUARTER), [id(next)]);
+            assert_eq!(spread.is_last_resort(&id(next)), is_last_resort);
+        }
+    }
 
     #[test]
     fn a_range_is_assigned_to_its_first_live_replica_and_fails_over_to_the_next() {

@@ -113,7 +113,9 @@ impl Querier {
         let (freshness, began) = (self.freshness(), Instant::now());
         let why = freshness.unreadable(&piece.share).or_else(|| freshness.behind(&piece.unconfirmed));
         if let Some(why) = why {
-            return Err(QueryError::Unlearnt(why));
+            // The querying node sends no unconfirmed items if it has found no better replica.
+            let warning = freshness.unsynced_warning().filter(|_| piece.unconfirmed.is_empty());
+            notes.warnings.add(warning.ok_or(QueryError::Unlearnt(why))?);
         }
         let missing = freshness.catch_up(&piece.share, &piece.unconfirmed, deadline).await;
         missing.into_iter().for_each(|text| notes.warnings.add(text));

@@ -52,6 +52,12 @@ impl Placements {
         self.since.elapsed() >= PEERS_WAIT_MAX || self.cluster.has_heard_of_all()
     }
 
+    /// Whether this node has received the delete requests that it missed while it was down, or has nobody to ask.
+    pub(crate) fn knows_delete_requests(&self) -> bool {
+        let is_alone = self.since.elapsed() >= PEERS_WAIT_MAX && self.now().live_peers().next().is_none();
+        is_alone || lock(&self.synced).has_metadata
+    }
+
     /// Whether this node is active and has completed pack sync with every live node.
     pub fn is_up_to_date(&self) -> bool {
         let placement = self.now();

@@ -275,6 +275,8 @@ impl PackSync {
             // A reverted node has only now learned of its own confirmations, and has reopened those requests.
             self.exchange.sync_set(&*self.exchange.deletes, peer).await?;
         }
+        lock(&self.owners.placements.synced).has_metadata = true;
+
         // Check the placement before listing days. A node that does not see this node's tokens yet would not announce
         // new packs to it. If that node has no packs so far, no request for a day would reveal the disagreement.
         let alike = self.sync_packs(peer, NO_DAY).await;

@@ -19,6 +19,8 @@ pub(crate) struct SyncedRanges {
     /// The live nodes that are synced, each with its current incarnation. A node that was unreachable must be
     /// synced again, because it may have flushed entries that only it had.
     pub(crate) peers: BTreeMap<NodeId, u64>,
+    /// Whether the replicated metadata has been exchanged with any node since the start.
+    pub(crate) has_metadata: bool,
     /// The members that the ring had; none since the start.
     pub(crate) last_holders: Option<Members>,
     /// The ranges that are recorded on the disk. The node has not released any of their packs.
@@ -35,6 +37,7 @@ impl SyncedRanges {
             ring: None,
             kept: None,
             peers: BTreeMap::new(),
+            has_metadata: false,
             last_holders: None,
             stored,
             syncing: TokenRangeSet::of([]),

@@ -3,7 +3,7 @@
 //!
 //! Almost all pushes are confirmed on every replica, so the lists contain only the most recent pushes and
 //! those that a replica missed. The replica usually has most of them by the time it reads, and fetches the
-//! rest. It rejects a subquery for token ranges whose pack sync has not finished.
+//! rest. It rejects a subquery for token ranges whose pack sync has not finished, unless no replica is better.
 
 pub(super) mod catch_up;
 pub(super) mod handoff;
@@ -122,6 +122,25 @@ impl ReadRepair for ClusterReadRepair {
 
     fn unreadable(&self, share: &TokenRangeSet) -> Option<String> {
         self.0.unconfirmed_collector.unsynced_reason(share)
+    }
+
+    fn unsynced_warning(&self) -> Option<String> {
+        let me = self.0.owners.cluster.me();
+        let may_serve =
+            self.0.owners.placements.knows_delete_requests() && !planted::is(Mutation::WaitsForCopies);
+
+        may_serve.then(|| format!("node `{me}` has not finished pack sync; results may be missing entries"))
+    }
+
+    fn syncing_replicas(&self) -> Vec<(NodeId, TokenRangeSet)> {
+        let members = self.0.owners.placements.members();
+        let syncing = members.records.iter().filter(|(_, record)| record.is_syncing);
+
+        syncing
+            .filter_map(|(node, record)| {
+                Some((node.clone(), TokenRangeSet::of_arcs(record.ranges.as_ref()?)))
+            })
+            .collect()
     }
 
     fn has_released(&self, share: &TokenRangeSet, since: Instant) -> bool {
