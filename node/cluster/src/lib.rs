@@ -163,9 +163,8 @@ impl Cluster {
         };
         let (stored_ranges, tokens) = env.exec.run(Lane::Disk, load).await?;
         let has_own_store = config.server.chunk_store.is_empty();
-        // While a node is joining, the next nodes on the ring keep its streams, for which they would copy its packs.
-        let is_resuming =
-            has_own_store && !stored_ranges.is_empty() && home.others().len() >= meant.replication_factor;
+        // While a node is joining, the next nodes on the ring keep its streams, for which they would copy or index its packs.
+        let is_resuming = !stored_ranges.is_empty() && home.others().len() >= meant.replication_factor;
         let settings = Settings {
             id: home.name().clone(),
             incarnation: home.incarnation(),

@@ -132,7 +132,6 @@ macro_rules! sites {
 
 sites! {
     known_faults:
-    queries_wait_for_copies,
     restart_rewrites,
     reverted_index,
     waiting_copies,
@@ -152,6 +151,7 @@ sites! {
     late_cold_mount,
     late_lines,
     lost_and_found,
+    queries_wait_for_copies,
     restore_drill,
     restore_hides_loss,
     rewrite_equals_source,

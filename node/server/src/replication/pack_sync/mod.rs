@@ -191,7 +191,7 @@ impl PackSync {
         let (ranges, dir) = (placement.kept().clone(), self.env.data_dir.clone());
         {
             let synced = lock(&self.owners.placements.synced);
-            let is_wanted = self.owners.cluster.has_own_store() && placement.has_several_replica_sets();
+            let is_wanted = placement.has_several_replica_sets();
             if synced.stored == ranges || !synced.covers(&ranges) || !is_wanted && synced.stored.is_empty() {
                 return Ok(());
             }
