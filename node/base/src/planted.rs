@@ -257,6 +257,8 @@ mutations! {
     UnlimitedStoreThreads,
     /// A replica serves no query until it has fetched the packs of all its new token ranges.
     WaitsForCopies,
+    /// Queries warn about forgotten nodes although every token range had another replica.
+    CountsForgottenNodes,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -135,7 +135,6 @@ sites! {
     restart_rewrites,
     reverted_index,
     waiting_copies,
-    zone_outage_warning,
 }
 
 sites! {
@@ -156,6 +155,7 @@ sites! {
     restore_hides_loss,
     rewrite_equals_source,
     unmounted_chunk_store,
+    zone_outage_warning,
 }
 
 /// Asserts that a site violates the invariant that its first line names. If that needs an injected bug, the site must have

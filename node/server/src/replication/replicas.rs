@@ -3,6 +3,8 @@
 
 use std::sync::{Arc, Mutex};
 
+use grapevine_base::planted;
+use grapevine_base::planted::Mutation;
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::Cluster;
 use grapevine_gossip::ring::{NodeId, RingHash};
@@ -74,7 +76,9 @@ impl ReplicaState {
                 || members.records.get(node).is_some_and(|record| !record.stored_days.is_empty())
         });
         let names: Vec<String> = lost.iter().map(|name| format!("`{name}`")).collect();
-        (names.len() >= self.cluster.replication_factor()).then(|| {
+        let may_be_lost = names.len() >= self.cluster.replication_factor()
+            && (members.may_have_had_all_copies(&lost) || planted::is(Mutation::CountsForgottenNodes));
+        may_be_lost.then(|| {
             format!(
                 "the nodes {} dropped out of the ring; results may be missing entries that only they stored (see `grapevine doctor`)",
                 names.join(", ")

@@ -118,6 +118,18 @@ impl Members {
         !self.includes_all_replicas(lacking)
     }
 
+    /// Whether these nodes may have had all copies of some token range.
+    pub(crate) fn may_have_had_all_copies(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        let was_replicated = |node: &NodeId| {
+            self.records
+                .get(node)
+                .is_some_and(|record| record.copies >= Some(self.replication_factor) && !record.is_syncing)
+        };
+        let lacking = nodes.iter().map(|node| (node.clone(), Lack { lost: false, current: true }));
+
+        !nodes.iter().all(was_replicated) || self.includes_all_replicas(lacking.collect())
+    }
+
     /// Whether a live member is still fetching token ranges that it has taken over.
     pub(crate) fn is_syncing(&self) -> bool {
         self.records.iter().any(|(node, record)| {
