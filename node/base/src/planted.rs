@@ -259,6 +259,8 @@ mutations! {
     WaitsForCopies,
     /// Queries warn about forgotten nodes although every token range had another replica.
     CountsForgottenNodes,
+    /// A node compacts the packs of a restarting node with its own.
+    CompactsInheritedPacks,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -132,7 +132,6 @@ macro_rules! sites {
 
 sites! {
     known_faults:
-    restart_rewrites,
     reverted_index,
     waiting_copies,
 }
@@ -151,6 +150,7 @@ sites! {
     late_lines,
     lost_and_found,
     queries_wait_for_copies,
+    restart_rewrites,
     restore_drill,
     restore_hides_loss,
     rewrite_equals_source,

@@ -42,6 +42,17 @@ pub(crate) fn pack_primary<'a>(placement: &'a Placement, object_key: &str) -> Op
     placement.primary(first_stream(object_key)?)
 }
 
+/// The group of a pack whose first replica is down or joining. Compacting such packs with those of the node that stands in would
+/// rewrite every finished day during a reboot.
+fn inherited_group(placement: &Placement, object_key: &str) -> Option<u64> {
+    let stream = first_stream(object_key)?;
+    let first = placement.owners(stream).next()?;
+    let is_inherited =
+        placement.primary(stream) != Some(first) && !planted::is(Mutation::CompactsInheritedPacks);
+
+    is_inherited.then(|| fingerprint(first.as_str()))
+}
+
 /// This node's role for a pack in a cluster that divides packs by replica set.
 fn role_in_replica_set(placement: &Placement, object_key: &str, streams: &[StreamId]) -> PackRole {
     let Some(stream) = streams.first().filter(|_| !placement.is_mixed(streams)) else {
@@ -63,15 +74,18 @@ impl Ownership for PackOwners {
         let placement = self.placement.now();
         let role = match self.is_settled() && self.placement.divides_packs(&placement) {
             true => role_in_replica_set(&placement, object_key, streams),
-            false => PackRole { is_primary: self.tends(object_key), group: Some(0) },
+            false => PackRole {
+                is_primary: self.tends(object_key),
+                group: Some(inherited_group(&placement, object_key).unwrap_or(0)),
+            },
         };
 
         // Every replica stores a compacted pack beside its sources for a while.
         let members = self.placement.members();
         let day = PackName::parse(object_key).map(|name| name.day.0);
         let mut replicas = streams.iter().take(1).flat_map(|stream| placement.owners(*stream));
-        let must_wait = !self.shared_store
-            && (self.placement.awaits_nodes() || replicas.any(|node| members.needs_room(node, day)));
+        let must_wait = self.placement.awaits_nodes()
+            || (!self.shared_store && replicas.any(|node| members.needs_room(node, day)));
         PackRole { group: role.group.filter(|_| !must_wait), ..role }
     }
 
