@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Result, anyhow};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use grapevine_base::runtime::env::Env;
@@ -111,9 +111,7 @@ impl Announcer {
         // that became a replica in the meantime gets it in the next round.
         let placement = self.owners.placement();
         let owners = self.recipients(&placement, &keys, &streams, may_drop_streams);
-        self.announcing.on_acknowledged((day, pack), is_shipped, told, |heard| {
-            owners.iter().all(|owner| heard.contains(owner))
-        });
+        self.announcing.on_acknowledged((day, pack), is_shipped, told, owners.into_iter().cloned().collect());
         outcome
     }
 

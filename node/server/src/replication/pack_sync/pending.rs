@@ -34,6 +34,8 @@ struct Waiting {
     /// When the pack may be announced even if it is not uploaded. `None` once it is uploaded.
     not_before: Option<Instant>,
     acknowledged_by: BTreeSet<NodeId>,
+    /// The nodes that needed the pack at the last attempt. A node that gains its streams later finds it through pack sync.
+    recipients: Option<BTreeSet<NodeId>>,
 }
 
 impl Pending {
@@ -73,17 +75,18 @@ impl Pending {
         due.map(|(key, waiting)| (*key, waiting.acknowledged_by.clone())).collect()
     }
 
-    /// The days with announcements that a node has not acknowledged.
+    /// The days with announcements that a node needs and has not acknowledged.
     pub fn unheard_by(&self, member: &NodeId) -> BTreeSet<Day> {
         let packs = lock(&self.packs);
         packs
             .iter()
             .filter(|(_, waiting)| !waiting.acknowledged_by.contains(member))
+            .filter(|(_, waiting)| waiting.recipients.as_ref().is_none_or(|nodes| nodes.contains(member)))
             .map(|((day, _), _)| *day)
             .collect()
     }
 
-    /// Records acknowledgements. The announcement is removed once they are `enough` and the pack is uploaded.
+    /// Records acknowledgements. The announcement is removed once all recipients have it and the pack is uploaded.
     /// `is_shipped` is the pack's state in the index, which is needed because an upload can finish before the pack is
     /// queued here.
     pub(crate) fn on_acknowledged(
@@ -91,13 +94,15 @@ impl Pending {
         pack: (Day, PackId),
         is_shipped: bool,
         told: BTreeSet<NodeId>,
-        enough: impl FnOnce(&BTreeSet<NodeId>) -> bool,
+        recipients: BTreeSet<NodeId>,
     ) {
         let mut packs = lock(&self.packs);
         let Some(waiting) = packs.get_mut(&pack) else { return };
         waiting.acknowledged_by.extend(told);
         waiting.not_before.take_if(|_| is_shipped);
-        if enough(&waiting.acknowledged_by) && waiting.not_before.is_none() {
+        if waiting.recipients.insert(recipients).is_subset(&waiting.acknowledged_by)
+            && waiting.not_before.is_none()
+        {
             packs.remove(&pack);
         }
     }
@@ -152,7 +157,7 @@ mod tests {
 
     fn acknowledge_all(pending: &Pending, is_shipped: bool) {
         let told: BTreeSet<NodeId> = ["a".parse().unwrap()].into();
-        pending.on_acknowledged(PACK, is_shipped, told, |acknowledged_by| acknowledged_by.len() == 1);
+        pending.on_acknowledged(PACK, is_shipped, told.clone(), told);
     }
 
     #[test]
@@ -176,5 +181,16 @@ mod tests {
         pending.on_packed(PACK.0, PACK.1);
         acknowledge_all(&pending, true);
         assert!(pending.is_empty());
+    }
+
+    #[test]
+    fn a_pack_that_waits_for_a_stopped_node_concerns_no_other() {
+        let [up, down, other]: [NodeId; 3] = ["up", "down", "other"].map(|name| name.parse().unwrap());
+        let pending = Pending::default();
+        pending.on_packed(PACK.0, PACK.1);
+        assert_eq!(pending.unheard_by(&other).len(), 1);
+
+        pending.on_acknowledged(PACK, true, [up.clone()].into(), [up.clone(), down.clone()].into());
+        assert_eq!([up, down, other].map(|node| pending.unheard_by(&node).len()), [0, 1, 0]);
     }
 }
