@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::index::{Index, IndexError, PackId};
 
-use crate::packs::catalog::replacements::replaced_by;
+use crate::packs::catalog::replacements::Sources;
 
 /// Maps the key of each replaced pack to the key of the pack that replaced it.
 ///
@@ -21,9 +21,10 @@ pub fn successors(index: &Index) -> Result<BTreeMap<String, String>, IndexError>
             continue;
         }
         let gone = day.gone()?;
+        let sources = Sources::new(&gone);
         let merged: BTreeSet<PackId> = gone.iter().filter_map(|(_, by)| *by).collect();
         for (id, pack) in day.read(|day| day.packs())?.into_iter().filter(|(id, _)| merged.contains(id)) {
-            let keys = replaced_by(&gone, id).into_iter().filter_map(|old| waiting.remove(&old));
+            let keys = sources.of(id).into_iter().filter_map(|old| waiting.remove(&old));
             found.extend(keys.map(|key| (key, pack.object_key.clone())));
         }
     }

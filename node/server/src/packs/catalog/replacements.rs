@@ -2,19 +2,42 @@
 //!
 //! In these functions, `gone` pairs each removed pack with a pack that replaced it, or with `None` if it was deleted.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use grapevine_storage::index::PackId;
 
 /// Returns the packs that `pack` replaced, directly or through earlier compactions.
 pub fn replaced_by(gone: &[(PackId, Option<PackId>)], pack: PackId) -> Vec<PackId> {
-    let mut found = vec![pack];
-    let mut at = 0;
-    while let Some(by) = found.get(at).copied() {
-        at += 1;
-        let fresh = gone.iter().filter(|(id, taken_by)| *taken_by == Some(by) && !found.contains(id));
-        let fresh: Vec<PackId> = fresh.map(|(id, _)| *id).collect();
-        found.extend(fresh);
+    Sources::new(gone).of(pack)
+}
+
+/// The tombstones of a day by successor, for callers that look up many packs.
+#[derive(Debug)]
+pub(crate) struct Sources(BTreeMap<PackId, Vec<PackId>>);
+
+impl Sources {
+    pub(crate) fn new(gone: &[(PackId, Option<PackId>)]) -> Self {
+        let mut sources: BTreeMap<PackId, Vec<PackId>> = BTreeMap::new();
+        for (id, successor) in gone {
+            if let Some(successor) = successor {
+                sources.entry(*successor).or_default().push(*id);
+            }
+        }
+        Sources(sources)
     }
-    found.split_off(1)
+
+    /// See [`replaced_by`].
+    pub(crate) fn of(&self, pack: PackId) -> Vec<PackId> {
+        let mut found = vec![pack];
+        let mut seen = BTreeSet::from([pack]);
+        let mut at = 0;
+
+        while let Some(successor) = found.get(at).copied() {
+            at += 1;
+            found.extend(self.0.get(&successor).into_iter().flatten().filter(|id| seen.insert(**id)));
+        }
+        found.split_off(1)
+    }
 }
 
 /// Resolves an announcement that `pack` replaces packs which, according to `gone`, have replaced `pack`.
@@ -28,7 +51,8 @@ pub(crate) fn break_cycle(
     pack: PackId,
     mut replaces: Vec<PackId>,
 ) -> (Vec<PackId>, bool) {
-    let is_successor = |other: &PackId| *other != pack && replaced_by(gone, *other).contains(&pack);
+    let sources = Sources::new(gone);
+    let is_successor = |other: &PackId| *other != pack && sources.of(*other).contains(&pack);
     let successors: Vec<PackId> = replaces.iter().copied().filter(is_successor).collect();
     let wins_cycle = !successors.is_empty() && successors.iter().all(|successor| pack < *successor);
     replaces.retain(|id| wins_cycle || !successors.contains(id));

@@ -16,7 +16,7 @@ use grapevine_storage::stream::StreamId;
 use super::PackSync;
 use super::announce::{covers_of, digest_of};
 use super::withholding::{Caller, Listed, Missing};
-use crate::packs::catalog::replacements::replaced_by;
+use crate::packs::catalog::replacements::Sources;
 use crate::packs::storage::streams_of;
 use crate::replication::message::{Announce, PackListItem, PackListRequest};
 use crate::replication::pack_owners::pack_primary;
@@ -41,10 +41,11 @@ impl PackSync {
     ) -> Result<Vec<PackListItem>, IndexError> {
         let Some(day) = self.index.day(day)? else { return Ok(Vec::new()) };
         let gone = day.gone()?;
+        let sources = Sources::new(&gone);
         let mut news = day.read(|snapshot| {
             let mut news = Vec::new();
             for (id, record) in snapshot.packs()? {
-                let replaces = replaced_by(&gone, id);
+                let replaces = sources.of(id);
                 let covers = covers_of(snapshot, id, &replaces, &keeps)?;
                 let has_heard = |heard: &u64| covers.is_empty() || *heard == digest_of(&covers, &replaces);
                 let replaces_known = replaces.iter().any(|id| known.contains_key(id));

@@ -50,7 +50,7 @@ use super::message::{PackListItem, PackListRequest};
 use super::metadata::MetadataSync;
 use super::placement::Placement;
 use super::replicas::ReplicaState;
-use crate::packs::catalog::replacements::replaced_by;
+use crate::packs::catalog::replacements::Sources;
 use crate::packs::removal;
 
 /// The timeout for syncing the packs of one day.
@@ -444,10 +444,11 @@ pub(crate) fn local_pack_digests(
     teller: Option<&NodeId>,
 ) -> Result<Vec<(u128, u64)>, IndexError> {
     let gone = if teller.is_some() { day.gone()? } else { Vec::new() };
+    let sources = Sources::new(&gone);
     day.read(|snapshot| {
         let heard = |id: PackId| -> Result<u64, IndexError> {
             let Some(teller) = teller else { return Ok(0) };
-            let replaces = replaced_by(&gone, id);
+            let replaces = sources.of(id);
             // The other node has no information about streams that it does not keep.
             let both = |stream| placement.keeps(placement.me(), stream) && placement.keeps(teller, stream);
             Ok(digest_of(&covers_of(snapshot, id, &replaces, both)?, &replaces))
