@@ -261,6 +261,8 @@ mutations! {
     CountsForgottenNodes,
     /// A node compacts the packs of a restarting node with its own.
     CompactsInheritedPacks,
+    /// Pack sync skips an old day that both nodes have, whatever their digests are.
+    TrustsAnyDigest,
 }
 
 /// A [`Bug`] or a [`Mutation`].

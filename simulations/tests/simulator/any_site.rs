@@ -149,6 +149,7 @@ sites! {
     late_cold_mount,
     late_lines,
     lost_and_found,
+    missed_late_lines,
     queries_wait_for_copies,
     restart_rewrites,
     restore_drill,

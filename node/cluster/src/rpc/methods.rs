@@ -133,6 +133,8 @@ pub const CLAIM_TIMES: Method = first(98);
 pub const WITH_CLIENT: Method = first(99);
 /// Returns the size of a pack, and whether it has streams in some token ranges.
 pub const PACK_SIZE: Method = first(100);
+/// Returns, for each day, a digest of the packs that the caller needs.
+pub const DAY_DIGESTS: Method = first(101);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -147,6 +149,7 @@ const ADDED: &[Method] = &[
     CLAIM_TIMES,
     WITH_CLIENT,
     PACK_SIZE,
+    DAY_DIGESTS,
 ];
 
 fn known() -> impl Iterator<Item = Method> {

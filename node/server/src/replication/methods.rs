@@ -4,8 +4,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use grapevine_cluster::rpc::methods::{
-    ANNOUNCE, CATCH_UP, COMPARE, FLUSH, LEAVE_ACK, PACK, PACK_LIST, PACK_RANGES, PACK_SETS, PACK_SIZE,
-    PACK_SYNC_STATUS, PACK_TOMBSTONE, REPLICATE, SETTLE, STAND_BY, STOP_PROMISE, UNCONFIRMED,
+    ANNOUNCE, CATCH_UP, COMPARE, DAY_DIGESTS, FLUSH, LEAVE_ACK, PACK, PACK_LIST, PACK_RANGES, PACK_SETS,
+    PACK_SIZE, PACK_SYNC_STATUS, PACK_TOMBSTONE, REPLICATE, SETTLE, STAND_BY, STOP_PROMISE, UNCONFIRMED,
     UNCONFIRMED_TIMED,
 };
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
@@ -23,6 +23,7 @@ use super::metadata::{MetadataSync, SyncMode};
 use super::pack_sync::admission::Admission;
 use super::pack_sync::announce::Announcer;
 use super::pack_sync::apply_announcement::{self, AnnouncementApplier};
+use super::pack_sync::digests::DayDigests;
 use super::pack_sync::last_holders::LastHolders;
 use super::pack_sync::locate::{self, PackLocator};
 use super::pack_sync::pending::Pending;
@@ -83,6 +84,12 @@ impl Replication {
             locator: locator.clone(),
         });
         let pack_sync = Arc::new(PackSync {
+            digests: DayDigests {
+                env: env.clone(),
+                owners: owners.clone(),
+                index: index.clone(),
+                cache: Arc::default(),
+            },
             admission: admission.clone(),
             env: env.clone(),
             owners: owners.clone(),
@@ -142,6 +149,7 @@ impl Replication {
         methods.register(&[REPLICATE], Arc::new(ReplicateHandler(replica_writer.clone(), promises.clone())));
         methods.register(&[COMPARE], Arc::new(CompareHandler(anti_entropy.clone())));
         methods.register(&[ANNOUNCE], Arc::new(apply_announcement::AnnounceHandler(applier)));
+        methods.register(&[DAY_DIGESTS], Arc::new(pack_sync.digests.clone()));
         methods.register(&[PACK_SYNC_STATUS], Arc::new(decommission::SyncStatusHandler(owners.clone())));
         methods.register(&[LEAVE_ACK], Arc::new(decommission::LeaveAckHandler(owners.clone())));
         methods.register(

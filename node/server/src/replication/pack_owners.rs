@@ -30,7 +30,7 @@ pub struct PackOwners {
 }
 
 /// The token at which a pack's streams begin.
-fn first_stream(object_key: &str) -> Option<StreamId> {
+pub(super) fn first_stream(object_key: &str) -> Option<StreamId> {
     let (first, _) = PackName::parse(object_key)?.ends?;
     Some(StreamId(u128::from(first) << 112))
 }

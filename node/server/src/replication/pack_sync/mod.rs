@@ -4,6 +4,7 @@
 pub(super) mod admission;
 pub mod announce;
 pub(super) mod apply_announcement;
+pub(super) mod digests;
 pub(super) mod last_holders;
 pub(crate) mod layout;
 pub(super) mod listing;
@@ -40,6 +41,7 @@ use tokio::time::Instant;
 use self::admission::Admission;
 use self::announce::{covers_of, digest_of};
 use self::apply_announcement::{AnnouncementApplier, ApplyOutcome};
+use self::digests::DayDigests;
 use self::last_holders::LastHolders;
 use self::layout::Layout;
 use self::locate::PackLocator;
@@ -108,6 +110,7 @@ pub(crate) struct PackSync {
     /// The queue of days to request from other nodes.
     pub(crate) announcing: Arc<Pending>,
     pub(crate) layout: Arc<Layout>,
+    pub(crate) digests: DayDigests,
     pub(crate) admission: Arc<Admission>,
     /// Held while the recorded token ranges change, and while packs outside them are released.
     pub(crate) recording: tokio::sync::Mutex<()>,
@@ -291,7 +294,7 @@ impl PackSync {
         let wanted = latest.filter(|(at, day)| {
             (*at < days && !self.admission.share().is_evicted(*day)) || asked.contains(day)
         });
-        let wanted: Vec<Day> = wanted.map(|(_, day)| day).collect();
+        let wanted = self.differing_days(peer, wanted.map(|(_, day)| day).collect(), asked).await?;
         steps.add_steps(wanted.len());
         for day in wanted {
             let synced = self.sync_packs(peer, day).await;
@@ -302,6 +305,27 @@ impl PackSync {
             lock(&self.owners.placements.synced).peers.insert(peer.id.clone(), peer.incarnation);
         }
         Ok(())
+    }
+
+    /// Leaves out the old days on which both nodes have the same packs. `days` has the newest first. A list also says which pushes
+    /// the packs cover, which matters for the days that can be in heads.
+    async fn differing_days(
+        &self,
+        peer: &Peer,
+        mut days: Vec<Day>,
+        asked: &BTreeSet<Day>,
+    ) -> Result<Vec<Day>> {
+        let old = || days.iter().skip(RECENT_DAYS).filter(|day| !asked.contains(day));
+        let Some((first, last)) = old().min().zip(old().max()) else { return Ok(days) };
+
+        let equal = self.digests.equal_days(peer, *first..=*last).await;
+        let mut equal = equal.with_context(|| format!("failed to compare the days of node `{}`", peer.id))?;
+        for (key, _) in self.locator.ingester.heads().all() {
+            equal.remove(&key.day);
+        }
+
+        days.retain(|day| asked.contains(day) || !equal.contains(day));
+        Ok(days)
     }
 
     async fn days_of(&self, peer: &Peer) -> Result<Vec<Day>> {

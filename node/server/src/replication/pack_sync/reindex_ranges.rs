@@ -47,9 +47,11 @@ impl RangeReindexer {
 
     async fn widen(&self, day: Day, kept: &TokenRangeSet) -> Result<()> {
         let index = self.index.clone();
+        let needed = kept.clone();
         let look = move || {
             let Some(day) = index.day(day)? else { return Ok(None) };
-            let Some(reach) = day.reach()? else { return Ok(None) };
+            let reach = day.reach()?.map(|arcs| TokenRangeSet::of_arcs(&arcs));
+            let Some(reach) = reach.filter(|reach| !reach.covers(&needed)) else { return Ok(None) };
             Ok::<_, grapevine_storage::index::IndexError>(Some((
                 reach,
                 day.read(|snapshot| snapshot.packs())?,
@@ -58,10 +60,7 @@ impl RangeReindexer {
         let Some((reach, mut packs)) = self.env.exec.run(Lane::Disk, look).await? else {
             return Ok(());
         };
-        let reach = TokenRangeSet::of_arcs(&reach);
-        if reach.covers(kept) {
-            return Ok(());
-        }
+
         // Only the new ranges are reindexed, because retention may have removed streams from the old ones.
         let (mut new, mut seen) = (kept.without(&reach), BTreeSet::new());
         // Each iteration handles the packs that were indexed during the previous one.

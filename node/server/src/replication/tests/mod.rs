@@ -2,6 +2,7 @@
 
 mod dashboards;
 mod deletes;
+mod digests;
 mod flush;
 mod fresh;
 mod handoff;

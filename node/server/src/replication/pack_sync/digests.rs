@@ -1,0 +1,132 @@
+//! Finds the days on which two nodes have the same packs, so that pack sync exchanges lists only for the others.
+//!
+//! Each node hashes the IDs of its packs that have streams of the other node. Equal digests mean that neither has a pack which the
+//! other needs. Unequal ones only cost the exchange of a list.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use grapevine_base::planted;
+use grapevine_base::planted::Mutation;
+use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_cluster::rpc::capabilities::lacks_method;
+use grapevine_cluster::rpc::methods::DAY_DIGESTS;
+use grapevine_cluster::rpc::typed::{Rpc, failed};
+use grapevine_cluster::token_ranges::TokenRangeSet;
+use grapevine_gossip::membership::Peer;
+use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
+use grapevine_storage::index::{Day, DayIndex, Index, IndexError, TokenRanges};
+use tokio::time::Instant;
+
+use crate::packs::storage::{DayCache, fingerprint};
+use crate::replication::pack_owners::first_stream;
+use crate::replication::replicas::ReplicaState;
+
+/// The request has the caller's token ranges, and the first and the last day. The response has the ranges of the other node.
+const DIGESTS: Rpc<(TokenRanges, i32, i32), (TokenRanges, Digests)> = Rpc::new(DAY_DIGESTS);
+type Digests = Vec<(i32, u128)>;
+
+/// The first call after a start reads the index of every day.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// For how many sets of token ranges the digest of a day is cached.
+const CACHED_MAX: usize = 64;
+
+/// Computes and compares the digests of days.
+#[derive(Clone, Debug)]
+pub(crate) struct DayDigests {
+    pub(crate) env: Env,
+    pub(crate) owners: Arc<ReplicaState>,
+    pub(crate) index: Arc<Index>,
+    /// The digests of each day with the fingerprints of their token ranges, the latest first.
+    pub(crate) cache: Arc<DayCache<Vec<(u64, u128)>>>,
+}
+
+impl DayDigests {
+    /// Those of the days for which another node has no pack that this one lacks.
+    pub(crate) async fn equal_days(&self, peer: &Peer, days: RangeInclusive<Day>) -> Result<BTreeSet<Day>> {
+        let request = (self.owners.placement().kept().arcs(), days.start().0, days.end().0);
+        let (ranges, theirs) = match DIGESTS
+            .call(self.owners.cluster.peers(), peer.address, &request, Instant::now() + CALL_TIMEOUT)
+            .await
+        {
+            Err(error) if lacks_method(&error) => return Ok(BTreeSet::new()),
+            response => response?,
+        };
+
+        let own = self.of_days(ranges, days).await?;
+        let equal = own
+            .into_iter()
+            .filter(|digest| theirs.binary_search(digest).is_ok() || planted::is(Mutation::TrustsAnyDigest));
+        Ok(equal.map(|(day, _)| Day(day)).collect())
+    }
+
+    /// The digests for a node with these token ranges, sorted. A day with missing packs has none.
+    async fn of_days(&self, ranges: TokenRanges, wanted: RangeInclusive<Day>) -> Result<Digests, IndexError> {
+        let this = self.clone();
+        let has_primaries = !self.owners.placements.divides_packs(&self.owners.placement());
+        let compute = move || {
+            let days = this.index.days()?;
+            this.cache.retain(&days);
+
+            let key = fingerprint((&ranges, has_primaries));
+            let ranges = TokenRangeSet::of_arcs(&ranges);
+            let mut digests = Digests::new();
+            for day in days.into_iter().filter(|day| wanted.contains(day)) {
+                let Some(index) = this.index.day(day)? else { continue };
+                if !index.is_incomplete()? && index.lost()?.is_empty() {
+                    digests
+                        .push((day.0, this.cached(&index, key, || digest(&index, &ranges, has_primaries))?));
+                }
+            }
+            Ok(digests)
+        };
+        self.env.exec.run(Lane::Disk, compute).await
+    }
+
+    fn cached(
+        &self,
+        index: &DayIndex,
+        key: u64,
+        compute: impl FnOnce() -> Result<u128, IndexError>,
+    ) -> Result<u128, IndexError> {
+        let version = self.cache.version(index);
+        let mut known = self.cache.get(version).unwrap_or_default();
+        if let Some((_, digest)) = known.iter().find(|(other, _)| *other == key) {
+            return Ok(*digest);
+        }
+
+        let digest = compute()?;
+        known.insert(0, (key, digest));
+        known.truncate(CACHED_MAX);
+        self.cache.put(version, known);
+        Ok(digest)
+    }
+}
+
+/// With `has_primaries`, a node also needs the packs whose names can make it their primary.
+fn digest(index: &DayIndex, ranges: &TokenRangeSet, has_primaries: bool) -> Result<u128, IndexError> {
+    index.read(|snapshot| {
+        let mut digest = 0;
+        for (id, record) in snapshot.packs()? {
+            let may_be_primary =
+                has_primaries && first_stream(&record.object_key).is_some_and(|stream| ranges.holds(stream));
+            if may_be_primary || snapshot.places(id)?.iter().any(|(stream, _)| ranges.holds(*stream)) {
+                digest ^= id.0;
+            }
+        }
+        Ok(digest)
+    })
+}
+
+impl Handler for DayDigests {
+    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+        DIGESTS.serve(request, reply, move |(ranges, first, last)| async move {
+            let digests = self.of_days(ranges, Day(first)..=Day(last)).await.map_err(failed)?;
+            Ok((self.owners.placement().kept().arcs(), digests))
+        })
+    }
+}

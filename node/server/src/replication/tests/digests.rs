@@ -1,0 +1,60 @@
+//! Tests that the work of pack sync follows the days that have changed.
+
+use std::collections::BTreeSet;
+
+use grapevine_storage::index::Day;
+
+use super::{NOW, Trio};
+use crate::testbed::SECOND;
+
+const DAYS: i32 = 6;
+
+fn day(age: i32) -> Day {
+    Day(Day::of(NOW).0 - age)
+}
+
+async fn with_old_days() -> Trio {
+    let trio = Trio::with(false, &[("cluster.replication_factor", "2")]).await;
+    for age in 0..DAYS {
+        trio.push(0, -i64::from(age) * 86_400 * SECOND).await;
+    }
+    trio.bed(0).node.replication.as_ref().unwrap().flush_everywhere().await.unwrap();
+    trio.sync_all(usize::MAX).await;
+    trio
+}
+
+/// The days on which the first node differs from any other.
+async fn differing(trio: &Trio) -> BTreeSet<Day> {
+    let replication = trio.bed(0).node.replication.as_ref().unwrap();
+    let mut days = BTreeSet::new();
+    for peer in replication.placement().live_peers() {
+        let equal = replication.pack_sync.digests.equal_days(peer, day(DAYS)..=day(0)).await.unwrap();
+        days.extend((0..DAYS).map(day).filter(|day| !equal.contains(day)));
+    }
+    days
+}
+
+#[expect(clippy::disallowed_methods, reason = "the test damages the index on purpose")]
+fn forget_a_pack(trio: &Trio, age: i32) {
+    let index = trio.bed(0).node.index.day(day(age)).unwrap().unwrap();
+    index.forget_pack(index.read(|snapshot| snapshot.packs()).unwrap()[0].0).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn digests_differ_exactly_on_the_day_of_a_missing_pack() {
+    let trio = with_old_days().await;
+    trio.until("the announcements", |node| {
+        node.replication.as_ref().unwrap().pack_sync.announcing.is_empty()
+    })
+    .await;
+    let sync = &trio.bed(0).node.replication.as_ref().unwrap().pack_sync;
+    let _no_background_sync = (sync.retrying.lock().await, sync.turn.lock().await);
+    sync.announcing.take_queued_days();
+    assert_eq!(differing(&trio).await, [].into());
+
+    forget_a_pack(&trio, 4);
+    assert_eq!(differing(&trio).await, [day(4)].into());
+
+    trio.sync_all(usize::MAX).await;
+    assert_eq!(differing(&trio).await, [].into());
+}
