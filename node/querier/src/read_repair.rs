@@ -101,6 +101,18 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
         deadline: Instant,
     ) -> Vec<String>;
 
+    /// Like [`Self::catch_up`], but pack sync need only be complete for a time range.
+    #[doc(hidden)]
+    async fn catch_up_within(
+        &self,
+        share: &TokenRangeSet,
+        _: TimeRange,
+        unconfirmed: &[Unconfirmed],
+        deadline: Instant,
+    ) -> Vec<String> {
+        self.catch_up(share, unconfirmed, deadline).await
+    }
+
     /// The nodes that have stopped cleanly, and hold no acknowledged entry that the others lack.
     async fn stopped(&self, _: Instant) -> Vec<NodeId> {
         Vec::new()

@@ -117,7 +117,8 @@ impl Querier {
             let warning = freshness.unsynced_warning().filter(|_| piece.unconfirmed.is_empty());
             notes.warnings.add(warning.ok_or(QueryError::Unlearnt(why))?);
         }
-        let missing = freshness.catch_up(&piece.share, &piece.unconfirmed, deadline).await;
+        let missing =
+            freshness.catch_up_within(&piece.share, question.range(), &piece.unconfirmed, deadline).await;
         missing.into_iter().for_each(|text| notes.warnings.add(text));
 
         // Copies may arrive or leave during the read.

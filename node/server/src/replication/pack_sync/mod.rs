@@ -9,6 +9,7 @@ pub(super) mod last_holders;
 pub(crate) mod layout;
 pub(super) mod listing;
 pub(super) mod locate;
+mod new_peers;
 mod origins;
 pub mod pending;
 pub(super) mod reindex_ranges;
@@ -17,12 +18,14 @@ pub(super) mod synced_ranges;
 pub(super) mod transfer;
 mod withholding;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use grapevine_base::planted::{self, Bug, Mutation};
+use grapevine_base::planted;
+use grapevine_base::planted::Bug;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::workers::worker::{Rhythm, Worker};
@@ -34,7 +37,6 @@ use grapevine_gossip::membership::Peer;
 use grapevine_gossip::ring::NodeId;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_macros::compile_once;
-use grapevine_querier::read_repair::{Moment, Unconfirmed, UnconfirmedItem};
 use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId};
 use tokio::time::Instant;
 
@@ -67,27 +69,29 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(60);
 const RECENT_DAYS: usize = 2;
 /// A day that never has packs. Requesting it checks that the other node agrees on stream placement.
 pub(crate) const NO_DAY: Day = Day(0);
+const ALL_DAYS: RangeInclusive<Day> = Day(i32::MIN)..=Day(i32::MAX);
 
 /// The progress of a round. One step is one day of one node.
 struct RoundProgress<'a> {
-    worker: &'a Worker,
+    /// `None` for the sync of a query.
+    worker: Option<&'a Worker>,
     done: u64,
     total: u64,
 }
 
 impl<'a> RoundProgress<'a> {
-    fn of(worker: &'a Worker) -> Self {
+    fn of(worker: Option<&'a Worker>) -> Self {
         RoundProgress { worker, done: 0, total: 0 }
     }
 
     fn add_steps(&mut self, more: usize) {
         self.total += more as u64;
-        self.worker.progress(self.done, self.total);
+        self.worker.inspect(|worker| worker.progress(self.done, self.total));
     }
 
     fn is_done(&mut self) {
         self.done += 1;
-        self.worker.progress(self.done, self.total);
+        self.worker.inspect(|worker| worker.progress(self.done, self.total));
     }
 }
 
@@ -116,7 +120,7 @@ pub(crate) struct PackSync {
     pub(crate) recording: tokio::sync::Mutex<()>,
     /// Held while a sync finds out which copies are missing, and while temporary ones are released.
     pub(crate) retrying: tokio::sync::Mutex<()>,
-    /// Held during a sync with nodes that have joined or restarted.
+    /// Held while a query syncs with nodes that have joined or restarted.
     pub(crate) turn: tokio::sync::Mutex<()>,
     pub(crate) worker: Arc<Worker>,
 }
@@ -139,8 +143,8 @@ impl PackSync {
             return Ok(());
         }
         self.exchange.note_members(&placement).await;
-        lock(&self.owners.placements.synced).peers.retain(|id, incarnation| {
-            placement.live_peers().any(|peer| peer.id == *id && peer.incarnation == *incarnation)
+        lock(&self.owners.placements.synced).retain_peers(|id, incarnation| {
+            placement.live_peers().any(|peer| peer.id == *id && peer.incarnation == incarnation)
         });
         let (hash, kept) = (placement.ring().hash(), placement.kept());
         let is_new = {
@@ -153,7 +157,7 @@ impl PackSync {
         self.admission.follow(&placement).await;
         let is_due = lock(last).elapsed() >= SYNC_INTERVAL || self.admission.is_retry_due(&placement);
         if !is_new && !is_due && !self.worker.is_requested() {
-            return self.sync_with_new_peers(&[]).await;
+            return self.sync_with_new_peers().await;
         }
 
         let _retry = self.retrying.lock().await;
@@ -208,50 +212,12 @@ impl PackSync {
     /// Syncs the `days` most recent days, and the queued ones, with all live nodes.
     pub(crate) async fn sync_with_all(&self, placement: &Placement, days: usize) -> Result<()> {
         let asked = self.announcing.take_queued_days();
-        let mut steps = RoundProgress::of(&self.worker);
+        let mut steps = RoundProgress::of(Some(&self.worker));
         for peer in placement.live_peers() {
             let synced = self.sync_with(peer, days, &asked, &mut steps).await;
             synced.inspect_err(|_| asked.iter().for_each(|day| self.announcing.ask_about(*day)))?;
         }
         self.reindexer.reindex_all(placement).await
-    }
-
-    /// Syncs with every live node that has not been synced yet. `doubts` may reveal that a node has restarted
-    /// before gossip does.
-    ///
-    /// # Errors
-    /// A node is unreachable, or a pack cannot be fetched.
-    pub(crate) async fn sync_with_new_peers(&self, doubts: &[Unconfirmed]) -> Result<()> {
-        let placement = self.owners.placement();
-        let view = placement.view();
-        let known = |id| view.peer(id).map_or(0, |peer| peer.incarnation);
-        let mut lives: BTreeMap<&NodeId, u64> =
-            placement.live_peers().map(|peer| (&peer.id, peer.incarnation)).collect();
-        for Unconfirmed { doubt, holder } in doubts.iter().filter(|doubt| doubt.holder != *placement.me()) {
-            if let UnconfirmedItem::Before(Moment { life, .. }) = *doubt
-                && !planted::is(Mutation::IgnoresRestarts)
-            {
-                let latest = lives.entry(holder).or_insert_with(|| known(holder));
-                *latest = life.max(*latest);
-            }
-        }
-        lives.retain(|id, life| !lock(&self.owners.placements.synced).has_incarnation(id, *life));
-        if lives.is_empty() || planted::is(Mutation::ReadsBeforePackSync) && !doubts.is_empty() {
-            return Ok(());
-        }
-        // Only one sync runs at a time. A caller that had to wait finds the work done.
-        let _turn = self.turn.lock().await;
-        self.exchange.note_members(&placement).await;
-        let mut steps = RoundProgress::of(&self.worker);
-        for (id, life) in lives {
-            if !lock(&self.owners.placements.synced).has_incarnation(id, life) {
-                let peer =
-                    view.peer(id).with_context(|| format!("node `{id}` is no longer in the cluster"))?;
-                let peer = Peer { incarnation: life, ..peer.clone() };
-                self.sync_with(&peer, usize::MAX, &BTreeSet::new(), &mut steps).await?;
-            }
-        }
-        Ok(())
     }
 
     async fn sync_with(
@@ -265,6 +231,22 @@ impl PackSync {
             lock(&self.owners.placements.synced).peers.insert(peer.id.clone(), peer.incarnation);
             return Ok(());
         }
+
+        let latest = self.begin_sync(peer, days == usize::MAX).await?.into_iter().enumerate();
+        let wanted = latest.filter(|(at, day)| {
+            (*at < days && !self.admission.share().is_evicted(*day)) || asked.contains(day)
+        });
+        self.sync_days(peer, wanted.map(|(_, day)| day).collect(), asked, steps).await?;
+
+        if days == usize::MAX {
+            lock(&self.owners.placements.synced).peers.insert(peer.id.clone(), peer.incarnation);
+        }
+        Ok(())
+    }
+
+    /// Exchanges the metadata with a node, and returns its days, the newest first.
+    #[compile_once]
+    async fn begin_sync(&self, peer: &Peer, is_new: bool) -> Result<Vec<Day>> {
         // Metadata comes first, because the synced packs may contain deleted entries.
         self.exchange.sync_all_sets(peer).await?;
         if self
@@ -273,7 +255,7 @@ impl PackSync {
             .known()
             .values()
             .any(|request| request.confirmed_at(peer.id.as_str()).is_some())
-            && days == usize::MAX
+            && is_new
         {
             // A reverted node has only now learned of its own confirmations, and has reopened those requests.
             self.exchange.sync_set(&*self.exchange.deletes, peer).await?;
@@ -290,19 +272,22 @@ impl PackSync {
             .await
             .with_context(|| format!("failed to list the days of node `{}`", peer.id))?;
         let forgotten = usize::from(planted::is(Bug::ForgetsADay));
-        let latest = theirs.into_iter().rev().enumerate().skip(forgotten);
-        let wanted = latest.filter(|(at, day)| {
-            (*at < days && !self.admission.share().is_evicted(*day)) || asked.contains(day)
-        });
-        let wanted = self.differing_days(peer, wanted.map(|(_, day)| day).collect(), asked).await?;
+        Ok(theirs.into_iter().rev().skip(forgotten).collect())
+    }
+
+    async fn sync_days(
+        &self,
+        peer: &Peer,
+        days: Vec<Day>,
+        asked: &BTreeSet<Day>,
+        steps: &mut RoundProgress<'_>,
+    ) -> Result<()> {
+        let wanted = self.differing_days(peer, days, asked).await?;
         steps.add_steps(wanted.len());
         for day in wanted {
             let synced = self.sync_packs(peer, day).await;
             synced.with_context(|| format!("failed to sync the packs of {day} from node `{}`", peer.id))?;
             steps.is_done();
-        }
-        if days == usize::MAX {
-            lock(&self.owners.placements.synced).peers.insert(peer.id.clone(), peer.incarnation);
         }
         Ok(())
     }

@@ -1,15 +1,20 @@
 //! Tracks the progress of pack sync: which token ranges are synced, and from which nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::limits::CALL_TIMEOUT_MAX;
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::ring::{NodeId, RingHash};
+use grapevine_storage::index::Day;
 use tokio::time::Instant;
 
 /// The nodes of the last complete pack sync; none before the first one.
 pub(crate) type Members = BTreeSet<NodeId>;
+
+/// How many syncs of queries are remembered.
+const QUERY_SYNCS_MAX: usize = 256;
 
 /// The token ranges for which pack sync is complete, so that this node can serve queries for them.
 #[derive(Debug)]
@@ -19,6 +24,8 @@ pub(crate) struct SyncedRanges {
     /// The live nodes that are synced, each with its current incarnation. A node that was unreachable must be
     /// synced again, because it may have flushed entries that only it had.
     pub(crate) peers: BTreeMap<NodeId, u64>,
+    /// The days that queries have synced with the incarnations that are not in `peers` yet.
+    days: Vec<(NodeId, u64, RangeInclusive<Day>)>,
     /// Whether the replicated metadata has been exchanged with any node since the start.
     pub(crate) has_metadata: bool,
     /// The members that the ring had; none since the start.
@@ -37,6 +44,7 @@ impl SyncedRanges {
             ring: None,
             kept: None,
             peers: BTreeMap::new(),
+            days: Vec::new(),
             has_metadata: false,
             last_holders: None,
             stored,
@@ -76,6 +84,25 @@ impl SyncedRanges {
     /// Whether pack sync with the node's current incarnation is complete.
     pub(crate) fn from(&self, peer: &Peer) -> bool {
         self.has_incarnation(&peer.id, peer.incarnation)
+    }
+
+    /// Whether pack sync with an incarnation is complete for these days.
+    pub(super) fn has_days(&self, id: &NodeId, life: u64, wanted: &RangeInclusive<Day>) -> bool {
+        let mut partial =
+            self.days.iter().filter(|(node, incarnation, _)| node == id && *incarnation == life);
+        self.has_incarnation(id, life)
+            || partial.any(|(_, _, days)| days.contains(wanted.start()) && days.contains(wanted.end()))
+    }
+
+    pub(super) fn on_days_synced(&mut self, peer: &Peer, days: RangeInclusive<Day>) {
+        self.days.insert(0, (peer.id.clone(), peer.incarnation, days));
+        self.days.truncate(QUERY_SYNCS_MAX);
+    }
+
+    /// Forgets the syncs with the incarnations that are no longer live.
+    pub(super) fn retain_peers(&mut self, is_live: impl Fn(&NodeId, u64) -> bool) {
+        self.peers.retain(|id, incarnation| is_live(id, *incarnation));
+        self.days.retain(|(id, incarnation, _)| is_live(id, *incarnation));
     }
 
     /// Whether no live node is synced.

@@ -25,7 +25,7 @@ use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::heads::HeadKey;
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
 use grapevine_querier::read_repair::{FETCHED_MAX, Moment, Unconfirmed, UnconfirmedItem};
-use grapevine_storage::index::Day;
+use grapevine_storage::index::{Day, TimeRange};
 use grapevine_storage::push_id::PushId;
 use tokio::time::{Instant, timeout_at};
 
@@ -75,9 +75,19 @@ impl CatchUp {
 
     /// Fetches those of these pushes that this node is missing. Returns warnings about what could not be
     /// fetched.
-    pub(crate) async fn catch_up(&self, unconfirmed: &[Unconfirmed], deadline: Instant) -> Vec<String> {
+    pub(crate) async fn catch_up(
+        &self,
+        unconfirmed: &[Unconfirmed],
+        range: TimeRange,
+        deadline: Instant,
+    ) -> Vec<String> {
         let (mut warnings, synced_by) = (Vec::new(), deadline.min(Instant::now() + PACK_SYNC_TIMEOUT));
-        if let Err(error) = with_deadline(synced_by, self.pack_sync.sync_with_new_peers(unconfirmed)).await {
+        if let Err(error) = with_deadline(
+            synced_by,
+            self.pack_sync.sync_for_query(unconfirmed, Day::of(range.first)..=Day::of(range.last)),
+        )
+        .await
+        {
             warnings.push(format!("results may be missing entries from a node that rejoined: {error:#}"));
         }
         let others = unconfirmed.iter().filter(|one| one.holder != *self.owners.cluster.me());

@@ -110,7 +110,17 @@ impl ReadRepair for ClusterReadRepair {
         unconfirmed: &[Unconfirmed],
         deadline: Instant,
     ) -> Vec<String> {
-        let mut warnings = self.0.catch_up.catch_up(unconfirmed, deadline).await;
+        self.catch_up_within(share, TimeRange::ALL, unconfirmed, deadline).await
+    }
+
+    async fn catch_up_within(
+        &self,
+        share: &TokenRangeSet,
+        range: TimeRange,
+        unconfirmed: &[Unconfirmed],
+        deadline: Instant,
+    ) -> Vec<String> {
+        let mut warnings = self.0.catch_up.catch_up(unconfirmed, range, deadline).await;
         warnings.extend(self.0.unconfirmed_collector.foreign_shard_warning(share));
         warnings.extend(self.0.owners.lost_replicas_warning());
         warnings

@@ -19,6 +19,14 @@ async fn with_old_days() -> Trio {
         trio.push(0, -i64::from(age) * 86_400 * SECOND).await;
     }
     trio.bed(0).node.replication.as_ref().unwrap().flush_everywhere().await.unwrap();
+    trio.until("the announcements", |node| {
+        node.replication.as_ref().unwrap().pack_sync.announcing.is_empty() && super::in_heads(node) == 0
+    })
+    .await;
+
+    let worker = trio.bed(0).node.workers.get("learn").unwrap();
+    worker.run_now().await.unwrap();
+    trio.bed(0).call("POST", "/workers/learn/pause", None).await;
     trio.sync_all(usize::MAX).await;
     trio
 }
@@ -43,18 +51,27 @@ fn forget_a_pack(trio: &Trio, age: i32) {
 #[tokio::test(flavor = "multi_thread")]
 async fn digests_differ_exactly_on_the_day_of_a_missing_pack() {
     let trio = with_old_days().await;
-    trio.until("the announcements", |node| {
-        node.replication.as_ref().unwrap().pack_sync.announcing.is_empty()
-    })
-    .await;
-    let sync = &trio.bed(0).node.replication.as_ref().unwrap().pack_sync;
-    let _no_background_sync = (sync.retrying.lock().await, sync.turn.lock().await);
-    sync.announcing.take_queued_days();
+
     assert_eq!(differing(&trio).await, [].into());
 
     forget_a_pack(&trio, 4);
     assert_eq!(differing(&trio).await, [day(4)].into());
 
     trio.sync_all(usize::MAX).await;
+    assert_eq!(differing(&trio).await, [].into());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_syncs_only_its_own_days_with_a_node_that_has_returned() {
+    let trio = with_old_days().await;
+    let sync = &trio.bed(0).node.replication.as_ref().unwrap().pack_sync;
+    forget_a_pack(&trio, 3);
+    forget_a_pack(&trio, 5);
+    sync.owners.placements.synced.lock().unwrap().peers.clear();
+
+    sync.sync_for_query(&[], day(3)..=day(0)).await.unwrap();
+    assert_eq!(differing(&trio).await, [day(5)].into());
+
+    sync.sync_for_query(&[], day(5)..=day(3)).await.unwrap();
     assert_eq!(differing(&trio).await, [].into());
 }

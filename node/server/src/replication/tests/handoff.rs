@@ -121,7 +121,7 @@ async fn a_push_that_a_fallback_replica_released_after_listing_it_is_found_in_th
     let trio = Trio::new(true).await;
     let [writer, holder, reader] = trio.roles();
     // From here on the reader has no reason of its own to ask for packs.
-    trio.fresh(reader).0.pack_sync.sync_with_new_peers(&[]).await.unwrap();
+    trio.fresh(reader).0.pack_sync.sync_with_new_peers().await.unwrap();
     trio.pause_repair();
     trio.push_line(holder, 0, "s1", "moves").await;
     let found = trio.list_for(reader, reader).await;
