@@ -3,11 +3,10 @@
 //! The index keeps a small handle for each day that was used. `pool` limits how many of them have open files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fs, io};
 
 use super::calendar::Day;
 use super::catalog::tombstone_file;
@@ -82,6 +81,8 @@ pub struct Index {
     without_tombstones: Mutex<BTreeSet<Day>>,
     pool: Arc<Pool>,
     is_unsure: AtomicBool,
+    /// Whether the directory has been synced since the start and since the last rename.
+    are_names_durable: AtomicBool,
     search: Search,
 }
 
@@ -99,6 +100,7 @@ impl Index {
             without_tombstones: Mutex::default(),
             pool: Arc::default(),
             is_unsure: AtomicBool::default(),
+            are_names_durable: AtomicBool::default(),
             search: Search::open(root),
         };
         index.judge(file_system::network_fuse(root))?;
@@ -377,8 +379,10 @@ impl Index {
         };
         // Sync even if the directory already existed. A process that was killed after creating it, or whose sync
         // failed, may have left names that are not yet durable.
-        self.sync(&path)?;
-        self.sync(&self.root)?;
+        if !self.are_names_durable.load(Ordering::SeqCst) {
+            self.sync(&self.root)?;
+            self.are_names_durable.store(true, Ordering::SeqCst);
+        }
         let index = Arc::new(index);
         open.insert(day, index.clone());
         Ok(index)
@@ -480,6 +484,7 @@ impl Index {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), IndexError> {
+        self.are_names_durable.store(false, Ordering::SeqCst);
         fs::rename(from, to).map_err(|error| IndexError::io("rename", from, error))
     }
 
