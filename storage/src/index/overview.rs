@@ -1,6 +1,6 @@
 //! Counts about a day that stay in memory while the day is closed, so that periodic work need not open every day.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use heed::RoTxn;
 
@@ -28,6 +28,8 @@ pub struct DayOverview {
     pub tenants: Box<[Box<str>]>,
     /// Whether the index records which pushes any pack covers.
     pub has_covers: bool,
+    /// The number of chunks of each of `tenants`.
+    chunks: Box<[u64]>,
     pub(super) is_incomplete: bool,
     pub(super) has_given_up: bool,
     pub(super) has_lost: bool,
@@ -36,6 +38,13 @@ pub struct DayOverview {
 }
 
 impl DayOverview {
+    /// An upper bound of the number of a tenant's streams.
+    #[doc(hidden)]
+    pub fn streams_of(&self, tenant: &str) -> u64 {
+        let position = self.tenants.binary_search_by(|other| (**other).cmp(tenant));
+        position.ok().and_then(|at| self.chunks.get(at)).map_or(0, |chunks| self.streams.min(*chunks))
+    }
+
     pub(super) fn read(tables: &Tables, txn: &RoTxn<'_>) -> Result<Self, IndexError> {
         let has = |prefix: &[u8]| -> Result<bool, IndexError> {
             Ok(tables.meta.prefix_iter(txn, prefix)?.next().transpose()?.is_some())
@@ -50,15 +59,16 @@ impl DayOverview {
             reach: indexed_ranges::get(tables, txn)?,
             ..DayOverview::default()
         };
-        let mut tenants = BTreeSet::new();
+        let mut tenants: BTreeMap<Box<str>, u64> = BTreeMap::new();
         packs::each(tables.packs, txn, |_, record| {
             overview.packs += 1;
             overview.spooled_packs += u64::from(record.state == PackState::Spooled);
             overview.pack_bytes = overview.pack_bytes.saturating_add(record.bytes);
             overview.entries = overview.entries.saturating_add(record.entries);
-            tenants.insert(record.tenant.into_boxed_str());
+            *tenants.entry(record.tenant.into_boxed_str()).or_default() += u64::from(record.chunks);
         })?;
-        overview.tenants = tenants.into_iter().collect();
+        overview.chunks = tenants.values().copied().collect();
+        overview.tenants = tenants.into_keys().collect();
         Ok(overview)
     }
 }

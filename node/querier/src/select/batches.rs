@@ -142,8 +142,8 @@ impl BatchSelector {
             // Only this scope uses the skip indexes that cover many chunks.
             None if sought.can_rule_out() || !parsed.is_empty() => Scope::Few { most: STREAMS_MAX },
             None => {
-                let most =
-                    (self.streams_per_day(span) / SCANNED_FROM_ONE_IN).clamp(BATCH_STREAMS, STREAMS_MAX);
+                let most = (self.streams_per_day(&tenant, span) / SCANNED_FROM_ONE_IN)
+                    .clamp(BATCH_STREAMS, STREAMS_MAX);
                 Scope::Few { most }
             }
         };
@@ -164,7 +164,7 @@ impl BatchSelector {
         let mut memory = SelectionMemory { reservation: budget::reservation(), exhausted: None };
         let selection = match search.select(self.ingester.heads(), &self.index, &mut shortcut, &mut memory) {
             Err(QueryError::TooManyStreams) if matches!(search.scope, Scope::Few { .. }) => {
-                let ranges = id_ranges(self.streams_per_day(span).div_ceil(BATCH_STREAMS));
+                let ranges = id_ranges(self.streams_per_day(&tenant, span).div_ceil(BATCH_STREAMS));
                 return Ok(SelectedStreams::Split(
                     ranges.map(|ids| Batch { tenant: tenant.clone(), ids: Some(ids) }).collect(),
                 ));
@@ -211,12 +211,12 @@ impl BatchSelector {
         Some(id)
     }
 
-    /// Estimates the number of streams, across all tenants, on the busiest day of a span, scaled up for long spans.
+    /// Estimates the number of a tenant's streams on the busiest day of a span, scaled up for long spans.
     /// Unreadable days are ignored here, because the search reports them.
-    fn streams_per_day(&self, span: Span) -> usize {
+    fn streams_per_day(&self, tenant: &str, span: Span) -> usize {
         let mut days = self.index.days().unwrap_or_default();
         days.retain(|day| (Day::of(span.first)..=Day::of(span.last)).contains(day));
-        let count = |day: &Day| self.index.day(*day).ok()??.overview().ok().map(|day| day.streams);
+        let count = |day: &Day| self.index.day(*day).ok()??.overview().ok().map(|day| day.streams_of(tenant));
         let most = days.iter().filter_map(count).max().unwrap_or(0) as usize;
         most * days.len().div_ceil(BATCH_DAYS) + self.ingester.heads().len()
     }
