@@ -232,6 +232,31 @@ impl Rebuilder {
         Ok(found)
     }
 
+    /// The days on which the index matches the stores. It lists each tenant once, because a bucket charges for each request.
+    pub(crate) async fn matching_days(&self) -> anyhow::Result<BTreeSet<Day>> {
+        let spooled = self.spooled().await?.into_iter().map(|key| StoredPack { key, bytes: None });
+        let listed = match listing::sizes(&self.storage.store).await {
+            // A tenant has too many objects for one listing, or one of its folders is unreadable.
+            Err(error) if !error.kind.is_retryable() => return Ok(BTreeSet::new()),
+            listed => listed?,
+        };
+
+        let mut days: BTreeMap<Day, Vec<StoredPack>> = BTreeMap::new();
+        for pack in
+            spooled.chain(listed.into_iter().map(|(key, bytes)| StoredPack { key, bytes: Some(bytes) }))
+        {
+            if let Some(day) = PackName::parse(&pack.key).map(|name| name.day) {
+                days.entry(day).or_default().push(pack);
+            }
+        }
+
+        let mut matching = BTreeSet::new();
+        for (day, stored) in days {
+            matching.extend(self.matches(day, stored).await?.then_some(day));
+        }
+        Ok(matching)
+    }
+
     /// All days that have stored packs or an index, oldest first.
     pub(crate) async fn stored_days(&self) -> anyhow::Result<BTreeSet<Day>> {
         let mut days: BTreeSet<Day> = self.storage.days().await?.into_iter().collect();
@@ -253,8 +278,7 @@ impl Rebuilder {
     #[compile_once]
     pub(crate) async fn reconcile_day(&self, day: Day) -> anyhow::Result<ReconcileReport> {
         let index = self.storage.open(day).await?;
-        let DayDiff { unknown, missing, replaced, obsolete } =
-            self.compared_if_changed(day, index.as_deref()).await?;
+        let DayDiff { unknown, missing, replaced, obsolete } = self.compared(day, None).await?;
         if let Some(index) = index.clone().filter(|_| missing.is_empty() && !obsolete.is_empty()) {
             let now = self.storage.env.clock.now();
             self.storage
@@ -391,22 +415,25 @@ impl Rebuilder {
         }
     }
 
-    /// Like [`Self::compared`], but does not open a day that matched the store last time if neither has changed.
-    async fn compared_if_changed(&self, day: Day, index: Option<&DayIndex>) -> anyhow::Result<DayDiff> {
+    /// Whether a complete day has exactly these packs. It is not opened if it matched them last time, and has not changed.
+    async fn matches(&self, day: Day, stored: Vec<StoredPack>) -> anyhow::Result<bool> {
+        let Some(index) = self.storage.open(day).await? else { return Ok(false) };
         let cache = &self.storage.caches.reconciled;
-        let (version, reach) = (index.map(|index| cache.version(index)), self.storage.ownership.reach());
-        if let Some(listing) = version.and_then(|version| cache.get(version))
-            && listing == fingerprint((fingerprint(self.stored(day).await?), &reach))
-        {
-            return Ok(DayDiff::default());
+        let version = cache.version(&index);
+        let inputs = fingerprint((&stored, self.storage.ownership.reach()));
+        if cache.get(version) == Some(inputs) {
+            return Ok(true);
         }
-        let (compared, listing) = self.compared(day).await?;
-        let matches =
-            compared.unknown.is_empty() && compared.missing.is_empty() && compared.replaced.is_empty();
-        if let Some(version) = version.filter(|_| matches) {
-            cache.put(version, fingerprint((listing, &reach)));
+        if self.is_incomplete(Some(index)).await? {
+            return Ok(false);
         }
-        Ok(compared)
+
+        let DayDiff { unknown, missing, obsolete, .. } = self.compared(day, Some(stored)).await?;
+        let matches = unknown.is_empty() && missing.is_empty() && obsolete.is_empty();
+        if matches {
+            cache.put(version, inputs);
+        }
+        Ok(matches)
     }
 
     /// The packs of a day in the spool and in the chunk store.
@@ -420,11 +447,14 @@ impl Rebuilder {
         Ok(stored)
     }
 
-    /// Compares the stored packs of a day with its index. Also returns the fingerprint of the listing.
-    async fn compared(&self, day: Day) -> anyhow::Result<(DayDiff, u64)> {
+    /// Compares the stored packs of a day with its index. With an earlier listing, newer packs count as missing.
+    #[compile_once]
+    async fn compared(&self, day: Day, listed: Option<Vec<StoredPack>>) -> anyhow::Result<DayDiff> {
         let shipped_before = self.uploaded_keys(day).await?;
-        let stored = self.stored(day).await?;
-        let listing = fingerprint(&stored);
+        let stored = match listed {
+            Some(listed) => listed,
+            None => self.stored(day).await?,
+        };
         let index = self.storage.index.clone();
         let look = move || {
             let is_rebuilding = index.day(day)?.map_or(Ok(true), |day| day.is_incomplete())?;
@@ -463,7 +493,7 @@ impl Rebuilder {
                 _ => {}
             }
         }
-        Ok((compared, listing))
+        Ok(compared)
     }
 
     /// The stored packs that a rebuild must index in spite of their tombstones: the pack that replaced them is

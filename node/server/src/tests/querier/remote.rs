@@ -30,6 +30,7 @@ const LINES: usize = 2000;
 struct Counting {
     memory: InMemory,
     gets: AtomicUsize,
+    listings: AtomicUsize,
     /// Objects below this prefix can be looked up, but not read.
     archived: std::sync::Mutex<Option<&'static str>>,
 }
@@ -72,10 +73,12 @@ impl ObjectStore for Counting {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.listings.fetch_add(1, Ordering::Relaxed);
         self.memory.list(prefix)
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        self.listings.fetch_add(1, Ordering::Relaxed);
         self.memory.list_with_delimiter(prefix).await
     }
 
@@ -252,4 +255,13 @@ async fn an_archived_day_is_reported_and_does_not_stop_the_rebuild_of_later_days
     let whole = count().await;
     assert_eq!(whole["data"]["result"][0]["value"][1], "3");
     assert!(whole["warnings"].is_null(), "{whole}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scan_of_the_store_needs_no_listing_for_each_day() {
+    let (bed, counting) = with_days(20).await;
+    counting.listings.store(0, Ordering::Relaxed);
+
+    bed.node.housekeeper.reconcile().await.unwrap();
+    assert!((1..10).contains(&counting.listings.load(Ordering::Relaxed)), "{:?}", counting.listings);
 }
