@@ -27,7 +27,7 @@ use grapevine_ingest::deletes::{DeleteError, DeleteRequest, Deletes};
 use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::packs::group_bloom;
 use grapevine_ingest::ingester::packs::records::object_key;
-use grapevine_storage::index::{Day, DayIndex, IndexError, NewPack, PackId, PackRecord, PackState};
+use grapevine_storage::index::{Day, DayIndex, IndexError, NewPack, PackId, PackRecord, PackState, Snapshot};
 use grapevine_storage::pack::{Level, PackReader, matches_any_entry};
 use grapevine_storage::stream::StreamId;
 
@@ -35,13 +35,15 @@ pub use self::progress::Progress;
 use super::compaction::{Unmergeable, is_transient};
 use crate::packs::removal;
 use crate::packs::rewrite::with_unused_id;
-use crate::packs::storage::Storage;
+use crate::packs::storage::{Storage, streams_of};
 
 /// The maximum number of a tenant's requests that are processed together, so that a pack is rewritten once for all of
 /// them. It corresponds to Loki's `delete_batch_size`.
 const REQUESTS_AT_ONCE: usize = 70;
-/// The maximum number of packs to scan in one round. It limits how long other maintenance waits.
-const PACKS_PER_ROUND: usize = 32;
+/// The bytes of packs to scan in one round. It limits how long other maintenance waits.
+const BYTES_PER_ROUND: u64 = 1 << 30;
+/// A smaller pack counts as this many bytes, for the requests and syncs that it takes.
+const PACK_COST_MIN: u64 = 2 << 20;
 
 /// The compiled requests of one tenant.
 struct Batch {
@@ -131,7 +133,7 @@ impl Deleter {
         };
         lock(&self.erasing).retain(|name, _| is_due(name));
         let mut outcome = Ok(());
-        let mut budget = PACKS_PER_ROUND;
+        let mut budget = BYTES_PER_ROUND;
         for (tenant, requests) in by_tenant {
             let batch = Batch::new(tenant, requests, &self.deletes)?;
             let erased = self.apply_batch(batch, ingester, &mut budget).await;
@@ -144,7 +146,7 @@ impl Deleter {
         self.disk.watermark() >= Watermark::ReadOnly
     }
 
-    async fn apply_batch(&self, batch: Batch, ingester: &Ingester, budget: &mut usize) -> anyhow::Result<()> {
+    async fn apply_batch(&self, batch: Batch, ingester: &Ingester, budget: &mut u64) -> anyhow::Result<()> {
         let mut rounds = vec![Round::default(); batch.requests.len()];
         let mut outcome = Ok(());
         if !batch.in_heads(ingester).is_empty() {
@@ -203,7 +205,7 @@ impl Deleter {
         day: Day,
         batch: &Batch,
         rounds: &mut [Round],
-        budget: &mut usize,
+        budget: &mut u64,
     ) -> anyhow::Result<()> {
         let Some(index) = self.storage.open(day).await? else { return Ok(()) };
         Box::pin(self.storage.forget_stale_packs(&index)).await?;
@@ -248,12 +250,17 @@ impl Deleter {
         record: PackRecord,
         batch: &Batch,
         concerned: &[usize],
-        budget: &mut usize,
+        budget: &mut u64,
     ) -> anyhow::Result<bool> {
         let left: Vec<usize> = concerned.iter().copied().filter(|n| !self.is_clean(batch, *n, id)).collect();
         if left.is_empty() {
             return Ok(true);
         }
+        if *budget > 0 && !self.may_select_from(day, id, batch, &left).await? {
+            self.set_clean(batch, &left, &[id]);
+            return Ok(true);
+        }
+
         let is_primary = self.storage.is_primary_of(day, id, &record.object_key).await?;
         if !is_primary && left.iter().any(|n| self.is_left_to_others(batch, *n, id)) {
             self.storage.ownership.on_awaited(day);
@@ -265,7 +272,7 @@ impl Deleter {
         if *budget == 0 || waits || attempts.is_subset(&lock(&self.postponed)) {
             return Ok(false);
         }
-        *budget -= 1;
+        *budget = budget.saturating_sub(record.bytes.max(PACK_COST_MIN));
         let mut copies = Vec::new();
         let looked = match is_primary {
             true => {
@@ -286,10 +293,32 @@ impl Deleter {
         if !is_primary {
             return Ok(left.iter().all(|n| self.is_clean(batch, *n, id)));
         }
-        for n in left {
-            lock(&self.erasing).entry(batch.requests[n].name()).or_default().clean.extend(clean);
-        }
+        self.set_clean(batch, &left, clean.as_slice());
         Ok(true)
+    }
+
+    /// Whether the index leaves open that a pack has a stream which one of these requests selects.
+    async fn may_select_from(
+        &self,
+        day: Day,
+        id: PackId,
+        batch: &Batch,
+        requests: &[usize],
+    ) -> Result<bool, IndexError> {
+        let Some(index) = self.storage.open(day).await? else { return Ok(true) };
+        let deletions: Vec<Arc<Deletion>> = requests.iter().map(|n| batch.deletions[*n].clone()).collect();
+
+        self.storage
+            .env
+            .exec
+            .run(Lane::Disk, move || index.read(|snapshot| may_select(snapshot, id, &deletions)))
+            .await
+    }
+
+    fn set_clean(&self, batch: &Batch, requests: &[usize], packs: &[PackId]) {
+        for n in requests {
+            lock(&self.erasing).entry(batch.requests[*n].name()).or_default().clean.extend(packs);
+        }
     }
 
     fn is_clean(&self, batch: &Batch, n: usize, pack: PackId) -> bool {
@@ -393,4 +422,22 @@ fn day_packs(index: &DayIndex, tenant: &str) -> Result<DayPacks, IndexError> {
 fn given_up(index: &DayIndex, tenant: &str) -> Result<Vec<i64>, IndexError> {
     let own = |(key, when): (String, i64)| (key.split('/').next() == Some(tenant)).then_some(when);
     Ok(index.given_up()?.into_iter().filter_map(own).collect())
+}
+
+fn may_select(snapshot: &Snapshot<'_>, id: PackId, deletions: &[Arc<Deletion>]) -> Result<bool, IndexError> {
+    let Some(record) = snapshot.pack(id)? else { return Ok(true) };
+    // The file also has expired streams, or those of other nodes.
+    if snapshot.places(id)?.len() < record.chunks as usize {
+        return Ok(true);
+    }
+
+    for stream in streams_of(snapshot, id)? {
+        if snapshot
+            .stream(&record.tenant, stream)?
+            .is_none_or(|stream| deletions.iter().any(|deletion| deletion.selects(&stream.labels)))
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

@@ -265,3 +265,23 @@ async fn a_scan_of_the_store_needs_no_listing_for_each_day() {
     bed.node.housekeeper.reconcile().await.unwrap();
     assert!((1..10).contains(&counting.listings.load(Ordering::Relaxed)), "{:?}", counting.listings);
 }
+
+/// Runs one round for the delete requests, after their cancel period, and returns the number of reads.
+async fn delete_round(bed: &Testbed, counting: &Counting) -> usize {
+    bed.set_clock(NOW + 25 * 3600 * SECOND);
+    counting.gets.store(0, Ordering::Relaxed);
+    bed.node.housekeeper.erase(&bed.node.ingester).await.unwrap();
+    counting.gets.load(Ordering::Relaxed)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_delete_request_reads_only_the_packs_of_its_streams_and_all_small_ones_in_one_round() {
+    let (bed, counting) = with_days(40).await;
+
+    for (query, reads) in [(r#"{app="other"}"#, 0), (r#"{app="a"} |= "absent""#, 40)] {
+        bed.set_clock(NOW);
+        let id = bed.node.deletes.create("fake", query, 0, NOW).await.unwrap();
+        assert_eq!(delete_round(&bed, &counting).await, reads);
+        assert!(bed.node.deletes.is_done_here(&bed.node.deletes.find("fake", &id).unwrap()));
+    }
+}
