@@ -239,6 +239,7 @@ impl Compactor {
                 disk,
                 unmergeable: unmergeable.clone(),
                 erasing: Default::default(),
+                clean_days: Default::default(),
                 postponed: Default::default(),
                 metrics: metrics.clone(),
                 worker: background.delete.clone(),

@@ -5,11 +5,12 @@
 //! a compaction: the new pack is durable before one transaction swaps it in, and the old object is deleted
 //! after a grace period. A request is complete when no pack or head contains a matching entry and the
 //! replaced objects are deleted, so that even an index rebuild cannot bring an entry back. Processing can
-//! restart at any point; the state in memory only avoids repeated scans.
+//! restart at any point; the recorded progress only avoids repeated scans.
 //!
 //! In a cluster, each node rewrites the packs of which it is the primary, and waits for the other nodes to
 //! rewrite theirs. Packs that appear later are scanned for as long as the request is due.
 
+mod clean_days;
 pub mod progress;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +32,7 @@ use grapevine_storage::index::{Day, DayIndex, IndexError, NewPack, PackId, PackR
 use grapevine_storage::pack::{Level, PackReader, matches_any_entry};
 use grapevine_storage::stream::StreamId;
 
+use self::clean_days::CleanDays;
 pub use self::progress::Progress;
 use super::compaction::{Unmergeable, is_transient};
 use crate::packs::removal;
@@ -65,6 +67,17 @@ struct Round {
 struct DayPacks {
     is_incomplete: bool,
     packs: Vec<(PackId, PackRecord)>,
+}
+
+impl DayPacks {
+    /// The packs in the time range of a request.
+    fn within(&self, deletion: &Deletion) -> Vec<PackId> {
+        self.packs
+            .iter()
+            .filter(|(_, record)| deletion.overlaps(record.first_ts, record.last_ts))
+            .map(|(id, _)| *id)
+            .collect()
+    }
 }
 
 impl Batch {
@@ -112,6 +125,7 @@ pub(crate) struct Deleter {
     pub(crate) unmergeable: Arc<Unmergeable>,
     /// The progress of each request, by tenant and ID.
     pub(crate) erasing: Mutex<BTreeMap<(String, String), Progress>>,
+    pub(crate) clean_days: CleanDays,
     /// The packs whose rewrite waits for disk space, each with a request that it was tried for.
     pub(crate) postponed: Mutex<BTreeSet<(PackId, String)>>,
     pub(crate) metrics: Arc<Metrics>,
@@ -124,8 +138,11 @@ impl Deleter {
         if !self.is_disk_full() {
             lock(&self.postponed).clear();
         }
+        let due = self.deletes.due();
+        self.clean_days.begin_round(&self.storage.env, &due).await;
+
         let mut by_tenant: BTreeMap<String, Vec<DeleteRequest>> = BTreeMap::new();
-        for request in self.deletes.due() {
+        for request in due {
             by_tenant.entry(request.tenant.clone()).or_default().push(request);
         }
         let is_due = |(tenant, id): &(String, String)| {
@@ -139,6 +156,8 @@ impl Deleter {
             let erased = self.apply_batch(batch, ingester, &mut budget).await;
             outcome = outcome.and(erased);
         }
+
+        self.clean_days.save(&self.storage.env).await;
         outcome
     }
 
@@ -216,8 +235,15 @@ impl Deleter {
             day_packs(&of_day, &tenant)
         };
         let known = self.storage.env.exec.run(Lane::Disk, look).await?;
+        for (n, request) in batch.requests.iter().enumerate() {
+            let packs = known.within(&batch.deletions[n]);
+            if self.clean_days.contains(request, day, &packs) {
+                self.set_clean(batch, &[n], &packs);
+            }
+        }
+
         let (mut outcome, total) = (Ok(()), known.packs.len() as u64);
-        for (done, (id, record)) in (0..).zip(known.packs) {
+        for (done, (id, record)) in (0..).zip(known.packs.clone()) {
             self.worker.progress(done, total);
             let concerned: Vec<usize> = batch.overlapping(record.first_ts, record.last_ts).collect();
             let erased = self.apply_to_pack_once(day, id, record, batch, &concerned, budget).await;
@@ -237,6 +263,11 @@ impl Deleter {
         for n in batch.overlapping(*times.start(), *times.end()) {
             rounds[n].is_pending |= known.is_incomplete;
             rounds[n].given_up.extend(&given_up);
+
+            let packs = known.within(&batch.deletions[n]);
+            if packs.iter().all(|id| self.is_clean(batch, n, *id)) {
+                self.clean_days.insert(&batch.requests[n], day, &packs);
+            }
         }
         outcome
     }

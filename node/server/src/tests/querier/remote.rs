@@ -285,3 +285,17 @@ async fn a_delete_request_reads_only_the_packs_of_its_streams_and_all_small_ones
         assert!(bed.node.deletes.is_done_here(&bed.node.deletes.find("fake", &id).unwrap()));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_restart_a_delete_request_scans_only_the_days_that_have_changed() {
+    let (bed, counting) = with_days(5).await;
+    bed.node.deletes.create("fake", r#"{app="a"} |= "line 3""#, 0, NOW).await.unwrap();
+    assert_eq!(delete_round(&bed, &counting).await, 5);
+    bed.push(&[(&[("app", "a")], NOW - 2, "late".to_owned(), Vec::new())]).await;
+    bed.flush().await;
+
+    let store = bed.node.store.clone();
+    let (dir, flags) = bed.stop().await;
+    let bed = Testbed::open_over(dir, NOW + 25 * 3600 * SECOND, flags, Some(store)).await;
+    assert_eq!(delete_round(&bed, &counting).await, 2);
+}
