@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::{ChunkStore, Directory};
 
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// An operator waits for the result.
+const EXAMINE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The types of file systems that wait for a server. `fuse` includes its subtypes.
 const NETWORK_TYPES: [&str; 14] = [
     "9p", "afs", "autofs", "beegfs", "ceph", "cifs", "coda", "fuse", "gpfs", "lustre", "nfs", "nfs4", "smb3",
@@ -49,6 +51,26 @@ impl ChunkStore {
     #[doc(hidden)]
     pub fn has_local_files(&self) -> bool {
         self.is_directory() && !self.is_network_share()
+    }
+
+    /// Runs blocking work on the root of a directory store, within its limits of threads and time. A bucket has no result.
+    ///
+    /// # Errors
+    /// The work fails, or the store does not respond.
+    #[doc(hidden)]
+    pub async fn examine<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
+    ) -> std::io::Result<Option<T>> {
+        match &self.inner.directory {
+            None => Ok(None),
+            Some(Directory::Simulated(root)) => work(root).map(Some),
+            Some(Directory::Real { root, threads, .. }) => {
+                let root = root.clone();
+                let done = timeout(EXAMINE_TIMEOUT, threads.run_blocking(move || work(&root))).await;
+                done.map_err(|_| std::io::Error::other("the chunk store does not respond"))??.map(Some)
+            }
+        }
     }
 
     /// Like [`Self::local_path`], but `None` if opening the file could hang.

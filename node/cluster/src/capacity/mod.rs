@@ -31,7 +31,7 @@ const DAYS_MAX: usize = 3650;
 pub struct Growth {
     /// The bytes that fit until pushes are rejected, or `None` if packs are stored in a bucket.
     pub room: Option<u64>,
-    /// The pack bytes of each complete day up to yesterday, without gaps.
+    /// The allocated bytes of each complete day up to yesterday, without gaps.
     pub days: Vec<u64>,
     /// The days until retention or the cold tier removes a day from the disk, or `None` if neither does.
     pub kept: Option<u32>,

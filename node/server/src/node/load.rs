@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use grapevine_base::config::extension::Extension;
-use grapevine_base::config::sections::server::ChunkStore;
 use grapevine_base::disk::Usage;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::Cluster;
@@ -14,7 +13,7 @@ use grapevine_storage::index::{Day, Index, IndexError};
 use tokio::time::timeout;
 
 use super::Node;
-use crate::compactor::disk_eviction::sizes;
+use super::footprint::{self, Footprint};
 use crate::packs::listing;
 
 /// How long `grapevine capacity` waits for the listing of the cold store.
@@ -48,20 +47,24 @@ impl Holds for Node {
 impl Grows for Node {
     fn growth(&self) -> BoxFuture<'_, anyhow::Result<Growth>> {
         Box::pin(async {
-            let (config, index, exec) = (self.in_effect(), self.index.clone(), self.env.exec.clone());
-            let found = self.env.exec.run(Lane::Disk, move || {
-                let room = match config.chunk_store()? {
-                    ChunkStore::S3 { .. } => None,
-                    ChunkStore::Directory(folder) => {
-                        let usage = Usage::of(&exec, &folder, 0)?;
-                        let full = usage.total / 100 * u64::from(config.disk.refuse_percent);
-                        Some(full.saturating_sub(usage.used))
-                    }
-                };
-                anyhow::Ok((room, sizes(&index)?))
-            });
-            let (room, mut sizes) = found.await?;
-            sizes.retain(|(day, _)| Some(*day) > self.mover.moved_until());
+            let exec = self.env.exec.clone();
+            let limit = self.in_effect().disk.refuse_percent;
+            let free = self.store.examine(move |root| Footprint::free(&exec, root, limit)).await?;
+
+            // A simulated disk counts only packs.
+            let has_index = self.config.server.chunk_store.is_empty() && !self.env.exec.is_inline();
+            let index_dir = has_index.then(|| self.env.data_dir.join("index"));
+            let index = self.index.clone();
+            let mut days = self
+                .env
+                .exec
+                .run(Lane::Disk, move || footprint::of_days(&index, index_dir.as_deref()))
+                .await?;
+            days.retain(|(day, _)| Some(*day) > self.mover.moved_until());
+
+            let room = free.map(|free| free.room_for(&days));
+            let sizes: Vec<(Day, u64)> =
+                days.iter().map(|(day, footprint)| (*day, footprint.bytes)).collect();
             let today = Day::of(self.env.clock.now());
             let growth = Growth::new(room, &sizes, today, self.limits.everyone());
             let days = Extension::of(&self.in_effect()).cold.after.0.as_secs() / 86_400 + 1;

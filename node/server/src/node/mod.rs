@@ -1,6 +1,7 @@
 //! Assembles all components into a node that is ready to serve requests.
 
 mod backup;
+mod footprint;
 mod load;
 mod memory;
 mod policy;

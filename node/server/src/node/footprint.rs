@@ -1,0 +1,104 @@
+//! Measures what each day takes on the disk of the chunk store, in allocated blocks and inodes. The functions block.
+
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use anyhow::Result;
+use grapevine_base::disk::Usage;
+use grapevine_base::runtime::exec::Exec;
+use grapevine_storage::index::{Day, Index, IndexError};
+
+/// What a pack takes besides its bytes: a folder, and half a block on average.
+const PACK_OVERHEAD: Footprint = Footprint { bytes: 4096 + 2048, inodes: 2 };
+/// The unit of `st_blocks`.
+const SECTOR_BYTES: u64 = 512;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Footprint {
+    pub(super) bytes: u64,
+    inodes: u64,
+}
+
+impl Footprint {
+    fn plus(self, other: Self) -> Self {
+        Footprint { bytes: self.bytes + other.bytes, inodes: self.inodes + other.inodes }
+    }
+
+    /// What is free until pushes are rejected.
+    pub(super) fn free(exec: &Exec, directory: &Path, refuse_percent: u8) -> io::Result<Self> {
+        let usage = Usage::of(exec, directory, 0)?;
+        let bytes = (usage.total / 100 * u64::from(refuse_percent)).saturating_sub(usage.used);
+
+        // File systems that allocate inodes on demand report none.
+        let disk = rustix::fs::statvfs(directory)?;
+        Ok(Footprint {
+            bytes,
+            inodes: if disk.f_files == 0 || exec.is_inline() { u64::MAX } else { disk.f_favail },
+        })
+    }
+
+    /// The bytes of days like these that fit, until either the blocks or the inodes run out.
+    pub(super) fn room_for(self, days: &[(Day, Footprint)]) -> u64 {
+        let used = days.iter().map(|(_, day)| *day).fold(Footprint::default(), Footprint::plus);
+        let by_inodes =
+            used.bytes.checked_div(used.inodes).map_or(u64::MAX, |bytes| bytes.saturating_mul(self.inodes));
+
+        self.bytes.min(by_inodes)
+    }
+}
+
+/// The footprint of each day. `index_dir` is set if the index is on the same disk as the packs.
+pub(super) fn of_days(index: &Index, index_dir: Option<&Path>) -> Result<Vec<(Day, Footprint)>, IndexError> {
+    let mut days = Vec::new();
+    for day in index.days()? {
+        let Some(open) = index.day(day)? else { continue };
+        let overview = open.overview()?;
+        let packs = Footprint {
+            bytes: overview.pack_bytes + overview.packs * PACK_OVERHEAD.bytes,
+            inodes: overview.packs * PACK_OVERHEAD.inodes,
+        };
+
+        days.push((day, index_dir.map_or(packs, |dir| packs.plus(of_tree(&dir.join(day.to_string()))))));
+    }
+    Ok(days)
+}
+
+/// Leaves out the column cache, which gives way to logs, and files that are deleted meanwhile.
+fn of_tree(path: &Path) -> Footprint {
+    let Ok(file) = path.symlink_metadata() else { return Footprint::default() };
+    let own = Footprint { bytes: file.blocks() * SECTOR_BYTES, inodes: 1 };
+    if !file.is_dir() || path.ends_with("columns") {
+        return own;
+    }
+
+    let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+    entries.map(|entry| of_tree(&entry.path())).fold(own, Footprint::plus)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Day, Footprint, of_tree};
+
+    #[test]
+    fn holes_and_cached_columns_do_not_count() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("columns")).unwrap();
+        std::fs::write(dir.path().join("columns/cached"), vec![1; 1 << 20]).unwrap();
+        std::fs::File::create(dir.path().join("data.mdb")).unwrap().set_len(1 << 20).unwrap();
+
+        let found = of_tree(dir.path());
+        assert!(found.inodes == 3 && found.bytes < 1 << 20, "{found:?}");
+    }
+
+    #[test]
+    fn the_room_ends_with_the_blocks_or_with_the_inodes() {
+        let days = [(Day(1), Footprint { bytes: 1000, inodes: 10 })];
+
+        assert_eq!(
+            [7, 70, u64::MAX].map(|inodes| Footprint { bytes: 5000, inodes }.room_for(&days)),
+            [700, 5000, 5000]
+        );
+        assert_eq!(Footprint { bytes: 5000, inodes: 7 }.room_for(&[]), 5000);
+    }
+}
