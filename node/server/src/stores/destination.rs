@@ -48,9 +48,10 @@ impl<'a> OtherStore<'a> {
     }
 
     /// Returns false if the source is damaged or missing.
-    async fn upload(&self, pack: &IndexedPack) -> Result<bool> {
+    async fn upload(&self, pack: &IndexedPack, target: &Condition) -> Result<bool> {
         let key = &pack.record.object_key;
-        if !self.storage.damage.is_healthy(key) {
+        // If the target has a bad copy, the report may be about that one.
+        if *target == Condition::Missing && !self.storage.damage.is_healthy(key) {
             return Ok(false);
         }
 
@@ -83,9 +84,10 @@ impl<'a> OtherStore<'a> {
 impl Destination for OtherStore<'_> {
     async fn copy(&mut self, batch: &mut Vec<IndexedPack>) -> Result<()> {
         for pack in std::mem::take(batch) {
-            if self.condition(&pack).await? == Condition::Intact {
+            let target = self.condition(&pack).await?;
+            if target == Condition::Intact {
                 batch.push(pack);
-            } else if self.upload(&pack).await? {
+            } else if self.upload(&pack, &target).await? {
                 self.uploaded.push(pack.id);
                 batch.push(pack);
             } else if self.condition(&pack).await? != Condition::Intact && !self.is_deleted(&pack).await? {
@@ -108,6 +110,10 @@ impl Destination for OtherStore<'_> {
                 "failed to verify the copy of `{key}`: {}",
                 condition.reason()
             );
+
+            if !self.storage.damage.is_healthy(key) {
+                self.storage.damage.recheck(key);
+            }
 
             // Retention or a delete request may have removed the pack during the upload.
             if self.is_deleted(pack).await? {

@@ -102,3 +102,20 @@ async fn a_backup_replaces_a_lost_previous_store() {
     run_move(&bed).await.unwrap();
     assert_complete(&bed).await;
 }
+
+#[tokio::test]
+async fn a_damaged_copy_in_the_new_store_is_replaced_from_the_previous_one() {
+    let share = Share::new();
+    let bed = filled(&[]).await;
+    let original = packs(&own(&bed)).remove(1);
+    let copy = share.path.join(original.strip_prefix(own(&bed)).unwrap());
+    std::fs::create_dir_all(copy.parent().unwrap()).unwrap();
+    std::fs::copy(&original, &copy).unwrap();
+    damage(&copy);
+
+    let bed = restart_with(bed, &[("chunk_store", share.name())]).await;
+    assert_eq!(query(&bed, NOW - 20 * DAY).await.0, 4);
+
+    run_move(&bed).await.unwrap();
+    assert_complete(&bed).await;
+}
