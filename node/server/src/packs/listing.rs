@@ -10,7 +10,7 @@ use grapevine_base::planted::Mutation;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::tenant::{AUDIT_TENANT, SINGLE_TENANT, check_stored_name};
 use grapevine_macros::compile_once;
-use grapevine_storage::chunk_store::{ChunkStore, StoreError, StoredObject};
+use grapevine_storage::chunk_store::{ChunkStore, StoreError, StoredObject, TierUnavailable};
 use grapevine_storage::index::Day;
 
 /// The days of which a store has packs.
@@ -27,7 +27,9 @@ pub(crate) async fn sizes(store: &ChunkStore) -> Result<BTreeMap<String, u64>, S
     let mut sizes = BTreeMap::new();
     for folder in candidates(store).await? {
         if is_built_in(&folder) || !days_of(store, &folder).await?.is_empty() {
-            sizes.extend(store.list(&folder).await?.into_iter().map(|object| (object.key, object.bytes)));
+            sizes.extend(
+                objects_below(store, folder).await?.into_iter().map(|object| (object.key, object.bytes)),
+            );
         }
     }
 
@@ -44,10 +46,43 @@ pub async fn objects_of(store: &ChunkStore, day: Day) -> Result<Vec<StoredObject
     let mut objects = Vec::new();
     for folder in candidates(store).await? {
         if has_layout(store, &folder, day).await? {
-            objects.extend(store.list(&format!("{folder}/{day}")).await?);
+            objects.extend(objects_below(store, format!("{folder}/{day}")).await?);
         }
     }
     Ok(objects)
+}
+
+/// The objects in the folder of a tenant or a day. If something in it cannot be listed, only the folders of packs are.
+async fn objects_below(store: &ChunkStore, folder: String) -> Result<Vec<StoredObject>, StoreError> {
+    let mut objects = Vec::new();
+    let mut pending = vec![folder];
+
+    while let Some(folder) = pending.pop() {
+        let can_hold_packs = |key: &String| {
+            if folder.contains('/') {
+                is_token_range(last_segment(key))
+            } else {
+                last_segment(key).parse::<Day>().is_ok()
+            }
+        };
+        match store.list(&folder).await {
+            Err(error) if may_be_about_one_entry(&error) && folder.matches('/').count() < 2 => {
+                pending.extend(store.folders(&folder).await?.into_iter().rev().filter(can_hold_packs))
+            }
+            listed => objects.extend(listed?),
+        }
+    }
+    Ok(objects)
+}
+
+/// A tier reports a missing permission as being unavailable.
+fn may_be_about_one_entry(error: &StoreError) -> bool {
+    !error.kind.is_retryable() || error.source.is::<TierUnavailable>()
+}
+
+fn is_token_range(name: &str) -> bool {
+    let is_token = |text: &str| text.len() == 4 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
+    name.split_once('-').is_some_and(|(first, last)| is_token(first) && is_token(last))
 }
 
 /// The folders in the root whose names a tenant can have.
@@ -81,12 +116,12 @@ async fn days_of(store: &ChunkStore, folder: &str) -> Result<Vec<Day>, StoreErro
 }
 
 async fn has_layout(store: &ChunkStore, folder: &str, day: Day) -> Result<bool, StoreError> {
-    let is_token = |text: &str| text.len() == 4 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
-    let is_range = |key: &String| {
-        last_segment(key).split_once('-').is_some_and(|(first, last)| is_token(first) && is_token(last))
-    };
-
-    Ok(is_built_in(folder) || store.readable_folders(&format!("{folder}/{day}")).await?.iter().any(is_range))
+    Ok(is_built_in(folder)
+        || store
+            .readable_folders(&format!("{folder}/{day}"))
+            .await?
+            .iter()
+            .any(|key| is_token_range(last_segment(key))))
 }
 
 fn last_segment(key: &str) -> &str {

@@ -236,7 +236,7 @@ impl Rebuilder {
     pub(crate) async fn matching_days(&self) -> anyhow::Result<BTreeSet<Day>> {
         let spooled = self.spooled().await?.into_iter().map(|key| StoredPack { key, bytes: None });
         let listed = match listing::sizes(&self.storage.store).await {
-            // A tenant has too many objects for one listing, or one of its folders is unreadable.
+            // The scan reports the day whose folder is unreadable.
             Err(error) if !error.kind.is_retryable() => return Ok(BTreeSet::new()),
             listed => listed?,
         };

@@ -93,3 +93,19 @@ async fn a_reinstalled_node_finds_the_days_of_a_cold_store_that_is_mounted_late(
 
     assert_eq!(query(&bed, NOW - 20 * DAY).await, (2, String::new()));
 }
+
+#[tokio::test]
+async fn a_folder_that_cannot_be_listed_among_the_days_stops_neither_scans_nor_backups() {
+    let bed = filled(&[]).await;
+    for parent in ["fake", "fake/2026-11-25"] {
+        let folder = super::own(&bed).join(parent).join("lost+found");
+        std::fs::create_dir(&folder).unwrap();
+        // Unlike a missing permission, this name also fails the listing of root.
+        std::fs::write(folder.join("line\nbreak"), "").unwrap();
+    }
+    assert!(bed.node.store.list("fake").await.is_err());
+
+    assert_eq!(crate::packs::listing::sizes(&bed.node.store).await.unwrap().len(), 3);
+    bed.node.housekeeper.reconcile_day("2026-11-25".parse().unwrap()).await.unwrap();
+    Share::new().back_up(&bed).await.unwrap();
+}
