@@ -106,7 +106,7 @@ impl Index {
         index.judge(file_system::network_fuse(root))?;
         for name in index.names()? {
             if [DROPPED_SUFFIX, NEW_SUFFIX].iter().any(|suffix| name.ends_with(suffix)) {
-                index.remove(&root.join(name))?;
+                index.remove_leftover(&root.join(name));
             } else if let Some(day) = name.strip_suffix(REPLACEMENT_SUFFIX).and_then(|day| day.parse().ok()) {
                 index.finish_replacement(day)?;
             }
@@ -453,7 +453,8 @@ impl Index {
             self.remove(&doomed)?; // An earlier deletion did not finish.
         }
         self.rename(&self.path(day), &doomed)?;
-        self.remove(&doomed)
+        self.remove_leftover(&doomed);
+        Ok(())
     }
 
     fn move_aside(&self, day: Day, reason: String) -> Result<(), IndexError> {
@@ -481,6 +482,13 @@ impl Index {
 
     fn remove(&self, path: &Path) -> Result<(), IndexError> {
         fs::remove_dir_all(path).map_err(|error| IndexError::io("delete", path, error))
+    }
+
+    /// A directory that is no longer a day must stop neither the node nor the deletion of the day's packs.
+    fn remove_leftover(&self, path: &Path) {
+        if let Err(error) = self.remove(path) {
+            tracing::warn!(%error, "failed to delete an unused directory of the index; retrying at the next start");
+        }
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), IndexError> {
@@ -536,5 +544,13 @@ mod tests {
         assert!(matches!(refused, IndexError::NetworkFileSystem { name: "sshfs", .. }));
         std::fs::create_dir(dir.path().join(Day(20_780).to_string())).unwrap();
         index.judge(Some("sshfs")).unwrap();
+    }
+
+    #[test]
+    fn a_leftover_that_cannot_be_deleted_does_not_prevent_the_start() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("2026-01-01.dropped"), "not a directory").unwrap();
+
+        assert_eq!(Index::open(dir.path(), IndexOptions::default()).unwrap().days().unwrap(), []);
     }
 }
