@@ -88,7 +88,7 @@ impl Spool {
         fs::create_dir_all(dir).map_err(fail("create"))?;
         for entry in fs::read_dir(dir).map_err(fail("read"))? {
             let path = entry.map_err(fail("read"))?.path();
-            if path.extension().is_some_and(|extension| extension == TEMPORARY) {
+            if has_own_name(&path, TEMPORARY) {
                 fs::remove_file(&path).map_err(fail("clean up"))?;
             }
         }
@@ -139,7 +139,7 @@ impl Spool {
     pub fn forget_incoming(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.dir)? {
             let path = entry?.path();
-            if path.extension().is_some_and(|extension| extension == INCOMING) {
+            if has_own_name(&path, INCOMING) {
                 fs::remove_file(&path)?;
             }
         }
@@ -316,5 +316,33 @@ impl Spool {
 
     fn sync(&self) -> io::Result<()> {
         File::open(&self.dir)?.sync_all()
+    }
+}
+
+/// Whether a file has this extension after a number or the name of a pack.
+fn has_own_name(path: &Path, extension: &str) -> bool {
+    let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
+    path.extension().is_some_and(|found| found == extension)
+        && stem.trim_end_matches(".gz").bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Spool;
+
+    #[test]
+    fn only_own_temporary_files_are_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let spool = Spool::open(dir.path()).unwrap();
+        let files = [
+            spool.temporary(),
+            spool.incoming("fake/2026-01-01/0000-ffff/0a.gz"),
+            dir.path().join("my.tmp"),
+            dir.path().join("my.part"),
+        ];
+        files.iter().for_each(|path| std::fs::write(path, "").unwrap());
+
+        Spool::open(dir.path()).unwrap().forget_incoming().unwrap();
+        assert_eq!(files.map(|path| path.exists()), [false, false, true, true]);
     }
 }
