@@ -48,6 +48,12 @@ pub(crate) fn backup(node: &Place, env: &Env, place: &str, if_absent: IfAbsent) 
         }
         _ => false,
     };
+    if matches!((&location, &if_absent), (Location::Directory(backup), IfAbsent::Create) if is_in_index(backup, &env.data_dir))
+    {
+        return Err(usage(format!(
+            "`{place}` is in the node's index, where retention deletes whole folders; choose another directory"
+        )));
+    }
     // A user who cannot read the data directory may still inspect a backup. Commands that write fail later.
     if all_locations(&node.config, &|name| node.variable(name)).unwrap_or_default().iter().any(is_shared) {
         return Err(usage(format!(
@@ -86,5 +92,27 @@ pub(crate) fn complain<'a>(label: &str, lines: impl IntoIterator<Item = &'a Stri
     lines.by_ref().take(PRINTED_MAX).for_each(|line| eprintln!("{label}: {line}"));
     if let more @ 1.. = lines.count() {
         eprintln!("{label}: {more} more");
+    }
+}
+
+/// Whether a directory, which need not exist yet, is below the index.
+fn is_in_index(directory: &Path, data_dir: &Path) -> bool {
+    let existing = directory.ancestors().find_map(|path| path.canonicalize().ok());
+    existing
+        .zip(data_dir.join("index").canonicalize().ok())
+        .is_some_and(|(path, index)| path.starts_with(index))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_destination_in_the_index_is_recognized_through_links() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("index")).unwrap();
+        std::os::unix::fs::symlink("index", dir.path().join("link")).unwrap();
+
+        let found = ["index/2026-01-01/backup", "link/backup", "index2", "backup"]
+            .map(|name| super::is_in_index(&dir.path().join(name), dir.path()));
+        assert_eq!(found, [true, true, false, false]);
     }
 }
