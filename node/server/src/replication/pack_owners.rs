@@ -166,6 +166,12 @@ impl Ownership for PackOwners {
     }
 
     fn on_missing(&self, object_keys: BTreeSet<String>) {
+        // Another node may have replaced them.
+        object_keys
+            .iter()
+            .filter_map(|key| PackName::parse(key))
+            .for_each(|name| self.announcing.ask_about(name.day));
+
         // With a shared store, one node fetches the pack for all.
         self.announcing.seek(object_keys.into_iter().filter(|key| self.deletes(key)));
     }

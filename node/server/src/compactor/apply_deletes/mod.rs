@@ -318,6 +318,8 @@ impl Deleter {
                 lock(&self.postponed).extend(attempts);
             } else if !is_transient(error) {
                 lock(&self.unmergeable).push(id);
+                // Another node may have rewritten it in the cold store.
+                self.storage.ownership.on_awaited(day);
             }
         });
         let clean = looked.with_context(|| format!("failed to delete lines of {day} from pack {id}"))?;

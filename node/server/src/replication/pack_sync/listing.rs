@@ -40,6 +40,7 @@ impl PackSync {
         is_primary_of: impl Fn(&str) -> bool,
     ) -> Result<Vec<PackListItem>, IndexError> {
         let Some(day) = self.index.day(day)? else { return Ok(Vec::new()) };
+        let is_shared = !self.owners.cluster.has_own_store() || self.layout.is_fixed(day.day());
         let gone = day.gone()?;
         let sources = Sources::new(&gone);
         let mut news = day.read(|snapshot| {
@@ -54,8 +55,7 @@ impl PackSync {
                 }
 
                 // A rewrite may have removed all streams of the other node, which still refers to the former object.
-                let is_needed = is_primary_of(&record.object_key)
-                    || (replaces_known && !self.owners.cluster.has_own_store());
+                let is_needed = is_primary_of(&record.object_key) || (replaces_known && is_shared);
                 if !is_needed && !snapshot.places(id)?.iter().any(|(stream, _)| keeps(*stream)) {
                     continue;
                 }
