@@ -16,6 +16,7 @@ use grapevine_storage::chunk_store::{ChunkStore, ErrorKind};
 use grapevine_storage::index::{Day, Index, IndexError, PackId, PackRecord, PackState};
 use tokio::sync::Mutex;
 
+use super::pack_name::PackName;
 use super::spool::Spool;
 use crate::ingester::damage::Damage;
 use crate::ingester::damage::verify::{Condition, verify_file};
@@ -167,7 +168,10 @@ impl Uploader {
 
     async fn waiting(&self) -> Result<Vec<Waiting>, IndexError> {
         let index = self.index.clone();
-        self.exec.run(Lane::Disk, move || spooled(&index)).await
+        let spool = self.spool.clone();
+        self.exec
+            .run(Lane::Disk, move || queue_second_copies(&index, &spool).and_then(|()| spooled(&index)))
+            .await
     }
 
     /// Uploads a pack. Returns false if it is damaged: it must not overwrite an intact object, nor block other uploads.
@@ -204,6 +208,25 @@ impl Uploader {
         self.duty.on_shipped(day_of_pack, id);
         Ok(true)
     }
+}
+
+/// Queues the files of packs that are already uploaded, so that they leave the spool. A flush, a compaction or a download can
+/// produce a pack for the second time.
+fn queue_second_copies(index: &Index, spool: &Spool) -> Result<(), IndexError> {
+    // The upload reports an unreadable spool.
+    for key in spool.keys().unwrap_or_default() {
+        let Some(name) = PackName::parse(&key) else { continue };
+        let Some(day) = index.day(name.day)? else { continue };
+
+        let id = PackId(name.content_hash);
+        if day
+            .read(|snapshot| snapshot.pack(id))?
+            .is_some_and(|record| record.state == PackState::Shipped && record.object_key == key)
+        {
+            day.mark_spooled(id)?;
+        }
+    }
+    Ok(())
 }
 
 /// Every pack that the index says is in the spool.

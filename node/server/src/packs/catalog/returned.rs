@@ -86,8 +86,6 @@ fn rewrite(
             let key = object_key(tenant, index.day(), &summary);
             let rest = NewPack::of_summary(tenant, &key, PackState::Spooled, &summary, Vec::new());
             index.put_pack(&[found.id], &rest, &group_bloom::filters(spool, &key, &summary), now)?;
-            // The same pack may already be uploaded. The uploader then removes this copy from the spool.
-            index.mark_spooled(rest.id)?;
         }
     }
     tracing::info!(key = source, "applied delete requests to a pack that has turned up");

@@ -16,9 +16,7 @@ use grapevine_ingest::ingester::heads::HeadKey;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::records::marks;
 use grapevine_macros::compile_once;
-use grapevine_storage::index::{
-    Cover, Day, DayIndex, Index, IndexError, NewPack, PackId, PackState, PackStatus,
-};
+use grapevine_storage::index::{Cover, Day, DayIndex, Index, IndexError, NewPack, PackId, PackStatus};
 use grapevine_storage::push_id::{InvalidPushSet, PushSet};
 use grapevine_storage::stream::StreamId;
 
@@ -201,14 +199,7 @@ impl AnnouncementApplier {
                     pack.marks = marks;
                     pack.covers = (now, covers.clone());
                     pack.keep_within(placement.kept().arcs());
-                    open.replace_packs(&replaces, &pack, now)?;
-                    // Another sync has fetched and uploaded the pack meanwhile. The uploader removes this second copy.
-                    if pack.record.state == PackState::Spooled
-                        && open.pack_status(id)? == PackStatus::Uploaded
-                    {
-                        open.mark_spooled(id)?;
-                    }
-                    Ok(())
+                    open.replace_packs(&replaces, &pack, now)
                 }
                 // Other nodes repeat announcements, and a pack that is already recorded needs no write.
                 None if marks.is_empty() && is_recorded(&open, id, &replaces, &covers)? => Ok(()),

@@ -119,3 +119,16 @@ async fn a_damaged_copy_in_the_new_store_is_replaced_from_the_previous_one() {
     run_move(&bed).await.unwrap();
     assert_complete(&bed).await;
 }
+
+#[tokio::test]
+async fn a_second_copy_of_an_uploaded_pack_leaves_the_spool() {
+    let bed = filled(&[]).await;
+    let pack = packs(&own(&bed)).remove(0);
+    let name = pack.strip_prefix(own(&bed)).unwrap().to_str().unwrap().replace('/', "@");
+    let copy = bed.dir.path().join("spool").join(name);
+    std::fs::copy(&pack, &copy).unwrap();
+
+    bed.flush().await;
+    assert!(!copy.exists());
+    assert_complete(&bed).await;
+}
