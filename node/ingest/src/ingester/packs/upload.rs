@@ -157,6 +157,14 @@ impl Uploader {
             self.worker.spend(bytes).await;
         }
         self.worker.progress(total, total);
+
+        if total > damaged as u64 {
+            let spool = self.spool.clone();
+            // Files that return after a power failure are only uploaded again, but take disk space until then.
+            if let Err(error) = self.exec.run(Lane::Disk, move || spool.sync()).await {
+                tracing::debug!(%error, "failed to sync the spool after an upload");
+            }
+        }
         Ok(damaged)
     }
 
