@@ -141,6 +141,7 @@ sites! {
     backup_hides_loss,
     cold_copies,
     cold_days_downloaded,
+    cold_days_evicted,
     deleted_lines_return,
     eviction_after_late_boot,
     eviction_after_leave,

@@ -8,6 +8,8 @@ use std::sync::Mutex;
 
 use anyhow::{Result, bail, ensure};
 use grapevine_base::config::Config;
+use grapevine_base::planted;
+use grapevine_base::planted::Mutation;
 use grapevine_base::runtime::exec::lock;
 use grapevine_storage::chunk_store::{ChunkStore, Tier, TierRole};
 use xxhash_rust::xxh3::xxh3_64;
@@ -79,6 +81,9 @@ impl Drain<'_> {
         let (lacking, absent): (Vec<_>, Vec<_>) = lacking.into_iter().partition(is_stored);
         let absent: BTreeSet<String> = absent.into_iter().map(|pack| pack.record.object_key).collect();
         if !self.is_own() {
+            if !lacking.is_empty() {
+                self.ensure_below_size_limit(&source, &packs).await?;
+            }
             Box::pin(self.transfer(&lacking, false)).await?;
             self.ensure_found(&absent).await?;
             self.await_other_copies().await?;
@@ -123,6 +128,24 @@ impl Drain<'_> {
         let has_all = lacking.iter().all(|pack| !is_scanned && self.is_loss_accepted(pack));
         let is_untouched = !self.is_own() && !known.copied_from.contains(name);
         Ok(knows_all && has_all && (is_untouched || self.tier.open().await.is_err()))
+    }
+
+    /// Fails if days to which `disk.size_max` did not apply, in a bucket or in the cold store, would be evicted after the move.
+    async fn ensure_below_size_limit(&self, source: &ChunkStore, packs: &[IndexedPack]) -> Result<()> {
+        let store = &self.transfers.storage.store;
+        let was_limited =
+            source.is_directory() && self.transfers.record(|_| {}).await?.marked != self.tier.name();
+        let is_limited = store.is_directory() && store.cold().is_none();
+        if was_limited || !is_limited || planted::is(Mutation::EvictsForCopies) {
+            return Ok(());
+        }
+
+        let bytes: u64 = packs.iter().map(|pack| pack.record.bytes).sum();
+        ensure!(
+            !(1..bytes).contains(&self.config.disk.size_max.0),
+            "the packs wait for room, because their {bytes} bytes would cause an eviction; raise `disk.size_max`"
+        );
+        Ok(())
     }
 
     /// Publishes that this node has its copies, and waits until it may delete in the store.

@@ -170,6 +170,7 @@ impl Site {
         let key = if change.ends_with("cold") { "cold.store" } else { "chunk_store" };
         let url = if ["shared", "cold"].contains(&change) { self.add_share() } else { String::new() };
 
+        self.storage.has_new_shares |= url.is_empty();
         self.storage.allow_rewrites();
         self.settings.insert(key.to_owned(), url.clone());
         self.roll_out(&self.members(), key, &url)
