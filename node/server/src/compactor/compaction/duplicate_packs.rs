@@ -38,8 +38,11 @@ impl PackCompaction {
         if lock(&self.single).get(&day) == Some(&live) {
             return Ok(Vec::new());
         }
-        let (of_day, wanted, by_chunks) =
-            (index.clone(), live.clone(), self.storage.ownership.has_own_store());
+        let is_cold = self.storage.store.cold().is_some_and(|cold| cold.last_day() >= Some(day))
+            && !planted::is(Mutation::KeepsColdCopies);
+        let by_chunks = is_cold || self.storage.ownership.has_own_store();
+        let of_day = index.clone();
+        let wanted = live.clone();
         let pairs = self
             .storage
             .env
@@ -51,8 +54,6 @@ impl PackCompaction {
             lock(&self.single).insert(day, live);
         }
         // A cold pack is never split, so duplicates of different replica sets would stay.
-        let is_cold = self.storage.store.cold().is_some_and(|cold| cold.last_day() >= Some(day))
-            && !planted::is(Mutation::KeepsColdCopies);
         let group = |id: &PackId| roles.get(id).and_then(|role| if is_cold { Some(0) } else { role.group });
         let ours = pairs.into_iter().filter(|([one, other], stream)| {
             match group(one).filter(|_| group(one) == group(other)) {
