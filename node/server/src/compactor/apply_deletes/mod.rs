@@ -292,7 +292,8 @@ impl Deleter {
             return Ok(true);
         }
 
-        let is_primary = self.storage.is_primary_of(day, id, &record.object_key).await?;
+        let is_primary = self.storage.is_primary_of(day, id, &record.object_key).await?
+            || left.iter().any(|n| self.takes_over(batch, *n, id));
         if !is_primary && left.iter().any(|n| self.is_left_to_others(batch, *n, id)) {
             self.storage.ownership.on_awaited(day);
             return Ok(false);
@@ -359,9 +360,19 @@ impl Deleter {
         erasing.get(&batch.requests[n].name()).is_some_and(|progress| progress.clean.contains(&pack))
     }
 
+    /// Whether this node rewrites its own copy of a pack instead of waiting any longer.
+    fn takes_over(&self, batch: &Batch, n: usize, pack: PackId) -> bool {
+        let now = self.storage.env.clock.now();
+        let is_overdue = lock(&self.erasing)
+            .get(&batch.requests[n].name())
+            .is_some_and(|progress| progress.is_overdue(pack, now));
+
+        is_overdue && self.storage.ownership.has_own_store()
+    }
+
     fn is_left_to_others(&self, batch: &Batch, n: usize, pack: PackId) -> bool {
         let erasing = lock(&self.erasing);
-        erasing.get(&batch.requests[n].name()).is_some_and(|progress| progress.of_others.contains(&pack))
+        erasing.get(&batch.requests[n].name()).is_some_and(|progress| progress.of_others.contains_key(&pack))
     }
 
     /// Determines and caches which requests match a pack whose primary is another node.
@@ -385,7 +396,11 @@ impl Deleter {
         for (n, is_held) in concerned.iter().zip(held) {
             let mut erasing = lock(&self.erasing);
             let progress = erasing.entry(batch.requests[*n].name()).or_default();
-            if is_held { &mut progress.of_others } else { &mut progress.clean }.insert(id);
+            if is_held {
+                progress.of_others.insert(id, self.storage.env.clock.now());
+            } else {
+                progress.clean.insert(id);
+            }
         }
         Ok(None)
     }

@@ -1,21 +1,30 @@
 //! Tracks the progress of a delete request. This state machine does no I/O.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_storage::index::PackId;
+
+/// How long a replica waits for the primary before it rewrites its own copy, in nanoseconds. The primary may never get the pack,
+/// if that was split from one that it has already rewritten.
+const PRIMARY_WAIT_NS: i64 = 120_000_000_000;
 
 /// The progress of a request.
 #[derive(Debug, Default)]
 pub struct Progress {
     /// The packs without matching entries.
     pub(crate) clean: BTreeSet<PackId>,
-    /// The packs with matching entries that another node must rewrite.
-    pub(crate) of_others: BTreeSet<PackId>,
+    /// The packs with matching entries that another node must rewrite, each with the time at which that was found.
+    pub(crate) of_others: BTreeMap<PackId, i64>,
     /// The time since which no pack has had matching entries, in nanoseconds.
     pub(crate) since: Option<i64>,
 }
 
 impl Progress {
+    /// Whether the primary of a pack should have rewritten it by now.
+    pub(crate) fn is_overdue(&self, pack: PackId, now: i64) -> bool {
+        self.of_others.get(&pack).is_some_and(|found| now.saturating_sub(*found) >= PRIMARY_WAIT_NS)
+    }
+
     /// Whether the request is complete, given whether packs are still pending and when the remaining objects were
     /// marked for deletion.
     pub(crate) fn is_done(&mut self, is_pending: bool, given_up: &[i64], now: i64) -> bool {

@@ -264,3 +264,21 @@ async fn a_node_learns_that_a_shared_pack_has_lost_all_its_streams() {
 
     assert_eq!(trio.found().await, [(60 - apps.len(), 0); 3]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_rewrites_its_own_copy_if_the_primary_does_not() {
+    let trio = Trio::new(false).await;
+    let bed = trio.bed(0);
+    trio.push(0, 1).await;
+    trio.push(0, 2).await;
+    bed.node.replication.as_ref().unwrap().flush_everywhere().await.unwrap();
+    trio.until("all copies", |node| in_packs(node) == 2 * STREAMS as u64 && in_heads(node) == 0).await;
+    trio.request().await;
+
+    for (hours, is_done) in [(25, false), (26, true)] {
+        bed.node.ingester.flush_all().await.unwrap();
+        bed.set_clock(NOW + hours * HOUR);
+        bed.node.housekeeper.erase(&bed.node.ingester).await.unwrap();
+        assert_eq!(in_packs(&bed.node) == STREAMS as u64, is_done);
+    }
+}
