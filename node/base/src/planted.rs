@@ -263,6 +263,8 @@ mutations! {
     CompactsInheritedPacks,
     /// Pack sync skips an old day that both nodes have, whatever their digests are.
     TrustsAnyDigest,
+    /// A batch of packs is indexed before the directory of the spool is synced.
+    IndexesUnsyncedBatch,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -34,6 +34,9 @@ pub(super) const GIVEN_UP_PREFIX: &[u8] = b"given up/";
 /// Incremented when tables or keys change. The index is a cache, so any other version is rebuilt, not migrated.
 const SCHEMA: &[u8] = &[1];
 
+/// The packs that a new pack replaces, that pack, and its group Bloom filters.
+type PackUpdate<'a> = (&'a [PackId], &'a NewPack, &'a [GroupBloomFilter]);
+
 /// A durable pack that is to be indexed.
 #[derive(Clone, Debug)]
 pub struct NewPack {
@@ -191,13 +194,25 @@ impl DayIndex {
         filters: &[GroupBloomFilter],
         now: i64,
     ) -> Result<(), IndexError> {
-        self.validate(pack)?;
+        self.put_packs(&[(old, pack, filters)], now)
+    }
+
+    /// Like [`Self::put_pack`] for several packs, in one transaction.
+    ///
+    /// # Errors
+    /// The same as for [`Self::add_pack`]. None of the packs is indexed then.
+    #[doc(hidden)]
+    pub fn put_packs(&self, packs: &[PackUpdate<'_>], now: i64) -> Result<(), IndexError> {
+        packs.iter().try_for_each(|(_, pack, _)| self.validate(pack))?;
+
         self.env.write(|tables, txn| {
-            let arrival = arrival_of(tables, txn, old, pack.id)?;
-            add(tables, txn, pack, arrival)?;
-            group_filters::put(tables, txn, pack.id, filters)?;
-            for &id in old.iter().filter(|&&id| id != pack.id) {
-                give_up(tables, txn, id, now, pack.id)?;
+            for (replaced, pack, filters) in packs {
+                let arrival = arrival_of(tables, txn, replaced, pack.id)?;
+                add(tables, txn, pack, arrival)?;
+                group_filters::put(tables, txn, pack.id, filters)?;
+                for &id in replaced.iter().filter(|&&id| id != pack.id) {
+                    give_up(tables, txn, id, now, pack.id)?;
+                }
             }
             Ok(())
         })

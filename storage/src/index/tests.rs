@@ -518,3 +518,19 @@ fn a_day_says_for_which_tokens_it_has_all_that_its_packs_hold() {
     assert_eq!(day.widen(&all, &[1, 2, 3].map(PackId).into()).unwrap(), []);
     assert_eq!(day.reach().unwrap(), Some(all.to_vec()));
 }
+
+#[test]
+fn a_batch_of_packs_is_indexed_whole_or_not_at_all() {
+    let (_dir, index) = index();
+    let day = index.day_or_create(DAY).unwrap();
+    let streams = [labels(&[("app", "a")])];
+    let [first, second] = [1, 2].map(|id| pack(id, "t", &streams, 0, 9));
+    let outside = pack(3, "t", &streams, -5, 9);
+
+    assert!(day.put_packs(&[(&[], &first, &[]), (&[], &outside, &[])], 0).is_err());
+    assert_eq!(day.overview().unwrap().packs, 0);
+
+    day.put_packs(&[(&[], &second, &[]), (&[], &first, &[])], 0).unwrap();
+    let packs = day.read(|snapshot| snapshot.packs()).unwrap();
+    assert_eq!(Vec::from_iter(packs.iter().map(|(id, record)| (id.0, record.arrival))), [(1, 2), (2, 1)]);
+}

@@ -5,30 +5,31 @@
 //!
 //! 1. The day's index is created, so that at startup a pack that is not in it is known to be from an
 //!    interrupted flush.
-//! 2. The pack is made durable in the spool.
-//! 3. One index transaction adds the pack and marks its WAL records as flushed.
+//! 2. A batch of packs of that day is made durable in the spool.
+//! 3. One index transaction adds the packs and marks their WAL records as flushed.
 //! 4. The heads release the entries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use anyhow::Context;
 use futures_util::{StreamExt, stream};
+use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::budget::Background;
 use grapevine_base::runtime::env::{Env, WallClock};
 use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_storage::head::{Flushing, Head};
-use grapevine_storage::index::{Cover, Day, Index, PackId};
-use grapevine_storage::pack::directory::ChunkEntry;
+use grapevine_storage::index::{Cover, Day, Index, NewPack};
+use grapevine_storage::pack::Level;
 use grapevine_storage::pack::limits::CHUNK_BLOCKS;
-use grapevine_storage::pack::{Level, PackSummary};
 use grapevine_storage::skip_index::GroupBloomFilter;
 
 use super::covered::Covered;
 use super::duty::Duty;
 use super::heads::HeadKey;
 use super::packs::group_bloom;
-use super::packs::records::{Covering, object_key, spooled};
+use super::packs::records::{Covering, spooled};
 use super::packs::spool::{Spool, StreamChunks};
 use super::policy::Extent;
 use super::seal::SealQueue;
@@ -37,6 +38,9 @@ use super::seal::SealQueue;
 const PACK_BYTES_MAX: u64 = 256 << 20;
 /// The memory that flushing takes for each stream.
 const STREAM_BYTES: usize = 1 << 10;
+/// The memory that the packs of one batch may take together. A larger pack is a batch of its own. A higher value saves syncs,
+/// and makes the heads keep their entries longer.
+const BATCH_MEMORY_MAX: usize = 4 << 20;
 
 /// Writes heads to packs.
 #[derive(Debug)]
@@ -69,6 +73,18 @@ struct FlushingHead {
     flushing: Flushing,
 }
 
+/// The contents of one pack.
+struct PlannedPack {
+    tenant: Arc<str>,
+    heads: Vec<FlushingHead>,
+}
+
+/// A pack in the spool that is not indexed yet.
+struct WrittenPack {
+    pack: NewPack,
+    filters: Vec<GroupBloomFilter>,
+}
+
 impl Flusher {
     /// Creates a flusher that writes to a spool and an index.
     pub fn new(
@@ -89,25 +105,49 @@ impl Flusher {
     /// # Errors
     /// The first error. Other tenants and days are still flushed.
     pub async fn flush(&self, heads: Vec<(HeadKey, Arc<Head>, Extent)>) -> anyhow::Result<()> {
-        let mut groups: BTreeMap<(Arc<str>, Day), Vec<Due>> = BTreeMap::new();
+        let mut days: BTreeMap<Day, BTreeMap<Arc<str>, Vec<Due>>> = BTreeMap::new();
         for (key, head, extent) in heads {
-            groups.entry((key.tenant, key.day)).or_default().push(Due { head, extent });
+            days.entry(key.day).or_default().entry(key.tenant).or_default().push(Due { head, extent });
         }
+
         let mut outcome = Ok(());
-        for ((tenant, day), mut heads) in groups {
-            heads.sort_by_key(|due| due.head.id);
-            self.prepare(&heads).await;
-            let mut sets: BTreeMap<u64, Vec<Due>> = BTreeMap::new();
-            heads
-                .into_iter()
-                .for_each(|due| sets.entry(self.duty.replica_set(due.head.id)).or_default().push(due));
-            let packs: Vec<_> = sets.values().flat_map(|heads| take(heads)).collect();
-            for taken in packs {
-                let done = self.pack(&tenant, day, taken).await;
-                outcome = outcome.and(done);
-            }
+        for (day, tenants) in days {
+            outcome = outcome.and(self.flush_day(day, tenants).await);
         }
         outcome
+    }
+
+    async fn flush_day(&self, day: Day, tenants: BTreeMap<Arc<str>, Vec<Due>>) -> anyhow::Result<()> {
+        let mut outcome = Ok(());
+        let mut batch = Vec::new();
+        let mut memory = 0;
+
+        for (tenant, heads) in tenants {
+            for pack in self.plan(tenant, heads).await {
+                memory += pack.memory();
+                if memory > BATCH_MEMORY_MAX {
+                    outcome = outcome.and(self.flush_batch(day, std::mem::take(&mut batch)).await);
+                    memory = pack.memory();
+                }
+                batch.push(pack);
+            }
+        }
+        outcome.and(self.flush_batch(day, batch).await)
+    }
+
+    /// Takes the chunks of one tenant and day from their heads, and divides them into packs.
+    async fn plan(&self, tenant: Arc<str>, mut heads: Vec<Due>) -> Vec<PlannedPack> {
+        heads.sort_by_key(|due| due.head.id);
+        self.prepare(&heads).await;
+
+        let mut sets: BTreeMap<u64, Vec<Due>> = BTreeMap::new();
+        for due in heads {
+            sets.entry(self.duty.replica_set(due.head.id)).or_default().push(due);
+        }
+        sets.values()
+            .flat_map(|heads| take(heads))
+            .map(|heads| PlannedPack { tenant: tenant.clone(), heads })
+            .collect()
     }
 
     /// Seals the blocks to flush. Many heads are almost empty, so each turn on the pool handles several.
@@ -121,34 +161,49 @@ impl Flusher {
         stream::iter(turns).buffer_unordered(self.exec.parallelism()).collect::<()>().await;
     }
 
-    /// Writes and indexes one pack of one tenant and day.
-    async fn pack(&self, tenant: &Arc<str>, day: Day, mut taken: Vec<FlushingHead>) -> anyhow::Result<()> {
-        // The blocks are in memory already. The directory, the filters and the index records are new.
-        let bytes: usize = taken.iter().map(|taken| STREAM_BYTES + taken.bytes() as usize / 4).sum();
-        let _memory = self.exec.budget().reserve(Background::Flush, bytes);
-        let streams = taken.iter_mut().map(FlushingHead::streams).collect();
-        let covering = self.covering(&taken);
-        let done = match self.spool(tenant, day, streams).await {
-            Ok(written) => self.index(tenant, day, written, covering).await,
-            Err(error) => Err(error),
-        };
-        taken.iter().for_each(|taken| taken.head.end_flush(done.is_ok()));
-        done
+    /// Writes packs, and indexes those that could be written.
+    async fn flush_batch(&self, day: Day, batch: Vec<PlannedPack>) -> anyhow::Result<()> {
+        let _memory =
+            self.exec.budget().reserve(Background::Flush, batch.iter().map(PlannedPack::memory).sum());
+        let mut outcome = Ok(());
+        let mut written = Vec::new();
+        let mut heads = Vec::new();
+
+        for mut planned in batch {
+            match self.write(day, &mut planned).await {
+                Ok(pack) => {
+                    written.push(pack);
+                    heads.extend(planned.heads);
+                }
+                Err(error) => {
+                    planned.heads.iter().for_each(|taken| taken.head.end_flush(false));
+                    outcome = outcome.and(Err(error));
+                }
+            }
+        }
+        if written.is_empty() {
+            return outcome;
+        }
+
+        let indexed = self.index(day, written).await;
+        heads.iter().for_each(|taken| taken.head.end_flush(indexed.is_ok()));
+        outcome.and(indexed)
     }
 
-    async fn spool(
-        &self,
-        tenant: &Arc<str>,
-        day: Day,
-        streams: Vec<StreamChunks>,
-    ) -> anyhow::Result<(PackSummary, Vec<GroupBloomFilter>)> {
+    async fn write(&self, day: Day, planned: &mut PlannedPack) -> anyhow::Result<WrittenPack> {
+        let streams = planned.heads.iter_mut().map(FlushingHead::streams).collect();
+        let covering = self.covering(&planned.heads);
         let index = self.index.clone();
         self.exec.run(Lane::Disk, move || index.day_or_create(day)).await?;
-        let (spool, owner, level) = (self.spool.clone(), tenant.clone(), self.level);
+
+        let spool = self.spool.for_batch();
+        let tenant = planned.tenant.clone();
+        let level = self.level;
         let write = move || {
-            let summary = spool.write(&owner, day, streams, level)?;
-            let shared = group_bloom::filters(&spool, &object_key(&owner, day, &summary), &summary);
-            Ok((summary, shared))
+            let summary = spool.write(&tenant, day, streams, level)?;
+            let pack = spooled(&tenant, day, &summary, covering);
+            let filters = group_bloom::filters(&spool, &pack.record.object_key, &summary);
+            Ok(WrittenPack { pack, filters })
         };
         self.exec.run(Lane::Seal, write).await
     }
@@ -163,40 +218,53 @@ impl Flusher {
         Covering { log, pushes: named.map(cover).collect(), at: self.clock.now() }
     }
 
-    async fn index(
-        &self,
-        tenant: &Arc<str>,
-        day: Day,
-        (summary, shared): (PackSummary, Vec<GroupBloomFilter>),
-        covering: Covering,
-    ) -> anyhow::Result<()> {
-        let (index, owner) = (self.index.clone(), tenant.clone());
+    async fn index(&self, day: Day, batch: Vec<WrittenPack>) -> anyhow::Result<()> {
+        let index = self.index.clone();
+        let spool = self.spool.clone();
         let now = self.clock.now();
-        let measure =
-            |chunk: &ChunkEntry| (chunk.size(), chunk.blocks.len(), now.saturating_sub(chunk.first()));
-        let chunks: Vec<_> = summary.directory.chunks().map(measure).collect();
-        let (pack, covers, at) = (PackId(summary.content_hash), covering.pushes.clone(), covering.at);
-        // Use one transaction. A second one would wait for the next pack's whole transaction, and both packs would
-        // then leave a core idle.
         let commit = move || {
-            index.day_or_create(day)?.put_pack(&[], &spooled(&owner, day, &summary, covering), &shared, now)
+            if !planted::is(Mutation::IndexesUnsyncedBatch) {
+                spool.sync().context("failed to sync the spool")?;
+            }
+
+            let packs: Vec<_> =
+                batch.iter().map(|written| (&[][..], &written.pack, &written.filters[..])).collect();
+            index.day_or_create(day)?.put_packs(&packs, now)?;
+            anyhow::Ok(batch)
         };
-        self.exec.run(Lane::Disk, commit).await?;
-        // This comes first: a query that sees the turn after this flush must also see that the pack is unannounced.
-        self.duty.on_packed(day, pack);
-        for Cover { stream, pushes } in &covers {
-            let key = HeadKey { tenant: tenant.clone(), day, id: *stream };
-            self.covered.add(&key, pushes, at);
-        }
-        self.metrics.packs_written.inc();
-        self.metrics.chunks_flushed.inc_by(chunks.len() as u64);
-        for ((entries, bytes), blocks, age) in chunks {
-            self.metrics.chunk_entries.observe(entries as f64);
-            self.metrics.chunk_bytes.observe(bytes as f64);
-            self.metrics.chunk_utilization.observe(blocks as f64 / CHUNK_BLOCKS as f64);
-            self.metrics.chunk_age.observe(age as f64 / 1e9);
+
+        for written in self.exec.run(Lane::Disk, commit).await? {
+            self.on_indexed(day, &written.pack, now);
         }
         Ok(())
+    }
+
+    fn on_indexed(&self, day: Day, pack: &NewPack, now: i64) {
+        // This comes first: a query that sees the turn after this flush must also see that the pack is unannounced.
+        self.duty.on_packed(day, pack.id);
+
+        let tenant: Arc<str> = pack.record.tenant.as_str().into();
+        let (at, covers) = &pack.covers;
+        for Cover { stream, pushes } in covers {
+            self.covered.add(&HeadKey { tenant: tenant.clone(), day, id: *stream }, pushes, *at);
+        }
+
+        self.metrics.packs_written.inc();
+        for chunk in pack.streams.iter().flat_map(|stream| &stream.chunks) {
+            let (entries, bytes) = chunk.entry().size();
+            self.metrics.chunks_flushed.inc();
+            self.metrics.chunk_entries.observe(entries as f64);
+            self.metrics.chunk_bytes.observe(bytes as f64);
+            self.metrics.chunk_utilization.observe(chunk.blocks.len() as f64 / CHUNK_BLOCKS as f64);
+            self.metrics.chunk_age.observe(now.saturating_sub(chunk.first_ts) as f64 / 1e9);
+        }
+    }
+}
+
+impl PlannedPack {
+    /// The blocks are in memory already. The directory, the filters and the index records are new.
+    fn memory(&self) -> usize {
+        self.heads.iter().map(|taken| STREAM_BYTES + taken.bytes() as usize / 4).sum()
     }
 }
 

@@ -36,6 +36,8 @@ pub struct Spool {
     dir: Arc<Path>,
     /// The counter for the names of temporary files.
     written: Arc<AtomicU64>,
+    /// Set by [`Self::for_batch`].
+    is_batch: bool,
 }
 
 /// What a pack is written to.
@@ -92,7 +94,14 @@ impl Spool {
                 fs::remove_file(&path).map_err(fail("clean up"))?;
             }
         }
-        Ok(Spool { dir: dir.into(), written: Arc::default() })
+        Ok(Spool { dir: dir.into(), written: Arc::default(), is_batch: false })
+    }
+
+    /// A handle whose new packs are durable only after [`Self::sync`], so that a batch syncs the directory once.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_batch(&self) -> Self {
+        Spool { is_batch: true, ..self.clone() }
     }
 
     /// The directory.
@@ -290,7 +299,9 @@ impl Spool {
         output.flush().map_err(fail("write"))?;
         output.get_ref().sync_all().map_err(fail("sync"))?;
         fs::rename(temporary, self.path(&object_key(tenant, day, &summary))).map_err(fail("rename"))?;
-        self.sync().map_err(fail("sync the directory of"))?;
+        if !self.is_batch {
+            self.sync().map_err(fail("sync the directory of"))?;
+        }
         Ok(summary)
     }
 
@@ -314,7 +325,12 @@ impl Spool {
         }
     }
 
-    pub(super) fn sync(&self) -> io::Result<()> {
+    /// Makes the names of all packs durable.
+    ///
+    /// # Errors
+    /// The directory cannot be synced.
+    #[doc(hidden)]
+    pub fn sync(&self) -> io::Result<()> {
         File::open(&self.dir)?.sync_all()
     }
 }
