@@ -131,7 +131,7 @@ fn replace_with_parts(
     }
     let mut parts = Vec::new();
     for (streams, covers) in sets.into_values() {
-        let summary = spool.extract(tenant, day, &source, &streams)?;
+        let summary = spool.for_batch().extract(tenant, day, &source, &streams)?;
         let key = object_key(tenant, day, &summary);
         let mut part = NewPack::of_summary(tenant, &key, PackState::Spooled, &summary, Vec::new());
         // Expired streams stay in the file, so that it does not depend on the time of the split.
@@ -139,6 +139,8 @@ fn replace_with_parts(
         part.covers = (covered_at, covers);
         parts.push((part, group_bloom::filters(spool, &key, &summary)));
     }
+    spool.sync()?;
+
     // Read repair finds the lines that a replica lacks through the pending announcement.
     if sync.announcing.contains(day, id) {
         parts.iter().for_each(|(part, _)| sync.announcing.on_packed(day, part.id));
