@@ -3,6 +3,7 @@
 //! That crate can also write durably, but only from memory. Here the object is already a durable file in the spool, so
 //! it is hard-linked instead of copied if both are on the same file system.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
@@ -19,14 +20,37 @@ use crate::durable;
 pub(super) fn put(target: &Path, source: &Path) -> io::Result<()> {
     let folder = target.parent().ok_or(io::ErrorKind::InvalidInput)?;
     durable::create_dir_all(folder)?;
+    replace(target, source, false)?;
+    durable::sync_dir(folder)
+}
+
+/// Like [`put`] for pairs of a target and a source that is already synced. Each folder is synced once, after all changes, so
+/// that the file system commits them together.
+pub(super) fn put_synced(files: &[(PathBuf, PathBuf)]) -> io::Result<()> {
+    let mut changed = BTreeSet::new();
+    for (target, source) in files {
+        let folder = target.parent().ok_or(io::ErrorKind::InvalidInput)?;
+        let parent = folder.parent().ok_or(io::ErrorKind::InvalidInput)?;
+
+        durable::create_dir_all(parent)?;
+        fs::create_dir_all(folder)?;
+        replace(target, source, true)?;
+        // A folder that exists may be from an attempt that failed before its sync.
+        changed.extend([parent, folder]);
+    }
+
+    changed.into_iter().try_for_each(durable::sync_dir)
+}
+
+fn replace(target: &Path, source: &Path, is_source_synced: bool) -> io::Result<()> {
     let temporary = temporary(target, source)?;
-    let placed = place(&temporary, source).and_then(|()| fs::rename(&temporary, target));
+    let placed = place(&temporary, source, is_source_synced).and_then(|()| fs::rename(&temporary, target));
+
     // If both names are links to the same file, the rename leaves both in place.
     match fs::remove_file(&temporary) {
-        Err(error) if placed.is_ok() && error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => placed?,
+        Err(error) if placed.is_ok() && error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => placed,
     }
-    durable::sync_dir(folder)
 }
 
 /// Makes the deletion of an object durable. Its folders may be gone too.
@@ -53,14 +77,14 @@ fn temporary(target: &Path, source: &Path) -> io::Result<PathBuf> {
 }
 
 /// Links or copies a file to this node's temporary name, and syncs it.
-fn place(temporary: &Path, source: &Path) -> io::Result<()> {
+fn place(temporary: &Path, source: &Path, is_source_synced: bool) -> io::Result<()> {
     let mut linked = fs::hard_link(source, temporary);
     if linked.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AlreadyExists) {
         fs::remove_file(temporary)?;
         linked = fs::hard_link(source, temporary);
     }
     if linked.is_ok() {
-        return File::open(temporary)?.sync_all();
+        return if is_source_synced { Ok(()) } else { File::open(temporary)?.sync_all() };
     }
     // The target is on another file system, or one without links. An NFS client reports that before it checks whether
     // the name exists.
@@ -171,7 +195,7 @@ mod tests {
         put(&target, &spooled[0]).unwrap();
         assert_eq!(fs::read(&target).unwrap(), b"contents");
         assert_eq!(fs::read(&others).unwrap(), b"cont");
-        place(&others, &spooled[1]).unwrap();
+        place(&others, &spooled[1], false).unwrap();
         assert_eq!(fs::read(&others).unwrap(), b"contents");
     }
 

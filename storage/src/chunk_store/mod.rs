@@ -5,6 +5,7 @@
 //! lost acknowledgement is harmless. [`Backoff`] controls all retries; those of the underlying client are disabled.
 
 mod backoff;
+mod batch;
 mod client;
 mod directory;
 mod error;

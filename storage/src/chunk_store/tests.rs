@@ -370,3 +370,21 @@ impl ObjectStore for Flaky {
         self.store.copy_opts(from, to, options).await
     }
 }
+
+#[tokio::test]
+async fn a_batch_that_failed_midway_can_be_repeated() {
+    let spool = tempfile::tempdir().unwrap();
+    let root = tempfile::tempdir().unwrap();
+    let location = StoreLocation::Directory(root.path().into());
+    let store = ChunkStore::open(&location, StoreOptions::default()).unwrap();
+    let keys = ["t/day/0-1/a.gz", "t/day/2-3/b.gz", "u/day/0-1/c.gz"];
+    let files = keys.map(|key| (key.to_owned(), file(&spool, b"0123")));
+
+    std::fs::write(root.path().join("u"), "in the way").unwrap();
+    let paths = files.clone().map(|(key, file)| (root.path().join(key), file));
+    assert!(super::directory::put_synced(&paths).is_err());
+
+    std::fs::remove_file(root.path().join("u")).unwrap();
+    store.put_synced_files(&files).await.unwrap();
+    assert_eq!(store.list("").await.unwrap(), keys.map(|key| StoredObject { key: key.into(), bytes: 4 }));
+}

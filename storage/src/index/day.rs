@@ -331,21 +331,33 @@ impl DayIndex {
 
     /// Records that a pack was uploaded to the chunk store. Returns whether the pack is in the index.
     pub fn mark_shipped(&self, id: PackId) -> Result<bool, IndexError> {
-        self.set_state(id, PackState::Shipped)
+        self.set_state(&[id], PackState::Shipped)
     }
 
-    fn set_state(&self, id: PackId, state: PackState) -> Result<bool, IndexError> {
+    /// Like [`Self::mark_shipped`] for several packs, in one transaction.
+    #[doc(hidden)]
+    pub fn mark_all_shipped(&self, ids: &[PackId]) -> Result<bool, IndexError> {
+        self.set_state(ids, PackState::Shipped)
+    }
+
+    /// Returns whether all packs are in the index.
+    fn set_state(&self, ids: &[PackId], state: PackState) -> Result<bool, IndexError> {
         self.env.write(|tables, txn| {
-            let Some(record) = packs::get(tables.packs, txn, id)? else { return Ok(false) };
-            packs::put(tables.packs, txn, id, &PackRecord { state, ..record })?;
-            Ok(true)
+            let mut has_all = true;
+            for &id in ids {
+                match packs::get(tables.packs, txn, id)? {
+                    Some(record) => packs::put(tables.packs, txn, id, &PackRecord { state, ..record })?,
+                    None => has_all = false,
+                }
+            }
+            Ok(has_all)
         })
     }
 
     /// Marks a pack as spooled, whatever its state was, because it was restored and must be uploaded again.
     /// Returns whether the pack is known.
     pub fn mark_spooled(&self, id: PackId) -> Result<bool, IndexError> {
-        self.set_state(id, PackState::Spooled)
+        self.set_state(&[id], PackState::Spooled)
     }
 
     /// Advances flush marks for entries that are already in indexed packs.

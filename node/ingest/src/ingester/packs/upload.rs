@@ -27,6 +27,10 @@ use crate::ingester::duty::Duty;
 const RETRY_SCHEDULE: Rhythm =
     Rhythm { every: Duration::from_secs(3600), after_failure: Duration::from_secs(5) };
 
+/// The limits of a batch, unless one pack is larger. Higher values save syncs, but a failure repeats the whole batch.
+const BATCH_PACKS_MAX: usize = 64;
+const BATCH_BYTES_MAX: u64 = 1 << 20;
+
 /// The index and the storage locations of packs.
 #[derive(Clone, Debug)]
 pub struct Places {
@@ -136,14 +140,14 @@ impl Uploader {
         self.report(&waiting);
         waiting.sort_by_key(|(day, _, record)| (*day, record.first_ts));
         let (total, mut damaged) = (waiting.len() as u64, 0);
-        while let Some((day, id, record)) = waiting.first().cloned() {
+        while !waiting.is_empty() {
             self.worker.progress(total - waiting.len() as u64, total);
             if self.worker.is_paused() {
                 return Ok(damaged);
             }
-            let bytes = record.bytes;
-            match self.upload_pack(day, id, record).await {
-                Ok(is_done) => damaged += usize::from(!is_done),
+            let length = batch_length(&waiting);
+            match self.upload_batch(&waiting[..length]).await {
+                Ok(count) => damaged += count,
                 Err(error) => {
                     self.metrics.store_errors.inc();
                     let packs = waiting.len();
@@ -152,7 +156,7 @@ impl Uploader {
                     )));
                 }
             }
-            waiting.remove(0);
+            let bytes = waiting.drain(..length).map(|(_, _, record)| record.bytes).sum();
             self.report(&waiting);
             self.worker.spend(bytes).await;
         }
@@ -182,40 +186,81 @@ impl Uploader {
             .await
     }
 
-    /// Uploads a pack. Returns false if it is damaged: it must not overwrite an intact object, nor block other uploads.
-    #[expect(clippy::disallowed_methods, reason = "the file leaves the spool once the store has it")]
-    async fn upload_pack(&self, day: Day, id: PackId, record: PackRecord) -> anyhow::Result<bool> {
-        let day_of_pack = day;
-        let (key, path) = (&record.object_key, self.spool.path(&record.object_key));
-        let is_stored = match verify_file(&self.exec, path.clone(), id.0, None).await {
-            Condition::Intact => self.store.put_file(key, &path).await.map(|()| true)?,
-            // An index that was rebuilt during the upload does not know that the upload has completed.
-            Condition::Missing => match self.store.head(key).await {
-                Err(error) if error.kind == ErrorKind::NotFound => false,
-                object => object.map(|_| true)?,
-            },
-            Condition::Corrupted | Condition::Unreadable(_) | Condition::Archived => false,
-        };
-        if !is_stored {
-            if let Some(pack) = self.damage.damaged_pack(key).filter(|pack| pack.reason.is_some()) {
-                return Ok(pack.acknowledged);
-            }
-            self.damage.suspect(key);
-            return Ok(false);
-        }
-        let (index, spool) = (self.index.clone(), self.spool.clone());
-        self.exec
-            .run(Lane::Disk, move || {
-                // Update the record first, so that a pack that is in both places is read from the store.
-                if let Some(day) = index.day(day)? {
-                    day.mark_shipped(id)?;
+    /// Uploads packs of one day. Returns the number of damaged ones, which must neither overwrite an intact object nor block
+    /// other uploads.
+    async fn upload_batch(&self, batch: &[Waiting]) -> anyhow::Result<usize> {
+        let mut files = Vec::new();
+        let mut uploaded = Vec::new();
+        let mut damaged = 0;
+
+        for pack @ (_, id, PackRecord { object_key: key, .. }) in batch {
+            let path = self.spool.path(key);
+            match verify_file(&self.exec, path.clone(), id.0, None).await {
+                Condition::Intact => files.push((key.clone(), path)),
+                // An index that was rebuilt during the upload does not know that the upload has completed.
+                Condition::Missing if self.is_stored(key).await? => {}
+                _ => {
+                    damaged += usize::from(self.report_damage(key));
+                    continue;
                 }
-                Ok::<_, anyhow::Error>(spool.remove(&record.object_key)?)
-            })
-            .await?;
-        self.duty.on_shipped(day_of_pack, id);
-        Ok(true)
+            }
+            uploaded.push(pack.clone());
+        }
+
+        self.store.put_synced_files(&files).await?;
+        self.finish(uploaded).await?;
+        Ok(damaged)
     }
+
+    async fn is_stored(&self, key: &str) -> anyhow::Result<bool> {
+        match self.store.head(key).await {
+            Err(error) if error.kind == ErrorKind::NotFound => Ok(false),
+            object => Ok(object.map(|_| true)?),
+        }
+    }
+
+    /// Returns false if an operator has acknowledged the damage.
+    fn report_damage(&self, key: &str) -> bool {
+        if let Some(pack) = self.damage.damaged_pack(key).filter(|pack| pack.reason.is_some()) {
+            return !pack.acknowledged;
+        }
+
+        self.damage.suspect(key);
+        true
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "a file leaves the spool once the store has it")]
+    async fn finish(&self, uploaded: Vec<Waiting>) -> anyhow::Result<()> {
+        let Some(&(day, ..)) = uploaded.first() else { return Ok(()) };
+        let index = self.index.clone();
+        let spool = self.spool.clone();
+        let record = move || {
+            // Update the records first, so that a pack that is in both places is read from the store.
+            let ids: Vec<PackId> = uploaded.iter().map(|(_, id, _)| *id).collect();
+            if let Some(day) = index.day(day)? {
+                day.mark_all_shipped(&ids)?;
+            }
+
+            uploaded.iter().try_for_each(|(_, _, record)| spool.remove(&record.object_key))?;
+            anyhow::Ok(ids)
+        };
+
+        for id in self.exec.run(Lane::Disk, record).await? {
+            self.duty.on_shipped(day, id);
+        }
+        Ok(())
+    }
+}
+
+/// How many of the first packs form a batch.
+fn batch_length(waiting: &[Waiting]) -> usize {
+    let mut bytes = 0;
+    let fits = |(day, _, record): &&Waiting| {
+        bytes += record.bytes;
+        *day == waiting[0].0 && bytes <= BATCH_BYTES_MAX
+    };
+
+    waiting.iter().take(BATCH_PACKS_MAX).take_while(fits).count().max(1)
 }
 
 /// Queues the files of packs that are already uploaded, so that they leave the spool. A flush, a compaction or a download can
