@@ -135,6 +135,8 @@ pub const WITH_CLIENT: Method = first(99);
 pub const PACK_SIZE: Method = first(100);
 /// Returns, for each day, a digest of the packs that the caller needs.
 pub const DAY_DIGESTS: Method = first(101);
+/// Returns the contents of several small packs.
+pub const SMALL_PACKS: Method = first(102);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -150,6 +152,7 @@ const ADDED: &[Method] = &[
     WITH_CLIENT,
     PACK_SIZE,
     DAY_DIGESTS,
+    SMALL_PACKS,
 ];
 
 fn known() -> impl Iterator<Item = Method> {

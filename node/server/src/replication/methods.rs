@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use grapevine_cluster::rpc::methods::{
     ANNOUNCE, CATCH_UP, COMPARE, DAY_DIGESTS, FLUSH, LEAVE_ACK, PACK, PACK_LIST, PACK_RANGES, PACK_SETS,
-    PACK_SIZE, PACK_SYNC_STATUS, PACK_TOMBSTONE, REPLICATE, SETTLE, STAND_BY, STOP_PROMISE, UNCONFIRMED,
-    UNCONFIRMED_TIMED,
+    PACK_SIZE, PACK_SYNC_STATUS, PACK_TOMBSTONE, REPLICATE, SETTLE, SMALL_PACKS, STAND_BY, STOP_PROMISE,
+    UNCONFIRMED, UNCONFIRMED_TIMED,
 };
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
 use grapevine_querier::frontend::standby::Standby;
@@ -28,6 +28,7 @@ use super::pack_sync::last_holders::LastHolders;
 use super::pack_sync::locate::{self, PackLocator};
 use super::pack_sync::pending::Pending;
 use super::pack_sync::reindex_ranges::RangeReindexer;
+use super::pack_sync::small_packs::SmallPacksHandler;
 use super::pack_sync::{self, PackSync, transfer};
 use super::read_repair::catch_up::{CatchUp, CatchUpHandler};
 use super::read_repair::single_flight::SingleFlight;
@@ -161,6 +162,7 @@ impl Replication {
             .register(&[STAND_BY], Arc::new(Standby { exec: env.exec.clone(), ingester: ingester.clone() }));
         methods.register(&[FLUSH], Arc::new(flush::FlushHandler(ingester.clone())));
         methods.register(&[SETTLE], Arc::new(flush::RepairHandler(anti_entropy.clone())));
+        methods.register(&[SMALL_PACKS], Arc::new(SmallPacksHandler(locator.clone())));
         methods.register(&[PACK], Arc::new(transfer::FetchPackHandler(locator.clone())));
         methods.register(&[PACK_SIZE], admission);
         methods.register(&[PACK_RANGES], Arc::new(ranges));

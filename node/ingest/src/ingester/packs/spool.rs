@@ -314,6 +314,24 @@ impl Spool {
         self.sync()
     }
 
+    /// Stores a pack of another node. It is durable after [`Self::sync`].
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    #[doc(hidden)]
+    pub fn store(&self, object_key: &str, content: &[u8]) -> io::Result<()> {
+        let temporary = self.temporary();
+        let write = || {
+            let mut file = File::create(&temporary)?;
+            file.write_all(content)?;
+            file.sync_all()?;
+            fs::rename(&temporary, self.path(object_key))
+        };
+
+        // The error of the write is the one to report; a leftover is removed at the next start.
+        write().inspect_err(|_| drop(fs::remove_file(&temporary)))
+    }
+
     /// Removes a pack that has been uploaded. A missing file is not an error.
     ///
     /// # Errors

@@ -101,7 +101,7 @@ impl ReadAt for ObjectEnd {
     }
 }
 
-fn summary(source: impl ReadAt, content_hash: u128) -> Result<PackSummary, PackError> {
+pub(crate) fn summary(source: impl ReadAt, content_hash: u128) -> Result<PackSummary, PackError> {
     let reader = PackReader::open(source)?;
     let directory = reader.directory()?;
     let footer = *reader.footer();

@@ -1,53 +1,43 @@
-//! Applies a pack announcement: indexes another node's pack and releases the entries that it covers.
+//! Applies pack announcements: decides which packs this node needs, and finds or fetches them for [`super::indexer`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
-use grapevine_base::planted::{self, Bug, Mutation};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::rpc::message::decode;
 use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
 use grapevine_ingest::ingester::Ingester;
-use grapevine_ingest::ingester::heads::HeadKey;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
-use grapevine_ingest::ingester::packs::records::marks;
 use grapevine_macros::compile_once;
-use grapevine_storage::index::{Cover, Day, DayIndex, Index, IndexError, NewPack, PackId, PackStatus};
+use grapevine_storage::index::{Cover, Day, Index, NewPack, PackId, PackState};
 use grapevine_storage::push_id::{InvalidPushSet, PushSet};
 use grapevine_storage::stream::StreamId;
+use tokio::time::Instant;
 
 use super::admission::Admission;
+use super::indexer::{AnnouncedPack, Content, Indexer};
 use super::locate::PackLocator;
-use crate::packs::catalog::decision::{Action, Observation, decide};
+use crate::packs::catalog::decision::Action;
 use crate::packs::catalog::rebuild::is_archived;
-use crate::packs::catalog::replacements::break_cycle;
 use crate::replication::message::Announce;
-use crate::replication::placement::Placement;
 use crate::replication::replicas::ReplicaState;
 
-/// The result of applying an announcement.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ApplyOutcome {
-    /// The announcement was applied, or the pack was left out for lack of room.
-    Noted,
-    /// The pack is neither in the chunk store nor on any live node.
-    Nowhere,
-}
+/// A batch of packs from a store ends with this many chunks. Their index records take about 1 KB of memory each.
+const BATCH_CHUNKS: u32 = 4096;
+/// It also ends after this time, so that the short sync of a query makes progress with a slow store.
+const BATCH_TIME: Duration = Duration::from_millis(250);
 
-/// A decoded announcement that is ready to be applied.
-struct AnnouncedPack {
-    tenant: String,
-    day: Day,
-    id: PackId,
-    covers: Vec<Cover>,
-    replaces: Vec<PackId>,
-    /// The data to index, or `None` if the pack is already known.
-    new: Option<NewPack>,
-    placement: Arc<Placement>,
+/// The packs of a batch that were not applied, by their keys. One that was left out for lack of room counts as applied.
+#[derive(Debug, Default)]
+pub(super) struct Unapplied {
+    /// They are neither in the chunk store nor on any live node.
+    pub(super) nowhere: Vec<String>,
+    pub(super) failed: BTreeMap<String, anyhow::Error>,
 }
 
 /// Applies pack announcements.
@@ -63,71 +53,143 @@ pub(crate) struct AnnouncementApplier {
 }
 
 impl AnnouncementApplier {
-    /// Indexes an announced pack, fetching it if necessary, and releases the entries that it covers.
-    ///
-    /// # Errors
-    /// The pack cannot be fetched or read, or the index fails. No entries were released then.
-    pub(crate) async fn apply(&self, announce: Announce, from: SocketAddr) -> Result<ApplyOutcome> {
-        self.apply_listed(announce, from, false).await
+    /// Indexes announced packs, fetching them if necessary, and releases the entries that they cover. The packs in `skipped`
+    /// were known when their list was requested. They are not indexed again, because this node has split or released them since.
+    #[compile_once]
+    pub(super) async fn apply(
+        &self,
+        batch: Vec<Announce>,
+        from: SocketAddr,
+        skipped: &BTreeSet<u128>,
+    ) -> Unapplied {
+        let mut unapplied = Unapplied::default();
+        let mut needed: BTreeMap<Day, Vec<AnnouncedPack>> = BTreeMap::new();
+
+        for announce in batch {
+            match self.select(&announce, from, skipped).await {
+                Ok(Some((pack, Action::Index))) => needed.entry(pack.day).or_default().push(pack),
+                Ok(Some((pack, _))) => self.index_batch(vec![(pack, Content::Known)], &mut unapplied).await,
+                Ok(None) => {}
+                Err(error) => drop(unapplied.failed.insert(announce.object_key, error)),
+            }
+        }
+
+        for packs in needed.into_values() {
+            let remaining = self.apply_small(packs, from, &mut unapplied).await;
+            self.apply_remaining(remaining, from, &mut unapplied).await;
+        }
+        unapplied
     }
 
-    /// Like [`Self::apply`], for an item of a pack list. A pack that `was_known` when the list was requested is not
-    /// indexed again, because this node has split or released it since.
-    #[compile_once]
-    pub(crate) async fn apply_listed(
+    /// Decodes an announcement. Returns `None` if the pack is left out.
+    async fn select(
         &self,
-        announce: Announce,
+        announce: &Announce,
         from: SocketAddr,
-        was_known: bool,
-    ) -> Result<ApplyOutcome> {
+        skipped: &BTreeSet<u128>,
+    ) -> Result<Option<(AnnouncedPack, Action)>> {
         let name = PackName::parse(&announce.object_key).context("invalid pack name")?;
-        let (tenant, day, id) = (name.tenant.to_owned(), name.day, PackId(name.content_hash));
         let covers = announce
             .covers
             .iter()
             .map(|(stream, set)| Ok(Cover { stream: StreamId(*stream), pushes: PushSet::from_bytes(set)? }));
-        let covers = covers.collect::<Result<Vec<Cover>, InvalidPushSet>>()?;
-        let replaces = announce.replaces.iter().map(|id| PackId(*id)).collect();
-        let (action, replaces) = self.action_for(day, id, replaces).await?;
-        let new = match action {
-            Action::Index if was_known => return Ok(ApplyOutcome::Noted),
-            Action::Index
-                if self.is_copy(&announce.object_key, &covers, &replaces).await?
-                    && !self.admission.admits(day, id, from).await? =>
-            {
-                return Ok(ApplyOutcome::Noted);
+        let mut pack = AnnouncedPack {
+            key: announce.object_key.clone(),
+            tenant: name.tenant.into(),
+            day: name.day,
+            id: PackId(name.content_hash),
+            covers: covers.collect::<Result<_, InvalidPushSet>>()?,
+            replaces: announce.replaces.iter().copied().map(PackId).collect(),
+        };
+
+        let index = self.index.clone();
+        let (pack, action) =
+            self.env.exec.run(Lane::Disk, move || pack.decide(&index).map(|action| (pack, action))).await?;
+
+        let is_left_out = action == Action::Index
+            && (skipped.contains(&pack.id.0)
+                || self.is_copy(&pack).await? && !self.admission.admits(pack.day, pack.id, from).await?);
+        Ok((!is_left_out).then_some((pack, action)))
+    }
+
+    /// Fetches the small packs together and indexes them. Returns the others.
+    async fn apply_small(
+        &self,
+        packs: Vec<AnnouncedPack>,
+        from: SocketAddr,
+        unapplied: &mut Unapplied,
+    ) -> Vec<AnnouncedPack> {
+        if !self.owners.cluster.has_own_store() {
+            return packs;
+        }
+
+        // An announcement and a sync must not both download the same packs.
+        let _turn = self.locator.fetching.lock().await;
+        let mut keys = Vec::new();
+        for pack in &packs {
+            if self.locator.needs_download(&pack.key).await {
+                keys.push(pack.key.clone());
             }
-            Action::Index => match self.locator.find_pack(&announce.object_key, Some(from)).await {
+        }
+
+        let mut contents = self.locator.fetch_small(keys, from).await;
+        let mut batch = Vec::new();
+        let mut remaining = Vec::new();
+        for pack in packs {
+            match contents.remove(&pack.key) {
+                Some(bytes) => batch.push((pack, Content::Downloaded(bytes))),
+                None => remaining.push(pack),
+            }
+        }
+
+        self.index_batch(batch, unapplied).await;
+        remaining
+    }
+
+    /// Finds each pack in a store or on any node.
+    async fn apply_remaining(&self, packs: Vec<AnnouncedPack>, from: SocketAddr, unapplied: &mut Unapplied) {
+        let mut batch = Vec::new();
+        let mut chunks = 0;
+        let mut began = Instant::now();
+
+        for pack in packs {
+            match self.locator.find_pack(&pack.key, Some(from)).await {
                 Ok(Some((summary, state))) => {
-                    Some(NewPack::of_summary(name.tenant, &announce.object_key, state, &summary, Vec::new()))
+                    let records = NewPack::of_summary(&pack.tenant, &pack.key, state, &summary, Vec::new());
+                    chunks += records.record.chunks;
+                    batch.push((pack, Content::Stored(Box::new(records))));
+
+                    // A cancelled call must not leave a download in the spool without its index record.
+                    if state == PackState::Spooled || chunks >= BATCH_CHUNKS || began.elapsed() >= BATCH_TIME
+                    {
+                        self.index_batch(std::mem::take(&mut batch), unapplied).await;
+                        chunks = 0;
+                        began = Instant::now();
+                    }
                 }
-                Ok(None) => return Ok(ApplyOutcome::Nowhere),
+                Ok(None) => unapplied.nowhere.push(pack.key),
                 // The sync continues. Queries warn about the day until its rebuild can read the pack.
                 Err(error) if is_archived(&error) => {
                     let index = self.index.clone();
-                    self.env
+                    let marked = self
+                        .env
                         .exec
-                        .run(Lane::Disk, move || index.day_or_create(day)?.set_incomplete(true))
-                        .await?;
-                    return Ok(ApplyOutcome::Noted);
+                        .run(Lane::Disk, move || index.day_or_create(pack.day)?.set_incomplete(true))
+                        .await;
+                    unapplied.failed.extend(marked.err().map(|error| (pack.key, error.into())));
                 }
-                Err(error) => return Err(error),
-            },
-            _ => None,
-        };
-        let placement = self.owners.placement();
-        self.index_and_release(AnnouncedPack { tenant, day, id, covers, replaces, new, placement }).await?;
-        // A fetched pack must be uploaded to this node's chunk store.
-        self.ingester.wake_shipper();
-        Ok(ApplyOutcome::Noted)
+                Err(error) => drop(unapplied.failed.insert(pack.key, error)),
+            }
+        }
+        self.index_batch(batch, unapplied).await;
     }
 
     /// Whether a pack needs more room without bringing new logs. That is not so if the node has its lines in heads or in the
     /// packs that it replaces, or finds it in the cold store.
-    async fn is_copy(&self, key: &str, covers: &[Cover], replaces: &[PackId]) -> Result<bool> {
-        let PackName { tenant, day, .. } = PackName::parse(key).context("invalid pack name")?;
+    async fn is_copy(&self, pack: &AnnouncedPack) -> Result<bool> {
+        let AnnouncedPack { day, ref covers, ref replaces, .. } = *pack;
         let is_in_head = |cover: &Cover| {
-            let head = self.ingester.heads().get(&HeadKey { tenant: tenant.into(), day, id: cover.stream });
+            let head = self.ingester.heads().get(&pack.head_key(cover));
             head.is_some_and(|head| head.pushes().into_iter().any(|push| cover.pushes.contains(push)))
         };
         let is_cold = self.locator.store.cold().is_some_and(|cold| cold.last_day() >= Some(day));
@@ -149,98 +211,36 @@ impl AnnouncementApplier {
         Ok(self.env.exec.run(Lane::Disk, has_no_source).await?)
     }
 
-    /// Returns the action for an announced pack, and the packs among `replaces` that it may replace.
-    async fn action_for(
-        &self,
-        day: Day,
-        pack: PackId,
-        replaces: Vec<PackId>,
-    ) -> Result<(Action, Vec<PackId>), IndexError> {
-        let index = self.index.clone();
-        let look = move || {
-            let day = index.day(day)?;
-            let status = day.as_ref().map_or(Ok(PackStatus::Unknown), |day| day.pack_status(pack))?;
-            // Only a replaced pack can be part of a cycle, so the others need no scan of the tombstones.
-            let (replaces, wins_cycle) = match day {
-                Some(day)
-                    if status == PackStatus::Replaced && !planted::is(Mutation::AllowsReplacementCycles) =>
-                {
-                    break_cycle(&day.gone()?, pack, replaces)
-                }
-                _ => (replaces, false),
-            };
-            Ok((decide(status, Observation::Announced { wins_cycle }), replaces))
+    async fn index_batch(&self, batch: Vec<(AnnouncedPack, Content)>, unapplied: &mut Unapplied) {
+        if batch.is_empty() {
+            return;
+        }
+
+        let keys: Vec<String> = batch.iter().map(|(pack, _)| pack.key.clone()).collect();
+        let indexer = Indexer {
+            locator: self.locator.clone(),
+            placement: self.owners.placement(),
+            now: self.env.clock.now(),
         };
-        self.env.exec.run(Lane::Disk, look).await
+        if let Err(error) = self.env.exec.run(Lane::Disk, move || indexer.apply(batch)).await {
+            unapplied.failed.extend(keys.into_iter().map(|key| (key, anyhow!("{error:#}"))));
+        }
     }
 
-    /// Indexes a pack and releases the entries that it covers, as one atomic step.
-    async fn index_and_release(&self, noted: AnnouncedPack) -> Result<()> {
-        let (ingester, owners) = (self.ingester.clone(), self.owners.clone());
-        let (index, now) = (self.index.clone(), self.env.clock.now());
-        let work = move || {
-            let AnnouncedPack { tenant, day, id, mut covers, replaces, new, placement } = noted;
-            covers.retain(|cover| placement.keeps(placement.me(), cover.stream));
-            let mut leaving = Vec::new();
-            let mut coverage = Vec::new();
-            for cover in &covers {
-                let key = HeadKey { tenant: tenant.as_str().into(), day, id: cover.stream };
-                let Some(head) = ingester.heads().get(&key) else { continue };
-                owners.handoffs.on_pushes();
-                if let Some(covered) = head.begin_leaving(&cover.pushes) {
-                    coverage.push((cover.stream, covered));
-                    leaving.push(head);
-                }
-            }
-            let marks = marks(&coverage);
-            let noted = index.day_or_create(day).and_then(|open| match new {
-                Some(_) if planted::is(Bug::LetsGoUnindexed) => open.raise_marks(&tenant, &marks),
-                Some(mut pack) => {
-                    pack.marks = marks;
-                    pack.covers = (now, covers.clone());
-                    pack.keep_within(placement.kept().arcs());
-                    open.replace_packs(&replaces, &pack, now)
-                }
-                // Other nodes repeat announcements, and a pack that is already recorded needs no write.
-                None if marks.is_empty() && is_recorded(&open, id, &replaces, &covers)? => Ok(()),
-                None => {
-                    open.raise_marks(&tenant, &marks)?;
-                    open.set_gone(&replaces, Some(id), now)?;
-                    open.add_covers(&tenant, id, now, &covers)
-                }
-            });
-            if noted.is_ok() {
-                // Record the coverage before the heads release the pushes, so that a concurrent request finds each push
-                // in at least one of the two.
-                for Cover { stream, pushes } in &covers {
-                    let key = HeadKey { tenant: tenant.as_str().into(), day, id: *stream };
-                    ingester.on_covered(&key, pushes, now);
-                }
-            }
-            leaving.iter().for_each(|head| head.end_leaving(noted.is_ok()));
-            noted?;
-            ingester.heads().retire_empty();
-            Ok(())
-        };
-        self.env.exec.run(Lane::Disk, work).await
-    }
-}
+    /// Returns the reason for each pack that the announcing node must retry.
+    async fn on_announced(&self, batch: Vec<Announce>, from: SocketAddr) -> BTreeMap<String, String> {
+        let Unapplied { nowhere, failed } = self.apply(batch, from, &BTreeSet::new()).await;
+        let nowhere = nowhere
+            .into_iter()
+            .map(|key| (key, anyhow!("the pack is neither in the chunk store nor on any node")));
 
-/// Whether a day's index already records these replacements and covers for a pack.
-fn is_recorded(
-    day: &DayIndex,
-    pack: PackId,
-    replaces: &[PackId],
-    covers: &[Cover],
-) -> Result<bool, IndexError> {
-    let gone: BTreeSet<PackId> = day.gone()?.into_iter().map(|(id, _)| id).collect();
-    if !replaces.iter().all(|id| gone.contains(id)) {
-        return Ok(false);
+        let reasons: BTreeMap<_, _> =
+            nowhere.chain(failed).map(|(key, error)| (key, format!("{error:#}"))).collect();
+        if let Some((key, error)) = reasons.first_key_value() {
+            tracing::info!(key, error, "failed to index a pack that another node announced");
+        }
+        reasons
     }
-    let known = day.read(|snapshot| snapshot.covers(Some(pack)))?;
-    let known: BTreeMap<StreamId, PushSet> =
-        known.into_iter().map(|known| (known.cover.stream, known.cover.pushes)).collect();
-    Ok(covers.iter().all(|cover| known.get(&cover.stream).is_some_and(|known| *known == cover.pushes)))
 }
 
 /// Receives pack announcements.
@@ -249,18 +249,10 @@ pub(crate) struct AnnounceHandler(pub(crate) Arc<AnnouncementApplier>);
 impl Handler for AnnounceHandler {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
         Box::pin(async move {
-            let announce: Announce = decode(&request.body)?;
-            let key = announce.object_key.clone();
-            let refused = match self.0.apply(announce, request.peer).await {
-                Ok(ApplyOutcome::Noted) => return Ok(reply.send(Bytes::new()).await?),
-                // The pack was just written, and the announcing node will retry.
-                Ok(ApplyOutcome::Nowhere) => {
-                    "the pack is neither in the chunk store nor on any node".to_owned()
-                }
-                Err(error) => format!("{error:#}"),
-            };
-            tracing::info!(key, error = refused, "failed to index a pack that another node announced");
-            Err(Refusal::new(RefusalCode::Failed, refused))
+            match self.0.on_announced(vec![decode(&request.body)?], request.peer).await.pop_first() {
+                Some((_, reason)) => Err(Refusal::new(RefusalCode::Failed, reason)),
+                None => Ok(reply.send(Bytes::new()).await?),
+            }
         })
     }
 }

@@ -70,9 +70,7 @@ impl PackLocator {
         from: Option<SocketAddr>,
     ) -> Result<Option<(PackSummary, PackState)>> {
         // Ignore a store error for now, because another node may have the pack.
-        // A new pack must not wait for a tier that hangs.
-        let yesterday = Day(Day::of(self.env.clock.now()).0 - 1);
-        let old_day = PackName::parse(object_key).map(|name| name.day).filter(|day| *day < yesterday);
+        let old_day = self.old_day(object_key);
         let may_be_in_tier = old_day.is_some_and(|day| self.store.may_be_in_tier(day));
         let store = if may_be_in_tier { self.store.clone() } else { self.store.primary() };
         match self.stored(&store, object_key).await {
@@ -91,8 +89,15 @@ impl PackLocator {
         Ok(self.stored(&self.store, object_key).await?.map(|summary| (summary, PackState::Shipped)))
     }
 
+    /// The day of a pack, if it is old enough to be looked up in the tiers. A new pack must not wait for a tier that hangs.
+    pub(super) fn old_day(&self, object_key: &str) -> Option<Day> {
+        let yesterday = Day(Day::of(self.env.clock.now()).0 - 1);
+
+        PackName::parse(object_key).map(|name| name.day).filter(|day| *day < yesterday)
+    }
+
     /// Whether this is a new node that would download a pack only because it does not see the cold store.
-    fn awaits_cold_store(&self, object_key: &str, has_responded: bool) -> bool {
+    pub(super) fn awaits_cold_store(&self, object_key: &str, has_responded: bool) -> bool {
         let cluster = &self.owners.cluster;
         let is_new = !self.owners.placement().is_active(cluster.me()) && !cluster.is_resuming();
         if !is_new || self.store.cold().is_none() || planted::is(Mutation::DownloadsColdDays) {

@@ -5,6 +5,7 @@ pub(super) mod admission;
 pub mod announce;
 pub(super) mod apply_announcement;
 pub(super) mod digests;
+mod indexer;
 pub(super) mod last_holders;
 pub(crate) mod layout;
 pub(super) mod listing;
@@ -14,6 +15,7 @@ mod origins;
 pub mod pending;
 pub(super) mod reindex_ranges;
 pub(crate) mod share;
+pub(super) mod small_packs;
 pub(super) mod synced_ranges;
 pub(super) mod transfer;
 mod withholding;
@@ -35,22 +37,22 @@ use grapevine_cluster::rpc::methods::{PACK_LIST, PACK_SETS};
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::ring::NodeId;
-use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_macros::compile_once;
 use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId};
 use tokio::time::Instant;
 
 use self::admission::Admission;
 use self::announce::{covers_of, digest_of};
-use self::apply_announcement::{AnnouncementApplier, ApplyOutcome};
+use self::apply_announcement::{AnnouncementApplier, Unapplied};
 use self::digests::DayDigests;
 use self::last_holders::LastHolders;
 use self::layout::Layout;
 use self::locate::PackLocator;
 use self::pending::Pending;
 use self::reindex_ranges::RangeReindexer;
+use self::small_packs::BATCH_PACKS_MAX;
 use self::withholding::{Caller, Listed, Missing};
-use super::message::{PackListItem, PackListRequest};
+use super::message::{Announce, PackListItem, PackListRequest};
 use super::metadata::MetadataSync;
 use super::placement::Placement;
 use super::replicas::ReplicaState;
@@ -59,6 +61,8 @@ use crate::packs::removal;
 
 /// The timeout for syncing the packs of one day.
 const DAY_SYNC_TIMEOUT: Duration = Duration::from_secs(300);
+/// A batch ends with this many bytes of a pack list, which limits its memory.
+const BATCH_LIST_BYTES: usize = 1 << 20;
 /// The timeout for listing a node's days.
 const DAYS_MAX: Duration = Duration::from_secs(10);
 /// How often the membership is checked and a failed sync is retried.
@@ -375,21 +379,30 @@ impl PackSync {
         let deadline = Instant::now() + DAY_SYNC_TIMEOUT;
         let mut items = self.owners.cluster.peers().stream(peer.address, method, body, deadline).await?;
         let (mut outcome, mut must_repeat) = (Ok(()), false);
-        while let Some(item) = items.next().await? {
-            match if caller.is_some() { decode(&item)? } else { Listed::Item(decode(&item)?) } {
+        let may_repeat = caller.is_some() && !is_repeated;
+        let mut batch = Vec::new();
+        let mut batch_bytes = 0;
+        loop {
+            let item = items.next().await?;
+            let bytes = item.as_ref().map_or(0, |item| item.len());
+            let item = item
+                .map(|item| if caller.is_some() { decode(&item) } else { decode(&item).map(Listed::Item) })
+                .transpose()?;
+
+            // Tombstones must not overtake the packs before them.
+            let ends_batch = matches!(item, None | Some(Listed::Item(PackListItem::Gone(_))));
+            if ends_batch || batch.len() == BATCH_PACKS_MAX || batch_bytes >= BATCH_LIST_BYTES {
+                let applied =
+                    self.apply_listed(std::mem::take(&mut batch), peer, &was_known, may_repeat).await;
+                outcome = outcome.and(applied.map(|is_outdated| must_repeat |= is_outdated));
+                batch_bytes = 0;
+            }
+
+            let Some(item) = item else { break };
+            match item {
                 Listed::Item(PackListItem::Pack(pack)) if !lost.contains(&pack.object_key) => {
-                    let key = pack.object_key.clone();
-                    let is_known =
-                        PackName::parse(&key).is_some_and(|name| was_known.contains(&name.content_hash));
-                    match self.applier.apply_listed(pack, peer.address, is_known).await {
-                        // The node may have split the pack since it made the list.
-                        Ok(ApplyOutcome::Nowhere) if caller.is_some() && !is_repeated => must_repeat = true,
-                        // The sync could never finish unless the pack is recorded as missing.
-                        Ok(ApplyOutcome::Nowhere) => {
-                            outcome = outcome.and(self.locator.note_lost(&key).await)
-                        }
-                        applied => outcome = outcome.and(applied.map(drop)),
-                    }
+                    batch.push(pack);
+                    batch_bytes += bytes;
                 }
                 Listed::Item(PackListItem::Gone(packs)) => {
                     outcome = outcome.and(self.remove_packs(day, packs).await)
@@ -405,6 +418,29 @@ impl PackSync {
             }
         }
         outcome.map(|()| must_repeat)
+    }
+
+    /// Applies packs of a node's list. Returns whether the list must be requested again.
+    async fn apply_listed(
+        &self,
+        batch: Vec<Announce>,
+        peer: &Peer,
+        was_known: &BTreeSet<u128>,
+        may_repeat: bool,
+    ) -> Result<bool> {
+        let Unapplied { nowhere, mut failed } = self.applier.apply(batch, peer.address, was_known).await;
+        let mut outcome = failed.pop_first().map_or(Ok(()), |(_, error)| Err(error));
+
+        // The node may have split a pack since it made the list.
+        if may_repeat {
+            return outcome.map(|()| !nowhere.is_empty());
+        }
+
+        // The sync could never finish unless these packs are recorded as missing.
+        for key in nowhere {
+            outcome = outcome.and(self.locator.note_lost(&key).await);
+        }
+        outcome.map(|()| false)
     }
 
     /// Describes this node for a request, if the cluster divides packs by replica set.

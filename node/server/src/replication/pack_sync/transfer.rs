@@ -131,7 +131,7 @@ impl PackLocator {
         Ok(())
     }
 
-    fn pack_paths(&self, object_key: &str) -> Vec<PathBuf> {
+    pub(super) fn pack_paths(&self, object_key: &str) -> Vec<PathBuf> {
         let spooled = self.spool.path(object_key);
         [Some(spooled), self.store.local_file(object_key)].into_iter().flatten().collect()
     }
