@@ -137,6 +137,8 @@ pub const PACK_SIZE: Method = first(100);
 pub const DAY_DIGESTS: Method = first(101);
 /// Returns the contents of several small packs.
 pub const SMALL_PACKS: Method = first(102);
+/// Like [`ANNOUNCE`] for several packs. The response names those that must be retried.
+pub const ANNOUNCE_BATCH: Method = first(103);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -153,6 +155,7 @@ const ADDED: &[Method] = &[
     PACK_SIZE,
     DAY_DIGESTS,
     SMALL_PACKS,
+    ANNOUNCE_BATCH,
 ];
 
 fn known() -> impl Iterator<Item = Method> {

@@ -18,10 +18,12 @@ use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::{Rhythm, Worker};
-use grapevine_cluster::rpc::message::encode;
-use grapevine_cluster::rpc::methods::ANNOUNCE;
+use grapevine_cluster::rpc::capabilities::lacks_method;
+use grapevine_cluster::rpc::message::{decode, encode};
+use grapevine_cluster::rpc::methods::{ANNOUNCE, ANNOUNCE_BATCH};
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::ring::NodeId;
+use grapevine_gossip::rpc::Method;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::index::{Day, Index, IndexError, PackId, PackState, Snapshot};
 use grapevine_storage::push_id::{InvalidPushSet, PushSet};
@@ -30,6 +32,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::pending::Pending;
+use super::small_packs::BATCH_PACKS_MAX;
 use crate::packs::catalog::replacements::replaced_by;
 use crate::packs::storage::streams_of;
 use crate::replication::message::Announce;
@@ -41,6 +44,9 @@ use crate::replication::replicas::ReplicaState;
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout of an announcement, including the time that the receiver needs to fetch the pack.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A batch ends with the pack that reaches this size. A receiver may have to fetch all of it within one call.
+const BATCH_BYTES: u64 = 4 << 20;
 
 /// Sends pack announcements to the replicas.
 #[derive(Debug)]
@@ -69,61 +75,86 @@ impl Announcer {
     /// Sends the announcements that are due. A failure becomes the worker's error, and is retried.
     async fn announce_due(&self) -> Result<()> {
         let due = self.announcing.due(Instant::now());
-        let (total, mut outcome) = (due.len() as u64, Ok(()));
-        for (done, (pack, heard)) in (0..).zip(due) {
+        let total = due.len() as u64;
+        let mut outcome = Ok(());
+        let mut batch: Vec<Announcement> = Vec::new();
+
+        for (done, ((day, pack), acknowledged_by)) in (0..).zip(due) {
             self.worker.progress(done, total);
-            outcome = outcome.and(self.announce(pack, heard).await);
+            match self.announcement(day, pack, acknowledged_by).await {
+                Ok(Some(announcement)) if encode(&announcement.announce).is_ok() => batch.push(announcement),
+                Ok(Some(_)) => {
+                    tracing::error!(%pack, "a pack announcement is too large to send; the replicas will find the pack through \
+                        anti-entropy");
+                    self.announcing.forget(day, pack);
+                }
+                Ok(None) => {
+                    self.owners.handoffs.on_pack();
+                    self.announcing.forget(day, pack);
+                }
+                Err(error) => {
+                    outcome = outcome.and(Err(anyhow!("failed to announce the pack {pack}: {error}")))
+                }
+            }
+
+            let is_full = batch.len() == BATCH_PACKS_MAX
+                || batch.iter().map(|pack| pack.bytes).sum::<u64>() >= BATCH_BYTES;
+            if is_full || done + 1 == total {
+                outcome = outcome.and(self.announce(std::mem::take(&mut batch)).await);
+            }
         }
+
         self.worker.progress(total, total);
         outcome
     }
 
-    async fn announce(&self, (day, pack): (Day, PackId), heard: BTreeSet<NodeId>) -> Result<()> {
-        let found = self.announcement(day, pack).await;
-        let Some(Announcement { announce, keys, streams, is_shipped, may_drop_streams }) =
-            found.map_err(|error| anyhow!("failed to announce the pack {pack}: {error}"))?
-        else {
-            self.owners.handoffs.on_pack();
-            self.announcing.forget(day, pack);
-            return Ok(());
-        };
+    /// Sends each live node the announcements that it needs, in one call.
+    async fn announce(&self, batch: Vec<Announcement>) -> Result<()> {
         let placement = self.owners.placement();
-        let owners = self.recipients(&placement, &keys, &streams, may_drop_streams);
-        let Ok(body) = encode(&announce) else {
-            tracing::error!(%pack, "a pack announcement is too large to send; the replicas will find the pack through \
-                 anti-entropy");
-            self.announcing.forget(day, pack);
-            return Ok(());
-        };
-        let missing = owners.iter().filter(|owner| !heard.contains(owner) && placement.is_live(owner));
-        let peers = missing.filter_map(|owner| placement.view().peer(owner));
-        let (mut told, mut outcome) = (BTreeSet::new(), Ok(()));
-        for (peer, heard) in join_all(peers.map(|peer| self.announce_to(peer, body.clone()))).await {
-            match heard {
-                Ok(()) => drop(told.insert(peer.clone())),
-                Err(error) => {
-                    outcome =
-                        Err(error.context(format!("failed to announce the pack {pack} to node `{peer}`")))
+        let mut requests: BTreeMap<&NodeId, Vec<&Announce>> = BTreeMap::new();
+        for pack in &batch {
+            let recipients = self.recipients(&placement, pack).into_iter();
+            for node in
+                recipients.filter(|node| !pack.acknowledged_by.contains(node) && placement.is_live(node))
+            {
+                requests.entry(node).or_default().push(&pack.announce);
+            }
+        }
+
+        let peers: Vec<&Peer> = requests.keys().filter_map(|node| placement.view().peer(node)).collect();
+        let responses = join_all(peers.iter().map(|peer| self.announce_to(peer, &requests[&peer.id]))).await;
+
+        let mut outcome = Ok(());
+        let mut told: BTreeMap<&str, BTreeSet<NodeId>> = BTreeMap::new();
+        for (Peer { id: node, .. }, failures) in peers.into_iter().zip(responses) {
+            for Announce { object_key: key, .. } in &requests[node] {
+                match failures.get(key) {
+                    Some(reason) => {
+                        self.metrics.announce_failures.inc();
+                        outcome =
+                            Err(anyhow!("failed to announce the pack `{key}` to node `{node}`: {reason}"));
+                    }
+                    None => drop(told.entry(key).or_default().insert(node.clone())),
                 }
             }
         }
-        // A node that is down gets the announcement when it returns, unless it has left the cluster by then. A node
+
+        // A node that is down gets an announcement when it returns, unless it has left the cluster by then. A node
         // that became a replica in the meantime gets it in the next round.
         let placement = self.owners.placement();
-        let owners = self.recipients(&placement, &keys, &streams, may_drop_streams);
-        self.announcing.on_acknowledged((day, pack), is_shipped, told, owners.into_iter().cloned().collect());
+        for pack in &batch {
+            let told = told.remove(pack.announce.object_key.as_str()).unwrap_or_default();
+            let recipients = self.recipients(&placement, pack).into_iter().cloned().collect();
+            self.announcing.on_acknowledged((pack.day, pack.id), pack.is_shipped, told, recipients);
+        }
         outcome
     }
 
-    fn recipients<'a>(
-        &self,
-        placement: &'a Placement,
-        keys: &[String],
-        streams: &[StreamId],
-        may_drop_streams: bool,
-    ) -> BTreeSet<&'a NodeId> {
+    fn recipients<'a>(&self, placement: &'a Placement, pack: &Announcement) -> BTreeSet<&'a NodeId> {
+        let Announcement { keys, streams, may_drop_streams, .. } = pack;
+
         // The replicas of those streams would otherwise look for an object that is deleted.
-        if may_drop_streams && !self.owners.cluster.has_own_store() {
+        if *may_drop_streams && !self.owners.cluster.has_own_store() {
             return placement
                 .ring()
                 .members()
@@ -141,17 +172,40 @@ impl Announcer {
         )
     }
 
-    async fn announce_to<'a>(&self, peer: &'a Peer, body: Bytes) -> (&'a NodeId, Result<()>) {
+    /// Returns the reason for each pack that the node has not acknowledged, by its key.
+    async fn announce_to(&self, peer: &Peer, packs: &[&Announce]) -> BTreeMap<String, String> {
         let deadline = Instant::now() + CALL_TIMEOUT;
-        let heard = self.owners.cluster.peers().call(peer.address, ANNOUNCE, body, deadline).await;
-        if heard.is_err() {
-            self.metrics.announce_failures.inc();
+        let call = |method: Method, body: Bytes| {
+            self.owners.cluster.peers().call(peer.address, method, body, deadline)
+        };
+
+        if let Ok(body) = encode(&packs) {
+            let response = call(ANNOUNCE_BATCH, body).await;
+            if !response.as_ref().is_err_and(lacks_method) {
+                let failures =
+                    response.map_err(anyhow::Error::from).and_then(|response| Ok(decode(&response)?));
+                return failures.unwrap_or_else(|error| {
+                    packs.iter().map(|pack| (pack.object_key.clone(), format!("{error:#}"))).collect()
+                });
+            }
         }
-        (&peer.id, heard.map(drop).map_err(anyhow::Error::from))
+
+        // The node runs release 0.3.0, or the batch does not fit into one message.
+        let mut failures = BTreeMap::new();
+        for pack in packs {
+            let response = async { anyhow::Ok(call(ANNOUNCE, encode(pack)?).await?) }.await;
+            failures.extend(response.err().map(|error| (pack.object_key.clone(), format!("{error:#}"))));
+        }
+        failures
     }
 
     /// Builds the announcement of a pack. Returns `None` if the pack is no longer indexed.
-    async fn announcement(&self, day: Day, pack: PackId) -> Result<Option<Announcement>, IndexError> {
+    async fn announcement(
+        &self,
+        day: Day,
+        pack: PackId,
+        acknowledged_by: BTreeSet<NodeId>,
+    ) -> Result<Option<Announcement>, IndexError> {
         let index = self.index.clone();
         let read = move || {
             let Some(day) = index.day(day)? else { return Ok(None) };
@@ -170,7 +224,17 @@ impl Announcer {
                 let replaces = replaces.iter().map(|id| id.0).collect();
                 let is_shipped = record.state == PackState::Shipped;
                 let announce = Announce { object_key: record.object_key, covers, replaces };
-                Ok(Some(Announcement { announce, keys, streams, is_shipped, may_drop_streams }))
+                Ok(Some(Announcement {
+                    day: day.day(),
+                    id: pack,
+                    bytes: record.bytes,
+                    acknowledged_by,
+                    announce,
+                    keys,
+                    streams,
+                    is_shipped,
+                    may_drop_streams,
+                }))
             })
         };
         self.env.exec.run(Lane::Disk, read).await
@@ -179,6 +243,10 @@ impl Announcer {
 
 /// The announcement of a pack.
 struct Announcement {
+    day: Day,
+    id: PackId,
+    bytes: u64,
+    acknowledged_by: BTreeSet<NodeId>,
     announce: Announce,
     /// The keys of the pack and of the packs that it replaced.
     keys: Vec<String>,

@@ -9,7 +9,8 @@ use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
-use grapevine_cluster::rpc::message::decode;
+use grapevine_cluster::rpc::message::{decode, encode};
+use grapevine_cluster::rpc::methods::ANNOUNCE_BATCH;
 use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
 use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
@@ -22,6 +23,7 @@ use tokio::time::Instant;
 use super::admission::Admission;
 use super::indexer::{AnnouncedPack, Content, Indexer};
 use super::locate::PackLocator;
+use super::small_packs::BATCH_PACKS_MAX;
 use crate::packs::catalog::decision::Action;
 use crate::packs::catalog::rebuild::is_archived;
 use crate::replication::message::Announce;
@@ -126,7 +128,7 @@ impl AnnouncementApplier {
         // An announcement and a sync must not both download the same packs.
         let _turn = self.locator.fetching.lock().await;
         let mut keys = Vec::new();
-        for pack in &packs {
+        for pack in packs.iter().take(BATCH_PACKS_MAX) {
             if self.locator.needs_download(&pack.key).await {
                 keys.push(pack.key.clone());
             }
@@ -249,6 +251,11 @@ pub(crate) struct AnnounceHandler(pub(crate) Arc<AnnouncementApplier>);
 impl Handler for AnnounceHandler {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
         Box::pin(async move {
+            if request.method == ANNOUNCE_BATCH {
+                let reasons = self.0.on_announced(decode(&request.body)?, request.peer).await;
+                return Ok(reply.send(encode(&reasons)?).await?);
+            }
+
             match self.0.on_announced(vec![decode(&request.body)?], request.peer).await.pop_first() {
                 Some((_, reason)) => Err(Refusal::new(RefusalCode::Failed, reason)),
                 None => Ok(reply.send(Bytes::new()).await?),
