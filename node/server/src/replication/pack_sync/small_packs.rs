@@ -43,7 +43,7 @@ impl PackLocator {
     }
 
     /// Returns the verified contents of those packs that are small, and that the node could send.
-    pub(super) async fn fetch_small(&self, keys: Vec<String>, from: SocketAddr) -> BTreeMap<String, Bytes> {
+    pub(crate) async fn fetch_small(&self, keys: Vec<String>, from: SocketAddr) -> BTreeMap<String, Bytes> {
         let mut packs = BTreeMap::new();
 
         // This is also how an older release responds.

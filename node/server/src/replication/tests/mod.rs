@@ -1,5 +1,6 @@
 //! Tests of replication, with three nodes in one process that use real sockets and share a chunk store.
 
+mod batches;
 mod dashboards;
 mod deletes;
 mod digests;
