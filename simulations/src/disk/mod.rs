@@ -274,8 +274,10 @@ impl State {
         // LMDB pages contain uninitialized bytes, which differ between runs but have no effect. Trace only their
         // length.
         let is_pages = offset.is_multiple_of(PAGE_BYTES) && (new.len() as u64).is_multiple_of(PAGE_BYTES);
+        // The overview of a day records a real inode and real file times.
+        let is_overview = new.starts_with(b"GVIO");
         let length = (new.len() as u64).to_le_bytes();
-        trace::event("wrote", self.node, if is_pages { &length } else { &new });
+        trace::event("wrote", self.node, if is_pages || is_overview { &length } else { &new });
         let length_before = file.st_size as u64;
         let change = Change::Write { at: offset, old, new, length_before };
         let changes = self.changes(FileId::of(file));

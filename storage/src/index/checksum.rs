@@ -12,7 +12,7 @@ const VERSION: u8 = 1;
 const BODY_BYTES: usize = 17;
 
 /// The sum of all entries after one transaction.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, bincode::Encode, bincode::Decode)]
 pub(super) struct Checksum {
     pub(super) txn_id: u64,
     pub(super) sum: u64,

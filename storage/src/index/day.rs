@@ -94,6 +94,11 @@ pub struct DayIndex {
 
 impl DayIndex {
     pub(super) fn open(day: Day, path: &Path, map_bytes: usize, pool: Arc<Pool>) -> Result<Self, IndexError> {
+        if let Some((env, overview)) = Env::open_lazily(pool.clone(), path, map_bytes) {
+            let overview = Mutex::new(Some((env.revision(), Arc::new(overview))));
+            return Ok(DayIndex { overview, ..DayIndex::new(day, path, env) });
+        }
+
         let env = Env::open_in(pool, path, map_bytes)?;
         env.write(|tables, txn| match tables.meta.get(txn, SCHEMA_KEY)? {
             Some(SCHEMA) => Ok(()),
@@ -103,12 +108,22 @@ impl DayIndex {
             }),
             None => Ok(tables.meta.put(txn, SCHEMA_KEY, SCHEMA)?),
         })?;
-        let (overview, completed_at) = Default::default();
-        let (sidecars, columns) = (Sidecars::of_day(path), ColumnStore::of_day(path));
-        let index = DayIndex { day, env, sidecars, columns, overview, completed_at };
+
+        let index = DayIndex::new(day, path, env);
         // Cache the overview while the day is mapped. It may be unmapped when the overview is first needed.
         index.overview()?;
         Ok(index)
+    }
+
+    fn new(day: Day, path: &Path, env: Arc<Env>) -> Self {
+        DayIndex {
+            day,
+            env,
+            sidecars: Sidecars::of_day(path),
+            columns: ColumnStore::of_day(path),
+            overview: Mutex::default(),
+            completed_at: AtomicU64::default(),
+        }
     }
 
     /// A number that changes whenever the day is written or replaced. It is unique within one [`Index`](super::Index).

@@ -273,8 +273,12 @@ impl Index {
     /// # Errors
     /// The new day cannot be written. The old one is kept.
     pub fn clear_day(&self, day: Day) -> Result<(), IndexError> {
-        // Opening the day also brings the copy of its tombstones up to date.
-        self.day_or_create(day)?;
+        // Mapping the day also brings the copy of its tombstones up to date.
+        match self.day_or_create(day)?.read(|_| Ok(())) {
+            Ok(()) | Err(IndexError::Corrupt { .. } | IndexError::Closed) => {}
+            Err(error) => return Err(error),
+        }
+
         let mut open = self.lock();
         close(&mut open, day);
         self.replace(day, None)?;

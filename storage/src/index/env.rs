@@ -7,7 +7,6 @@
 //! The file is verified before it is mapped, and again before a transaction if anything else has written to it. Once damage
 //! is found, every call fails with [`IndexError::Corrupt`], and [`Index`](super::Index) replaces the day.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
@@ -17,6 +16,8 @@ use heed::{EnvOpenOptions, RoTxn, WithoutTls};
 use super::catalog::tombstone_file;
 use super::checksum::Checksum;
 use super::file_system::refuse_network_file_system;
+use super::overview::DayOverview;
+use super::overview_file::{SavedOverview, Stamp};
 use super::pool::{Mapped, Pool};
 use super::table::{TABLES, Tables, WriteTxn};
 use super::verify::{self, Checks};
@@ -66,15 +67,9 @@ struct State {
     commit_failed: bool,
     /// Set while the copy of the tombstones is out of date.
     copy_is_stale: bool,
+    /// The state that the file `overview` describes.
+    saved_overview: Option<(Stamp, Checksum)>,
     last_use: (u64, u64),
-}
-
-/// The attributes of a file that every write changes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Stamp {
-    inode: u64,
-    bytes: u64,
-    times: [i64; 4],
 }
 
 struct Open {
@@ -100,7 +95,31 @@ impl Env {
 
     /// Verifies and opens the environment in a directory.
     pub(super) fn open_in(pool: Arc<Pool>, path: &Path, map_bytes: usize) -> Result<Arc<Self>, IndexError> {
-        let env = Arc::new_cyclic(|me| Env {
+        let env = Env::unmapped(pool, path, map_bytes);
+        env.reload()?;
+        Ok(env)
+    }
+
+    /// Like [`Self::open_in`], if the day has a current overview on the disk. The first transaction then verifies the file.
+    pub(super) fn open_lazily(
+        pool: Arc<Pool>,
+        path: &Path,
+        map_bytes: usize,
+    ) -> Option<(Arc<Self>, DayOverview)> {
+        let SavedOverview { stamp, checksum, overview } = SavedOverview::load(&path.join(DATA_FILE))?;
+        let env = Env::unmapped(pool, path, map_bytes);
+
+        *env.state() = State {
+            checksum,
+            stamp: Some(stamp),
+            saved_overview: Some((stamp, checksum)),
+            ..State::default()
+        };
+        Some((env, overview))
+    }
+
+    fn unmapped(pool: Arc<Pool>, path: &Path, map_bytes: usize) -> Arc<Self> {
+        Arc::new_cyclic(|me| Env {
             path: path.to_owned(),
             data_path: path.join(DATA_FILE),
             map_bytes,
@@ -110,9 +129,7 @@ impl Env {
             gate: RwLock::default(),
             writer: Mutex::default(),
             state: Mutex::default(),
-        });
-        env.reload()?;
-        Ok(env)
+        })
     }
 
     /// Runs a function on one snapshot. The function must not start another transaction on the same environment,
@@ -330,6 +347,26 @@ impl Env {
         }
     }
 
+    /// Saves nothing while a start would have something to repair. The caller holds the gate exclusively.
+    fn save_overview(&self, open: &Open) -> Result<(), IndexError> {
+        let unsaved = {
+            let state = self.state();
+            let current = state.stamp.map(|stamp| (stamp, state.checksum));
+            current
+                .filter(|_| current != state.saved_overview && !state.commit_failed && !state.copy_is_stale)
+        };
+        let Some((stamp, checksum)) = unsaved else { return Ok(()) };
+        if !self.is_unchanged()? {
+            return Ok(());
+        }
+
+        let txn = open.env.read_txn()?;
+        let saved = SavedOverview { stamp, checksum, overview: DayOverview::read(&open.tables, &txn)? };
+        saved.save(&self.data_path).map_err(|error| IndexError::io("write to", &self.path, error))?;
+        self.state().saved_overview = unsaved;
+        Ok(())
+    }
+
     /// After a meta page write fails, for example on a full disk, LMDB rejects all operations until the environment is
     /// reopened. The file still contains the last commit.
     fn on_stuck(&self) {
@@ -369,7 +406,14 @@ impl Mapped for Env {
     }
 
     fn try_unmap(&self) -> bool {
-        self.gate.try_write().map(|mut gate| *gate = None).is_ok()
+        let Ok(mut gate) = self.gate.try_write() else { return false };
+
+        if let Some(open) = gate.take()
+            && let Err(error) = self.save_overview(&open)
+        {
+            tracing::debug!(path = %self.path.display(), %error, "failed to save the overview of a day");
+        }
+        true
     }
 }
 
@@ -380,14 +424,6 @@ impl State {
             None if self.is_closed => Err(IndexError::Closed),
             None => Ok(()),
         }
-    }
-}
-
-impl Stamp {
-    fn of(path: &Path) -> Option<Self> {
-        let file = std::fs::metadata(path).ok()?;
-        let times = [file.mtime(), file.mtime_nsec(), file.ctime(), file.ctime_nsec()];
-        Some(Stamp { inode: file.ino(), bytes: file.len(), times })
     }
 }
 

@@ -47,6 +47,7 @@ mod keys;
 mod lock_file;
 mod matcher;
 mod overview;
+mod overview_file;
 mod packs;
 mod pool;
 mod postings;

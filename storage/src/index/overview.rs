@@ -11,7 +11,7 @@ use super::table::Tables;
 use super::{IndexError, day};
 
 /// Summary counts for a day. Their size does not depend on the number of packs or streams.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, bincode::Encode, bincode::Decode)]
 #[non_exhaustive]
 pub struct DayOverview {
     /// Number of packs.

@@ -94,6 +94,11 @@ pub(super) fn verify(path: &Path, checks: Checks) -> Result<VerifiedFile, IndexE
     }
 }
 
+/// The ID of the last transaction according to the meta pages, if they are valid.
+pub(super) fn last_transaction(path: &Path) -> Option<u64> {
+    read_meta_pages(&File::open(path).ok()?).ok().map(|(newer, _)| newer.txn_id)
+}
+
 fn check(file: &File, bytes: u64, checks: Checks) -> Result<VerifiedFile, Fault> {
     let (newer, older) = read_meta_pages(file)?;
     let (page_bytes, txn_id) = (newer.free.width, newer.txn_id);
