@@ -42,6 +42,7 @@ use self::frontend::cluster_view::ClusterView;
 use self::read_repair::{NoReadRepair, ReadRepair};
 pub use self::request::context::{QueryContext, TENANT_LABEL};
 use self::response::error::QueryError;
+use self::response::recorder::{Recorder, WarningFields};
 use self::scan::lru::Cache;
 use self::scan::packs::Packs;
 use self::sharing::SHARED_BYTES_MIN;
@@ -49,7 +50,7 @@ use self::sharing::named_task::NamedTask;
 use self::sites::links::SiteLinks;
 use self::sites::progress::Progress;
 use self::sites::view::View;
-use self::sites::warnings::{Recorder, SiteWarning};
+use self::sites::warnings::SiteWarning;
 use crate::columns::prebuild::ColumnPrebuilder;
 
 /// Executes queries.
@@ -74,7 +75,7 @@ pub struct Querier {
     sites: Arc<Mutex<Option<Arc<dyn SiteLinks>>>>,
     view: Arc<View>,
     progress: Option<watch::Sender<Progress>>,
-    site_warnings: Recorder,
+    recorder: Recorder,
     /// The amount of text from which the replicas of a stream share its scan.
     shared_bytes_min: Arc<AtomicU64>,
     /// If set, a subquery scans exactly these tasks for another replica.
@@ -83,7 +84,7 @@ pub struct Querier {
 
 grapevine_base::thread_safe! {
     Querier: env ingester index packs columns results summaries deletes metrics neighbours freshness policy
-    sites view progress site_warnings shared_bytes_min delegated
+    sites view progress recorder shared_bytes_min delegated
 }
 
 /// A log query.
@@ -135,7 +136,7 @@ impl Querier {
             sites: Arc::default(),
             view: Arc::default(),
             progress: None,
-            site_warnings: Recorder::default(),
+            recorder: Recorder::default(),
             shared_bytes_min: Arc::new(AtomicU64::new(SHARED_BYTES_MIN)),
             delegated: None,
         }
@@ -204,16 +205,22 @@ impl Querier {
         Querier { progress: Some(progress), ..self.clone() }
     }
 
-    /// A querier for one request, which supports [`Self::take_site_warnings`].
+    /// A querier for one request, which supports [`Self::describe_warnings`].
     #[doc(hidden)]
     pub fn with_site_warnings(&self) -> Querier {
-        Querier { site_warnings: Recorder::enabled(), ..self.clone() }
+        Querier { recorder: Recorder::enabled(), ..self.clone() }
     }
 
     /// Returns the site and kind for those of the latest warnings that are about sites.
     #[doc(hidden)]
     pub fn take_site_warnings(&self, warnings: &[String]) -> Vec<SiteWarning> {
-        self.site_warnings.take(warnings)
+        self.describe_warnings(warnings).site_warnings
+    }
+
+    /// Returns the kinds and subjects of the latest warnings, and forgets them.
+    #[doc(hidden)]
+    pub fn describe_warnings(&self, warnings: &[String]) -> WarningFields {
+        self.recorder.take(warnings)
     }
 
     fn with_view(&self, view: View) -> Querier {

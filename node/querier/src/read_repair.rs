@@ -16,6 +16,7 @@ use grapevine_storage::push_id::PushId;
 use tokio::time::Instant;
 
 use super::frontend::shard_assignment::ShardAssigner;
+use super::response::warnings::Warnings;
 
 /// The maximum number of unconfirmed pushes in one query, counted once for each holder. It is enough for
 /// 10,000 pushes a second with two other holders and confirmation within half a second. Beyond it, the result
@@ -68,6 +69,13 @@ pub struct UnconfirmedSet {
     pub warnings: Vec<String>,
 }
 
+/// The replicas for which unconfirmed items are collected.
+#[derive(Debug)]
+pub enum Readers<'a> {
+    All(&'a ShardAssigner),
+    One(NodeId, TokenRangeSet),
+}
+
 /// Tracks the data that has not reached all its replicas yet.
 #[async_trait::async_trait]
 pub trait ReadRepair: Send + Sync + fmt::Debug {
@@ -90,6 +98,27 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
         _: Instant,
     ) -> Option<UnconfirmedSet> {
         None
+    }
+
+    /// Like [`Self::unconfirmed`] or [`Self::unconfirmed_for`], with the kinds of the warnings.
+    #[doc(hidden)]
+    async fn collect_unconfirmed(
+        &self,
+        tenants: &[Arc<str>],
+        range: TimeRange,
+        readers: Readers<'_>,
+        deadline: Instant,
+    ) -> Option<(Vec<Unconfirmed>, Warnings)> {
+        let found = match readers {
+            Readers::All(spread) => self.unconfirmed(tenants, range, spread, deadline).await,
+            Readers::One(node, share) => {
+                self.unconfirmed_for(tenants, range, (node, share), deadline).await?
+            }
+        };
+
+        let mut warnings = Warnings::default();
+        found.warnings.into_iter().for_each(|text| warnings.add(text));
+        Some((found.unconfirmed, warnings))
     }
 
     /// Makes sure that the replica of a shard has its part of these items, and has completed pack sync with

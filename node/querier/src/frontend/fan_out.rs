@@ -27,11 +27,12 @@ use super::shard_assignment::{ShardAssigner, ShardAssignment};
 use super::shard_reader::{ShardError, ShardReader, ShardResult};
 use super::standby::Standby;
 use crate::Querier;
-use crate::read_repair::Unconfirmed;
+use crate::read_repair::{Readers, Unconfirmed};
 use crate::request::context::QueryContext;
-use crate::response::diagnostics::{QueryDiagnostics, unreached};
+use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::response::explain;
+use crate::response::warnings::{Kind, Warning};
 use crate::subquery::{Subquery, SubqueryContext};
 
 /// The maximum number of multi-item responses that are received at once. The other nodes hold their results until
@@ -59,6 +60,8 @@ struct ClusterState {
     pulse: Option<Arc<Liveness>>,
     /// The nodes whose absence does not make the result partial.
     stopped: Vec<NodeId>,
+    /// The number of nodes that have not been seen since the start. Their token ranges are unknown.
+    unheard: usize,
     /// The standby task, which is aborted when the query ends.
     standby: JoinSet<()>,
 }
@@ -78,7 +81,15 @@ impl ClusterState {
                 spread.pass_over(&peer.id, &TokenRangeSet::all());
             }
         }
-        ClusterState { neighbours, view, spread, pulse, stopped: Vec::new(), standby: JoinSet::new() }
+        ClusterState {
+            neighbours,
+            view,
+            spread,
+            pulse,
+            stopped: Vec::new(),
+            unheard: 0,
+            standby: JoinSet::new(),
+        }
     }
 }
 
@@ -109,21 +120,23 @@ impl<'q> FanOut<'q> {
                 range,
             ));
             if is_cut_off {
-                notes.warnings.add(
+                notes.warnings.push(Warning::new(
+                    Kind::RangesUnavailable,
                     "this node has not reached any other node since it started; results are missing entries \
-                     that only other nodes have"
-                        .into(),
-                );
+                     that only other nodes have",
+                ));
             }
             for clone in fan.view.clones().iter().filter(|_| !planted::is(Bug::IgnoresClones)) {
                 let name = &clone.id;
-                notes.warnings.add(format!(
-                    "node `{name}` runs at two addresses; results may be missing recent entries"
-                ));
+                let text =
+                    format!("node `{name}` runs at two addresses; results may be missing recent entries");
+                notes.warnings.push(Warning::about(Kind::DuplicateNode, name.as_str(), text));
             }
             // A node that is in the view by now is either queried or reported as unreachable.
-            let unheard = unheard.iter().filter(|member| fan.view.peer(member).is_none());
-            unheard.for_each(|member| notes.warnings.add(unreached(member)));
+            for member in unheard.iter().filter(|member| fan.view.peer(member).is_none()) {
+                fan.unheard += 1;
+                notes.warnings.add_unreachable(member);
+            }
             unconfirmed = doubts(querier, asker, range, (&fan.spread, deadline), &mut notes).await;
         }
         // Peers give memory to subqueries in the order of this time, so it stays the same when a query is repeated.
@@ -170,17 +183,18 @@ impl<'q> FanOut<'q> {
             let ShardAssignment { readers, orphaned } = assigned;
             if !orphaned.is_empty() {
                 let percent = orphaned.fraction() * 100.0;
-                self.notes.warnings.add(format!(
+                let text = format!(
                     "no replica is available for {percent:.1}% of the ring; its lines are missing from the \
                      results"
-                ));
+                );
+                self.notes.warnings.push(Warning::new(Kind::RangesUnavailable, text));
             }
             for (node, share) in readers {
                 let is_pressed = spread.is_last_resort(&node);
                 if is_pressed {
-                    self.notes.warnings.add(format!(
-                        "node `{node}` is still catching up; results may be missing recent entries"
-                    ));
+                    let text =
+                        format!("node `{node}` is still catching up; results may be missing recent entries");
+                    self.notes.warnings.push(Warning::about(Kind::ReplicationLag, node.as_str(), text));
                 }
 
                 let piece = SubqueryContext { share, ..piece.clone() };
@@ -262,9 +276,15 @@ impl<'q> FanOut<'q> {
             if let Some(why) = why {
                 tracing::debug!(%node, why, "a node was unreachable");
             }
-            notes.warnings.add(unreached(node));
+            notes.warnings.add_unreachable(node);
         }
-        fan.iter().flat_map(|fan| &fan.stopped).for_each(|node| notes.warnings.remove(&unreached(node)));
+        fan.iter().flat_map(|fan| &fan.stopped).for_each(|node| notes.warnings.remove_unreachable(node));
+
+        if !notes.warnings.is_empty()
+            && fan.is_some_and(|fan| !fan.spread.has_replica_of_each_range(fan.unheard))
+        {
+            notes.warnings.mark_ranges_unavailable();
+        }
         notes
     }
 }
@@ -277,7 +297,10 @@ async fn doubts(
     (spread, deadline): (&ShardAssigner, Instant),
     notes: &mut QueryDiagnostics,
 ) -> Arc<[Unconfirmed]> {
-    let found = querier.freshness().unconfirmed(&asker.tenants, range, spread, deadline).await;
-    found.warnings.into_iter().for_each(|text| notes.warnings.add(text));
-    found.unconfirmed.into()
+    let found =
+        querier.freshness().collect_unconfirmed(&asker.tenants, range, Readers::All(spread), deadline).await;
+    let (unconfirmed, warnings) = found.unwrap_or_default();
+
+    notes.warnings.merge(warnings);
+    unconfirmed.into()
 }

@@ -122,7 +122,8 @@ impl Querier {
 
     /// Takes the final warnings out of the diagnostics, and counts a partial result in the metrics.
     pub(crate) fn warnings(&self, mut notes: QueryDiagnostics) -> (Vec<String>, QueryDiagnostics) {
-        let warnings = std::mem::take(&mut notes.warnings).into_texts();
+        let details = std::mem::take(&mut notes.warnings).into_details();
+        let warnings: Vec<String> = details.map(|warning| self.recorder.record(warning)).collect();
         if !warnings.is_empty() {
             self.metrics.incomplete_answers.inc();
         }

@@ -219,6 +219,19 @@ impl ShardAssigner {
         Some(self.assign(share))
     }
 
+    /// Whether each token range has a running replica, even if `unheard` nodes outside the ring were among its replicas.
+    pub(super) fn has_replica_of_each_range(&self, unheard: usize) -> bool {
+        let is_running = |node: &NodeId| self.is_live(node) || self.lagging.contains_key(node);
+        let is_read = self
+            .ring
+            .owned_ranges(self.replicas)
+            .all(|(_, owners)| owners.iter().any(|member| is_running(&member.id)));
+
+        is_read
+            && !self.ring.is_empty()
+            && (unheard == 0 || unheard + self.unreachable().count() < self.replicas)
+    }
+
     /// The nodes that own token ranges and cannot be queried, with the reason if it is known.
     pub fn unreachable(&self) -> impl Iterator<Item = (&NodeId, Option<&str>)> {
         let dead = self.silent.iter().filter(|id| !self.failed.contains_key(*id));

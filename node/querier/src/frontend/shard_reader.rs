@@ -19,9 +19,10 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::Querier;
-use crate::read_repair::{UNCONFIRMED_MAX, UNCONFIRMED_USUAL, UnconfirmedItem};
+use crate::read_repair::{Readers, UNCONFIRMED_MAX, UNCONFIRMED_USUAL, UnconfirmedItem};
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
+use crate::response::warnings::Warnings;
 use crate::subquery::client;
 use crate::subquery::wire::{Frame, Message};
 use crate::subquery::{Subquery, SubqueryContext, Taken, failure};
@@ -112,7 +113,8 @@ impl ShardReader {
             tracing::debug!(node = %self.node, took = ?began.elapsed(), pushes = pushes(&piece), "a subquery was slow");
         }
         if let Ok((_, notes)) = &mut outcome {
-            warnings.into_iter().for_each(|text| notes.warnings.add(text));
+            notes.warnings.merge(warnings);
+            notes.warnings.attribute_to(&self.node);
         }
         ShardResult { node: self.node, share: piece.share, was_pressed: self.is_pressed, outcome }
     }
@@ -121,23 +123,26 @@ impl ShardReader {
     /// that list is long, it is collected again for this replica alone, which would otherwise mistake another
     /// replica's backlog for its own. Returns warnings about data that may be missing.
     #[compile_once]
-    async fn narrow(&self, querier: &Querier, range: TimeRange, piece: &mut SubqueryContext) -> Vec<String> {
+    async fn narrow(&self, querier: &Querier, range: TimeRange, piece: &mut SubqueryContext) -> Warnings {
         if self.is_pressed {
             piece.unconfirmed = Arc::default();
         }
-        let mut warnings = Vec::new();
+        let mut warnings = Warnings::default();
         if pushes(piece) > UNCONFIRMED_USUAL {
-            let (tenants, reader) = (&piece.asker.tenants, (self.node.clone(), piece.share.clone()));
-            if let Some(found) =
-                querier.freshness().unconfirmed_for(tenants, range, reader, self.deadline).await
-            {
-                (piece.unconfirmed, warnings) = (found.unconfirmed.into(), found.warnings);
+            let reader = Readers::One(self.node.clone(), piece.share.clone());
+            let found = querier
+                .freshness()
+                .collect_unconfirmed(&piece.asker.tenants, range, reader, self.deadline)
+                .await;
+            if let Some((unconfirmed, found)) = found {
+                piece.unconfirmed = unconfirmed.into();
+                warnings = found;
             }
         }
         if piece.unconfirmed.len() > UNCONFIRMED_MAX {
             piece.unconfirmed = piece.unconfirmed[..UNCONFIRMED_MAX].into();
-            warnings.push(
-                "too many pushes are not fully replicated yet; results may be missing recent entries".into(),
+            warnings.add_replication_lag(
+                "too many pushes are not fully replicated yet; results may be missing recent entries",
             );
         }
         warnings

@@ -1,9 +1,9 @@
 //! The diagnostics that accompany a query result: statistics, warnings and the output of `explain`.
 
 use bincode::{Decode, Encode};
-use grapevine_gossip::ring::NodeId;
 
 use super::result::Stats;
+pub use super::warnings::unreached;
 use crate::scan::executor::Warnings;
 
 /// The maximum number of warnings, or of `explain` lines, that a node may send. Normal use stays far below it.
@@ -28,18 +28,11 @@ pub struct WireDiagnostics {
     explain: Vec<String>,
 }
 
-/// The warning for a node that did not take part in a query. Other replicas read all its ranges, but it may
-/// have accepted pushes alone during a partition, which cannot be distinguished from a failure. So any
-/// missing node causes a warning.
-pub fn unreached(member: &NodeId) -> String {
-    format!("node `{member}` is unreachable; results are missing any entries that only this node has")
-}
-
 impl QueryDiagnostics {
     /// Adds the statistics and warnings of another part of the same query, but not its `explain` output.
     pub fn merge(&mut self, other: QueryDiagnostics) {
         self.stats.merge(&other.stats);
-        other.warnings.into_texts().into_iter().for_each(|text| self.warnings.add(text));
+        self.warnings.merge(other.warnings);
     }
 
     /// Converts to the wire format.

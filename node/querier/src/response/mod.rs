@@ -3,5 +3,6 @@
 pub mod diagnostics;
 pub mod error;
 pub mod explain;
+pub mod recorder;
 pub mod result;
 pub mod warnings;

@@ -1,41 +1,130 @@
-//! The warnings of a query result.
+//! The warnings of a query result. Code acts on their kinds and subjects; only people read their texts.
+
+use grapevine_gossip::ring::NodeId;
+use serde::Serialize;
 
 /// The maximum number of warnings of one query. Further ones are only counted.
 const WARNINGS_MAX: usize = 20;
 
+/// What a warning means for the result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Kind {
+    /// A node is unreachable, but other replicas read its token ranges.
+    NodeUnreachable,
+    /// Some token ranges had no reachable replica.
+    RangesUnavailable,
+    /// A node could not read everything that it should have.
+    Incomplete,
+    /// Recent pushes may not have reached the replica that was read.
+    ReplicationLag,
+    /// A node runs at two addresses.
+    DuplicateNode,
+    /// A live tail has lost or regained a node.
+    TailGap,
+    /// It is also in `siteWarnings`.
+    Site,
+}
+
+/// An element of `warningDetails` in a response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Warning {
+    pub(super) kind: Kind,
+    /// The node or the site. `None` stands for the whole cluster, or a standalone node.
+    subject: Option<String>,
+    #[serde(rename = "warning")]
+    pub(crate) text: String,
+}
+
+impl Warning {
+    pub(crate) fn new(kind: Kind, text: impl Into<String>) -> Self {
+        Warning { kind, subject: None, text: text.into() }
+    }
+
+    pub(crate) fn about(kind: Kind, subject: &str, text: String) -> Self {
+        Warning { kind, subject: Some(subject.to_owned()), text }
+    }
+}
+
+/// The warning for a node that did not take part in a query. Even if other replicas read all its ranges, it may
+/// have accepted pushes alone during a partition, which cannot be distinguished from a failure. So any
+/// missing node causes a warning.
+pub fn unreached(member: &NodeId) -> String {
+    format!("node `{member}` is unreachable; results are missing any entries that only this node has")
+}
+
 /// Warnings about data that is missing from a result.
 #[derive(Clone, Debug, Default)]
 pub struct Warnings {
-    listed: Vec<String>,
+    listed: Vec<Warning>,
     more: usize,
 }
 
 impl Warnings {
-    /// Adds a warning, unless it is already present.
+    /// Adds a warning about data that could not be read, unless it is already present.
     pub fn add(&mut self, text: String) {
+        self.push(Warning::new(Kind::Incomplete, text));
+    }
+
+    #[doc(hidden)]
+    pub fn add_unreachable(&mut self, node: &NodeId) {
+        self.push(Warning::about(Kind::NodeUnreachable, node.as_str(), unreached(node)));
+    }
+
+    #[doc(hidden)]
+    pub fn add_replication_lag(&mut self, text: &str) {
+        self.push(Warning::new(Kind::ReplicationLag, text));
+    }
+
+    pub(crate) fn push(&mut self, warning: Warning) {
         match self.listed.len() < WARNINGS_MAX {
-            _ if self.listed.contains(&text) => {}
-            true => self.listed.push(text),
+            _ if self.listed.iter().any(|other| other.text == warning.text) => {}
+            true => self.listed.push(warning),
             false => self.more += 1,
         }
     }
 
     /// Adds warnings regardless of the limit. The caller bounds their number.
-    pub(crate) fn add_all(&mut self, warnings: impl IntoIterator<Item = String>) {
+    pub(crate) fn add_all(&mut self, warnings: impl IntoIterator<Item = Warning>) {
         self.listed.extend(warnings);
     }
 
-    pub(crate) fn remove(&mut self, text: &str) {
-        self.listed.retain(|other| other != text);
+    pub(crate) fn merge(&mut self, other: Warnings) {
+        other.listed.into_iter().for_each(|warning| self.push(warning));
+        self.more += other.more;
+    }
+
+    /// Makes a node the subject of the warnings that it has reported.
+    pub(crate) fn attribute_to(&mut self, node: &NodeId) {
+        for warning in &mut self.listed {
+            warning.subject.get_or_insert_with(|| node.to_string());
+        }
+    }
+
+    pub(crate) fn remove_unreachable(&mut self, node: &NodeId) {
+        self.listed.retain(|other| {
+            other.kind != Kind::NodeUnreachable || other.subject.as_deref() != Some(node.as_str())
+        });
+    }
+
+    /// Records that other replicas did not cover the unreachable nodes.
+    pub(crate) fn mark_ranges_unavailable(&mut self) {
+        for warning in self.listed.iter_mut().filter(|warning| warning.kind == Kind::NodeUnreachable) {
+            warning.kind = Kind::RangesUnavailable;
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.listed.is_empty() && self.more == 0
     }
 
+    pub(crate) fn into_details(self) -> impl Iterator<Item = Warning> {
+        let more = (self.more > 0).then(|| format!("{} more warnings are not shown", self.more));
+        self.listed.into_iter().chain(more.map(|text| Warning::new(Kind::Incomplete, text)))
+    }
+
     /// Returns the warnings as they appear in the response.
     pub fn into_texts(self) -> Vec<String> {
-        let more = (self.more > 0).then(|| format!("{} more warnings are not shown", self.more));
-        self.listed.into_iter().chain(more).collect()
+        self.into_details().map(|warning| warning.text).collect()
     }
 }

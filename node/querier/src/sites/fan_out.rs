@@ -192,7 +192,7 @@ impl<'q> SiteFanOut<'q> {
         let mut notes = self.ring.finish();
         let absent = self.reports.absent.into_values().filter(|_| !planted::is(Bug::HidesAbsentSites));
         let warnings = absent.chain(self.reports.warnings.into_values().flatten());
-        notes.warnings.add_all(warnings.map(|warning| self.querier.site_warnings.record(warning)));
+        notes.warnings.add_all(warnings.map(|warning| self.querier.recorder.record_site(warning)));
         notes
     }
 }

@@ -1,10 +1,6 @@
 //! The warnings about sites. Code acts on their kinds and site names; only people read their texts.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
-
 use grapevine_base::clock::rfc3339;
-use grapevine_base::runtime::exec::lock;
 use grapevine_ruler::cut;
 use serde::Serialize;
 
@@ -35,7 +31,7 @@ pub struct SiteWarning {
     /// The text without the name of the site.
     detail: String,
     /// The whole text.
-    warning: String,
+    pub(crate) warning: String,
 }
 
 impl SiteWarning {
@@ -74,31 +70,6 @@ impl SiteWarning {
     /// The site has sent this warning.
     pub(crate) fn relayed(site: &str, text: &str) -> Self {
         SiteWarning { warning: attributed(site, text), ..Self::new(site, Kind::Partial, &printable(text)) }
-    }
-}
-
-/// The site warnings of one request, by their text. The public result types have only the text. The default records nothing.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Recorder(Option<Arc<Mutex<BTreeMap<String, SiteWarning>>>>);
-
-impl Recorder {
-    pub(crate) fn enabled() -> Self {
-        Recorder(Some(Arc::default()))
-    }
-
-    /// Records a warning and returns its text.
-    pub(crate) fn record(&self, warning: SiteWarning) -> String {
-        let text = warning.warning.clone();
-        if let Some(recorded) = &self.0 {
-            lock(recorded).insert(text.clone(), warning);
-        }
-        text
-    }
-
-    /// Returns the warnings with these texts, and forgets all.
-    pub(crate) fn take(&self, texts: &[String]) -> Vec<SiteWarning> {
-        let recorded = self.0.as_ref().map(|all| std::mem::take(&mut *lock(all))).unwrap_or_default();
-        texts.iter().filter_map(|text| recorded.get(text).cloned()).collect()
     }
 }
 

@@ -165,7 +165,7 @@ impl Querier {
         let mut tail = ClusterTail {
             incoming,
             sent_lines: SentLines::default(),
-            gaps: Arc::new(Mutex::new(Gaps::new(self.site_warnings.clone()))),
+            gaps: Arc::new(Mutex::new(Gaps::new(self.recorder.clone()))),
             tasks: JoinSet::new(),
         };
 

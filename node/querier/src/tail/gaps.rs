@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_base::planted::{self, Bug};
 use grapevine_gossip::ring::NodeId;
 
-use crate::sites::warnings::{Recorder, SiteWarning};
+use crate::response::recorder::Recorder;
+use crate::response::warnings::{Kind, Warning};
+use crate::sites::warnings::SiteWarning;
 
 const LEFT_OUT: &str = "omitted older entries from a node that runs release 0.1.0, because they look like repaired entries; if \
      any were pushed late, run a query to see them";
@@ -75,11 +77,15 @@ impl Gaps {
 
     /// Takes the warnings since the last call.
     pub(crate) fn take_warnings(&mut self) -> Vec<String> {
-        let left_out = std::mem::take(&mut self.has_left_out).then(|| LEFT_OUT.to_owned());
+        let left_out = std::mem::take(&mut self.has_left_out).then(|| Warning::new(Kind::TailGap, LEFT_OUT));
         let of_sites = std::mem::take(&mut self.site_warnings)
             .into_values()
-            .map(|warning| self.recorder.record(warning));
-        let untold = std::mem::take(&mut self.untold).into_values().chain(left_out).chain(of_sites);
-        untold.filter(|_| !planted::is(Bug::HidesGaps)).collect()
+            .map(|warning| self.recorder.record_site(warning));
+        let of_nodes = std::mem::take(&mut self.untold)
+            .into_iter()
+            .map(|(node, text)| Warning::about(Kind::TailGap, node.as_str(), text));
+
+        let untold = of_nodes.chain(left_out).chain(of_sites).filter(|_| !planted::is(Bug::HidesGaps));
+        untold.map(|warning| self.recorder.record(warning)).collect()
     }
 }

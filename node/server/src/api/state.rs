@@ -76,11 +76,10 @@ pub struct QueryService {
 }
 
 impl QueryService {
-    /// Adds `warnings` and `siteWarnings` to a response body, if there are any.
+    /// Adds `warnings` and the fields that describe them to a response body, if there are any.
     pub(super) fn with_warnings(&self, mut body: Json, warnings: &[String]) -> Json {
-        let of_sites = self.querier.take_site_warnings(warnings);
-        if !of_sites.is_empty() {
-            body["siteWarnings"] = json!(of_sites);
+        if let Json::Object(fields) = json!(self.querier.describe_warnings(warnings)) {
+            fields.into_iter().for_each(|(name, value)| body[name] = value);
         }
         with_warnings(body, warnings)
     }

@@ -7,8 +7,8 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_logql::series::{QueryValue, SeriesLabels, format_value};
+use grapevine_querier::response::recorder::WarningFields;
 use grapevine_querier::response::result::{LineLabels, LogLine, QueryResult, Stats, Value};
-use grapevine_querier::sites::warnings::SiteWarning;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 
@@ -61,7 +61,7 @@ fn gzip(body: &[u8]) -> Vec<u8> {
 /// Encodes a query result. `categorize` groups labels by category, and `next` is the cursor of the next page of a
 /// paginated result.
 pub fn query_body(answer: &QueryResult, categorize: bool, next: Option<String>) -> Vec<u8> {
-    query_body_with_sites(answer, categorize, next, &[])
+    query_body_with_details(answer, categorize, next, &WarningFields::default())
 }
 
 /// Adds the warnings to a response body, if there are any.
@@ -72,12 +72,12 @@ pub fn with_warnings(mut body: Json, warnings: &[String]) -> Json {
     body
 }
 
-/// Like [`query_body`], with the field `siteWarnings`.
-pub(crate) fn query_body_with_sites(
+/// Like [`query_body`], with the fields that describe the warnings.
+pub(crate) fn query_body_with_details(
     answer: &QueryResult,
     categorize: bool,
     next: Option<String>,
-    site_warnings: &[SiteWarning],
+    WarningFields { warning_details, site_warnings }: &WarningFields,
 ) -> Vec<u8> {
     let mut out = Vec::with_capacity(4096);
     out.extend_from_slice(br#"{"status":"success","data":{"resultType":""#);
@@ -111,6 +111,10 @@ pub(crate) fn query_body_with_sites(
     if !answer.warnings.is_empty() {
         out.extend_from_slice(br#","warnings":"#);
         write(&mut out, &answer.warnings);
+    }
+    if !warning_details.is_empty() {
+        out.extend_from_slice(br#","warningDetails":"#);
+        write(&mut out, warning_details);
     }
     if !site_warnings.is_empty() {
         out.extend_from_slice(br#","siteWarnings":"#);

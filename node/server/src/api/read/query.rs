@@ -12,8 +12,8 @@ use grapevine_logql::print::pretty;
 use grapevine_logql::range::Steps;
 use grapevine_querier::label_queries::series::LabelResult;
 use grapevine_querier::response::error::QueryError;
+use grapevine_querier::response::recorder::WarningFields;
 use grapevine_querier::response::result::QueryResult;
-use grapevine_querier::sites::warnings::SiteWarning;
 use grapevine_querier::{LogQuery, Querier, QueryContext};
 use grapevine_storage::index::TimeRange;
 use grapevine_storage::stream::Labels;
@@ -27,7 +27,7 @@ use crate::api::codec::header::text;
 use crate::api::codec::params::{Bounds, Direction, Params, RangeParams};
 use crate::api::codec::request::Tenants;
 pub use crate::api::codec::respond::with_warnings;
-use crate::api::codec::respond::{json as respond, json_bytes, query_body_with_sites};
+use crate::api::codec::respond::{json as respond, json_bytes, query_body_with_details};
 use crate::api::middleware::memory::{encoded_bytes, hold_text, hold_tree, json_bytes_of, labels_json_bytes};
 use crate::api::state::QueryService;
 
@@ -86,8 +86,8 @@ async fn encode(
     const BLOCKING_BYTES_MIN: usize = 1 << 20;
     let bytes = encoded_bytes(&answer);
     hold_text(bytes)?;
-    let site_warnings = service.querier.take_site_warnings(&answer.warnings);
-    let encode = move || query_body_with_sites(&answer, categorize, next, &site_warnings);
+    let details = service.querier.describe_warnings(&answer.warnings);
+    let encode = move || query_body_with_details(&answer, categorize, next, &details);
     Ok(if bytes < BLOCKING_BYTES_MIN { encode() } else { service.env.exec.run(Lane::Scan, encode).await })
 }
 
@@ -263,8 +263,8 @@ pub async fn series(
     let LabelResult { found, warnings } =
         service.querier.series(&asker(&service, &tenants), &groups, range).await?;
     hold_text(found.iter().map(|labels| labels_json_bytes(labels.iter())).sum())?;
-    let site_warnings = service.querier.take_site_warnings(&warnings);
-    let body = SeriesBody { data: found, status: "success", warnings, site_warnings };
+    let details = service.querier.describe_warnings(&warnings);
+    let body = SeriesBody { data: found, status: "success", warnings, details };
     Ok(respond(&service.env.exec, &headers, &body).await)
 }
 
@@ -276,8 +276,8 @@ struct SeriesBody {
     status: &'static str,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
-    #[serde(rename = "siteWarnings", skip_serializing_if = "Vec::is_empty")]
-    site_warnings: Vec<SiteWarning>,
+    #[serde(flatten)]
+    details: WarningFields,
 }
 
 fn as_objects<S: Serializer>(streams: &BTreeSet<Labels>, to: S) -> std::result::Result<S::Ok, S::Error> {

@@ -30,9 +30,10 @@ use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_ingest::ingester::Ingester;
 use grapevine_querier::frontend::shard_assignment::ShardAssigner;
 use grapevine_querier::read_repair::{
-    Moment, ReadRepair, UNCONFIRMED_MAX, UNCONFIRMED_USUAL, Unconfirmed, UnconfirmedItem, UnconfirmedSet,
+    Moment, ReadRepair, Readers, UNCONFIRMED_MAX, UNCONFIRMED_USUAL, Unconfirmed, UnconfirmedItem,
+    UnconfirmedSet,
 };
-use grapevine_querier::response::diagnostics::unreached;
+use grapevine_querier::response::warnings::Warnings;
 use grapevine_storage::index::{Day, TimeRange};
 use grapevine_storage::stream::StreamId;
 use tokio::time::{Instant, timeout_at};
@@ -83,25 +84,43 @@ impl ReadRepair for ClusterReadRepair {
         spread: &ShardAssigner,
         deadline: Instant,
     ) -> UnconfirmedSet {
-        if planted::is(Bug::DoubtsNothing) {
-            return UnconfirmedSet::default();
-        }
-        let readers = spread.assign(&TokenRangeSet::all()).readers;
-        let is_alone = self.0.owners.placement().live_or_unplaced_peers().next().is_none();
-        if is_alone && readers.iter().all(|(reader, _)| reader == self.0.owners.cluster.me()) {
-            return UnconfirmedSet::default();
-        }
-        self.0.unconfirmed_collector.collect_from_all(tenants, range, readers, deadline).await
+        self.collect_unconfirmed(tenants, range, Readers::All(spread), deadline)
+            .await
+            .map(with_texts)
+            .unwrap_or_default()
     }
 
     async fn unconfirmed_for(
         &self,
         tenants: &[Arc<str>],
         range: TimeRange,
-        reader: (NodeId, TokenRangeSet),
+        (node, share): (NodeId, TokenRangeSet),
         deadline: Instant,
     ) -> Option<UnconfirmedSet> {
-        Some(self.0.unconfirmed_collector.collect_from_all(tenants, range, vec![reader], deadline).await)
+        self.collect_unconfirmed(tenants, range, Readers::One(node, share), deadline).await.map(with_texts)
+    }
+
+    async fn collect_unconfirmed(
+        &self,
+        tenants: &[Arc<str>],
+        range: TimeRange,
+        readers: Readers<'_>,
+        deadline: Instant,
+    ) -> Option<(Vec<Unconfirmed>, Warnings)> {
+        let readers = match readers {
+            Readers::One(node, share) => vec![(node, share)],
+            Readers::All(spread) => {
+                let readers = spread.assign(&TokenRangeSet::all()).readers;
+                let is_alone = self.0.owners.placement().live_or_unplaced_peers().next().is_none()
+                    && readers.iter().all(|(reader, _)| reader == self.0.owners.cluster.me());
+                if is_alone || planted::is(Bug::DoubtsNothing) {
+                    return None;
+                }
+                readers
+            }
+        };
+
+        Some(self.0.unconfirmed_collector.collect_from_all(tenants, range, readers, deadline).await)
     }
 
     async fn catch_up(
@@ -194,6 +213,10 @@ impl ReadRepair for ClusterReadRepair {
     }
 }
 
+fn with_texts((unconfirmed, warnings): (Vec<Unconfirmed>, Warnings)) -> UnconfirmedSet {
+    UnconfirmedSet { unconfirmed, warnings: warnings.into_texts() }
+}
+
 /// Collects the pushes and packs that are not known to be on all their replicas.
 #[derive(Debug)]
 pub(crate) struct UnconfirmedCollector {
@@ -215,7 +238,7 @@ impl UnconfirmedCollector {
         range: TimeRange,
         readers: Vec<(NodeId, TokenRangeSet)>,
         deadline: Instant,
-    ) -> UnconfirmedSet {
+    ) -> (Vec<Unconfirmed>, Warnings) {
         let placement = self.owners.placement();
         let message = UnconfirmedRequest {
             tenants: tenants.iter().map(|tenant| tenant.to_string()).collect(),
@@ -223,9 +246,9 @@ impl UnconfirmedCollector {
             readers: readers.iter().map(|(reader, share)| (reader.to_string(), share.arcs())).collect(),
             most: UNCONFIRMED_MAX as u32 + 1,
         };
-        let mut found = UnconfirmedSet::default();
+        let mut warnings = Warnings::default();
         let peers = placement.live_or_unplaced_peers().collect();
-        let (own, theirs) = self.collect(message, peers, deadline, &mut found.warnings).await;
+        let (own, theirs) = self.collect(message, peers, deadline, &mut warnings).await;
         let theirs = join_all(theirs.into_iter().map(|(peer, answer)| async move {
             let is_gone = answer.is_ok() && self.has_become_unreachable(peer, deadline).await;
             (
@@ -256,7 +279,7 @@ impl UnconfirmedCollector {
                 Ok(doubtful) => note(&peer.id, doubtful),
                 Err(reason) => {
                     tracing::debug!(peer = %peer.id, reason, "a node did not list its unconfirmed pushes");
-                    found.warnings.push(unreached(&peer.id));
+                    warnings.add_unreachable(&peer.id);
                 }
             }
         }
@@ -270,8 +293,7 @@ impl UnconfirmedCollector {
             .into_iter()
             .map(|(holder, moment)| Unconfirmed { doubt: UnconfirmedItem::Before(moment), holder });
         // Pushes come last, because the other items matter more if the list is truncated.
-        found.unconfirmed = moments.chain(packs).chain(pushes).collect();
-        found
+        (moments.chain(packs).chain(pushes).collect(), warnings)
     }
 
     /// The lists of this node and of `peers`. If a handoff may have hidden a push from all of them (see [`self::handoff`]),
@@ -281,7 +303,7 @@ impl UnconfirmedCollector {
         mut request: UnconfirmedRequest,
         peers: Vec<&'p Peer>,
         deadline: Instant,
-        warnings: &mut Vec<String>,
+        warnings: &mut Warnings,
     ) -> (UnconfirmedResponse, Lists<'p>) {
         let Round { mut own, mut theirs, mut has_handoff } = self.round(&request, peers, deadline).await;
         // Without tenants no heads are searched.
@@ -307,8 +329,9 @@ impl UnconfirmedCollector {
             has_handoff = again.has_handoff;
         }
         if has_handoff {
-            warnings
-                .push("packs were compacted during the query; results may be missing recent entries".into());
+            warnings.add_replication_lag(
+                "packs were compacted during the query; results may be missing recent entries",
+            );
         }
         (own, theirs)
     }

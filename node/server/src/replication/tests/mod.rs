@@ -21,6 +21,7 @@ mod sessions;
 mod stores;
 mod strict;
 mod tails;
+mod warnings;
 
 use std::time::Duration;
 

@@ -1,0 +1,58 @@
+//! Tests the kinds and subjects of warnings in responses.
+
+use serde_json::{Value, json};
+
+use super::{NOW, Trio, in_heads};
+use crate::testbed::SECOND;
+
+/// The kinds and subjects that each type of response has.
+async fn details(trio: &Trio) -> Vec<Vec<Value>> {
+    let [start, end] = [NOW - SECOND, NOW + SECOND].map(|time| time.to_string());
+    let mut found = Vec::new();
+
+    for (route, name) in [("query_range", "query"), ("series", "match[]"), ("labels", "query")] {
+        let parameters = [(name, r#"{app=~".+"}"#), ("start", &start), ("end", &end)];
+        let response = trio.bed(0).get(&format!("/loki/api/v1/{route}"), &parameters).await;
+        let [texts, details] =
+            ["warnings", "warningDetails"].map(|name| response[name].as_array().cloned().unwrap_or_default());
+
+        assert!(details.iter().map(|detail| &detail["warning"]).eq(&texts), "{response}");
+        found.push(details.iter().map(|detail| json!([detail["kind"], detail["subject"]])).collect());
+    }
+    found
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_can_tell_an_unreachable_node_from_ranges_without_a_replica() {
+    let trio = Trio::with(false, &[("cluster.replication_factor", "2")]).await;
+    let fail = |n: usize| trio.bed(n).node.cluster.as_ref().unwrap().methods().clear();
+    trio.push(0, 0).await;
+    trio.until("pack sync", |node| node.replication.as_ref().unwrap().owners.placements.is_up_to_date())
+        .await;
+
+    fail(2);
+    for found in details(&trio).await {
+        assert!(found.contains(&json!(["node_unreachable", "n2"])), "{found:?}");
+        assert!(found.iter().all(|detail| detail[0] != "ranges_unavailable"), "{found:?}");
+    }
+
+    fail(1);
+    for found in details(&trio).await {
+        assert!(found.contains(&json!(["ranges_unavailable", "n2"])), "{found:?}");
+        assert!(found.iter().all(|detail| detail[0] != "node_unreachable"), "{found:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_subject_of_unreadable_data_is_the_node_that_reports_it() {
+    let trio = Trio::with(false, &[("cluster.replication_factor", "1"), ("cluster.write_acks", "1")]).await;
+    trio.push(0, 0).await;
+    trio.bed(0).node.replication.as_ref().unwrap().flush_everywhere().await.unwrap();
+    trio.until("the flush", |node| in_heads(node) == 0).await;
+
+    trio.bed(1).call("POST", "/workers/reconcile/pause", None).await;
+    trio.bed(1).node.index.want_search().unwrap();
+    for found in details(&trio).await {
+        assert!(found.contains(&json!(["incomplete", "n1"])), "{found:?}");
+    }
+}
