@@ -70,6 +70,8 @@ usage: cargo xtask COMMAND
                       measure how much data moves when a node joins a cluster of NODES nodes
   bench --scale [--binary FILE] [-- SERVE-OPTIONS]
                       grow a cluster on the nodes' own disks to 18 nodes, and print its copies and the cost of a push
+  bench --aged DAYS [--members N] [--binary FILE]
+                      fill a cluster with DAYS small days, and print the disk use of a day and the cost of a restart
   bench --rebuild CHUNKS [--binary FILE]
                       time an index rebuild from a chunk store with CHUNKS chunks
   cluster [--release] start three local nodes for experiments; Ctrl-C stops them

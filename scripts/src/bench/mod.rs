@@ -4,6 +4,7 @@
 //! The main figures are the server's CPU seconds and peak memory, which a noisy host affects less than wall
 //! time. Wall times are printed next to them.
 
+mod aged;
 mod agent;
 mod clients;
 pub(crate) mod cluster;
@@ -77,6 +78,8 @@ struct Options {
     join: Option<usize>,
     /// Measure only clusters of several sizes on the nodes' own disks.
     scale: bool,
+    /// Measure only a cluster with this many days.
+    aged: Option<u32>,
     /// Measure only the effect on clients when a node fails and recovers.
     death: bool,
     /// The lines per second that the clients push during that time.
@@ -148,6 +151,9 @@ pub(crate) fn bench(arguments: &[&str]) -> Result<()> {
         if let Some(count) = options.streams {
             return streams::measure(&options, count).await;
         }
+        if let Some(days) = options.aged {
+            return aged::measure(&options, days).await;
+        }
         if options.protocols {
             return structured::protocols::measure(&options).await;
         }
@@ -193,6 +199,7 @@ fn read(arguments: &[&str]) -> Result<Options> {
         rebuild: None,
         join: None,
         scale: false,
+        aged: None,
         death: false,
         rate: RATE,
         members: 3,
@@ -237,6 +244,7 @@ fn read(arguments: &[&str]) -> Result<Options> {
             "--mb" => options.text_mb = value()?.parse().context("--mb")?,
             "--peer" => options.peer = Some((*value()?).to_owned()),
             "--rebuild" => options.rebuild = Some(value()?.parse().context("--rebuild")?),
+            "--aged" => options.aged = Some(value()?.parse().context("--aged")?),
             "--scale" => options.scale = true,
             "--join" => options.join = Some(value()?.parse().context("--join")?),
             "--binary" => options.binary = Some((*value()?).to_owned()),
@@ -244,6 +252,9 @@ fn read(arguments: &[&str]) -> Result<Options> {
             "--" => options.extra = words.by_ref().map(|w| (*w).to_owned()).collect(),
             _ => bail!("unknown option `{word}`; see `cargo xtask help`"),
         }
+    }
+    if options.aged.is_some() {
+        options.extra.extend(aged::SETTINGS.map(str::to_owned));
     }
     let others = options.s3 || options.cold || options.peer.is_some();
     ensure!(
