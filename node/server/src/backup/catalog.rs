@@ -1,4 +1,4 @@
-//! Reads which snapshots a backup holds. Only one manifest is in memory at a time.
+//! Reads which snapshots a backup holds. Its memory grows with the packs, not with the snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +13,7 @@ use super::copy::read_small;
 use super::history::before_loss;
 use super::legacy::{self, LISTS};
 use super::manifest::{Manifest, ManifestError, ManifestName, Pack, SNAPSHOTS, Snapshot};
+use super::manifest_cache::{Cursor, ManifestCache};
 
 /// The snapshots of a backup.
 #[derive(Debug, Default)]
@@ -55,6 +56,11 @@ impl std::fmt::Display for Unusable {
 
 impl Catalog {
     pub(super) async fn read(place: &ChunkStore) -> Result<Self> {
+        Self::read_with(place, None).await
+    }
+
+    /// Downloads only the manifests that are not in the cache, and updates it.
+    pub(super) async fn read_with(place: &ChunkStore, mut cache: Option<&mut ManifestCache>) -> Result<Self> {
         let mut catalog = Catalog::default();
         // Lists are written after their manifests, so they are read first.
         let mut lists = Vec::new();
@@ -68,15 +74,16 @@ impl Catalog {
         let objects = place.list(SNAPSHOTS).await?;
         let names: BTreeSet<_> =
             objects.iter().filter_map(|object| ManifestName::parse(&object.key)).collect();
-        for name in names {
-            match read_manifest(place, &name).await? {
-                Some(Ok(manifest)) => catalog.add(Some(name), manifest),
-                Some(Err(error)) => {
-                    let (node, number) = (name.node.clone(), name.number);
-                    catalog.unusable.push(Unusable { name: Some(name), node, number, error });
+        let names = Vec::from_iter(names);
+        let nodes: Vec<&[ManifestName]> = names.chunk_by(|a, b| a.node == b.node).collect();
+        for names in nodes {
+            match cache.as_deref_mut() {
+                Some(cache) => {
+                    let mut cursor = cache.open(place, &names[0].node).await;
+                    catalog.add_node(place, names, Some(&mut cursor)).await?;
+                    cache.close(&names[0].node, cursor);
                 }
-                // It has expired since the listing.
-                None => {}
+                None => catalog.add_node(place, names, None).await?,
             }
         }
         for (node, repeated) in lists {
@@ -96,6 +103,38 @@ impl Catalog {
             }
         }
         Ok(catalog)
+    }
+
+    async fn add_node(
+        &mut self,
+        place: &ChunkStore,
+        names: &[ManifestName],
+        mut cursor: Option<&mut Cursor>,
+    ) -> Result<()> {
+        for name in names {
+            let found = match cursor.as_mut().and_then(|cursor| cursor.get(name)) {
+                Some(cached) => Some(Ok(cached)),
+                None => read_manifest(place, name).await?,
+            };
+
+            match found {
+                Some(Ok(manifest)) => {
+                    if let Some(cursor) = &mut cursor {
+                        cursor.keep(name, &manifest);
+                    }
+                    self.add(Some(name.clone()), manifest);
+                }
+                Some(Err(error)) => self.unusable.push(Unusable {
+                    name: Some(name.clone()),
+                    node: name.node.clone(),
+                    number: name.number,
+                    error,
+                }),
+                // It has expired since the listing.
+                None => {}
+            }
+        }
+        Ok(())
     }
 
     fn add(&mut self, name: Option<ManifestName>, manifest: Manifest) {
@@ -152,7 +191,7 @@ pub(super) fn snapshots(entries: &[Entry]) -> Vec<&Snapshot> {
 }
 
 /// Reads a manifest from either of its copies. Returns `None` if neither exists.
-async fn read_manifest(
+pub(super) async fn read_manifest(
     place: &ChunkStore,
     name: &ManifestName,
 ) -> Result<Option<Result<Manifest, ManifestError>>> {

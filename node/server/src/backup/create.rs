@@ -20,6 +20,7 @@ use super::legacy::{self, List};
 use super::manifest::{
     DAMAGED, Manifest, PACKS, Pack, STATE, Snapshot, is_content, pack_object, state_object,
 };
+use super::manifest_cache::ManifestCache;
 use super::prune::{await_deletions, prune, read_keys};
 use super::source::{
     ClusterInfo, Inventory, RunningNode, has_indexed_days, has_unflushed_lines, is_data_dir, is_moved,
@@ -140,7 +141,8 @@ pub async fn back_up(
     let mut report = BackupReport { time, ..BackupReport::default() };
     let is_in_sync = flush(env, node, options, &mut report).await?;
     report.missing.extend(wal_losses(env).await);
-    let catalog = Catalog::read(place).await?;
+    let mut cache = ManifestCache::default();
+    let catalog = Catalog::read_with(place, Some(&mut cache)).await?;
     let name = choose_name(env, &catalog, options).await;
     let writer = Writer::new(env, place, &name).await;
     let mut run = Run {
@@ -193,9 +195,12 @@ pub async fn back_up(
         )
     });
     drop(catalog);
-    match Box::pin(prune(place, &writer, &snapshot.node, options.keep)).await {
+    match Box::pin(prune(place, &writer, &snapshot.node, options.keep, &mut cache)).await {
         Ok(expired) => report.expired = expired,
         Err(error) => report.prune_error = Some(format!("failed to delete expired snapshots: {error:#}")),
+    }
+    if let Err(error) = cache.save(&writer, &snapshot.node).await {
+        tracing::debug!(%error, "failed to cache the manifests; the next backup downloads them");
     }
     if snapshot.cluster.as_ref().is_some_and(ClusterInfo::needs_other_nodes) {
         let warning =

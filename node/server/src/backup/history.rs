@@ -27,14 +27,20 @@ pub(super) fn before_loss(snapshots: &[&Snapshot]) -> Vec<usize> {
     losses.map(|(position, _)| position).collect()
 }
 
+/// The positions of the latest complete snapshot, and of those before a suspected loss.
+pub(super) fn held(snapshots: &[&Snapshot]) -> Vec<usize> {
+    let mut held = before_loss(snapshots);
+    held.extend(snapshots.iter().rposition(|snapshot| snapshot.missing.is_empty()));
+    held
+}
+
 /// The positions of the snapshots that were superseded more than `keep` ago. The latest snapshot, the latest complete one
 /// and those before a suspected loss never expire.
 pub(super) fn expired(snapshots: &[&Snapshot], keep: Duration) -> Vec<usize> {
     let keep = i64::try_from(keep.as_secs()).unwrap_or(i64::MAX);
     let elapsed = elapsed(snapshots, keep);
     let Some(now) = elapsed.last() else { return Vec::new() };
-    let mut held = before_loss(snapshots);
-    held.extend(snapshots.iter().rposition(|snapshot| snapshot.missing.is_empty()));
+    let held = held(snapshots);
     let is_expired = |position: &usize| {
         let successor = snapshots.partition_point(|other| other.number <= snapshots[*position].number);
         !held.contains(position) && elapsed.get(successor).is_some_and(|since| now - since > keep)

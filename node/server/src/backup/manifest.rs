@@ -114,7 +114,7 @@ impl Manifest {
 }
 
 /// What the key of a manifest says. Two runs that choose the same number get different keys.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct ManifestName {
     pub(super) node: String,
     pub(super) number: u64,

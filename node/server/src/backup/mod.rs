@@ -4,6 +4,7 @@
 //! packs/<key>                                a pack, under its key in the chunk store, which ends in its hash
 //! state/<hash>                               the content of a state file, such as rules.json
 //! snapshots/<node>/<number>-<hash>.json      a snapshot's manifest; `.copy` is its second copy
+//! cache/<node>                               the node's manifests as differences, which may be deleted
 //! pruning/<node>                             the objects that a node is about to delete
 //! damaged.json                               the packs that the last verification could not repair
 //! lists/<node>.json, files/<host>/<name>     the latest snapshot in the format of releases without snapshots
@@ -18,6 +19,7 @@ mod create;
 mod history;
 mod legacy;
 mod manifest;
+mod manifest_cache;
 mod merge;
 mod plan;
 mod prune;

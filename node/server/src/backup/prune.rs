@@ -13,9 +13,10 @@ use anyhow::Result;
 use grapevine_storage::chunk_store::ChunkStore;
 use tokio::time::{Instant, sleep};
 
-use super::catalog::{Catalog, snapshots};
+use super::catalog::{Catalog, read_manifest, snapshots};
 use super::copy::{Writer, read_small};
 use super::manifest::{Manifest, ManifestError, is_content};
+use super::manifest_cache::ManifestCache;
 use super::{history, legacy};
 
 const PRUNING: &str = "pruning";
@@ -28,9 +29,10 @@ pub(super) async fn prune(
     writer: &Writer<'_>,
     node: &str,
     keep: Duration,
+    cache: &mut ManifestCache,
 ) -> Result<usize> {
     let marker = format!("{PRUNING}/{node}");
-    let catalog = Catalog::read(place).await?;
+    let catalog = Catalog::read_with(place, Some(cache)).await?;
     if catalog.unusable.iter().any(|other| other.error == ManifestError::Newer) {
         // The objects that such a snapshot needs are unknown.
         return Ok(0);
@@ -45,7 +47,12 @@ pub(super) async fn prune(
     let mut objects = interrupted.unwrap_or_default();
     let expired: Vec<_> = expired.into_iter().map(|position| &entries[position]).collect();
     for entry in &expired {
-        objects.extend(entry.manifest(place).await?.objects());
+        // The cache may have hidden that a manifest is damaged. The next run finds its objects as orphans.
+        let manifest = match &entry.name {
+            Some(name) => read_manifest(place, name).await?.and_then(Result::ok),
+            None => Some(entry.manifest(place).await?),
+        };
+        objects.extend(manifest.iter().flat_map(Manifest::objects));
     }
     let last = expired.last().map_or(0, |entry| entry.snapshot.number);
     let damaged = catalog.unusable.iter().filter(|other| other.node == node && other.number < last);
@@ -56,11 +63,11 @@ pub(super) async fn prune(
         }
     }
 
-    let remaining = Catalog::read(place).await?;
+    let remaining = Catalog::read_with(place, Some(cache)).await?;
     objects.retain(|object| is_content(object) && !remaining.needs(object));
     drop(remaining);
     writer.put(&marker, serde_json::to_vec(&objects)?.into()).await?;
-    let remaining = Catalog::read(place).await?;
+    let remaining = Catalog::read_with(place, Some(cache)).await?;
     objects.retain(|object| !remaining.needs(object));
     if let Some(mut list) = legacy::read(place, node).await?.filter(|list| list.snapshot.is_some()) {
         list.packs.retain(|key, _| remaining.packs.contains_key(key));

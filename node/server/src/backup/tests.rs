@@ -493,3 +493,24 @@ async fn a_restore_can_be_limited_to_a_tenant_and_days() {
     assert!(Box::pin(restore(&env, &config, &store, &place.store, plan)).await.unwrap().is_complete());
     assert_eq!(lines(&Box::pin(Testbed::open(dir, NOW + 2 * DAY, flags)).await).await, ["second"]);
 }
+
+#[tokio::test]
+async fn a_run_reads_an_old_manifest_only_when_it_expires() {
+    let bed = node().await;
+    let place = BackupTarget::new();
+    fill(&bed, &["1"]).await;
+    for day in 0..2 {
+        bed.set_clock(NOW + day * DAY);
+        place.take(&bed).await;
+    }
+
+    // A run that noticed this would not count the snapshot as expired.
+    place.files("snapshots")[..2].iter().for_each(|path| flip(path));
+    for day in 2..=5 {
+        assert!(list(&place.store).await.unwrap()[0].error.is_some());
+        bed.set_clock(NOW + day * DAY);
+        let report = place.take(&bed).await;
+        assert_eq!((report.expired, report.prune_error), (usize::from(day == 5), None));
+    }
+    assert_eq!(lines(&place.restore_new(At::Latest).await.0).await, ["1"]);
+}
