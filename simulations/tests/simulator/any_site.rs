@@ -98,6 +98,20 @@ fn a_search_without_a_seed_is_rejected() {
 }
 
 #[test]
+fn a_reverted_node_reads_the_packs_that_have_replaced_those_in_its_index() {
+    let site = file(
+        "steps = [
+           { action = 'take-image', nodes = [0] },
+           { action = 'delete-lines', wait = '1m20s' },
+           { action = 'revert', nodes = [0] },
+         ]
+         layout = { nodes = 1, shared_store = true }",
+    );
+
+    assert_holds(&search(site.path(), ""), 43..44);
+}
+
+#[test]
 fn a_loss_without_a_warning_is_detected() {
     let site = file(
         "steps = [{ action = 'replace-disk', nodes = [0, 1], length = '1s' }]
@@ -132,7 +146,6 @@ macro_rules! sites {
 
 sites! {
     known_faults:
-    reverted_index,
     waiting_copies,
 }
 

@@ -13,7 +13,7 @@ use grapevine_storage::index::PackId;
 use grapevine_storage::scan::LineFilter;
 
 use super::packs::{ChunkSource, Packs};
-use super::{Scanner, remote};
+use super::{Scanner, readable_parts, remote};
 use crate::response::error::QueryError;
 pub use crate::response::warnings::Warnings;
 use crate::select::scan_task::{Fetched, ScanTask, Source, Unreadable};
@@ -224,11 +224,29 @@ fn turn<J: Job>(packs: &Packs, job: &J, queue: &Queue, mut local: J::Local) -> R
             continue;
         }
         let fetched = vec![None; work.parts.len()];
-        if let Err(unreadable) = job.process(packs, &work, &fetched, &mut local)? {
-            queue.warn(unreadable);
-        }
+        process_task(packs, job, queue, (work, fetched), &mut local)?;
     }
     Ok(local)
+}
+
+/// Scans what is readable of a task, and warns about the rest.
+pub(super) fn process_task<J: Job>(
+    packs: &Packs,
+    job: &J,
+    queue: &Queue,
+    (mut work, mut fetched): (ScanTask, Fetched),
+    local: &mut J::Local,
+) -> Result<(), QueryError> {
+    for unreadable in readable_parts::retain(packs, &mut work, &mut fetched) {
+        queue.warn(unreadable);
+    }
+
+    if !work.parts.is_empty()
+        && let Err(unreadable) = job.process(packs, &work, &fetched, local)?
+    {
+        queue.warn(unreadable);
+    }
+    Ok(())
 }
 
 /// Completes a task from local caches if possible, and returns whether it did.

@@ -6,6 +6,7 @@ pub mod executor;
 pub mod lru;
 pub mod packs;
 pub mod read_cache;
+mod readable_parts;
 mod remote;
 mod replica_fallback;
 

@@ -11,8 +11,9 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use grapevine_base::runtime::exec::Exec;
 
-use super::executor::{Job, Queue, Reading, is_cached, leave_out, uses_bloom_filters};
+use super::executor::{Job, Queue, Reading, is_cached, leave_out, process_task, uses_bloom_filters};
 use super::packs::{ChunkSource, Packs, Wanted};
+use super::readable_parts;
 use crate::response::error::QueryError;
 use crate::select::PackedChunk;
 use crate::select::scan_task::{Fetched, ScanTask, Unreadable, unfetched};
@@ -52,11 +53,11 @@ pub(crate) async fn run<J: Job>(
         prune_chunks(packs, &**job, &mut batch, &mut local).await;
         while !batch.is_empty() {
             let rest = batch.split_off(batch_len(&**job, &batch));
-            let works = std::mem::replace(&mut batch, rest);
+            let mut works = std::mem::replace(&mut batch, rest);
             if works.iter().all(|work| job.is_done_before(work)) {
                 continue;
             }
-            let fetched = fetch(packs, &**job, &works).await;
+            let fetched = fetch(packs, &**job, queue, &mut works).await;
             local = process(exec, packs, job, queue, works, fetched, local).await?;
         }
     }
@@ -149,15 +150,20 @@ async fn prune_chunks<J: Job>(packs: &Packs, job: &J, batch: &mut Vec<ScanTask>,
 }
 
 /// Fetches the data that each task needs and that is not available locally.
-async fn fetch<J: Job>(packs: &Packs, job: &J, works: &[ScanTask]) -> Vec<Result<Fetched, Unreadable>> {
+async fn fetch<J: Job>(
+    packs: &Packs,
+    job: &J,
+    queue: &Queue,
+    works: &mut [ScanTask],
+) -> Vec<Result<Fetched, Unreadable>> {
     let wants_text = |work: &ScanTask| job.reads_text() || !work.is_run();
-    let [first, _, ..] = works else {
-        let mut fetched = Vec::new();
-        for work in works {
-            fetched.push(work.fetch(packs, wants_text(work)).await);
-        }
-        return fetched;
-    };
+    if let [work] = works {
+        let text = wants_text(work);
+        let (fetched, warnings) = readable_parts::fetch(packs, work, text).await;
+        warnings.into_iter().for_each(|unreadable| queue.warn(unreadable));
+        return vec![Ok(fetched)];
+    }
+
     let wanted: Vec<(&PackedChunk, Wanted)> = works
         .iter()
         .filter_map(|work| {
@@ -165,7 +171,7 @@ async fn fetch<J: Job>(packs: &Packs, job: &J, works: &[ScanTask]) -> Vec<Result
             Some((chunk, Wanted { blocks, text: wants_text(work) }))
         })
         .collect();
-    if first.chunk().is_some_and(|chunk| !packs.needs_fetch(chunk)) {
+    if wanted.first().is_some_and(|(chunk, _)| !packs.needs_fetch(chunk)) {
         return works.iter().map(|_| Ok(vec![None])).collect();
     }
     match packs.fetch_chunks(&wanted).await {
@@ -186,13 +192,10 @@ async fn process<J: Job>(
     let tenant = &queue.tenant;
     let (packs, job, queue) = (packs.clone(), job.clone(), queue.clone());
     let read = move || {
-        for (work, fetched) in works.iter().zip(fetched) {
-            let done = match fetched {
-                Ok(fetched) => job.process(&packs, work, &fetched, &mut local)?,
-                Err(unreadable) => Err(unreadable),
-            };
-            if let Err(unreadable) = done {
-                queue.warn(unreadable);
+        for (work, fetched) in works.into_iter().zip(fetched) {
+            match fetched {
+                Ok(fetched) => process_task(&packs, &*job, &queue, (work, fetched), &mut local)?,
+                Err(unreadable) => queue.warn(unreadable),
             }
         }
         Ok(local)

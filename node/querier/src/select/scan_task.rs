@@ -504,7 +504,7 @@ pub(crate) fn local_or(
     source.ok_or_else(|| unreadable(chunk, "the object does not exist"))
 }
 
-pub(super) fn load(
+pub(crate) fn load(
     packs: &Packs,
     chunk: &PackedChunk,
     range: Range<usize>,

@@ -4,6 +4,7 @@ mod cluster;
 mod columns;
 mod explain;
 mod lookup;
+mod overlap;
 mod reference;
 mod remote;
 mod search;
