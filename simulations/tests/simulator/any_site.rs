@@ -124,6 +124,17 @@ fn a_loss_without_a_warning_is_detected() {
 }
 
 #[test]
+fn the_warning_of_a_restarted_survivor_ends_when_its_only_peer_is_forgotten() {
+    let site = file(
+        "steps = [{ action = 'power-cut', nodes = [1], length = '2m', wait = '2m' }]
+         layout.nodes = 2
+         config.'cluster.forget_after' = '30s'",
+    );
+
+    assert_holds(&search(site.path(), ""), 1..2);
+}
+
+#[test]
 fn results_warn_about_copies_that_wait_for_room() {
     let site = file(include_str!("known_faults/waiting-copies.toml"));
     let (code, output) = simulate(&["hunt", path(&site), "--seeds=1..2", "--all", "--expect=Availability"]);

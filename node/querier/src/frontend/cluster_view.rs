@@ -61,7 +61,8 @@ impl ClusterView for Cluster {
     }
 
     fn is_cut_off(&self) -> bool {
-        Cluster::is_cut_off(self)
+        // Of two nodes, the survivor takes over as it would without a restart. One that misses more is probably isolated.
+        Cluster::is_cut_off(self) && !(Cluster::unheard(self).is_empty() && self.forgotten().len() == 1)
     }
 
     fn unheard(&self) -> Vec<NodeId> {
