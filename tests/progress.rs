@@ -39,11 +39,15 @@ fn a_join_shows_how_far_it_is_in_the_ring_in_metrics_and_on_the_command_line() {
     let serve = |n: u8| Serve::on(&site.data_dir(n)).with(format!("--peer-listen={}", site.address(n)));
     let first = serve(1).start();
     assert!(workers(&first, &["pause", "merge"]).contains("paused"));
+    let noise: Vec<String> = (1..4000_u64)
+        .map(|n| format!("{:x}", n.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_pow(3)))
+        .collect();
     for n in 0..PACKS {
-        first.push(Form::Json, &[Push::new([("service_name", "s")], vec![(START + n, format!("line {n}"))])]);
+        let line = format!("line {n} {}", noise.concat());
+        first.push(Form::Json, &[Push::new([("service_name", "s")], vec![(START + n, line)])]);
         first.flush();
     }
-    // Each pack read counts as at least 64 KiB, which takes four seconds at this rate.
+    // Each pack has more than 30 KB, which takes seconds at this rate.
     let joiner =
         site.joining(2).with("--name=late").set("cluster.transfer_rate_max", "16KB").start_listening();
     let late = until("a joiner that has something to learn", || {

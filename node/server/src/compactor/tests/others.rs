@@ -175,15 +175,20 @@ async fn a_round_that_times_out_reports_why_and_marks_no_pack_as_missing() {
     }
 }
 
+fn pack_bytes(bed: &Bed) -> u64 {
+    bed.node.index.day(DAY).unwrap().unwrap().overview().unwrap().pack_bytes
+}
+
 #[tokio::test]
 async fn a_pack_of_foreign_streams_is_read_once_and_not_indexed() {
     let bed = Bed::new(&[]).await;
     bed.push(&["a"], "text").await;
+    let stored = pack_bytes(&bed);
     bed.node.index.drop_day(DAY).unwrap();
     let keeper = bed.compactor_with(PartialOwnership::streams(vec![]));
     for _ in 0..2 {
         assert_eq!(keeper.reconcile_day(DAY).await.unwrap().added, [""; 0]);
-        assert_eq!(keeper.background.reconcile.report().bytes, 64 << 10);
+        assert_eq!(keeper.background.reconcile.report().bytes, stored);
     }
 }
 
@@ -198,7 +203,7 @@ async fn a_store_scan_respects_the_transfer_rate_limit() {
     bed.node.index.drop_day(DAY).unwrap();
     keeper.reconcile().await.unwrap();
     let report = keeper.background.reconcile.report();
-    assert_eq!((report.bytes, report.bytes_per_s), (2 * (64 << 10), Some(100 << 20)));
+    assert_eq!((report.bytes, report.bytes_per_s), (pack_bytes(&bed), Some(100 << 20)));
     assert_eq!(
         bed.node.housekeeper.background.reconcile.report().bytes_per_s,
         None,

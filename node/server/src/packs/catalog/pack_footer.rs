@@ -18,10 +18,12 @@ const FOOTER_READ_BYTES: u64 = 64 << 10;
 /// How much of a pack's end is searched for its directory. This covers about 50,000 streams.
 const RECOVERY_READ_BYTES: u64 = 16 << 20;
 
-/// How many bytes were read to get a pack's summary, or to find that it is invalid. It is at least the size
-/// of the first read, which covers most directories.
+/// How many bytes were read to get a pack's summary, or to find that it is invalid. The first read covers most
+/// directories, and all of a small pack.
 pub fn tail_bytes(summary: &Result<PackSummary, PackError>) -> u64 {
-    summary.as_ref().map_or(0, |summary| u64::from(summary.footer.directory_bytes)).max(FOOTER_READ_BYTES)
+    let Ok(summary) = summary else { return FOOTER_READ_BYTES };
+
+    u64::from(summary.footer.directory_bytes).max(FOOTER_READ_BYTES).min(summary.length)
 }
 
 /// Reads pack summaries from the spool or the chunk store.
@@ -106,4 +108,16 @@ pub(crate) fn summary(source: impl ReadAt, content_hash: u128) -> Result<PackSum
     let directory = reader.directory()?;
     let footer = *reader.footer();
     Ok(PackSummary { directory, footer, length: footer.pack_bytes(), content_hash })
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_storage::pack::writer::PackWriter;
+
+    #[test]
+    fn the_footer_of_a_small_pack_costs_no_more_than_the_pack() {
+        let (summary, pack) = PackWriter::new(Vec::new()).finish().unwrap();
+
+        assert_eq!(super::tail_bytes(&Ok(summary)), pack.len() as u64);
+    }
 }
