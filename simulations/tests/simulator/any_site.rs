@@ -169,6 +169,7 @@ sites! {
     deleted_lines_return,
     eviction_after_late_boot,
     eviction_after_leave,
+    eviction_after_restore,
     first_zone_label,
     hung_share,
     late_cold_mount,

@@ -22,7 +22,7 @@ use grapevine_ingest::tenant::AUDIT_TENANT;
 use grapevine_macros::compile_once;
 use grapevine_storage::chunk_store::{ChunkStore, TierRole};
 use grapevine_storage::durable;
-use grapevine_storage::index::{Day, Index, IndexError, IndexOptions, PackId};
+use grapevine_storage::index::{Day, Index, IndexOptions, PackId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::copy::{Fault, Origin, ReadFailures, Writer, check};
@@ -38,6 +38,7 @@ use crate::metadata::nodes::restored::{RESTORED_DAYS, RestoredDays};
 use crate::packs::claims::inherit_if_used;
 use crate::packs::listing;
 use crate::packs::ownership::Everything;
+use crate::packs::room::{REVIVED_PACKS, retain_revived};
 use crate::packs::storage::Storage;
 
 const NOT_THE_OWNER: &str = "another node has used the configured stores, so this one will delete nothing there; \
@@ -306,7 +307,12 @@ async fn index_packs(
     let storage = Storage::new(env.clone(), index.clone(), store.clone(), spool, Arc::new(Everything));
     let (disk, workers) = (Arc::new(DiskGate::default()), Workers::new(metrics.clone()));
     let keeper = Compactor::over(storage, config, retention, Arc::new(deletes), disk, &workers, metrics);
+    let mut revived = REVIVED_PACKS.read(env).await.ok().flatten().unwrap_or_default();
     for day in days {
+        let current = index.clone();
+        let tombstones = env.exec.run(Lane::Disk, move || current.day(day).ok()??.gone().ok()).await;
+        revived.extend(tombstones.into_iter().flatten().map(|(id, _)| (day.0, id.0)));
+
         let (old, new) = (index.clone(), index.clone());
         let before = match others_keep_indexes {
             true => env.exec.run(Lane::Disk, move || DayBefore::read(&old, day)).await,
@@ -330,7 +336,12 @@ async fn index_packs(
             let Some(name) = PackName::parse(key) else { continue };
             index.day_or_create(name.day)?.note_lost(PackId(name.content_hash), key)?;
         }
-        Ok::<_, IndexError>(())
+        retain_revived(&index, &mut revived).map(|_| revived)
     };
-    Ok(env.exec.run(Lane::Disk, record).await?)
+
+    let revived = env.exec.run(Lane::Disk, record).await?;
+    if !revived.is_empty() {
+        REVIVED_PACKS.write(env, revived).await.context("record the restored duplicates")?;
+    }
+    Ok(())
 }

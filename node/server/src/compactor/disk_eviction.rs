@@ -120,15 +120,23 @@ impl DiskSpace {
         let over_size = if limits.size_max.0 > 0 { pack_bytes.saturating_sub(limits.size_max.0) } else { 0 };
         let excess = over_disk.max(over_size);
 
-        let own = self.cluster.as_ref().and_then(|cluster| cluster.own_ranges());
-        let Some(own) = own.filter(|_| excess > 0 && !planted::is(Mutation::EvictsForCopies)) else {
+        if excess == 0 || planted::is(Mutation::EvictsForCopies) {
             return Ok(excess > 0);
-        };
+        }
+
+        let own =
+            self.cluster.as_ref().map_or_else(|| Some(TokenRangeSet::all()), |cluster| cluster.own_ranges());
+        let mut revived =
+            room::REVIVED_PACKS.read(&self.storage.env).await.ok().flatten().unwrap_or_default();
         let storage = self.storage.clone();
-        let days = self.storage.env.exec.run(Lane::Disk, move || room::temporary(&storage, &own)).await?;
+        let measure = move || {
+            let days = own.map(|own| room::temporary(&storage, &own)).transpose()?;
+            let copies: u64 = days.iter().flatten().map(|(_, temporary)| temporary.bytes).sum();
+            anyhow::Ok(copies + room::retain_revived(&storage.index, &mut revived)?)
+        };
 
         // A temporary copy that no other node can confirm must not keep new logs out forever.
-        let is_needed = is_refusing || excess > days.iter().map(|(_, temporary)| temporary.bytes).sum();
+        let is_needed = is_refusing || excess > self.storage.env.exec.run(Lane::Disk, measure).await?;
         self.expiry.bytes_to_release.store(if is_needed { 0 } else { excess }, Ordering::Relaxed);
         Ok(is_needed)
     }

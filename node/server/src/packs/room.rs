@@ -10,15 +10,21 @@ use anyhow::Result;
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::disk::Usage;
 use grapevine_base::runtime::env::Env;
+use grapevine_base::state_file::StateFile;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_storage::chunk_store::ChunkStore;
-use grapevine_storage::index::{DayIndex, Index, IndexError, PackId, PackRecord};
+use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId, PackRecord};
 
 use super::storage::Temporary;
 use crate::packs::storage::{Storage, fingerprint};
 
 /// Copies leave this part of each limit free, so that the next push evicts nothing.
 const HEADROOM_PERCENT: u64 = 5;
+
+/// The days and IDs of the packs that a restore has brought back although they had been replaced or deleted. Compaction or a
+/// delete request removes them again.
+pub(crate) const REVIVED_PACKS: StateFile<BTreeSet<(i32, u128)>> =
+    StateFile::json("revived-packs.json", 64 << 20);
 
 /// The bytes at which a disk reaches a percentage.
 pub(crate) fn percent_of(total: u64, percent: impl Into<u64>) -> u64 {
@@ -74,6 +80,19 @@ pub(crate) fn transient_bytes(storage: &Storage) -> Result<u64> {
             .filter_map(|(key, _)| storage.store.local_path(key))
             .map(size)
             .sum::<u64>();
+    }
+    Ok(bytes)
+}
+
+/// Keeps those of the [`REVIVED_PACKS`] that are indexed, and returns their bytes. It blocks.
+pub(crate) fn retain_revived(index: &Index, packs: &mut BTreeSet<(i32, u128)>) -> Result<u64, IndexError> {
+    let mut bytes = 0;
+    for (day, id) in std::mem::take(packs) {
+        let Some(index) = index.day(Day(day))? else { continue };
+        if let Some(record) = index.read(|snapshot| snapshot.pack(PackId(id)))? {
+            bytes += record.bytes;
+            packs.insert((day, id));
+        }
     }
     Ok(bytes)
 }
