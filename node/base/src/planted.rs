@@ -5,6 +5,8 @@
 //! `is` returns `false` and the compiler removes the code. No setting, flag or environment variable enables
 //! them.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 /// A bug that can be injected. This enum is released and cannot grow, so new bugs belong in [`Mutation`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -286,8 +288,27 @@ impl Injectable for Mutation {
 }
 
 /// A limit, and the lower value that replaces it in simulations, which would never reach the real one.
-pub const fn limit(real: usize, simulated: usize) -> usize {
-    if cfg!(feature = "planted-bugs") { simulated } else { real }
+#[derive(Clone, Copy, Debug)]
+pub struct Limit<T> {
+    pub real: T,
+    pub simulated: T,
+}
+
+impl<T> Limit<T> {
+    /// The value that applies in this process.
+    pub fn get(self) -> T {
+        let is_simulated = cfg!(feature = "planted-bugs") && HAS_LOWER_LIMITS.load(Ordering::Relaxed);
+
+        if is_simulated { self.simulated } else { self.real }
+    }
+}
+
+static HAS_LOWER_LIMITS: AtomicBool = AtomicBool::new(false);
+
+/// Selects the simulated value of each [`Limit`] for all nodes of this process.
+#[cfg(feature = "planted-bugs")]
+pub fn lower_limits() {
+    HAS_LOWER_LIMITS.store(true, Ordering::Relaxed);
 }
 
 #[cfg(feature = "planted-bugs")]
@@ -302,13 +323,13 @@ pub fn plant(bug: Bug) {
 /// Like [`plant`], but also accepts a [`Mutation`].
 #[cfg(feature = "planted-bugs")]
 pub fn inject(bug: impl Injectable) {
-    PLANTED.store(bug.code(), std::sync::atomic::Ordering::Relaxed);
+    PLANTED.store(bug.code(), Ordering::Relaxed);
 }
 
 /// Whether a bug is injected.
 #[cfg(feature = "planted-bugs")]
 pub fn is(bug: impl Injectable) -> bool {
-    PLANTED.load(std::sync::atomic::Ordering::Relaxed) == bug.code()
+    PLANTED.load(Ordering::Relaxed) == bug.code()
 }
 
 /// Whether a bug is injected, which is never the case in this build.

@@ -137,7 +137,7 @@ impl Querier {
             view: Arc::default(),
             progress: None,
             recorder: Recorder::default(),
-            shared_bytes_min: Arc::new(AtomicU64::new(SHARED_BYTES_MIN)),
+            shared_bytes_min: Arc::new(AtomicU64::new(SHARED_BYTES_MIN.get())),
             delegated: None,
         }
     }

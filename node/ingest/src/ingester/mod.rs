@@ -67,7 +67,7 @@ const POLICY_PAUSE_FACTOR: u32 = 9;
 const SEALED_TOGETHER: usize = 16;
 /// The maximum number of streams in one pack. A flush holds about a kilobyte for each while it writes and indexes
 /// them.
-const PACK_STREAMS_MAX: usize = planted::limit(4 << 10, 24);
+const PACK_STREAMS_MAX: planted::Limit<usize> = planted::Limit { real: 4 << 10, simulated: 24 };
 /// The number of packs that one flush works on concurrently: one is compressed, one is indexed, and one waits for the
 /// disk.
 const PACKS_AT_ONCE: usize = 3;
@@ -303,7 +303,7 @@ impl Ingester {
     /// Flushes the given extent of each head. `all` means that this is everything, so that the WAL can be emptied.
     async fn flush(&self, heads: Vec<(HeadKey, Arc<Head>, Extent)>, all: bool) -> anyhow::Result<()> {
         let _one_at_a_time = self.flushing.lock().await;
-        let flushed = match heads.len() > PACK_STREAMS_MAX {
+        let flushed = match heads.len() > PACK_STREAMS_MAX.get() {
             true => self.flush_many(heads).await,
             false => self.flusher.flush(heads).await,
         };
@@ -319,7 +319,7 @@ impl Ingester {
         let mut heads = heads.into_iter().peekable();
         let packs = std::iter::from_fn(move || {
             heads.peek()?;
-            Some(self.flush_and_retire(heads.by_ref().take(PACK_STREAMS_MAX).collect()))
+            Some(self.flush_and_retire(heads.by_ref().take(PACK_STREAMS_MAX.get()).collect()))
         });
         let flushed: Vec<_> = stream::iter(packs).buffer_unordered(PACKS_AT_ONCE).collect().await;
         flushed.into_iter().collect()

@@ -81,8 +81,8 @@ const NON_PRIMARY_FACTOR: u32 = 2;
 
 /// Even an almost empty head takes a kilobyte. One head is allowed for this many bytes of the budget for open text,
 /// and at least `HEADS_ALLOWED_MIN` in total. A lower limit would split active streams into tiny chunks.
-const OPEN_BYTES_PER_HEAD: u64 = planted::limit(256, 16 << 10) as u64;
-const HEADS_ALLOWED_MIN: usize = planted::limit(1 << 16, 64);
+const OPEN_BYTES_PER_HEAD: planted::Limit<u64> = planted::Limit { real: 256, simulated: 16 << 10 };
+const HEADS_ALLOWED_MIN: planted::Limit<usize> = planted::Limit { real: 1 << 16, simulated: 64 };
 
 /// Decides what to seal and flush. `wal_bytes` is the size of the WAL, and `newest_segment` is the one being written.
 pub fn decide(limits: &FlushLimits, heads: &[HeadStats], wal_bytes: u64, newest_segment: u64) -> Decision {
@@ -128,7 +128,9 @@ pub fn decide(limits: &FlushLimits, heads: &[HeadStats], wal_bytes: u64, newest_
 
 /// The maximum number of heads of streams for which this node is the primary.
 pub(super) fn heads_allowed(limits: &FlushLimits) -> usize {
-    usize::try_from(limits.open_bytes_max / OPEN_BYTES_PER_HEAD).unwrap_or(usize::MAX).max(HEADS_ALLOWED_MIN)
+    usize::try_from(limits.open_bytes_max / OPEN_BYTES_PER_HEAD.get())
+        .unwrap_or(usize::MAX)
+        .max(HEADS_ALLOWED_MIN.get())
 }
 
 /// If there are too many heads, returns their median age, so that the older half is flushed.

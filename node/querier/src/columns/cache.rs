@@ -20,14 +20,15 @@ use crate::select::PackedChunk;
 use crate::select::scan_task::ScanTask;
 
 /// A chunk with less data is parsed about as fast as its columns and cached results are looked up.
-const CHUNK_BYTES_MIN: u64 = if cfg!(test) { 0 } else { planted::limit(2 << 10, 0) as u64 };
+const CHUNK_BYTES_MIN: planted::Limit<u64> =
+    planted::Limit { real: if cfg!(test) { 0 } else { 2 << 10 }, simulated: 0 };
 
 /// The memory for the columns of unflushed blocks.
 const UNFLUSHED_BYTES_MAX: usize = 32 << 20;
 
 /// Whether it pays to cache anything that is derived from a chunk.
 pub(crate) fn is_worth_caching(chunk: &PackedChunk) -> bool {
-    (CHUNK_BYTES_MIN..).contains(&(chunk.chunk.text_bytes + chunk.chunk.columns.length))
+    (CHUNK_BYTES_MIN.get()..).contains(&(chunk.chunk.text_bytes + chunk.chunk.columns.length))
 }
 
 /// The key of a column with this name. Each release has its own keys, because it may parse lines differently.

@@ -24,7 +24,7 @@ use crate::response::result::Pairs;
 use crate::subquery::{Subquery, SubqueryContext, Taken};
 
 /// The maximum weight of a page with several lines. Each page selects its streams in the index again.
-const PAGE_BYTES_MAX: usize = planted::limit(4 << 20, 64 << 10);
+const PAGE_BYTES_MAX: planted::Limit<usize> = planted::Limit { real: 4 << 20, simulated: 64 << 10 };
 /// The maximum weight of a line that can be forwarded. It must fit in one message.
 pub const LINE_BYTES_MAX: usize = 4 << 20;
 /// The weight of a line or a pair, besides its text. It is a constant because both sides of a link must agree on it.
@@ -89,7 +89,7 @@ impl Page {
     fn truncate(&mut self, next: Option<Position>) {
         self.next = self.next.into_iter().chain(next).min();
         while let Some((&last, line)) = self.lines.last_key_value()
-            && (self.is_beyond(last) || self.bytes > PAGE_BYTES_MAX && self.lines.len() > 1)
+            && (self.is_beyond(last) || self.bytes > PAGE_BYTES_MAX.get() && self.lines.len() > 1)
         {
             self.bytes -= weight(&line.text, &line.metadata);
             self.lines.pop_last();

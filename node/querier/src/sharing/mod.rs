@@ -38,7 +38,8 @@ use crate::subquery::{Subquery, SubqueryContext};
 use crate::{Querier, QueryContext};
 
 /// Less text than this is scanned locally, because a call would save little time.
-pub(crate) const SHARED_BYTES_MIN: u64 = planted::limit(32 << 20, 1 << 10) as u64;
+pub(crate) const SHARED_BYTES_MIN: planted::Limit<u64> =
+    planted::Limit { real: 32 << 20, simulated: 1 << 10 };
 /// The maximum number of tasks in a shared round, which limits the size of a request.
 const ROUND_TASKS_MAX: usize = 16_384;
 /// A round of a log query covers at most this multiple of all earlier rounds.
