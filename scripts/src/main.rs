@@ -21,8 +21,9 @@ use std::process::ExitCode;
 const HELP: &str = "\
 usage: cargo xtask COMMAND
 
-  test [FILTER...]    run the unit tests and the end-to-end tests that need only the binary;
-                      it needs no root, and a FILTER selects tests by a part of their name
+  test [--optimized] [FILTER...]
+                      run the unit tests and the end-to-end tests that need only the binary; it needs no root,
+                      --optimized uses the build of `check`, and a FILTER selects tests by a part of their name
   check [--install] [--seeds N] [--skip-quick] [FILTER...]
                       check formatting, lints, docs, the Rust API and house rules, and run all tests; --install first
                       installs the test dependencies, --seeds also runs N simulation seeds twice each, --skip-quick

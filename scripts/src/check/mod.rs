@@ -12,7 +12,7 @@ mod timings;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use self::suite::{Level, Suite};
+use self::suite::{Build, Level, Suite};
 use self::timings::Timings;
 use crate::run::{command, run, target_dir, tools_dir};
 use crate::tools;
@@ -46,15 +46,23 @@ impl<'a> Options<'a> {
     }
 }
 
-/// Runs the tests that need neither root, nor other programs, nor a second build.
-pub(crate) fn test(filters: &[&str]) -> Result<()> {
+/// Runs the tests that need neither root, nor other programs, nor the simulator.
+pub(crate) fn test(arguments: &[&str]) -> Result<()> {
+    let (build, filters) = match arguments {
+        ["--optimized", filters @ ..] => (Build::Optimized, filters),
+        filters => (Build::Plain, filters),
+    };
+
     Timings::report(|timings| {
-        timings.step("download the test runner", tools::download_nextest)?;
+        match build {
+            Build::Plain => timings.step("download the test runner", tools::download_nextest)?,
+            Build::Optimized => timings.step("install the test runner", tools::install_nextest)?,
+        }
         if tools::nextest().is_none() {
             return suite::run_quick_with_cargo(filters);
         }
 
-        timings.step("build the tests", || Suite::Product.build(Level::Quick))?;
+        timings.step("build the tests", || build.run(Level::Quick))?;
         test_product(timings, Level::Quick, filters)?;
         ensure!(timings.has_tests(), "no test matches {filters:?}");
         Ok(())
@@ -69,13 +77,13 @@ pub(crate) fn check(arguments: &[&str]) -> Result<()> {
     Timings::report(|timings| {
         timings.step("install the test runner", tools::install_nextest)?;
         concurrently(
-            || timings.step("build the tests", || Suite::Product.build(level)),
+            || timings.step("build the tests", || Build::Optimized.run(level)),
             || if options.install { timings.step("install tools", tools::install) } else { Ok(()) },
         )?;
 
         concurrently(
             || test_product(timings, level, &options.filters),
-            || simulate_and_lint(timings, &options),
+            || simulate_and_lint(timings, level, &options),
         )?;
         ensure!(timings.has_tests(), "no test matches {:?}", options.filters);
         Ok(())
@@ -87,12 +95,9 @@ fn test_product(timings: &Timings, level: Level, filters: &[&str]) -> Result<()>
     timings.step("unit and end-to-end tests", || Suite::Product.run(level, filters, timings))
 }
 
-/// Cargo runs one build at a time, so the linters start when the simulator is built.
-fn simulate_and_lint(timings: &Timings, options: &Options<'_>) -> Result<()> {
-    timings.step("build the simulator", || Suite::Simulator.build(Level::All))?;
-
+fn simulate_and_lint(timings: &Timings, level: Level, options: &Options<'_>) -> Result<()> {
     let simulate = || {
-        timings.step("simulator tests", || Suite::Simulator.run(Level::All, &options.filters, timings))?;
+        timings.step("simulator tests", || Suite::Simulator.run(level, &options.filters, timings))?;
         options.seeds.map_or(Ok(()), |seeds| timings.step("seed search", || search_seeds(seeds)))
     };
     concurrently(simulate, || if options.filters.is_empty() { run_linters(timings) } else { Ok(()) })
@@ -127,7 +132,8 @@ fn search_seeds(seeds: u64) -> Result<()> {
 /// Builds the simulator as its tests do, and runs it.
 pub(crate) fn sim(arguments: &[&str]) -> Result<()> {
     // Selecting a test target selects the features of the dependencies that the tests use.
-    run(command("cargo", &["build", "--bins", "--test=simulator"]).args(Suite::Simulator.selection()))?;
+    run(command("cargo", &["build", "--bin=grapevine-sim", "--test=simulator"])
+        .args(Build::Optimized.arguments()))?;
     run_simulator(arguments)
 }
 

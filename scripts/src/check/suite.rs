@@ -21,28 +21,59 @@ pub(super) enum Level {
     All,
 }
 
-/// Tests that are built together. Both suites use the same build of the third-party crates.
+impl Level {
+    /// The list of test binaries. With it, a run does not wait for cargo's lock while a linter holds it.
+    fn binaries(self) -> PathBuf {
+        target_dir().join(format!("{self:?}-tests.json"))
+    }
+}
+
+/// How the workspace is built. Both builds use the same third-party crates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Build {
+    /// The build of `cargo test`, without the simulator.
+    Plain,
+    /// It has the simulator and its dormant injected bugs. It takes longer, but its nodes need far less CPU time.
+    Optimized,
+}
+
+impl Build {
+    /// The arguments of cargo.
+    pub(super) fn arguments(self) -> [&'static str; 5] {
+        let choice = match self {
+            Build::Plain => "--exclude=grapevine-simulations",
+            Build::Optimized => "--config=.cargo/optimized.toml",
+        };
+
+        ["--locked", "--workspace", ALL_OF_XTASK, "--exclude=grapevine-macros", choice]
+    }
+
+    pub(super) fn run(self, level: Level) -> Result<()> {
+        let mut list =
+            Suite::Product.nextest(&["list", "--list-type=binaries-only", "--message-format=json"]);
+
+        run(list.args(self.arguments()).stdout(File::create(level.binaries())?))
+    }
+}
+
+/// Tests that run together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Suite {
     Product,
-    /// It is built separately, because it needs optimization, and features that the shipped binary must not have.
+    /// Its tests do not depend on real time, so they run at low priority.
     Simulator,
 }
 
 impl Suite {
-    /// The arguments of cargo that select the suite's packages.
-    pub(super) fn selection(self) -> &'static [&'static str] {
-        match self {
-            Suite::Product => &[
-                "--locked",
-                "--workspace",
-                ALL_OF_XTASK,
-                "--exclude=grapevine-simulations",
-                "--exclude=grapevine-macros",
-            ],
-            Suite::Simulator => {
-                &["--locked", "--package=grapevine-simulations", "--config=.cargo/simulation.toml"]
-            }
+    /// The filterset of `cargo nextest`.
+    fn filterset(self, level: Level) -> String {
+        let simulator = "package(grapevine-simulations)";
+
+        match (self, level) {
+            (Suite::Simulator, _) => simulator.to_owned(),
+            (Suite::Product, Level::Quick) => format!("not {simulator} and ({})", quick::filterset()),
+            (Suite::Product, Level::Remaining) => format!("not {simulator} and not ({})", quick::filterset()),
+            (Suite::Product, Level::All) => format!("not {simulator}"),
         }
     }
 
@@ -54,11 +85,6 @@ impl Suite {
         }
     }
 
-    /// The list of test binaries. With it, a run does not wait for cargo's lock while the other suite is built.
-    fn binaries(self, level: Level) -> PathBuf {
-        target_dir().join(format!("{}-{level:?}-tests.json", self.profile()))
-    }
-
     fn nextest(self, arguments: &[&str]) -> Command {
         let mut nextest = command("nice", &["-n", if self == Suite::Simulator { "19" } else { "0" }]);
         nextest
@@ -66,11 +92,6 @@ impl Suite {
             .arg("nextest")
             .args(arguments);
         nextest
-    }
-
-    pub(super) fn build(self, level: Level) -> Result<()> {
-        let mut list = self.nextest(&["list", "--list-type=binaries-only", "--message-format=json"]);
-        run(list.args(self.selection()).stdout(File::create(self.binaries(level))?))
     }
 
     /// Waits until no other command runs tests of this suite. Two runs at once would starve the nodes of each other.
@@ -82,12 +103,8 @@ impl Suite {
     pub(super) fn run(self, level: Level, filters: &[&str], timings: &Timings) -> Result<()> {
         let mut tests =
             self.nextest(&["run", "--profile", self.profile(), "--no-tests=pass", "--hide-progress-bar"]);
-        tests.arg("--binaries-metadata").arg(self.binaries(level)).args(filters);
-        tests.args(match level {
-            Level::Quick => Some(format!("--filterset={}", quick::filterset())),
-            Level::Remaining => Some(format!("--filterset=not ({})", quick::filterset())),
-            Level::All => None,
-        });
+        tests.arg("--binaries-metadata").arg(level.binaries()).args(filters);
+        tests.arg(format!("--filterset={}", self.filterset(level)));
         set_environment(&mut tests, level)?;
 
         let report = root().join("target/nextest").join(self.profile()).join("junit.xml");
@@ -101,8 +118,9 @@ impl Suite {
 
 /// Builds and runs the quick tests with `cargo test`, which is slower than nextest, but faster than compiling it.
 pub(super) fn run_quick_with_cargo(filters: &[&str]) -> Result<()> {
-    let cargo =
-        |arguments: &[&str]| command("cargo", &[&["test"], Suite::Product.selection(), arguments].concat());
+    let cargo = |arguments: &[&str]| {
+        command("cargo", &[&["test"][..], &Build::Plain.arguments(), arguments].concat())
+    };
     run(&mut cargo(&["--tests", "--no-run"]))?;
 
     let (is_listed, listing) = output(&mut cargo(&["--test=tests", "--", "--list"]))?;
