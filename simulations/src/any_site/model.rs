@@ -176,6 +176,7 @@ impl Model {
             // A copy beyond those of the replicas may already wait for its deletion.
             if destroyed > 0 && (left == 0 || line.destroyed_copies >= replicas) {
                 line.loss = line.loss.max(loss);
+                self.may_warn |= loss == Loss::Known;
             }
             if !line.is_settled && line.promised_copies == 0 {
                 line.loss = Loss::Silent;

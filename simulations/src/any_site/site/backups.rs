@@ -87,6 +87,7 @@ impl Site {
 
         self.storage.has_moved = true;
         self.clients.are_active = true;
+        self.restored_at = Some(self.now());
         members.iter().try_for_each(|host| self.start(*host, Command::Serve))
     }
 

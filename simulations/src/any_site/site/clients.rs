@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::Site;
 use super::faults::{ADAPTATION, MOUNT_NOTICED};
-use super::hosts::{Call, Response, name};
+use super::hosts::{Call, Response, SPARE, name};
 use crate::any_site::census::{LineId, line_id};
-use crate::any_site::model::{DAY, Line, Observation, Situation};
+use crate::any_site::model::{DAY, Line, Loss, Observation, Situation};
 use crate::any_site::plan::Action;
 use crate::invariant::Invariant::{
     self, Deletion, NoDuplicates, NoFalseAlarm, NoInventedLines, PushAvailability,
@@ -149,11 +149,20 @@ impl Site {
         }
 
         let may_be_alone = !self.is_calm() && !self.config().cluster.strict_quorum;
+        // While its original is down, a clone acts as the node. The operator discards its disk later.
+        let may_be_on_clone = self.cluster.is_up(SPARE)
+            && self
+                .members()
+                .into_iter()
+                .any(|host| self.has_fault(host, Action::Clone) && !self.cluster.is_up(host));
         let now = self.now();
         for line in &mut self.model.lines[lines] {
             line.acknowledged = Some(now);
             if may_be_alone {
                 line.promised_copies = line.promised_copies.min(1);
+            }
+            if may_be_on_clone && line.promised_copies <= 1 {
+                line.loss = Loss::Silent;
             }
         }
     }

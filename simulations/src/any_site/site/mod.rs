@@ -78,6 +78,8 @@ struct Site {
     changed_at: Duration,
     /// When a node had last been away for longer than `cluster.forget_after`.
     forgotten_at: Option<Duration>,
+    /// When the nodes last started after a restore.
+    restored_at: Option<Duration>,
     /// Until when a share was not mounted while no node remembered it. Nothing can tell it from a new share then.
     unknown_share_at: Option<Duration>,
     /// The time that was skipped while all nodes were off, in nanoseconds.
@@ -124,6 +126,7 @@ impl Site {
             rot: Rot::new(seed),
             changed_at: Duration::ZERO,
             forgotten_at: None,
+            restored_at: None,
             unknown_share_at: None,
             time_switched_off: 0,
             imaged: None,

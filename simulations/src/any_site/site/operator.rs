@@ -17,6 +17,9 @@ use crate::any_site::process::Command;
 use crate::any_site::settings::TRANSFER_RATE;
 use crate::invariant::Invariant::Maintenance;
 
+/// How long a restored node needs after its start to tell the others.
+const RESTORE_PUBLISHED: Duration = Duration::from_secs(15);
+
 impl Site {
     /// Sets up a new site with empty stores.
     pub(super) fn install(&mut self, nodes: usize) -> Result<()> {
@@ -52,6 +55,9 @@ impl Site {
 
         self.storage.has_moved = true;
         self.storage.has_new_shares = true;
+        // A new node knows only what the others can tell it.
+        self.hosts[host].has_lost_state =
+            self.members().into_iter().all(|other| self.hosts[other].has_lost_state);
         self.enroll(host);
         self.start(host, Command::Serve)
     }
@@ -90,6 +96,9 @@ impl Site {
     }
 
     pub(super) fn replace_disks(&mut self, hosts: &[usize], downtime: Duration) -> Result<()> {
+        // The others cannot know that a node was restored before it has run.
+        self.model.may_warn |= self.restored_at.is_some_and(|at| self.now() < at + RESTORE_PUBLISHED);
+
         // A new node trusts its clock.
         self.correct_clocks();
         hosts.iter().try_for_each(|host| self.cut_power(*host, Some(downtime)))?;

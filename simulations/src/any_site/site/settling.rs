@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Result;
+use grapevine_base::config::Config;
 use grapevine_base::config::extension::Extension;
 use grapevine_cluster::doctor::Finding;
 
@@ -173,9 +174,13 @@ impl Site {
         let has_unequal_zones = self.storage.has_new_shares
             && self.configs().any(|config| config.cluster.zone != self.config().cluster.zone);
         let is_small = self.members().len() < self.config().cluster.replication_factor;
+        let eviction = |config: &Config| (config.disk.size_max.0, config.disk.retention_percent);
+        let has_unequal_limits = !self.config().server.chunk_store.is_empty()
+            && self.configs().any(|config| eviction(config) != eviction(self.config()));
         let is_true = |problem: &str| {
             TRUE_FINDINGS.iter().any(|part| problem.contains(part))
                 || (has_unequal_zones && problem.contains("the zones give"))
+                || (has_unequal_limits && problem.starts_with("`disk.") && problem.contains("differs"))
                 || (is_small && problem.contains("replication_factor"))
         };
         let unfounded = findings.into_iter().map(|finding| finding.problem).find(|problem| !is_true(problem));
