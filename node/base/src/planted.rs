@@ -267,6 +267,8 @@ mutations! {
     TrustsAnyDigest,
     /// A batch of packs is indexed before the directory of the spool is synced.
     IndexesUnsyncedBatch,
+    /// After a start, the nodes that have not booted yet lose their token ranges at once.
+    DropsAbsentNodes,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -47,12 +47,14 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use self::discovery::Discovery;
+use self::failures::absent::{self, AbsentNodes, MembersHandler};
 use self::failures::clone::{self, CloneWatch, IdentifyHandler};
 use self::failures::forgotten::Forgotten;
 use self::failures::liveness::Liveness;
 use self::failures::stopped::Stopped;
 use self::failures::unheard::Unheard;
 use self::failures::uptime::Uptime;
+use self::node_state::last_ring::LastRing;
 use self::node_state::{NodeSettings, NodeState, NodeStateError};
 use self::reporting::status::StatusCache;
 use self::rpc::methods::{self, Dispatch};
@@ -86,6 +88,8 @@ pub struct Cluster {
     /// Whether any other node has been seen since.
     heard: AtomicBool,
     unheard: Arc<Unheard>,
+    absent: Mutex<AbsentNodes>,
+    last_ring: Arc<Mutex<LastRing>>,
     awake: Mutex<Uptime>,
     forgotten: Arc<Forgotten>,
     stopped: Stopped,
@@ -96,7 +100,7 @@ pub struct Cluster {
 grapevine_base::thread_safe! {
     Cluster: settings replication_factor write_acks strict_quorum exec time peers pulse methods home views
     running asked is_leaving discovery knew_others has_own_store stored_ranges is_resuming heard unheard
-    awake forgotten stopped superseded
+    awake forgotten stopped superseded absent last_ring
 }
 
 /// The state that exists once gossip has started.
@@ -182,6 +186,13 @@ impl Cluster {
             tuning: Tuning { grace: meant.forget_after, ..Tuning::default() },
         };
         tracing::info!(cluster = settings.cluster, name = %settings.id, %advertise, "started as a cluster node");
+        let dir = env.data_dir.clone();
+        let last_ring = env.exec.run(Lane::Disk, move || LastRing::load(dir)).await;
+        let keeps_absent =
+            has_own_store && !home.tokens().is_empty() && !planted::is(Mutation::DropsAbsentNodes);
+        let absent =
+            last_ring.peers().filter(|peer| keeps_absent && home.others().contains(&peer.id)).collect();
+
         let home = Arc::new(Mutex::new(home));
         Ok(Some(Arc::new(Self {
             forgotten: Arc::new(Forgotten::new(home.clone(), env.exec.clone())),
@@ -210,6 +221,8 @@ impl Cluster {
             is_resuming: AtomicBool::new(is_resuming),
             heard: AtomicBool::new(false),
             unheard,
+            absent: Mutex::new(AbsentNodes::new(absent)),
+            last_ring: Arc::new(Mutex::new(last_ring)),
             awake: Mutex::new(Uptime::new(Instant::now())),
             superseded: watch::Sender::new(None),
         })))
@@ -227,6 +240,8 @@ impl Cluster {
         lock(&self.running).membership_handle = Some(membership_handle.abort_handle());
         self.run_beside(membership_task::renew(Arc::downgrade(self)));
         self.run_beside(membership_task::look(Arc::downgrade(self)));
+        self.run_beside(absent::keep_in_ring(Arc::downgrade(self)));
+        self.methods.register(&[methods::RING_MEMBERS], Arc::new(MembersHandler(Arc::downgrade(self))));
         let clones = CloneWatch {
             me: self.settings.clone(),
             peers: self.peers.clone(),

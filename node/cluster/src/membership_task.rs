@@ -14,13 +14,14 @@ use bytes::Bytes;
 use grapevine_base::planted::{self, Bug, Mutation};
 use grapevine_base::runtime::exec::Lane;
 use grapevine_gossip::endpoint::Peers;
-use grapevine_gossip::membership::{Membership, Settings, State, View};
+use grapevine_gossip::membership::{Membership, Peer, Settings, State, View};
 use grapevine_gossip::ring::{NodeId, Token};
 use grapevine_gossip::rpc::CallError;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::discovery::{Discovery, is_displaced};
+use super::failures::absent::AbsentNodes;
 use super::failures::uptime::CHECK_INTERVAL;
 use super::rpc::methods;
 use super::{Cluster, lock};
@@ -136,12 +137,7 @@ impl Cluster {
         let me = self.own_peer(&view).map(|me| me.profile.clone()).unwrap_or_default();
         let others = view.peers().values().filter(|peer| peer.id != *self.me());
         let (left, there): (Vec<_>, Vec<_>) = others.partition(|peer| peer.profile.state == State::Left);
-        lock(&self.running).changed = Some(Instant::now());
-        self.views.send_replace(Arc::clone(&view));
-        if self.discovery.is_some() && !planted::is(Bug::TrustsAddresses) {
-            self.peers
-                .expect_names(view.peers().values().map(|peer| (peer.address, peer.id.clone())).collect());
-        }
+        self.update_view(|absent| absent.on_gossip(Arc::clone(&view)));
         // Set this after publishing the view, so that a reader of the flag also sees the nodes.
         if !there.is_empty() {
             self.heard.store(true, Ordering::Release);
@@ -162,6 +158,43 @@ impl Cluster {
             _ => Some(me.tokens).filter(|tokens| !tokens.is_empty()),
         };
         self.save_state(tokens, others, there, left).await;
+        self.save_ring().await;
+    }
+
+    /// Changes the sources of the view, and publishes it if it differs.
+    pub(super) fn update_view(&self, change: impl FnOnce(&mut AbsentNodes)) {
+        let mut absent = lock(&self.absent);
+        change(&mut absent);
+
+        let view = absent.view();
+        if view == self.view() {
+            return;
+        }
+
+        lock(&self.running).changed = Some(Instant::now());
+        self.views.send_replace(Arc::clone(&view));
+        if self.discovery.is_some() && !planted::is(Bug::TrustsAddresses) {
+            self.peers
+                .expect_names(view.peers().values().map(|peer| (peer.address, peer.id.clone())).collect());
+        }
+    }
+
+    /// Saves the places of the other nodes, if a smaller ring would make nodes copy packs.
+    pub(super) async fn save_ring(&self) {
+        if !self.has_own_store {
+            return;
+        }
+
+        let mut others: Vec<Peer> =
+            lock(&self.absent).members().filter(|peer| peer.id != *self.me()).cloned().collect();
+        if others.len() < self.replication_factor {
+            others.clear();
+        }
+
+        let file = Arc::clone(&self.last_ring);
+        if let Err(error) = self.exec.run(Lane::Disk, move || lock(&file).save(&others)).await {
+            tracing::info!(%error, "failed to save the ring; retrying at its next change");
+        }
     }
 
     /// Saves the changed state. A write error is not fatal, and the next change retries.

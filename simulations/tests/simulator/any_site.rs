@@ -172,6 +172,7 @@ sites! {
     eviction_after_restore,
     first_zone_label,
     hung_share,
+    late_boot_copies,
     late_cold_mount,
     late_lines,
     lost_and_found,

@@ -1,5 +1,6 @@
 //! Tracks nodes that are unresponsive, paused, stopped, forgotten or cloned.
 
+pub(crate) mod absent;
 pub(crate) mod clone;
 pub(crate) mod forgotten;
 pub mod liveness;

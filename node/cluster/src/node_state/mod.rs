@@ -8,6 +8,7 @@
 
 mod files;
 mod keys;
+pub(crate) mod last_ring;
 pub mod stored_ranges;
 pub(crate) mod weight;
 

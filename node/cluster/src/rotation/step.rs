@@ -125,6 +125,7 @@ impl Cluster {
         if let Some(membership) = membership {
             membership.evict(&node).await;
         }
+        self.update_view(|absent| absent.dismiss(&node));
         let is_gone =
             |view: &Arc<View>| view.peer(&node).is_none_or(|peer| peer.profile.state == State::Left);
         self.watch().wait_for(is_gone).await.map(drop)?;

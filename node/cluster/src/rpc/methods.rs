@@ -139,6 +139,8 @@ pub const DAY_DIGESTS: Method = first(101);
 pub const SMALL_PACKS: Method = first(102);
 /// Like [`ANNOUNCE`] for several packs. The response names those that must be retried.
 pub const ANNOUNCE_BATCH: Method = first(103);
+/// Returns a digest of each node that has token ranges, including the absent ones.
+pub const RING_MEMBERS: Method = first(104);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -156,6 +158,7 @@ const ADDED: &[Method] = &[
     DAY_DIGESTS,
     SMALL_PACKS,
     ANNOUNCE_BATCH,
+    RING_MEMBERS,
 ];
 
 fn known() -> impl Iterator<Item = Method> {

@@ -190,6 +190,7 @@ impl Site {
         note(Some(host), if command == Command::Serve { "starts" } else { "begins a restore" });
         timeline::close(Stretch::Down, host);
         self.changed_at = self.now();
+        self.check_no_takeover();
         self.boot_mounts(host);
         self.cluster.start(host)
     }

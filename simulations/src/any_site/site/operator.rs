@@ -75,11 +75,11 @@ impl Site {
 
         self.changed_at = self.now();
         self.hosts[host].has_joined = false;
+        self.storage.has_new_shares = true;
         match self.await_exit(host, 2 * TIMEOUT + self.transfer_time())? {
             Ok(()) => {
                 note(Some(host), "has left");
                 self.hosts[host].is_member = false;
-                self.storage.has_new_shares = true;
                 let replicas = self.replicas();
                 self.model
                     .lines

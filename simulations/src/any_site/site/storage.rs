@@ -12,7 +12,7 @@ use grapevine_storage::index::Day;
 
 use super::faults::ADAPTATION;
 use super::{Site, note};
-use crate::any_site::census::{Census, LineId, Place};
+use crate::any_site::census::{Census, Copies, LineId, Place};
 use crate::any_site::model::{DAY, Loss};
 use crate::any_site::plan::{DiskLimit, NODES_MAX};
 use crate::any_site::process::{share_of, share_url};
@@ -43,6 +43,8 @@ pub(super) struct Storage {
     /// The bytes on each disk when the site was last healthy, and the first line that was pushed since.
     settled_bytes: BTreeMap<usize, u64>,
     first_new_line: LineId,
+    /// Where the lines were stored at that time.
+    settled_copies: Copies,
     /// Whether the operator has made data move since then.
     pub(super) has_moved: bool,
     /// Whether the operator has ever changed which lines belong on which disk.
@@ -232,6 +234,27 @@ impl Site {
             let only_cold =
                 copies.iter().filter(|(_, places)| places.iter().all(|place| Some(*place) == cold));
             storage.cold_lines = only_cold.map(|(line, _)| *line).collect();
+        }
+        storage.settled_copies = copies;
+    }
+
+    /// Checks that no node has taken over the lines of one that is late by less than `cluster.forget_after`.
+    pub(super) fn check_no_takeover(&mut self) {
+        let has_reason = self.storage.has_moved || self.storage.has_new_shares || self.forgotten_at.is_some();
+        if has_reason || !self.storage.shares.is_empty() {
+            return;
+        }
+
+        let copies = self.take_census().copies();
+        let moved = self.storage.settled_copies.range(..self.model.old_lines).find_map(|(line, before)| {
+            Some((*line, *copies.get(line)?.iter().find(|place| !before.contains(place))?))
+        });
+
+        if let Some((line, place)) = moved {
+            self.violate(
+                NoSurplusCopies,
+                &format!("line {line} was copied to {place:?} although no node was forgotten"),
+            );
         }
     }
 
