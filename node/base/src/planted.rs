@@ -269,6 +269,8 @@ mutations! {
     IndexesUnsyncedBatch,
     /// After a start, the nodes that have not booted yet lose their token ranges at once.
     DropsAbsentNodes,
+    /// A node that has missed a decommission reports that node as forgotten.
+    ReportsDepartedNodes,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -285,6 +285,13 @@ impl Cluster {
         self.forgotten.adopt(names).await
     }
 
+    /// Stops expecting and reporting a node that is known to have left.
+    #[doc(hidden)]
+    pub async fn drop_member(&self, name: &NodeId) -> Result<()> {
+        self.unheard.dismiss(name);
+        self.forgotten.drop_member(name).await
+    }
+
     /// Stops reporting a forgotten node on all nodes. Returns whether any node reported it.
     #[doc(hidden)]
     pub async fn dismiss(&self, name: &NodeId) -> Result<bool> {

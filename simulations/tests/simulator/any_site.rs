@@ -177,6 +177,7 @@ sites! {
     late_lines,
     lost_and_found,
     missed_late_lines,
+    missed_leave,
     queries_wait_for_copies,
     restart_rewrites,
     restore_drill,

@@ -129,8 +129,7 @@ impl Cluster {
         let is_gone =
             |view: &Arc<View>| view.peer(&node).is_none_or(|peer| peer.profile.state == State::Left);
         self.watch().wait_for(is_gone).await.map(drop)?;
-        self.unheard.dismiss(&node);
-        self.forgotten.drop_member(&node).await?;
+        self.drop_member(&node).await?;
         tracing::info!(%node, "removed a revoked node from the ring");
         Ok(())
     }

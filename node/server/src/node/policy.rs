@@ -86,8 +86,8 @@ impl Node {
             if is_synced && has_own_packs {
                 listing.update(self).await;
             }
-            let is_leaving =
-                cluster.view().peer(cluster.me()).is_some_and(|me| me.profile.state > State::Active);
+            let state = cluster.view().peer(cluster.me()).map(|me| me.profile.state);
+            let is_leaving = state > Some(State::Active);
             let placement = placements.now();
             let has_all_ranges = placements.is_synced(&placement);
             let is_restored = is_synced && has_all_ranges && placements.is_up_to_date();
@@ -103,6 +103,7 @@ impl Node {
                 record.roster = cluster.roster().iter().map(ToString::to_string).collect();
                 record.waiting = placements.waiting();
                 record.evicted_days.extend(lock(&placements.share).evicted_days());
+                record.has_left = state == Some(State::Left);
                 record.has_shared_store = !cluster.has_own_store();
                 record.is_syncing = has_own_packs && !has_all_ranges;
                 if is_synced && (is_leaving || !has_own_packs) {
@@ -144,6 +145,10 @@ impl Node {
         let mut saved_losses = KNOWN_LOSSES.read(&self.env).await.ok().map(Option::unwrap_or_default);
         loop {
             records.refresh();
+            if *is_synced.borrow() {
+                Box::pin(records.dismiss_departed()).await;
+            }
+
             let members = records.placements().members();
             let retention = match members.is_complete && *is_synced.borrow_and_update() {
                 _ if planted::is(Mutation::FollowsOwnRetention) => Vec::new(),

@@ -175,6 +175,24 @@ impl NodeRecords {
         }
     }
 
+    /// Stops expecting and reporting the nodes that left while this one was down.
+    pub(crate) async fn dismiss_departed(&self) {
+        let cluster = &self.replication.owners.cluster;
+        // Without another node, a record may predate the return of its node.
+        if !lock(&self.placements().synced).has_metadata || planted::is(Mutation::ReportsDepartedNodes) {
+            return;
+        }
+
+        let members = self.placements().members();
+        for node in cluster.forgotten().into_iter().chain(cluster.unheard()) {
+            if members.records.get(&node).is_some_and(|record| record.has_left)
+                && let Err(error) = cluster.drop_member(&node).await
+            {
+                tracing::warn!(%node, %error, "failed to record that a node has left");
+            }
+        }
+    }
+
     /// Removes the days from this node's record that it has fetched again, or that no node has. Its pack sync must be complete.
     pub(crate) fn clear_repaired_days(&self, record: &mut NodeRecord, members: &Members) {
         // A loss must have been published before the remaining copies can be counted.

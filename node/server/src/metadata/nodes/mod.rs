@@ -37,6 +37,8 @@ pub(crate) const LOST_DAYS: &str = "lost_days";
 pub(crate) struct NodeRecord {
     pub(crate) incarnation: u64,
     pub(crate) settings: NodeSettings,
+    /// Whether the node has handed off its data and left. Gossip says so only for `cluster.forget_after`.
+    pub(crate) has_left: bool,
     pub(crate) has_receivers: bool,
     /// Hashes of the names of the groups in `rules.directory`, if the node has one.
     pub(crate) file_groups: Option<BTreeSet<u64>>,
