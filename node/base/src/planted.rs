@@ -271,6 +271,8 @@ mutations! {
     DropsAbsentNodes,
     /// A node that has missed a decommission reports that node as forgotten.
     ReportsDepartedNodes,
+    /// A query reads only one replica of a token range, even if that one is known to lack lines.
+    ReadsOnlyReplicas,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -136,10 +136,7 @@ fn the_warning_of_a_restarted_survivor_ends_when_its_only_peer_is_forgotten() {
 
 #[test]
 fn results_warn_about_copies_that_wait_for_room() {
-    let site = file(include_str!("known_faults/waiting-copies.toml"));
-    let (code, output) = simulate(&["hunt", path(&site), "--seeds=1..2", "--all", "--expect=Availability"]);
-
-    assert_eq!(code, 0, "{output}");
+    let site = file(include_str!("fixed_faults/waiting-copies.toml"));
     assert_detects(&search(site.path(), ""), 1..2, "hides-waiting-copies", "Completeness");
 }
 
@@ -156,11 +153,6 @@ macro_rules! sites {
 }
 
 sites! {
-    known_faults:
-    waiting_copies,
-}
-
-sites! {
     fixed_faults:
     backup_hides_loss,
     cold_copies,
@@ -171,6 +163,7 @@ sites! {
     eviction_after_leave,
     eviction_after_restore,
     first_zone_label,
+    full_replica,
     hung_share,
     late_boot_copies,
     late_cold_mount,
@@ -184,6 +177,7 @@ sites! {
     restore_hides_loss,
     rewrite_equals_source,
     unmounted_chunk_store,
+    waiting_copies,
     zone_outage_warning,
 }
 

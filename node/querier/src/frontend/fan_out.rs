@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use grapevine_base::planted::{self, Bug};
+use grapevine_base::planted::{self, Bug, Mutation};
 use grapevine_base::runtime::budget;
 use grapevine_cluster::failures::liveness::Liveness;
 use grapevine_cluster::token_ranges::TokenRangeSet;
@@ -20,7 +20,7 @@ use grapevine_logql::eval_limits::EvalLimits;
 use grapevine_storage::index::TimeRange;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::cluster_view::ClusterView;
 use super::shard_assignment::{ShardAssigner, ShardAssignment};
@@ -179,6 +179,7 @@ impl<'q> FanOut<'q> {
         let mut reading: FuturesUnordered<Reading<'_, Q::Found>> = FuturesUnordered::new();
         let mut assigned = spread.assign(&TokenRangeSet::all());
         let mut read = VecDeque::new();
+        let mut partial = Vec::new();
         loop {
             let ShardAssignment { readers, orphaned } = assigned;
             if !orphaned.is_empty() {
@@ -210,6 +211,10 @@ impl<'q> FanOut<'q> {
             assigned = ShardAssignment { readers: Vec::new(), orphaned: TokenRangeSet::of([]) };
             let fault = match outcome {
                 Ok((part, notes)) => {
+                    let is_partial = was_pressed || !notes.warnings.is_empty();
+                    let lacking = spread.lacking_ranges(&node, &share).filter(|_| is_partial);
+                    partial.extend(lacking.map(|ranges| (node.clone(), ranges)));
+
                     self.notes.explain.extend(explain::of_reader(&node, &share, &notes));
                     self.notes.merge(notes);
                     question.merge(part, &mut found)?;
@@ -245,6 +250,32 @@ impl<'q> FanOut<'q> {
                 }
             };
             piece.unconfirmed = self.unconfirmed.clone();
+        }
+
+        // Fallback replicas and former ones may have what a reader lacks. The result has a warning already, so their failures
+        // add nothing, and they get only half of the remaining time.
+        if Q::MAY_OVERLAP && !partial.is_empty() && !planted::is(Mutation::ReadsOnlyReplicas) {
+            let deadline = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
+            for (node, share) in spread.assign_to_others(&partial) {
+                let address = address(&node).filter(|_| node != me);
+                let reader = ShardReader {
+                    node,
+                    address,
+                    peers: neighbours.peers(),
+                    pulse: pulse.clone(),
+                    deadline,
+                    is_pressed: true,
+                };
+                let piece = SubqueryContext { share, ..piece.clone() };
+                reading.push(Box::pin(reader.read(querier, question, piece, &receiving)));
+            }
+
+            while let Ok(Some(result)) = timeout_at(deadline, reading.next()).await {
+                if let Ok((part, notes)) = result.outcome {
+                    self.notes.stats.merge(&notes.stats);
+                    question.merge_overlapping(part, &mut found)?;
+                }
+            }
         }
         Ok(found)
     }

@@ -136,6 +136,32 @@ impl ShardAssigner {
         self.lagging.get(node) == Some(&Lag::Current)
     }
 
+    /// The part of its shard of which a node is known to lack lines that other nodes have.
+    pub(super) fn lacking_ranges(&self, node: &NodeId, share: &TokenRangeSet) -> Option<TokenRangeSet> {
+        if self.is_last_resort(node) {
+            return Some(share.clone());
+        }
+
+        let (_, waiting) = self.waiting.iter().find(|(other, _)| other == node)?;
+        Some(waiting.and(share)).filter(|ranges| !ranges.is_empty())
+    }
+
+    /// Gives each running node those of the ranges that other nodes have read only in part.
+    pub(super) fn assign_to_others(
+        &self,
+        partial: &[(NodeId, TokenRangeSet)],
+    ) -> Vec<(NodeId, TokenRangeSet)> {
+        let running: BTreeSet<&NodeId> = self.live.iter().chain(self.lagging.keys()).collect();
+        let with_share = |node: &NodeId| {
+            let of_others = partial.iter().filter(|(reader, _)| reader != node);
+            let arcs: Vec<(u64, u64)> = of_others.flat_map(|(_, share)| share.arcs()).collect();
+
+            (!arcs.is_empty()).then(|| (node.clone(), TokenRangeSet::of_arcs(&arcs)))
+        };
+
+        running.into_iter().filter_map(with_share).collect()
+    }
+
     /// Assigns the ranges of a shard to nodes.
     pub fn assign(&self, share: &TokenRangeSet) -> ShardAssignment {
         if self.ring.is_empty() {

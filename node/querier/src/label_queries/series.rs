@@ -213,6 +213,7 @@ impl NamesSubquery {
 
 impl Subquery for NamesSubquery {
     const METHOD: Method = methods::CATALOGUE;
+    const MAY_OVERLAP: bool = true;
     type Wire = LabelRequest;
     type Found = BTreeSet<String>;
     type Item = Vec<String>;
@@ -297,6 +298,7 @@ impl SeriesSubquery {
 
 impl Subquery for SeriesSubquery {
     const METHOD: Method = methods::CATALOGUE;
+    const MAY_OVERLAP: bool = true;
     type Wire = LabelRequest;
     type Found = BTreeSet<Labels>;
     type Item = Vec<Pairs>;

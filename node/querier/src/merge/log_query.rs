@@ -390,6 +390,7 @@ impl LogSubquery {
 
 impl Subquery for LogSubquery {
     const METHOD: Method = methods::READ_LINES;
+    const MAY_OVERLAP: bool = true;
     type Wire = LogRequest;
     type Found = Vec<(StreamId, LogLine)>;
     type Item = FoundLines;
@@ -511,6 +512,10 @@ impl Subquery for LogSubquery {
             *self.bound() = into.last().map(|(_, line)| line.timestamp);
         }
         Ok(())
+    }
+
+    fn merge_overlapping(&self, part: Self::Found, into: &mut Self::Found) -> Result<(), QueryError> {
+        self.unite(part, into)
     }
 }
 

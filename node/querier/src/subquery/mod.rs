@@ -61,6 +61,11 @@ pub enum Taken {
 pub trait Subquery: Clone + Send + Sync + 'static {
     /// The RPC method that runs it on another node.
     const METHOD: Method;
+
+    /// Whether [`Self::merge_overlapping`] counts data once that both results have.
+    #[doc(hidden)]
+    const MAY_OVERLAP: bool = false;
+
     /// The wire format of the subquery.
     type Wire: Encode + Decode<()> + Send;
     /// The result.
@@ -99,6 +104,12 @@ pub trait Subquery: Clone + Send + Sync + 'static {
     /// # Errors
     /// As [`Self::take`].
     fn merge(&self, part: Self::Found, into: &mut Self::Found) -> Result<(), QueryError>;
+
+    /// Merges another node's result for token ranges that have been read already.
+    #[doc(hidden)]
+    fn merge_overlapping(&self, part: Self::Found, into: &mut Self::Found) -> Result<(), QueryError> {
+        self.merge(part, into)
+    }
 }
 
 impl Querier {
@@ -119,6 +130,11 @@ impl Querier {
         }
         let missing =
             freshness.catch_up_within(&piece.share, question.range(), &piece.unconfirmed, deadline).await;
+        if !missing.is_empty()
+            && let Some(why) = freshness.behind(&piece.unconfirmed)
+        {
+            return Err(QueryError::Unlearnt(why));
+        }
         missing.into_iter().for_each(|text| notes.warnings.add(text));
 
         // Copies may arrive or leave during the read.

@@ -205,6 +205,7 @@ impl Replication {
                 pack_sync: pack_sync.clone(),
                 replica_writer,
                 fetching: SingleFlight::default(),
+                write_failed_at: Mutex::default(),
             },
             flusher: Flusher {
                 owners: owners.clone(),

@@ -140,7 +140,14 @@ impl Site {
                 if let Some(problem) = self.judge(host, &seen, &situation).pop() {
                     return Ok(Some(problem));
                 }
-                if !seen.warnings.is_empty() && !self.model.may_warn {
+                // A replica without room lacks lines, even if other nodes supply them.
+                let may_lack_room = self.storage.has_new_shares && !self.storage.limits.is_empty();
+                let is_true = |warning: &String| {
+                    (may_lack_room && warning.contains("has no room"))
+                        || (self.storage.was_full_since(seen.sent)
+                            && warning.contains("is still catching up"))
+                };
+                if !seen.warnings.iter().all(is_true) && !self.model.may_warn {
                     warning = Some((NoFalseAlarm, format!("{} warns: {:?}", name(host), seen.warnings)));
                 }
             }

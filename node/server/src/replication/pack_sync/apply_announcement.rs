@@ -34,6 +34,11 @@ const BATCH_CHUNKS: u32 = 4096;
 /// It also ends after this time, so that the short sync of a query makes progress with a slow store.
 const BATCH_TIME: Duration = Duration::from_millis(250);
 
+/// Why this node failed to write a batch to its spool or its index.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct IndexingError(String);
+
 /// The packs of a batch that were not applied, by their keys. One that was left out for lack of room counts as applied.
 #[derive(Debug, Default)]
 pub(super) struct Unapplied {
@@ -225,7 +230,9 @@ impl AnnouncementApplier {
             now: self.env.clock.now(),
         };
         if let Err(error) = self.env.exec.run(Lane::Disk, move || indexer.apply(batch)).await {
-            unapplied.failed.extend(keys.into_iter().map(|key| (key, anyhow!("{error:#}"))));
+            unapplied
+                .failed
+                .extend(keys.into_iter().map(|key| (key, IndexingError(format!("{error:#}")).into())));
         }
     }
 

@@ -5,7 +5,8 @@
 //! reports that it is lagging, so that the query uses other replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::io;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -33,6 +34,7 @@ use super::single_flight::SingleFlight;
 use crate::replication::anti_entropy::confirmed::run_of;
 use crate::replication::anti_entropy::{WalPushes, read_from_wal};
 use crate::replication::message::{CatchUpRequest, CatchUpSummary};
+use crate::replication::pack_sync::apply_announcement::IndexingError;
 use crate::replication::pack_sync::{NO_DAY, PackSync};
 use crate::replication::replicas::ReplicaState;
 use crate::replication::write::replica::ReplicaWriter;
@@ -41,6 +43,8 @@ use crate::replication::write::replica::ReplicaWriter;
 const PACK_SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many fetched pushes are written concurrently, so that they share a WAL sync.
 const CONCURRENT_WRITES: usize = 16;
+/// For this long after a failed write, subqueries that need a fetch go to other replicas.
+const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Fetches the data that this node is missing before it serves a subquery.
 #[derive(Debug)]
@@ -52,6 +56,8 @@ pub(crate) struct CatchUp {
     pub(crate) replica_writer: Arc<ReplicaWriter>,
     /// Deduplicates concurrent fetches.
     pub(crate) fetching: SingleFlight,
+    /// When a fetch last failed because this node could not write.
+    pub(crate) write_failed_at: Mutex<Option<Instant>>,
 }
 
 impl CatchUp {
@@ -59,6 +65,14 @@ impl CatchUp {
     /// or than its disk has room for.
     pub(crate) fn behind(&self, unconfirmed: &[Unconfirmed]) -> Option<String> {
         let me = self.owners.cluster.me();
+        let needs_fetch = |one: &Unconfirmed| {
+            one.holder != *me && !matches!(one.doubt, UnconfirmedItem::Before(_)) && !self.has(one)
+        };
+        let cannot_write = lock(&self.write_failed_at).is_some_and(|at| at.elapsed() < WRITE_RETRY_DELAY);
+        if cannot_write && unconfirmed.iter().any(needs_fetch) {
+            return Some("the node cannot store the data that it is missing".to_owned());
+        }
+
         let (caught_up, delivered) = (lock(&self.owners.caught_up), lock(&self.replica_writer.delivered));
         let lacks = |one: &Unconfirmed| match one.doubt {
             // Most delivered pushes are here, and are unconfirmed only because the ring changed. If one
@@ -127,6 +141,18 @@ impl CatchUp {
         warnings
     }
 
+    fn on_failed_write(&self) {
+        *lock(&self.write_failed_at) = Some(Instant::now());
+    }
+
+    async fn sync_packs(&self, peer: &Peer, day: Day) -> Result<()> {
+        self.pack_sync.sync_packs(peer, day).await.inspect_err(|error| {
+            if error.is::<IndexingError>() || error.is::<io::Error>() {
+                self.on_failed_write();
+            }
+        })
+    }
+
     /// Whether this node has all that the holder has of a push.
     fn has(&self, one: &Unconfirmed) -> bool {
         let caught_up = lock(&self.owners.caught_up);
@@ -148,7 +174,7 @@ impl CatchUp {
         let began = Instant::now();
         let placement = self.owners.placement();
         let peer = placement.view().peer(holder).context("the node is no longer in the cluster")?;
-        self.pack_sync.sync_packs(peer, day).await?;
+        self.sync_packs(peer, day).await?;
         lock(&fetching.synced).insert(day, began);
         Ok(())
     }
@@ -180,7 +206,7 @@ impl CatchUp {
         let sources: Vec<&Peer> = if is_unindexed { placement.live_peers().collect() } else { vec![peer] };
         for day in days.into_iter().map(Day) {
             for source in &sources {
-                let synced = with_deadline(deadline, self.pack_sync.sync_packs(source, day)).await;
+                let synced = with_deadline(deadline, self.sync_packs(source, day)).await;
                 synced.with_context(|| {
                     format!("failed to sync the packs of {day} from node `{}`", source.id)
                 })?;
@@ -213,7 +239,7 @@ impl CatchUp {
             let push = last.replace(item);
             async move {
                 let Some(push) = push else { return Ok(()) };
-                Ok(self.replica_writer.take(&push).await?)
+                Ok(self.replica_writer.take(&push).await.inspect_err(|_| self.on_failed_write())?)
             }
         };
         pushes.boxed().try_for_each_concurrent(CONCURRENT_WRITES, take).await?;
