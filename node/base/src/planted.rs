@@ -251,7 +251,7 @@ mutations! {
     KeepsColdCopies,
     /// A late line is compacted with all small packs of its cold day.
     RewritesColdDays,
-    /// A new node that cannot reach the cold store fetches its packs through the other nodes.
+    /// A node that cannot reach the cold store fetches its packs through the other nodes.
     DownloadsColdDays,
     /// A rewrite may produce a pack that its source has replaced.
     ReusesPackIds,

@@ -158,6 +158,7 @@ sites! {
     cold_copies,
     cold_days_downloaded,
     cold_days_evicted,
+    cold_days_taken_over,
     deleted_lines_return,
     eviction_after_late_boot,
     eviction_after_leave,

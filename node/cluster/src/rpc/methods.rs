@@ -141,6 +141,8 @@ pub const SMALL_PACKS: Method = first(102);
 pub const ANNOUNCE_BATCH: Method = first(103);
 /// Returns a digest of each node that has token ranges, including the absent ones.
 pub const RING_MEMBERS: Method = first(104);
+/// Like [`PACK`], but does not read the cold store.
+pub const HOT_PACK: Method = first(105);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -159,6 +161,7 @@ const ADDED: &[Method] = &[
     SMALL_PACKS,
     ANNOUNCE_BATCH,
     RING_MEMBERS,
+    HOT_PACK,
 ];
 
 fn known() -> impl Iterator<Item = Method> {

@@ -4,9 +4,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use grapevine_cluster::rpc::methods::{
-    ANNOUNCE, ANNOUNCE_BATCH, CATCH_UP, COMPARE, DAY_DIGESTS, FLUSH, LEAVE_ACK, PACK, PACK_LIST, PACK_RANGES,
-    PACK_SETS, PACK_SIZE, PACK_SYNC_STATUS, PACK_TOMBSTONE, REPLICATE, SETTLE, SMALL_PACKS, STAND_BY,
-    STOP_PROMISE, UNCONFIRMED, UNCONFIRMED_TIMED,
+    ANNOUNCE, ANNOUNCE_BATCH, CATCH_UP, COMPARE, DAY_DIGESTS, FLUSH, HOT_PACK, LEAVE_ACK, PACK, PACK_LIST,
+    PACK_RANGES, PACK_SETS, PACK_SIZE, PACK_SYNC_STATUS, PACK_TOMBSTONE, REPLICATE, SETTLE, SMALL_PACKS,
+    STAND_BY, STOP_PROMISE, UNCONFIRMED, UNCONFIRMED_TIMED,
 };
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
 use grapevine_querier::frontend::standby::Standby;
@@ -163,7 +163,7 @@ impl Replication {
         methods.register(&[FLUSH], Arc::new(flush::FlushHandler(ingester.clone())));
         methods.register(&[SETTLE], Arc::new(flush::RepairHandler(anti_entropy.clone())));
         methods.register(&[SMALL_PACKS], Arc::new(SmallPacksHandler(locator.clone())));
-        methods.register(&[PACK], Arc::new(transfer::FetchPackHandler(locator.clone())));
+        methods.register(&[PACK, HOT_PACK], Arc::new(transfer::FetchPackHandler(locator.clone())));
         methods.register(&[PACK_SIZE], admission);
         methods.register(&[PACK_RANGES], Arc::new(ranges));
         methods.register(&[PACK_TOMBSTONE], Arc::new(locate::TombstoneHandler(locator)));

@@ -133,6 +133,8 @@ impl Rebuilder {
                     let Some(found) = unless_archived(self.reconcile_day(day).await)? else { continue };
                     let (packs, unreadable) = (found.added.len(), found.unreadable.len());
                     tracing::info!(%day, packs, unreadable, "rebuilt the index of a day");
+                    // Pack sync may have left packs to this rebuild that no store has.
+                    self.storage.ownership.on_awaited(day);
                     self.worker.progress(1, 1);
                 }
                 Ok(_) => {}

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::admission::Admission;
 use super::indexer::{AnnouncedPack, Content, Indexer};
-use super::locate::PackLocator;
+use super::locate::{OnlyInColdStore, PackLocator};
 use super::small_packs::BATCH_PACKS_MAX;
 use crate::packs::catalog::decision::Action;
 use crate::packs::catalog::rebuild::is_archived;
@@ -176,7 +176,7 @@ impl AnnouncementApplier {
                 }
                 Ok(None) => unapplied.nowhere.push(pack.key),
                 // The sync continues. Queries warn about the day until its rebuild can read the pack.
-                Err(error) if is_archived(&error) => {
+                Err(error) if is_archived(&error) || error.is::<OnlyInColdStore>() => {
                     let index = self.index.clone();
                     let marked = self
                         .env

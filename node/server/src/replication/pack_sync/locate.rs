@@ -15,7 +15,7 @@ use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
 use grapevine_cluster::rpc::capabilities::is_unsupported;
-use grapevine_cluster::rpc::methods::PACK_TOMBSTONE;
+use grapevine_cluster::rpc::methods::{HOT_PACK, PACK, PACK_TOMBSTONE};
 use grapevine_cluster::rpc::typed::{Rpc, failed};
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
@@ -36,6 +36,11 @@ const HAS_TOMBSTONE: Rpc<String, bool> = Rpc::new(PACK_TOMBSTONE);
 
 /// How long a node may take to report whether it has a tombstone for a pack.
 const TOMBSTONE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A pack cannot be indexed until this node reaches the cold store again.
+#[derive(Debug, thiserror::Error)]
+#[error("the pack is in the cold store, which this node cannot reach")]
+pub(super) struct OnlyInColdStore;
 
 /// Locates packs, and fetches them from other nodes if necessary.
 #[derive(Debug)]
@@ -73,13 +78,26 @@ impl PackLocator {
         let old_day = self.old_day(object_key);
         let may_be_in_tier = old_day.is_some_and(|day| self.store.may_be_in_tier(day));
         let store = if may_be_in_tier { self.store.clone() } else { self.store.primary() };
-        match self.stored(&store, object_key).await {
+        let has_responded = match self.stored(&store, object_key).await {
             Ok(Some(summary)) => return Ok(Some((summary, PackState::Shipped))),
             Err(error) if is_archived(&error) => return Err(error),
-            stored => ensure!(
-                old_day.is_none() || !self.awaits_cold_store(object_key, stored.is_ok()),
-                "this node cannot reach the cold store of the other nodes; mount it, or check `cold.store`"
-            ),
+            stored => stored.is_ok(),
+        };
+        ensure!(
+            old_day.is_none() || !self.awaits_cold_store(object_key, has_responded),
+            "this node cannot reach the cold store of the other nodes; mount it, or check `cold.store`"
+        );
+
+        if !has_responded
+            && may_be_in_tier
+            && self.is_cold_store_down().await
+            && !self.is_spooled(object_key).await
+        {
+            let from = from.ok_or(OnlyInColdStore)?;
+            match self.fetch_pack(HOT_PACK, object_key, from).await {
+                Err(error) if is_unsupported(&error) => {}
+                is_fetched => ensure!(is_fetched?, OnlyInColdStore),
+            }
         }
         if self.fetch_from_any(object_key, from).await? {
             return Ok(Some((self.summary(object_key, None).await??, PackState::Spooled)));
@@ -87,6 +105,19 @@ impl PackLocator {
         // Check the store again: the pack may have been uploaded, and removed from its node's spool, since the first
         // check.
         Ok(self.stored(&self.store, object_key).await?.map(|summary| (summary, PackState::Shipped)))
+    }
+
+    pub(super) async fn is_spooled(&self, object_key: &str) -> bool {
+        let path = self.spool.path(object_key);
+
+        self.env.exec.run(Lane::Disk, move || path.is_file()).await
+    }
+
+    async fn is_cold_store_down(&self) -> bool {
+        match self.store.cold() {
+            Some(cold) => cold.available().await.is_err() && !planted::is(Mutation::DownloadsColdDays),
+            None => false,
+        }
     }
 
     /// The day of a pack, if it is old enough to be looked up in the tiers. A new pack must not wait for a tier that hangs.
@@ -130,15 +161,14 @@ impl PackLocator {
     /// No responding node had the pack, and at least one node did not respond.
     async fn fetch_from_any(&self, object_key: &str, first: Option<SocketAddr>) -> Result<bool> {
         // Check the spool first. A node that has just started may have the only copy, and know no other nodes yet.
-        let spooled = self.spool.path(object_key);
-        if self.env.exec.run(Lane::Disk, move || spooled.is_file()).await {
+        if self.is_spooled(object_key).await {
             return Ok(true);
         }
         let placement = self.owners.placement();
         let others = placement.live_peers().map(|peer| peer.address).filter(|at| Some(*at) != first);
         let mut outcome = Ok(false);
         for address in first.into_iter().chain(others) {
-            match self.fetch_pack(object_key, address).await {
+            match self.fetch_pack(PACK, object_key, address).await {
                 Ok(true) => return Ok(true),
                 Ok(false) => {}
                 Err(error) => outcome = Err(error),

@@ -37,8 +37,7 @@ impl PackLocator {
             return false;
         }
 
-        let spooled = self.spool.path(key);
-        !self.env.exec.run(Lane::Disk, move || spooled.is_file()).await
+        !self.is_spooled(key).await
             && self.store.primary().head(key).await.is_err_and(|error| error.kind == ErrorKind::NotFound)
     }
 

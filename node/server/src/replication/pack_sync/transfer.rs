@@ -13,10 +13,10 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_cluster::rpc::message::{decode, encode};
-use grapevine_cluster::rpc::methods::PACK;
-use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
+use grapevine_cluster::rpc::methods::HOT_PACK;
+use grapevine_gossip::rpc::{Handler, Method, Refusal, RefusalCode, Reply, Request, Served};
 use grapevine_ingest::ingester::packs::pack_name::PackName;
-use grapevine_storage::chunk_store::{ErrorKind, StoreError};
+use grapevine_storage::chunk_store::{ChunkStore, ErrorKind, StoreError, TierRole};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -66,7 +66,12 @@ impl PackLocator {
     /// # Errors
     /// The node does not respond, a resumed download has the wrong hash, or the disk fails. An interrupted download is
     /// resumed by the next call.
-    pub(crate) async fn fetch_pack(&self, object_key: &str, from: SocketAddr) -> Result<bool> {
+    pub(crate) async fn fetch_pack(
+        &self,
+        method: Method,
+        object_key: &str,
+        from: SocketAddr,
+    ) -> Result<bool> {
         let name = PackName::parse(object_key).context("invalid pack name")?;
         // One download at a time: two callers must not write the same file, and they share the rate limit.
         let _turn = self.fetching.lock().await;
@@ -78,7 +83,7 @@ impl PackLocator {
         let before = incoming.bytes;
         let body = encode(&FetchPackRequest { object_key: object_key.to_owned(), from: incoming.bytes })?;
         let mut items =
-            self.owners.cluster.peers().stream(from, PACK, body, Instant::now() + FETCH_TIMEOUT).await?;
+            self.owners.cluster.peers().stream(from, method, body, Instant::now() + FETCH_TIMEOUT).await?;
         while let Some(item) = items.next().await? {
             let length = item.len() as u64;
             self.metrics.fetched_bytes.inc_by(length);
@@ -117,16 +122,42 @@ impl PackLocator {
         self.env.exec.run(Lane::Disk, forget).await.context("failed to remove partial downloads of packs")
     }
 
+    /// The stores in which a request looks for a pack, in the order in which packs move.
+    async fn stores_for(&self, method: Method) -> Result<Vec<ChunkStore>, StoreError> {
+        if method != HOT_PACK {
+            return Ok(vec![self.store.clone()]);
+        }
+
+        let mut stores = Vec::new();
+        for tier in self.store.tiers() {
+            if tier.role() != TierRole::Cold {
+                stores.push(tier.available().await?);
+            }
+        }
+        stores.push(self.store.primary());
+        Ok(stores)
+    }
+
     /// Sends a pack from offset `from`, reading it from this node's chunk store, which may be remote and not shared
     /// with the caller. If the pack does not exist the response is empty, which no pack is.
-    async fn send_stored(&self, object_key: &str, from: u64, reply: &mut Reply) -> Result<(), Refusal> {
+    async fn send_stored(
+        &self,
+        method: Method,
+        object_key: &str,
+        from: u64,
+        reply: &mut Reply,
+    ) -> Result<(), Refusal> {
         let failed = |error: StoreError| Refusal::new(RefusalCode::Failed, error.to_string());
-        let bytes = match self.store.head(object_key).await {
-            Err(error) if error.kind == ErrorKind::NotFound => return Ok(()),
-            stored => stored.map_err(failed)?.bytes,
-        };
-        for piece in pieces(from..bytes) {
-            reply.send(self.store.get_range(object_key, piece).await.map_err(failed)?).await?;
+
+        for store in self.stores_for(method).await.map_err(failed)? {
+            let bytes = match store.head(object_key).await {
+                Err(error) if error.kind == ErrorKind::NotFound => continue,
+                stored => stored.map_err(failed)?.bytes,
+            };
+            for piece in pieces(from..bytes) {
+                reply.send(store.get_range(object_key, piece).await.map_err(failed)?).await?;
+            }
+            break;
         }
         Ok(())
     }
@@ -157,7 +188,7 @@ impl Handler for FetchPackHandler {
             let paths = self.0.pack_paths(&object_key);
             let open = move || paths.into_iter().find_map(|path| File::open(path).ok());
             let Some(mut file) = exec.run(Lane::Disk, open).await else {
-                return self.0.send_stored(&object_key, from, reply).await;
+                return self.0.send_stored(request.method, &object_key, from, reply).await;
             };
             let mut at = from;
             loop {
