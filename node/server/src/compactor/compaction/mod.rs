@@ -148,6 +148,18 @@ fn without_finished(mut packs: Vec<Candidate>, is_cold: bool) -> Vec<Candidate> 
     packs
 }
 
+/// Leaves out the packs that share no stream with another one. They are in one group only because the ring has changed, which is
+/// no reason to rewrite a cold day.
+fn without_unrelated(mut packs: Vec<Candidate>) -> Vec<Candidate> {
+    let mut counts: BTreeMap<StreamId, usize> = BTreeMap::new();
+    for stream in packs.iter().flat_map(|pack| &pack.streams) {
+        *counts.entry(*stream).or_default() += 1;
+    }
+
+    packs.retain(|pack| has_expired_streams(pack) || pack.streams.iter().any(|stream| counts[stream] > 1));
+    packs
+}
+
 /// Splits packs, in order of arrival, into runs of at most `bytes_max`. A run of one pack is not compacted.
 pub(crate) fn runs(packs: Vec<Candidate>, bytes_max: u64) -> Vec<Batch> {
     runs_within(packs, bytes_max, MERGED_CHUNKS_MAX)
@@ -309,8 +321,10 @@ impl PackCompaction {
             }
         }
         let is_over = is_over(day, self.storage.env.clock.now());
-        let batches =
-            groups.into_values().flat_map(|packs| plan(without_finished(packs, is_cold), is_over)).collect();
+        let groups = groups
+            .into_values()
+            .map(|packs| if is_cold && !sees_all { without_unrelated(packs) } else { packs });
+        let batches = groups.flat_map(|packs| plan(without_finished(packs, is_cold), is_over)).collect();
         Ok(within_memory(batches, self.storage.env.exec.budget().background_bytes()))
     }
 
