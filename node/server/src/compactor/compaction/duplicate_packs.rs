@@ -40,15 +40,10 @@ impl PackCompaction {
         }
         let is_cold = self.storage.store.cold().is_some_and(|cold| cold.last_day() >= Some(day))
             && !planted::is(Mutation::KeepsColdCopies);
-        let by_chunks = is_cold || self.storage.ownership.has_own_store();
+
         let of_day = index.clone();
         let wanted = live.clone();
-        let pairs = self
-            .storage
-            .env
-            .exec
-            .run(Lane::Disk, move || duplicate_pairs(&of_day, &wanted, by_chunks))
-            .await?;
+        let pairs = self.storage.env.exec.run(Lane::Disk, move || duplicate_pairs(&of_day, &wanted)).await?;
         if pairs.is_empty() {
             // Rescan only when the set of packs changes, because a scan reads all covers.
             lock(&self.single).insert(day, live);
@@ -82,15 +77,14 @@ pub(crate) fn covers_of(index: &DayIndex, packs: &[PackId]) -> Result<(i64, Vec<
     Ok((latest, all.into_iter().map(|(stream, pushes)| Cover { stream, pushes }).collect()))
 }
 
-/// Nodes that split a pack under different rings also produce duplicates. Its covers may have expired by then, so
-/// `by_chunks` compares the chunks too.
-fn duplicate_pairs(index: &DayIndex, live: &BTreeSet<PackId>, by_chunks: bool) -> Result<Pairs, IndexError> {
+/// A restore also produces duplicates, and so do nodes that split a pack under different rings. They may have no covers, so
+/// the chunks are compared too.
+fn duplicate_pairs(index: &DayIndex, live: &BTreeSet<PackId>) -> Result<Pairs, IndexError> {
     let mut gone = Replacements::new();
     for (id, by) in index.gone()? {
         gone.entry(id).or_default().extend(by);
     }
-    let equal =
-        if by_chunks { index.read(|snapshot| snapshot.packs_with_equal_chunks())? } else { Vec::new() };
+    let equal = index.read(|snapshot| snapshot.packs_with_equal_chunks())?;
     Ok(equal.into_iter().chain(pairs(index.read(|snapshot| snapshot.covers(None))?, &gone, live)).collect())
 }
 
