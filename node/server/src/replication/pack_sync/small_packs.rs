@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,9 +87,7 @@ impl Handler for SmallPacksHandler {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
         Box::pin(async move {
             let keys: Vec<String> = decode(&request.body)?;
-            // Accept only pack names, so that no other file on the disk can be read.
-            let is_pack = |key: &String| PackName::parse(key).is_some() && !key.contains("..");
-            if keys.len() > BATCH_PACKS_MAX || !keys.iter().all(is_pack) {
+            if keys.len() > BATCH_PACKS_MAX {
                 return Err(Refusal::new(
                     RefusalCode::Invalid,
                     format!("expected up to {BATCH_PACKS_MAX} pack names"),
@@ -96,9 +95,15 @@ impl Handler for SmallPacksHandler {
             }
 
             for key in keys {
-                let paths = self.0.pack_paths(&key);
+                let paths = self.0.pack_paths(&key)?;
                 let read = move || {
-                    paths.iter().find_map(|path| durable::read(path, PACK_BYTES_MAX as u64 + 1).ok()?)
+                    let is_small = |path: &&PathBuf| {
+                        path.metadata().is_ok_and(|file| file.len() <= PACK_BYTES_MAX as u64)
+                    };
+                    paths
+                        .iter()
+                        .filter(is_small)
+                        .find_map(|path| durable::read(path, PACK_BYTES_MAX as u64 + 1).ok()?)
                 };
                 let content = self.0.env.exec.run(Lane::Disk, read).await;
 

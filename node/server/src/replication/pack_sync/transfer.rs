@@ -162,9 +162,14 @@ impl PackLocator {
         Ok(())
     }
 
-    pub(super) fn pack_paths(&self, object_key: &str) -> Vec<PathBuf> {
+    /// The local files that may hold a pack. Only pack names are accepted, so that no other file on the disk can be read.
+    pub(super) fn pack_paths(&self, object_key: &str) -> Result<Vec<PathBuf>, Refusal> {
+        if PackName::parse(object_key).is_none() || object_key.contains("..") {
+            return Err(Refusal::new(RefusalCode::Invalid, format!("invalid pack name `{object_key}`")));
+        }
+
         let spooled = self.spool.path(object_key);
-        [Some(spooled), self.store.local_file(object_key)].into_iter().flatten().collect()
+        Ok([Some(spooled), self.store.local_file(object_key)].into_iter().flatten().collect())
     }
 }
 
@@ -180,12 +185,8 @@ impl Handler for FetchPackHandler {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
         Box::pin(async move {
             let FetchPackRequest { object_key, from } = decode(&request.body)?;
-            // Accept only pack names, so that no other file on the disk can be read.
-            if PackName::parse(&object_key).is_none() || object_key.contains("..") {
-                return Err(Refusal::new(RefusalCode::Invalid, format!("invalid pack name `{object_key}`")));
-            }
             let exec = &self.0.env.exec;
-            let paths = self.0.pack_paths(&object_key);
+            let paths = self.0.pack_paths(&object_key)?;
             let open = move || paths.into_iter().find_map(|path| File::open(path).ok());
             let Some(mut file) = exec.run(Lane::Disk, open).await else {
                 return self.0.send_stored(request.method, &object_key, from, reply).await;

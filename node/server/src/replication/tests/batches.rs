@@ -80,5 +80,5 @@ async fn a_bad_pack_does_not_affect_the_others_of_its_batch() {
     assert_eq!(Vec::from_iter(failures.keys()), ["invalid", &missing]);
 
     let rejected = call(SMALL_PACKS, encode(&vec!["../cluster/key"]).unwrap()).await.unwrap_err();
-    assert!(rejected.to_string().contains("pack names"), "{rejected}");
+    assert!(rejected.to_string().contains("invalid pack name"), "{rejected}");
 }
