@@ -173,6 +173,7 @@ sites! {
     missed_late_lines,
     missed_leave,
     queries_wait_for_copies,
+    reinstalled_without_share,
     restart_rewrites,
     restore_drill,
     restore_hides_loss,

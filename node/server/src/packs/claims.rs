@@ -18,6 +18,7 @@ use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_macros::compile_once;
 use grapevine_storage::chunk_store::ChunkStore;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::origin::{ORIGIN, Origin};
 use super::{listing, marker};
@@ -65,6 +66,8 @@ pub(crate) struct Claims {
     inherited: Mutex<BTreeSet<String>>,
     /// The owner of each store at the last check, and the time of that check.
     checked: Mutex<BTreeMap<String, (Owner, i64)>>,
+    /// The last `@cluster` of each store, with its stamp. A new cluster may have written it to a mount point.
+    stamps: Mutex<BTreeMap<String, String>>,
     /// Held while the file is written.
     saving: tokio::sync::Mutex<()>,
     /// Whether the owner of a store has changed, so that it may have other packs too.
@@ -94,6 +97,7 @@ impl Claims {
             recorded: recorded.into(),
             inherited: origin.map(|origin| origin.inherited).unwrap_or_default().into(),
             checked: Mutex::default(),
+            stamps: Mutex::default(),
             saving: tokio::sync::Mutex::default(),
             has_changed: AtomicBool::new(false),
         })
@@ -130,7 +134,8 @@ impl Claims {
         }
 
         self.guard(name, store, is_marked_for_others == Some(true));
-        let mut owner = owner_of(store).await?;
+        let (mut owner, stamped) = read_markers(store).await?;
+        stamped.into_iter().for_each(|text| self.on_stamp(name, text));
         if before.is_some_and(|(before, _)| before != owner) && owner != self.me() {
             self.has_changed.store(true, Ordering::Relaxed);
         }
@@ -138,7 +143,10 @@ impl Claims {
         let verdict = self.judge(name, &owner);
         if verdict.is_ok() && owner != self.me() && is_marked_for_others.is_some() {
             match self.write_marker(store, &owner).await {
-                Ok(()) => owner = self.me(),
+                Ok(()) => {
+                    self.cluster_marker().into_iter().for_each(|text| self.on_stamp(name, text));
+                    owner = self.me();
+                }
                 // Retention must also work in a full store. A later check claims it.
                 Err(error) => {
                     tracing::info!(store = name, error = format!("{error:#}"), "failed to claim a store")
@@ -174,6 +182,16 @@ impl Claims {
         Ok(())
     }
 
+    fn cluster_marker(&self) -> Option<String> {
+        self.cluster.as_ref().map(|name| marker::stamped(name, xxh3_64(&self.env.seed.to_le_bytes())))
+    }
+
+    fn on_stamp(&self, name: &str, text: String) {
+        if lock(&self.stamps).insert(name.to_owned(), text.clone()).is_some_and(|before| before != text) {
+            self.has_changed.store(true, Ordering::Relaxed);
+        }
+    }
+
     fn me(&self) -> Owner {
         self.cluster.clone().map_or_else(|| Owner::Node(lock(&self.recorded).id.clone()), Owner::Cluster)
     }
@@ -195,8 +213,8 @@ impl Claims {
     }
 
     async fn write_marker(&self, store: &ChunkStore, former: &Owner) -> Result<()> {
-        let (key, text) = match &self.cluster {
-            Some(name) => (CLUSTER_MARKER, name.clone()),
+        let (key, text) = match self.cluster_marker() {
+            Some(text) => (CLUSTER_MARKER, text),
             None => (NODE_MARKER, self.durable_id().await?),
         };
         marker::write(store, key, text, &self.spool, &self.env.exec).await?;
@@ -242,10 +260,15 @@ impl Claims {
 }
 
 async fn owner_of(store: &ChunkStore) -> Result<Owner> {
-    if let Some(name) = marker::read(store, CLUSTER_MARKER).await? {
-        return Ok(Owner::Cluster(name));
+    Ok(read_markers(store).await?.0)
+}
+
+/// Also returns the whole marker of a cluster.
+async fn read_markers(store: &ChunkStore) -> Result<(Owner, Option<String>)> {
+    if let Some(text) = marker::read_with_stamp(store, CLUSTER_MARKER).await? {
+        return Ok((Owner::Cluster(text.trim().to_owned()), Some(text)));
     }
-    Ok(marker::read(store, NODE_MARKER).await?.map_or(Owner::Nobody, Owner::Node))
+    Ok((marker::read(store, NODE_MARKER).await?.map_or(Owner::Nobody, Owner::Node), None))
 }
 
 /// Before a restore into a data directory that has never used these stores, makes it inherit them if they are in use.

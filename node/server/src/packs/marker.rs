@@ -8,11 +8,22 @@ use grapevine_storage::chunk_store::{ChunkStore, ErrorKind};
 const BYTES_MAX: u64 = 256;
 
 pub(crate) async fn read(store: &ChunkStore, key: &str) -> Result<Option<String>> {
+    Ok(read_with_stamp(store, key).await?.map(|text| text.trim().to_owned()))
+}
+
+/// Appends a number in spaces and tabs, which all releases ignore. It tells two markers with the same text apart.
+pub(super) fn stamped(text: &str, number: u64) -> String {
+    let bits = (0..u64::BITS).map(|bit| if number >> bit & 1 == 1 { '\t' } else { ' ' });
+
+    text.chars().chain(['\n']).chain(bits).collect()
+}
+
+pub(super) async fn read_with_stamp(store: &ChunkStore, key: &str) -> Result<Option<String>> {
     let bytes = match store.head(key).await {
         Err(error) if error.kind == ErrorKind::NotFound => return Ok(None),
         object => object?.bytes.min(BYTES_MAX),
     };
-    Ok(Some(String::from_utf8_lossy(&store.get_range(key, 0..bytes).await?).trim().to_owned()))
+    Ok(Some(String::from_utf8_lossy(&store.get_range(key, 0..bytes).await?).into_owned()))
 }
 
 pub(crate) async fn write(
