@@ -10,7 +10,7 @@ use grapevine_cluster::reporting::report::Report;
 use super::ring::size;
 use crate::replication::storage_report::StorageReports;
 
-/// A node is reported only if its share is this far above the average.
+/// A node is reported only if its share is this far above the average, and above what its weight gives it.
 const IMBALANCE_MAX: f64 = 1.2;
 
 /// The share of a node follows from the ring, so it is known before the copies have arrived.
@@ -25,10 +25,16 @@ pub(super) fn findings(ring: &Report, reports: &StorageReports) -> Vec<Finding> 
     let owned: f64 = loads().map(|(member, _)| member.owned).sum();
     let total: f64 = loads().map(|(_, bytes)| bytes as f64).sum();
     let average = members().map(|member| member.owned).sum::<f64>() / members().count() as f64;
+    let per_weight = members().map(|member| member.owned).sum::<f64>()
+        / members().map(|member| f64::from(member.weight)).sum::<f64>();
     let is_partly_labeled = members().any(|member| member.zone.is_empty());
 
     let mut found = Vec::new();
     for (member, stored) in loads().filter(|(member, _)| member.owned > IMBALANCE_MAX * average) {
+        if member.owned <= IMBALANCE_MAX * per_weight * f64::from(member.weight) {
+            continue;
+        }
+
         let needed = ((total * member.owned / owned) as u64).saturating_sub(stored);
         let consequence = match reports.get(&member.name) {
             Some(report) if report.room.is_some_and(|room| room < needed) => {
