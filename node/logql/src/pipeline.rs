@@ -25,7 +25,7 @@ use crate::level::{self, LEVEL_LABEL, LevelSources};
 use crate::search::column::SearchValues;
 use crate::search::{SearchFilter, StreamSearch, is_fields_stage};
 use crate::stage::extract::Needs;
-use crate::stage::fields::Fields;
+use crate::stage::fields::{FieldParser, Fields};
 pub(crate) use crate::stage::gate::Asked;
 use crate::stage::gate::gates;
 pub use crate::stage::line_filter::{Term, held, terms};
@@ -114,6 +114,10 @@ impl Pipeline {
     /// The parsers with expressions.
     pub(crate) fn named_parsers(&self) -> impl Iterator<Item = &NamedParser> {
         self.steps.iter().filter_map(Step::named_parser)
+    }
+
+    pub(crate) fn named_parser(&self, id: FieldParser) -> Option<&NamedParser> {
+        self.named_parsers().find(|named| named.id == Some(id))
     }
 
     /// Whether lines get a level, if detection is enabled.

@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::classes::{Numbers, RowClasses};
 use super::extractor::Extractor;
 use super::plan::{ColumnPlan, Goal, Source};
+use super::shared::{Layout, Origin, Resolver};
 use crate::eval_error::EvalError;
 use crate::labels::DUPLICATE_SUFFIX;
 use crate::leaf_scan::{LeafScan, Replayed};
@@ -17,7 +18,7 @@ use crate::pipeline::{Options, StreamPipeline};
 use crate::range::{Accumulator, SeriesId};
 use crate::reservation::Reservation;
 use crate::search::column::SearchValues;
-use crate::stage::fields::Fields;
+use crate::stage::fields::{FieldParser, Fields};
 
 /// The memory of one remembered outcome, including the spare capacity of its table.
 const OUTCOME_BYTES: usize = 80;
@@ -144,6 +145,39 @@ impl<'p> StreamColumns<'p> {
     /// The name of each column. Within one release, columns of equal names have equal values.
     pub fn names(&self) -> impl Iterator<Item = String> {
         self.sources.iter().map(|source| source.name(self.levels.as_deref()))
+    }
+
+    /// The origin of each column in a block with this layout.
+    #[doc(hidden)]
+    pub fn origins(&self, layout: Option<&[u8]>) -> Vec<Origin> {
+        let layout = layout.and_then(Layout::decode);
+        let resolver = layout.as_ref().map(|layout| Resolver { layout, pipeline: self.plan.goal.pipeline() });
+
+        self.sources
+            .iter()
+            .map(|source| {
+                resolver.as_ref().and_then(|resolver| resolver.origin(source)).unwrap_or(Origin::OWN)
+            })
+            .collect()
+    }
+
+    /// The fields from which the columns with these indexes may be derived, or `None` if a layout helps with none of them.
+    #[doc(hidden)]
+    pub fn shared_fields(&self, columns: &[usize]) -> Option<Vec<String>> {
+        let named = |parser: &FieldParser| self.plan.goal.pipeline().named_parser(*parser);
+        let fields_of = |column: &usize| match self.sources[*column] {
+            Source::Search(name) => Some(vec![name.clone()]),
+            Source::Field(parser, name) => match named(parser) {
+                Some(named) => Some(vec![named.path_of(name)?.name.clone()]),
+                None => Some(vec![name.clone()]),
+            },
+            Source::Errors(parser) => {
+                named(parser).is_none_or(|named| named.has_plain_paths()).then(Vec::new)
+            }
+            Source::Metadata(_) | Source::Level | Source::SearchLevel | Source::Length => None,
+        };
+
+        columns.iter().filter_map(fields_of).reduce(|all, more| [all, more].concat())
     }
 
     /// Creates an extractor for the columns with these indexes.

@@ -18,8 +18,8 @@ use crate::stage::fields::{FieldParser, FieldScratch, FieldSink};
 use crate::stage::named::NamedParser;
 
 /// A line with more metadata, more fields or more bytes may reach the limits of a label set, which columns do not model.
-const LABELS_MAX: usize = 2048;
-const LINE_BYTES_MAX: usize = 1 << 20;
+pub(super) const LABELS_MAX: usize = 2048;
+pub(super) const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// The result of reading one line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

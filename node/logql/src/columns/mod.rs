@@ -13,9 +13,12 @@ mod classes;
 mod evaluate;
 mod extractor;
 mod plan;
+mod shared;
 #[cfg(test)]
 mod tests;
 
 pub use self::evaluate::{Block, Column, Outcomes, StreamColumns};
 pub use self::extractor::{Extracted, Extractor};
 pub use self::plan::{ColumnPlan, RowsNeeded};
+#[doc(hidden)]
+pub use self::shared::{BlockFields, Cells, Origin, RULES_VERSION, View, is_structured};

@@ -292,7 +292,7 @@ fn sources(pipeline: &Pipeline, stages: &[Stage]) -> Result<(BTreeSet<String>, V
     }
     let mut sources: Vec<Source> = names.iter().cloned().map(Source::Metadata).collect();
     for parser in parsers(stages) {
-        let named = pipeline.named_parsers().find(|named| named.id == Some(parser));
+        let named = pipeline.named_parser(parser);
         let extracted = names.iter().filter(|name| named.is_none_or(|named| named.labels.contains(name)));
         sources.extend(extracted.map(|name| Source::Field(parser, name.clone())));
         sources.extend(

@@ -1,9 +1,14 @@
 //! Compares evaluation on columns, and the reuse of fragments, with processing each line, on generated logs and queries.
 
+use std::collections::BTreeMap;
+
 use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop, prop_oneof, proptest};
 use proptest::sample::select;
 
-use super::{Block, Column, ColumnPlan, Extracted, Outcomes, RowsNeeded, StreamColumns};
+use super::{
+    Block, BlockFields, Cells, Column, ColumnPlan, Extracted, Origin, Outcomes, RowsNeeded, StreamColumns,
+    View,
+};
 use crate::ast::Expr;
 use crate::eval_limits::EvalLimits;
 use crate::leaf_scan::LeafScan;
@@ -19,13 +24,13 @@ const NAMES: [&str; 10] = ["a", "a", "b", "n", "n", "a_extracted", "o_a", "app",
 const VALUES: [&str; 10] = ["1", "1", "2.50", "-3", "x", "x", "", "5s", "WARNING", "y z"];
 
 #[derive(Clone, Debug)]
-struct Line {
-    text: String,
-    metadata: Vec<(&'static str, &'static str)>,
+pub(super) struct Line {
+    pub(super) text: Vec<u8>,
+    pub(super) metadata: Vec<(&'static str, &'static str)>,
 }
 
-#[derive(Debug, Default)]
-struct Texts {
+#[derive(Clone, Debug, Default)]
+pub(super) struct Texts {
     values: Vec<String>,
     codes: Vec<u32>,
 }
@@ -60,24 +65,63 @@ impl Column for Texts {
     }
 }
 
-/// Builds each column on its own, as different queries would. Returns `None` if a line is irregular.
-fn columns(stream: &StreamColumns<'_>, lines: &[Line]) -> Option<Vec<Texts>> {
-    let column = |index: usize| {
-        let (mut extractor, mut column) = (stream.extractor(&[index]), Texts::default());
-        for line in lines {
-            let read = match extractor.read(None, &line.metadata) {
-                Extracted::NeedsText => extractor.read(Some(line.text.as_bytes()), &line.metadata),
-                read => read,
-            };
-            (read == Extracted::Values).then(|| column.push(extractor.values().next().unwrap()))?;
-        }
-        Some(column)
-    };
-    (0..stream.names().count()).map(column).collect()
+/// Builds a column without a layout. Returns `None` if a line is irregular.
+pub(super) fn own_column(stream: &StreamColumns<'_>, index: usize, lines: &[Line]) -> Option<Texts> {
+    let mut extractor = stream.extractor(&[index]);
+    let mut column = Texts::default();
+
+    for line in lines {
+        let read = match extractor.read(None, &line.metadata) {
+            Extracted::NeedsText => extractor.read(Some(&line.text), &line.metadata),
+            read => read,
+        };
+        (read == Extracted::Values).then(|| column.push(extractor.values().next().unwrap()))?;
+    }
+    Some(column)
 }
 
-fn may_match(stream: &StreamColumns<'_>, columns: &[Texts]) -> bool {
-    stream.may_match(|column, value| columns[column].values.iter().any(|known| known == value))
+/// The layout of some lines, and their shared columns.
+pub(super) fn shared_columns(
+    lines: &[Line],
+    wanted: Option<Vec<String>>,
+) -> (Vec<u8>, BTreeMap<String, Texts>) {
+    let text: Vec<u8> = lines.iter().flat_map(|line| line.text.clone()).collect();
+    let mut fields = BlockFields::new(&text, wanted);
+    let mut start = 0;
+    for line in lines {
+        fields.read(start..start + line.text.len(), &line.metadata);
+        start += line.text.len();
+    }
+
+    let mut columns: BTreeMap<String, Texts> = BTreeMap::new();
+    for (name, values) in fields.columns() {
+        let column = columns.entry(name).or_default();
+        values.for_each(|value| column.push(value));
+    }
+    (fields.layout(), columns)
+}
+
+/// Builds each column on its own, as different queries would. Returns `None` if a line is irregular.
+pub(super) fn columns(stream: &StreamColumns<'_>, lines: &[Line]) -> Option<Vec<View<Texts>>> {
+    let (layout, _) = shared_columns(lines, Some(Vec::new()));
+    let column = |(index, origin): (usize, Origin)| {
+        let stored = match &origin.cells {
+            Cells::Own => Some(own_column(stream, index, lines)?),
+            Cells::Shared(name) => {
+                Some(shared_columns(lines, stream.shared_fields(&[index])).1.remove(name).unwrap())
+            }
+            Cells::Constant(_) => None,
+        };
+        Some(origin.view(stored, lines.len()))
+    };
+
+    stream.origins(Some(&layout)).into_iter().enumerate().map(column).collect()
+}
+
+fn may_match(stream: &StreamColumns<'_>, columns: &[View<Texts>]) -> bool {
+    stream.may_match(|column, value| {
+        (1..=columns[column].distinct()).any(|code| columns[column].text(code, &mut String::new()) == value)
+    })
 }
 
 fn pairs(most: usize) -> impl Strategy<Value = Vec<(&'static str, &'static str)>> {
@@ -111,7 +155,7 @@ fn line() -> impl Strategy<Value = Line> {
             _ => logfmt(&[head, tail].concat()),
         };
         metadata.sort_by_key(|(name, _)| *name);
-        Line { text, metadata }
+        Line { text: text.into(), metadata }
     })
 }
 
@@ -200,11 +244,11 @@ fn streams() -> impl Strategy<Value = Streams> {
     prop::collection::vec((labels, prop::collection::vec(prop::collection::vec(line(), 1..5), 1..6)), 1..4)
 }
 
-fn options(has_levels: bool) -> Options {
+pub(super) fn options(has_levels: bool) -> Options {
     Options { levels: has_levels.then(LevelSources::usual), now: 0 }
 }
 
-fn leaf(query: &str, discover_levels: bool) -> Option<Leaf> {
+pub(super) fn leaf(query: &str, discover_levels: bool) -> Option<Leaf> {
     match Plan::new(&parse(query).ok()?, PlanOptions { discover_levels }).ok()? {
         Plan::Metric(plan) => plan.leaves.into_iter().next(),
         Plan::Log(_) => None,
@@ -229,8 +273,7 @@ fn add_lines(
 ) -> u64 {
     let mut stream = scan.stream(labels, options);
     let rows = timestamps(block.0, block.1).into_iter().zip(block.1);
-    rows.map(|(ts, line)| u64::from(stream.add(into, ts, line.text.as_bytes(), &line.metadata).unwrap()))
-        .sum()
+    rows.map(|(ts, line)| u64::from(stream.add(into, ts, &line.text, &line.metadata).unwrap())).sum()
 }
 
 /// Checks that both paths give the same result, and returns the number of blocks that were evaluated on columns.
@@ -284,7 +327,7 @@ proptest! {
                 let Some(columns) = columns(&stream, lines) else { continue };
                 let (is_wanted, rows) = (may_match(&stream, &columns), stream.select(&columns, lines.len(), &mut outcomes));
                 for (row, line) in lines.iter().enumerate() {
-                    let passes = by_line.process(0, line.text.as_bytes(), &line.metadata).is_some();
+                    let passes = by_line.process(0, &line.text, &line.metadata).is_some();
                     assert!(!passes || is_wanted && rows.contains(&row), "{query} {labels:?} {line:?}");
                 }
             }
@@ -297,7 +340,7 @@ proptest! {
     ) {
         let Some(leaf) = leaf(&query, true) else { return Ok(()) };
         let (scan, options) = (LeafScan::compile(&leaf).unwrap(), options(true));
-        let mut cache = std::collections::BTreeMap::new();
+        let mut cache = BTreeMap::new();
         for (from, length) in ranges {
             let [mut expected, mut found] = [(); 2].map(|()| accumulator(&leaf, from / 2 * 2, from / 2 * 2 + length));
             for (stream, (labels, blocks)) in streams.iter().enumerate() {
@@ -320,8 +363,8 @@ proptest! {
     }
 }
 
-fn block(texts: &[&str]) -> Vec<Line> {
-    texts.iter().map(|text| Line { text: (*text).to_owned(), metadata: Vec::new() }).collect()
+pub(super) fn block(texts: &[&str]) -> Vec<Line> {
+    texts.iter().map(|text| Line { text: (*text).into(), metadata: Vec::new() }).collect()
 }
 
 #[test]
@@ -380,7 +423,7 @@ fn a_search_for_any_value_needs_the_lines_even_beside_a_filter_on_a_field() {
 
 #[test]
 fn searches_and_named_fields_are_evaluated_on_columns() {
-    let line = |text: &str| Line { text: text.to_owned(), metadata: Vec::new() };
+    let line = |text: &str| Line { text: text.into(), metadata: Vec::new() };
     let streams = vec![(vec![("app", "x")], vec![vec![line(r#"{"level":50,"n":502}"#); 4]])];
     for stage in [
         r#"__search__="level:error n>=500 app:x -b:1""#,

@@ -21,6 +21,11 @@ pub(crate) struct SearchValues<'a> {
     pub(crate) fields: Vec<(&'a str, &'a str)>,
 }
 
+/// Whether a value is free of the bytes that structure a cell.
+pub(crate) fn is_storable(value: &str) -> bool {
+    !value.bytes().any(|byte| matches!(byte, 0x1e | 0x1f))
+}
+
 /// Adds a value to a cell, which is `is_set` if it has one already.
 pub(crate) fn push_value(cell: &mut String, is_set: bool, write: impl FnOnce(&mut String)) {
     match is_set {
@@ -30,7 +35,7 @@ pub(crate) fn push_value(cell: &mut String, is_set: bool, write: impl FnOnce(&mu
     }
     let start = cell.len();
     write(cell);
-    if cell.as_bytes()[start..].iter().any(|byte| matches!(byte, 0x1e | 0x1f)) {
+    if !is_storable(&cell[start..]) {
         MARKER.clone_into(cell);
     }
 }

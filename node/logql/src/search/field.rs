@@ -13,7 +13,7 @@ use crate::stage::label_filter::holds;
 use crate::value::{parse_bytes, parse_duration, parse_number};
 
 /// The bytes that an operator can start with, after `!=` and `!~` have lost their negation.
-pub(super) const OPERATOR_BYTES: &[u8] = b":=<>";
+pub(crate) const OPERATOR_BYTES: &[u8] = b":=<>";
 
 /// Reads a value as one kind of quantity.
 type Scale = fn(&str) -> Option<f64>;

@@ -41,6 +41,17 @@ impl SearchFilter {
         Some(SearchFilter { condition, fields, has_level, has_text })
     }
 
+    /// The first byte of the operator of each term with this name.
+    pub(crate) fn operators_of(&self, name: &str) -> Vec<u8> {
+        let mut operators = Vec::new();
+
+        self.condition.visit(&mut |term| match term {
+            Term::Field(term) if term.name() == name => operators.push(term.operator()),
+            _ => {}
+        });
+        operators
+    }
+
     /// Starts on a stream.
     pub(crate) fn for_stream(
         &self,

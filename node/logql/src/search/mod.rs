@@ -15,7 +15,7 @@ mod required;
 mod tests;
 mod text;
 
-pub(crate) use self::field::applies;
+pub(crate) use self::field::{OPERATOR_BYTES, applies};
 pub(crate) use self::filter::{SearchFilter, StreamSearch};
 pub(crate) use self::parse::{needs_version_2, parse};
 pub use self::required::{Required, required};

@@ -191,7 +191,7 @@ fn token_end(data: &[u8], start: usize) -> usize {
 }
 
 /// Where the first byte at or after `at` is that is not space.
-pub(super) fn skip_space(data: &[u8], at: usize) -> Option<usize> {
+pub(crate) fn skip_space(data: &[u8], at: usize) -> Option<usize> {
     let space = |b: &u8| matches!(b, b' ' | b'\n' | b'\r' | b'\t');
     let at = at.min(data.len());
     data[at..].iter().position(|b| !space(b)).map(|len| at + len)
@@ -233,7 +233,7 @@ pub(super) fn block_end(data: &[u8], start: usize, open: u8, close: u8) -> Optio
 
 /// Appends a string's text with its escapes undone; nothing if one is invalid (what came before it may have
 /// been appended).
-pub(super) fn unescape(raw: &[u8], out: &mut Vec<u8>) -> Option<()> {
+pub(crate) fn unescape(raw: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let mut rest = raw;
     while let Some(at) = memchr::memchr(b'\\', rest) {
         out.extend_from_slice(&rest[..at]);

@@ -11,7 +11,7 @@ pub(crate) mod fields;
 pub(crate) mod gate;
 mod json;
 mod json_path;
-mod json_scan;
+pub(crate) mod json_scan;
 mod keep;
 pub(crate) mod label_filter;
 mod label_format;

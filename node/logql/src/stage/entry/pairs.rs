@@ -5,7 +5,7 @@ fn is_key_byte(byte: &u8) -> bool {
 }
 
 /// The key at the end of a text, without the hyphens of a command line flag.
-pub(super) fn key_before(text: &[u8]) -> Option<&[u8]> {
+pub(crate) fn key_before(text: &[u8]) -> Option<&[u8]> {
     let key = &text[text.iter().rposition(|byte| !is_key_byte(byte)).map_or(0, |at| at + 1)..];
     let key = &key[key.iter().position(|byte| *byte != b'-')?..];
     (key[0].is_ascii_alphabetic() || b"_@".contains(&key[0])).then_some(key)

@@ -1,0 +1,124 @@
+//! One set of columns for searches, `json`, `logfmt` and named fields.
+//!
+//! [`BlockFields`] parses each line of a block once. The column of a field has its first value in each line, as a search
+//! sees it. The block's *layout* lists the fields, the syntax of each line, and where the parsers disagree. From it,
+//! each input of a query gets its [`Origin`]: a shared column, a constant, or, for an exception, a column of its own.
+//!
+//! ```text
+//! scanner   reads the lines on which all parsers agree, and predicts each key from the previous one
+//! compare   runs the parsers on any other line, and records their differences; text formats take this path
+//! ```
+
+mod compare;
+mod layout;
+mod mentions;
+mod origin;
+mod scanner;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::ops::Range;
+
+use self::compare::Comparer;
+pub(super) use self::layout::Layout;
+use self::layout::Syntax;
+pub(super) use self::origin::Resolver;
+pub use self::origin::{Cells, Origin, View};
+use self::scanner::Scanner;
+use self::table::Table;
+use super::extractor::LINE_BYTES_MAX;
+use crate::stage::entry::{self, EntryScratch};
+use crate::stage::extract::Flow;
+
+/// The version of the rules by which values are extracted: the release that last changed one. Columns stay valid across
+/// upgrades until it changes. A test compares it with a digest of the values.
+pub const RULES_VERSION: &str = "0.3.0";
+
+/// The number of lines by which [`is_structured`] judges a block.
+const SAMPLE_LINES: usize = 16;
+
+/// Whether at least half of the first lines have JSON or several fields.
+pub fn is_structured<'l>(lines: impl Iterator<Item = &'l [u8]>) -> bool {
+    let mut scratch = EntryScratch::default();
+    let vote = |line: &[u8]| {
+        let mut has_field = false;
+        let flow = entry::scan(line, &mut scratch, &mut |field| {
+            let is_second = std::mem::replace(&mut has_field, true);
+            if is_second || field.syntax == entry::Syntax::Json { Flow::Done } else { Flow::Continue }
+        });
+
+        if flow == Flow::Done { 1 } else { -1 }
+    };
+
+    lines.take(SAMPLE_LINES).map(vote).sum::<isize>() >= 0
+}
+
+/// The fields and the metadata of one block. Values are borrowed from its text.
+#[derive(Debug)]
+pub struct BlockFields<'t> {
+    text: &'t [u8],
+    /// The same, if all of it is UTF-8.
+    valid_text: Option<&'t str>,
+    table: Table<'t>,
+    scanner: Scanner<'t>,
+    comparer: Comparer,
+}
+
+impl<'t> BlockFields<'t> {
+    /// Starts on a block. It keeps the values of the `wanted` fields in any case of their names, or else of all.
+    pub fn new(text: &'t [u8], wanted: Option<Vec<String>>) -> Self {
+        BlockFields {
+            text,
+            valid_text: str::from_utf8(text).ok(),
+            table: Table::new(wanted),
+            scanner: Scanner::new(),
+            comparer: Comparer::default(),
+        }
+    }
+
+    /// Reads the next line, given its place in the text.
+    pub fn read(&mut self, line: Range<usize>, metadata: &[(&'t str, &'t str)]) {
+        let table = &mut self.table;
+        let bytes =
+            self.text.get(line.clone()).filter(|bytes| bytes.len() <= LINE_BYTES_MAX && !table.is_irregular);
+        let Some(bytes) = bytes else {
+            table.is_irregular = true;
+            return;
+        };
+
+        let text = self.valid_text.map_or_else(|| str::from_utf8(bytes).ok(), |text| text.get(line));
+        let scanned = text.and_then(|text| self.scanner.read(text, table));
+        let syntax = scanned.unwrap_or_else(|| self.comparer.read(bytes, table));
+
+        let exceptions = &mut table.exceptions;
+        if syntax == Syntax::Text {
+            exceptions.json_paths |= matches!(bytes.first(), None | Some(b'"' | b'['));
+        } else {
+            exceptions.json_paths |= scanned.is_none();
+            exceptions.logfmt = exceptions.logfmt || memchr::memchr(b'=', bytes).is_some();
+        }
+        exceptions.logfmt_options |= scanned != Some(Syntax::Text);
+
+        table.add_metadata(metadata);
+        table.end_row(syntax);
+    }
+
+    /// The encoded layout. It does not depend on which fields are wanted.
+    pub fn layout(&self) -> Vec<u8> {
+        self.table.layout().map(|layout| layout.encode()).unwrap_or_default()
+    }
+
+    /// The name of each column and its value in each line, starting with the column that has the most values.
+    pub fn columns(&self) -> impl Iterator<Item = (String, impl Iterator<Item = Option<&str>>)> {
+        let table = &self.table;
+        let mut fields: Vec<_> =
+            table.fields.iter().filter(|field| field.has_cells() && !table.is_irregular).collect();
+        fields.sort_by_key(|field| Reverse(field.rows));
+
+        fields
+            .into_iter()
+            .map(|field| (layout::column_name(&field.name, field.is_metadata), table.values(field)))
+    }
+}

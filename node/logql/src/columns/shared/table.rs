@@ -1,0 +1,161 @@
+//! Collects the fields of a block, line by line.
+
+use std::collections::HashMap;
+use std::ops::Range;
+
+use foldhash::fast::RandomState;
+
+use super::layout::{Exceptions, FieldInfo, Layout, Syntax};
+use super::mentions::Mentions;
+use crate::columns::extractor::LABELS_MAX;
+use crate::labels::ERROR_LABEL;
+use crate::search::{applies, column, fold};
+
+/// The limits of the names that a layout lists. Each query on the block reads all of them.
+const FIELDS_MAX: usize = 1024;
+const NAME_BYTES_MAX: usize = 256;
+
+#[derive(Clone, Debug)]
+pub(super) enum Value<'t> {
+    Text(&'t str),
+    /// A part of [`Table::decoded`].
+    Decoded(Range<usize>),
+}
+
+/// See [`FieldInfo`].
+#[derive(Debug, Default)]
+pub(super) struct Field<'t> {
+    pub(super) name: String,
+    pub(super) is_metadata: bool,
+    pub(super) rows: u32,
+    pub(super) path: Option<String>,
+    pub(super) is_repeated: bool,
+    pub(super) differs: bool,
+    last_row: Option<u32>,
+    /// The rows that have a value, if the field is wanted.
+    cells: Option<Vec<(u32, Value<'t>)>>,
+}
+
+impl Field<'_> {
+    pub(super) fn has_cells(&self) -> bool {
+        self.cells.is_some() && self.rows > 0
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Table<'t> {
+    pub(super) fields: Vec<Field<'t>>,
+    /// The values that are not in the text as they are.
+    pub(super) decoded: String,
+    pub(super) mentions: Mentions,
+    pub(super) exceptions: Exceptions,
+    /// Whether a line is [irregular](crate::columns::Extracted::Irregular) for some parser.
+    pub(super) is_irregular: bool,
+    wanted: Option<Vec<String>>,
+    /// The indexes of the fields, and of the metadata. The maps are never iterated.
+    by_name: [HashMap<String, usize, RandomState>; 2],
+    runs: Vec<(Syntax, u32)>,
+    row: u32,
+    folded: Vec<u8>,
+}
+
+impl<'t> Table<'t> {
+    pub(super) fn new(wanted: Option<Vec<String>>) -> Self {
+        Table { wanted, ..Table::default() }
+    }
+
+    /// Returns the index of a field, unless the layout has no room for it.
+    pub(super) fn field(&mut self, name: &str, is_metadata: bool) -> Option<usize> {
+        let by_name = &mut self.by_name[usize::from(is_metadata)];
+        if let Some(known) = by_name.get(name) {
+            return Some(*known);
+        }
+
+        self.is_irregular |= name == ERROR_LABEL;
+        if self.fields.len() == FIELDS_MAX || name.len() > NAME_BYTES_MAX {
+            self.exceptions.unlisted_names = true;
+            return None;
+        }
+
+        let is_wanted = self.wanted.as_ref().is_none_or(|all| all.iter().any(|wanted| applies(wanted, name)));
+        by_name.insert(name.to_owned(), self.fields.len());
+        self.fields.push(Field {
+            name: name.to_owned(),
+            is_metadata,
+            cells: is_wanted.then(Vec::new),
+            ..Field::default()
+        });
+        Some(self.fields.len() - 1)
+    }
+
+    /// Adds a value of the current line, and returns whether it is the first of its field.
+    #[inline]
+    pub(super) fn add(&mut self, field: usize, value: Value<'t>) -> bool {
+        let field = &mut self.fields[field];
+        if field.last_row.replace(self.row) == Some(self.row) {
+            field.is_repeated = true;
+            return false;
+        }
+
+        field.rows += 1;
+        if let Some(cells) = &mut field.cells {
+            cells.push((self.row, value));
+        }
+        true
+    }
+
+    pub(super) fn add_metadata(&mut self, metadata: &[(&'t str, &'t str)]) {
+        self.is_irregular |= metadata.len() > LABELS_MAX;
+
+        // Of two values with one name, a pipeline sees the last.
+        for (name, value) in metadata.iter().rev() {
+            let Some(field) = self.field(name, true) else { continue };
+            self.add(field, Value::Text(value));
+
+            if value.bytes().any(|byte| matches!(byte, ..b' ' | b':'..=b'>')) {
+                self.fields[field].is_repeated |= !column::is_storable(value);
+                self.mentions.add_text(fold(value.as_bytes(), &mut self.folded));
+            }
+        }
+    }
+
+    pub(super) fn end_row(&mut self, syntax: Syntax) {
+        match self.runs.last_mut() {
+            Some((last, rows)) if *last == syntax => *rows += 1,
+            _ => self.runs.push((syntax, 1)),
+        }
+        self.row += 1;
+    }
+
+    /// The value of a wanted field in each line.
+    pub(super) fn values<'a>(
+        &'a self,
+        field: &'a Field<'a>,
+    ) -> impl Iterator<Item = Option<&'a str>> + use<'a> {
+        let decoded = self.decoded.as_str();
+        let mut cells = field.cells.as_deref().unwrap_or_default().iter().peekable();
+
+        (0..self.row).map(move |row| match &cells.next_if(|(at, _)| *at == row)?.1 {
+            Value::Text(text) => Some(*text),
+            Value::Decoded(range) => Some(&decoded[range.clone()]),
+        })
+    }
+
+    pub(super) fn layout(&self) -> Option<Layout<'_>> {
+        let fields = self.fields.iter().map(|field| FieldInfo {
+            name: &field.name,
+            is_metadata: field.is_metadata,
+            rows: field.rows,
+            path: field.path.as_deref().map(|path| if path == field.name { "" } else { path }),
+            is_repeated: field.is_repeated,
+            differs: field.differs,
+        });
+
+        (!self.is_irregular).then(|| Layout {
+            runs: self.runs.clone(),
+            fields: fields.collect(),
+            mentions: self.mentions.clone(),
+            exceptions: self.exceptions,
+        })
+    }
+}
