@@ -5,6 +5,7 @@
 //!
 //! **Invariant:** columns are a cache. They are never synced, and a missing or damaged record reads as absent.
 
+mod bundle;
 mod decimal;
 mod file;
 mod summary;
@@ -13,6 +14,8 @@ mod tests;
 mod timestamps;
 mod values;
 
+#[doc(hidden)]
+pub use self::bundle::{encode_bundle, find_in_bundle};
 pub use self::file::{ColumnFile, ColumnKey, ColumnStore, StoredColumn};
 pub use self::timestamps::{decode_timestamps, encode_timestamps};
 pub use self::values::{Codec, Values, ValuesBuilder};

@@ -94,6 +94,12 @@ impl ValuesBuilder {
         self.codes.push(code);
     }
 
+    /// The size of the distinct values so far.
+    #[doc(hidden)]
+    pub fn value_bytes(&self) -> usize {
+        self.values.text.len()
+    }
+
     /// Records that a column cannot represent this block, so that no later query tries again.
     pub fn mark_unusable(&mut self) {
         self.is_unusable = true;

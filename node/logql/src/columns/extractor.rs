@@ -105,6 +105,7 @@ impl<'p> Extractor<'p> {
 
     /// Appends the columns of other small fields in these lines, if it parses them anyway and the column with that name
     /// `is_missing`.
+    #[deprecated(note = "nodes extract the other fields in the background")]
     pub fn add_cheap_fields<'l>(
         &mut self,
         lines: impl Iterator<Item = &'l [u8]>,

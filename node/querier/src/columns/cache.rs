@@ -3,6 +3,7 @@
 //! Queries add columns while there is room. The compactor deletes old ones and measures the room again; see
 //! `compactor/column_eviction`.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -10,11 +11,9 @@ use bytes::Bytes;
 use grapevine_base::planted;
 use grapevine_base::runtime::exec::lock;
 use grapevine_storage::columns::{ColumnKey, ColumnStore};
-use grapevine_storage::index::{Day, Index};
-use xxhash_rust::xxh3::Xxh3;
+use grapevine_storage::index::{Day, Index, PackId};
 
 use super::report::RowReason;
-use super::usage::{Usage, UsedPlan};
 use crate::scan::lru::Cache;
 use crate::select::PackedChunk;
 use crate::select::scan_task::ScanTask;
@@ -25,17 +24,12 @@ const CHUNK_BYTES_MIN: planted::Limit<u64> =
 
 /// The memory for the columns of unflushed blocks.
 const UNFLUSHED_BYTES_MAX: usize = 32 << 20;
+/// The number of packs that queries can request between two rounds of the background work.
+const REQUESTED_MAX: usize = 1024;
 
 /// Whether it pays to cache anything that is derived from a chunk.
 pub(crate) fn is_worth_caching(chunk: &PackedChunk) -> bool {
     (CHUNK_BYTES_MIN.get()..).contains(&(chunk.chunk.text_bytes + chunk.chunk.columns.length))
-}
-
-/// The key of a column with this name. Each release has its own keys, because it may parse lines differently.
-pub(super) fn key_of(name: &str) -> ColumnKey {
-    let mut hash = Xxh3::new();
-    [env!("CARGO_PKG_VERSION"), "\n", name].iter().for_each(|part| hash.update(part.as_bytes()));
-    ColumnKey(hash.digest128())
 }
 
 /// The columns of all days.
@@ -48,7 +42,8 @@ pub struct ColumnCache {
     writing: Mutex<()>,
     /// The records of blocks that have not been flushed, by the hash of the block and the key of the column.
     pub(super) unflushed: Mutex<Cache<(u128, u128), Bytes>>,
-    pub(super) usage: Mutex<Usage>,
+    /// The packs in which queries had to extract fields.
+    requested: Mutex<BTreeSet<PackId>>,
 }
 
 impl ColumnCache {
@@ -59,7 +54,7 @@ impl ColumnCache {
             room: AtomicU64::new(0),
             writing: Mutex::default(),
             unflushed: Mutex::new(Cache::new(memory_bytes.min(UNFLUSHED_BYTES_MAX))),
-            usage: Mutex::default(),
+            requested: Mutex::default(),
         }
     }
 
@@ -68,9 +63,19 @@ impl ColumnCache {
         self.room.store(bytes, Ordering::Relaxed);
     }
 
-    /// The plans that a tenant has used recently.
-    pub(super) fn used_plans(&self, tenant: &str) -> Vec<UsedPlan> {
-        lock(&self.usage).of(tenant)
+    /// Has the other columns of a pack built in the background.
+    pub(super) fn request(&self, pack: PackId) {
+        let mut requested = lock(&self.requested);
+
+        if requested.len() < REQUESTED_MAX {
+            requested.insert(pack);
+        }
+    }
+
+    /// Removes and returns the packs in which queries had to extract fields.
+    #[doc(hidden)]
+    pub fn take_requested(&self) -> BTreeSet<PackId> {
+        std::mem::take(&mut lock(&self.requested))
     }
 
     /// Checks whether new columns of a task would be stored.
@@ -88,19 +93,20 @@ impl ColumnCache {
         Some(self.index.day(Day::of(chunk.chunk.first_ts)).ok()??.columns().clone())
     }
 
-    /// Stores the records of one column for a chunk's blocks, from `first_block` on. After a failure, nothing is stored
+    /// Stores the record of one column for a block of a chunk. After a failure, nothing is stored
     /// until the compactor has measured the room again.
     pub(super) fn write(
         &self,
         store: &ColumnStore,
-        (chunk, first_block): (&PackedChunk, usize),
+        (chunk, block): (&PackedChunk, usize),
         key: ColumnKey,
-        records: &[Bytes],
+        record: &Bytes,
     ) {
         let _writing = lock(&self.writing);
         let file = store.create(chunk.pack, key);
-        let written =
-            file.and_then(|file| file.write(chunk.record.chunks, chunk.chunk.number, first_block, records));
+        let written = file.and_then(|file| {
+            file.write(chunk.record.chunks, chunk.chunk.number, block, std::slice::from_ref(record))
+        });
         let used = written.unwrap_or_else(|error| {
             tracing::info!(pack = %chunk.pack, %error, "failed to cache a column; queries parse the lines instead");
             u64::MAX

@@ -1,35 +1,34 @@
 //! Scans blocks through columns of their fields instead of line by line.
 //!
-//! The first query that needs a field of a block extracts it from the lines, and stores it in the column cache. Later
-//! queries read only that column, whatever their time range, step or filter values. A metric query whose result the
-//! columns determine reads no text at all. Any other query uses them to find the lines that can pass its label filters.
+//! The columns of new packs are built in the background. A query extracts only those of its fields that are missing, and
+//! stores them in the column cache. A metric query whose result the columns determine reads no text at all. Any other
+//! query uses them to find the lines that can pass its label filters.
 
+mod builder;
 pub mod cache;
 pub mod prebuild;
+mod records;
 mod report;
 pub(crate) mod result_cache;
-mod usage;
 mod worker;
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::budget;
-use grapevine_base::runtime::exec::lock;
 use grapevine_logql::ast::Stage;
-use grapevine_logql::columns::{Block, Column, ColumnPlan, RowsNeeded, StreamColumns};
+use grapevine_logql::columns::{Block, Column, ColumnPlan, RowsNeeded};
 use grapevine_logql::plan::Leaf;
 use grapevine_logql::range::Accumulator;
 use grapevine_logql::reservation::Reservation;
 use grapevine_storage::columns::{Codec, Values, decode_timestamps};
 
 use self::cache::ColumnCache;
+use self::records::{BlockRecords, Input, Needs, TIMESTAMPS};
 pub(crate) use self::report::ColumnReport;
 use self::report::RowReason;
 pub(crate) use self::worker::ColumnWorker;
-use self::worker::TaskRecords;
 use super::request::pipeline_options::OptionsOf;
 use super::response::error::QueryError;
 use super::response::result::Stats;
@@ -37,7 +36,6 @@ use super::scan::Scanner;
 use super::scan::executor::reserve_blocks;
 use super::scan::packs::Packs;
 use super::select::scan_task::{Fetched, ScanTask, Unreadable};
-use crate::request::memory::compiled_bytes;
 
 /// The memory for each row while a task is evaluated, and for each row of a column.
 const ROW_BYTES: usize = 56;
@@ -118,19 +116,6 @@ impl ColumnScan {
         }
     }
 
-    /// Has the columns of a metric query built ahead for new packs. A log query usually reads too little to need that.
-    pub(crate) fn record_use(&self, query: &str, leaf: &Leaf) {
-        if let Ok(plan) = &self.plan
-            && plan.aggregates()
-            && compiled_bytes(query) <= usage::PLAN_BYTES_MAX
-        {
-            self.options
-                .by_tenant
-                .keys()
-                .for_each(|tenant| lock(&self.cache.usage).record(tenant, &leaf.selector, plan));
-        }
-    }
-
     /// Whether the query can use columns at all.
     pub(crate) fn is_planned(&self) -> bool {
         self.plan.is_ok()
@@ -141,12 +126,12 @@ impl ColumnScan {
     /// # Errors
     /// The query has reached a limit.
     pub(crate) fn scan_cached(&self, work: &ScanTask, state: &mut ScanState<'_>) -> Result<bool, QueryError> {
-        let Ok((plan, mut stream)) = self.start(work) else { return Ok(false) };
-        let records = state.columns.load(&self.cache, work, &stream, plan.aggregates());
-        if !records.is_complete() {
+        let Ok((_, mut needs)) = self.start(work) else { return Ok(false) };
+        let records = state.columns.load(&self.cache, work, &needs);
+        if !records.iter().all(|block| block.is_complete(&needs)) {
             return Ok(planted::is(Bug::TrustsMissingColumns));
         }
-        let is_done = matches!(evaluate(work, &mut stream, &records, state)?, Verdict::Done);
+        let is_done = matches!(evaluate(work, &mut needs, &records, state)?, Verdict::Done);
         state.columns.report.cached_blocks += if is_done { work.block_count() } else { 0 };
         Ok(is_done)
     }
@@ -185,12 +170,12 @@ impl ColumnScan {
         (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
         state: &mut ScanState<'_>,
     ) -> Result<Result<Verdict, Unreadable>, QueryError> {
-        let (plan, mut stream) = match self.start(work) {
+        let (plan, mut needs) = match self.start(work) {
             Ok(started) => started,
             Err(reason) => return Ok(Ok(Verdict::Rows(reason))),
         };
-        let mut records = state.columns.load(&self.cache, work, &stream, plan.aggregates());
-        let is_cached = records.is_complete();
+        let mut records = state.columns.load(&self.cache, work, &needs);
+        let is_cached = records.iter().all(|block| block.is_complete(&needs));
         if !is_cached {
             // Columns that are used only once pay off only if they spare the text.
             let obstacle =
@@ -198,23 +183,29 @@ impl ColumnScan {
             if let Some(reason) = obstacle.err().filter(|_| plan.parses_text() || self.has_line_filter) {
                 return Ok(Ok(Verdict::Rows(reason)));
             }
-            let _memory = (reserve_blocks(work)?, reserve(work, &records)?);
-            let cheap = Some(&*self.cache).filter(|_| obstacle.is_ok() && plan.aggregates());
-            let built = match state.columns.build(
+            let _memory = (reserve_blocks(work)?, reserve(work, &needs)?);
+            let built = match state.columns.complete(
                 (packs, work, fetched),
-                records.missing(&stream),
-                cheap,
+                &needs,
+                &mut records,
                 &mut state.scanner.stats,
             ) {
                 Ok(built) => built,
                 Err(unreadable) => return Ok(Err(unreadable)),
             };
-            records.complete(&built);
             if obstacle.is_ok() {
                 state.columns.store(&self.cache, work, &built);
             }
+
+            // A log query usually reads too little of a pack to justify that, and a download costs money.
+            if let Some(chunk) = work
+                .chunk()
+                .filter(|_| plan.aggregates() && plan.parses_text() && !packs.is_remote_from(work.first))
+            {
+                self.cache.request(chunk.pack);
+            }
         }
-        let verdict = evaluate(work, &mut stream, &records, state)?;
+        let verdict = evaluate(work, &mut needs, &records, state)?;
         let report = &mut state.columns.report;
         match verdict {
             Verdict::Rows(_) => {}
@@ -225,7 +216,7 @@ impl ColumnScan {
     }
 
     /// Applies the plan to a task's stream, if the task can be evaluated on columns.
-    fn start(&self, work: &ScanTask) -> Result<(&ColumnPlan, StreamColumns<'_>), RowReason> {
+    fn start(&self, work: &ScanTask) -> Result<(&ColumnPlan, Needs<'_>), RowReason> {
         let plan = self.plan.as_deref().map_err(|_| RowReason::NoPlan)?;
         if work.has_deletions() {
             return Err(RowReason::DeleteRequest);
@@ -235,7 +226,7 @@ impl ColumnScan {
         }
         let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
         let stream = plan.stream(&labels, &self.options.of(&work.stream.tenant));
-        Ok((plan, stream))
+        Ok((plan, Needs::new(stream, plan.aggregates())))
     }
 
     /// The `explain` lines: which path the query took, and why.
@@ -254,31 +245,39 @@ impl ColumnScan {
     }
 }
 
-fn reserve(work: &ScanTask, records: &TaskRecords) -> Result<Reservation, QueryError> {
-    Ok(budget::reserve(work.entries() as usize * (ROW_BYTES + CELL_BYTES * records.columns()))?)
+fn reserve(work: &ScanTask, needs: &Needs<'_>) -> Result<Reservation, QueryError> {
+    Ok(budget::reserve(work.entries() as usize * (ROW_BYTES + CELL_BYTES * needs.keys.len()))?)
 }
 
 /// Evaluates complete records. A record that cannot be decoded counts as irregular, so the lines decide.
 fn evaluate(
     work: &ScanTask,
-    stream: &mut StreamColumns<'_>,
-    records: &TaskRecords,
+    needs: &mut Needs<'_>,
+    records: &[BlockRecords],
     state: &mut ScanState<'_>,
 ) -> Result<Verdict, QueryError> {
-    let _memory = reserve(work, records)?;
+    assert!(records.iter().all(|block| block.is_complete(needs)), "a missing record would read as no value");
+
+    let _memory = reserve(work, needs)?;
+    let stream = &mut needs.stream;
     let ColumnWorker { codec, outcomes, .. } = &mut *state.columns;
     let (mut blocks, mut selected) = (Vec::new(), Vec::new());
-    for (block, rows) in work.block_entries().enumerate() {
-        let (values, timestamps) = records.of_block(block);
-        if !stream.may_match(|column, value| Codec::may_contain(values[column], value)) {
+    for (block, rows) in records.iter().zip(work.block_entries()) {
+        let record = |column: usize| block.inputs[column].record.as_ref();
+        if !stream
+            .may_match(|column, value| record(column).is_some_and(|record| Codec::may_contain(record, value)))
+        {
             selected.push(Vec::new());
             continue;
         }
-        let decode = |record: &&Bytes| codec.decode(record, rows).ok().flatten().map(Decoded);
-        let Some(columns) = values.iter().map(decode).collect::<Option<Vec<_>>>() else {
+        let decode = |Input { origin, record }: &Input| match record {
+            Some(record) => Some(origin.view(Some(Decoded(codec.decode(record, rows).ok()??)), rows)),
+            None => Some(origin.view(None, rows)),
+        };
+        let Some(columns) = block.inputs.iter().map(decode).collect::<Option<Vec<_>>>() else {
             return Ok(Verdict::Rows(RowReason::Irregular));
         };
-        match timestamps.map(|record| decode_timestamps(record, rows)) {
+        match block.get(*TIMESTAMPS).map(|record| decode_timestamps(&record, rows)) {
             None => selected.push(stream.select(&columns, rows, outcomes)),
             Some(Ok(timestamps)) => blocks.push(Block { timestamps, columns }),
             Some(Err(_)) => return Ok(Verdict::Rows(RowReason::Irregular)),

@@ -1,18 +1,18 @@
-//! Builds the columns of a new pack before a query needs them: the levels, and the fields that are in use.
+//! Builds the columns of a new pack before a query needs them: the levels, and the fields of structured lines.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use grapevine_base::config::limits::TenantLimits;
-use grapevine_base::pushdown::{compile, matches};
 use grapevine_base::runtime::exec::{Exec, Lane};
-use grapevine_logql::columns::{ColumnPlan, Extractor};
+use grapevine_logql::columns::ColumnPlan;
 use grapevine_logql::pipeline::Options;
 use grapevine_macros::compile_once;
-use grapevine_storage::index::{DayIndex, IndexError, Matcher, PackId, PackRecord, Snapshot, TimeRange};
+use grapevine_storage::index::{DayIndex, IndexError, PackId, PackRecord, Snapshot, TimeRange};
 use grapevine_storage::scan::LineFilter;
 
 use super::cache::{ColumnCache, is_worth_caching};
+use super::records::Needs;
 use super::worker::ColumnWorker;
 use crate::response::error::QueryError;
 use crate::scan::Scanner;
@@ -55,16 +55,11 @@ impl ColumnPrebuilder {
         let options = Options { levels: self.limits.of(&record.tenant).level_sources(), now: 0 };
         let cache = self.cache.clone();
         let plan = move || {
-            let levels = ColumnPlan::of_levels().map(|plan| (Vec::new(), Arc::new(plan)));
-            let used = cache.used_plans(&record.tenant).into_iter();
-            let plans = used
-                .filter_map(|used| Some((compile(&used.selector).ok()?, used.plan)))
-                .chain(levels)
-                .collect();
+            let levels = ColumnPlan::of_levels();
             let filter = LineFilter::new(&[]).expect("an empty filter is valid");
             let record = Arc::new(record);
             let tasks = day.read(|snapshot| tasks_of(snapshot, pack, &record))?;
-            Ok(PackColumns { job: Arc::new(BuildJob { cache, plans, options, filter }), tasks })
+            Ok(PackColumns { job: Arc::new(BuildJob { cache, levels, options, filter }), tasks })
         };
         self.exec.run(Lane::Disk, plan).await
     }
@@ -123,24 +118,9 @@ fn tasks_of(day: &Snapshot<'_>, pack: PackId, record: &Arc<PackRecord>) -> Resul
 #[derive(Debug)]
 struct BuildJob {
     cache: Arc<ColumnCache>,
-    plans: Vec<(Vec<Matcher>, Arc<ColumnPlan>)>,
+    levels: [ColumnPlan; 2],
     options: Options,
     filter: LineFilter,
-}
-
-impl BuildJob {
-    /// An extractor for the columns that a task lacks, and whether it lacks the timestamps.
-    fn missing(&self, work: &ScanTask, worker: &mut ColumnWorker) -> Option<(Extractor<'_>, bool)> {
-        self.cache.accepts(work).ok()?;
-        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
-        let plans = self.plans.iter().filter(|(selector, _)| matches(selector, &work.stream.labels));
-        let missing = plans.filter_map(|(_, plan)| {
-            let stream = plan.stream(&labels, &self.options);
-            let records = worker.load(&self.cache, work, &stream, true);
-            (!records.is_complete()).then(|| records.missing(&stream))
-        });
-        missing.reduce(|(one, lacks_timestamps), (other, _)| (one.merge(other), lacks_timestamps))
-    }
 }
 
 impl Job for BuildJob {
@@ -171,7 +151,7 @@ impl Job for BuildJob {
     }
 
     fn process_cached(&self, work: &ScanTask, (_, worker): &mut Self::Local) -> Result<bool, QueryError> {
-        Ok(self.missing(work, worker).is_none())
+        Ok(self.cache.accepts(work).is_err() || worker.bundles(&self.cache, work).is_some())
     }
 
     fn process(
@@ -181,8 +161,11 @@ impl Job for BuildJob {
         fetched: &Fetched,
         (scanner, worker): &mut Self::Local,
     ) -> Result<Result<(), Unreadable>, QueryError> {
-        let Some(missing) = self.missing(work, worker) else { return Ok(Ok(())) };
-        let built = worker.build((packs, work, fetched), missing, None, &mut scanner.stats);
+        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
+        let queries =
+            self.levels.each_ref().map(|plan| Needs::new(plan.stream(&labels, &self.options), true));
+
+        let built = worker.build_bundles((packs, work, fetched), &queries, &mut scanner.stats);
         Ok(built.map(|built| worker.store(&self.cache, work, &built)))
     }
 }

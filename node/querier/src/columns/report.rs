@@ -44,10 +44,6 @@ impl ColumnReport {
         *self.row_blocks.entry(reason).or_default() += blocks;
     }
 
-    pub(crate) fn has_columns(&self) -> bool {
-        self.cached_blocks + self.built_blocks > 0
-    }
-
     pub(crate) fn merge(&mut self, other: &ColumnReport) {
         self.cached_blocks += other.cached_blocks;
         self.built_blocks += other.built_blocks;

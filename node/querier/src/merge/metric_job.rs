@@ -48,10 +48,6 @@ impl MetricWorker {
         MetricWorker { rows, columns, cached_results: 0, oversized: 0 }
     }
 
-    pub(super) fn has_used_columns(&self) -> bool {
-        self.columns.report.has_columns()
-    }
-
     fn state(&mut self) -> ScanState<'_> {
         ScanState {
             columns: &mut self.columns,

@@ -421,9 +421,6 @@ impl Subquery for MetricSubquery {
             }
         }
         let workers = scan.finish(notes);
-        if workers.iter().any(MetricWorker::has_used_columns) {
-            scan_job.columns.record_use(&self.query, leaf);
-        }
         if piece.asker.explain {
             notes.explain.extend(scan_job.explain(&workers));
         }

@@ -74,7 +74,9 @@ impl ColumnEviction {
                 files => kept.extend(files?),
             }
         }
-        let (pages, columns): (Vec<_>, Vec<_>) = kept.into_iter().partition(|file| file.has_key(PAGES));
+        // The columns stay in the order of their days.
+        let (mut pages, columns): (Vec<_>, Vec<_>) = kept.into_iter().partition(|file| file.has_key(PAGES));
+        pages.sort_by_key(|file| file.modified);
         let pages_room = self.shrink(pages, disk, self.pages_percent.load(Ordering::Relaxed))?;
         let room = self.shrink(columns, disk, disk.columns_percent)?;
         // Both caches may grow into the same free space.
@@ -84,12 +86,11 @@ impl ColumnEviction {
         Ok(())
     }
 
-    /// Deletes the oldest files of a cache that is too large, and returns its room.
-    fn shrink(&self, mut kept: Vec<StoredColumn>, disk: &Disk, percent: u8) -> anyhow::Result<u64> {
+    /// Deletes the first files of a cache that is too large, and returns its room.
+    fn shrink(&self, kept: Vec<StoredColumn>, disk: &Disk, percent: u8) -> anyhow::Result<u64> {
         let env = &self.storage.env;
         let mut used: u64 = kept.iter().map(|file| file.bytes).sum();
         let allowance = cache_allowance(disk, Usage::of(&env.exec, &env.data_dir, 0)?, used, percent);
-        kept.sort_by_key(|file| file.modified);
         for file in &kept {
             if used <= allowance - allowance / 100 * FREE_PERCENT {
                 break;
@@ -103,7 +104,8 @@ impl ColumnEviction {
     /// Deletes the columns of packs that are not in a day's index, and returns the others.
     fn remove_orphans(&self, day: &DayIndex) -> anyhow::Result<Vec<StoredColumn>> {
         // The files are listed first, so that the pack of each is already in the index when that is read.
-        let files = day.columns().list();
+        let mut files = day.columns().list();
+        files.sort_by_key(|file| file.modified);
         if files.is_empty() {
             return Ok(files);
         }

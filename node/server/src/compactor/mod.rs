@@ -279,7 +279,7 @@ impl Compactor {
             builder.packs.read_cache(),
             config,
         );
-        self.slicer.columns = Some(NewPackColumns::new(builder));
+        self.slicer.columns = Some(NewPackColumns::new(builder, config));
         Compactor { column_eviction: Some(Arc::new(eviction)), ..self }
     }
 
@@ -338,6 +338,7 @@ impl Compactor {
             self.background.scrub.set_rate(Some(new.housekeeping.scrub_rate_max.0));
         }
         self.column_eviction.iter().for_each(|eviction| eviction.reload(new));
+        self.slicer.columns.iter().for_each(|columns| columns.reload(new));
         *lock(&self.scrubber.settings) = new.housekeeping.clone();
         self.disk_space.limits.replace(new.disk.clone())
     }

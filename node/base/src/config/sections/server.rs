@@ -124,9 +124,9 @@ table! {
         /// 4 to 13 % of the size of the packs, plus the copy of the Bloom filters, and shrinks when the disk fills up.
         /// 0 turns it off.
         sliced_filters_percent: u8 = 10,
-        /// Maximum share of the disk, in percent, for the column cache: the levels, fields and metadata that queries have
-        /// extracted from packs. The oldest columns are deleted first, and the cache shrinks when the disk fills up. 0 turns
-        /// it off.
+        /// Maximum share of the disk, in percent, for the column cache: the levels, fields and metadata that were
+        /// extracted from packs. The columns of the oldest days are deleted first, and the cache shrinks when the disk fills
+        /// up. 0 turns it off.
         columns_percent: u8 = 5,
     }
 }

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use grapevine_base::config::Config;
+use grapevine_base::config::extension::Extension;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::workers::worker::Worker;
 use grapevine_querier::columns::prebuild::ColumnPrebuilder;
@@ -13,22 +16,33 @@ use super::sidecar::PlannedSidecar;
 /// After a start, the packs of this time before the newest one count as new, in nanoseconds.
 const RECENT: i64 = 24 * 3600 * 1_000_000_000;
 
-/// Visits each pack once, so that columns which were evicted are not built again.
+/// Visits each pack once, so that columns which were evicted are built again only after a query has needed them.
 #[derive(Debug)]
 pub(crate) struct NewPackColumns {
     builder: ColumnPrebuilder,
+    is_enabled: AtomicBool,
     visited: Mutex<Option<BTreeSet<PackId>>>,
 }
 
 impl NewPackColumns {
-    pub(crate) fn new(builder: ColumnPrebuilder) -> Self {
-        NewPackColumns { builder, visited: Mutex::default() }
+    pub(crate) fn new(builder: ColumnPrebuilder, config: &Config) -> Self {
+        NewPackColumns {
+            builder,
+            is_enabled: Extension::of(config).disk.background_columns.into(),
+            visited: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn reload(&self, config: &Config) {
+        self.is_enabled.store(Extension::of(config).disk.background_columns, Ordering::Relaxed);
     }
 
     /// Runs one round. `packs` starts with the newest.
     pub(super) async fn build(&self, packs: Vec<PlannedSidecar>, worker: &Worker) -> anyhow::Result<()> {
-        for PlannedSidecar { pack, record, day, .. } in
-            self.unvisited(packs).into_iter().take_while(|_| !worker.is_paused())
+        for PlannedSidecar { pack, record, day, .. } in self
+            .unvisited(packs)
+            .into_iter()
+            .take_while(|_| self.is_enabled.load(Ordering::Relaxed) && !worker.is_paused())
         {
             let mut work = match self.builder.plan(day, pack, record).await {
                 // The day is being deleted or rebuilt.
@@ -46,7 +60,9 @@ impl NewPackColumns {
     fn unvisited(&self, packs: Vec<PlannedSidecar>) -> Vec<PlannedSidecar> {
         let (mut visited, newest) =
             (lock(&self.visited), packs.first().map_or(0, |first| first.record.last_ts));
+        let requested = self.builder.cache.take_requested();
         let (old, new): (Vec<_>, Vec<_>) = packs.into_iter().partition(|one| match &*visited {
+            _ if requested.contains(&one.pack) => false,
             Some(visited) => visited.contains(&one.pack),
             None => one.record.last_ts < newest.saturating_sub(RECENT),
         });

@@ -240,32 +240,87 @@ fn volume(search: &str) -> String {
     format!(r#"sum by (detected_level) (count_over_time({{app="api"}} | __search__="{search}" [1m]))"#)
 }
 
-#[tokio::test]
-async fn one_parse_builds_the_columns_of_all_cheap_fields() {
-    let (bed, all) = fill(Testbed::new(NOW, &[]).await).await;
-    for (first, second) in [
-        (BY_STATUS.to_owned(), BY_STATUS.replace("status", "level")),
-        (volume("status>=500"), volume("bytes>900")),
-    ] {
-        assert!(text_bytes(&run(&bed, &first, 0, "60").await) > 0);
-        assert_eq!(text_bytes(&run(&bed, &second, 0, "60").await), 0, "{second}");
-        check(&bed, &all, &second).await;
+/// A node with a pack for each range, of a size for which columns are built in the background.
+async fn with_large_packs(settings: &[(&str, &str)], packs: &[(i64, i64)]) -> (Testbed, Vec<Stored>) {
+    let bed = Testbed::new(NOW, settings).await;
+    let mut all = Vec::new();
+
+    for (first, end) in packs {
+        let mut lines = lines(*first..*end);
+        for line in &mut lines {
+            line.2 = line.2.replace('}', &format!(r#","message":"{}{}"}}"#, line.1, "x".repeat(4000)));
+        }
+        push(&bed, &lines).await;
+        bed.flush().await;
+        all.extend(lines);
     }
+    bed.node.housekeeper.slice(0).await.unwrap();
+    (bed, all)
+}
+
+async fn reads_text(bed: &Testbed, query: &str) -> bool {
+    text_bytes(&run(bed, query, 0, "60").await) > 0
 }
 
 #[tokio::test]
-async fn levels_and_fields_in_use_are_built_ahead_and_unflushed_blocks_are_parsed_once() {
-    let (bed, mut all) = (Testbed::new(NOW, &[]).await, lines(0..LINES));
-    all.iter_mut().for_each(|line| line.2.push_str(&" ".repeat(2000)));
-    push(&bed, &all).await;
-    bed.seal();
-    assert!(text_bytes(&run(&bed, &volume("status=500"), 0, "60").await) > 0);
-    assert_eq!(text_bytes(&run(&bed, &volume("status=200"), 0, "60").await), 0);
-    bed.flush().await;
-    bed.node.housekeeper.slice(0).await.unwrap();
-    for query in [volume("level:info"), volume("status>300"), volume("").replace(r#"| __search__="""#, "")] {
-        assert_eq!(text_bytes(&run(&bed, &query, 0, "60").await), 0, "{query}");
+async fn a_query_extracts_only_its_own_fields_but_for_all_parsers() {
+    let (bed, all) = fill(Testbed::new(NOW, &[]).await).await;
+    assert!(reads_text(&bed, BY_STATUS).await);
+
+    for stage in [
+        r#"json s="status" | s > 200"#,
+        r#"__fields__="*""#,
+        r#"__search__="status>200 -absent:1""#,
+        "logfmt",
+    ] {
+        let query = BY_STATUS.replace("json", stage);
+        assert!(!reads_text(&bed, &query).await, "{stage}");
         check(&bed, &all, &query).await;
     }
-    assert!(text_bytes(&run(&bed, &volume("bytes>1"), 0, "60").await) > 0);
+    assert!(reads_text(&bed, &BY_STATUS.replace("status", "level")).await);
+}
+
+#[tokio::test]
+async fn unflushed_blocks_are_parsed_once() {
+    let bed = Testbed::new(NOW, &[]).await;
+    push(&bed, &lines(0..LINES)).await;
+    bed.seal();
+
+    assert!(reads_text(&bed, &volume("status=500")).await);
+    assert!(!reads_text(&bed, &volume("status=200")).await);
+}
+
+#[tokio::test]
+async fn the_first_query_on_a_new_pack_reads_text_only_for_long_unique_values() {
+    let (bed, all) = with_large_packs(&[], &[(0, 300)]).await;
+
+    for query in [
+        volume("level:info"),
+        volume("bytes>1 shard:1"),
+        volume("").replace(r#"| __search__="""#, ""),
+        BY_STATUS.to_owned(),
+    ] {
+        assert!(!reads_text(&bed, &query).await, "{query}");
+        check(&bed, &all, &query).await;
+    }
+    assert_eq!(column_files(&bed).len(), 1);
+    assert!(reads_text(&bed, &volume("message:*")).await);
+}
+
+#[tokio::test]
+async fn evicted_columns_are_built_again_only_after_a_query_has_needed_one() {
+    let (bed, _) = with_large_packs(&[], &[(0, 300)]).await;
+    column_files(&bed).iter().for_each(|path| std::fs::remove_file(path).unwrap());
+
+    bed.node.housekeeper.slice(0).await.unwrap();
+    assert!(reads_text(&bed, BY_STATUS).await);
+    bed.node.housekeeper.slice(0).await.unwrap();
+    assert!(!reads_text(&bed, &volume("bytes>1")).await);
+}
+
+#[tokio::test]
+async fn a_setting_turns_the_background_columns_off() {
+    let (bed, _) = with_large_packs(&[("disk.background_columns", "false")], &[(0, 300)]).await;
+
+    assert_eq!(column_files(&bed), Vec::<PathBuf>::new());
 }

@@ -1,0 +1,115 @@
+//! The encoded columns that a query has for a block, and those that it still lacks.
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use grapevine_logql::columns::{Cells, Origin, RULES_VERSION, StreamColumns};
+use grapevine_storage::columns::ColumnKey;
+use xxhash_rust::xxh3::xxh3_128;
+
+pub(super) static TIMESTAMPS: LazyLock<ColumnKey> = LazyLock::new(|| key_of("timestamps"));
+pub(super) static LAYOUT: LazyLock<ColumnKey> = LazyLock::new(|| key_of("layout"));
+/// All records of a block that were built in the background.
+pub(super) static BUNDLE: LazyLock<ColumnKey> = LazyLock::new(|| key_of("bundle"));
+
+/// The key of a column with this name.
+pub(super) fn key_of(name: &str) -> ColumnKey {
+    ColumnKey(xxh3_128([RULES_VERSION, "\n", name].concat().as_bytes()))
+}
+
+/// Records of one block, by the keys of their columns.
+pub(super) type Records = Vec<(ColumnKey, Bytes)>;
+
+pub(super) fn find(records: &Records, key: ColumnKey) -> Option<Bytes> {
+    records.iter().find(|(other, _)| *other == key).map(|(_, record)| record.clone())
+}
+
+/// What a query reads from each block of a stream.
+#[derive(Debug)]
+pub(super) struct Needs<'p> {
+    pub(super) stream: StreamColumns<'p>,
+    /// The key of each input where it has a column of its own.
+    pub(super) keys: Vec<ColumnKey>,
+    pub(super) has_timestamps: bool,
+}
+
+impl<'p> Needs<'p> {
+    pub(super) fn new(stream: StreamColumns<'p>, has_timestamps: bool) -> Self {
+        Needs { keys: stream.names().map(|name| key_of(&name)).collect(), stream, has_timestamps }
+    }
+}
+
+/// One input of a query.
+#[derive(Debug)]
+pub(super) struct Input {
+    pub(super) origin: Origin,
+    pub(super) record: Option<Bytes>,
+}
+
+/// The inputs of a query in one block.
+#[derive(Debug)]
+pub(super) struct BlockRecords {
+    pub(super) inputs: Vec<Input>,
+    found: Records,
+}
+
+impl BlockRecords {
+    /// Collects the records that `read` has.
+    pub(super) fn load(needs: &Needs<'_>, read: &mut dyn FnMut(ColumnKey) -> Option<Bytes>) -> Self {
+        let mut found = Records::new();
+        let mut read = |key: ColumnKey| read(key).inspect(|record| found.push((key, record.clone())));
+
+        if needs.has_timestamps {
+            read(*TIMESTAMPS);
+        }
+        let origins = needs.stream.origins(read(*LAYOUT).as_deref());
+
+        let input = |(origin, own): (Origin, &ColumnKey)| match &origin.cells {
+            Cells::Constant(_) => Input { origin, record: None },
+            Cells::Own => Input { origin, record: read(*own) },
+            Cells::Shared(name) => match read(key_of(name)) {
+                record @ Some(_) => Input { origin, record },
+                // Release 0.3.0 built a column for each input.
+                None => match read(*own) {
+                    None => Input { origin, record: None },
+                    record => Input { origin: Origin::OWN, record },
+                },
+            },
+        };
+        let inputs = origins.into_iter().zip(&needs.keys).map(input).collect();
+
+        BlockRecords { inputs, found }
+    }
+
+    /// Adds new records. A layout among them changes which others are needed.
+    pub(super) fn add(&mut self, needs: &Needs<'_>, built: &Records) {
+        *self = Self::load(needs, &mut |key| find(built, key).or_else(|| self.get(key)));
+    }
+
+    pub(super) fn get(&self, key: ColumnKey) -> Option<Bytes> {
+        find(&self.found, key)
+    }
+
+    /// The indexes of the inputs that lack their records.
+    pub(super) fn missing(&self) -> impl Iterator<Item = usize> {
+        let is_missing =
+            |input: &Input| input.record.is_none() && !matches!(input.origin.cells, Cells::Constant(_));
+
+        (0..self.inputs.len()).filter(move |index| is_missing(&self.inputs[*index]))
+    }
+
+    /// Those of them that have a shared column, or may have one as long as the layout is unknown.
+    pub(super) fn missing_shared(&self) -> Vec<usize> {
+        let has_layout = self.get(*LAYOUT).is_some();
+
+        self.missing().filter(|index| !has_layout || self.inputs[*index].origin.cells != Cells::Own).collect()
+    }
+
+    pub(super) fn lacks_timestamps(&self, needs: &Needs<'_>) -> bool {
+        needs.has_timestamps && self.get(*TIMESTAMPS).is_none()
+    }
+
+    pub(super) fn is_complete(&self, needs: &Needs<'_>) -> bool {
+        self.missing().next().is_none() && !self.lacks_timestamps(needs)
+    }
+}
