@@ -31,6 +31,12 @@ const RECORD_BYTES_MAX: usize = 2 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ColumnKey(pub u128);
 
+impl ColumnKey {
+    /// The file that holds pages of the pack itself, for the read cache.
+    #[doc(hidden)]
+    pub const PAGES: ColumnKey = ColumnKey(0);
+}
+
 /// The column files of one day. Calls block.
 #[derive(Clone, Debug)]
 pub struct ColumnStore(PathBuf);
@@ -59,7 +65,13 @@ pub struct StoredColumn {
 impl StoredColumn {
     /// Whether the file has this key.
     pub fn has_key(&self, key: ColumnKey) -> bool {
-        self.path.to_string_lossy().ends_with(&format!("-{:032x}", key.0))
+        self.key() == Some(key)
+    }
+
+    pub(crate) fn key(&self) -> Option<ColumnKey> {
+        let (_, key) = self.path.file_name()?.to_str()?.split_once('-')?;
+
+        u128::from_str_radix(key, 16).ok().map(ColumnKey)
     }
 }
 

@@ -219,6 +219,7 @@ impl DayIndex {
     #[doc(hidden)]
     pub fn put_packs(&self, packs: &[PackUpdate<'_>], now: i64) -> Result<(), IndexError> {
         packs.iter().try_for_each(|(_, pack, _)| self.validate(pack))?;
+        let columns: Vec<_> = packs.iter().map(|(replaced, ..)| self.source_columns(replaced)).collect();
 
         self.env.write(|tables, txn| {
             for (replaced, pack, filters) in packs {
@@ -230,7 +231,10 @@ impl DayIndex {
                 }
             }
             Ok(())
-        })
+        })?;
+
+        columns.iter().zip(packs).for_each(|(columns, (_, pack, _))| self.inherit_columns(columns, pack));
+        Ok(())
     }
 
     /// Removes packs that retention or a user has deleted, and any streams left without chunks. Their objects are

@@ -43,6 +43,7 @@ mod file_system;
 mod flushed;
 mod group_filters;
 mod indexed_ranges;
+mod inherited_columns;
 mod keys;
 mod lock_file;
 mod matcher;

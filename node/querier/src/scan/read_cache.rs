@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use crate::select::PackedChunk;
 
 /// The key of a pack's pages among its columns.
-pub const PAGES: ColumnKey = ColumnKey(0);
+pub const PAGES: ColumnKey = ColumnKey::PAGES;
 const PAGE_BYTES: u64 = 32 << 10;
 const WINDOW_BYTES: u64 = 1 << 20;
 /// The maximum number of windows that are fetched at once.

@@ -43,6 +43,8 @@ impl DayIndex {
         now: i64,
     ) -> Result<(), IndexError> {
         parts.iter().try_for_each(|(part, _)| self.validate(part))?;
+        let columns = self.source_columns(&[source]);
+
         self.env.write(|tables, txn| {
             let record = packs::get(tables.packs, txn, source)?;
             if record.is_some() {
@@ -69,7 +71,10 @@ impl DayIndex {
                 }
             }
             Ok(())
-        })
+        })?;
+
+        parts.iter().for_each(|(part, _)| self.inherit_columns(&columns, part));
+        Ok(())
     }
 
     /// Removes indexed or missing packs whose lines are on other nodes, and marks their objects for deletion at `now`.
@@ -190,7 +195,10 @@ pub(in crate::index) fn forget(
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::Whereabouts;
+    use crate::columns::ColumnKey;
     use crate::index::catalog::status::tests::new_pack;
     use crate::index::tests::{DAY, index};
     use crate::index::{DayIndex, PackId, PackStatus};
@@ -243,5 +251,24 @@ mod tests {
         assert_eq!(indexed(&day), [1, 4, 20], "the source is no longer indexed");
         let marked: Vec<String> = day.given_up().unwrap().into_iter().map(|(key, _)| key).collect();
         assert_eq!(marked, ["key 10", "key 2", "key 3", "key 5"]);
+    }
+
+    #[test]
+    fn a_part_keeps_the_columns_of_its_chunks_but_not_the_cached_pages() {
+        let (_dir, index) = index();
+        let day = index.day_or_create(DAY).unwrap();
+        let records = vec![Bytes::from("values"); new_pack(1).streams[0].chunks[0].blocks.len()];
+        day.add_pack(&new_pack(1)).unwrap();
+        for key in [ColumnKey(7), ColumnKey::PAGES] {
+            day.columns().create(PackId(1), key).unwrap().write(1, 0, 0, &records).unwrap();
+        }
+
+        split(&day, 1, &[2]);
+
+        assert_eq!(
+            day.columns().open(PackId(2), ColumnKey(7)).unwrap().read(0, 0..records.len()),
+            Some(records)
+        );
+        assert!(day.columns().open(PackId(2), ColumnKey::PAGES).is_none());
     }
 }

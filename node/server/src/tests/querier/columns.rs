@@ -324,3 +324,19 @@ async fn a_setting_turns_the_background_columns_off() {
 
     assert_eq!(column_files(&bed), Vec::<PathBuf>::new());
 }
+
+#[tokio::test]
+async fn compaction_keeps_the_columns_of_the_chunks_that_it_does_not_merge() {
+    for (second, is_merged) in [((300, 600), false), ((200, 500), true)] {
+        let (bed, mut all) = with_large_packs(&[], &[(0, 300), second]).await;
+        all.sort();
+        all.dedup();
+
+        bed.set_clock(NOW + 3 * 86_400 * SECOND);
+        bed.node.housekeeper.compact().await.unwrap();
+
+        assert_eq!(bed.node.metrics.packs_merged.get(), 2);
+        assert_eq!(reads_text(&bed, BY_STATUS).await, is_merged);
+        check(&bed, &all, BY_STATUS).await;
+    }
+}

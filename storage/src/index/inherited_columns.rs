@@ -1,0 +1,104 @@
+//! Gives a compacted or split pack the columns of the chunks that it has taken over from its sources.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ChunkRecord, DayIndex, IndexError, NewPack, PackId, PackStatus, TimeRange};
+use crate::columns::ColumnKey;
+use crate::stream::StreamId;
+
+/// The column files and the chunks of packs that are about to be replaced.
+#[derive(Debug, Default)]
+pub(super) struct SourceColumns {
+    files: Vec<(PackId, ColumnKey)>,
+    /// The chunks that overlap no other. Merging the others can reorder lines with equal timestamps.
+    chunks: BTreeMap<(StreamId, i64), ChunkRecord>,
+}
+
+impl DayIndex {
+    /// Must be called while the sources are indexed. After an error, their columns are simply built again.
+    pub(super) fn source_columns(&self, sources: &[PackId]) -> SourceColumns {
+        let stored = if sources.is_empty() { Vec::new() } else { self.columns().list() };
+        let mut files: Vec<_> = stored.iter().filter_map(|file| file.pack.zip(file.key())).collect();
+        files.retain(|(pack, key)| sources.contains(pack) && *key != ColumnKey::PAGES);
+
+        // The chunks of an unknown source might overlap any other.
+        let is_unknown = |id: &PackId| {
+            matches!(self.pack_status(*id), Ok(PackStatus::Unknown | PackStatus::Missing) | Err(_))
+        };
+        if files.is_empty() || sources.iter().any(is_unknown) {
+            return SourceColumns::default();
+        }
+        SourceColumns { files, chunks: self.separate_chunks(sources).unwrap_or_default() }
+    }
+
+    fn separate_chunks(
+        &self,
+        sources: &[PackId],
+    ) -> Result<BTreeMap<(StreamId, i64), ChunkRecord>, IndexError> {
+        self.read(|snapshot| {
+            let mut streams = BTreeSet::new();
+            let mut tenant = String::new();
+            for id in sources {
+                let Some(record) = snapshot.pack(*id)? else { continue };
+                streams.extend(snapshot.places(*id)?.into_iter().map(|(stream, _)| stream));
+                tenant = record.tenant;
+            }
+
+            let mut separate = BTreeMap::new();
+            for stream in streams {
+                let mut chunks = snapshot.chunks_of(&tenant, stream, TimeRange::ALL)?;
+                chunks.retain(|chunk| sources.contains(&chunk.pack));
+                chunks.sort_by_key(|chunk| chunk.first_ts);
+
+                let mut latest = None;
+                for (at, chunk) in chunks.iter().enumerate() {
+                    if latest < Some(chunk.first_ts)
+                        && chunks.get(at + 1).is_none_or(|next| chunk.last_ts < next.first_ts)
+                    {
+                        separate.insert((stream, chunk.first_ts), chunk.clone());
+                    }
+                    latest = latest.max(Some(chunk.last_ts));
+                }
+            }
+            Ok(separate)
+        })
+    }
+
+    /// Copies the records of the chunks that are unchanged in a new pack. It stops at the first error.
+    pub(super) fn inherit_columns(&self, sources: &SourceColumns, pack: &NewPack) {
+        let mut unchanged: BTreeMap<PackId, Vec<(&ChunkRecord, u32)>> = BTreeMap::new();
+        for stream in &pack.streams {
+            for chunk in &stream.chunks {
+                let source = sources.chunks.get(&(stream.id, chunk.first_ts));
+                if let Some(source) =
+                    source.filter(|source| source.pack != pack.id && has_same_lines(source, chunk))
+                {
+                    unchanged.entry(source.pack).or_default().push((source, chunk.number));
+                }
+            }
+        }
+
+        for (id, key) in &sources.files {
+            let Some((chunks, from)) = unchanged.get(id).zip(self.columns().open(*id, *key)) else {
+                continue;
+            };
+            let Ok(to) = self.columns().create(pack.id, *key) else { return };
+
+            for (source, number) in chunks {
+                let records = from.read(source.number, 0..source.blocks.len());
+                if records.is_some_and(|records| to.write(pack.record.chunks, *number, 0, &records).is_err())
+                {
+                    return;
+                }
+            }
+        }
+    }
+}
+
+/// Whether two chunks have the same lines in each block, however they are compressed.
+fn has_same_lines(one: &ChunkRecord, other: &ChunkRecord) -> bool {
+    let [own, others] = [one, other]
+        .map(|chunk| chunk.blocks.iter().map(|block| (block.entries, block.text_bytes, block.last_ts)));
+
+    one.digest == other.digest && own.eq(others)
+}
