@@ -66,6 +66,29 @@ impl Metadata {
         self.run_pairs(run)
     }
 
+    /// The names and values, in no particular order and without separators.
+    #[doc(hidden)]
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// For each entry, whether it has a value whose place in [`Self::text`] is wanted.
+    #[doc(hidden)]
+    pub fn entries_with(&self, is_wanted: impl Fn(std::ops::Range<usize>) -> bool) -> Vec<bool> {
+        let mut entries = Vec::with_capacity(self.entries());
+        let mut first = 0;
+
+        for run in &self.runs {
+            let mut pairs = self.pairs[first..run.pairs_end as usize].iter();
+            entries.resize(
+                run.entries_end as usize,
+                pairs.any(|(_, (start, end))| is_wanted(*start as usize..*end as usize)),
+            );
+            first = run.pairs_end as usize;
+        }
+        entries
+    }
+
     fn run_pairs(&self, run: usize) -> impl ExactSizeIterator<Item = (&str, &str)> + Clone {
         let end = self.runs.get(run).map_or(0, |run| run.pairs_end as usize);
         let start = if end == 0 || run == 0 { 0 } else { self.runs[run - 1].pairs_end as usize };

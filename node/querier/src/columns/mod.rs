@@ -35,6 +35,7 @@ use super::response::result::Stats;
 use super::scan::Scanner;
 use super::scan::executor::reserve_blocks;
 use super::scan::packs::Packs;
+use super::scan::words::WordFilter;
 use super::select::scan_task::{Fetched, ScanTask, Unreadable};
 
 /// The memory for each row while a task is evaluated, and for each row of a column.
@@ -49,6 +50,7 @@ pub(crate) struct ColumnScan {
     not_aggregated: Option<RowsNeeded>,
     /// Whether a line filter spares most lines from being parsed, so that building columns would slow the query down.
     has_line_filter: bool,
+    words: Option<Arc<WordFilter>>,
     cache: Arc<ColumnCache>,
     options: OptionsOf,
 }
@@ -97,7 +99,14 @@ impl ColumnScan {
         let plan = ColumnPlan::of_filters(stages).map(Arc::new);
         let has_line_filter = plan.as_ref().is_ok_and(|plan| plan.searches_text())
             || stages.iter().any(|stage| matches!(stage, Stage::LineFilter(_)));
-        ColumnScan { plan, not_aggregated: None, has_line_filter, cache, options }
+        ColumnScan {
+            plan,
+            not_aggregated: None,
+            has_line_filter,
+            words: WordFilter::of(stages).map(Arc::new),
+            cache,
+            options,
+        }
     }
 
     /// Plans the use of columns for one leaf of a metric query.
@@ -107,6 +116,7 @@ impl ColumnScan {
                 plan: Ok(Arc::new(plan)),
                 not_aggregated: None,
                 has_line_filter: false,
+                words: None,
                 cache,
                 options,
             },
@@ -146,6 +156,8 @@ impl ColumnScan {
         state: &mut ScanState<'_>,
         by_rows: impl FnOnce(&ScanTask, &mut ScanState<'_>) -> Result<Result<(), Unreadable>, QueryError>,
     ) -> Result<Result<(), Unreadable>, QueryError> {
+        state.scanner.words.clone_from(&self.words);
+
         let rows = match self.build_and_evaluate((packs, work, fetched), state)? {
             Err(unreadable) => return Ok(Err(unreadable)),
             Ok(Verdict::Done) => return Ok(Ok(())),

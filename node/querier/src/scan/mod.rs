@@ -9,10 +9,12 @@ pub mod read_cache;
 mod readable_parts;
 mod remote;
 mod replica_fallback;
+pub(crate) mod words;
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 
 pub use grapevine_storage::entry::EntryRef as StoredLine;
 use grapevine_storage::index::TimeRange;
@@ -21,6 +23,7 @@ use grapevine_storage::pack::column::Column;
 use grapevine_storage::pack::{BlockReader, BlockText, FormatError, Metadata, SealedBlock, TextBuffer};
 use grapevine_storage::scan::{LineFilter, LineNumbers, line_offsets, window_lines};
 
+use self::words::{Hits, WordFilter};
 use super::response::result::Stats;
 
 /// A time range and a scan direction.
@@ -63,6 +66,9 @@ pub struct Scanner {
     counts: Vec<u64>,
     /// If set, the lines of sealed blocks are visited only at these sorted timestamps.
     only_at: Option<Vec<i64>>,
+    /// If set, the lines of sealed blocks are visited only if they can pass it.
+    pub(crate) words: Option<Arc<WordFilter>>,
+    folded: Vec<u8>,
     /// The scan statistics so far.
     pub stats: Stats,
 }
@@ -72,6 +78,8 @@ struct Parts<'a, 'c> {
     text: &'a [u8],
     ends: Option<&'a [u32]>,
     only_at: Option<&'a [i64]>,
+    /// The words of a search, and their places in the text.
+    words: Option<(&'a WordFilter, &'a Hits)>,
     /// Decoded at the first match, because most blocks that a selective query reads have no match.
     columns: &'a OnceCell<Columns<'c>>,
 }
@@ -121,7 +129,10 @@ impl Scanner {
             let metadata = Cow::Owned(reader.metadata(&header, &column)?);
             Ok(Columns { timestamps: Cow::Owned(std::mem::take(buffer)), metadata })
         };
-        let parts = Parts { text: &self.text, ends, only_at: self.only_at.as_deref(), columns: &columns };
+        let hits = self.words.as_ref().map(|words| words.find(&self.text, &mut self.folded));
+        let words = self.words.as_deref().zip(hits.as_ref());
+        let parts =
+            Parts { text: &self.text, ends, words, only_at: self.only_at.as_deref(), columns: &columns };
         let visited = parts.visit(filter, span, &mut unpack, visit);
         if let Some(Columns { timestamps, metadata }) = columns.into_inner() {
             self.stats.metadata_bytes += metadata.memory_bytes() as u64;
@@ -151,7 +162,7 @@ impl Scanner {
         let (text, ends) = (block.text(), block.line_ends());
         let (timestamps, metadata) = (Cow::Borrowed(block.timestamps()), Cow::Borrowed(block.metadata()));
         let columns = OnceCell::from(Columns { timestamps, metadata });
-        let parts = Parts { text, ends, only_at: None, columns: &columns };
+        let parts = Parts { text, ends, only_at: None, words: None, columns: &columns };
         parts.visit(filter, span, &mut || unreachable!("what lies in memory is unpacked"), visit)
     }
 
@@ -280,7 +291,8 @@ impl<'c> Parts<'_, 'c> {
         visit: &mut dyn FnMut(StoredLine<'_>) -> ControlFlow<B>,
     ) -> Result<ControlFlow<B>, FormatError> {
         let (mut numbers, mut pairs) = (LineNumbers::new(), Vec::new());
-        let Parts { text, ends, only_at, columns } = *self;
+        let Parts { text, ends, only_at, words, columns } = *self;
+        let mut in_metadata: Option<Vec<bool>> = None;
         let mut on_match = |start: usize, line: &[u8]| {
             let columns = match columns.get() {
                 Some(columns) => columns,
@@ -289,6 +301,17 @@ impl<'c> Parts<'_, 'c> {
                     Err(damage) => return ControlFlow::Break(Err(damage)),
                 },
             };
+            if let Some((words, hits)) = words
+                && !hits.is_any_in(start..start + line.len())
+            {
+                let in_metadata =
+                    in_metadata.get_or_insert_with(|| words.find_in_metadata(&columns.metadata));
+                if in_metadata.is_empty()
+                    || in_metadata.get(numbers.number_at(text, ends, start)) != Some(&true)
+                {
+                    return ControlFlow::Continue(());
+                }
+            }
             let number = numbers.number_at(text, ends, start);
             // A block whose text and timestamps disagree is treated as damaged, and the line is skipped.
             let Some(&timestamp) = columns.timestamps.get(number) else { return ControlFlow::Continue(()) };

@@ -340,3 +340,30 @@ async fn compaction_keeps_the_columns_of_the_chunks_that_it_does_not_merge() {
         check(&bed, &all, BY_STATUS).await;
     }
 }
+
+#[tokio::test]
+async fn a_word_is_found_in_any_spelling_and_in_metadata() {
+    let bed = Testbed::new(NOW, &[]).await;
+    let texts = [
+        "Kick",
+        "\u{212a}ic\u{212a}",
+        r"\u212Aick",
+        "\x1b[1mKICK\x1b[0m",
+        "a\nkick",
+        "kic",
+        "ick",
+        "",
+        "other",
+    ];
+    let line = |n: usize| {
+        let metadata = Vec::from_iter((n % 7 < 2).then(|| ("kic".to_owned(), texts[n % 8].to_owned() + "!")));
+        (0, START + n as i64 * SECOND, ".".repeat(n % 70) + texts[n % 9], metadata)
+    };
+    let all: Vec<Stored> = (0..600).map(line).collect();
+    push(&bed, &all).await;
+    bed.flush().await;
+
+    for search in ["kick", "ick -kick", "kick OR other", "ki*ick", "other level:unknown"] {
+        check(&bed, &all, &volume(search)).await;
+    }
+}
