@@ -300,11 +300,12 @@ impl Head {
         let chunk_bytes = |kept: &KeptChunk| -> u64 { kept.chunk.blocks.iter().map(member_bytes).sum() };
         let complete_bytes: u64 = state.chunks.iter().map(chunk_bytes).sum();
         let building: u64 = state.building_blocks.iter().map(member_bytes).sum();
-        let waiting: usize = state.full.iter().map(|block| block.text.text_bytes()).sum();
+        let content_bytes = |text: &BlockText| text.text_bytes() + text.metadata().memory_bytes();
+        let waiting: usize = state.full.iter().map(|block| content_bytes(&block.text)).sum();
         let parked_bytes: u64 = state.deferred.iter().map(|deferred| deferred.parcel.bytes).sum();
         // Deferred fragments are in order of arrival, so the first is the oldest.
         let deferred = state.deferred.front();
-        let open_bytes = (state.open.text.text_bytes() + waiting) as u64 + parked_bytes;
+        let open_bytes = (content_bytes(&state.open.text) + waiting) as u64 + parked_bytes;
         let is_open = building + open_bytes > 0;
         HeadSize {
             open_bytes,

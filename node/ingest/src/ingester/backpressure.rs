@@ -1,4 +1,4 @@
-//! Backpressure: delays pushes while there are too many heads and a flush is freeing some.
+//! Backpressure: delays pushes while the heads are too many or too large, and a flush is freeing some.
 //!
 //! A push waits for one flush at most. It continues even if that flush fails or is cancelled.
 
@@ -34,6 +34,13 @@ impl Backpressure {
             // It fails only without a sender, and that is `self`.
             drop(self.0.subscribe().wait_for(|most| heads() <= *most).await);
         }
+    }
+}
+
+impl Bound<'_> {
+    /// Makes all pushes wait.
+    pub(super) fn pause(&self) {
+        self.0.0.send_replace(0);
     }
 }
 

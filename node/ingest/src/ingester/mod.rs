@@ -40,7 +40,7 @@ use grapevine_storage::wal::{self, Mark, WalId};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
-use self::backpressure::Backpressure;
+use self::backpressure::{Backpressure, Bound};
 use self::covered::Covered;
 use self::duty::Duty;
 use self::flush::Flusher;
@@ -383,7 +383,7 @@ impl Ingester {
         let Survey { heads, stats, log } = self.survey().await;
         let took = began.elapsed();
         let of_others = stats.iter().filter(|head| !head.is_ours).count();
-        let _bound = self.backpressure.bound(heads_allowed(&self.options.flush).saturating_add(of_others));
+        let bound = self.backpressure.bound(heads_allowed(&self.options.flush).saturating_add(of_others));
         // Seal the deferred pushes of streams whose previous primary is gone.
         let in_cluster = self.duty.names_pushes();
         for ((_, head), stats) in heads.iter().zip(&stats).filter(|_| in_cluster) {
@@ -392,9 +392,7 @@ impl Ingester {
             }
         }
         let decision = decide(&self.options.flush, &stats, log.bytes, log.newest_segment);
-        for few in decision.seal.chunks(SEALED_TOGETHER) {
-            self.seals.push_open(few.iter().map(|n| heads[*n].1.clone()).collect()).await;
-        }
+        self.seal_open(&heads, &decision.seal).await;
         if !decision.flush.is_empty() {
             let wanted = decision.flush.iter().map(|(n, extent)| {
                 let (key, head) = heads[*n].clone();
@@ -403,7 +401,7 @@ impl Ingester {
             let wanted = wanted.collect();
             // Otherwise no head would be freed until the last one is flushed.
             drop((heads, stats, decision));
-            if let Err(error) = self.flush(wanted, false).await {
+            if let Err(error) = self.flush_within_limits(wanted, &bound).await {
                 tracing::error!(
                     error = format!("{error:#}"),
                     "a flush failed; its entries remain in memory and in the write-ahead log"
@@ -411,6 +409,43 @@ impl Ingester {
             }
         }
         took
+    }
+
+    async fn seal_open(&self, heads: &[(HeadKey, Arc<Head>)], chosen: &[usize]) {
+        for few in chosen.chunks(SEALED_TOGETHER) {
+            self.seals.push_open(few.iter().map(|n| heads[*n].1.clone()).collect()).await;
+        }
+    }
+
+    /// Flushes heads, and limits what pushes add meanwhile. A flush that merges late lines takes many seconds.
+    async fn flush_within_limits(
+        &self,
+        heads: Vec<(HeadKey, Arc<Head>, Extent)>,
+        bound: &Bound<'_>,
+    ) -> anyhow::Result<()> {
+        let has_ended = Notify::new();
+        let flush = async {
+            let flushed = self.flush(heads, false).await;
+            has_ended.notify_one();
+            flushed
+        };
+
+        let limit = async {
+            let mut pause = POLICY_INTERVAL;
+            while tokio::time::timeout(pause, has_ended.notified()).await.is_err() {
+                let began = Instant::now();
+                let Survey { heads, stats, .. } = self.survey().await;
+                pause = POLICY_INTERVAL.max(began.elapsed() * POLICY_PAUSE_FACTOR);
+
+                let (seal, is_full) = policy::decide_while_flushing(&self.options.flush, &stats);
+                if is_full {
+                    bound.pause();
+                }
+                self.seal_open(&heads, &seal).await;
+            }
+        };
+
+        tokio::join!(flush, limit).0
     }
 
     fn report(&self, stats: &[HeadStats]) {

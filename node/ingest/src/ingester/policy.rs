@@ -126,6 +126,16 @@ pub fn decide(limits: &FlushLimits, heads: &[HeadStats], wal_bytes: u64, newest_
     Decision { seal, flush }
 }
 
+/// Decides what to seal while a flush is running, and whether pushes must wait for its end.
+pub(super) fn decide_while_flushing(limits: &FlushLimits, heads: &[HeadStats]) -> (Vec<usize>, bool) {
+    let extents = vec![None; heads.len()];
+    let mut seal = open_to_seal(limits.open_bytes_max, heads, &extents, true);
+    seal.extend(open_to_seal(limits.kept_bytes_max, heads, &extents, false));
+
+    let sealed: u64 = heads.iter().filter(|head| head.is_ours).map(|head| head.sealed_bytes).sum();
+    (seal, sealed / 2 >= limits.sealed_bytes_max)
+}
+
 /// The maximum number of heads of streams for which this node is the primary.
 pub(super) fn heads_allowed(limits: &FlushLimits) -> usize {
     usize::try_from(limits.open_bytes_max / OPEN_BYTES_PER_HEAD.get())
@@ -185,7 +195,7 @@ fn open_to_seal(most: u64, heads: &[HeadStats], extents: &[Option<Extent>], ours
 mod tests {
     use std::time::Duration;
 
-    use super::{Decision, Extent, FlushLimits, HeadStats, decide};
+    use super::{Decision, Extent, FlushLimits, HeadStats, decide, decide_while_flushing};
 
     const LIMITS: FlushLimits = FlushLimits {
         sealed_bytes_max: 1000,
@@ -291,5 +301,16 @@ mod tests {
         let ours = HeadStats { open_bytes: 400, ..EMPTY };
         check(&[open(500), open(300), ours], 0, &[], &[]);
         check(&[open(500), open(301), ours], 0, &[0], &[]);
+    }
+
+    #[test]
+    fn the_limits_also_apply_while_a_flush_is_running() {
+        let head = |open_bytes, sealed_bytes| {
+            [HeadStats { open_bytes, sealed_bytes, is_ours: true, ..HeadStats::default() }]
+        };
+        let FlushLimits { open_bytes_max: open, sealed_bytes_max: sealed, .. } = LIMITS;
+
+        assert_eq!(decide_while_flushing(&LIMITS, &head(open + 1, 2 * sealed - 1)), (vec![0], false));
+        assert_eq!(decide_while_flushing(&LIMITS, &head(open, 2 * sealed)), (vec![], true));
     }
 }
