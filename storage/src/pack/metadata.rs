@@ -10,7 +10,9 @@
 //!   value, else 1 + value number
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
+
+use foldhash::fast::RandomState;
 
 use super::cursor::{Cursor, put_string, put_varint};
 use super::error::FormatError;
@@ -145,9 +147,10 @@ impl Metadata {
         let mut runs = Vec::new();
         let mut start = 0;
         // Names are numbered in sorted order once all are known. Values are numbered in order of appearance.
-        for (name, value) in self.pairs.iter().map(|(name, value)| (self.piece(*name), self.piece(*value))) {
-            names.entry(name).or_default().number(value);
-        }
+        let pairs = self.pairs.iter().map(|(name, value)| (self.piece(*name), self.piece(*value)));
+        let references: Vec<u64> =
+            pairs.map(|(name, value)| names.entry(name).or_default().reference(value)).collect();
+        let mut references = references.into_iter();
         for (number, dictionary) in names.values_mut().enumerate() {
             dictionary.name_number = number as u64;
         }
@@ -156,10 +159,9 @@ impl Metadata {
             start = run.entries_end.into();
             let pairs = self.run_pairs(n);
             put_varint(&mut runs, pairs.len() as u64);
-            for (name, value) in pairs {
-                let dictionary = names.get_mut(name).expect("every name was numbered above");
-                put_varint(&mut runs, dictionary.name_number);
-                put_varint(&mut runs, dictionary.reference(value));
+            for ((name, _), reference) in pairs.zip(&mut references) {
+                put_varint(&mut runs, names[name].name_number);
+                put_varint(&mut runs, reference);
             }
         }
         put_varint(out, names.len() as u64);
@@ -248,24 +250,19 @@ fn decode_pair(
 #[derive(Default)]
 struct Dictionary<'a> {
     name_number: u64,
-    numbers: BTreeMap<&'a str, u64>,
+    /// The map is never iterated, so its random seed affects no result.
+    numbers: HashMap<&'a str, u64, RandomState>,
     values: Vec<&'a str>,
-    /// The number of values that `reference` has referred to so far.
-    named: u64,
 }
 
 impl<'a> Dictionary<'a> {
-    fn number(&mut self, value: &'a str) {
+    /// Adds a value if it is new, and returns how the column refers to it.
+    fn reference(&mut self, value: &'a str) -> u64 {
         let next = self.values.len() as u64;
-        if *self.numbers.entry(value).or_insert(next) == next {
-            self.values.push(value);
-        }
-    }
+        let number = *self.numbers.entry(value).or_insert(next);
 
-    fn reference(&mut self, value: &str) -> u64 {
-        let number = self.numbers[value];
-        if number == self.named {
-            self.named += 1;
+        if number == next {
+            self.values.push(value);
             return 0;
         }
         number + 1
