@@ -132,3 +132,10 @@ fn a_deleted_day_is_not_created_again() {
     let dir = tempfile::tempdir().unwrap();
     assert!(ColumnStore::of_day(&dir.path().join("day")).create(PACK, KEY).is_err());
 }
+
+#[test]
+fn a_dictionary_of_similar_values_is_compressed() {
+    let rows = Vec::from_iter((0..1000).map(|n| Some(format!("/api/v1/orders/{n:05}"))));
+
+    assert!(encode(&rows).len() < 10 * rows.len());
+}

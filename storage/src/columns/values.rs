@@ -205,7 +205,9 @@ impl Codec {
         if bytes.len() < DEFLATED_BYTES_MIN {
             return None;
         }
-        let compressor = self.compressor.get_or_insert_with(|| Compressor::new(CompressionLvl::fastest()));
+        // The level that libdeflater calls the fastest does not compress.
+        let level = CompressionLvl::new(1).expect("libdeflate has this level");
+        let compressor = self.compressor.get_or_insert_with(|| Compressor::new(level));
         self.buffer.resize(bytes.len() / 4 * 3, 0);
         let length = compressor.deflate_compress(bytes, &mut self.buffer).ok()?;
         Some(&self.buffer[..length])
