@@ -297,9 +297,9 @@ impl Head {
     /// The size and age of the head's contents.
     pub fn size(&self) -> HeadSize {
         let state = self.state();
-        let chunk_bytes = |kept: &KeptChunk| -> u64 { kept.chunk.blocks.iter().map(member_bytes).sum() };
+        let chunk_bytes = |kept: &KeptChunk| -> u64 { kept.chunk.blocks.iter().map(stored_bytes).sum() };
         let complete_bytes: u64 = state.chunks.iter().map(chunk_bytes).sum();
-        let building: u64 = state.building_blocks.iter().map(member_bytes).sum();
+        let building: u64 = state.building_blocks.iter().map(stored_bytes).sum();
         let content_bytes = |text: &BlockText| text.text_bytes() + text.metadata().memory_bytes();
         let waiting: usize = state.full.iter().map(|block| content_bytes(&block.text)).sum();
         let parked_bytes: u64 = state.deferred.iter().map(|deferred| deferred.parcel.bytes).sum();
@@ -420,8 +420,8 @@ impl Drop for Appending<'_> {
     }
 }
 
-fn member_bytes(block: &SealedBlock) -> u64 {
-    block.member().len() as u64
+fn stored_bytes(block: &SealedBlock) -> u64 {
+    (block.member().len() + block.column_bytes().len()) as u64
 }
 
 #[cfg(test)]
