@@ -3,6 +3,7 @@
 use divan::Bencher;
 use divan::counter::ItemsCount;
 use grapevine_logql::ast::Stage;
+use grapevine_logql::columns::BlockFields;
 use grapevine_logql::level::LevelSources;
 use grapevine_logql::parse::parse_log;
 use grapevine_logql::pipeline::{Options, Pipeline, Wanted};
@@ -108,4 +109,21 @@ fn one_label(bencher: Bencher, (kind, query): (&str, &str)) {
 fn detected_level(bencher: Bencher, kind: &str) {
     let options = Options { levels: Some(LevelSources::usual()), now: 0 };
     run(bencher, kind, "", Wanted::All, &options);
+}
+
+/// The pass that yields the columns of all fields.
+#[divan::bench(args = ["json", "logfmt", "access"])]
+fn block_fields(bencher: Bencher, kind: &str) {
+    let lines = lines(kind);
+    let text = lines.concat();
+
+    bencher.counter(ItemsCount::new(LINES)).bench_local(|| {
+        let mut fields = BlockFields::new(&text, None);
+        let mut start = 0;
+        for line in &lines {
+            fields.read(start..start + line.len(), &[]);
+            start += line.len();
+        }
+        fields.layout()
+    });
 }
