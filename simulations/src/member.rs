@@ -126,8 +126,9 @@ fn configuration_with(scenario: &Scenario, node: usize, seed: u64, token: Option
         // The URL is never contacted, but a node treats an explicitly configured store as shared.
         membership.push(("chunk_store", "s3://simulated".into()));
     }
-    // The cache would hide the faults of the store from queries.
+    // The caches would hide the faults of the store from queries.
     membership.push(("disk.read_cache_percent", "0".into()));
+    membership.push(("disk.background_columns", "false".into()));
     membership.extend(token.map(|token| ("site.join", token.clone())));
     if !scenario.sites.is_empty() {
         // The checks read all lines at once, however long the outages were.

@@ -273,6 +273,8 @@ mutations! {
     ReportsDepartedNodes,
     /// A query reads only one replica of a token range, even if that one is known to lack lines.
     ReadsOnlyReplicas,
+    /// The columns that are built in the background lack the first line of each block.
+    SkipsFirstLineOfColumns,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -46,6 +46,9 @@ pub(super) fn draw(seed: u64, given: &Given) -> Plan {
     let random = &mut Random::of_part(seed, "any site");
     let mut layout = layout(random, given.nodes);
     let mut config = config(random, &layout);
+    if Random::of_part(seed, "columns").permille(400) {
+        config.insert("disk.background_columns".to_owned(), "true".to_owned());
+    }
 
     if let Some(own) = &given.config {
         adopt(&mut layout, own);

@@ -14,8 +14,9 @@ pub(super) type Settings = BTreeMap<String, String>;
 pub(super) const TRANSFER_RATE: &str = "cluster.transfer_rate_max";
 
 /// These apply unless a plan sets them. Short periods let maintenance finish within a short run.
-const DEFAULTS: [(&str, &str); 7] = [
+const DEFAULTS: [(&str, &str); 8] = [
     ("cold.after", "1d"),
+    ("disk.background_columns", "false"),
     ("disk.read_cache_percent", "0"),
     ("housekeeping.delete_after", "20s"),
     ("limits.delete_request_cancel_period", "5s"),

@@ -180,6 +180,7 @@ sites! {
     rewrite_equals_source,
     unmounted_chunk_store,
     waiting_copies,
+    wrong_columns,
     zone_outage_warning,
 }
 

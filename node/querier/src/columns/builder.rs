@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use grapevine_base::planted::{self, Mutation};
 use grapevine_logql::columns::{BlockFields, Extracted, Extractor, is_structured};
 use grapevine_storage::columns::{Codec, ValuesBuilder, encode_bundle, encode_timestamps};
 use grapevine_storage::pack::column::Column;
@@ -122,7 +123,8 @@ impl BlockBuilder {
         for (row, line) in self.lines.iter().enumerate() {
             pairs.clear();
             pairs.extend(self.metadata.pairs(row));
-            fields.read(line.clone(), &pairs);
+            let is_skipped = planted::is(Mutation::SkipsFirstLineOfColumns) && is_bundle && row == 0;
+            fields.read(if is_skipped { 0..0 } else { line.clone() }, &pairs);
         }
 
         let value_bytes_max = limit(VALUE_BYTES_PER_LINE_MAX * self.lines.len());

@@ -30,8 +30,9 @@ const QUERIES_PENDING_MAX: usize = 40;
 const WARNINGS_MAX: usize = 4;
 /// How long a push may take when it must succeed.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(30);
-/// The query reads every line, but returns only its number.
-const QUERY: &str = r#"{app="mill"} |= "line=" | line_format "{{ __line__ | trunc 12 }}""#;
+/// The query reads every line, but returns only its number. It uses the columns that were built in the background.
+const QUERY: &str =
+    r#"{app="mill"} |= "line=" | logfmt | n="1" | keep app, unit | line_format "{{ __line__ | trunc 12 }}""#;
 
 #[derive(Debug, Default)]
 pub(super) struct Clients {
@@ -121,7 +122,7 @@ impl Site {
             for stream in streams.clone().filter(|stream| stream % tenants == tenant) {
                 let id = self.model.lines.len();
                 let time = self.wall_time() - days_ago as i64 * DAY + id as i64;
-                let mut text = format!("line={id} ");
+                let mut text = format!("line={id} n=1 ");
                 while text.len() < padding {
                     let _ = write!(text, "{:016x}", self.random.next());
                 }

@@ -6,15 +6,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use grapevine_base::config::Config;
 use grapevine_base::config::extension::Extension;
+use grapevine_base::planted;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::workers::worker::Worker;
 use grapevine_querier::columns::prebuild::ColumnPrebuilder;
-use grapevine_storage::index::{IndexError, PackId};
+use grapevine_storage::index::{IndexError, PackId, PackRecord};
 
-use super::sidecar::PlannedSidecar;
+use crate::packs::handoff::IndexedPack;
 
 /// After a start, the packs of this time before the newest one count as new, in nanoseconds.
 const RECENT: i64 = 24 * 3600 * 1_000_000_000;
+
+/// A pack with less text is parsed in a few milliseconds.
+const TEXT_BYTES_MIN: planted::Limit<u64> = planted::Limit { real: 1 << 20, simulated: 0 };
+
+pub(super) fn is_worth_columns(record: &PackRecord) -> bool {
+    record.text_bytes >= TEXT_BYTES_MIN.get()
+}
 
 /// Visits each pack once, so that columns which were evicted are built again only after a query has needed them.
 #[derive(Debug)]
@@ -38,8 +46,8 @@ impl NewPackColumns {
     }
 
     /// Runs one round. `packs` starts with the newest.
-    pub(super) async fn build(&self, packs: Vec<PlannedSidecar>, worker: &Worker) -> anyhow::Result<()> {
-        for PlannedSidecar { pack, record, day, .. } in self
+    pub(super) async fn build(&self, packs: Vec<IndexedPack>, worker: &Worker) -> anyhow::Result<()> {
+        for IndexedPack { id: pack, record, index: day } in self
             .unvisited(packs)
             .into_iter()
             .take_while(|_| self.is_enabled.load(Ordering::Relaxed) && !worker.is_paused())
@@ -57,16 +65,16 @@ impl NewPackColumns {
         Ok(())
     }
 
-    fn unvisited(&self, packs: Vec<PlannedSidecar>) -> Vec<PlannedSidecar> {
+    fn unvisited(&self, packs: Vec<IndexedPack>) -> Vec<IndexedPack> {
         let (mut visited, newest) =
             (lock(&self.visited), packs.first().map_or(0, |first| first.record.last_ts));
         let requested = self.builder.cache.take_requested();
         let (old, new): (Vec<_>, Vec<_>) = packs.into_iter().partition(|one| match &*visited {
-            _ if requested.contains(&one.pack) => false,
-            Some(visited) => visited.contains(&one.pack),
+            _ if requested.contains(&one.id) => false,
+            Some(visited) => visited.contains(&one.id),
             None => one.record.last_ts < newest.saturating_sub(RECENT),
         });
-        *visited = Some(old.iter().map(|one| one.pack).collect());
+        *visited = Some(old.iter().map(|one| one.id).collect());
         new
     }
 }

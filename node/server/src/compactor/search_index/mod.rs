@@ -21,7 +21,8 @@ use grapevine_storage::skip_index::SidecarKind;
 
 use self::sidecar::{PlannedSidecar, SidecarWriteError};
 use super::compaction::is_transient;
-use crate::compactor::search_index::columns::NewPackColumns;
+use crate::compactor::search_index::columns::{NewPackColumns, is_worth_columns};
+use crate::packs::handoff::IndexedPack;
 use crate::packs::storage::Storage;
 
 /// The total bytes of Bloom filters below which no bit-sliced filters are built, because queries cache them all. That
@@ -113,13 +114,7 @@ impl SearchIndexer {
     pub(crate) async fn slice(&self, disk: &Disk, least: u64) -> anyhow::Result<()> {
         let (env, storage, disk) = (self.storage.env.clone(), self.storage.clone(), disk.clone());
         let plan = move || {
-            let all = candidates(&storage)?;
-            let packs = all
-                .iter()
-                .map(|one| &one.wanted)
-                .filter(|one| one.kind == SidecarKind::Inverted)
-                .cloned()
-                .collect();
+            let (all, packs) = candidates(&storage)?;
             anyhow::Ok((make_room(all, &disk, Usage::of(&env.exec, &env.data_dir, 0)?, least)?, packs))
         };
         let ((mut wanted, lacks_space), packs) = self.storage.env.exec.run(Lane::Disk, plan).await?;
@@ -174,17 +169,20 @@ impl SearchIndexer {
     }
 }
 
-/// Lists the candidates, newest first, and deletes the sidecars of packs that no longer exist.
-fn candidates(storage: &Storage) -> anyhow::Result<Vec<Candidate>> {
+/// Lists the candidates and the packs that get columns, both newest first, and deletes the sidecars of packs that no longer
+/// exist.
+fn candidates(storage: &Storage) -> anyhow::Result<(Vec<Candidate>, Vec<IndexedPack>)> {
+    let mut with_columns = Vec::new();
     let (index, cache, mut all) = (&storage.index, &storage.caches.large_packs, Vec::new());
     for day in index.days()? {
         let Some(day) = index.day(day)? else { continue };
         let version = cache.version(&day);
         let read = || {
             let packs = day.read(|snapshot| snapshot.packs())?;
-            let large = packs
-                .iter()
-                .filter(|(_, record)| SidecarKind::ALL.iter().any(|kind| is_worth_building(*kind, record)));
+            let large = packs.iter().filter(|(_, record)| {
+                is_worth_columns(record)
+                    || SidecarKind::ALL.iter().any(|kind| is_worth_building(*kind, record))
+            });
             let large = Arc::new(large.cloned().collect::<Vec<_>>());
             cache.put(version, large.clone());
             Ok::<_, IndexError>(large)
@@ -194,6 +192,14 @@ fn candidates(storage: &Storage) -> anyhow::Result<Vec<Candidate>> {
             Err(IndexError::Closed | IndexError::Corrupt { .. }) => continue,
             packs => packs?,
         };
+        let large =
+            packs.iter().filter(|(_, record)| record.state == PackState::Shipped && is_worth_columns(record));
+        with_columns.extend(large.map(|(id, record)| IndexedPack {
+            index: day.clone(),
+            id: *id,
+            record: record.clone(),
+        }));
+
         for &kind in SidecarKind::ALL {
             let directory = day.sidecars().of_kind(kind);
             let mut kept = directory.list();
@@ -208,7 +214,8 @@ fn candidates(storage: &Storage) -> anyhow::Result<Vec<Candidate>> {
         }
     }
     all.sort_by_key(|Candidate { wanted, .. }| (Reverse(wanted.record.last_ts), wanted.pack));
-    Ok(all)
+    with_columns.sort_by_key(|pack| (Reverse(pack.record.last_ts), pack.id));
+    Ok((all, with_columns))
 }
 
 /// Deletes the sidecars that exceed the budget, and returns those to build. The two thresholds differ by a tenth of
