@@ -112,6 +112,20 @@ fn a_reverted_node_reads_the_packs_that_have_replaced_those_in_its_index() {
 }
 
 #[test]
+fn a_shared_store_is_scanned_while_the_cold_store_is_unavailable() {
+    let site = file(
+        "steps = [
+           { action = 'store-out', length = '3m', value = 'cold' },
+           { action = 'outage', length = '3m', nodes = [0] },
+         ]
+         layout = { nodes = 2, shared_store = true, cold_store = true }
+         config = { 'cluster.replication_factor' = '1', 'cluster.write_acks' = '1', 'cluster.forget_after' = '30s' }",
+    );
+
+    assert_holds(&search(site.path(), ""), 1..2);
+}
+
+#[test]
 fn a_loss_without_a_warning_is_detected() {
     let site = file(
         "steps = [{ action = 'replace-disk', nodes = [0, 1], length = '1s' }]

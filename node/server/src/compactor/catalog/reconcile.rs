@@ -47,6 +47,14 @@ impl Reconciler {
         )
         .await?;
         lock(&self.unmergeable).clear();
+
+        // The outage of the cold store must not hide the recent packs of nodes that are gone.
+        let Storage { index, store, ownership, .. } = &*self.storage;
+        let needs_cold_store = store.cold().is_some() && index.is_search_due() && !ownership.has_own_store();
+        if needs_cold_store && store.folders("").await.is_err() {
+            self.rebuilder.index_without_tiers().await?;
+        }
+
         if self.storage.index.is_unsure() {
             self.rebuilder.note_missing_days().await?;
         }

@@ -234,6 +234,33 @@ impl Rebuilder {
         Ok(found)
     }
 
+    /// Indexes the unknown packs of the chunk store alone. Queries still warn until the tiers have been scanned too.
+    #[compile_once]
+    pub(crate) async fn index_without_tiers(&self) -> anyhow::Result<()> {
+        for (key, bytes) in listing::sizes(&self.storage.store.primary()).await? {
+            let Some((day, id)) = PackName::parse(&key).map(|name| (name.day, PackId(name.content_hash)))
+            else {
+                continue;
+            };
+            if lock(&self.foreign).is_known(&self.storage.ownership.reach(), id.0) {
+                continue;
+            }
+
+            let _turn = self.storage.turn.lock().await;
+            let index = self.storage.index.clone();
+            let status = move || index.day(day)?.map_or(Ok(PackStatus::Unknown), |day| day.pack_status(id));
+            let stored = StoredPack { key, bytes: Some(bytes) };
+            if self.storage.env.exec.run(Lane::Disk, status).await? == PackStatus::Unknown
+                && let Ok(Ok(summary)) = self.summary(&stored).await
+                && self.add(day, &stored, summary).await?
+            {
+                // Other nodes may have a tombstone for it.
+                self.storage.ownership.on_awaited(day);
+            }
+        }
+        Ok(())
+    }
+
     /// The days on which the index matches the stores. It lists each tenant once, because a bucket charges for each request.
     pub(crate) async fn matching_days(&self) -> anyhow::Result<BTreeSet<Day>> {
         let spooled = self.spooled().await?.into_iter().map(|key| StoredPack { key, bytes: None });
