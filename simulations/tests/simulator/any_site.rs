@@ -126,6 +126,17 @@ fn a_shared_store_is_scanned_while_the_cold_store_is_unavailable() {
 }
 
 #[test]
+fn a_change_of_the_ring_rewrites_no_cold_day() {
+    let site = file(
+        "steps = [{ action = 'store-unmounted', length = '2m', nodes = [4], value = 'cold' }, { action = 'join' }]
+         layout = { nodes = 4, zones = 2, old_days = 3, cold_store = true }
+         config = { 'cluster.replication_factor' = '2', 'cluster.forget_after' = '30s' }",
+    );
+
+    assert_holds(&search(site.path(), ""), 2188..2189);
+}
+
+#[test]
 fn a_loss_without_a_warning_is_detected() {
     let site = file(
         "steps = [{ action = 'replace-disk', nodes = [0, 1], length = '1s' }]
