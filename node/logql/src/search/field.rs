@@ -26,13 +26,34 @@ const SCALES: [Scale; 4] = [
     |text| Severity::of_word(text.as_bytes()).map(|severity| f64::from(severity as u8)),
 ];
 
+/// One end of a range.
+#[derive(Debug)]
+pub(super) struct Bound {
+    op: CompareOp,
+    limit: f64,
+    /// The exact limit, if it is an integer. IDs and times in nanoseconds have more digits than an `f64`.
+    integer: Option<i128>,
+}
+
+impl Bound {
+    fn admits(&self, text: &str, value: f64) -> bool {
+        let exact =
+            self.integer.filter(|_| value == self.limit).and_then(|limit| Some((text.parse().ok()?, limit)));
+
+        match exact {
+            Some((value, limit)) => holds(self.op, &value, &limit),
+            None => holds(self.op, &value, &self.limit),
+        }
+    }
+}
+
 /// What a value must be.
 #[derive(Debug)]
 pub(super) enum Test {
     Equals(TextPattern),
     /// With the punctuation that continues a word: `shop` is not a word of `shop-db`, and `5` is not one of `0.5`.
     HasWord(TextPattern, &'static [u8]),
-    Compare(Vec<(CompareOp, f64)>, Scale),
+    Compare(Vec<Bound>, Scale),
     Network(IpMatcher),
     Regex(Re2),
 }
@@ -54,8 +75,12 @@ impl Test {
     }
 
     pub(super) fn of_bounds(bounds: &[(CompareOp, &str)]) -> Option<Self> {
-        let limits =
-            |scale: Scale| bounds.iter().map(|(op, text)| Some((*op, scale(text)?))).collect::<Option<_>>();
+        let limits = |scale: Scale| {
+            bounds
+                .iter()
+                .map(|(op, text)| Some(Bound { op: *op, limit: scale(text)?, integer: text.parse().ok() }))
+                .collect::<Option<_>>()
+        };
         SCALES.into_iter().find_map(|scale| Some(Test::Compare(limits(scale)?, scale)))
     }
 }
@@ -142,7 +167,7 @@ impl FieldTerm {
                 pattern.equals(value) || pattern.is_between(value, is_word)
             }
             Test::Compare(bounds, scale) => {
-                scale(value).is_some_and(|found| bounds.iter().all(|(op, limit)| holds(*op, &found, limit)))
+                scale(value).is_some_and(|found| bounds.iter().all(|bound| bound.admits(value, found)))
             }
             Test::Network(network) => network.is_match(value.as_bytes()),
             Test::Regex(regex) => regex.is_match(value.as_bytes()),

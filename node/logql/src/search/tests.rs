@@ -55,6 +55,15 @@ fn words_match_escaped_text_in_both_forms() {
 }
 
 #[test]
+fn large_integers_are_compared_exactly() {
+    let [below, equal, above] =
+        ["v=1763556497161513789", r#"{"v":1763556497161513790}"#, "v=1763556497161513791"];
+
+    check("v>1763556497161513790", &[above], &[below, equal]);
+    check("v:[1763556497161513790 TO 1763556497161513790]", &[equal], &[below, above]);
+}
+
+#[test]
 fn a_wildcard_stays_within_a_word() {
     check("conn*", &["Connected", "db.conn", "disconnect,connect"], &["disconnected", "con"]);
     check("time*out", &["timeout", "TIMED_OUT"], &["time is out"]);
