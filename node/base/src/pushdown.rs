@@ -5,6 +5,7 @@ use grapevine_logql::any_value::{self, ANY_LABEL};
 use grapevine_logql::ast::{
     LabelFilter, LineFilter as AstFilter, LineOp, MatchOp, Matcher as AstMatcher, Stage,
 };
+use grapevine_logql::formats;
 use grapevine_logql::level::LEVEL_LABEL;
 use grapevine_logql::pipeline::{Term, held, split_leading, terms};
 use grapevine_logql::search::{self, Required};
@@ -70,9 +71,7 @@ pub fn parsed_labels(stages: &[Stage]) -> Result<Vec<ParsedLabel>, BadExpression
             Stage::Json(_) | Stage::Logfmt { .. } if !has_fields => origin = ValueOrigin::Parsed,
             _ if search::is_fields_stage(stage) && origin == ValueOrigin::Parsed => break,
             _ if search::is_fields_stage(stage) => has_fields = true,
-            Stage::LabelFilter(filter) if has_fields => {
-                equal_labels(filter, &|_, value| field_lookup(value), &mut labels)
-            }
+            Stage::LabelFilter(filter) if has_fields => equal_labels(filter, &field_lookup, &mut labels),
             Stage::LabelFilter(filter) => {
                 equal_labels(filter, &|name, value| ParsedLabel::with_value(name, value, origin), &mut labels)
             }
@@ -95,7 +94,11 @@ fn text_lookup(required: &Required) -> Option<ParsedLabel> {
 }
 
 /// The lookup for a value that `__fields__` may have extracted. Only its letters and digits are sure to be in the line.
-fn field_lookup(value: &str) -> Option<ParsedLabel> {
+fn field_lookup(name: &str, value: &str) -> Option<ParsedLabel> {
+    if formats::is_generated(name, value) {
+        return None;
+    }
+
     let longest = value.split(|c: char| !c.is_ascii_alphanumeric()).max_by_key(|run| run.len())?;
     ParsedLabel::with_literals(
         &[longest.get(..48).unwrap_or(longest).to_owned()],

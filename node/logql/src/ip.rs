@@ -78,6 +78,16 @@ impl IpMatcher {
     }
 }
 
+/// The IPv4 address in the text of an IPv4-mapped IPv6 address, or else the text itself.
+pub(crate) fn without_mapping(text: &[u8]) -> &[u8] {
+    match text.split_at_checked("::ffff:".len()) {
+        Some((prefix, address)) if prefix.eq_ignore_ascii_case(b"::ffff:") && address.contains(&b'.') => {
+            address
+        }
+        _ => text,
+    }
+}
+
 /// Whether the byte can be part of an address.
 fn is_part(byte: u8) -> bool {
     byte.is_ascii_hexdigit() || matches!(byte, b':' | b'.')

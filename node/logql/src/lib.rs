@@ -13,6 +13,8 @@ pub mod eval_error;
 pub mod eval_limits;
 mod evaluate;
 pub mod field_sources;
+#[doc(hidden)]
+pub mod formats;
 pub mod ip;
 mod label_replace;
 pub mod labels;

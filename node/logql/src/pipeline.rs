@@ -20,6 +20,7 @@ use std::sync::Arc;
 use crate::any_value::AnyValues;
 use crate::ast::{LabelFormatSource, LabelSpec, LineFilter, Stage};
 use crate::compile_error::CompileError;
+use crate::formats::{self, Formats};
 use crate::labels::{DUPLICATE_SUFFIX, LabelSet};
 use crate::level::{self, LEVEL_LABEL, LevelSources};
 use crate::search::column::SearchValues;
@@ -57,6 +58,7 @@ pub struct Pipeline {
     steps: Vec<Step>,
     any_values: AnyValues<'static>,
     search: Option<SearchFilter>,
+    formats: Formats,
     /// How many line filters come first.
     leading: usize,
     needs: Needs,
@@ -86,6 +88,10 @@ impl Pipeline {
         wanted: &Wanted,
     ) -> Result<Pipeline, CompileError> {
         let mut stages = reorder(stages);
+        // The query parser has rejected invalid formats.
+        let formats = stages.iter().find_map(|stage| Formats::of_stage(stage)?.ok()).unwrap_or_default();
+        stages.retain(|stage| !formats::is_stage(stage));
+
         let any_values = AnyValues::extract(&mut stages);
         let search = SearchFilter::extract(&mut stages);
         let mut steps = Vec::with_capacity(stages.len());
@@ -95,7 +101,7 @@ impl Pipeline {
         let leading = steps.iter().take_while(|step| matches!(step, Step::LineFilter(_))).count();
         let reads = Reads::of(&stages)?;
         let level = reads.level_use(&stages, wanted);
-        Ok(Pipeline { steps, any_values, search, leading, needs: reads.needs(wanted), level })
+        Ok(Pipeline { steps, any_values, search, formats, leading, needs: reads.needs(wanted), level })
     }
 
     /// The labels that parsers extract, or `None` for all.
@@ -109,6 +115,10 @@ impl Pipeline {
     /// The `__search__` filters, if there are any.
     pub(crate) fn search(&self) -> Option<&SearchFilter> {
         self.search.as_ref()
+    }
+
+    pub(crate) fn formats(&self) -> &Formats {
+        &self.formats
     }
 
     /// The parsers with expressions.
@@ -141,9 +151,9 @@ impl Pipeline {
             search: self
                 .search
                 .as_ref()
-                .map(|search| Box::new(search.for_stream(labels, options.levels.as_deref()))),
+                .map(|search| Box::new(search.for_stream(labels, options.levels.as_deref(), &self.formats))),
             labels: set,
-            scratch: Scratch::new(self.steps.len(), options.now),
+            scratch: Scratch::new(self.steps.len(), options.now, &self.formats),
             level,
         }
     }

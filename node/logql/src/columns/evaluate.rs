@@ -144,7 +144,9 @@ impl ColumnPlan {
 impl<'p> StreamColumns<'p> {
     /// The name of each column. Within one release, columns of equal names have equal values.
     pub fn names(&self) -> impl Iterator<Item = String> {
-        self.sources.iter().map(|source| source.name(self.levels.as_deref()))
+        self.sources
+            .iter()
+            .map(|source| source.name(self.levels.as_deref(), self.plan.goal.pipeline().formats()))
     }
 
     /// The origin of each column in a block with this layout.
@@ -166,6 +168,7 @@ impl<'p> StreamColumns<'p> {
     pub fn shared_fields(&self, columns: &[usize]) -> Option<Vec<String>> {
         let named = |parser: &FieldParser| self.plan.goal.pipeline().named_parser(*parser);
         let fields_of = |column: &usize| match self.sources[*column] {
+            source if source.custom_formats(self.plan.goal.pipeline().formats()).is_some() => None,
             Source::Search(name) => Some(vec![name.clone()]),
             Source::Field(parser, name) => match named(parser) {
                 Some(named) => Some(vec![named.path_of(name)?.name.clone()]),

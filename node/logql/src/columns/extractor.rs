@@ -7,6 +7,7 @@ use memchr::memmem::Finder;
 
 use super::cheap_fields;
 use super::plan::Source;
+use crate::formats::Formats;
 use crate::labels::{ERROR_LABEL, LabelSet};
 use crate::level::LevelSources;
 use crate::pipeline::Pipeline;
@@ -55,6 +56,7 @@ pub struct Extractor<'p> {
     slots: Vec<Slot>,
     parsers: Vec<FieldParser>,
     levels: Option<Arc<LevelSources>>,
+    formats: &'p Formats,
     scratch: FieldScratch,
     level_buffer: Vec<u8>,
     named: Vec<(&'p NamedParser, LabelSet)>,
@@ -71,9 +73,10 @@ impl<'p> Extractor<'p> {
         let mut extractor = Extractor {
             slots: Vec::new(),
             parsers: Vec::new(),
-            search_levels: LevelReader::new(levels.as_deref()),
+            search_levels: LevelReader::new(levels.as_deref(), pipeline.formats()),
             levels,
-            scratch: FieldScratch::default(),
+            formats: pipeline.formats(),
+            scratch: FieldScratch::new(pipeline.formats()),
             level_buffer: Vec::new(),
             named: pipeline.named_parsers().map(|named| (named, named.probe())).collect(),
             folded: FoldedLine::default(),
@@ -114,12 +117,15 @@ impl<'p> Extractor<'p> {
         let like =
             self.slots.iter().find(|slot| matches!(slot.source, Source::Field(..) | Source::Search(_)));
         let cheap = like.map(|like| cheap_fields::beside(&like.source, lines)).unwrap_or_default();
-        cheap.into_iter().filter(|source| is_missing(&source.name(None))).for_each(|source| self.add(source));
+        cheap
+            .into_iter()
+            .filter(|source| is_missing(&source.name(None, self.formats)))
+            .for_each(|source| self.add(source));
     }
 
     /// The name of each column, in the order of [`Self::values`].
     pub fn names(&self) -> impl Iterator<Item = String> {
-        self.slots.iter().map(|slot| slot.source.name(self.levels.as_deref()))
+        self.slots.iter().map(|slot| slot.source.name(self.levels.as_deref(), self.formats))
     }
 
     /// Whether any of its columns can depend on the text of a line.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::ast::{LabelFilter, LabelFormatSource, LabelSpec, MatchOp, Matcher, RangeOp, Stage};
+use crate::formats::{self, Formats};
 use crate::labels::{DUPLICATE_SUFFIX, ERROR_LABEL};
 use crate::leaf_scan::LeafScan;
 use crate::level::{LEVEL_LABEL, LevelSources};
@@ -38,10 +39,23 @@ pub(super) enum Source {
 
 impl Source {
     /// The name of the column. Within one release, columns of equal names have equal values.
-    pub(super) fn name(&self, levels: Option<&LevelSources>) -> String {
+    pub(super) fn name(&self, levels: Option<&LevelSources>, formats: &Formats) -> String {
+        let custom =
+            self.custom_formats(formats).map(|digest| format!(" formats {digest:x}")).unwrap_or_default();
+
         match self {
-            Source::Level | Source::SearchLevel => format!("{self} {levels:?}"),
-            _ => self.to_string(),
+            Source::Level | Source::SearchLevel => format!("{self} {levels:?}{custom}"),
+            _ => format!("{self}{custom}"),
+        }
+    }
+
+    /// The digest of the custom formats, if they can change the values. Shared columns know only the built-in formats.
+    pub(super) fn custom_formats(&self, formats: &Formats) -> Option<u128> {
+        match self {
+            Source::Field(FieldParser::Entry, name) => formats.digest_for_field(|field| field == name),
+            Source::Search(name) => formats.digest_for_field(|field| search::applies(name, field)),
+            Source::SearchLevel => formats.digest_for_level(),
+            _ => None,
         }
     }
 
@@ -196,6 +210,8 @@ impl ColumnPlan {
         }
         let last = kept.iter().rposition(|stage| matches!(stage, Stage::LabelFilter(_))).ok_or(reason)?;
         kept.truncate(last + 1);
+        kept.extend(stages.iter().find(|stage| formats::is_stage(stage)).cloned());
+
         let pipeline = Pipeline::compile_asking(Asked::InTurn, &kept, &Wanted::Only(BTreeSet::new()))
             .map_err(|_| RowsNeeded::Stage)?;
         let (names, sources) = sources(&pipeline, &kept)?;

@@ -2,6 +2,7 @@
 
 use super::{ParseError, Parsed};
 use crate::ast::{Grouping, LabelFilter, MatchOp, Matcher, RangeAggregation, RangeOp, Stage, VectorOp};
+use crate::formats::Formats;
 use crate::number::parse_float;
 use crate::pattern::{Pattern, PatternError};
 use crate::re2::name_given_twice;
@@ -52,6 +53,10 @@ pub(super) fn stage(stage: Stage) -> Parsed<Stage> {
     if let Some(Err(error)) = search::text_of(&stage).map(search::parse) {
         return refuse(error.to_string());
     }
+    if let Some(Err(error)) = Formats::of_stage(&stage) {
+        return refuse(format!("invalid log format: {error}"));
+    }
+
     match stage {
         Stage::LabelFilter(filter) if !entry_filter::is_stage(&stage) => {
             without_reserved_label(filter).map(Stage::LabelFilter)

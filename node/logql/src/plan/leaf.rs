@@ -12,7 +12,7 @@ use crate::pipeline::{Wanted, split_leading};
 use crate::range::{Steps, Windows};
 use crate::series::SeriesLabels;
 use crate::template::Template;
-use crate::{entry_filter, search};
+use crate::{entry_filter, formats, search};
 
 use super::PlanOptions;
 
@@ -169,12 +169,14 @@ impl Leaf {
     pub fn simplified(&self, options: PlanOptions) -> Self {
         let mut leaf = self.clone();
         if !self.may_use(LEVEL_LABEL) && !self.shows_errors() {
-            leaf.stages.retain(|stage| search::text_of(stage) != Some(""));
+            leaf.stages.retain(|stage| search::text_of(stage) != Some("") && !formats::is_stage(stage));
         }
         if leaf.stages.iter().any(stage_reads_text) || leaf.stages.len() == self.stages.len() {
             return self.clone();
         }
-        leaf.uses.iter_mut().for_each(|uses| uses.retain(|name| name != search::SEARCH_LABEL));
+        leaf.uses.iter_mut().for_each(|uses| {
+            uses.retain(|name| name != search::SEARCH_LABEL && name != formats::FORMATS_LABEL)
+        });
         leaf.hit_filters = leaf.find_hit_filters(options);
         leaf.reads_text = leaf.hit_filters.is_none();
         leaf

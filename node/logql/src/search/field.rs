@@ -5,6 +5,7 @@ use memchr::memmem::Finder;
 use super::lex::{Operator, Prefix, Value};
 use super::text::{TextPattern, fold};
 use crate::ast::CompareOp;
+use crate::formats::may_be_generated;
 use crate::ip::IpMatcher;
 use crate::level::LEVEL_LABEL;
 use crate::re2::Re2;
@@ -113,6 +114,7 @@ impl FieldTerm {
         let is_verbatim = matches!(test, Test::Equals(_) | Test::HasWord(..));
         let runs = value.text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|_| is_verbatim);
         let literal = runs.max_by_key(|run| run.len()).unwrap_or_default().to_ascii_lowercase();
+        let literal = if may_be_generated(&name, &literal) { "" } else { &literal };
         let source = prefix.source.replace("!=", "=").replace("!~", "=~") + value.source;
         let operator = source.bytes().find(|byte| OPERATOR_BYTES.contains(byte)).unwrap_or_default();
         let source = TextPattern::of(&Value { text: source, ..*value });
@@ -122,7 +124,7 @@ impl FieldTerm {
             test,
             source,
             operator,
-            literal: Finder::new(&literal).into_owned(),
+            literal: Finder::new(literal).into_owned(),
         }
     }
 

@@ -9,6 +9,7 @@ use super::parse::{Condition, Term, parse};
 use super::text::{FoldedLine, fold};
 use super::text_of;
 use crate::ast::Stage;
+use crate::formats::Formats;
 use crate::level::LevelSources;
 use crate::stage::entry::{self, EntryScratch};
 use crate::stage::extract::Flow;
@@ -57,8 +58,9 @@ impl SearchFilter {
         &self,
         labels: &[(&str, &str)],
         levels: Option<&LevelSources>,
+        formats: &Formats,
     ) -> StreamSearch<'_> {
-        let levels = LevelReader::new(levels);
+        let levels = LevelReader::new(levels, formats);
         let tested = labels
             .iter()
             .filter(|(name, _)| self.fields.iter().any(|field| super::field::applies(field, name)));
@@ -71,7 +73,7 @@ impl SearchFilter {
             line: FoldedLine::default(),
             folded: Vec::new(),
             value: String::new(),
-            parser: EntryScratch::default(),
+            parser: EntryScratch::new(formats),
         }
     }
 }

@@ -1,12 +1,14 @@
 //! The level of an entry, as a search sees it.
 //!
-//! It is the most severe of the levels that the stream's labels, the metadata and the line's fields state. If none
-//! states one, the first level word in the text decides.
+//! It is the most severe of the levels that the stream's labels, the metadata and the line state. In the line, the
+//! header of its format goes before its fields. If none states a level, the first level word in the text decides.
 
 use crate::ast::CompareOp;
+use crate::formats::{Event, Formats};
 use crate::level::{LEVEL_LABEL, LevelSources, UNKNOWN};
 use crate::severity::{FIELDS, Severity};
-use crate::stage::entry::{self, EntryScratch, Syntax, colors};
+use crate::stage::entry::colors;
+use crate::stage::entry::general::{self, GeneralScratch, Syntax};
 use crate::stage::extract::Flow;
 use crate::stage::label_filter::holds;
 
@@ -32,7 +34,7 @@ impl Level {
         (0..WORDS.len()).map(Level)
     }
 
-    pub(super) fn of_word(word: &[u8]) -> Option<Self> {
+    pub(crate) fn of_word(word: &[u8]) -> Option<Self> {
         let word = if word.eq_ignore_ascii_case(b"emergency") { b"emerg" } else { word };
         Self::exactly(word).or_else(|| Severity::of_word(word).and_then(Self::of_severity))
     }
@@ -101,16 +103,20 @@ type Candidate = (bool, usize, Level);
 pub(crate) struct LevelReader {
     /// The tenant's `log_level_fields`, unless they are the default. They go before the usual names.
     own_names: Vec<String>,
-    scratch: EntryScratch,
+    formats: Formats,
+    event: Box<Event>,
+    scratch: GeneralScratch,
     plain: Vec<u8>,
 }
 
 impl LevelReader {
-    pub(crate) fn new(sources: Option<&LevelSources>) -> Self {
+    pub(crate) fn new(sources: Option<&LevelSources>, formats: &Formats) -> Self {
         let own = sources.map(LevelSources::fields).filter(|names| *names != crate::level::USUAL_FIELDS);
         LevelReader {
             own_names: own.unwrap_or_default().to_vec(),
-            scratch: EntryScratch::default(),
+            formats: formats.clone(),
+            event: Box::default(),
+            scratch: GeneralScratch::default(),
             plain: Vec::new(),
         }
     }
@@ -123,19 +129,59 @@ impl LevelReader {
     }
 
     pub(crate) fn of_entry(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> EntryLevel {
-        let mut best: Option<Candidate> = None;
-        entry::scan(line, &mut self.scratch, &mut |field| {
-            // In text, `level=50` is more likely a measurement.
-            let found = candidate(&self.own_names, field.name, field.raw);
-            let found = found.filter(|(is_number, ..)| !is_number || field.syntax == Syntax::Json);
-            best = best.into_iter().chain(found).min();
-            if matches!(best, Some((false, 0, _))) { Flow::Done } else { Flow::Continue }
-        });
-        match best.map(|(.., level)| level).max(self.of_pairs(metadata)) {
-            Some(level) => EntryLevel::Stated(level),
-            None => EntryLevel::Guessed(guess(colors::strip(line, &mut self.plain)).unwrap_or_default()),
+        let of_metadata = self.of_pairs(metadata);
+        let LevelReader { own_names, formats, event, scratch, plain } = self;
+        let line = colors::strip(line, plain);
+        let stated = |of_line: Option<Level>| of_line.max(of_metadata).map(EntryLevel::Stated);
+
+        let is_recognized = event.recognize(formats, line);
+        if is_recognized && let Some(level) = event.read_level(formats).filter(Level::is_known) {
+            return EntryLevel::Stated(level.max(of_metadata.unwrap_or_default()));
         }
+
+        let of_fields = first_field(own_names, line, scratch);
+        let guessed = if stated(of_fields).is_none() { guess(line) } else { None };
+        // Captures are expensive, and most lines have no level that they could hide.
+        if !is_recognized || of_fields.or(guessed).is_none() && !event.has_inner_pairs() {
+            return stated(of_fields).unwrap_or(EntryLevel::Guessed(guessed.unwrap_or_default()));
+        }
+
+        event.read_pairs(formats);
+        let mut best = BestField::default();
+        event.pairs().find(|(name, value, syntax)| best.add(own_names, name, value, *syntax) == Flow::Done);
+
+        stated(best.level()).unwrap_or_else(|| {
+            EntryLevel::Guessed(event.uncaptured_texts().find_map(guess).unwrap_or_default())
+        })
     }
+}
+
+/// Selects the field of a line that states its level.
+#[derive(Default)]
+struct BestField(Option<Candidate>);
+
+impl BestField {
+    fn add(&mut self, own_names: &[String], name: &str, value: &[u8], syntax: Syntax) -> Flow {
+        // In text, `level=50` is more likely a measurement.
+        let found =
+            candidate(own_names, name, value).filter(|(is_number, ..)| !is_number || syntax == Syntax::Json);
+
+        self.0 = self.0.into_iter().chain(found).min();
+        if matches!(self.0, Some((false, 0, _))) { Flow::Done } else { Flow::Continue }
+    }
+
+    fn level(&self) -> Option<Level> {
+        self.0.map(|(.., level)| level)
+    }
+}
+
+fn first_field(own_names: &[String], line: &[u8], scratch: &mut GeneralScratch) -> Option<Level> {
+    let mut best = BestField::default();
+
+    general::scan(line, 0, &[], scratch, &mut |field| {
+        best.add(own_names, field.name, field.raw, field.syntax)
+    });
+    best.level()
 }
 
 fn candidate(own_names: &[String], name: &str, value: &[u8]) -> Option<Candidate> {

@@ -15,6 +15,8 @@ mod required;
 mod tests;
 mod text;
 
+use std::collections::BTreeSet;
+
 pub(crate) use self::field::{OPERATOR_BYTES, applies};
 pub(crate) use self::filter::{SearchFilter, StreamSearch};
 pub(crate) use self::parse::{needs_version_2, parse};
@@ -34,4 +36,19 @@ pub(crate) const SEARCH_LABEL_VERSION_2: &str = "__search2__";
 pub fn text_of(stage: &Stage) -> Option<&str> {
     let Stage::LabelFilter(LabelFilter::Text(matcher)) = stage else { return None };
     (matcher.name == SEARCH_LABEL && matcher.op == MatchOp::Equal).then_some(&matcher.value)
+}
+
+/// The normalized names of the fields that a search tests.
+#[doc(hidden)]
+pub fn field_names(search: &str) -> Vec<String> {
+    let mut names = BTreeSet::new();
+
+    if let Ok(condition) = parse(search) {
+        condition.visit(&mut |term| {
+            if let parse::Term::Field(term) = term {
+                names.insert(term.name().to_owned());
+            }
+        });
+    }
+    Vec::from_iter(names)
 }

@@ -7,6 +7,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::entry::{self, EntryScratch, is_fields_stage};
 use crate::ast::Stage;
+use crate::formats::Formats;
 use crate::labels::{DUPLICATE_SUFFIX, ERROR_LABEL, LineError};
 use crate::stage::extract::{Extract, Flow};
 use crate::stage::json::{self, JsonScratch};
@@ -52,6 +53,12 @@ pub(crate) struct FieldScratch {
     pub(super) json: JsonScratch,
     pub(super) logfmt: LogfmtScratch,
     pub(crate) entry: EntryScratch,
+}
+
+impl FieldScratch {
+    pub(crate) fn new(formats: &Formats) -> Self {
+        FieldScratch { entry: EntryScratch::new(formats), ..FieldScratch::default() }
+    }
 }
 
 /// What was read from a line earlier, and stands in for its text.

@@ -4,6 +4,7 @@ use regex::bytes::CaptureLocations;
 
 use crate::ast::Stage;
 use crate::compile_error::CompileError;
+use crate::formats::Formats;
 use crate::labels::LabelSet;
 use crate::pattern::Pattern;
 use crate::stage::decolorize::decolorize;
@@ -45,7 +46,7 @@ pub(crate) struct Scratch {
 
 impl Scratch {
     /// Creates scratch space for a pipeline with `steps` stages.
-    pub(crate) fn new(steps: usize, now: i64) -> Scratch {
+    pub(crate) fn new(steps: usize, now: i64, formats: &Formats) -> Scratch {
         Scratch {
             line: Vec::new(),
             rewritten: false,
@@ -53,7 +54,7 @@ impl Scratch {
             times: Times { timestamp: 0, now },
             locations: vec![None; steps],
             json: JsonScratch::default(),
-            entry: EntryScratch::default(),
+            entry: EntryScratch::new(formats),
             logfmt: LogfmtScratch::default(),
             unpack: UnpackScratch::default(),
             label_format: LabelFormatScratch::default(),

@@ -29,6 +29,11 @@ pub(super) struct Comparer {
 }
 
 impl Comparer {
+    /// Whether a format changes the fields of a line without color codes.
+    pub(super) fn has_format(&mut self, line: &[u8]) -> bool {
+        self.scratch.entry.has_format(line)
+    }
+
     pub(super) fn read(&mut self, line: &[u8], table: &mut Table<'_>) -> Syntax {
         self.folded.reset();
         table.mentions.add_text(self.folded.of(line));

@@ -34,7 +34,7 @@ use crate::stage::extract::Flow;
 
 /// The version of the rules by which values are extracted: the release that last changed one. Columns stay valid across
 /// upgrades until it changes. A test compares it with a digest of the values.
-pub const RULES_VERSION: &str = "0.3.0";
+pub const RULES_VERSION: &str = "0.4.0";
 
 /// The number of lines by which [`is_structured`] judges a block.
 const SAMPLE_LINES: usize = 16;
@@ -89,7 +89,8 @@ impl<'t> BlockFields<'t> {
         };
 
         let text = self.valid_text.map_or_else(|| str::from_utf8(bytes).ok(), |text| text.get(line));
-        let scanned = text.and_then(|text| self.scanner.read(text, table));
+        let scanned =
+            text.filter(|_| !self.comparer.has_format(bytes)).and_then(|text| self.scanner.read(text, table));
         let syntax = scanned.unwrap_or_else(|| self.comparer.read(bytes, table));
 
         let exceptions = &mut table.exceptions;

@@ -87,6 +87,7 @@ pub(in crate::columns) struct Resolver<'a> {
 impl Resolver<'_> {
     pub(in crate::columns) fn origin(&self, source: &Source) -> Option<Origin> {
         match source {
+            _ if source.custom_formats(self.pipeline.formats()).is_some() => None,
             Source::Metadata(name) => self.listed(name, true)?.is_none().then_some(Origin::ABSENT),
             Source::Field(parser, name) => self.field(*parser, name),
             Source::Errors(parser) => self.errors(*parser),

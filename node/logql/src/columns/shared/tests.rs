@@ -259,5 +259,5 @@ fn the_version_of_the_rules_changes_with_any_value() {
         }
     }
 
-    assert_eq!((RULES_VERSION, digest.digest()), ("0.3.0", 7_389_841_987_213_053_831), "change both");
+    assert_eq!((RULES_VERSION, digest.digest()), ("0.4.0", 7_389_841_987_213_053_831), "change both");
 }

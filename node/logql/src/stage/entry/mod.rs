@@ -1,24 +1,19 @@
 //! The fields of a line in any format, as the search and `| __fields__="*"` see them.
-//!
-//! One pass finds JSON objects, `key=value` pairs and the request of an access log, wherever they are in the line. It
-//! never fails: after invalid JSON, it continues at the error. Text in quotes has no fields.
 
 mod access_log;
 pub(crate) mod colors;
 pub(crate) mod escapes;
+pub(crate) mod general;
 pub(crate) mod pairs;
 
-use std::ops::ControlFlow;
-
+use self::general::GeneralScratch;
+pub(crate) use self::general::{Field, Syntax};
 use super::extract::Flow;
-use super::json_scan::{DEPTH_MAX, skip_space, string_end};
-use super::text::push_name;
 use crate::ast::{LabelFilter, MatchOp, Stage};
+use crate::formats::{Event, Formats};
 
 /// The reserved label name of the stage.
 pub(crate) const FIELDS_LABEL: &str = "__fields__";
-/// A field with a longer name is ignored. Nested JSON repeats its prefixes in every name.
-const NAME_BYTES_MAX: usize = 1024;
 
 /// Whether a stage is `| __fields__="*"`, which extracts the fields that a search sees.
 pub fn is_fields_stage(stage: &Stage) -> bool {
@@ -26,36 +21,23 @@ pub fn is_fields_stage(stage: &Stage) -> bool {
     matcher.name == FIELDS_LABEL && matcher.op == MatchOp::Equal && matcher.value == "*"
 }
 
-/// Buffers kept from line to line.
+/// The formats that apply, and buffers kept from line to line.
 #[derive(Debug, Default)]
 pub(crate) struct EntryScratch {
+    formats: Formats,
+    event: Box<Event>,
+    general: GeneralScratch,
     plain: Vec<u8>,
-    name: String,
-    decoded: Vec<u8>,
 }
 
-/// The syntax of a value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Syntax {
-    Json,
-    Quoted,
-    Bare,
-}
+impl EntryScratch {
+    pub(crate) fn new(formats: &Formats) -> Self {
+        EntryScratch { formats: formats.clone(), ..EntryScratch::default() }
+    }
 
-/// One value of a field. Each element of an array is one.
-pub(crate) struct Field<'a> {
-    pub(crate) name: &'a str,
-    /// The value as it is written, without quotes.
-    pub(crate) raw: &'a [u8],
-    pub(crate) syntax: Syntax,
-    decoded: &'a mut Vec<u8>,
-}
-
-impl Field<'_> {
-    /// Appends the decoded value.
-    pub(crate) fn write(&mut self, out: &mut String) {
-        let is_escaped = self.syntax != Syntax::Bare && escapes::decode(self.raw, self.decoded);
-        out.push_str(&String::from_utf8_lossy(if is_escaped { self.decoded } else { self.raw }));
+    /// Whether a format changes the fields of a line without color codes.
+    pub(crate) fn has_format(&mut self, line: &[u8]) -> bool {
+        self.event.recognize(&self.formats, line) && self.event.changes_fields(&self.formats)
     }
 }
 
@@ -65,156 +47,14 @@ pub(crate) fn scan(
     scratch: &mut EntryScratch,
     visit: &mut dyn FnMut(Field<'_>) -> Flow,
 ) -> Flow {
-    let EntryScratch { plain, name, decoded } = scratch;
+    let EntryScratch { formats, event, general, plain } = scratch;
     let line = colors::strip(line, plain);
-    let mut scanner =
-        Scanner { line, at: 0, has_open_quote: false, had_request: false, name, decoded, visit };
-    scanner.run().break_value().unwrap_or(Flow::Continue)
-}
-
-struct Scanner<'a> {
-    line: &'a [u8],
-    at: usize,
-    /// These two keep the time linear: neither search is repeated in a line.
-    has_open_quote: bool,
-    had_request: bool,
-    name: &'a mut String,
-    decoded: &'a mut Vec<u8>,
-    visit: &'a mut dyn FnMut(Field<'_>) -> Flow,
-}
-
-impl<'a> Scanner<'a> {
-    fn run(&mut self) -> ControlFlow<Flow> {
-        while let Some(offset) = memchr::memchr3(b'{', b'=', b'"', &self.line[self.at..]) {
-            let before = &self.line[self.at..][..offset];
-            self.at += offset;
-            self.name.clear();
-            match self.line[self.at] {
-                b'{' if self.is_at_object() => drop(self.json(0)?),
-                b'{' => self.at += 1,
-                b'=' => self.pair(before)?,
-                _ => self.quotation()?,
-            }
-        }
-        ControlFlow::Continue(())
+    if !event.recognize(formats, line) || !event.changes_fields(formats) {
+        return general::scan(line, 0, &[], general, visit);
     }
 
-    fn emit(&mut self, raw: &[u8], syntax: Syntax) -> ControlFlow<Flow> {
-        if self.name.is_empty()
-            || self.name.len() > NAME_BYTES_MAX
-            || raw.is_empty() && syntax == Syntax::Bare
-        {
-            return ControlFlow::Continue(());
-        }
-        match (self.visit)(Field { name: self.name, raw, syntax, decoded: self.decoded }) {
-            Flow::Continue => ControlFlow::Continue(()),
-            flow => ControlFlow::Break(flow),
-        }
-    }
-
-    fn is_at_object(&self) -> bool {
-        self.line[self.at..].strip_prefix(b"{").is_some_and(|rest| rest.trim_ascii_start().starts_with(b"\""))
-    }
-
-    /// Reads a string in double quotes. If it is not closed, only the quote is consumed.
-    fn string(&mut self) -> Option<&'a [u8]> {
-        self.at += 1;
-        let end = if self.has_open_quote { None } else { string_end(self.line, self.at) };
-        self.has_open_quote = end.is_none();
-        let (end, _) = end?;
-        Some(&self.line[std::mem::replace(&mut self.at, end + 1)..end])
-    }
-
-    /// Reads a value in double quotes. In a truncated line, it is the rest of the line.
-    fn string_value(&mut self, syntax: Syntax) -> ControlFlow<Flow> {
-        let value =
-            self.string().unwrap_or_else(|| &self.line[std::mem::replace(&mut self.at, self.line.len())..]);
-        self.emit(value, syntax)
-    }
-
-    fn quotation(&mut self) -> ControlFlow<Flow> {
-        let before = &self.line[..self.at];
-        // An example is `5" disk`.
-        if before.last().is_some_and(u8::is_ascii_alphanumeric) {
-            self.at += 1;
-        } else if let Some(request) = self.string()
-            && before.ends_with(b"] ")
-            && !std::mem::replace(&mut self.had_request, true)
-        {
-            for (name, value) in
-                access_log::fields(before, request, &self.line[self.at..]).into_iter().flatten()
-            {
-                name.clone_into(self.name);
-                self.emit(value, Syntax::Bare)?;
-            }
-        }
-        ControlFlow::Continue(())
-    }
-
-    fn pair(&mut self, before: &[u8]) -> ControlFlow<Flow> {
-        self.at += 1;
-        let rest = &self.line[self.at..];
-        let key = pairs::key_before(before).filter(|_| !rest.starts_with(b"=") && !self.is_at_object());
-        let Some(key) = key else { return ControlFlow::Continue(()) };
-        push_name(self.name, key);
-        if rest.starts_with(b"\"") {
-            return self.string_value(Syntax::Quoted);
-        }
-        let quoted = rest.strip_prefix(b"'").and_then(|text| Some(&text[..memchr::memchr(b'\'', text)?]));
-        let value = quoted.unwrap_or_else(|| pairs::bare_value(rest));
-        self.at += value.len() + if quoted.is_some() { 2 } else { 0 };
-        self.emit(value, Syntax::Bare)
-    }
-
-    /// Skips spaces, and returns the next byte.
-    fn peek(&mut self) -> Option<u8> {
-        self.at = skip_space(self.line, self.at).unwrap_or(self.line.len());
-        self.line.get(self.at).copied()
-    }
-
-    fn accept(&mut self, byte: u8) -> bool {
-        let is_next = self.peek() == Some(byte);
-        self.at += usize::from(is_next);
-        is_next
-    }
-
-    /// Reads a JSON value, and returns whether it was valid.
-    fn json(&mut self, depth: usize) -> ControlFlow<Flow, bool> {
-        let close = match self.peek().filter(|_| depth <= DEPTH_MAX) {
-            None => return ControlFlow::Continue(false),
-            Some(b'{') => b'}',
-            Some(b'[') => b']',
-            Some(b'"') => return self.string_value(Syntax::Json).map_continue(|()| true),
-            Some(_) => {
-                let token =
-                    self.line[self.at..].split(|byte| matches!(byte, 0..=b' ' | b',' | b'}' | b']')).next();
-                let token = token.unwrap_or_default();
-                self.at += token.len();
-                if !token.is_empty() && token != b"null" {
-                    self.emit(token, Syntax::Json)?;
-                }
-                return ControlFlow::Continue(!token.is_empty());
-            }
-        };
-        self.at += 1;
-        let outer = self.name.len();
-        while !self.accept(close) {
-            if close == b'}' && !self.json_key() || !self.json(depth + 1)? {
-                return ControlFlow::Continue(false);
-            }
-            self.name.truncate(outer);
-            self.accept(b',');
-        }
-        ControlFlow::Continue(true)
-    }
-
-    /// Appends the key of a member to the name, and returns whether there was one.
-    fn json_key(&mut self) -> bool {
-        let Some(key) = (self.peek() == Some(b'"')).then(|| self.string()).flatten() else { return false };
-        if !self.name.is_empty() {
-            self.name.push('_');
-        }
-        push_name(self.name, if escapes::decode(key, self.decoded) { self.decoded } else { key });
-        self.accept(b':')
-    }
+    event.read_fields(formats);
+    let mut flows =
+        event.raw_fields().map(|(name, value, syntax)| visit(Field::without_escapes(name, value, syntax)));
+    flows.find(|flow| *flow != Flow::Continue).unwrap_or(Flow::Continue)
 }

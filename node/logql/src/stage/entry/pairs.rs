@@ -33,3 +33,29 @@ pub(crate) fn bare_value(text: &[u8]) -> &[u8] {
     }
     &text[..text[..end].iter().rposition(|byte| !b",;.:".contains(byte)).map_or(end, |last| last + 1)]
 }
+
+/// The keys and values of a text in which a value ends at the next word that is followed by `=`.
+pub(super) fn spaced(text: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let key_at = |equals: usize| {
+        let start = equals - key_before(&text[..equals])?.len();
+        text[..start].last().is_none_or(u8::is_ascii_whitespace).then_some(start..equals)
+    };
+    let mut keys = memchr::memchr_iter(b'=', text).filter_map(key_at).peekable();
+
+    std::iter::from_fn(move || {
+        let key = keys.next()?;
+        let value = &text[key.end + 1..keys.peek().map_or(text.len(), |next| next.start)];
+
+        Some((&text[key], value.trim_ascii_end()))
+    })
+}
+
+/// Replaces the contents of `out` with a value of [`spaced`], without the backslashes before `=`, `|` and a backslash.
+pub(super) fn unescape_spaced(mut value: &[u8], out: &mut Vec<u8>) {
+    out.clear();
+
+    while let [b'\\', byte @ (b'=' | b'|' | b'\\'), rest @ ..] | [byte, rest @ ..] = value {
+        out.push(*byte);
+        value = rest;
+    }
+}

@@ -1,0 +1,111 @@
+//! Combines the captures, the derived values and the pairs of a line into its fields.
+//!
+//! A name that a format sets has no other value, so that text in the line cannot forge it. Only a fallback, such as the syslog
+//! header with its `host`, leaves the message's own value in first place.
+
+use std::net::IpAddr;
+
+use super::{Event, Place, Value, is_present, push_name};
+use crate::formats::derived::{Derived, FORMAT_FIELD};
+use crate::formats::format::{Message, is_visible};
+use crate::formats::set::{Formats, MessageId};
+use crate::ip::without_mapping;
+use crate::stage::entry::general::Syntax;
+
+impl Event {
+    /// Reads the fields of a recognized line.
+    pub(crate) fn read_fields(&mut self, formats: &Formats) {
+        let is_fallback = |id: MessageId| !id.is_custom && formats.format(id).definition.fallback;
+        self.read_pairs(formats);
+        self.fields.clear();
+
+        self.add_layers(formats, 0, |id| id.is_custom);
+        self.add_layers(formats, 0, |id| !id.is_custom && !is_fallback(id));
+        self.add_format_name(formats, |id| !id.is_custom && !is_fallback(id));
+        self.add_format_name(formats, |id| id.is_custom);
+
+        let own = self.fields.len();
+        for pair in &self.pairs {
+            if self.fields[..own]
+                .iter()
+                .all(|field| self.names[field.name.clone()] != self.names[pair.name.clone()])
+            {
+                self.fields.push(pair.clone());
+            }
+        }
+
+        self.add_layers(formats, self.fields.len(), is_fallback);
+        if own == 0 {
+            self.add_format_name(formats, |id| formats.message(id).changes_fields);
+        }
+        self.fields.retain(|field| !field.text.is_empty() || field.syntax != Syntax::Bare);
+    }
+
+    /// The result of [`Self::read_fields`]. The values are decoded.
+    pub(crate) fn raw_fields(&self) -> impl Iterator<Item = (&str, &[u8], Syntax)> {
+        self.fields.iter().map(|value| self.resolve(value))
+    }
+
+    /// Adds the fields of some layers, starting with the innermost. Of the fields from `first` on, each name has one value.
+    fn add_layers(&mut self, formats: &Formats, first: usize, is_selected: impl Fn(MessageId) -> bool) {
+        for layer in (0..self.layers.len()).rev() {
+            let id = self.layers[layer].id;
+            if !is_selected(id) {
+                continue;
+            }
+
+            let message = formats.message(id);
+            self.add_derived(&message.fields, message, layer, first);
+            for capture in self.layers[layer].captures.clone().unwrap_or_default() {
+                self.add(self.captures[capture].clone(), first);
+            }
+            self.add_derived(&formats.format(id).fields, message, layer, first);
+        }
+    }
+
+    fn add_derived(&mut self, fields: &[(String, Derived)], message: &Message, layer: usize, first: usize) {
+        for (name, value) in fields {
+            if let Some(text) = self.evaluate(value, message, layer) {
+                let name = push_name(&mut self.names, name);
+                self.add(Value { name, text, syntax: Syntax::Bare }, first);
+            }
+        }
+    }
+
+    /// An invalid value is added as an empty one, which still hides the pairs of its name.
+    fn add(&mut self, value: Value, first: usize) {
+        let name = &self.names[value.name.clone()];
+        let is_same = |field: &Value| !field.text.is_empty() && self.names[field.name.clone()] == *name;
+
+        if is_visible(name) && !self.fields[first..].iter().any(is_same) {
+            let text = normalize(name, &self.text, value.text).unwrap_or_default();
+            self.fields.push(Value { text, ..value });
+        }
+    }
+
+    fn add_format_name(&mut self, formats: &Formats, is_selected: impl Fn(MessageId) -> bool) {
+        let Some(layer) = self.layers.iter().rfind(|layer| is_selected(layer.id)) else { return };
+        let start = self.text.len();
+
+        self.text.extend_from_slice(formats.format(layer.id).name().as_bytes());
+        self.fields.push(Value {
+            name: push_name(&mut self.names, FORMAT_FIELD),
+            text: start..self.text.len(),
+            syntax: Syntax::Bare,
+        });
+    }
+}
+
+/// The common names for addresses hold nothing else, and have neither a zone nor the prefix `::ffff:`.
+fn normalize(name: &str, text: &[u8], place: Place) -> Option<Place> {
+    let value = &text[place.clone()];
+    if !matches!(name, "client_ip" | "dest_ip") {
+        return is_present(value).then_some(place);
+    }
+
+    let unmapped = without_mapping(value);
+    let address = str::from_utf8(unmapped).ok()?.split('%').next()?;
+    let start = place.end - unmapped.len();
+
+    address.parse::<IpAddr>().is_ok().then(|| start..start + address.len())
+}

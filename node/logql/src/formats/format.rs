@@ -1,0 +1,244 @@
+//! A compiled definition.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use toml::Spanned;
+
+use super::definition::{Definition, FieldDefinitions, FormatError, MessageDefinition, ValueDefinition};
+use super::derived::{Derived, FORMAT_FIELD, LEVEL, TIME};
+use super::matcher::Matcher;
+use super::pattern::{Pattern, Role, check_field_name};
+
+/// The maximum size of the expanded patterns of a format, and of all formats of a tenant.
+pub(super) const PATTERN_BYTES_MAX: usize = 128 << 10;
+const NAME_BYTES_MAX: usize = 64;
+/// The maximum number of entries in a table of fields.
+const DERIVED_FIELDS_MAX: usize = 64;
+
+/// One kind of line of a format.
+#[derive(Debug)]
+pub(super) struct Message {
+    pub(super) pattern: Pattern,
+    pub(super) fields: Vec<(String, Derived)>,
+    pub(super) level: Option<Arc<Derived>>,
+    pub(super) time: Option<Arc<Derived>>,
+    /// Whether a line with it can have other fields than the general scan finds.
+    pub(super) changes_fields: bool,
+    /// Whether it has a message or pairs anywhere but at its end.
+    pub(super) has_inner_text: bool,
+    pub(super) is_json: bool,
+}
+
+/// The format of one program's logs.
+#[derive(Debug)]
+pub struct Format {
+    source: String,
+    pub(super) definition: Definition,
+    pub(super) messages: Vec<Message>,
+    /// The fields that are derived for all messages.
+    pub(super) fields: Vec<(String, Derived)>,
+    pub(super) pattern_bytes: usize,
+    continuation: Option<Pattern>,
+    prelude: Option<Pattern>,
+}
+
+impl Format {
+    /// Parses a definition.
+    ///
+    /// # Errors
+    /// It is invalid or too large. Its samples are not checked.
+    pub fn parse(source: &str) -> Result<Self, FormatError> {
+        let format = Self::read(source)?;
+        let patterns = format.messages.iter().map(|message| &message.pattern);
+
+        Matcher::within_limit(patterns.chain(&format.continuation).chain(&format.prelude)).map_err(
+            |message| FormatError::at(source, format.definition.messages[0].pattern.span().start, message),
+        )?;
+        Ok(format)
+    }
+
+    /// Like [`Self::parse`], but leaves it to the caller to check the size of the compiled patterns.
+    pub(super) fn read(source: &str) -> Result<Self, FormatError> {
+        let definition = Definition::parse(source)?;
+        let mut compiler = Compiler { source, definition: &definition, bytes_left: PATTERN_BYTES_MAX };
+        compiler.check_header()?;
+
+        let level = compiler.optional(LEVEL, definition.level.as_ref())?;
+        let time = compiler.optional(TIME, definition.time.as_ref())?;
+        let messages =
+            definition.messages.iter().map(|message| compiler.message(message, level.clone(), time.clone()));
+
+        Ok(Format {
+            source: source.to_owned(),
+            messages: messages.collect::<Result<_, _>>()?,
+            fields: compiler.fields(&definition.fields)?,
+            continuation: definition.continuation.as_ref().map(|text| compiler.pattern(text)).transpose()?,
+            prelude: definition.prelude.as_ref().map(|text| compiler.pattern(text)).transpose()?,
+            pattern_bytes: PATTERN_BYTES_MAX - compiler.bytes_left,
+            definition,
+        })
+    }
+
+    /// The value of the field `log_format`.
+    pub fn name(&self) -> &str {
+        self.definition.name.get_ref()
+    }
+
+    /// The program or device that writes it.
+    pub fn description(&self) -> &str {
+        &self.definition.description
+    }
+
+    /// An example of a search.
+    pub fn search(&self) -> &str {
+        &self.definition.search
+    }
+
+    /// The text of the definition.
+    pub fn source(&self) -> &str {
+        &self.source
+    }
+
+    /// The names of the fields that it captures or derives.
+    pub fn fields(&self) -> BTreeSet<&str> {
+        let captured = self.messages.iter().flat_map(|message| message.pattern.names());
+        let derived = self.messages.iter().flat_map(|message| &message.fields).chain(&self.fields);
+
+        captured.chain(derived.map(|(name, _)| name.as_str())).filter(|name| is_visible(name)).collect()
+    }
+
+    /// The lines of its samples.
+    pub fn sample_lines(&self) -> impl Iterator<Item = &str> {
+        self.definition.samples.iter().map(|sample| sample.line.get_ref().as_str())
+    }
+
+    /// The zone of timestamps that have none, unless it is the local one.
+    pub fn time_zone(&self) -> Option<&str> {
+        self.definition.time_zone.as_ref().map(|zone| zone.get_ref().as_str())
+    }
+
+    /// Whether following lines that start no event belong to an event of this format.
+    pub fn is_multiline(&self) -> bool {
+        self.definition.multiline
+    }
+
+    /// Whether a line belongs to a preceding event of this format, even if it looks like a start.
+    pub fn is_continuation(&self, line: &[u8]) -> bool {
+        self.continuation.as_ref().is_some_and(|pattern| pattern.is_match(line))
+    }
+
+    /// Whether a line belongs to the same event as the next one.
+    pub fn is_prelude(&self, line: &[u8]) -> bool {
+        self.prelude.as_ref().is_some_and(|pattern| pattern.is_match(line))
+    }
+}
+
+/// Whether a capture is a field of the line.
+pub(super) fn is_visible(name: &str) -> bool {
+    !name.starts_with('_') && ![LEVEL, TIME, FORMAT_FIELD].contains(&name)
+}
+
+struct Compiler<'a> {
+    source: &'a str,
+    definition: &'a Definition,
+    bytes_left: usize,
+}
+
+impl Compiler<'_> {
+    fn error<T>(&self, value: &Spanned<T>, message: impl Into<String>) -> FormatError {
+        FormatError::at(self.source, value.span().start, message)
+    }
+
+    fn check_header(&self) -> Result<(), FormatError> {
+        let Definition { name, messages, time_zone, .. } = self.definition;
+        let is_name_byte = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'-');
+
+        if !(1..=NAME_BYTES_MAX).contains(&name.get_ref().len()) || !name.get_ref().bytes().all(is_name_byte)
+        {
+            return Err(self.error(name, format!("the name must have 1 to {NAME_BYTES_MAX} lower-case letters, digits, hyphens and underscores")));
+        }
+        if messages.is_empty() {
+            return Err(self.error(name, "the format has no [[messages]]"));
+        }
+
+        match time_zone {
+            Some(zone) if zone.get_ref() != "UTC" && jiff::tz::TimeZone::get(zone.get_ref()).is_err() => {
+                Err(self.error(
+                    zone,
+                    format!(
+                        "unknown time zone {:?}; use a name such as UTC or Europe/Berlin",
+                        zone.get_ref()
+                    ),
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn pattern(&mut self, text: &Spanned<String>) -> Result<Pattern, FormatError> {
+        Pattern::parse(text.get_ref(), &self.definition.define, &mut self.bytes_left).map_err(|error| {
+            // In a string with escapes, only the start is known.
+            let inside =
+                self.source[text.span()].find(text.get_ref()).map_or(0, |start| start + error.offset);
+
+            FormatError::at(self.source, text.span().start + inside, error.message)
+        })
+    }
+
+    fn derived(&self, target: &str, value: &Spanned<ValueDefinition>) -> Result<Derived, FormatError> {
+        Derived::compile(target, value.get_ref()).map_err(|message| self.error(value, message))
+    }
+
+    fn optional(
+        &self,
+        target: &str,
+        value: Option<&Spanned<ValueDefinition>>,
+    ) -> Result<Option<Arc<Derived>>, FormatError> {
+        value.map(|value| self.derived(target, value).map(Arc::new)).transpose()
+    }
+
+    fn fields(&self, fields: &FieldDefinitions) -> Result<Vec<(String, Derived)>, FormatError> {
+        if let Some(value) = fields.values().nth(DERIVED_FIELDS_MAX) {
+            return Err(self.error(value, format!("the table has more than {DERIVED_FIELDS_MAX} fields")));
+        }
+
+        let compile = |(name, value): (&String, &Spanned<ValueDefinition>)| {
+            check_field_name(name).map_err(|message| self.error(value, message))?;
+            if !is_visible(name) {
+                return Err(self.error(
+                    value,
+                    format!("`{name}` is reserved; `level` and `time` are set outside `fields`"),
+                ));
+            }
+            Ok((name.clone(), self.derived(name, value)?))
+        };
+        fields.iter().map(compile).collect()
+    }
+
+    /// `level` and `time` are those of the format.
+    fn message(
+        &mut self,
+        message: &MessageDefinition,
+        level: Option<Arc<Derived>>,
+        time: Option<Arc<Derived>>,
+    ) -> Result<Message, FormatError> {
+        let pattern = self.pattern(&message.pattern)?;
+        let captured = |name: &str| pattern.has_capture(name).then(|| Arc::new(Derived::copy_of(name)));
+        let has_inner_text = pattern.roles.iter().any(|role| !matches!(role, Role::Field(_)));
+
+        Ok(Message {
+            fields: self.fields(&message.fields)?,
+            level: self.optional(LEVEL, message.level.as_ref())?.or(level).or_else(|| captured(LEVEL)),
+            time: self.optional(TIME, message.time.as_ref())?.or(time).or_else(|| captured(TIME)),
+            changes_fields: has_inner_text
+                || !self.definition.fallback
+                || !message.fields.is_empty()
+                || !self.definition.fields.is_empty()
+                || pattern.names().any(|name| name != LEVEL && name != TIME),
+            has_inner_text,
+            is_json: message.pattern.get_ref().starts_with(r"\{"),
+            pattern,
+        })
+    }
+}

@@ -1,0 +1,297 @@
+//! The pattern of a message: a regular expression with placeholders such as `%{ip:client_ip}`.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::ops::Range;
+use std::sync::OnceLock;
+
+use regex_automata::meta::Regex;
+use regex_automata::util::primitives::NonMaxUsize;
+use regex_automata::{Anchored, Input, PatternID};
+use regex_syntax::ParserBuilder;
+use regex_syntax::hir::{Dot, Hir, HirKind, Look};
+
+/// The maximum nesting of placeholders.
+const DEPTH_MAX: usize = 8;
+/// The maximum number of groups in a pattern. The memory for a match grows with it.
+const GROUPS_MAX: usize = 128;
+const NAME_BYTES_MAX: usize = 128;
+
+const TYPES: [(&str, &str); 11] = [
+    ("int", r"[+-]?\d+"),
+    ("number", r"[+-]?\d+(?:\.\d+)?"),
+    ("word", r"\S+"),
+    ("name", r"[\w.-]+"),
+    ("ipv4", r"\d+\.\d+\.\d+\.\d+"),
+    ("ip", r"%{ipv4}|[[:xdigit:]]*:[[:xdigit:]]*:[[:xdigit:]:]*(?:\.\d+\.\d+\.\d+)?(?:%[\w.-]+)?"),
+    ("host", r"[\w.:%-]*\w(?:::)?"),
+    ("text", ".*"),
+    ("any", ".*?"),
+    ("quoted", r#"(?:[^"\\]|\\.)*"#),
+    (
+        "timestamp",
+        concat!(
+            r"(?:\d{4}[-/.]\d\d?[-/.]\d\d?[T ] ?|\d\d?[-/ ][A-Z][a-z]{2}[-/ ]\d{4}[: ]",
+            r"|(?:[A-Z][a-z]{2} )?[A-Z][a-z]{2}  ?\d\d?,? (?:\d{4} )?)",
+            r"\d\d?:\d\d:\d\d(?:[.,]\d+)?(?:Z| ?[+-]\d\d(?::?\d\d)?\b)?",
+        ),
+    ),
+];
+
+/// What a captured text is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Field(String),
+    /// Text in any format.
+    Message,
+    /// The same, with the escapes of a JSON string.
+    JsonMessage,
+    Pairs,
+    /// Pairs whose values end at the next key.
+    SpacedPairs,
+}
+
+/// An invalid pattern.
+#[derive(Debug)]
+pub(super) struct PatternError {
+    pub(super) offset: usize,
+    pub(super) message: String,
+}
+
+/// Scratch space for the positions of groups.
+pub(super) type Slots = Vec<Option<NonMaxUsize>>;
+
+#[derive(Debug)]
+pub(super) struct Pattern {
+    /// Without a final `.*` or `%{message}`, so that the rest of a line is not read.
+    pub(super) hir: Hir,
+    /// Whether the text after a match is a message.
+    pub(super) ends_with_message: bool,
+    /// The role of each named group in `hir`.
+    pub(super) roles: Vec<Role>,
+    /// The expression, and the index of each role's group. Most patterns never match on a node, and are never compiled.
+    compiled: OnceLock<(Regex, Vec<Option<usize>>)>,
+}
+
+impl Pattern {
+    /// Subtracts the size of the expanded pattern from `bytes_left`.
+    pub(super) fn parse(
+        source: &str,
+        defined: &BTreeMap<String, String>,
+        bytes_left: &mut usize,
+    ) -> Result<Self, PatternError> {
+        let mut expansion =
+            Expansion { defined, bytes_max: *bytes_left, text: String::new(), roles: Vec::new() };
+        // The offset in the source for each byte of the expansion.
+        let mut offsets = Vec::new();
+        let mut rest = source;
+
+        while !rest.is_empty() {
+            let offset = source.len() - rest.len();
+            rest = expansion.token(rest, 0).map_err(|message| PatternError { offset, message })?;
+            offsets.resize(expansion.text.len(), offset);
+        }
+        *bytes_left = bytes_left.saturating_sub(expansion.text.len());
+
+        let mut parser =
+            ParserBuilder::new().unicode(false).utf8(false).dot_matches_new_line(true).nest_limit(64).build();
+        let hir = parser.parse(&expansion.text).map_err(|error| syntax_error(&error, &offsets))?;
+        if hir.properties().explicit_captures_len() > GROUPS_MAX {
+            return Err(PatternError {
+                offset: 0,
+                message: format!("the pattern has more than {GROUPS_MAX} groups"),
+            });
+        }
+
+        Ok(Self::anchored(hir, expansion.roles))
+    }
+
+    fn anchored(hir: Hir, mut roles: Vec<Role>) -> Self {
+        let mut parts = if let HirKind::Concat(parts) = hir.kind() { parts.clone() } else { vec![hir] };
+        let last = parts.last().expect("a concatenation is not empty");
+        let ends_with_message = roles.last() == Some(&Role::Message)
+            && matches!(last.kind(), HirKind::Capture(group) if group.name.as_deref() == Some(&group_name(roles.len() - 1)));
+
+        if ends_with_message {
+            roles.pop();
+        }
+        if ends_with_message || is_anything(last) {
+            parts.pop();
+        } else {
+            parts.push(Hir::look(Look::End));
+        }
+
+        Pattern { hir: Hir::concat(parts), ends_with_message, roles, compiled: OnceLock::new() }
+    }
+
+    /// The names that it captures.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.roles
+            .iter()
+            .filter_map(|role| if let Role::Field(name) = role { Some(name.as_str()) } else { None })
+    }
+
+    pub(super) fn has_capture(&self, name: &str) -> bool {
+        self.names().any(|other| other == name)
+    }
+
+    fn compiled(&self) -> &(Regex, Vec<Option<usize>>) {
+        self.compiled.get_or_init(|| {
+            // The matcher has already found the match, so a DFA would only repeat its work.
+            let config = Regex::config()
+                .hybrid(false)
+                .dfa(false)
+                .auto_prefilter(false)
+                .utf8_empty(false)
+                .nfa_size_limit(None);
+            let regex = Regex::builder()
+                .configure(config)
+                .build_from_hir(&self.hir)
+                .expect("a matcher has compiled it");
+            let group = |role: usize| regex.group_info().to_index(PatternID::ZERO, &group_name(role));
+            let groups = (0..self.roles.len()).map(group).collect();
+
+            (regex, groups)
+        })
+    }
+
+    pub(super) fn is_match(&self, text: &[u8]) -> bool {
+        self.compiled().0.is_match(Input::new(text.trim_ascii_end()).anchored(Anchored::Yes))
+    }
+
+    /// The captures of a match that ends at `end`.
+    pub(super) fn captures<'a>(
+        &'a self,
+        text: &[u8],
+        end: usize,
+        slots: &'a mut Slots,
+    ) -> impl Iterator<Item = (&'a Role, Range<usize>)> + use<'a> {
+        let (regex, groups) = self.compiled();
+        slots.clear();
+        slots.resize(regex.group_info().slot_len(), None);
+        regex.search_slots(&Input::new(text).range(..end).anchored(Anchored::Yes), slots);
+
+        self.roles.iter().zip(groups).filter_map(|(role, group)| {
+            let slot = 2 * (*group)?;
+            Some((role, slots[slot]?.get()..slots[slot + 1]?.get()))
+        })
+    }
+}
+
+/// Groups are numbered, because a name may occur several times.
+fn group_name(role: usize) -> String {
+    format!("g{role}")
+}
+
+fn is_anything(hir: &Hir) -> bool {
+    matches!(hir.kind(), HirKind::Repetition(all) if all.min == 0 && all.max.is_none() && *all.sub == Hir::dot(Dot::AnyByte))
+}
+
+fn syntax_error(error: &regex_syntax::Error, offsets: &[usize]) -> PatternError {
+    let (at, reason) = match error {
+        regex_syntax::Error::Parse(error) => (error.span().start.offset, error.kind().to_string()),
+        regex_syntax::Error::Translate(error) => (error.span().start.offset, error.kind().to_string()),
+        other => (0, other.to_string()),
+    };
+
+    PatternError {
+        offset: offsets.get(at).or(offsets.last()).copied().unwrap_or(0),
+        message: format!("invalid regular expression: {reason}"),
+    }
+}
+
+/// Checks that a field can become a label.
+pub(super) fn check_field_name(name: &str) -> Result<(), String> {
+    let is_valid = name.starts_with(|c: char| !c.is_ascii_digit())
+        && name.len() <= NAME_BYTES_MAX
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+
+    is_valid.then_some(()).ok_or_else(|| {
+        format!("invalid field name {name:?}; use letters, digits and underscores, and start with a letter")
+    })
+}
+
+struct Expansion<'d> {
+    defined: &'d BTreeMap<String, String>,
+    bytes_max: usize,
+    text: String,
+    roles: Vec<Role>,
+}
+
+impl Expansion<'_> {
+    /// Expands the start of a pattern, and returns the rest.
+    fn token<'s>(&mut self, source: &'s str, depth: usize) -> Result<&'s str, String> {
+        if self.text.len() >= self.bytes_max {
+            return Err("the patterns are too large once their placeholders are expanded".to_owned());
+        }
+
+        if let Some(open) = source.strip_prefix("%{") {
+            let (placeholder, rest) = open.split_once('}').ok_or("the placeholder has no closing `}`")?;
+            self.placeholder(placeholder, depth)?;
+            return Ok(rest);
+        }
+
+        let group = source.strip_prefix("(?<").or_else(|| source.strip_prefix("(?P<"));
+        if let Some((name, rest)) =
+            group.filter(|group| !group.starts_with(['=', '!'])).and_then(|group| group.split_once('>'))
+        {
+            check_field_name(name)?;
+            self.open(Role::Field(name.to_owned()));
+            return Ok(rest);
+        }
+
+        // A Unicode class takes a thousand times the memory of its source, and with `x` a comment could hide a group.
+        let mut flags =
+            source.strip_prefix("(?").unwrap_or_default().bytes().take_while(u8::is_ascii_alphabetic);
+        if flags.any(|flag| matches!(flag, b'u' | b'x')) {
+            return Err("the flags `u` and `x` are not supported".to_owned());
+        }
+
+        let characters = if source.starts_with('\\') { 2 } else { 1 };
+        let (token, rest) = source.split_at(source.chars().take(characters).map(char::len_utf8).sum());
+        self.text.push_str(token);
+        Ok(rest)
+    }
+
+    fn open(&mut self, role: Role) {
+        write!(self.text, "(?<{}>", group_name(self.roles.len())).expect("a String takes any text");
+        self.roles.push(role);
+    }
+
+    fn placeholder(&mut self, placeholder: &str, depth: usize) -> Result<(), String> {
+        let (kind, role) = match (placeholder, placeholder.split_once(':')) {
+            ("message", _) => ("text", Some(Role::Message)),
+            ("json_message", _) => ("quoted", Some(Role::JsonMessage)),
+            ("pairs", _) => ("text", Some(Role::Pairs)),
+            ("spaced_pairs", _) => ("text", Some(Role::SpacedPairs)),
+            (_, Some((kind, name))) => {
+                check_field_name(name).map(|()| (kind, Some(Role::Field(name.to_owned()))))?
+            }
+            (kind, None) => (kind, None),
+        };
+        if depth == DEPTH_MAX {
+            return Err(format!("the placeholder {kind:?} refers to itself, or is nested too deeply"));
+        }
+
+        let built_in = TYPES.iter().find(|(name, _)| *name == kind).map(|(_, source)| *source);
+        let mut rest = built_in.or(self.defined.get(kind).map(String::as_str)).ok_or_else(|| {
+            format!(
+                "unknown type {kind:?}; use one of {}, or a name in [define]",
+                TYPES.map(|(name, _)| name).join(", ")
+            )
+        })?;
+        if built_in.is_some() && self.defined.contains_key(kind) {
+            return Err(format!("{kind:?} is a built-in type; use another name in [define]"));
+        }
+
+        match role {
+            Some(role) => self.open(role),
+            None => self.text.push_str("(?:"),
+        }
+        while !rest.is_empty() {
+            rest = self.token(rest, depth + 1)?;
+        }
+        self.text.push(')');
+        Ok(())
+    }
+}
