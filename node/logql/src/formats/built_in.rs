@@ -9,7 +9,7 @@ macro_rules! definitions {
 }
 
 /// Sorted by name. Of two formats that match a line, the first one applies, unless it is a fallback.
-const SOURCES: &[&str] = definitions!["application", "syslog",];
+const SOURCES: &[&str] = definitions!["application", "iis", "mysql-slow", "postgresql", "syslog",];
 
 /// The formats that every node has.
 pub fn built_in() -> &'static [Arc<Format>] {
