@@ -9,7 +9,30 @@ macro_rules! definitions {
 }
 
 /// Sorted by name. Of two formats that match a line, the first one applies, unless it is a fallback.
-const SOURCES: &[&str] = definitions!["application", "iis", "mysql-slow", "postgresql", "syslog",];
+const SOURCES: &[&str] = definitions![
+    "access-log",
+    "apache-error",
+    "application",
+    "caddy",
+    "dovecot",
+    "exim",
+    "haproxy",
+    "iis",
+    "mongodb",
+    "mysql-error",
+    "mysql-slow",
+    "nextcloud",
+    "nginx-error",
+    "postfix",
+    "postgresql",
+    "redis",
+    "sql-server",
+    "squid",
+    "syslog",
+    "traefik",
+    "vcenter",
+    "windows",
+];
 
 /// The formats that every node has.
 pub fn built_in() -> &'static [Arc<Format>] {
