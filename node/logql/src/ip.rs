@@ -57,6 +57,15 @@ impl IpMatcher {
 
     /// Whether the text contains a matching address.
     pub fn is_match(&self, text: &[u8]) -> bool {
+        self.is_in(text, false)
+    }
+
+    /// Like [`Self::is_match`], but `::ffff:192.0.2.7` also counts as `192.0.2.7`.
+    pub(crate) fn is_match_in_any_form(&self, text: &[u8]) -> bool {
+        self.is_in(text, true)
+    }
+
+    fn is_in(&self, text: &[u8], reads_mapped: bool) -> bool {
         let Some((from, to)) = &self.range else { return false };
         // Families do not mix: all IPv4 addresses sort before all IPv6 ones.
         let fits = |address: IpAddr| *from <= address && address <= *to;
@@ -66,8 +75,9 @@ impl IpMatcher {
             let run = &run[..run.iter().position(|b| !is_part(*b)).unwrap_or(run.len())];
             let behind_letter = start > 0 && text[start - 1].is_ascii_alphabetic();
             let found = match v6_in(run, behind_letter) {
-                Some(address) => fits(address.into()),
-                None => v4s_in(run).any(|address| fits(address.into())),
+                Some(address) if fits(address.into()) => true,
+                Some(_) if !reads_mapped => false,
+                _ => v4s_in(run).any(|address| fits(address.into())),
             };
             if found {
                 return true;

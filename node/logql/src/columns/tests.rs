@@ -22,6 +22,11 @@ use crate::reservation::Reservation;
 const SECOND: i64 = 1_000_000_000;
 const NAMES: [&str; 10] = ["a", "a", "b", "n", "n", "a_extracted", "o_a", "app", "level", "detected_level"];
 const VALUES: [&str; 10] = ["1", "1", "2.50", "-3", "x", "x", "", "5s", "WARNING", "y z"];
+const OTHER_TERMS: [&str; 7] =
+    ["plain", "plain", "word:x", "message:x", "host=x", "log_format:own", "outcome=failure"];
+/// Custom formats: one that adds fields, one with a level, and an envelope.
+const PATTERNS: [&str; 3] =
+    [r#"%{name:a}="%{quoted:n}.*"#, r#"\w+="(?<level>WARNING)?.*"#, r#""%{pairs}" %{message}"#];
 
 #[derive(Clone, Debug)]
 pub(super) struct Line {
@@ -142,7 +147,7 @@ fn line() -> impl Strategy<Value = Line> {
         pairs.iter().map(|(name, value)| format!("{name}=\"{value}\" ")).collect::<String>()
     };
     let metadata = prop_oneof![2 => Just(Vec::new()), 1 => pairs(2)];
-    (pairs(4), pairs(2), 0..24, metadata).prop_map(move |(head, tail, form, mut metadata)| {
+    (pairs(4), pairs(2), 0..28, metadata).prop_map(move |(head, tail, form, mut metadata)| {
         let text = match form {
             0 => format!("{{{} broken {}}}", json(&head), json(&tail)),
             1 => format!(r#"{{"o":{{"a":1,broken}},{}}}"#, json(&head)),
@@ -152,6 +157,10 @@ fn line() -> impl Strategy<Value = Line> {
             5 => format!("\x1b[31mPANIC\x1b[0m a:x n > 0 {{\"b\":[1,\"x\"],{}}}", json(&tail)),
             6 => format!("\"a=x\" b=\"x\x1f1\" {}", logfmt(&tail)),
             7..=15 => format!("{{{}}}", json(&[head, tail].concat())),
+            24 => format!("Sep 22 04:51:01 x app: {}", logfmt(&head)),
+            25 => format!("2026-09-22 04:51:01 ERROR {}", logfmt(&head)),
+            26 => format!("Failed password for {} from ::1 port 1 ssh2", logfmt(&head)),
+            27 => format!("message=x word=y {}", logfmt(&head)),
             _ => logfmt(&[head, tail].concat()),
         };
         metadata.sort_by_key(|(name, _)| *name);
@@ -176,8 +185,10 @@ fn search() -> impl Strategy<Value = String> {
     let test =
         select(&[":x", "=x", "=1", "!=1", " > 0", ":*", ":warn", ">=error", ":[1 TO 3]", r#"=~"w.*|1""#][..]);
     let field = (select(&NAMES[..]), test).prop_map(|(name, test)| format!("{name}{test}"));
-    let term =
-        (select(&[" ", " ", " -", " OR "][..]), prop_oneof![9 => field, 1 => Just("plain".to_owned())]);
+    let term = (
+        select(&[" ", " ", " -", " OR "][..]),
+        prop_oneof![4 => field, 1 => select(&OTHER_TERMS[..]).prop_map(str::to_owned)],
+    );
     prop::collection::vec(term.prop_map(|(join, term)| format!("{join}{term}")), 0..4)
         .prop_map(|terms| format!("__search__={:?}", terms.concat().trim_start_matches(" OR")))
 }
@@ -205,6 +216,9 @@ fn stages() -> impl Strategy<Value = String> {
             2 => parser(),
             6 => filter(),
     4 => search(),
+            2 => select(&PATTERNS[..]).prop_map(|pattern| {
+                format!("__formats__={:?}", format!("[{:?}]", format!("name='own'\n[[messages]]\npattern='{pattern}'")))
+            }),
             1 => name().prop_map(|name| format!("drop {name}")),
             1 => name().prop_map(|name| format!(r#"drop {name}="1""#)),
             1 => (name(), name()).prop_map(|(a, b)| format!("keep {a}, {b}")),

@@ -65,6 +65,10 @@ pub(super) fn test(
     cell: Option<&str>,
     folded: &mut Vec<u8>,
 ) -> Option<bool> {
+    if of_labels.is_none() && term.searches_text() && cell.is_none_or(|cell| cell.starts_with(MARKER)) {
+        return None;
+    }
+
     let Some(cell) = cell.filter(|_| of_labels != Some(true)) else { return of_labels.or(Some(false)) };
     match cell.strip_prefix(MARKER) {
         None => Some(cell.split(SEPARATOR).any(|value| term.accepts(value, folded))),

@@ -2,11 +2,12 @@
 
 use memchr::memmem::Finder;
 
+use super::address::Family;
 use super::lex::{Operator, Prefix, Value};
 use super::text::{TextPattern, fold};
 use crate::ast::CompareOp;
 use crate::formats::may_be_generated;
-use crate::ip::IpMatcher;
+use crate::ip::{IpMatcher, without_mapping};
 use crate::level::LEVEL_LABEL;
 use crate::re2::Re2;
 use crate::severity::Severity;
@@ -15,6 +16,10 @@ use crate::value::{parse_bytes, parse_duration, parse_number};
 
 /// The bytes that an operator can start with, after `!=` and `!~` have lost their negation.
 pub(crate) const OPERATOR_BYTES: &[u8] = b":=<>";
+
+/// In an entry without such a field, `word:test` and Graylog's `message:test` look for the whole word in the text.
+pub(super) const WORD: &str = "word";
+const MESSAGE: &str = "message";
 
 /// Reads a value as one kind of quantity.
 type Scale = fn(&str) -> Option<f64>;
@@ -52,8 +57,8 @@ impl Bound {
 #[derive(Debug)]
 pub(super) enum Test {
     Equals(TextPattern),
-    /// With the punctuation that continues a word: `shop` is not a word of `shop-db`, and `5` is not one of `0.5`.
-    HasWord(TextPattern, &'static [u8]),
+    /// With whether the word is a number.
+    HasWord(TextPattern, bool),
     Compare(Vec<Bound>, Scale),
     Network(IpMatcher),
     Regex(Re2),
@@ -62,7 +67,8 @@ pub(super) enum Test {
 impl Test {
     /// Returns `None` for a regular expression, and for a comparison with something that has no order.
     pub(super) fn of(operator: Operator, value: &Value<'_>) -> Option<Self> {
-        let (text, pattern) = (value.text.as_str(), TextPattern::of(value));
+        let text = value.text.as_str();
+        let pattern = TextPattern::of(value);
         match operator {
             Operator::Has | Operator::Compare(CompareOp::Equal | CompareOp::NotEqual) => {}
             Operator::Compare(op) => return Self::of_bounds(&[(op, text)]),
@@ -71,7 +77,7 @@ impl Test {
         Some(match network(value) {
             Some(network) => Test::Network(network),
             None if operator != Operator::Has || text.is_empty() => Test::Equals(pattern),
-            None => Test::HasWord(pattern, if parse_number(text).is_ok() { b"_-." } else { b"_-" }),
+            None => Test::HasWord(pattern, parse_number(text).is_ok()),
         })
     }
 
@@ -159,30 +165,72 @@ impl FieldTerm {
     /// Whether a value of the field matches. `folded` is scratch space.
     pub(super) fn accepts(&self, value: &str, folded: &mut Vec<u8>) -> bool {
         match &self.test {
-            Test::Equals(pattern) => pattern.equals(fold(value.as_bytes(), folded)),
-            Test::HasWord(pattern, joiners) => {
-                let joins = |byte: &u8| byte.is_ascii_alphanumeric() || joiners.contains(byte);
-                let is_word = |before: &[u8], after: &[u8]| {
-                    !before.last().is_some_and(joins) && !after.first().is_some_and(joins)
-                };
+            Test::Equals(pattern) => equals(pattern, fold(value.as_bytes(), folded)),
+            Test::HasWord(pattern, is_number) => {
                 let value = fold(value.as_bytes(), folded);
-                pattern.equals(value) || pattern.is_between(value, is_word)
+                equals(pattern, value) || has_word(pattern, *is_number, value)
             }
             Test::Compare(bounds, scale) => {
                 scale(value).is_some_and(|found| bounds.iter().all(|bound| bound.admits(value, found)))
             }
-            Test::Network(network) => network.is_match(value.as_bytes()),
+            Test::Network(network) => network.is_match_in_any_form(value.as_bytes()),
             Test::Regex(regex) => regex.is_match(value.as_bytes()),
         }
     }
 
-    /// Whether a folded text contains the term as it was typed. `id=42` is not found in `uid=42`.
+    /// Whether the term looks for a word in the text of an entry that lacks the field.
+    pub(super) fn searches_text(&self) -> bool {
+        matches!(self.name.as_str(), WORD | MESSAGE)
+            && matches!(&self.test, Test::HasWord(pattern, _) if pattern.literals().any(|text| !text.is_empty()))
+    }
+
+    /// Whether few entries have the field, so that its column would decide nothing.
+    pub(super) fn is_word_search(&self) -> bool {
+        self.name == WORD && self.searches_text()
+    }
+
+    /// Whether a folded text contains the term as it was typed. `id=42` is found in neither `uid=42` nor `id=421`.
     pub(super) fn is_spelled_in(&self, text: &[u8]) -> bool {
-        self.source.is_between(text, |before, _| {
-            !matches!(self.test, Test::Equals(_))
-                || before.last().is_none_or(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_')
+        if let Test::HasWord(pattern, is_number) = &self.test
+            && self.searches_text()
+        {
+            return has_word(pattern, *is_number, text);
+        }
+
+        let joins =
+            |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
+        self.source.is_between(text, |before, after| {
+            let is_cut = joins(before.last()) || joins(self.value.as_bytes().last()) && joins(after.first());
+
+            !(matches!(self.test, Test::Equals(_)) && is_cut)
+                && Family::of(&self.value).is_none_or(|family| family.is_whole(b"", after))
         })
     }
+}
+
+/// Mail servers write values in angle brackets, and some programs write `::ffff:` before an IPv4 address. A search needs neither.
+fn equals(pattern: &TextPattern, value: &[u8]) -> bool {
+    fn plain(text: &[u8]) -> &[u8] {
+        match text {
+            [b'<', inner @ .., b'>'] if !inner.is_empty() => inner,
+            _ => text,
+        }
+    }
+
+    pattern.equals(value)
+        || pattern.equals(without_mapping(plain(value)))
+        || pattern.only_literal().is_some_and(|literal| plain(literal) == value)
+}
+
+/// `shop` is not a word of `shop-db`, and `5` is not one of `0.5`.
+fn has_word(pattern: &TextPattern, is_number: bool, text: &[u8]) -> bool {
+    let joins = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-".contains(byte);
+
+    pattern.is_between(text, |before, after| {
+        let is_in_number = before.ends_with(b".") || matches!(after, [b'.', next, ..] if joins(next));
+
+        !(before.last().is_some_and(joins) || after.first().is_some_and(joins) || is_number && is_in_number)
+    })
 }
 
 /// Whether a term's normalized name stands for a label or a field. The web UI shows `service_name` as `service`.

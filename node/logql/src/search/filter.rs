@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::column::{self, SearchValues};
-use super::field::FieldTerm;
+use super::field::{FieldTerm, WORD, applies};
 use super::level::{EntryLevel, Level, LevelReader};
 use super::parse::{Condition, Term, parse};
 use super::text::{FoldedLine, fold};
@@ -36,6 +36,7 @@ impl SearchFilter {
         let (mut fields, mut has_level, mut has_text) = (BTreeSet::new(), false, false);
         condition.visit(&mut |term| match term {
             Term::Text(_) => has_text = true,
+            Term::Field(term) if term.is_word_search() => has_text = true,
             Term::Level(_) => has_level = true,
             Term::Field(term) => fields.extend([term.name().to_owned()]),
         });
@@ -61,9 +62,9 @@ impl SearchFilter {
         formats: &Formats,
     ) -> StreamSearch<'_> {
         let levels = LevelReader::new(levels, formats);
-        let tested = labels
-            .iter()
-            .filter(|(name, _)| self.fields.iter().any(|field| super::field::applies(field, name)));
+        let tested = labels.iter().filter(|(name, _)| {
+            self.fields.iter().map(String::as_str).chain([WORD]).any(|field| applies(field, name))
+        });
         StreamSearch {
             condition: &self.condition,
             labels: tested.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
@@ -122,6 +123,7 @@ impl StreamSearch<'_> {
         self.level = values.level.map(EntryLevel::decode);
         self.condition.evaluate(&mut |term| match term {
             Term::Text(_) => None,
+            Term::Field(term) if term.is_word_search() => None,
             Term::Level(levels) => Some(levels.contains(&self.level?.in_stream(self.stream_level))),
             Term::Field(term) => {
                 let of_labels = term.test_pairs(borrowed(&self.labels), &mut self.folded);

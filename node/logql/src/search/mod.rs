@@ -4,6 +4,7 @@
 //! label filter with `or`. Like `__any__`, the filter tests the entry as it is stored. It adds no labels, but
 //! `detected_level` becomes the level that the search sees.
 
+mod address;
 pub(crate) mod column;
 mod field;
 mod filter;

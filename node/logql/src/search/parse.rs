@@ -214,7 +214,10 @@ impl<'s> Parser<'s> {
     }
 
     fn term(&mut self, prefix: Option<Prefix<'_>>, value: &Value<'_>) -> Result<Condition, SearchError> {
-        let Some(prefix) = prefix else { return Ok(Condition::Term(Term::Text(TextPattern::of(value)))) };
+        let Some(prefix) = prefix else {
+            let pattern = network(value).map_or_else(|| TextPattern::of(value), TextPattern::of_network);
+            return Ok(Condition::Term(Term::Text(pattern)));
+        };
         if prefix.source == EXISTS
             && value.text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-@/".contains(&byte))
         {

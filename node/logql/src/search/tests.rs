@@ -232,6 +232,67 @@ fn a_field_that_exists_decides() {
 }
 
 #[test]
+fn a_complete_address_does_not_match_a_longer_one() {
+    let found = ["from 10.0.2.7.", "10.0.2.7:22", "::ffff:10.0.2.7", "IP 10.0.2.7.443 >", "q=a%2010.0.2.7"];
+    let others = ["10.0.2.71", "110.0.2.7", "1.3.10.0.2.7"];
+
+    check("10.0.2.7", &found, &others);
+    check(r#"-"10.0.2.7""#, &others, &found);
+    check("10.0.2.7* 10.0.2.", &["10.0.2.7", "10.0.2.71"], &["10.0.2.8"]);
+    check(
+        "2001:db8::7",
+        &["[2001:DB8::7]:22", "2001:db8::7: x", "2001:db8::7:50211"],
+        &["2001:db8::7a", "2001:db8::7:1"],
+    );
+    check("ip:2001:db8::7", &["ip=2001:db8::7"], &["ip=2001:db8::7:1"]);
+    check("addr=10.0.2.7", &["m='addr=10.0.2.7'", "addr=::ffff:10.0.2.7"], &["m='addr=10.0.2.71'"]);
+    check("addr:10.0.2.7", &["inet addr:10.0.2.7"], &["inet addr:10.0.2.71"]);
+}
+
+#[test]
+fn a_network_matches_addresses_in_text_and_in_their_mapped_form() {
+    check(
+        "172.16.0.0/12",
+        &["to 172.20.1.5:80", "::ffff:172.16.0.9", "172.16.0.0/12"],
+        &["172.32.0.1", "172."],
+    );
+    check("2001:db8::/32", &["from 2001:0DB8::7"], &["2001:db9::7", ""]);
+    check("ip:172.16.0.0/12", &["ip=::ffff:172.20.1.5"], &["ip=::ffff:172.32.0.1"]);
+    check(r#""172.16.0.0/12""#, &["172.16.0.0/12"], &["172.16.0.9"]);
+    assert!(matches("10.0.0.0/8", "", &[("peer", "10.1.2.3")]));
+}
+
+#[test]
+fn a_whole_word_is_found_in_the_text() {
+    for name in ["word", "message"] {
+        check(
+            &format!("{name}:test"),
+            &["test", "user Test.", "(test)", "a=test"],
+            &["test1", "latest", "test-db"],
+        );
+        check(&format!("{name}:502"), &["got 502."], &["0.502", "502.5", "5021"]);
+    }
+    check("message:test", &[r#"{"message":"a test"}"#], &[r#"{"message":"a","b":"test"}"#]);
+    check("message:*", &["message=a"], &["a"]);
+}
+
+#[test]
+fn angle_brackets_around_a_value_are_optional() {
+    for search in ["to=a@example.com", "to=<a@example.com>"] {
+        check(search, &["to=<a@example.com>,", "to=a@example.com"], &["to=<ba@example.com>"]);
+    }
+}
+
+#[test]
+fn the_level_in_a_header_outranks_the_message_and_a_lower_priority() {
+    let error = "2026-09-22 04:51:01,120 ERROR could not apply level=debug";
+
+    check("level:error", &[error], &["2026-09-22 04:51:01,120 INFO ticket has severity=error"]);
+    assert!(matches("level:error", error, &[("level", "info")]));
+    assert!(matches("level:info", "finished with no error", &[("level", "info")]));
+}
+
+#[test]
 fn colors_are_ignored() {
     let line = "\x1b[31mERROR\x1b[0m disk full \x1b[2mn\x1b[0m=\x1b[1;4m5\x1b[0m";
     for search in ["level:error", r#""ERROR disk""#, "err*", "n>4", "-31m full"] {

@@ -2,7 +2,9 @@
 
 use memchr::memmem::Finder;
 
+use super::address::Family;
 use super::lex::Value;
+use crate::ip::IpMatcher;
 use crate::stage::entry::{colors, escapes};
 
 /// A hexadecimal word that is shorter than this occurs in many IDs and timestamps by chance.
@@ -74,12 +76,22 @@ fn ends_in_word(text: &[u8]) -> bool {
 pub(crate) struct TextPattern {
     /// The folded literals between the wildcards. There is at least one, and it may be empty.
     pieces: Vec<Finder<'static>>,
+    /// Set if the only piece is a complete address.
+    address: Option<Family>,
+    /// Set if the pattern stands for the addresses of a network. The only piece is then their common start.
+    network: Option<IpMatcher>,
 }
 
 impl TextPattern {
     fn new<'p>(pieces: impl IntoIterator<Item = &'p str>) -> Self {
         let finder = |piece: &str| Finder::new(fold(piece.as_bytes(), &mut Vec::new())).into_owned();
-        TextPattern { pieces: pieces.into_iter().map(finder).collect() }
+        TextPattern { pieces: pieces.into_iter().map(finder).collect(), address: None, network: None }
+    }
+
+    pub(super) fn of_network(network: IpMatcher) -> Self {
+        let start = Self::literal(&network.beginning().unwrap_or_default());
+
+        TextPattern { network: Some(network), ..start }
     }
 
     pub(super) fn literal(text: &str) -> Self {
@@ -88,10 +100,12 @@ impl TextPattern {
 
     /// In quotes, and in a word with several in a row, asterisks are literal.
     pub(super) fn of(value: &Value<'_>) -> Self {
-        match value.is_quoted || value.text.contains("**") {
+        let pattern = match value.is_quoted || value.text.contains("**") {
             true => Self::literal(&value.text),
             false => Self::new(value.text.split('*')),
-        }
+        };
+
+        TextPattern { address: Family::of(&value.text), ..pattern }
     }
 
     /// The literals that every match contains.
@@ -99,11 +113,16 @@ impl TextPattern {
         self.pieces.iter().map(|piece| str::from_utf8(piece.needle()).expect("folding keeps UTF-8 valid"))
     }
 
+    /// The text of a pattern without wildcards.
+    pub(super) fn only_literal(&self) -> Option<&[u8]> {
+        if let [piece] = &self.pieces[..] { Some(piece.needle()) } else { None }
+    }
+
     /// Whether the pattern occurs in a text. A pattern with wildcards starts at the start of a word and spans no space.
     pub(super) fn is_in(&self, text: &[u8]) -> bool {
         let (first, rest) = (&self.pieces[0], &self.pieces[1..]);
         if rest.is_empty() {
-            return first.find(text).is_some();
+            return self.is_between(text, |_, _| true);
         }
         let starts_word = first.needle().first().is_some_and(u8::is_ascii_alphanumeric);
         let is_in_run = |run: &[u8]| {
@@ -117,7 +136,16 @@ impl TextPattern {
     /// with wildcards has no fixed ends, so it only has to occur.
     pub(super) fn is_between(&self, text: &[u8], fits: impl Fn(&[u8], &[u8]) -> bool) -> bool {
         let [piece] = &self.pieces[..] else { return self.is_in(text) };
-        piece.find_iter(text).any(|at| fits(&text[..at], &text[at + piece.needle().len()..]))
+        if let Some(network) = &self.network {
+            return piece.find(text).is_some() && network.is_match_in_any_form(text);
+        }
+
+        piece.find_iter(text).any(|at| {
+            let before = &text[..at];
+            let after = &text[at + piece.needle().len()..];
+
+            fits(before, after) && self.address.is_none_or(|family| family.is_whole(before, after))
+        })
     }
 
     /// Like [`Self::is_in`], but `502` does not match inside an ID.

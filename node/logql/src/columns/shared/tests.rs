@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::{Cells, RULES_VERSION, is_structured};
 use crate::columns::tests::{Line, block, leaf, options, own_column, shared_columns};
 use crate::columns::{Column, ColumnPlan};
+use crate::formats::{Event, Formats, built_in};
 
 const KEYS: &[&str] = &["a", "a", "a", "b", "b", "o", "o", "A", "o_a", "o.a", "ba", "k"];
 const ODD_KEYS: &[&str] = &["", " a", "1", "-a", "é", "a:", r"\u0061", "__error__", "a]", "service_name"];
@@ -201,6 +202,21 @@ fn lines_beyond_the_limits_of_a_layout_keep_their_fields() {
         format!("{}=1 b=2", "x".repeat(300)),
     ] {
         assert_derived_inputs_are_right(&block(&[&line, "a=1 k:1", r#"{"b":2}"#]));
+    }
+}
+
+#[test]
+fn the_shared_columns_have_the_fields_of_formats() {
+    let mut event = Event::default();
+
+    for sample in built_in().iter().flat_map(|format| format.sample_lines()) {
+        let (_, shared) = shared_columns(&block(&[sample]), None);
+        Formats::default().read(sample.as_bytes(), &mut event);
+
+        for (name, _) in event.fields() {
+            let first = event.fields().find(|(other, _)| *other == name).map(|(_, value)| value.into_owned());
+            assert_eq!(cells(&shared[&format!("field `{name}`")]), [first], "{sample}");
+        }
     }
 }
 
