@@ -228,8 +228,14 @@ impl Rebuilder {
     /// Indexes the stored packs of a day that are missing from the index, and logs it.
     pub(crate) async fn index_stored_packs(&self, day: Day) -> anyhow::Result<ReconcileReport> {
         let found = self.storage.alone(self.reconcile_day(day)).await?;
-        if !found.added.is_empty() {
-            tracing::warn!(%day, packs = found.added.len(), "added packs that were missing from the index");
+        let ownership = &self.storage.ownership;
+        // A scan of a shared store can find another node's pack before that node has announced it.
+        let is_shared = ownership.reach().is_some() && !ownership.has_own_store();
+
+        match found.added.len() {
+            0 => {}
+            packs if is_shared => tracing::info!(%day, packs, "added packs that were missing from the index"),
+            packs => tracing::warn!(%day, packs, "added packs that were missing from the index"),
         }
         Ok(found)
     }
