@@ -5,6 +5,7 @@
 //! ```text
 //! definition   the TOML file, as it is written
 //! pattern      expands placeholders into a regular expression
+//! backtrack    finds the captures of a match
 //! derived      values that are computed from other fields
 //! format       a compiled definition
 //! matcher      finds the first of many patterns that matches, in one pass
@@ -13,6 +14,7 @@
 //! samples      checks the samples of a definition
 //! ```
 
+mod backtrack;
 mod built_in;
 mod definition;
 mod derived;

@@ -6,10 +6,11 @@ use std::ops::Range;
 use std::sync::OnceLock;
 
 use regex_automata::meta::Regex;
-use regex_automata::util::primitives::NonMaxUsize;
 use regex_automata::{Anchored, Input, PatternID};
 use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Dot, Hir, HirKind, Look};
+
+use super::backtrack::{CaptureScratch, Program};
 
 /// The maximum nesting of placeholders.
 const DEPTH_MAX: usize = 8;
@@ -27,7 +28,7 @@ const TYPES: [(&str, &str); 11] = [
     ("host", r"[\w.:%-]*\w(?:::)?"),
     ("text", ".*"),
     ("any", ".*?"),
-    ("quoted", r#"(?:[^"\\]|\\.)*"#),
+    ("quoted", r#"[^"\\]*(?:\\.[^"\\]*)*"#),
     (
         "timestamp",
         concat!(
@@ -58,8 +59,13 @@ pub(super) struct PatternError {
     pub(super) message: String,
 }
 
-/// Scratch space for the positions of groups.
-pub(super) type Slots = Vec<Option<NonMaxUsize>>;
+#[derive(Debug)]
+struct Compiled {
+    program: Option<Program>,
+    regex: Regex,
+    /// The index of each role's group.
+    groups: Vec<Option<usize>>,
+}
 
 #[derive(Debug)]
 pub(super) struct Pattern {
@@ -69,8 +75,8 @@ pub(super) struct Pattern {
     pub(super) ends_with_message: bool,
     /// The role of each named group in `hir`.
     pub(super) roles: Vec<Role>,
-    /// The expression, and the index of each role's group. Most patterns never match on a node, and are never compiled.
-    compiled: OnceLock<(Regex, Vec<Option<usize>>)>,
+    /// Most patterns never match on a node, and are never compiled.
+    compiled: OnceLock<Compiled>,
 }
 
 impl Pattern {
@@ -135,12 +141,13 @@ impl Pattern {
         self.names().any(|other| other == name)
     }
 
-    fn compiled(&self) -> &(Regex, Vec<Option<usize>>) {
+    fn compiled(&self) -> &Compiled {
         self.compiled.get_or_init(|| {
             // The matcher has already found the match, so a DFA would only repeat its work.
             let config = Regex::config()
                 .hybrid(false)
                 .dfa(false)
+                .onepass(false)
                 .auto_prefilter(false)
                 .utf8_empty(false)
                 .nfa_size_limit(None);
@@ -151,12 +158,12 @@ impl Pattern {
             let group = |role: usize| regex.group_info().to_index(PatternID::ZERO, &group_name(role));
             let groups = (0..self.roles.len()).map(group).collect();
 
-            (regex, groups)
+            Compiled { program: Program::compile(&self.hir), regex, groups }
         })
     }
 
     pub(super) fn is_match(&self, text: &[u8]) -> bool {
-        self.compiled().0.is_match(Input::new(text.trim_ascii_end()).anchored(Anchored::Yes))
+        self.compiled().regex.is_match(Input::new(text.trim_ascii_end()).anchored(Anchored::Yes))
     }
 
     /// The captures of a match that ends at `end`.
@@ -164,13 +171,18 @@ impl Pattern {
         &'a self,
         text: &[u8],
         end: usize,
-        slots: &'a mut Slots,
+        scratch: &'a mut CaptureScratch,
     ) -> impl Iterator<Item = (&'a Role, Range<usize>)> + use<'a> {
-        let (regex, groups) = self.compiled();
-        slots.clear();
-        slots.resize(regex.group_info().slot_len(), None);
-        regex.search_slots(&Input::new(text).range(..end).anchored(Anchored::Yes), slots);
+        let Compiled { program, regex, groups } = self.compiled();
+        scratch.slots.clear();
+        scratch.slots.resize(regex.group_info().slot_len(), None);
 
+        if program.as_ref().and_then(|program| program.run(text, end, scratch)).is_none() {
+            scratch.slots.fill(None);
+            regex.search_slots(&Input::new(text).range(..end).anchored(Anchored::Yes), &mut scratch.slots);
+        }
+
+        let slots = &scratch.slots;
         self.roles.iter().zip(groups).filter_map(|(role, group)| {
             let slot = 2 * (*group)?;
             Some((role, slots[slot]?.get()..slots[slot + 1]?.get()))

@@ -9,9 +9,10 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::backtrack::CaptureScratch;
 use super::derived::Derived;
 use super::format::{Format, Message};
-use super::pattern::{Role, Slots};
+use super::pattern::Role;
 use super::set::{Formats, MessageId};
 use crate::search::level::Level;
 use crate::stage::entry::general::{self, GeneralScratch, Syntax};
@@ -65,7 +66,7 @@ pub struct Event {
     formats: Vec<Arc<Format>>,
     level: Option<Level>,
     time: Option<Place>,
-    slots: Slots,
+    scratch: CaptureScratch,
     general: GeneralScratch,
     spare: Vec<u8>,
 }
@@ -191,7 +192,7 @@ impl Event {
         let mut inner = None;
 
         for (role, found) in
-            message.pattern.captures(&self.text[layer.text.clone()], layer.matched, &mut self.slots)
+            message.pattern.captures(&self.text[layer.text.clone()], layer.matched, &mut self.scratch)
         {
             let place = layer.text.start + found.start..layer.text.start + found.end;
             // A custom format must not change other fields than its own, whose columns stay valid.
