@@ -22,6 +22,8 @@ mod event;
 mod format;
 mod matcher;
 mod pattern;
+#[cfg(test)]
+mod reference;
 mod samples;
 mod set;
 #[cfg(test)]
