@@ -1,8 +1,10 @@
 // Exports all matching lines as text, JSON lines or CSV.
 
-import { ask, timestamp, toNs, type StreamsAnswer } from "./api";
+import { ask, hub, timestamp, toNs, type StreamsAnswer } from "./api";
 import { BYTE_ORDER_MARK, csv } from "./csv";
-import { fieldOf, hostOf, levelOf, linesOf, oneLine, serviceOf, siteOf, type Line } from "./line";
+import { hostOf, levelOf, linesOf, oneLine, serviceOf, siteOf, type Line } from "./line";
+import { fieldOf } from "./line-fields";
+import { FIELDS_STAGE, SITE } from "./query";
 import { distinct, warningsOf, type Warning } from "./warnings";
 import { rfc3339 } from "./when";
 
@@ -30,7 +32,7 @@ export function written(lines: readonly Line[], format: Format, columns: readonl
   if (format === "text") return lines.map((line) => `${line.text}\n`).join("");
   if (format === "prefixed") return lines.map((line) => `${localTime(line)} ${sourceOf(line)} ${line.text}\n`).join("");
   if (format === "json") return lines.map((line) => `${JSON.stringify({ time: utcTime(line), labels: { ...line.stream, ...line.more }, line: line.text })}\n`).join("");
-  const row = (line: Line): string[] => [localTime(line), levelOf(line), hostOf(line), serviceOf(line), ...columns.map((name) => fieldOf(line, name)), line.text];
+  const row = (line: Line): string[] => [localTime(line), levelOf(line), hostOf(line), serviceOf(line), ...columns.map((name) => fieldOf(line, name) ?? ""), line.text];
   return csv(lines.map(row));
 }
 
@@ -43,6 +45,7 @@ export async function download(
   query: string, from: number, to: number, format: Format, columns: readonly string[], signal: AbortSignal, told: (lines: number) => void,
 ): Promise<Warning[]> {
   const parts: BlobPart[] = [heading(format, columns)];
+  const needsFields = (format === "csv" || format === "json") && columns.some((name) => name !== SITE || !hub.hasSites);
   let warnings: Warning[] = [];
   let count = 0;
   // This is the default `limits.max_query_length`.
@@ -52,7 +55,7 @@ export async function download(
     const stop = start + month < end ? start + month : end;
     let cursor = "start";
     while (cursor) {
-      const params = { query, start: timestamp(start), end: timestamp(stop), limit: PAGE, direction: "forward", cursor };
+      const params = { query: needsFields ? query + FIELDS_STAGE : query, start: timestamp(start), end: timestamp(stop), limit: PAGE, direction: "forward", cursor };
       const answer = await ask<StreamsAnswer>("loki/api/v1/query_range", params, signal);
       const lines = linesOf(answer, true);
       warnings = distinct([...warnings, ...warningsOf(answer)]);

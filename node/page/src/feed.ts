@@ -125,6 +125,10 @@ export class Feed {
     this.isHalted = true;
   }
 
+  get signal(): AbortSignal {
+    return this.stopping.signal;
+  }
+
   get isStopped(): boolean {
     return this.stopping.signal.aborted;
   }

@@ -1,7 +1,6 @@
 // A log line's source, level and display form. Log content is untrusted and is only ever rendered as text.
 
 import { hub, type Labels, type StreamsAnswer } from "./api";
-import { searchFields } from "./details/fields";
 import { LEVEL, SERVICE, SITE } from "./query";
 
 export interface Line {
@@ -284,26 +283,6 @@ export function cut(parts: readonly Piece[], places: readonly number[]): Piece[]
     at += part.text.length;
     return { ...part, text: text + part.text.slice(from) };
   });
-}
-
-/** The value of a label, metadata or a field in the text, for a column. */
-export function fieldOf(one: Line, name: string): string {
-  const known = one.more?.[name] ?? one.stream[name];
-  if (typeof known === "string") return known;
-  const text = one.text.length > SHOWN_MAX ? one.text.slice(0, SHOWN_MAX) : one.text;
-  for (const field of searchFields(one.text)) if (field.name === name || `${field.name}_extracted` === name) return field.value;
-  if (/^\s*\{/.test(text)) return "";
-  // A pair can also follow punctuation, as in `(user=ada)`.
-  let from = 0;
-  for (;;) {
-    const at = text.indexOf(`${name}=`, from);
-    if (at < 0) return "";
-    if (at === 0 || /[\s,;({[]/.test(text[at - 1] ?? "")) {
-      const [, inQuotes, bare] = /^(?:"((?:[^"\\]|\\.)*)"|([^\s,;]*))/.exec(text.slice(at + name.length + 1, at + name.length + 2000)) ?? [];
-      return inQuotes ?? bare ?? "";
-    }
-    from = at + 1;
-  }
 }
 
 /** A pattern in which each word with a digit is a placeholder. */

@@ -5,7 +5,8 @@ import { Component, type JSX } from "preact";
 import type { Column } from "./address";
 import { hub } from "./api";
 import { Columns } from "./columns";
-import { BREAK, breaks, clean, coloured, cut, fieldOf, hostOf, inked, levelShown, oneLine, pieces, rowsOf, serviceOf, SHOWN_MAX, siteOf, tone, type Line, type Piece } from "./line";
+import { BREAK, breaks, clean, coloured, cut, hostOf, inked, levelShown, oneLine, pieces, rowsOf, serviceOf, SHOWN_MAX, siteOf, tone, type Line, type Piece } from "./line";
+import type { ColumnLoader } from "./line-fields";
 import { piece } from "./line-text";
 import { many } from "./number";
 import { isTold, type Row } from "./rows";
@@ -42,6 +43,7 @@ export interface Shown {
   readonly expanded: Line | undefined;
   readonly sought: RegExp | undefined;
   readonly columns: readonly Column[];
+  readonly values: ColumnLoader | undefined;
   readonly sort: Sort | undefined;
   readonly setSort: ((sort: Sort | undefined) => void) | undefined;
   readonly label: string;
@@ -425,7 +427,7 @@ export class List extends Component<Shown, Place> {
         {site > 0 && <b class="site">{fit(oneLine(siteOf(row) ?? ""), site)}</b>}
         {host > 0 && <b>{fit(oneLine(hostOf(row)), host)}</b>}
         {service > 0 && <b>{fit(oneLine(serviceOf(row)), service)}</b>}
-        {columns.map(({ name, width }) => <b class="field">{fit(oneLine(fieldOf(row, name)).slice(0, 300), width)}</b>)}
+        {columns.map(({ name, width }) => <b class="field">{fit(oneLine(this.props.values?.cell(row, name) ?? "").slice(0, 300), width)}</b>)}
         <p>{shown.map(piece)}</p>
         {row === centre && actions}
       </li>

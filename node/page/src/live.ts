@@ -235,8 +235,10 @@ export class Live {
 
 /** Identifies a line. It uses only some labels, because a tail returns more of them than a query. */
 function key(one: Line): string {
-  const { t, stream, text } = one;
-  return [t, siteOf(one), stream[SERVICE], hostOf(one), text.length, text.slice(0, 200)].join(" ");
+  const { t, stream, more, text } = one;
+  // The host can be a field, which a tail returns as a label.
+  const merged = { ...one, stream: { ...stream, ...more } };
+  return [t, siteOf(one), stream[SERVICE], hostOf(merged), text.length, text.slice(0, 200)].join(" ");
 }
 
 /** Separates the level from the labels. A tail returns metadata as labels. */

@@ -133,7 +133,8 @@ function End(): JSX.Element | null {
 
 function Lines(): JSX.Element {
   const { feed, counts, search, around, sort } = page;
-  const all = !feed ? [] : sort ? sortedRows(feed, sort, counts?.total ?? 0) : currentRows(feed, !search.around && !search.live);
+  const values = page.loadColumns();
+  const all = !feed ? [] : sort ? sortedRows(feed, sort, counts?.total ?? 0, values) : currentRows(feed, !search.around && !search.live);
   const prefix = `#${write({ ...search, around: undefined, live: false })}`;
   const link = (line: Line): string => {
     const context = contextOf(line, identityOf(line));
@@ -149,9 +150,12 @@ function Lines(): JSX.Element {
   return (
     <>
       {counts && !search.around && <Bars key={`bars ${feed?.id}`} own={(one) => void (bars = one)} counts={counts} isLive={search.live} isPartial={withoutSites(page.warnings).length > 0} zoom={(from, to) => page.go({ range: { words: "", from, to } })} />}
+      {values?.problem && <p class="warn partial" role="alert">
+        Failed to load the values marked with ?: {values.problem.slice(0, 300)} <button type="button" class="do" onClick={() => values.retry()}>Retry</button>
+      </p>}
       <div class="results">
         {feed && <List key={`list ${feed.id}`} own={(one) => void (list = one)} rows={all} selected={page.selected} centre={around?.line} whole={search.whole}
-          sought={marker(page.sought)} columns={search.columns} label={`Lines${search.text && !search.around ? " found" : ""}, ${sort ? `sorted by ${sort.name}` : feed.isForward ? "oldest first" : "newest first"}`}
+          sought={marker(page.sought)} columns={search.columns} values={values} label={`Lines${search.text && !search.around ? " found" : ""}, ${sort ? `sorted by ${sort.name}` : feed.isForward ? "oldest first" : "newest first"}`}
           {...(around ? { actions: actions(around.line) } : {})} end={<End />} isTop={search.live ? !page.isPaused : !around && (feed.isMerging || sort !== undefined)} near={nearOf}
           link={link} select={(line) => page.select(line)} inspect={(line) => page.select(line, true)} expanded={page.details ? undefined : page.selected}
           open={(line) => page.open(line)} loadMore={() => void (sort || feed.loadMore(true))}
@@ -159,7 +163,7 @@ function Lines(): JSX.Element {
           sort={sort} setSort={around || search.live ? undefined : (next) => page.refine({ sort: next })}
           seen={(newest, oldest) => bars?.seen(newest, oldest)}
           scrolled={(isAtTop) => !isAtTop && page.pause()} arrange={(columns) => page.go({ columns }, true)} />}
-        {page.details && <Details line={page.details} search={search} href={link(page.details)} close={closeDetails} />}
+        {page.details && <Details line={page.details} extracted={page.detailsFields} search={search} href={link(page.details)} close={closeDetails} />}
       </div>
     </>
   );

@@ -5,9 +5,10 @@ import { ask, hub, Refused, timestamp, type StreamsAnswer } from "./api";
 import { countOf, Counts, inBars } from "./counts";
 import { Feed, fitting } from "./feed";
 import { hostLabel, hostOf, identity, levelOf, linesOf, OTLP_HOST, tone, type Line } from "./line";
+import { ColumnLoader, fetchLineFields, type Fetched } from "./line-fields";
 import { categorized, Live, type State } from "./live";
 import { findOldest, hasLinesInMonth } from "./oldest";
-import { isLogQL, isMetric, logql, ofSite, SITE, type Kept } from "./query";
+import { FIELDS_STAGE, isLogQL, isMetric, logql, ofSite, SITE, type Kept } from "./query";
 import { bySite, condensed, summarize } from "./sites/warnings";
 import { SORTED_LINES, type Sort } from "./sorting";
 import { distinct, warningsOf, type SiteWarning, type Warning } from "./warnings";
@@ -49,6 +50,8 @@ class Page {
   selected: Line | undefined;
   /** The line in the detail panel, if that is open. It follows the selection. */
   details: Line | undefined;
+  /** The fields of that line, once they are loaded. */
+  detailsFields: Fetched | undefined;
   /** The number of lines that arrived during a pause. `waiting` holds the newest of them. */
   came = 0;
   waiting: Line[] = [];
@@ -70,6 +73,8 @@ class Page {
   /** The feed of the last search, which may not be visible yet. */
   private upcoming: Feed | undefined;
   private live: Live | undefined;
+  private detailsRequest: AbortController | undefined;
+  private columnLoader: ColumnLoader | undefined;
   private timer = 0;
   private typing = 0;
   /** Whether the last search ran while typing. Such searches share one entry in the browser's history. */
@@ -87,6 +92,11 @@ class Page {
 
   get query(): string {
     return logql(this.search.text, this.search.kept);
+  }
+
+  /** A query that returns the line in the detail panel. The filter of a context may exclude its own line. */
+  get detailsQuery(): string {
+    return this.search.around ? logql("", []) : (this.feed?.query ?? this.query);
   }
 
   get isMetric(): boolean {
@@ -162,16 +172,19 @@ class Page {
 
   private withFilter(filters: readonly Kept[], filter: Kept): readonly Kept[] {
     // A selector would miss the lines that have this name as metadata or as a field.
-    const isMixed = filter.source === "label" && this.feed?.lines.some(({ more }) => more?.[filter.name] !== undefined);
+    const mixed = filter.source === "label" ? this.feed?.lines.find(({ more }) => more?.[filter.name] !== undefined) : undefined;
     const others = filters.filter((one) => one.name !== filter.name || (filter.not && one.not && one.value !== filter.value));
-    return [...others, isMixed ? { ...filter, source: "line" } : filter];
+    return [...others, mixed ? { ...filter, source: mixed.parsed?.[filter.name] === undefined ? "line" : "any" } : filter];
   }
 
   keep(added: Kept | Kept[], view: View = this.search.view): void {
     const kept = [added].flat().reduce((filters, filter) => this.withFilter(filters, filter), this.search.kept);
     const changes: Partial<Search> = { kept, around: undefined, view: isSearchView(view) ? view : "lines" };
-    // Scrolling and contexts reach lines that are newer than the range.
-    if (this.search.around || (this.details && this.details.ms >= this.search.range.to)) this.go(changes);
+    const { range, live, around } = this.search;
+
+    // Scrolling and contexts reach lines outside the range.
+    if (this.details && this.details.ms < range.from && !live) this.go({ ...changes, range: { words: "", from: this.details.ms, to: range.to } });
+    else if (around || (this.details && this.details.ms >= range.to)) this.go(changes);
     else this.refine(changes);
   }
 
@@ -180,9 +193,20 @@ class Page {
   }
 
   toggleColumn(name: string): void {
-    const { columns } = this.search;
+    const { columns, live } = this.search;
     const others = columns.filter((column) => column.name !== name);
-    this.go({ columns: others.length < columns.length ? others : [...columns, { name, width: COLUMN_WIDTH }] }, true);
+    // A live tail restarts to request the fields for its first column.
+    this.go({ columns: others.length < columns.length ? others : [...columns, { name, width: COLUMN_WIDTH }] }, !live || columns.length > 0);
+  }
+
+  /** Starts to fetch the values that the list's columns lack. It returns undefined if there are no columns. */
+  loadColumns(): ColumnLoader | undefined {
+    const { feed } = this;
+    if (!feed || !this.search.columns.length) return (this.columnLoader = undefined);
+
+    if (this.columnLoader?.feed !== feed) this.columnLoader = new ColumnLoader(feed, this.draw);
+    void this.columnLoader.update(this.around?.line);
+    return this.columnLoader;
   }
 
   select(line: Line | undefined, hasDetails = this.details !== undefined): void {
@@ -190,14 +214,22 @@ class Page {
     // The typed search is finished, so the Back button must be able to return to it.
     this.wasTyped = false;
     this.details = hasDetails ? line : undefined;
+    this.detailsFields = undefined;
+    this.detailsRequest?.abort();
     if (this.details) void this.completeDetails(this.details);
     if (line) this.pause();
     this.draw();
   }
 
   private async completeDetails(line: Line): Promise<void> {
-    const complete = await categorized(line, this.query);
-    if (this.details === line) this.details = complete;
+    const { signal } = (this.detailsRequest = new AbortController());
+    const query = this.detailsQuery;
+    const complete = await categorized(line, query);
+    const fields = await fetchLineFields(query, complete, signal);
+    if (signal.aborted || this.details !== line) return;
+
+    this.details = complete;
+    this.detailsFields = fields;
     this.draw();
   }
 
@@ -231,13 +263,14 @@ class Page {
   /** Creates the feed and the counts of the search. They replace the previous results when the first lines arrive, or after
    * `STAY_MS`. */
   private find(from: number, to: number, step: number): { feed: Feed; counts: Counts } {
-    const { turn, search: { text } } = this;
+    const { turn, search: { text, live, columns } } = this;
     const counts = new Counts(this.query, from, to, step, this.draw);
     const show = (): void => {
       clearTimeout(this.timer);
       [this.feed, this.found, this.counts, this.sought] = [feed, feed, counts, text];
     };
-    const feed = new Feed(this.query, from, to, () => {
+    // A live tail is too fast to fetch the fields for its columns afterwards.
+    const feed = new Feed(this.query + (live && columns.length ? FIELDS_STAGE : ""), from, to, () => {
       if (this.feed !== feed && turn === this.turn && (feed.lines.length || !(feed.isReading || feed.problem))) show();
       this.draw();
     }, this.isOldestFirst);
@@ -331,7 +364,7 @@ class Page {
           this.draw();
         },
       };
-      this.live = new Live(this.query, feed.lines[0]?.ms ?? now, feed.lines, heard);
+      this.live = new Live(feed.query, feed.lines[0]?.ms ?? now, feed.lines, heard);
     });
   }
 

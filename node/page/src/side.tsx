@@ -8,6 +8,7 @@ import { spoken } from "./complete";
 import { countOf, topValues, type Facet } from "./counts";
 import { detectFields, findExtraction, type DetectedField } from "./extraction";
 import type { Feed } from "./feed";
+import { commonFirst, repeatsLabel } from "./field-names";
 import { oneLine, tone, type Line } from "./line";
 import { fetcherOf, messageOf } from "./loader";
 import { grouped } from "./number";
@@ -107,7 +108,7 @@ export class Fields extends Component<FieldsProps, FieldsState> {
     const { query, from, sampleEnd } = this.props.feed;
     this.setState({ status: "loading" });
     const found = await detectFields(query, recentBounds({ words: "", from, to: sampleEnd }), sampleSize(), this.leaving.signal).catch(() => []);
-    this.setState({ status: "loaded", fields: found.filter((field) => field.label !== LEVEL && !field.label.endsWith("_extracted")).sort((one, other) => Number(one.cardinality === 1) - Number(other.cardinality === 1) || one.cardinality - other.cardinality || (one.label < other.label ? -1 : 1)) });
+    this.setState({ status: "loaded", fields: found.filter((field) => field.label !== LEVEL && !repeatsLabel(field.label)).sort((one, other) => commonFirst(one.label, other.label) || Number(one.cardinality === 1) - Number(other.cardinality === 1) || one.cardinality - other.cardinality || (one.label < other.label ? -1 : 1)) });
     await this.loadValues();
   }
 

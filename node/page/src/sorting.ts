@@ -1,7 +1,8 @@
 // Sorts the loaded lines by a column. The node sorts only by time.
 
 import type { Feed } from "./feed";
-import { fieldOf, type Line } from "./line";
+import type { Line } from "./line";
+import { fieldOf, type ColumnLoader } from "./line-fields";
 import { grouped } from "./number";
 import type { Row } from "./rows";
 
@@ -27,7 +28,7 @@ function quantity(text: string): number {
 export function sortLines(lines: readonly Line[], { name, isDescending }: Sort): Line[] {
   const { compare } = new Intl.Collator("en", { numeric: true });
   const keyed = lines.map((line) => {
-    const text = fieldOf(line, name);
+    const text = fieldOf(line, name) ?? "";
     const value = quantity(text);
     return { line, text, value, kind: text ? Number(Number.isNaN(value)) : 2 };
   });
@@ -37,12 +38,13 @@ export function sortLines(lines: readonly Line[], { name, isDescending }: Sort):
 let cached: { readonly key: string; readonly rows: readonly Row[] } | undefined;
 
 /** The sorted lines, below a warning unless they are all `total` lines of the range. */
-export function sortedRows(feed: Feed, sort: Sort, total: number): readonly Row[] {
+export function sortedRows(feed: Feed, sort: Sort, total: number, values?: ColumnLoader): readonly Row[] {
   const isAll = feed.isComplete && feed.lines.length >= total;
-  const key = JSON.stringify([feed.id, feed.lines.length, isAll, sort]);
+  const key = JSON.stringify([feed.id, feed.lines.length, isAll, sort, values?.count, values?.isLoading]);
   if (cached?.key !== key) {
     const warning: Row = { id: "sorted", told: `Only the ${grouped(feed.lines.length)} loaded lines are sorted. Narrow the search to sort all.`, tone: "warn" };
-    cached = { key, rows: [...(isAll ? [] : [warning]), ...sortLines(feed.lines, sort)] };
+    const loading: Row = { id: "sorting", told: "Loading the values to sort by…", tone: "warn" };
+    cached = { key, rows: [...(values?.isLoading ? [loading] : isAll ? [] : [warning]), ...sortLines(feed.lines, sort)] };
   }
   return cached.rows;
 }

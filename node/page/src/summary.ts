@@ -1,9 +1,9 @@
 // The short form of a line: its message first, the other fields dimmed, and a mark in place of a stack trace.
 
-import { textFields, type Field } from "./details/fields";
 import { findJson } from "./details/json";
 import { layoutPrefix } from "./layout";
 import { clean, coloured, folded, inked, IS_ID, SHOWN_MAX, type Line, type Piece } from "./line";
+import { pairsOf, type Pair } from "./pairs";
 
 /** The names of the message, in order of preference. */
 const MESSAGES = ["msg", "message", "@message", "@m", "@mt", "fields.message", "short_message", "log", "event", "body"];
@@ -21,18 +21,18 @@ interface Summary {
   readonly hidden: number;
 }
 
-export function messageField(fields: readonly Field[]): Field | undefined {
-  const rank = ({ title }: Field): number => MESSAGES.indexOf(title.toLowerCase());
+export function messageField<F extends Pick<Pair, "title" | "value">>(fields: readonly F[]): F | undefined {
+  const rank = ({ title }: F): number => MESSAGES.indexOf(title.toLowerCase());
   return fields.filter((field) => field.value.trim() && rank(field) >= 0).sort((one, other) => rank(one) - rank(other))[0];
 }
 
 const firstLine = (text: string): string => /^(?:\s*\n)?([^\n]*)/.exec(text)?.[1] ?? "";
 const extraLines = (text: string): number => (text.includes("\n") ? text.trim().split("\n").length - 1 : 0);
-const pair = ({ title, value }: Field): string => `${firstLine(title)}=${/\s|^$/.test(value) ? `"${firstLine(value)}"` : value}`;
+const pair = ({ title, value }: Pair): string => `${firstLine(title)}=${/\s|^$/.test(value) ? `"${firstLine(value)}"` : value}`;
 
 function summarize(text: string): Summary {
   const json = text.length <= JSON_MAX ? findJson(text) : undefined;
-  const fields = json ? [...textFields(json.source)] : text.length <= SHOWN_MAX && LOGFMT.test(text) ? [...textFields(text)] : [];
+  const fields = json ? [...pairsOf(json.source)] : text.length <= SHOWN_MAX && LOGFMT.test(text) ? [...pairsOf(text)] : [];
   if (!fields.length) {
     const prefix = layoutPrefix(text);
     return { message: firstLine(text.slice(prefix.length)), rest: prefix.trim(), hidden: extraLines(text) };

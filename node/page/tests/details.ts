@@ -4,15 +4,18 @@ import { fieldsOf } from "../src/details/fields";
 import { findJson, indented } from "../src/details/json";
 import { expand } from "../src/details/links";
 import { traceOf, traceSearch } from "../src/details/trace";
+import { labelName } from "../src/field-names";
 import { line } from "../src/line";
+import { pairsOf } from "../src/pairs";
 import { seeded, texts } from "./seeded";
 
 const ID = "4bf92f3577b34da6a3ce929d0e0e4736";
 const PARTS = ["a", " ", "\"", "\\", "{", "}", "[", "]", ":", ",", "\n", "=", "&", "#", "/", "é", "${time}", "%"];
-const fields = (text: string) => fieldsOf(line("1", text, {}));
+/** The fields of a line from which the node extracts each pair. */
+const fields = (text: string) => fieldsOf(line("1", text, {}), Object.fromEntries([...pairsOf(text)].map(({ title, value }) => [labelName(title), value])));
 const trace = (text: string) => traceOf(fields(text), text);
 
-test("JSON is indented as JSON.stringify does, and every leaf becomes a field", () => {
+test("JSON is indented as JSON.stringify does, and every leaf becomes a pair", () => {
   const [random, strings] = [seeded(37), texts(PARTS, 1e6, 8)];
   const some = <T>(make: () => T): T[] => Array.from({ length: Math.floor(random() * 4) }, make);
   const object = (depth: number): object => Object.fromEntries(some(() => [strings.next().value, value(depth)]));
@@ -25,7 +28,7 @@ test("JSON is indented as JSON.stringify does, and every leaf becomes a field", 
     const text = JSON.stringify(original);
     const json = findJson(text);
     assert.equal(json && indented(json), JSON.stringify(original, null, 2));
-    assert.deepEqual(fields(text).map((field) => field.value), leaves(original));
+    assert.deepEqual([...pairsOf(text)].map((pair) => pair.value), leaves(original));
   }
 });
 
@@ -36,15 +39,22 @@ test("deep nesting does not blow up the indented text", () => {
   assert.equal(fields(text).length, 1);
 });
 
-test("fields have their LogQL names, or the text to search for if no parser extracts them", () => {
-  const check = (text: string, ...expected: string[]): void => assert.deepEqual(fields(text).map(({ name, value, raw }) => raw ?? `${name} is ${value}`), expected);
-  check(`{"a.b":{"c":1.50},"2x":true,"n": null}`, "a_b_c is 1.50", "_2x is true", `"n": null`);
-  check(`GET msg="a \\"b\\" c=d" key=YQ== url=/?x=1`, `msg is a "b" c=d`, "key is YQ==", "url=/?x=1");
-  check(`a="" {"b":""}`, `a=""`, `"b":""`);
-  check(`{"empty":""}`, `"empty":""`);
-  check(`[main] pid=7 {"a":1}`, "pid is 7", "a is 1");
-  check(`{main} {"a":1}`, `"a":1`);
-  assert.deepEqual(fieldsOf(line("1", "a=1 b=2", { b: "3" }, { a: "1" }, { a: "1" })).map(({ name }) => name), ["a", "b_extracted", "b"]);
+test("fields have the node's values, with the common names first", () => {
+  const listed = (text: string, extracted: Record<string, string>, stream = {}): string[] =>
+    fieldsOf(line("1", text, stream), extracted).map(({ title, name, value, raw }) => raw ?? `${title}: ${name}=${value}`);
+
+  assert.deepEqual(listed("dsn=2.0.0, forged=1 status=sent", { dsn: "2.0.0", outcome: "success", status: "sent" }), ["outcome: outcome=success", "status: status=sent", "dsn: dsn=2.0.0"]);
+  assert.deepEqual(listed(`{"z.b":{"c":1.50},"2x":true,"msg":"m"}`, { _2x: "true", msg: "m", z_b_c: "1.50" }), ["msg: msg=m", "z.b.c: z_b_c=1.50", "2x: _2x=true"]);
+  assert.deepEqual(listed(`a="" {"b":"","n": null,"tags":[1,2]}`, { b: "", tags: "1" }), [`a=""`, `"b":""`, `"n": null`, `"tags":[1,2]`]);
+  assert.deepEqual(listed("b=2", { b_extracted: "2" }, { b: "3" }), ["b: b_extracted=2", "b: b=3"]);
+});
+
+test("a field of a format is not taken for metadata or for a result of the query", () => {
+  const parsed = { outcome: "failure" };
+  const kinds = (query: string) => fieldsOf(line("1", "Failed", {}, parsed, parsed), parsed, query).map(({ source, isComputed }) => [source, isComputed]);
+
+  assert.deepEqual(kinds(`{a="b"} | __fields__="*"`), [["any", false]]);
+  assert.deepEqual(kinds(`{a="b"} | label_format outcome="failure"`), [["any", true]]);
 });
 
 test("a trace ID is found in its usual forms, and placeholders are ignored", () => {
@@ -71,12 +81,4 @@ test("a value stays in its place in a link, and incomplete or non-HTTP links are
     assert.equal(url(template, "https"), undefined, template);
   }
   assert.equal(url("https://a.test/hosts/${label.host}/", ".."), undefined);
-});
-
-test("access logs and colored lines have fields", () => {
-  const pairs = (text: string): string => fields(text).map(({ name, value }) => `${name}=${value}`).join(" ");
-  const start = "10.0.0.1 - - [28/Dec/2026:04:00:00 +0000]";
-  assert.equal(pairs(`${start} "GET /cart?page=2 HTTP/1.1" 502 17 "-" "curl/8"`), "client=10.0.0.1 method=GET path=/cart status=502 size=17");
-  assert.equal(pairs(`shop.example:443 ${start} "-" 400 -`), "client=10.0.0.1 status=400");
-  assert.equal(pairs("\x1b[36muser=\x1b[0mada"), "user=ada");
 });

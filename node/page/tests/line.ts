@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { BREAK, breaks, clean, coloured, cut, fieldOf, folded, inked, line, patternOf, pieces, rowsOf, type Piece } from "../src/line";
+import { BREAK, breaks, clean, coloured, cut, folded, inked, patternOf, pieces, rowsOf, type Piece } from "../src/line";
 import { marker } from "../src/query";
 import { texts } from "./seeded";
 
@@ -40,15 +40,6 @@ test("a line has the colours of its escape codes, and nothing else of them", () 
       assert.equal(said(coloured(parts, inks)), said(parts));
     }
   }
-});
-
-test("fields are read from JSON, from key=value and from labels", () => {
-  const of = (text: string, name: string): string => fieldOf(line("1", text, { host: "a" }), name);
-  assert.equal(of(`{"user":{"id":7},"b":"x"}`, "user_id"), "7");
-  assert.equal(of(`ruser= rhost=1.2.3.4 user="a b"`, "user"), "a b");
-  assert.equal(of(`ruser=x`, "user"), "");
-  assert.equal(of("text", "host"), "a");
-  assert.equal(of(`{"a":`, "a"), "");
 });
 
 test("a text takes as many rows as are counted, none of them too long, and loses nothing", () => {

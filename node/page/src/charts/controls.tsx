@@ -4,6 +4,7 @@ import type { JSX } from "preact";
 import { useEffect, useId, useState } from "preact/hooks";
 import { labelNames } from "../complete";
 import { detectFields, type DetectedField } from "../extraction";
+import { commonFirst, repeatsLabel } from "../field-names";
 import { LEVEL, SERVICE } from "../query";
 import { recentBounds } from "./long-ranges";
 import type { DataRequest } from "./data";
@@ -82,10 +83,10 @@ export function MeasureControls({ query, range, measure, type, hasSeveralGroups,
     return () => controller.abort();
   }, [query, range.from]);
   const numeric = fields.filter((field) => field.type in UNIT_OF_TYPE).map(({ label }) => label).sort();
-  const parsed = type === "silent" ? [] : [LEVEL, ...fields.map(({ label }) => label).filter((name) => !name.endsWith("_extracted")).sort()];
+  const parsed = type === "silent" ? [] : [LEVEL, ...fields.map(({ label }) => label).filter((name) => !repeatsLabel(name)).sort()];
   const withUnit = (field: string): Measure => ({ ...measure, field, unit: UNIT_OF_TYPE[fields.find(({ label }) => label === field)?.type ?? ""] ?? measure.unit });
 
-  const names = [SERVICE, ...labels, ...parsed];
+  const names = [SERVICE, ...labels, ...parsed].sort(commonFirst);
   const [first = "", ...others] = hasSeveralGroups ? groupNames(measure.by) : [measure.by];
   const groupBy = (...parts: string[]): void => change({ ...measure, by: groupNames(parts.join()).join() });
 

@@ -22,15 +22,19 @@ export function searchAll(line: Line, search: Partial<Search>): void {
 }
 
 export function filterBy({ name, value, source, raw }: Field, not: boolean): void {
-  if (raw === undefined) return page.keep({ name, value, not, source: source === "label" || source === "line" ? source : "any" });
+  if (raw === undefined) return page.keep({ name, value, not, source });
   const { text } = page.search;
   const term = isLogQL(text) ? `${not ? "!=" : "|="} ${quoted(raw)}` : `${not ? "-" : ""}${phrase(raw)}`;
   page.go({ text: `${text} ${term}`.trim(), around: undefined });
 }
 
 export function showAllWith(line: Line, { name, value, source, raw, isComputed }: Field): void {
-  // A field that the query computed does not exist without that query.
-  if (raw !== undefined || isComputed) return searchAll(line, { text: phrase(raw ?? value) });
+  if (raw !== undefined) return searchAll(line, { text: phrase(raw) });
+  // A field that the query computed does not exist without that query, and one that a format derived is not in the text.
+  if (isComputed) return searchAll(line, { text: `${name}=${phrase(value)} OR ${phrase(value)}` });
+  // The lines of a syslog file have their host as a field, often beside a label that names the collector. A term matches either.
+  if (/^host(_extracted)?$/.test(name)) return searchAll(line, { text: `host=${phrase(value)}` });
+
   searchAll(line, { kept: [{ name, value, not: false, source: source === "label" ? source : "any" }] });
 }
 

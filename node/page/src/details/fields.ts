@@ -1,14 +1,11 @@
-// Lists the fields of a line: its labels, its structured metadata, and the JSON, logfmt or access log fields in its text.
+// Lists the fields that the node extracted from a line, its structured metadata and its labels.
 
 import type { Labels } from "../api";
+import { commonFirst, labelName } from "../field-names";
 import type { Line } from "../line";
-import type { Source } from "../query";
-import { findJson, members } from "./json";
-
-/** Longer lines are not parsed. This is four times the default `limits.max_line_size`. */
-export const PARSED_MAX = 1 << 20;
-/** Maximum length of one key in a field's name. Nested fields repeat the keys above them. */
-const KEY_MAX = 256;
+import { pairsOf } from "../pairs";
+import { LEVEL, type Source } from "../query";
+import { messageField } from "../summary";
 
 export interface Field {
   /** The name as it is written, such as `http.status`. */
@@ -17,72 +14,44 @@ export interface Field {
   readonly name: string;
   readonly value: string;
   readonly source: Source;
-  /** The text to search for instead, if LogQL's parsers do not extract this field. LogQL treats an empty field as missing. */
+  /** The text to search for instead, if a label filter cannot select the value. */
   readonly raw?: string;
-  /** The key and the value as they are written in the text. */
-  readonly written?: string;
-  /** Whether a stage of the query made this field. */
+  /** Whether a parser or a template of the query may have made this field. */
   readonly isComputed?: boolean;
 }
 
-/** Converts a key to a label name as LogQL's parsers do. */
-export const labelName = (key: string): string => key.trim().replace(/\W/gu, "_").replace(/^\d/, "_$&");
-
-/** Matches a logfmt pair, or else a word to skip. */
-const PAIR = /([a-zA-Z_@][\w.@/-]*)=(?:("[^"\\]*(?:\\.[^"\\]*)*")|(\S*))|\S+/g;
-
-function* logfmtFields(text: string): Generator<Field> {
-  for (const [raw, title, quoted, bare = ""] of text.matchAll(PAIR)) {
-    if (!title) continue;
-    const value = quoted ? unquoted(quoted) : /^([^="\x00-\x1f]+=*)?$/.test(bare) ? bare : undefined;
-    yield { title, name: labelName(title), value: value ?? quoted?.slice(1, -1) ?? bare, source: "logfmt", written: raw, ...((value === undefined || quoted === "\"\"") && { raw }) };
-  }
-}
-
-function unquoted(text: string): string | undefined {
-  try {
-    return JSON.parse(text) as string;
-  } catch {
-    return undefined;
-  }
-}
-
-/** The JSON and logfmt fields of a text, in their order. */
-export function* textFields(text: string): Generator<Field> {
-  if (text.length > PARSED_MAX) return;
-  const json = findJson(text);
-  yield* logfmtFields(json ? json.prefix : text);
-  if (!json) return;
-  const names = new Set<string>();
-  for (const { path, value, isScalar, raw } of members(json)) {
-    const keys = path.map((key) => key.slice(0, KEY_MAX).trim()).filter(Boolean);
-    const name = labelName(keys.join("_"));
-    const isExtracted = isScalar && value !== "" && !json.prefix.includes("{") && name !== "" && !names.has(name) && path.every((key) => key.length <= KEY_MAX);
-    names.add(name);
-    yield { title: keys.join("."), name, value, source: "json", written: raw, ...(!isExtracted && { raw }) };
-  }
-}
-
-const COLOR_CODE = /\x1b\[[\d;:]*[a-zA-Z]/g;
-/** The common log format, with which the combined format also starts. It may follow a prefix. The path excludes the query string. */
-const ACCESS_LOG = /^(?:[^"]*\s)?(?<client>[^\s"]+) [^\s"]+ [^\s"]+ \[[^\]"]{1,64}\] "(?:(?<method>[A-Z]+) (?<path>(?:[^\s"\\?]|\\.)+)(?=[ "?]))?(?:[^"\\]|\\.)*" (?<status>\d{3}) (?:(?<size>\d+)|-)/;
-
-/** The fields that a search finds in a text. Unlike `textFields`, it ignores color codes and reads access logs. */
-export function* searchFields(text: string): Generator<Field> {
-  if (text.length > PARSED_MAX) return;
-  const plain = text.replace(COLOR_CODE, "");
-  for (const [name, value] of Object.entries(ACCESS_LOG.exec(plain)?.groups ?? {})) if (value) yield { title: name, name, value, source: "any" };
-  yield* textFields(plain);
-}
+const COMPUTES_FIELDS = /\|\s*(json|logfmt|pattern|regexp|unpack|label_format|line_format)\b/;
 
 const labelFields = (labels: Labels, source: Source): Field[] => Object.entries(labels).map(([name, value]) => ({ title: name, name, value, source }));
 
-export function fieldsOf({ text, stream, more = {}, parsed = {} }: Line): Field[] {
-  const isStored = (name: string): boolean => Object.hasOwn(stream, name) || (Object.hasOwn(more, name) && !Object.hasOwn(parsed, name));
-  const inText = [...searchFields(text)].map((field) => (isStored(field.name) ? { ...field, name: `${field.name}_extracted` } : field));
-  // A query with a parser returns the fields of the text a second time.
-  const listed = new Map(inText.map(({ name, value }) => [name, value]));
-  const metadata = labelFields(more, "line").filter(({ name, value }) => listed.get(name) !== value)
-    .map((field) => ({ ...field, isComputed: Object.hasOwn(parsed, field.name) }));
-  return [...inText, ...metadata, ...labelFields(stream, "label")];
+/** Gives the node's fields the spelling and the order that their keys have in the text. */
+function inTextOrder(text: string, extracted: Labels, stored: readonly Field[], isComputed: boolean): Field[] {
+  const storedNames = new Set(stored.map(({ name }) => name));
+  const left = new Map(Object.entries(extracted).filter(([name]) => name !== LEVEL));
+  const fields: Field[] = [];
+
+  for (const pair of pairsOf(text)) {
+    const { title } = pair;
+    const name = labelName(title) + (storedNames.has(labelName(title)) ? "_extracted" : "");
+    const value = left.get(name);
+
+    // The node extracts only the first element of an array.
+    if (pair.needsTextSearch && (!value || pair.value.startsWith("["))) fields.push({ title, name, value: pair.value, source: "any", raw: pair.written });
+    else if (value !== undefined) fields.push({ title, name, value, source: "any", isComputed: isComputed && value !== pair.value });
+    left.delete(name);
+  }
+
+  return [...fields, ...labelFields(Object.fromEntries(left), "any").map((field) => ({ ...field, isComputed }))];
+}
+
+/** `extracted` has the fields that the node returned for this line of `query`. The common names come first, and then the message. */
+export function fieldsOf({ text, stream, more = {}, parsed = {} }: Line, extracted: Labels, query = ""): Field[] {
+  const metadata = labelFields(more, "line").filter(({ name }) => name === LEVEL || !Object.hasOwn(parsed, name));
+  const stored = [...metadata, ...labelFields(stream, "label")];
+
+  const fields = inTextOrder(text, extracted, stored, COMPUTES_FIELDS.test(query));
+  const message = messageField(fields);
+  fields.sort((one, other) => commonFirst(one.name, other.name) || Number(other === message) - Number(one === message));
+
+  return [...fields, ...stored];
 }

@@ -1,9 +1,10 @@
 // Expands the URL templates of the `ui.links` setting for a line.
 
 import type { Labels } from "../api";
+import { labelName } from "../field-names";
 import type { Line } from "../line";
 import { quoted } from "../query";
-import { labelName, type Field } from "./fields";
+import type { Field } from "./fields";
 
 export interface Link {
   readonly name: string;

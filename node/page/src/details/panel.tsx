@@ -5,19 +5,22 @@ import type { Search } from "../address";
 import { ask } from "../api";
 import { CopyButton } from "../clipboard";
 import type { Line } from "../line";
+import type { Fetched } from "../line-fields";
 import { page } from "../page";
+import { PARSED_MAX } from "../pairs";
 import { similarLines } from "../similar";
-import { messageField } from "../summary";
 import { clock, dayName } from "../when";
 import { rangeAround, searchAll, showTrace } from "./actions";
 import { FieldList, LongText } from "./field-list";
-import { fieldsOf, PARSED_MAX } from "./fields";
+import { fieldsOf } from "./fields";
 import { findJson, indented } from "./json";
 import { expand, type Link } from "./links";
 import { traceOf } from "./trace";
 
 interface Props {
   readonly line: Line;
+  /** It is undefined while the fields are loading. */
+  readonly extracted: Fetched | undefined;
   readonly search: Search;
   /** The relative URL of the line's context. */
   readonly href: string;
@@ -27,6 +30,8 @@ interface Props {
 interface State {
   links: readonly Link[];
 }
+
+const GROUPS = [["Fields", "any"], ["Metadata", "line"], ["Labels", "label"]] as const;
 
 let configuredLinks: readonly Link[] | undefined;
 
@@ -43,7 +48,7 @@ export class Details extends Component<Props, State> {
 
   /** The UI renders for each page of results and each batch of a live tail, and parsing the line again would slow those down. */
   override shouldComponentUpdate(props: Props, state: State): boolean {
-    return props.line !== this.props.line || props.search !== this.props.search || state.links !== this.state.links;
+    return props.line !== this.props.line || props.extracted !== this.props.extracted || props.search !== this.props.search || state.links !== this.state.links;
   }
 
   /** The panel can open under the pointer in the middle of a double click on a line, which must still open the context. */
@@ -56,12 +61,10 @@ export class Details extends Component<Props, State> {
     this.wasClicked = true;
   };
 
-  override render({ line, href, close }: Props): JSX.Element {
-    const fields = fieldsOf(line);
+  override render({ line, extracted, href, close }: Props): JSX.Element {
+    const fields = fieldsOf(line, typeof extracted === "object" ? extracted : (line.parsed ?? {}), page.detailsQuery);
     const trace = traceOf(fields, line.text);
     const json = line.text.length <= PARSED_MAX ? findJson(line.text) : undefined;
-    const parsed = fields.filter(({ written, isComputed }) => written || isComputed);
-    const message = messageField(parsed);
     const context = { line, fields, traceId: trace?.id, range: rangeAround(line) };
     return (
       <section class="details" aria-label="Line details" tabIndex={-1} ref={this.root} onClickCapture={this.onClick}>
@@ -84,9 +87,12 @@ export class Details extends Component<Props, State> {
         </div>
         <div key={line.id}>
           {!json && <LongText text={line.text} />}
-          <FieldList title="Fields" line={line} fields={message ? [message, ...parsed.filter((field) => field !== message)] : parsed} />
-          <FieldList title="Metadata" line={line} fields={fields.filter(({ source, isComputed }) => source === "line" && !isComputed)} />
-          <FieldList title="Labels" line={line} fields={fields.filter(({ source }) => source === "label")} />
+          {typeof extracted === "string" && <p class="warn" role="alert">
+            Failed to load the fields: {extracted.slice(0, 300)} <button type="button" class="do" onClick={() => page.select(page.selected, true)}>Retry</button>
+          </p>}
+          {extracted === undefined
+            ? <h3>Loading fields…</h3>
+            : GROUPS.map(([title, source]) => <FieldList key={title} title={title} line={line} fields={fields.filter((field) => field.source === source)} />)}
           {json && <div class="details-json"><h3>JSON</h3><LongText text={indented(json)} isJson /></div>}
         </div>
       </section>

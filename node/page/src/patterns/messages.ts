@@ -1,7 +1,7 @@
 // Groups structured lines by their message. The node mines whole lines, so other fields would split a message into many patterns,
 // and their shared keys would merge different messages.
 
-import { labelName } from "../details/fields";
+import { labelName } from "../field-names";
 import { FIELDS_STAGE, quoted } from "../query";
 import { groupsOf, messageGroupsOf, type Group, type Mined } from "./groups";
 
