@@ -1,7 +1,7 @@
 // Live tail: receives lines over a WebSocket, and fills gaps with range queries.
 
 import { address, ask, fitsSocket, hub, isAborted, type Labels, toNs, type StreamsAnswer, type WarningFields } from "./api";
-import { hostOf, line, linesOf, siteOf, sorted, type Line } from "./line";
+import { hostOf, HOSTS, line, linesOf, siteOf, sorted, type Line } from "./line";
 import { LEVEL, logql, ofSite, SERVICE } from "./query";
 import { bySite, withoutSites } from "./sites/warnings";
 import { warningsOf, type SiteWarning, type Warning } from "./warnings";
@@ -50,7 +50,7 @@ export async function categorized(one: Line, query: string): Promise<Line> {
   const site = siteOf(one);
   const params = { query: site === undefined ? query : logql(query, [ofSite(site)]), start: one.t, end: (BigInt(one.t) + 1n).toString(), limit: PAGE };
   const found = await ask<StreamsAnswer>("loki/api/v1/query_range", params).then(linesOf, () => []);
-  return found.find(({ text, stream }) => text === one.text && Object.entries(stream).every(([name, value]) => one.stream[name] === value)) ?? one;
+  return found.find(({ text, stream }) => text === one.text && Object.entries(stream).every(([name, value]) => (one.stream[name] ?? one.more?.[name]) === value)) ?? one;
 }
 
 export class Live {
@@ -69,6 +69,8 @@ export class Live {
   /** The keys and times of the lines that were shown. The map is complete after `knownFrom`. */
   private seen = new Map<string, number>();
   private knownFrom: number;
+  /** For each service, the names of hosts that its fetched lines have as fields. A tailed line must not show those as its source. */
+  private readonly hostFields = new Map<string | undefined, string[]>();
   private ended = false;
   private isFilling = false;
   /** Polling replaces the WebSocket if a proxy does not forward it. */
@@ -81,6 +83,10 @@ export class Live {
   constructor(private readonly query: string, private since: number, known: readonly Line[], private readonly heard: Heard) {
     this.knownFrom = since;
     known.slice(0, REMEMBERED / 2).forEach((one) => this.seen.set(key(one), one.ms));
+    for (const { stream, parsed = {} } of known) {
+      const names = this.hostFields.get(stream[SERVICE]) ?? [];
+      this.hostFields.set(stream[SERVICE], HOSTS.filter((name) => name in parsed || names.includes(name)));
+    }
     this.connect();
   }
 
@@ -192,7 +198,7 @@ export class Live {
 
   private frame(frame: Frame): void {
     const lines = (frame.streams ?? []).flatMap(({ stream, values }) => {
-      const [own, more] = apart(stream);
+      const [own, more] = apart(stream, this.hostFields.get(stream[SERVICE]) ?? []);
       return values.map(([t, text]) => line(t, text, own, more));
     });
     for (const one of lines) tailed.add(one);
@@ -241,8 +247,11 @@ function key(one: Line): string {
   return [t, siteOf(one), stream[SERVICE], hostOf(merged), text.length, text.slice(0, 200)].join(" ");
 }
 
-/** Separates the level from the labels. A tail returns metadata as labels. */
-function apart(labels: Record<string, string>): [Labels, Labels | undefined] {
-  const { [LEVEL]: level, ...own } = labels;
-  return [own, level === undefined ? undefined : { [LEVEL]: level }];
+/** Separates the level and these fields from the labels. A tail returns metadata and fields as labels. */
+function apart(labels: Labels, fields: readonly string[]): [Labels, Labels] {
+  const own: Record<string, string> = {};
+  const more: Record<string, string> = {};
+
+  for (const [name, value] of Object.entries(labels)) (name === LEVEL || fields.includes(name) ? more : own)[name] = value;
+  return [own, more];
 }
