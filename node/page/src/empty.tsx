@@ -7,10 +7,12 @@ import { CopyButton } from "./clipboard";
 import { labelNames, near } from "./complete";
 import { countOf } from "./counts";
 import { clean, hostOf, linesOf, serviceOf, type Line } from "./line";
+import { fetcherOf } from "./loader";
+import { findMissingFields } from "./missing-fields";
 import { grouped } from "./number";
 import { page } from "./page";
 import type { Search } from "./address";
-import { isLogQL, logql, selectorOf } from "./query";
+import { isLogQL, logql, selectorOf, termsOf } from "./query";
 import { DAY, last, minutes, shown } from "./when";
 
 interface Way {
@@ -23,11 +25,9 @@ interface Way {
 interface State {
   ways: readonly Way[];
   reason: string;
+  missingFields: readonly string[];
   isDone: boolean;
 }
-
-/** One term of a search. Phrases and groups stay whole. */
-const TERM = /(?:NOT\s+)?(?:"[^"]*"|\([^()]*\)|\S)+/g;
 
 /** Alternatives to a search without results, with the smallest changes first. */
 function changes(search: Search): [string, Partial<Search>][] {
@@ -36,7 +36,7 @@ function changes(search: Search): [string, Partial<Search>][] {
   const ways: [string, Partial<Search>][] = kept.map((one) => [`Without “${describeFilter(one)}”`, { kept: kept.filter((other) => other !== one) }]);
   if (text && !isLogQL(text) && kept.length) ways.push([`Without “${text}”`, { text: "" }]);
   if (kept.length > 1) ways.push(["Without any filters", { kept: [] }]);
-  const words = isLogQL(text) ? [] : (text.match(TERM) ?? []).filter((term) => !/^(OR|AND)$/.test(term));
+  const words = isLogQL(text) ? [] : termsOf(text).filter((term) => !/^(OR|AND)$/.test(term));
   if (words.length > 1) words.forEach((word) => ways.push([`Only “${word}”`, { text: word }]));
   for (const length of ["24h", "7d", "30d"]) {
     const wider = last(length, now);
@@ -46,20 +46,25 @@ function changes(search: Search): [string, Partial<Search>][] {
 }
 
 export class Nothing extends Component<{ readonly search: Search }, State> {
-  override state: State = { ways: [], reason: "", isDone: false };
-  private isGone = false;
+  override state: State = { ways: [], reason: "", missingFields: [], isDone: false };
+  private readonly leaving = new AbortController();
+
+  private get isGone(): boolean {
+    return this.leaving.signal.aborted;
+  }
 
   override componentDidMount(): void {
     void this.look();
   }
 
   override componentWillUnmount(): void {
-    this.isGone = true;
+    this.leaving.abort();
   }
 
   private async look(): Promise<void> {
     const { search } = this.props;
     void this.explain(search);
+    void this.checkFields(search);
     for (const [says, change] of changes(search)) {
       const { text, kept, range } = { ...search, ...change };
       const query = logql(text, kept);
@@ -74,6 +79,12 @@ export class Nothing extends Component<{ readonly search: Search }, State> {
       if (change.range) break;
     }
     this.setState({ isDone: true });
+  }
+
+  private async checkFields({ text, kept, range }: Search): Promise<void> {
+    const fetcher = fetcherOf(this.leaving.signal, (warning) => { throw new Error(warning.text); });
+    const missingFields = await findMissingFields(fetcher, text, kept, { ...range, ...page.span }, await labelNames()).catch(() => []);
+    if (!this.isGone) this.setState({ missingFields });
   }
 
   /** Checks for the most common cause: labels that no stream has. */
@@ -101,13 +112,14 @@ export class Nothing extends Component<{ readonly search: Search }, State> {
 
   override render(): JSX.Element {
     const { search } = this.props;
-    const { ways, reason, isDone } = this.state;
+    const { ways, reason, missingFields, isDone } = this.state;
     const has = search.text !== "" || search.kept.length > 0;
     const when = /^Last/.test(shown(search.range)) ? `the ${shown(search.range).toLowerCase()}` : "this time range";
     return (
       <div class="page">
         <h1><span role="status">No lines in {when}{has && <> match {search.text && !search.kept.length && !isLogQL(search.text) ? `“${search.text}”` : "this search"}</>}</span></h1>
         {reason && <p>{reason}</p>}
+        {missingFields.length > 0 && <p role="status">No selected line has the field {missingFields.map((name, at) => <>{at > 0 && " or "}<b>{name}</b></>)}.</p>}
         <h2>{ways.length ? "Similar searches with results" : isDone ? "Similar searches have no results either. Try other terms or a longer time range." : "Trying similar searches…"}</h2>
         {ways.length > 0 && <table>
           <thead><tr><th scope="col">change</th><th scope="col" class="n">lines</th><th scope="col">newest line</th></tr></thead>

@@ -44,13 +44,36 @@ export const phrase = (text: string): string => `"${text.replace(/\\+/g, (run: s
 /** A negation, a field name with its operator, and a phrase or a word. A negated group is one match. */
 const TERM = /(?:-|NOT\s+)\([^)]*\)?|\(*(-(?!-)|NOT\s+)?([a-zA-Z_@][\w.@/-]*(?::?[<>]=?|[=!]~|:\[[^\s\]]+ TO |[!=:]?=|:(?!\/\/))\(?)?(?:"((?:\\"|[^"])+)"\)*(?=\s|$)|(\S+))/g;
 
-/** The texts that a search looks for, in order to highlight them. The node decides which lines match. */
-export function words(text: string): string[] {
-  return [...text.matchAll(TERM)].flatMap(([, negation, field = "", inQuotes, word = ""]): string[] => {
-    if (negation || /[!<>~[]|^_exists_:/.test(field) || /^(OR|AND|&&|\|\|)$/.test(word)) return [];
-    if (inQuotes) return [inQuotes.replaceAll("\\\"", "\"")];
-    return (word.includes("(") ? word : word.replace(/\)+$/, "")).split("*").filter(Boolean);
+/** The prefixes that search for a whole word in the line. */
+const WHOLE_WORD = /^(word|message):\(?$/i;
+
+/** The texts that a term looks for. The node decides which lines match. */
+function soughtTexts([, negation, field = "", inQuotes, word = ""]: RegExpExecArray): string[] {
+  if (negation || /[!<>~[]|^_exists_:/.test(field) || /^(OR|AND|&&|\|\|)$/.test(word)) return [];
+  if (inQuotes) return [inQuotes.replaceAll("\\\"", "\"")];
+  return (word.includes("(") ? word : word.replace(/\)+$/, "")).split("*").filter(Boolean);
+}
+
+/** The texts to highlight for a search. */
+export function words(search: string): { text: string; isWhole: boolean }[] {
+  return [...search.matchAll(TERM)].flatMap((term) => {
+    const [, , field = "", , word = ""] = term;
+    return soughtTexts(term).map((text) => ({ text, isWhole: WHOLE_WORD.test(field) && !word.includes("*") }));
   });
+}
+
+const wholeWord = (text: string): string => escaped(text).replace(/^(?=\w)|(?<=\w)$/g, "\\b");
+
+/** The terms and operators of a search. Phrases, ranges and groups stay whole. */
+export const termsOf = (text: string): string[] => text.match(/(?:NOT\s+)?(?:"[^"]*"|\([^()]*\)|\[[^\s\]]+ TO |\S)+/g) ?? [];
+
+/** The labels and fields that a search asks for. Negated terms need no field, and every line has a level. */
+export function testedNames(text: string): string[] {
+  const names = [...text.matchAll(TERM)].flatMap(([, negation, field, , word = ""]) => {
+    if (negation || !field || field.includes("!") || WHOLE_WORD.test(field)) return [];
+    return /^[\w.@/-]+/.exec(field === "_exists_:" ? word : field) ?? [];
+  });
+  return [...new Set(names)].filter((name) => !/^(detected_)?level$/i.test(name));
 }
 
 export const escaped = (word: string): string => word.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
@@ -115,7 +138,7 @@ export function logql(text: string, kept: readonly Kept[]): string {
 /** An expression for the text to highlight. It uses only literals, because a shared link could contain a slow expression. */
 export function marker(text: string): RegExp | undefined {
   const sought: string[] = [];
-  if (!isLogQL(text)) sought.push(...words(text).map(escaped));
+  if (!isLogQL(text)) sought.push(...words(text).map(({ text, isWhole }) => (isWhole ? wholeWord(text) : escaped(text))));
   else {
     for (const [, operator, double, back] of text.matchAll(/(\|=|\|~)\s*(?:"((?:[^"\\]|\\.)*)"|`([^`]*)`)/g)) {
       let found = back ?? "";

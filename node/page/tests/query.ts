@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { readFilters } from "../src/address";
-import { isLogQL, logql, marker, phrase, quoted, words, type Kept } from "../src/query";
+import { isLogQL, logql, marker, phrase, quoted, testedNames, words, type Kept } from "../src/query";
 import { texts } from "./seeded";
 
 const kept = (name: string, value: string, not = false, source: Kept["source"] = "label"): Kept => ({ name, value, not, source });
@@ -23,7 +23,7 @@ test("what is kept goes into the selectors of LogQL", () => {
 });
 
 test("only the text that a line must contain is highlighted", () => {
-  assert.deepEqual(words(`(conn* OR "reset by") -healthz NOT ping -(a b) user:ada status>=500 a!=b http://x/ f(x)`), ["conn", "reset by", "ada", "http://x/", "f(x)"]);
+  assert.deepEqual(words(`(conn* OR "reset by") -healthz NOT ping -(a b) user:ada status>=500 a!=b http://x/ f(x)`).map(({ text }) => text), ["conn", "reset by", "ada", "http://x/", "f(x)"]);
 });
 
 test("a phrase escapes quotes and the backslashes before them", () => {
@@ -42,16 +42,26 @@ test("no text leaves its quotes", () => {
     const bare = query.replace(/"(?:[^"\\]|\\.)*"/g, "_");
     assert.ok(/^\{(service_name=~_, )?host=_\} \| __search__=_$/.test(bare), `${quoted(text)} gave ${query}`);
     marker(text)?.test(text);
-    words(text).forEach((word) => assert.ok(word));
+    words(text).forEach((word) => assert.ok(word.text));
   }
 });
 
 test("operators, ranges and regular expressions are not highlighted", () => {
-  assert.deepEqual(words(`a && b || status:[500 TO 599] _exists_:user path=~"/x y" path!~"z" c`), ["a", "b", "c"]);
+  assert.deepEqual(words(`a && b || status:[500 TO 599] _exists_:user path=~"/x y" path!~"z" c`).map(({ text }) => text), ["a", "b", "c"]);
 });
 
 test("filters in older links use the fields of the search, and typed LogQL gets no search stage", () => {
   for (const source of ["json", "logfmt", "any", "embedded"]) {
     assert.equal(logql(`{a="b"}`, readFilters(new URLSearchParams(`is=${source}.ip:1`)).kept), `{a="b"} | __fields__="*" | ip="1"`);
   }
+});
+
+test("a search for a whole word highlights only whole words", () => {
+  for (const search of ["word:test", "message:\"test\""]) assert.equal("latest Test, tests".replace(marker(search) ?? "", "#"), "latest #, tests");
+  assert.equal("tests".replace(marker("word:test*") ?? "", "#"), "#s");
+});
+
+test("the fields of a search exclude levels, whole words, phrases and negations", () => {
+  assert.deepEqual(testedNames(`level>=warn word:a message:b "c:d" -e:f NOT g=1 h!=2 -(i:1) http://x 12:30`), []);
+  assert.deepEqual(testedNames(`(http.status>=500 OR a:[1 TO 2]) _exists_:b c=~"x" d:(1 OR 2) a=3`), ["http.status", "a", "b", "c", "d"]);
 });
