@@ -23,6 +23,11 @@ fn line_details_filter_by_any_field_and_lead_to_traces() {
 }
 
 #[test]
+fn the_fields_of_formats_are_shown_and_placeholders_become_fields() {
+    run_script("formats.cjs");
+}
+
+#[test]
 fn navigation_history_themes_and_logout_work_in_a_browser() {
     run_script("navigation.cjs");
 }

@@ -9,12 +9,14 @@ interface Props {
   readonly title: string;
   /** The text of the submit button. */
   readonly action: string;
+  /** The text of the button that closes the dialog. */
+  readonly dismissal?: string;
   readonly children: ComponentChildren;
   submit(): Promise<void>;
   close(): void;
 }
 
-export function FormDialog({ title, action, children, submit, close }: Props): JSX.Element {
+export function FormDialog({ title, action, dismissal = "Cancel", children, submit, close }: Props): JSX.Element {
   const dialog = useRef<HTMLDialogElement>(null);
   const [{ isBusy, error }, setState] = useState({ isBusy: false, error: "" });
   useLayoutEffect(() => dialog.current?.showModal(), []);
@@ -31,7 +33,7 @@ export function FormDialog({ title, action, children, submit, close }: Props): J
         {children}
         <div class="form-buttons">
           {error && <p class="error" role="alert">{withCode(error)}</p>}
-          <button type="button" class="button" onClick={() => dialog.current?.close()}>Cancel</button>
+          <button type="button" class="button" onClick={() => dialog.current?.close()}>{dismissal}</button>
           <button type="submit" class="button primary" aria-disabled={isBusy}>{action}</button>
         </div>
       </form>

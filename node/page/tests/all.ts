@@ -19,3 +19,4 @@ import "./manual";
 import "./groups";
 import "./calendar";
 import "./ticks";
+import "./formats";

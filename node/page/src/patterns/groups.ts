@@ -15,6 +15,8 @@ export interface Group extends Omit<Mined, "level"> {
   readonly levels: readonly string[];
   /** LogQL stages. */
   readonly filter: string;
+  /** The message field that has the pattern, unless the whole line has it. */
+  readonly field?: string;
 }
 
 const ANY = "<_>";
@@ -102,6 +104,6 @@ export function messageGroupsOf(mined: readonly Mined[], field: string): Group[]
   const expression = ({ pattern }: Template): string => quoted(`(?s)^${pattern.split(ANY).map(escaped).join(".+")}$`);
   return merged(mined, true).map((one, place, templates) => {
     const excluded = templates.slice(0, place).filter((other) => overlaps(one, other) || covers(other.pattern, one.pattern));
-    return { ...one, filter: ` | ${field}=~${expression(one)}${excluded.map((other) => ` | ${field}!~${expression(other)}`).join("")}` };
+    return { ...one, field, filter: ` | ${field}=~${expression(one)}${excluded.map((other) => ` | ${field}!~${expression(other)}`).join("")}` };
   });
 }

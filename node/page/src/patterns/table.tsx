@@ -4,11 +4,13 @@ import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { hub, isAborted } from "../api";
 import type { CsvRow } from "../csv";
+import type { Subject } from "../formats/dialog";
 import { tone } from "../line";
 import { ShortLine } from "../line-text";
 import { fetcherOf, messageOf } from "../loader";
 import { grouped } from "../number";
 import { page } from "../page";
+import { may } from "../session";
 import { TableDownload } from "../table-download";
 import { withCode } from "../warning";
 import { brief, rfc3339, type Range } from "../when";
@@ -24,6 +26,7 @@ interface Props extends Periods {
   readonly rows: readonly Row[];
   /** Whether to count exactly without being asked. */
   readonly isCheap: boolean;
+  nameFields(subject: Subject): void;
 }
 
 /** Verifies one row after another, and returns the error that stopped it, if any. */
@@ -78,7 +81,8 @@ function Change({ row }: { readonly row: Row }): JSX.Element {
   return change === "stopped" ? <b>{change}</b> : <>{change}</>;
 }
 
-function PatternRow({ row, range, baseline }: Periods & { readonly row: Row }): JSX.Element {
+function PatternRow({ row, range, baseline, nameFields }: Periods & Pick<Props, "nameFields"> & { readonly row: Row }): JSX.Element {
+  const withLines = baseline && !countOf(row) ? baseline : range;
   const open = (period: Range): void => page.go({ text: row.text, view: "lines", range: period });
   const count = (period: Range, exact: number | undefined, estimate: number): JSX.Element =>
     <button type="button" class="count" onClick={() => open(period)}>{exact === undefined && "≈ "}{grouped(exact ?? estimate)}</button>;
@@ -90,8 +94,9 @@ function PatternRow({ row, range, baseline }: Periods & { readonly row: Row }): 
       {baseline && <td><Change row={row} /></td>}
       <td>{levelsOf(row).map((level, at) => <>{at > 0 && ", "}<span class={tone(level)}>{level}</span></>)}</td>
       <td class="fill">
-        <button type="button" class="code" title={row.pattern.slice(0, 2000)} onClick={() => open(baseline && !countOf(row) ? baseline : range)}><ShortLine line={{ text: readable(row.pattern) }} /></button>
+        <button type="button" class="code" title={row.pattern.slice(0, 2000)} onClick={() => open(withLines)}><ShortLine line={{ text: readable(row.pattern) }} /></button>
       </td>
+      <td>{may("write") && row.pattern.includes("<_>") && <button type="button" class="do" onClick={() => nameFields({ row, range: withLines })}>Name fields</button>}</td>
     </tr>
   );
 }
@@ -117,9 +122,9 @@ export function PatternTable(props: Props): JSX.Element {
         <thead><tr>
           <th scope="col" class="n">lines</th>
           {baseline && <><th scope="col" class="n">before</th><th scope="col">change</th></>}
-          <th scope="col">level</th><th scope="col">pattern</th>
+          <th scope="col">level</th><th scope="col">pattern</th><th scope="col"><span class="unseen">actions</span></th>
         </tr></thead>
-        <tbody>{arranged(shown).map((row) => <PatternRow key={row.filter} row={row} range={range} baseline={baseline} />)}</tbody>
+        <tbody>{arranged(shown).map((row) => <PatternRow key={row.filter} row={row} range={range} baseline={baseline} nameFields={props.nameFields} />)}</tbody>
       </table>
       {rows.length > shown.length && <p><button type="button" class="do" onClick={() => setSteps(steps + 1)}>Show more ({rows.length - shown.length} left)</button></p>}
       <TableDownload name="patterns" time={range.from} rows={() => csvRows(props)} />

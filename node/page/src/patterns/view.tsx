@@ -1,8 +1,11 @@
 // The Patterns view: loads the patterns of the search's lines in the time range and in the preceding period.
 
 import type { JSX } from "preact";
+import { useState } from "preact/hooks";
 import { bounds, hub, isAborted } from "../api";
 import { newestLines } from "../charts/long-ranges";
+import { NameFields, type Subject } from "../formats/dialog";
+import { CustomFormats } from "../formats/list";
 import { Loader, messageOf, type Fetcher } from "../loader";
 import { page } from "../page";
 import { logql } from "../query";
@@ -42,7 +45,7 @@ function minedOf(response: PatternsResponse | undefined, period: "count" | "befo
   return (response?.data ?? []).map(({ pattern, level, samples }) => ({ pattern, level, count: 0, before: 0, [period]: samples.reduce((sum, [, lines]) => sum + lines, 0) }));
 }
 
-async function loadPatterns(fetcher: Fetcher, selected: Range, warn: (warning: Warning) => void): Promise<JSX.Element> {
+async function loadPatterns(fetcher: Fetcher, selected: Range, warn: (warning: Warning) => void, nameFields: (subject: Subject) => void): Promise<JSX.Element> {
   const { query, search } = page;
 
   // A range that is too long for one request is cut to the part that ends with its newest line.
@@ -71,11 +74,18 @@ async function loadPatterns(fetcher: Fetcher, selected: Range, warn: (warning: W
       {baseline && <p>The comparison is with the preceding period, {brief(baseline.from)} to {brief(baseline.to)}{!preceding.data.length && ", in which the search found no lines"}.</p>}
       {sampledOneIn > 1 && <p>Patterns come from a sample of 1 in {sampledOneIn} lines, so rare ones may be missing.</p>}
       {responses.some(({ data }) => data.length >= PATTERNS_MAX) && <p>Only the most frequent patterns are listed.</p>}
-      <OfferTable.Provider value={offerTable}><PatternTable rows={rows} range={range} baseline={baseline} isCheap={isCheap} /></OfferTable.Provider>
+      <OfferTable.Provider value={offerTable}><PatternTable rows={rows} range={range} baseline={baseline} isCheap={isCheap} nameFields={nameFields} /></OfferTable.Provider>
     </>
   );
 }
 
 export function Patterns({ range }: { readonly range: Range }): JSX.Element {
-  return <div class="page"><Loader inputs={[page.turn, zone.name]} load={(fetcher, warn) => loadPatterns(fetcher, range, warn)} /></div>;
+  const [subject, setSubject] = useState<Subject>();
+
+  return (
+    <div class="page">
+      <Loader inputs={[page.turn, zone.name]} load={(fetcher, warn) => loadPatterns(fetcher, range, warn, setSubject)} />
+      {subject ? <NameFields {...subject} close={() => setSubject(undefined)} /> : <CustomFormats />}
+    </div>
+  );
 }
