@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
+use crate::events::entries;
 use crate::harness::Random;
 use crate::harness::client::{Client, forward};
 use crate::harness::cluster::printed;
@@ -382,5 +383,41 @@ fn what_came_by_syslog_while_the_store_was_out_arrives_in_its_order() {
         (found.len() >= LINES).then_some(found)
     });
     assert_eq!(found, texts);
+    stop(&mut agent);
+}
+
+#[test]
+fn log_format_keeps_old_times_and_a_restart_loses_no_unfinished_event() {
+    let data = TempDir::new().unwrap();
+    let logs = TempDir::new().unwrap();
+    let dir = logs.path();
+    let node = Serve::on(data.path()).set("limits.max_query_length", "0s").start();
+    let jobs = |wait: &str| {
+        let settings = format!("location: Asia/Tokyo, service_from_path: true, max_wait_time: {wait}");
+        format!("{}  pipeline_stages: [log_format: {{{settings}}}]\n", job(dir, "*.log"))
+    };
+    let stored = |service: &str, count: usize| {
+        let selector = format!("{{service_name=\"{service}\"}}");
+        until(service, || Some(entries(&node, &selector)).filter(|found| found.len() >= count))
+    };
+
+    let event = "2025-09-22 13:51:00 ERROR failed\na.LateException: due at 2019-03-01 00:00:00\n\tat A.b";
+    fs::write(dir.join("shop-1.log"), format!("{event}\n").repeat(2)).unwrap();
+    let untimed = "order 1234567890";
+    let mut file = fs::File::create(dir.join("till.log")).unwrap();
+    writeln!(file, "{untimed}").unwrap();
+    file.set_modified(std::time::UNIX_EPOCH + Duration::from_secs(1_758_516_660)).unwrap();
+
+    let mut agent = start_with(dir, &node, &jobs("1h"));
+    assert_eq!(stored("shop", 1).len(), 1);
+    stop(&mut agent);
+
+    let mut agent = start_with(dir, &node, &jobs("100ms"));
+    let old = |text: &str| ("2025-09-22T04:51:00Z".to_owned(), text.to_owned());
+    assert_eq!(stored("shop", 2), [old(event), old(event)]);
+    assert_eq!(stored("till", 1), [old(untimed)]);
+
+    writeln!(file, "the voucher was issued on 2019-03-01 00:00:00").unwrap();
+    arrive(&node, 1);
     stop(&mut agent);
 }

@@ -120,16 +120,25 @@ fn rotated_and_compressed_files_join_their_original_and_keep_their_times() {
     demo.write("app/a.log.2.gz", 18, gzip(line(1, "compressed") + line(2, "unterminated").trim_end()));
     demo.write("b [{1,2}*].log", 9, "no timestamp\n");
     let printed = demo.start();
-    assert!(printed.contains("Ingested 6 lines") && !printed.contains("Some lines"), "{printed}");
+    assert!(printed.contains("Ingested 5 lines") && !printed.contains("Some lines"), "{printed}");
     let expected = [
         "1 app/a.log compressed",
         "2 app/a.log unterminated",
         "3 app/a.log rotated",
-        "4 app/a.log current",
-        "4 app/a.log   at frame",
+        "4 app/a.log current\n  at frame",
         "9 b [{1,2}*].log no timestamp",
     ];
     assert_eq!(demo.lines(""), expected);
+}
+
+#[test]
+fn a_long_event_is_split_rather_than_truncated() {
+    let mut demo = Demo::new();
+    demo.write("a.log", 20, line(1, "ERROR failed") + &"\tat frame\n".repeat(8000));
+    demo.start();
+
+    let parts = demo.lines("");
+    assert_eq!((parts.len(), parts.concat().matches("at frame").count()), (2, 8000));
 }
 
 #[test]

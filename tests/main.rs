@@ -58,6 +58,8 @@ mod disk;
 mod doctor;
 /// TLS, passwords and tokens.
 mod doors;
+/// Timestamps and multi-line events of imported files.
+mod events;
 /// Conformance with responses recorded from Loki.
 mod exams;
 /// Clusters whose nodes are killed, paused and partitioned.

@@ -323,9 +323,10 @@ fn the_recipes_store_fields_timestamps_and_whole_stack_traces() {
     }
     let fields = r#"{app="nginx"} | line_format "{{.client}},{{.method}},{{.path}},{{.status}},{{.bytes}}""#;
     let flags = "--from 2025-01-31T11:00:00Z --to 2025-01-31T11:00:02Z --forward --output raw";
-    for (query, expected) in
-        [(fields, "10.0.0.1,GET,/pay,502,157\n::1,,,400,0\n"), (r#"{app="orders"} | level="ERROR""#, error)]
-    {
+    for (query, expected) in [
+        (fields, "10.0.0.1,GET,/pay,502,157\n::1,,,400,0\n"),
+        (r#"{app="orders"} | __search__="level:error""#, error),
+    ] {
         assert_eq!(sandbox.repeat_until(&format!("grapevine query {flags} '{query}'"), expected), expected);
     }
 }

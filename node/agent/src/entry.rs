@@ -1,6 +1,7 @@
 //! A log entry in the pipeline, and the values that stages have extracted from it.
 
 use std::fmt;
+use std::num::NonZeroI64;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -51,6 +52,8 @@ pub struct Extracted {
     found: Vec<(Arc<str>, Option<Value>)>,
     /// In a node, the JSON document of which the line is the message. It is empty if the sender had fields in another format.
     pub(crate) document: Option<String>,
+    /// The modification time of the line's file when the line was read, in nanoseconds since the Unix epoch.
+    pub(crate) modified: Option<NonZeroI64>,
 }
 
 impl Extracted {
@@ -129,6 +132,7 @@ impl Extracted {
             labels: None,
             found: metadata.map(|(name, value)| (name, Some(Value::Text(value)))).collect(),
             document,
+            modified: None,
         }
     }
 

@@ -13,6 +13,8 @@ pub mod discovery;
 pub mod distinct;
 pub mod docker;
 pub mod entry;
+#[doc(hidden)]
+pub mod events;
 pub mod exec;
 pub mod expand;
 pub mod files;
@@ -31,4 +33,5 @@ pub mod send;
 pub mod stages;
 pub mod stdin;
 pub mod syslog;
+pub mod timestamp;
 pub mod yaml;

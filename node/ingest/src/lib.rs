@@ -8,4 +8,5 @@ pub mod journal;
 pub mod pipeline;
 pub mod push;
 pub mod tenant;
-pub mod timestamp;
+
+pub use grapevine_agent::timestamp;

@@ -172,6 +172,7 @@ fn of_machine(root: &Path, host: &str) -> String {
         quoted(host),
         below(files),
     );
+    text += "  pipeline_stages:\n  - log_format: {service_from_path: true}\n";
     text
 }
 
@@ -311,6 +312,7 @@ mod tests {
         let found = jobs(root.path());
         let [files] = &found[..] else { panic!("files alone") };
         assert_eq!(exclude(files), "");
+        assert!(!files.pipeline().unwrap().is_empty());
         std::fs::create_dir_all(root.path().join("var/log/journal/0123")).unwrap();
         let found = jobs(root.path());
         let [journal, files] = &found[..] else { panic!("both") };

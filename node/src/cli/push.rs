@@ -10,9 +10,10 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::{Context, Result};
 use clap::Args;
 use encoding_rs::Encoding;
+use grapevine_agent::events::{Boundaries, Boundary, Recognizer};
+use grapevine_agent::timestamp::format::TimeFormat;
+use grapevine_agent::timestamp::{LineClock, Timestamp};
 use grapevine_base::runtime::env::{SystemClock, WallClock};
-use grapevine_ingest::timestamp::format::TimeFormat;
-use grapevine_ingest::timestamp::{LineClock, Timestamp};
 use grapevine_server::api::write::ingest::REJECTED_LINES_HEADER;
 use jiff::tz::TimeZone;
 use reqwest::{Method, Response, StatusCode};
@@ -30,6 +31,10 @@ const BATCH_LINES_MAX: usize = 10_000;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Batches that are read ahead.
 const AHEAD: usize = 2;
+/// How long an event from a pipe waits for its next line.
+const EVENT_WAIT: Duration = Duration::from_secs(3);
+/// A file is read twice to count its years only if one of this many first lines has a date without a year.
+const YEAR_PROBE_LINES: u64 = 1000;
 /// How long to retry a node that has accepted lines before, and the interval between attempts.
 const AWAY_MAX: Duration = Duration::from_secs(600);
 const RETRY_EVERY: Duration = Duration::from_secs(1);
@@ -61,6 +66,12 @@ pub struct PushArgs {
     /// --own-times.
     #[arg(long, value_name = "FORMAT", value_parser = TimeFormat::parse)]
     time_format: Option<TimeFormat>,
+    /// Store the lines of one event, such as a stack trace or an SQL statement, as one entry.
+    #[arg(long)]
+    multiline: bool,
+    /// Definition of a custom log format, for --own-times and --multiline; can be repeated.
+    #[arg(long = "format-file", value_name = "FILE")]
+    format_files: Vec<PathBuf>,
     /// Encoding of input that is not UTF-8 and has no byte order mark, such as windows-1251 or shift_jis.
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<&'static Encoding>,
@@ -79,6 +90,18 @@ fn encoding(name: &str) -> Result<&'static Encoding, String> {
 
 /// Runs the command.
 pub async fn run(args: PushArgs) -> Result<Exit> {
+    let own_times = args.own_times || args.time_format.is_some();
+    if !(args.format_files.is_empty() || own_times || args.multiline) {
+        return Err(usage("--format-file has no effect without --own-times or --multiline".to_owned()).into());
+    }
+    let options = ReadOptions {
+        own_times,
+        multiline: args.multiline,
+        format: args.time_format.clone(),
+        encoding: args.encoding,
+        recognizer: Recognizer::load(&args.format_files).map_err(usage)?,
+    };
+
     let files = if args.files.is_empty() { vec![Source::from("-")] } else { args.files.clone() };
     let mut sender = Sender { client: Client::new(&args.client)?, sent: 0, rejected: BTreeMap::new() };
     let mut is_incomplete = false;
@@ -89,7 +112,7 @@ pub async fn run(args: PushArgs) -> Result<Exit> {
         } else if labels.is_empty() {
             labels.insert("job".to_owned(), "push".to_owned());
         }
-        let pushed = push_file(&mut sender, file, &labels, &args).await;
+        let pushed = push_file(&mut sender, file, &labels, options.clone()).await;
         for (reason, count) in std::mem::take(&mut sender.rejected) {
             eprintln!("warning: the node rejected {count} lines of `{}`: {reason}", file.display());
             is_incomplete = true;
@@ -114,6 +137,17 @@ struct Report {
 }
 
 impl Report {
+    fn of_decoding(lines: &Lines, name: &str) -> Report {
+        let foreign = "are not UTF-8 and were read as windows-1252; use --encoding to set another encoding";
+        let replaced = "have bytes that are invalid in their encoding and were replaced with U+FFFD";
+
+        let mut report = Report::default();
+        report.warn(lines.foreign, false, name, foreign);
+        report.warn(lines.replaced, true, name, replaced);
+        report.warn(lines.padded, false, name, "started with NUL bytes, which were removed");
+        report
+    }
+
     fn warn(&mut self, count: u64, is_loss: bool, name: &str, what: &str) {
         if count > 0 {
             self.notes.push(format!("warning: {count} lines of `{name}` {what}"));
@@ -166,26 +200,61 @@ impl Times {
 }
 
 /// Lines with their timestamps. `None` stands for the time of sending.
-type Batch = Vec<(Option<i64>, String)>;
+type Batch = Vec<(Option<i64>, String, Boundary)>;
 
-async fn push_file(sender: &mut Sender, file: &Path, labels: &LabelMap, args: &PushArgs) -> Result<Report> {
+async fn push_file(
+    sender: &mut Sender,
+    file: &Path,
+    labels: &LabelMap,
+    options: ReadOptions,
+) -> Result<Report> {
     let source =
         text::open(file).map_err(|error| usage(format!("cannot read `{}`: {error}", file.display())))?;
     let (batches, mut read) = mpsc::channel(AHEAD);
-    let (own_times, format) = (args.own_times || args.time_format.is_some(), args.time_format.clone());
-    let reader = Reader { path: file.to_owned(), own_times, format, batches };
-    let encoding = args.encoding;
+    let multiline = options.multiline;
+    let reader = Reader { path: file.to_owned(), options, batches };
     // Not a runtime task: reading a terminal can block indefinitely, and the command must be able to exit.
-    let reading = std::thread::spawn(move || reader.read(source, encoding));
+    let reading = std::thread::spawn(move || reader.read(source));
+
+    // The events of a file must not depend on timing, or importing it again could store lines twice.
+    let is_pipe = modified(file).is_none();
+    let mut batch = Batch::new();
     let mut last = 0;
-    while let Some(mut batch) = read.recv().await {
-        while bytes(&batch) < BATCH_BYTES_MAX && batch.len() < BATCH_LINES_MAX {
-            let Ok(more) = read.try_recv() else { break };
-            batch.extend(more);
+    loop {
+        let lines = tokio::select! {
+            biased;
+            lines = read.recv() => lines,
+            () = tokio::time::sleep(EVENT_WAIT), if is_pipe && !batch.is_empty() => None,
+        };
+        let unfinished = match lines {
+            None if batch.is_empty() => break,
+            None => None,
+            Some(lines) => {
+                append(&mut batch, lines);
+                while bytes(&batch) < BATCH_BYTES_MAX && batch.len() < BATCH_LINES_MAX {
+                    let Ok(more) = read.try_recv() else { break };
+                    append(&mut batch, more);
+                }
+                batch.pop_if(|_| multiline)
+            }
+        };
+
+        if !batch.is_empty() {
+            sender.push(labels, &batch, &mut last).await?;
         }
-        sender.push(labels, &batch, &mut last).await?;
+        batch = Batch::from_iter(unfinished);
     }
     reading.join().unwrap_or_else(|_| Err(anyhow::anyhow!("failed to read `{}`", file.display())))
+}
+
+/// Adds lines to a batch, and joins those that continue an event.
+fn append(batch: &mut Batch, lines: Batch) {
+    for (time, line, boundary) in lines {
+        match batch.last_mut() {
+            Some((_, event, _)) if boundary == Boundary::Continuation => event.extend(["\n", &line]),
+            _ => batch.push((time, line, boundary)),
+        }
+    }
 }
 
 fn usage(message: String) -> ExitError {
@@ -193,19 +262,46 @@ fn usage(message: String) -> ExitError {
 }
 
 fn bytes(batch: &Batch) -> usize {
-    batch.iter().map(|(_, line)| line.len()).sum()
+    batch.iter().map(|(_, line, _)| line.len()).sum()
+}
+
+#[derive(Clone, Default)]
+struct ReadOptions {
+    own_times: bool,
+    multiline: bool,
+    format: Option<TimeFormat>,
+    encoding: Option<&'static Encoding>,
+    recognizer: Recognizer,
 }
 
 struct Reader {
     path: PathBuf,
-    own_times: bool,
-    format: Option<TimeFormat>,
+    options: ReadOptions,
     batches: mpsc::Sender<Batch>,
 }
 
 impl Reader {
+    fn clock(&self, written: i64) -> LineClock {
+        LineClock::new(written, TimeZone::system()).for_import(self.options.format.clone())
+    }
+
+    /// Reads a file whose dates have no year, to find how many years before its end it starts. The second pass reports errors.
+    fn count_years(&mut self, modified: i64) -> Option<u8> {
+        let mut lines = Lines::new(text::open(&self.path).ok()?, "", self.options.encoding).ok()?;
+        let mut clock = self.clock(modified);
+        clock.set_now(SystemClock.now());
+
+        while (lines.read < YEAR_PROBE_LINES || clock.anniversaries().is_some())
+            && let Ok(Some(line)) = lines.line()
+        {
+            clock.read_event(line.as_bytes(), self.options.recognizer.read(line.as_bytes()));
+        }
+        clock.anniversaries()
+    }
+
     /// Reads until the input ends or the receiver is dropped, and returns the report.
-    fn read(self, source: text::Source, encoding: Option<&'static Encoding>) -> Result<Report> {
+    fn read(mut self, source: text::Source) -> Result<Report> {
+        let ReadOptions { own_times, multiline, encoding, .. } = self.options;
         let name = self.path.display().to_string();
         let mut lines = Lines::new(source, &name, encoding).map_err(|error| {
             match error.get_ref().is_some_and(|inner| inner.is::<NoText>()) {
@@ -214,21 +310,36 @@ impl Reader {
             }
         })?;
         let modified = modified(&self.path);
-        let mut clock =
-            LineClock::new(modified.unwrap_or_default(), TimeZone::system()).for_import(self.format);
-        let (mut times, mut has_times, mut batch, mut size) = (Times::default(), false, Batch::new(), 0);
+        let mut clock = self.clock(modified.unwrap_or_default());
+        if let Some(modified) = modified.filter(|_| own_times) {
+            clock.set_anniversaries(self.count_years(modified).unwrap_or(0));
+        }
+
+        let mut boundaries = Boundaries::default();
+        let mut overflows = 0;
+        let mut times = Times::default();
+        let mut has_times = false;
+        let mut batch = Batch::new();
+        let mut size = 0;
         while let Some(line) = lines.line().with_context(|| format!("read `{name}`"))? {
             let mut time = None;
-            if self.own_times || lines.read == 1 {
+            let mut boundary = Boundary::Start;
+            if own_times || multiline || lines.read == 1 {
                 let now = SystemClock.now();
                 clock.set_now(now);
                 clock.handle_written(modified.unwrap_or(now));
-                let found = clock.read(&line);
+
+                let event = self.options.recognizer.read(line.as_bytes());
+                let found = clock.read_event(line.as_bytes(), event);
+                if multiline {
+                    boundary = boundaries.classify(line.as_bytes(), event, found.1);
+                }
+                overflows += u64::from(boundary == Boundary::Overflow);
                 has_times |= matches!(found.1, Timestamp::Usable(_));
-                time = self.own_times.then(|| times.add(found));
+                time = own_times.then(|| times.add(found));
             }
             size += line.len();
-            batch.push((time, line));
+            batch.push((time, line, boundary));
             let is_full = batch.len() >= BATCH_LINES_MAX || size >= BATCH_BYTES_MAX;
             if is_full || !lines.has_more() {
                 size = 0;
@@ -237,22 +348,16 @@ impl Reader {
                 }
             }
         }
-        let mut report = Report::default();
+
+        let mut report = Report::of_decoding(&lines, &name);
         report.warn(
-            lines.foreign,
+            overflows,
             false,
             &name,
-            "are not UTF-8 and were read as windows-1252; use --encoding to set another encoding",
+            "started another entry, because their event is larger than 128 KiB",
         );
-        report.warn(
-            lines.replaced,
-            true,
-            &name,
-            "have bytes that are invalid in their encoding and were replaced with U+FFFD",
-        );
-        report.warn(lines.padded, false, &name, "started with NUL bytes, which were removed");
         times.report(&name, &mut report);
-        if has_times && !self.own_times {
+        if has_times && !own_times {
             report.notes.push(format!(
                 "lines of `{name}` were stored with the current time; use --own-times to keep their \
                  timestamps"
@@ -281,7 +386,7 @@ impl Sender {
     async fn push(&mut self, labels: &LabelMap, batch: &Batch, last: &mut i64) -> Result<()> {
         let values: Vec<_> = batch
             .iter()
-            .map(|(time, line)| json!([time.unwrap_or_else(|| next_time(last)).to_string(), line]))
+            .map(|(time, line, _)| json!([time.unwrap_or_else(|| next_time(last)).to_string(), line]))
             .collect();
         let body = json!({"streams": [{"stream": labels, "values": values}]}).to_string().into_bytes();
         let taken = batch.len() as u64;
@@ -373,13 +478,17 @@ mod tests {
 
     use tokio::sync::mpsc;
 
-    use super::{BATCH_LINES_MAX, Batch, Reader, Report, next_time, rejected};
+    use super::{BATCH_LINES_MAX, Batch, ReadOptions, Reader, Report, next_time, rejected};
 
     /// The batches of a text, and its report.
     fn read(text: &str, own_times: bool) -> (Vec<Batch>, Report) {
         let (batches, mut read) = mpsc::channel(100);
-        let reader = Reader { path: "a.log".into(), own_times, format: None, batches };
-        let report = reader.read(Box::new(Cursor::new(text.as_bytes().to_vec())), None).unwrap();
+        let reader = Reader {
+            path: "a.log".into(),
+            options: ReadOptions { own_times, ..ReadOptions::default() },
+            batches,
+        };
+        let report = reader.read(Box::new(Cursor::new(text.as_bytes().to_vec()))).unwrap();
         let mut all = Vec::new();
         while let Ok(batch) = read.try_recv() {
             all.push(batch);
@@ -397,9 +506,9 @@ mod tests {
     fn lines_keep_their_own_times_on_request_alone_and_the_user_is_told() {
         let text = "2025-09-22T04:51:01Z a\n  at b\n";
         let (batches, Report { notes, .. }) = read(text, false);
-        assert!(batches.concat().iter().all(|(time, _)| time.is_none()) && notes[0].contains("--own-times"));
+        assert!(batches.concat().iter().all(|(time, ..)| time.is_none()) && notes[0].contains("--own-times"));
         let (batches, report) = read(text, true);
-        let times: Vec<_> = batches.concat().iter().map(|(time, _)| time.unwrap()).collect();
+        let times: Vec<_> = batches.concat().iter().map(|(time, ..)| time.unwrap()).collect();
         assert_eq!(times, [1_758_516_661_000_000_000, 1_758_516_661_000_000_001]);
         let summary = "`a.log`: 1 of 2 lines had no usable timestamp; the time range is 2025-09-22T04:51:01Z to \
                        2025-09-22T04:51:01Z";

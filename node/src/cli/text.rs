@@ -1,8 +1,10 @@
-//! Reads lines from a file or a pipe, handling compression, text encodings and both kinds of line ending.
+//! Reads lines from a file or a pipe, handling compression, text encodings and line endings.
 //!
 //! Binary input is rejected before anything is sent, with a command that converts it to text. An encoding is
 //! detected by its byte order mark. Legacy encodings such as Latin-1 cannot be detected, so lines that are
 //! not UTF-8 are read as windows-1252 and counted.
+
+mod framing;
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -81,7 +83,7 @@ pub(super) fn open(path: &Path) -> io::Result<Source> {
 }
 
 impl Lines {
-    /// Detects the compression and the encoding. It waits only for the first bytes.
+    /// Detects the compression and the encoding. It waits for the first line, or for the end of a JSON array.
     ///
     /// # Errors
     /// The input cannot be read, or it is binary ([`NoText`]).
@@ -104,8 +106,8 @@ impl Lines {
                 Box::new(source)
             }
         };
-        let (text, fallback) = (BufReader::with_capacity(BUFFER_BYTES, text), WINDOWS_1252);
-        Ok(Lines { text, fallback, read: 0, foreign: 0, padded: 0, replaced: 0, is_decoded })
+        let text = framing::into_lines(BufReader::with_capacity(BUFFER_BYTES, text))?;
+        Ok(Lines { text, fallback: WINDOWS_1252, read: 0, foreign: 0, padded: 0, replaced: 0, is_decoded })
     }
 
     /// The next line without its line ending, or `None` at the end.
@@ -210,6 +212,7 @@ mod tests {
         let forms = [
             ("plain", plain.to_vec()),
             ("Windows' line ends", text.replace('\n', "\r\n").into_bytes()),
+            ("CR alone", text.replace('\n', "\r").into_bytes()),
             ("UTF-8 with a mark", marked.clone().into_bytes()),
             ("UTF-16LE", utf16(&marked, u16::to_le_bytes)),
             ("UTF-16BE", utf16(&marked, u16::to_be_bytes)),
@@ -261,6 +264,16 @@ mod tests {
         ) {
             let text = lines.join("\n") + if ends { "\n" } else { "" };
             for (form, bytes) in forms(&text) {
+                prop_assert_eq!(read(&bytes, None), Ok((lines.clone(), 0)), "{}", form);
+            }
+        }
+
+        #[test]
+        fn an_array_gives_its_documents(texts in prop::collection::vec(r#"[a ,"\\\[\]{}\n]{0,9}"#, 1..5)) {
+            let documents: Vec<_> = texts.iter().map(|text| serde_json::json!({"a": [text, 1]})).collect();
+            let lines: Vec<_> = documents.iter().map(ToString::to_string).collect();
+
+            for (form, bytes) in forms(&serde_json::to_string_pretty(&documents).unwrap()) {
                 prop_assert_eq!(read(&bytes, None), Ok((lines.clone(), 0)), "{}", form);
             }
         }

@@ -13,6 +13,7 @@ const MODULES: &[&str] = &[
     "departure",
     "doctor",
     "doors",
+    "events",
     "harness",
     "import",
     "index_damage",

@@ -302,6 +302,11 @@ impl Known {
         }
     }
 
+    /// The modification time when lines were last read.
+    pub(super) fn modified(&self) -> Option<i64> {
+        self.open.as_ref()?.written
+    }
+
     /// Reads the next lines. Closes the file once no more lines are expected and all are acknowledged.
     pub(super) fn read(&mut self, now: i64, metrics: &Metrics) -> Option<Chunk> {
         let (record, open) = (&self.record, self.open.as_mut()?);

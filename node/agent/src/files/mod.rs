@@ -368,6 +368,11 @@ impl Tracker {
         file.map(|file| std::mem::take(&mut file.context)).unwrap_or_default()
     }
 
+    /// The modification time of the last chunk's file.
+    pub(crate) fn last_modified(&self) -> Option<i64> {
+        self.files.get(self.turn.checked_sub(1)?)?.modified()
+    }
+
     /// The files of this job. Files of other jobs are listed only so that they can be taken over, and those jobs track
     /// them.
     fn own_files(&mut self) -> impl Iterator<Item = &mut Known> {

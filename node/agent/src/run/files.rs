@@ -1,5 +1,6 @@
 //! Reads the files of a job for one destination. It has its own thread, because disk reads block.
 
+use std::num::NonZeroI64;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,8 +72,8 @@ impl FileReader {
                 next_look = self.look();
             }
             let is_drained = loop {
-                let Some(chunk) = self.read() else { break true };
-                let (entries, start) = (self.entries(chunk), Instant::now());
+                let Some((chunk, modified)) = self.read() else { break true };
+                let (entries, start) = (self.entries(chunk, modified), Instant::now());
                 self.worker.give(entries).await;
                 let now = Instant::now();
                 if now - start >= STALL_MIN {
@@ -98,7 +99,8 @@ impl FileReader {
         }
     }
 
-    fn read(&mut self) -> Option<Chunk> {
+    /// The next lines, and the modification time of their file.
+    fn read(&mut self) -> Option<(Chunk, Option<NonZeroI64>)> {
         let (now, mut tracker) = (self.worker.shared.clock.now(), lock(&self.tracker));
         let chunk = loop {
             match tracker.read(now) {
@@ -109,7 +111,7 @@ impl FileReader {
         };
         let earlier = |line| Entry { labels: chunk.labels.clone(), line, ..Entry::default() };
         self.worker.replay(tracker.take_context().into_iter().map(earlier).collect());
-        Some(chunk)
+        Some((chunk, tracker.last_modified().and_then(NonZeroI64::new)))
     }
 
     /// Scans for files and returns the time of the next scan.
@@ -129,7 +131,7 @@ impl FileReader {
         Instant::now() + (took * LOOK_SHARE).clamp(LOOK_MIN.min(self.period), self.period)
     }
 
-    fn entries(&self, chunk: Chunk) -> Vec<Entry> {
+    fn entries(&self, chunk: Chunk, modified: Option<NonZeroI64>) -> Vec<Entry> {
         let (shared, texts) = (&self.worker.shared, chunk.lines.texts);
         if self.counts {
             let path = [("path", chunk.path.as_str())];
@@ -145,7 +147,9 @@ impl FileReader {
                 continue;
             };
             let (labels, receipts) = (chunk.labels.clone(), chunk.lines.receipts.line(number));
-            entries.push(Entry::new(labels, timestamp, line, receipts));
+            let mut entry = Entry::new(labels, timestamp, line, receipts);
+            entry.extracted.modified = modified;
+            entries.push(entry);
         }
         chunk.lines.receipts.settle();
         entries

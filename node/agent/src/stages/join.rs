@@ -15,7 +15,7 @@ use crate::limits::{LINE_BYTES_MAX, STREAMS_KEPT_MAX};
 use crate::loss::{Effect, Loss};
 use crate::yaml::{Problem, Section};
 
-const SPLIT: Loss = Loss {
+pub(super) const SPLIT: Loss = Loss {
     effect: Effect::Altered,
     reason: "multiline_split",
     message: "a multiline block was sent in several parts",
@@ -23,23 +23,35 @@ const SPLIT: Loss = Loss {
 
 /// Lines that belong together and may not be complete.
 #[derive(Debug)]
-struct Block {
+pub(super) struct Block {
     first: Entry,
     text: BytesMut,
     /// Whether the last line ended with a newline.
     has_newline: bool,
     lines: u64,
     /// When the last of them came, ns.
-    changed: i64,
+    pub(super) changed: i64,
 }
 
 impl Block {
-    fn new(first: Entry, now: i64) -> Block {
+    pub(super) fn new(first: Entry, now: i64) -> Block {
         let (text, has_newline) = (BytesMut::from(&first.line[..]), first.line.ends_with(b"\n"));
         Block { first, text, has_newline, lines: 1, changed: now }
     }
 
-    fn into_entry(self) -> Entry {
+    pub(super) fn append(&mut self, entry: Entry, now: i64) {
+        // The `docker` stage leaves the newline at the end of each line.
+        if !self.has_newline {
+            self.text.extend_from_slice(b"\n");
+        }
+        self.has_newline = entry.line.ends_with(b"\n");
+        self.text.extend_from_slice(&entry.line);
+        self.first.receipts.join(entry.receipts);
+        self.lines += 1;
+        self.changed = now;
+    }
+
+    pub(super) fn into_entry(self) -> Entry {
         let mut entry = self.first;
         entry.line = self.text.freeze();
         entry
@@ -73,7 +85,7 @@ impl Multiline {
 }
 
 impl Stage for Multiline {
-    fn process(&mut self, mut entry: Entry, now: &Now<'_>, next: Next<'_>) {
+    fn process(&mut self, entry: Entry, now: &Now<'_>, next: Next<'_>) {
         let begins = self.first_line.is_match(&entry.line);
         let Some(block) = self.blocks.get_mut(&entry.labels) else {
             if !begins {
@@ -92,15 +104,7 @@ impl Stage for Multiline {
         }
         let block = match block {
             Some(block) => {
-                // The `docker` stage leaves the newline at the end of each line.
-                if !block.has_newline {
-                    block.text.extend_from_slice(b"\n");
-                }
-                block.has_newline = entry.line.ends_with(b"\n");
-                block.text.extend_from_slice(&entry.line);
-                block.first.receipts.join(std::mem::take(&mut entry.receipts));
-                block.lines += 1;
-                block.changed = now.time;
+                block.append(entry, now.time);
                 block
             }
             empty => {

@@ -11,6 +11,7 @@ mod filter;
 mod join;
 mod json;
 mod label;
+mod log_format;
 mod mask;
 mod metric;
 mod pieces;
@@ -65,7 +66,7 @@ fn reads_timestamps(node: &Node) -> bool {
         Content::List(items) => items.iter().any(reads_timestamps),
         Content::Map(pairs) => pairs.iter().any(|(_, name, config)| match name.as_str() {
             "match" | "stages" => reads_timestamps(config),
-            name => matches!(name, "timestamp" | "cri" | "docker"),
+            name => matches!(name, "timestamp" | "log_format" | "cri" | "docker"),
         }),
         _ => false,
     }
@@ -251,6 +252,7 @@ fn read_stage(item: &Node, remarks: &Remarks) -> Result<(String, Box<dyn Stage>)
         "limit" => filter::Limit::read(&section).map(boxed),
         "sampling" => filter::Sampling::read(&section).map(boxed),
         "multiline" => join::Multiline::read(&section).map(boxed),
+        "log_format" => log_format::LogFormat::read(&section).map(boxed),
         "pack" => join::Pack::read(&section).map(boxed),
         "docker" => Ok(boxed(container::Docker::new())),
         "cri" => container::Cri::read(&section).map(boxed),

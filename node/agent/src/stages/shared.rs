@@ -48,6 +48,7 @@ impl SharedPipeline {
         check_tenant: &dyn Fn(Option<&str>) -> Result<(), String>,
     ) -> Result<SharedPipeline, Problem> {
         let remarks = Remarks::default();
+        reject_file_access(list)?;
         let mut first = Pipeline::read_nested(Some(list), &remarks)?;
         check(list, check_tenant)?;
         if let Some(remark) = remarks.into_vec().into_iter().next() {
@@ -91,6 +92,21 @@ impl SharedPipeline {
             buckets.clone_from(limits.next().expect("every instance has the same stages"));
         });
         pipeline
+    }
+}
+
+/// Rejects `log_format` before it is built, because building it reads the files that it names.
+fn reject_file_access(node: &Node) -> Result<(), Problem> {
+    match &node.content {
+        Content::List(items) => items.iter().try_for_each(reject_file_access),
+        Content::Map(pairs) => pairs.iter().try_for_each(|(line, name, config)| match name.as_str() {
+            "log_format" => {
+                Err(Problem::new(*line, "the `log_format` stage cannot run in a node; run it in the agent"))
+            }
+            "match" | "stages" => reject_file_access(config),
+            _ => Ok(()),
+        }),
+        _ => Ok(()),
     }
 }
 

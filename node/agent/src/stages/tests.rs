@@ -239,3 +239,44 @@ fn every_unintended_change_is_counted_by_reason() {
         assert_eq!(run.reasons(), [reason], "{stages}");
     }
 }
+
+#[test]
+fn log_format_reports_future_timestamps_and_late_continuations() {
+    let mut run = Run::new("[log_format: {}]");
+    run.give(&[format!("{TIME} ERROR a"), "2200-01-01T00:00:00Z ERROR b".to_owned()]);
+    assert_eq!(offsets(&run.wait(PIECE_WAIT)), [0]);
+
+    run.give(&["\tat c"]);
+    assert_eq!(texts(&run.wait(PIECE_WAIT)), ["\tat c"]);
+    assert_eq!(run.reasons(), ["multiline_split", "timestamp_future"]);
+}
+
+#[test]
+fn log_format_reads_a_number_after_a_word_only_in_a_log_with_unix_times() {
+    let mut run = Run::new("[log_format: {multiline: false}]");
+    let entries = run.give(&["order 1234567890", "- 1704067199 a", "ALERT 1704067200 b"]);
+
+    assert_eq!(offsets(&entries), [-NANOS, -1_000_000_000, 0]);
+}
+
+#[test]
+fn a_node_rejects_log_format_without_reading_its_files() {
+    let stages = r#"[match: {selector: '{a="b"}', stages: [log_format: {format_files: [missing.toml]}]}]"#;
+    let problem = super::SharedPipeline::read(&read(stages).unwrap(), &|_| Ok(())).unwrap_err();
+
+    assert!(problem.message.contains("cannot run in a node"), "{problem}");
+    assert!(build(stages).unwrap_err().message.contains("missing.toml"));
+}
+
+proptest! {
+    #[test]
+    fn log_format_keeps_all_text_in_order(
+        lines in proptest::collection::vec("(|\t|# Time: |Oct  1 02:00:00 |2023-10-29 02:30:00 ERROR ){2}\\PC{0,9}", 1..9),
+    ) {
+        let mut run = Run::new("[log_format: {location: Europe/Berlin}]");
+        let mut events = run.give(&lines);
+        events.extend(run.wait(PIECE_WAIT));
+
+        assert_eq!(texts(&events).join("\n"), lines.join("\n"));
+    }
+}

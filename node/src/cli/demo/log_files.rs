@@ -10,10 +10,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use encoding_rs::UTF_8;
+use grapevine_agent::events::{Boundaries, Boundary, Recognizer, service_of_path};
 use grapevine_agent::files::disk::{Disk, OpenFile, SystemDisk, read_full};
 use grapevine_agent::files::{Chunk, Target, Tracker, inflate};
+use grapevine_agent::timestamp::LineClock;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
-use grapevine_ingest::timestamp::LineClock;
 use jiff::tz::TimeZone;
 
 use super::feed::{BYTES_MAX, Enough, LINE_BYTES_MAX, LINES_MAX, Outlet, Record};
@@ -43,6 +44,9 @@ pub(super) struct LogFile {
     path: String,
     host: String,
     clock: LineClock,
+    boundaries: Boundaries,
+    /// The event that the next chunk may continue.
+    unfinished: Option<Record>,
     /// `None` until the file is known to contain text.
     tracker: Option<Tracker>,
 }
@@ -62,7 +66,14 @@ pub(super) fn read(root: &Path, host: &str, outlet: &mut Outlet) -> Vec<LogFile>
     let mut tailed = Vec::new();
     for (Reverse(modified), path) in &found {
         let clock = LineClock::new(*modified, TimeZone::system());
-        let mut file = LogFile { path: path.clone(), host: host.to_owned(), clock, tracker: None };
+        let mut file = LogFile {
+            path: path.clone(),
+            host: host.to_owned(),
+            clock,
+            boundaries: Boundaries::default(),
+            unfinished: None,
+            tracker: None,
+        };
         let can_grow = file.read_existing(&mut budget, outlet).unwrap_or(false);
         // The tracker of the original follows it through rotations. Tailing both would read those lines twice.
         let original = original_path(path);
@@ -176,6 +187,9 @@ impl LogFile {
                 break;
             }
         }
+        if self.flush(outlet) == Err(Enough) {
+            budget.lines = 0;
+        }
         if content == Content::CompressedText && self.next_chunk().is_some() {
             outlet.mark_incomplete();
         }
@@ -194,7 +208,11 @@ impl LogFile {
             self.clock.handle_written(modified.unwrap_or_else(|_| SystemClock.now()));
             self.send(chunk, outlet)?;
         }
-        Ok(())
+        self.flush(outlet)
+    }
+
+    fn flush(&mut self, outlet: &mut Outlet) -> Result<(), Enough> {
+        self.unfinished.take().map_or(Ok(()), |record| outlet.put(record))
     }
 
     fn track_from(&mut self, offset: u64) {
@@ -219,20 +237,36 @@ impl LogFile {
         self.tracker.as_mut()?.read(SystemClock.now())
     }
 
-    /// Sends the lines with the times that are written in them. Long lines are split, and blank ones are skipped.
+    /// Sends the events with the times that are written in them. Long ones are split, and blank lines are skipped.
     fn send(&mut self, chunk: Chunk, outlet: &mut Outlet) -> Result<(), Enough> {
         // The demo saves no positions. The next run reads the lines again, and the node deduplicates them.
         chunk.lines.receipts.settle();
         let mut labels = LabelMap::clone(&chunk.labels);
         labels.insert("filename".to_owned(), original_path(&chunk.path).to_owned());
+        labels.insert("service_name".to_owned(), service_of_path(&chunk.path).to_owned());
         let labels = Arc::new(labels);
+
+        let mut recognizer = Recognizer::default();
         for text in chunk.lines.texts {
             let text = String::from_utf8_lossy(text.trim_ascii_end());
             let mut rest: &str = &text;
             while !rest.is_empty() {
                 let (line, after) = rest.split_at(rest.floor_char_boundary(LINE_BYTES_MAX));
-                let timestamp = self.clock.time_of(line);
-                outlet.put(Record { labels: labels.clone(), timestamp, line: line.to_owned() })?;
+                let event = recognizer.read(line.as_bytes());
+                let (timestamp, found) = self.clock.read_event(line.as_bytes(), event);
+
+                match (self.boundaries.classify(line.as_bytes(), event, found), &mut self.unfinished) {
+                    (Boundary::Continuation, Some(record))
+                        if record.line.len() + line.len() < LINE_BYTES_MAX =>
+                    {
+                        record.line.extend(["\n", line])
+                    }
+                    _ => {
+                        self.flush(outlet)?;
+                        self.unfinished =
+                            Some(Record { labels: labels.clone(), timestamp, line: line.to_owned() });
+                    }
+                }
                 rest = after;
             }
         }

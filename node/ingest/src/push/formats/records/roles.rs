@@ -22,7 +22,7 @@ const MESSAGE_FIELDS: [&str; 11] = [
 ];
 const EVENT_ID_FIELDS: [&str; 3] = ["winlog.event_id", "System.EventID", "EventID"];
 /// The computer of a Windows event comes first, because `host.name` may be the collector of forwarded events.
-const HOST_FIELDS: [&str; 12] = [
+const HOST_FIELDS: [&str; 13] = [
     "winlog.computer_name",
     "System.Computer",
     "Computer",
@@ -35,6 +35,7 @@ const HOST_FIELDS: [&str; 12] = [
     "fromhost",
     "resource.attributes.host.name",
     "Resource.host.name",
+    "Hostname",
 ];
 const SERVICE_FIELDS: [&str; 11] = [
     "service_name",

@@ -12,6 +12,8 @@ const CLOCK: &str = r"(?<h>\d{1,2}):(?<m>\d\d):(?<s>\d\d)(?:[.,](?<f>\d{1,9}))?"
 const ZONE: &str =
     r"\s?(?<z>Z|(?:UTC|GMT)(?:[+-]\d{1,2}(?::?\d\d)?\b)?|[+-]\d\d:?\d\d\b|[+-]0\d\b|[A-Z]{2,3}T\b|MSK\b)?";
 const MONTH: &str = r"(?<N>(?i:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec))[a-z]{0,6}";
+/// A year after the time of day, where syslog has the host. It is not the start of `2001:db8::7` or `2024-core`.
+const YEAR: &str = r"(?<Y>(?:19|20)\d\d)(?:$|[^\w:.-]|[:.-](?:\s|$))";
 const UNIX_TIME: &str = r"(?<e>\d{10}(?:\d{3}){0,3})(?:\.(?<f>\d{1,9}))?";
 
 /// The number of formats at the start of [`DATES`] that are unambiguous enough for command-line arguments.
@@ -21,7 +23,7 @@ pub(super) const COMMON: usize = 3;
 pub(super) static DATES: LazyLock<Vec<Regex>> = LazyLock::new(|| {
     let formats = [
         // Sep 22 04:51:01, [Tue Sep 22 04:51:01.5 2026]
-        r"^(?:<\d+>)?\[?(?:[A-Z][a-z]{2} )?MONTH {1,2}(?<D>\d{1,2}) CLOCK(?: (?<Y>\d{4})\b)?",
+        r"^(?:<\d+>)?\[?(?:[A-Z][a-z]{2} )?MONTH {1,2}(?<D>\d{1,2}) CLOCK(?: YEAR)?(?: ?(?<z>UTC|[A-Z]{2,3}T) ?:)?",
         // 2026-09-22T04:51:01.5+02:00, 2026/09/22 04:51:01,500
         r"\b(?<Y>\d{4})[-/.](?<M>\d{1,2})[-/.](?<D>\d{1,2})[T ]{1,2}CLOCKZONE",
         // [22/Sep/2026:04:51:01 +0200], 22-Sep-2026 04:51:01.123, 22 Sep 2026 04:51:01
@@ -29,7 +31,7 @@ pub(super) static DATES: LazyLock<Vec<Regex>> = LazyLock::new(|| {
         // Sep 22, 2026 4:51:01 AM
         r"\bMONTH {1,2}(?<D>\d{1,2}),? (?<Y>\d{4}),? CLOCK(?: (?<p>[AP]M))?ZONE",
         // Tue Sep 22 04:51:01 UTC 2026
-        r"\b[A-Z][a-z]{2} MONTH {1,2}(?<D>\d{1,2}) CLOCK (?:(?<z>[A-Z]{3,5}|[+-]\d\d(?:\d\d)?) )?(?<Y>\d{4})\b",
+        r"\b[A-Z][a-z]{2} MONTH {1,2}(?<D>\d{1,2}) CLOCK (?:(?<z>[A-Z]{3,5}|[+-]\d\d(?:\d\d)?) )?YEAR",
         // 2026-09-22-04.51.01.123456
         r"\b(?<Y>\d{4})-(?<M>\d\d)-(?<D>\d\d)-(?<h>\d\d)[.:](?<m>\d\d)[.:](?<s>\d\d)(?:\.(?<f>\d{1,9}))?",
         // 20260922-4:51:1:500, 20260922 04:51:01.5
@@ -43,14 +45,19 @@ pub(super) static DATES: LazyLock<Vec<Regex>> = LazyLock::new(|| {
         // 09-22 04:51:01.500, [09.22 04:51:01]
         r"^\[?(?<M>\d\d)[-/.](?<D>\d\d) CLOCK",
         // I0922 04:51:01.500000
-        r"^[IWEF](?<M>\d\d)(?<D>\d\d) CLOCK",
+        r"^[IWEF](?<Y>20\d\d)?(?<M>\d\d)(?<D>\d\d) CLOCK",
         // 22.09.2026 04:51:01
         r"\b(?<D>\d{1,2})\.(?<M>\d{1,2})\.(?<Y>\d{4}),? CLOCK",
         // 9/22/2026 4:51:01 AM
         r"\b(?<M>\d{1,2})/(?<D>\d{1,2})/(?<Y>\d{4}),? CLOCK (?<p>[AP]M)",
+        // 22 Sep 04:51:01.500
+        r"^(?<D>\d\d) MONTH CLOCK",
+        // 2026 Sep 22 04:51:01
+        r"^(?<Y>20\d\d) MONTH {1,2}(?<D>\d{1,2}) CLOCKZONE",
     ];
-    let expanded =
-        |format: &str| format.replace("CLOCK", CLOCK).replace("ZONE", ZONE).replace("MONTH", MONTH);
+    let expanded = |format: &str| {
+        format.replace("CLOCK", CLOCK).replace("ZONE", ZONE).replace("MONTH", MONTH).replace("YEAR", YEAR)
+    };
     formats
         .iter()
         .map(|format| compile(&expanded(format)).expect("the tests compile these constants"))

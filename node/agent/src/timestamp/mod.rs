@@ -4,21 +4,26 @@
 //! file's modification time. Reading a file again gives the same times, so that its lines are not stored twice.
 
 pub mod format;
+mod header;
 pub mod units;
 mod value;
+mod years;
 mod zone;
 
 use std::collections::BTreeMap;
 
-use grapevine_agent::distinct::DistinctTimes;
+use grapevine_logql::formats::Event;
 use jiff::civil::DateTime;
 use jiff::tz::{Offset, TimeZone};
 use regex::bytes::{Captures, Regex};
 use serde_json::value::RawValue;
 
 use self::format::{COMMON, DATES, TimeFormat, UNIX};
-pub use self::value::of_value;
-pub(crate) use self::value::{FIELDS, of_text};
+pub(crate) use self::header::is_indented;
+#[doc(hidden)]
+pub use self::value::{FIELDS, of_text, of_value};
+use self::years::Years;
+use crate::distinct::DistinctTimes;
 
 /// How much of a line is searched for a timestamp in a format that is recognized automatically.
 const PREFIX_BYTES_MAX: usize = 256;
@@ -28,6 +33,10 @@ const IMPORT_TIMES_MAX: usize = 1 << 19;
 const DAY_NS: i64 = 86_400_000_000_000;
 /// How far an imported timestamp may be in the future. A node rejects later ones by default.
 const FUTURE_MAX_NS: i64 = 600_000_000_000;
+/// How far a wrong time zone can put a line into the future. A later date without a year is from last year.
+const ZONE_ERROR_MAX_NS: i64 = 14 * 3_600_000_000_000;
+/// How far lines may be out of order in the hour that occurs twice. A larger step back starts its second occurrence.
+const DISORDER_MAX_NS: i64 = 300_000_000_000;
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
@@ -40,22 +49,40 @@ pub struct LineClock {
     /// The current time, for an import. Otherwise no timestamp may be more than a day after `written`.
     now: Option<i64>,
     format: Option<TimeFormat>,
-    /// How the most recent timestamp was written.
-    style: Style,
+    /// Whether a timestamp counts only if it is in the header of its line.
+    needs_header: bool,
+    /// The zone that the log format of the most recent recognized line prescribes.
+    format_zone: Option<TimeZone>,
+    /// Whether the current event has a multi-line format, and whether its first line is indented.
+    is_multiline: bool,
+    is_indented: bool,
+    /// The most recent timestamp.
+    previous: Option<Candidate>,
+    years: Years,
+    /// The result of [`Self::anniversaries`] for the whole file.
+    anniversaries: u8,
     /// The time that the previous line was given.
     last: Option<i64>,
     times: DistinctTimes,
 }
 
+/// A timestamp in a line.
 #[derive(Clone, Copy, Debug)]
+struct Candidate {
+    time: i64,
+    style: Style,
+    start: usize,
+    end: usize,
+    has_year: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Style {
-    Unknown,
-    /// The format with this index in `DATES`, at this offset in the line.
-    Date {
-        index: usize,
-        start: usize,
-    },
+    /// The format with this index in `DATES`.
+    Date(usize),
     Unix,
+    /// A JSON field, or the user's format.
+    Other,
 }
 
 /// What a line says about its time.
@@ -70,13 +97,44 @@ impl LineClock {
     /// For a file that was last written at `written`. Timestamps without a zone are in `zone`.
     pub fn new(written: i64, zone: TimeZone) -> Self {
         let times = DistinctTimes::with_capacity(TIMES_MAX);
-        LineClock { zone, written, now: None, format: None, style: Style::Unknown, last: None, times }
+        LineClock {
+            zone,
+            written,
+            now: None,
+            format: None,
+            needs_header: false,
+            format_zone: None,
+            is_multiline: false,
+            is_indented: false,
+            previous: None,
+            years: Years::default(),
+            anniversaries: 0,
+            last: None,
+            times,
+        }
     }
 
     /// Prepares for importing a whole file, whose lines may be far out of order.
     #[doc(hidden)]
     pub fn for_import(self, format: Option<TimeFormat>) -> Self {
         LineClock { format, times: DistinctTimes::with_capacity(IMPORT_TIMES_MAX), ..self }
+    }
+
+    /// Prepares for any file, also one without timestamps, whose new lines must not move to dates that they mention.
+    pub(crate) fn for_agent(self, format: Option<TimeFormat>) -> Self {
+        LineClock { needs_header: format.is_none(), format, ..self }
+    }
+
+    /// How many anniversaries of the file's modification time the dates without a year have passed, if there were such dates.
+    #[doc(hidden)]
+    pub fn anniversaries(&self) -> Option<u8> {
+        self.years.total()
+    }
+
+    /// Takes the result of [`Self::anniversaries`] from an earlier pass over the file.
+    #[doc(hidden)]
+    pub fn set_anniversaries(&mut self, count: u8) {
+        self.anniversaries = count;
     }
 
     /// Accepts timestamps up to the current time, whatever the file's modification time is.
@@ -98,11 +156,13 @@ impl LineClock {
     /// Like [`Self::time_of`], and also returns what the line itself says.
     #[doc(hidden)]
     pub fn read(&mut self, line: &str) -> (i64, Timestamp) {
-        let timestamp = match self.find(line.as_bytes()) {
-            None => Timestamp::Missing,
-            Some(time) if time > self.latest() => Timestamp::Future,
-            Some(time) => Timestamp::Usable(time),
-        };
+        self.read_event(line.as_bytes(), &Event::default())
+    }
+
+    /// Like [`Self::read`], for a line whose log formats are known.
+    #[doc(hidden)]
+    pub fn read_event(&mut self, line: &[u8], event: &Event) -> (i64, Timestamp) {
+        let timestamp = self.timestamp(line, event);
         let time = match timestamp {
             Timestamp::Usable(time) => time,
             _ => self.last.unwrap_or(self.written.min(self.now.unwrap_or(i64::MAX))),
@@ -120,59 +180,128 @@ impl LineClock {
         self.now.map_or(self.written.saturating_add(DAY_NS), |now| now.saturating_add(FUTURE_MAX_NS))
     }
 
-    /// The first timestamp of a line. Later ones are part of its message.
-    fn find(&mut self, line: &[u8]) -> Option<i64> {
-        if let Some(TimeFormat(format)) = &self.format {
-            return format.captures_iter(line).find_map(|found| self.time(&found));
+    fn zone(&self) -> &TimeZone {
+        self.format_zone.as_ref().unwrap_or(&self.zone)
+    }
+
+    /// What the next line says about its time.
+    pub(crate) fn timestamp(&mut self, line: &[u8], event: &Event) -> Timestamp {
+        let formats = event.formats();
+        let is_multiline = formats.iter().any(|format| format.is_multiline());
+        if !formats.is_empty() {
+            self.format_zone = zone::of_formats(formats);
+            self.is_multiline = is_multiline;
         }
-        self.in_json_field(line).or_else(|| self.in_text(prefix(line)))
+
+        let Some(mut found) = self.find(line, event) else { return Timestamp::Missing };
+        if !found.has_year {
+            let back = self.anniversaries.saturating_sub(self.years.add(found.time));
+            found.time = self.years_before(found.time, back).unwrap_or(found.time);
+        }
+
+        self.previous = Some(found);
+        self.is_multiline = is_multiline;
+        self.is_indented = is_indented(line);
+        if found.time > self.latest() { Timestamp::Future } else { Timestamp::Usable(found.time) }
+    }
+
+    fn years_before(&self, time: i64, years: u8) -> Option<i64> {
+        let time = jiff::Timestamp::from_nanosecond(time.into()).ok().filter(|_| years > 0)?;
+        let civil = self.zone().to_datetime(time);
+        let earlier = civil.with().year(civil.year() - i16::from(years)).build().ok()?;
+
+        self.local(earlier).filter(|time| *time > 0)
+    }
+
+    /// The timestamp that a format names, or else the first one. Later ones are part of the message.
+    fn find(&self, line: &[u8], event: &Event) -> Option<Candidate> {
+        let is_own = |found: &Candidate| !self.is_mentioned(line, event, found);
+        if let Some(TimeFormat(format)) = &self.format {
+            let find =
+                |text| format.captures_iter(text).find_map(|found| self.candidate(&found, Style::Other));
+            return event.time().and_then(find).or_else(|| find(line).filter(is_own));
+        }
+
+        let is_start = !event.formats().iter().any(|format| format.is_continuation(line));
+        let captured = event.time().filter(|_| is_start).and_then(|text| self.in_capture(line, text));
+        captured.or_else(|| self.in_json_field(line)).or_else(|| self.in_text(prefix(line)).filter(is_own))
+    }
+
+    /// Whether a timestamp is part of a message, such as a line of an SQL statement.
+    fn is_mentioned(&self, line: &[u8], event: &Event, found: &Candidate) -> bool {
+        let needs_header = self.needs_header || self.is_multiline && event.formats().is_empty();
+        let before = &line[..found.start];
+        let has_unix_times = self.previous.is_some_and(|previous| previous.style == Style::Unix);
+        let is_header = || match found.style {
+            Style::Unix => has_unix_times || header::precedes_number(before),
+            _ => header::precedes_date(before),
+        };
+
+        let Some(previous) = self.previous else {
+            return needs_header && !is_header();
+        };
+        let is_quoted = before.ends_with(b"'") && previous.start <= 1;
+        if found.start > previous.start && is_indented(line) && !self.is_indented {
+            return !is_header() || found.time.abs_diff(previous.time) > DAY_NS.unsigned_abs();
+        }
+        (needs_header || is_quoted) && !is_header()
+    }
+
+    /// Parses the text that a log format has captured. It is read in its place, because a zone or a year may follow it.
+    fn in_capture(&self, line: &[u8], text: &[u8]) -> Option<Candidate> {
+        let place = memchr::memmem::find(line, text);
+        let context = prefix(place.map_or(text, |start| &line[start..]));
+        let is_whole = |found: &Candidate| found.start == 0 && found.end >= text.len();
+        let found = self.in_text(context).filter(is_whole).or_else(|| self.in_value(text))?;
+
+        Some(Candidate { start: place.unwrap_or(0), ..found })
     }
 
     /// The time in a JSON line's own field, which counts more than a date in its message.
-    fn in_json_field(&self, line: &[u8]) -> Option<i64> {
+    fn in_json_field(&self, line: &[u8]) -> Option<Candidate> {
         line.starts_with(b"{").then_some(())?;
         let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(line).ok()?;
-        FIELDS.iter().find_map(|name| {
-            of_value(fields.get(*name)?.get().trim_matches('"').as_bytes(), self.written, &self.zone)
-        })
+        FIELDS.iter().find_map(|name| self.in_value(fields.get(*name)?.get().trim_matches('"').as_bytes()))
     }
 
-    fn in_text(&mut self, line: &[u8]) -> Option<i64> {
-        let dated = |index: usize| {
-            self.matched(&DATES[index], line).map(|(start, end, time)| (start, end, time, index))
-        };
-        let unix = || self.matched(&UNIX, line).filter(|(_, _, time)| *time <= self.latest());
-        let as_before = match self.style {
-            Style::Date { index, start } => {
-                dated(index).filter(|found| found.0 <= start).map(|found| found.2)
-            }
-            Style::Unix => unix().map(|found| found.2),
-            Style::Unknown => None,
-        };
+    fn in_value(&self, text: &[u8]) -> Option<Candidate> {
+        let time = of_value(text, self.written, self.zone())?;
+        let is_local = |_: &i64| of_value(text, self.written, &TimeZone::UTC) != Some(time);
+        let time = self.second_occurrence(time).filter(is_local).unwrap_or(time);
+
+        Some(Candidate { time, style: Style::Other, start: 0, end: 0, has_year: true })
+    }
+
+    fn in_text(&self, line: &[u8]) -> Option<Candidate> {
+        let matched = |format: &Regex, style| self.candidate(&format.captures(line)?, style);
+        let dated = |index: usize| matched(&DATES[index], Style::Date(index));
+        let unix = || matched(&UNIX, Style::Unix).filter(|found| found.time <= self.latest());
+        let as_before = self.previous.and_then(|previous| match previous.style {
+            Style::Date(index) => dated(index).filter(|found| found.start <= previous.start),
+            Style::Unix => unix(),
+            Style::Other => None,
+        });
         if as_before.is_some() {
             return as_before;
         }
+
         let date =
-            (0..DATES.len()).filter_map(dated).min_by_key(|(start, end, ..)| (*start, usize::MAX - end));
+            (0..DATES.len()).filter_map(dated).min_by_key(|found| (found.start, usize::MAX - found.end));
         // A number may be anything. It counts as a time in a file without dates, or if the date after it agrees.
-        let unix = unix().filter(|(at, _, time)| match date {
-            Some((start, _, date, _)) => *at < start && time.abs_diff(date) < DAY_NS.unsigned_abs(),
-            None => !matches!(self.style, Style::Date { .. }),
+        let unix = unix().filter(|number| match date {
+            Some(date) => {
+                number.start < date.start && number.time.abs_diff(date.time) < DAY_NS.unsigned_abs()
+            }
+            None => !matches!(self.previous, Some(Candidate { style: Style::Date(_), .. })),
         });
-        let (style, time) = match (unix, date) {
-            (Some((_, _, time)), _) => (Style::Unix, time),
-            (None, Some((start, _, time, index))) => (Style::Date { index, start }, time),
-            (None, None) => return None,
-        };
-        self.style = style;
-        Some(time)
+        unix.or(date)
     }
 
-    /// The start, the end and the value of a timestamp in `format`.
-    fn matched(&self, format: &Regex, line: &[u8]) -> Option<(usize, usize, i64)> {
-        let found = format.captures(line)?;
+    fn candidate(&self, found: &Captures<'_>, style: Style) -> Option<Candidate> {
         let span = found.name("e").or(found.get(0))?;
-        Some((span.start(), span.end(), self.time(&found)?))
+        let has_year = ["Y", "y", "e"].iter().any(|name| found.name(name).is_some());
+
+        Some(Candidate { time: self.time(found)?, style, start: span.start(), end: span.end(), has_year })
     }
 
     fn time(&self, found: &Captures<'_>) -> Option<i64> {
@@ -186,11 +315,11 @@ impl LineClock {
             Some(year) => self.at(found, i16::try_from(year).ok()?),
             None => {
                 // The latest year in which the date is not after the file's end. February 29 may be years back.
-                let written = jiff::Timestamp::from_nanosecond(self.written.into()).ok()?;
-                let years = (0..5).map(|back| self.zone.to_datetime(written).year() - back);
-                years
-                    .filter_map(|year| self.at(found, year))
-                    .find(|time| *time <= self.written.saturating_add(DAY_NS))
+                let future = self.now.map_or(i64::MAX, |now| now.saturating_add(ZONE_ERROR_MAX_NS));
+                let end = self.written.saturating_add(DAY_NS).min(future);
+                let last_year =
+                    self.zone().to_datetime(jiff::Timestamp::from_nanosecond(end.into()).ok()?).year();
+                (0..5).filter_map(|back| self.at(found, last_year - back)).find(|time| *time <= end)
             }
         };
         time.filter(|time| *time > 0)
@@ -211,14 +340,29 @@ impl LineClock {
         let second = small(second.min(59))?;
         let civil =
             DateTime::new(year, month, day, small(hour)?, small(minute)?, second, fraction(found)).ok()?;
-        let time = match text(found, "z") {
+        let zoned = match text(found, "z") {
             Some(zone) if zone.contains(['+', '-']) => {
-                offset(zone.trim_start_matches(char::is_alphabetic))?.to_timestamp(civil).ok()?
+                Some(offset(zone.trim_start_matches(char::is_alphabetic))?.to_timestamp(civil).ok()?)
             }
-            Some(name) => zone::resolve(civil, name, &self.zone)?,
-            None => self.zone.to_timestamp(civil).ok()?,
+            name => name.and_then(|name| zone::resolve(civil, name, self.zone())),
         };
-        i64::try_from(time.as_nanosecond()).ok()
+        zoned.map_or_else(|| self.local(civil), |time| i64::try_from(time.as_nanosecond()).ok())
+    }
+
+    fn local(&self, civil: DateTime) -> Option<i64> {
+        let time = i64::try_from(self.zone().to_timestamp(civil).ok()?.as_nanosecond()).ok()?;
+
+        Some(self.second_occurrence(time).unwrap_or(time))
+    }
+
+    /// The later meaning of a local time that occurs twice, if the log has passed the earlier one.
+    fn second_occurrence(&self, first: i64) -> Option<i64> {
+        let second = zone::repetition(first, self.zone())?;
+        let step = self.previous.map_or(i64::MAX, |previous| first.saturating_sub(previous.time));
+        // A quiet log shows no step back, but its modification time dates its last line.
+        let is_last_write = step > DISORDER_MAX_NS && self.written.abs_diff(second) < 10_000_000_000;
+
+        (step < -DISORDER_MAX_NS || is_last_write).then_some(second)
     }
 }
 
@@ -291,6 +435,9 @@ mod tests {
         check("20250922-4:51:1:25|Steps|x", "2025-09-22T03:51:01.025Z");
         check("20250922T045101Z x", "2025-09-22T04:51:01Z");
         check("I0922 04:51:01.500000 7 main.go:1] x", "2025-09-22T03:51:01.5Z");
+        check("22 Sep 04:51:01.5 x", "2025-09-22T03:51:01.5Z");
+        check("2024 Sep 22 04:51:01 x", "2024-09-22T03:51:01Z");
+        check("I20240922 04:51:01.5 x", "2024-09-22T03:51:01.5Z");
         check("7:M 22 Sep 2025 04:51:01.5 * ready", "2025-09-22T03:51:01.5Z");
         check("Sep 22, 2025 4:51:01 PM Main run", "2025-09-22T15:51:01Z");
         check("Mon Sep 22 04:51:01 UTC 2024 x", "2024-09-22T04:51:01Z");

@@ -6,7 +6,7 @@ use super::units::{self, NANOSECONDS_FROM};
 use super::{LineClock, prefix};
 
 /// The fields that can hold the timestamp, in order of priority.
-pub(crate) const FIELDS: [&str; 13] = [
+pub const FIELDS: [&str; 14] = [
     "@timestamp",
     "timestamp",
     "time",
@@ -20,6 +20,7 @@ pub(crate) const FIELDS: [&str; 13] = [
     "TimeCreated",
     "__REALTIME_TIMESTAMP",
     "date",
+    "EventTime",
 ];
 /// No timestamp is longer. Longer values are not parsed.
 const TIME_BYTES_MAX: usize = 128;
@@ -38,8 +39,8 @@ pub fn of_value(value: &[u8], now: i64, zone: &TimeZone) -> Option<i64> {
 }
 
 /// The first timestamp in a text, in any known format. `now` supplies a missing year.
-pub(crate) fn of_text(text: &[u8], now: i64, zone: &TimeZone) -> Option<i64> {
-    LineClock::new(now, zone.clone()).in_text(prefix(text))
+pub fn of_text(text: &[u8], now: i64, zone: &TimeZone) -> Option<i64> {
+    LineClock::new(now, zone.clone()).in_text(prefix(text)).map(|found| found.time)
 }
 
 fn date_and_time(text: &str, zone: &TimeZone) -> Option<i64> {

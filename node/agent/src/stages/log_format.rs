@@ -1,0 +1,178 @@
+//! The `log_format` stage, which gives lines the times that are written in them and joins multi-line events.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::tz::TimeZone;
+
+use super::join::{Block, SPLIT};
+use super::stage::{Next, Now, Stage};
+use crate::entry::Entry;
+use crate::events::{Boundaries, Boundary, Recognizer, service_of_path};
+use crate::labels::{FILENAME, Labels};
+use crate::limits::STREAMS_KEPT_MAX;
+use crate::loss::{Effect, Loss};
+use crate::timestamp::format::TimeFormat;
+use crate::timestamp::{LineClock, Timestamp};
+use crate::yaml::{Problem, Section};
+
+const FUTURE: Loss = Loss {
+    effect: Effect::Altered,
+    reason: "timestamp_future",
+    message: "a timestamp is in the future; treating the line as if it had none",
+};
+
+/// Writes that are at most this far apart count as simultaneous, in nanoseconds.
+const SAME_WRITE_NS: u64 = 10_000_000_000;
+/// An event that keeps growing is sent after this multiple of `max_wait_time`.
+const WAITS_MAX: i64 = 10;
+
+#[derive(Debug)]
+pub(super) struct LogFormat {
+    recognizer: Recognizer,
+    zone: TimeZone,
+    time_format: Option<TimeFormat>,
+    sets_time: bool,
+    sets_service: bool,
+    joins: bool,
+    wait: i64,
+    streams: BTreeMap<Arc<Labels>, Stream>,
+}
+
+#[derive(Debug)]
+struct Stream {
+    /// The labels of its output.
+    labels: Arc<Labels>,
+    clock: LineClock,
+    boundaries: Boundaries,
+    /// The latest timestamp, and the file's modification time when it was read.
+    latest: Option<(i64, i64)>,
+    /// The unfinished event. It holds the receipts of its lines, so the position stays before them.
+    block: Option<Block>,
+    /// When the first line of that event arrived.
+    started: i64,
+}
+
+impl LogFormat {
+    pub(super) fn read(section: &Section<'_>) -> Result<LogFormat, Problem> {
+        let problem = |message: String| Problem::new(section.line, message);
+        let zone = match section.text("location")?.as_deref() {
+            None | Some("Local") => TimeZone::system(),
+            Some(name) => TimeZone::get(name).map_err(|_| {
+                problem(format!("unknown `location` `{name}`; expected a time zone such as Europe/Berlin"))
+            })?,
+        };
+        let time_format = section.text("time_format")?.map(|format| TimeFormat::parse(&format)).transpose();
+        let wait = section.duration("max_wait_time")?.unwrap_or(Duration::from_secs(1));
+
+        Ok(LogFormat {
+            recognizer: Recognizer::load(&section.texts("format_files")?).map_err(problem)?,
+            zone,
+            time_format: time_format.map_err(|error| problem(format!("invalid `time_format`: {error}")))?,
+            sets_time: section.truth("timestamp")?.unwrap_or(true),
+            sets_service: section.truth("service_from_path")?.unwrap_or(false),
+            joins: section.truth("multiline")?.unwrap_or(true),
+            wait: i64::try_from(wait.as_nanos()).unwrap_or(i64::MAX),
+            streams: BTreeMap::new(),
+        })
+    }
+
+    fn add_stream(&mut self, entry: &Entry, now: &Now<'_>, next: Next<'_>) {
+        if self.streams.len() >= STREAMS_KEPT_MAX {
+            now.report(&SPLIT, entry, &"too many streams");
+            self.release(true, now, next);
+            self.streams.clear();
+        }
+
+        let mut labels = entry.labels.clone();
+        if let Some(path) = entry.labels.get(FILENAME).filter(|_| self.sets_service) {
+            let service = service_of_path(path).to_owned();
+            Arc::make_mut(&mut labels).entry("service_name".to_owned()).or_insert(service);
+        }
+
+        let clock = LineClock::new(now.time, self.zone.clone()).for_agent(self.time_format.clone());
+        let stream = Stream {
+            labels,
+            clock,
+            boundaries: Boundaries::default(),
+            latest: None,
+            block: None,
+            started: 0,
+        };
+        self.streams.insert(entry.labels.clone(), stream);
+    }
+}
+
+impl Stream {
+    /// Returns `None` for a new line without a timestamp, which keeps the time that its source gave it.
+    fn time(&mut self, timestamp: Timestamp, written: i64, now: i64) -> Option<i64> {
+        if let Timestamp::Usable(time) = timestamp {
+            self.latest = Some((time, written));
+        }
+
+        match self.latest {
+            Some((time, then)) if then.abs_diff(written) <= SAME_WRITE_NS => Some(time),
+            _ => (written.abs_diff(now) > SAME_WRITE_NS).then_some(written),
+        }
+    }
+
+    fn due(&self, wait: i64) -> Option<i64> {
+        let limit = self.started.saturating_add(wait.saturating_mul(WAITS_MAX));
+
+        self.block.as_ref().map(|block| block.changed.saturating_add(wait).min(limit))
+    }
+
+    fn flush(&mut self, next: Next<'_>) {
+        if let Some(block) = self.block.take() {
+            next(block.into_entry());
+        }
+    }
+}
+
+impl Stage for LogFormat {
+    fn process(&mut self, mut entry: Entry, now: &Now<'_>, next: Next<'_>) {
+        if !self.streams.contains_key(&entry.labels) {
+            self.add_stream(&entry, now, next);
+        }
+        let stream = self.streams.get_mut(&entry.labels).expect("the stream was added");
+        entry.labels = stream.labels.clone();
+
+        let written = entry.extracted.modified.map_or(now.time, |modified| modified.get().min(now.time));
+        stream.clock.set_now(now.time);
+        stream.clock.handle_written(written);
+
+        let event = self.recognizer.read(&entry.line);
+        let timestamp = stream.clock.timestamp(&entry.line, event);
+        if self.sets_time {
+            if timestamp == Timestamp::Future {
+                now.report(&FUTURE, &entry, &"check the `location` of the log_format stage");
+            }
+            entry.timestamp = stream.time(timestamp, written, now.time).unwrap_or(entry.timestamp);
+        }
+        if !self.joins {
+            return next(entry);
+        }
+
+        match (stream.boundaries.classify(&entry.line, event, timestamp), &mut stream.block) {
+            (Boundary::Continuation, Some(block)) => return block.append(entry, now.time),
+            (Boundary::Start, _) => {}
+            _ => now.report(&SPLIT, &entry, &"it reached max_wait_time or 128 KiB"),
+        }
+        stream.flush(next);
+        stream.block = Some(Block::new(entry, now.time));
+        stream.started = now.time;
+    }
+
+    fn release(&mut self, all: bool, now: &Now<'_>, next: Next<'_>) {
+        for stream in self.streams.values_mut() {
+            if stream.due(self.wait).is_some_and(|due| all || due <= now.time) {
+                stream.flush(next);
+            }
+        }
+    }
+
+    fn due(&self) -> Option<i64> {
+        self.streams.values().filter_map(|stream| stream.due(self.wait)).min()
+    }
+}
