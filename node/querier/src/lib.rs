@@ -4,6 +4,7 @@
 
 pub mod columns;
 pub mod export;
+pub mod formats;
 pub mod frontend;
 pub mod label_queries;
 pub mod merge;
@@ -38,6 +39,7 @@ use self::columns::ColumnWorker;
 use self::columns::cache::ColumnCache;
 use self::columns::result_cache::ResultCache;
 use self::export::summary::{SUMMARIES_CACHED_MAX, Summary};
+use self::formats::FormatSource;
 use self::frontend::cluster_view::ClusterView;
 use self::read_repair::{NoReadRepair, ReadRepair};
 pub use self::request::context::{QueryContext, TENANT_LABEL};
@@ -74,6 +76,7 @@ pub struct Querier {
     /// The sites that it asks besides its own ring.
     sites: Arc<Mutex<Option<Arc<dyn SiteLinks>>>>,
     view: Arc<View>,
+    formats: Option<Arc<dyn FormatSource>>,
     progress: Option<watch::Sender<Progress>>,
     recorder: Recorder,
     /// The amount of text from which the replicas of a stream share its scan.
@@ -84,7 +87,7 @@ pub struct Querier {
 
 grapevine_base::thread_safe! {
     Querier: env ingester index packs columns results summaries deletes metrics neighbours freshness policy
-    sites view progress recorder shared_bytes_min delegated
+    sites view formats progress recorder shared_bytes_min delegated
 }
 
 /// A log query.
@@ -135,6 +138,7 @@ impl Querier {
             policy: None,
             sites: Arc::default(),
             view: Arc::default(),
+            formats: None,
             progress: None,
             recorder: Recorder::default(),
             shared_bytes_min: Arc::new(AtomicU64::new(SHARED_BYTES_MIN.get())),

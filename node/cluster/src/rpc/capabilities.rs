@@ -52,6 +52,11 @@ pub fn schedules_by_client(peer: &Peer) -> bool {
     divides_packs(peer)
 }
 
+/// Whether a node or a site with this version is known to have no log formats.
+pub fn lacks_log_formats(version: &str) -> bool {
+    ["0.1.", "0.2.", "0.3."].iter().any(|release| version.starts_with(release))
+}
+
 /// Whether a call failed because the node does not have the method.
 pub fn lacks_method(error: &CallError) -> bool {
     matches!(error, CallError::Refused { refusal, .. } if refusal.code == RefusalCode::UnknownMethod)

@@ -143,6 +143,8 @@ pub const ANNOUNCE_BATCH: Method = first(103);
 pub const RING_MEMBERS: Method = first(104);
 /// Like [`PACK`], but does not read the cold store.
 pub const HOT_PACK: Method = first(105);
+/// Syncs custom log formats.
+pub const FORMATS: Method = first(106);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -162,6 +164,7 @@ const ADDED: &[Method] = &[
     ANNOUNCE_BATCH,
     RING_MEMBERS,
     HOT_PACK,
+    FORMATS,
 ];
 
 fn known() -> impl Iterator<Item = Method> {

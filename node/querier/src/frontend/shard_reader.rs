@@ -19,6 +19,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::Querier;
+use crate::formats::older_releases::{for_older_node, is_older, needs_formats, node_warning};
 use crate::read_repair::{Readers, UNCONFIRMED_MAX, UNCONFIRMED_USUAL, UnconfirmedItem};
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
@@ -156,9 +157,19 @@ impl ShardReader {
         piece: &SubqueryContext,
         receiving: &Semaphore,
     ) -> Result<(Q::Found, QueryDiagnostics), ShardError> {
+        let is_older = querier.neighbours.get().is_some_and(|cluster| is_older(&cluster.view(), &self.node));
+        let changed = if is_older { for_older_node(question)? } else { None };
+        let question = changed.as_ref().unwrap_or(question);
+
         let reader = |error: &dyn ToString| ShardError::Reader(error.to_string());
         let body = encode(&Message::new(piece, question.wire())).map_err(|error| reader(&error))?;
-        self.exchange(querier, address, (Q::METHOD, body), question, piece, receiving).await
+        let (found, mut notes) =
+            self.exchange(querier, address, (Q::METHOD, body), question, piece, receiving).await?;
+
+        if is_older && question.log().is_some_and(|log| needs_formats(&log)) {
+            notes.warnings.push(node_warning(&self.node));
+        }
+        Ok((found, notes))
     }
 
     /// Sends an encoded subquery with the querier's view and restriction, and receives its result.

@@ -23,6 +23,7 @@ use super::log_job::{LogJob, LogWorker};
 use super::union::without_copies;
 use crate::Querier;
 use crate::columns::ColumnScan;
+use crate::formats::rewrite::{checked_text, without_formats};
 use crate::request::context::QueryContext;
 use crate::request::memory::{pairs_bytes, reserve_compiled};
 pub use crate::request::pipeline_options::OptionsOf;
@@ -409,6 +410,15 @@ impl Subquery for LogSubquery {
         self.span.range()
     }
 
+    fn log(&self) -> Option<LogExpr> {
+        Some((*self.log).clone())
+    }
+
+    fn with_log(&self, log: LogExpr) -> Result<Self, QueryError> {
+        checked_text(&Expr::Log(log.clone()))?;
+        Ok(LogSubquery { log: Arc::new(log), ..self.clone() })
+    }
+
     fn nothing(&self, _: &QueryContext) -> Self::Found {
         Vec::new()
     }
@@ -527,7 +537,7 @@ impl SiteSubquery for LogSubquery {
     }
 
     fn text(&self) -> String {
-        self.log.to_string()
+        without_formats(&self.log).to_string()
     }
 
     fn is_from(&self, site: &str, found: &Self::Found) -> bool {

@@ -8,7 +8,7 @@ use grapevine_base::pushdown::{self, ParsedLabel, Pushed};
 use grapevine_base::runtime::budget;
 use grapevine_cluster::rpc::methods;
 use grapevine_gossip::rpc::{Method, Refusal, RefusalCode};
-use grapevine_logql::ast::{Expr, Matcher};
+use grapevine_logql::ast::{Expr, LogExpr, Matcher};
 use grapevine_logql::eval_error::EvalError;
 use grapevine_logql::leaf_scan::{Fate, LeafScan};
 use grapevine_logql::parse::parse;
@@ -22,6 +22,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::metric_job::{MetricJob, MetricWorker};
 use crate::Querier;
 use crate::columns::ColumnScan;
+use crate::formats::older_releases::for_older_node;
+use crate::formats::rewrite::{checked_text, replace_log};
 use crate::request::context::QueryContext;
 use crate::request::memory::reserve_compiled;
 use crate::request::pipeline_options::OptionsOf;
@@ -295,6 +297,10 @@ fn fingerprint(leaf: &Leaf) -> u64 {
     xxh3_64(leaf.to_string().as_bytes())
 }
 
+fn log_of_leaf(leaf: &Leaf) -> LogExpr {
+    LogExpr { selector: leaf.selector.clone(), stages: leaf.stages.clone() }
+}
+
 impl MetricRequest {
     /// Converts the request to a subquery.
     ///
@@ -354,6 +360,32 @@ impl Subquery for MetricSubquery {
 
     fn range(&self) -> TimeRange {
         span(&self.leaf, &self.steps).range()
+    }
+
+    fn log(&self) -> Option<LogExpr> {
+        Some(log_of_leaf(&self.leaf))
+    }
+
+    /// The other log queries stay as they are, so the text does not repeat the custom formats for each of them.
+    fn with_log(&self, log: LogExpr) -> Result<Self, QueryError> {
+        let failed =
+            || QueryError::Bad("failed to apply log formats; remove `__formats__` from the query".into());
+        let plan = |sample: &_| {
+            MetricPlan::new(sample, self.options).map_err(|error| QueryError::Bad(error.to_string()))
+        };
+        let Expr::Sample(mut sample) = Querier::parse(&self.query)? else { return Err(failed()) };
+
+        let before = plan(&sample)?;
+        replace_log(&mut sample, &log_of_leaf(before.leaves.get(self.number).ok_or_else(failed)?), &log);
+
+        // Leaves keep their numbers unless two of them have become equal.
+        let after = plan(&sample)?;
+        if after.leaves.len() != before.leaves.len() || log_of_leaf(&after.leaves[self.number]) != log {
+            return Err(failed());
+        }
+
+        let text = checked_text(&Expr::Sample(sample))?;
+        Ok(Self::new(text.into(), &after, self.number, self.steps, self.options))
     }
 
     fn nothing(&self, asker: &QueryContext) -> Accumulator {
@@ -461,7 +493,9 @@ impl SiteSubquery for MetricSubquery {
     }
 
     fn text(&self) -> String {
-        self.query.to_string()
+        let without_formats = for_older_node(self).ok().flatten();
+
+        without_formats.as_ref().unwrap_or(self).query.to_string()
     }
 
     fn is_from(&self, site: &str, found: &Accumulator) -> bool {

@@ -20,6 +20,7 @@ use grapevine_base::runtime::budget;
 use grapevine_cluster::rpc::methods;
 use grapevine_gossip::rpc::{Method, Refusal};
 use grapevine_logql::ast::{Expr, LogExpr, Matcher};
+use grapevine_logql::formats::is_stage;
 use grapevine_logql::level::{LEVEL_LABEL, LevelSources};
 use grapevine_logql::pipeline::{Pipeline, Wanted};
 use grapevine_logql::print::to_query;
@@ -46,6 +47,7 @@ use super::select::scan_task::{Fetched, ScanTask, Unreadable};
 use super::sites::subquery::SiteSubquery;
 use super::subquery::selectors::{Bounds, LabelRequest, log_of};
 use super::subquery::{Subquery, SubqueryContext, Taken, runs};
+use crate::formats::rewrite::{checked_text, without_formats};
 
 /// A pattern query.
 #[derive(Clone, Debug)]
@@ -165,6 +167,15 @@ impl Subquery for PatternSubquery {
         self.span.range()
     }
 
+    fn log(&self) -> Option<LogExpr> {
+        Some((*self.log).clone())
+    }
+
+    fn with_log(&self, log: LogExpr) -> Result<Self, QueryError> {
+        checked_text(&Expr::Log(log.clone()))?;
+        Ok(PatternSubquery { log: Arc::new(log), ..self.clone() })
+    }
+
     fn nothing(&self, _: &QueryContext) -> Mined {
         Mined { patterns: BTreeMap::new(), one_in: 1 }
     }
@@ -186,7 +197,7 @@ impl Subquery for PatternSubquery {
         works.sort_by_key(|work| (work.stream.tenant.clone(), work.stream.id, work.first));
         let sampler = Sampler::new(
             works.iter().map(ScanTask::entries).sum(),
-            log.stages.iter().any(|stage| search::text_of(stage) != Some("")),
+            log.stages.iter().any(|stage| search::text_of(stage) != Some("") && !is_stage(stage)),
         );
         let options = OptionsOf::of_piece(piece);
         let job = Arc::new(PatternJob { pipeline, filter, span, parsed_labels, options, sampler });
@@ -250,7 +261,7 @@ impl SiteSubquery for PatternSubquery {
     }
 
     fn text(&self) -> String {
-        self.log.to_string()
+        without_formats(&self.log).to_string()
     }
 
     /// Templates have no labels.

@@ -20,11 +20,13 @@ use grapevine_cluster::rpc::message::encode;
 use grapevine_cluster::rpc::methods;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::ring::{NodeId, TokenRange};
+use grapevine_logql::formats::are_used_by;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use self::assignment::{Assignment, assign, large_streams, text_bytes};
 use self::named_task::{NamedTask, ScanRequest};
+use crate::formats::older_releases::is_older;
 use crate::frontend::cluster_view::ClusterView;
 use crate::frontend::shard_reader::ShardReader;
 use crate::response::diagnostics::QueryDiagnostics;
@@ -223,6 +225,10 @@ async fn call<Q: Subquery>(
     node: NodeId,
     assignment: &Assignment,
 ) -> Option<(NodeId, Q::Found, Stats)> {
+    if is_older(&cluster.view(), &node) && subquery.log().is_some_and(|log| are_used_by(&log.stages)) {
+        return None;
+    }
+
     let context = SubqueryContext {
         asker: Arc::new(QueryContext { explain: false, ..(*context.asker).clone() }),
         share: TokenRangeSet::of(

@@ -20,6 +20,7 @@ use super::request::SiteRequest;
 use super::subquery::SiteSubquery;
 use super::view::{SiteView, View};
 use crate::Querier;
+use crate::formats::rewrite::without_formats;
 use crate::request::context::QueryContext;
 use crate::request::memory::admission;
 use crate::request::restriction::narrow;
@@ -132,7 +133,7 @@ impl Responder<'_> {
     /// Sends new lines until the hub cancels the call.
     async fn tail(&mut self, request: TailRequest) -> Result<(), Refusal> {
         let (log, options) = request.query()?;
-        self.observer.on_tail(&log.to_string());
+        self.observer.on_tail(&without_formats(&log).to_string());
         let Some(Readable { tenant, limits, .. }) = &self.readable else {
             self.send(SiteTailMessage::Subscribed).await?;
             self.reply.closed().await;

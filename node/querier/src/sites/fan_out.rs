@@ -13,7 +13,7 @@ use grapevine_base::planted::{self, Bug};
 use grapevine_storage::index::TimeRange;
 use tokio::time::Instant;
 
-use super::call::{Failure, SiteCall};
+use super::call::{Failure, Response, SiteCall};
 use super::copies::Copies;
 use super::links::SiteError;
 use super::progress::Progress;
@@ -68,8 +68,26 @@ impl<'q> SiteFanOut<'q> {
         }
     }
 
-    /// Runs a subquery on the ring and at the sites that it selects.
+    /// Runs a subquery with the custom log formats of its tenants.
     pub(crate) async fn ask<Q: SiteSubquery>(&mut self, subquery: &Q) -> Result<Q::Found, QueryError> {
+        let asker = self.ring.context().asker;
+        let parts = match subquery.log() {
+            Some(log) => self.querier.add_formats(&asker.tenants, &log, &mut self.ring.notes.warnings).await,
+            None => Vec::new(),
+        };
+        let mut parts = parts.into_iter().map(|log| subquery.with_log(log));
+
+        let first = parts.next().transpose()?;
+        let mut found = self.run(first.as_ref().unwrap_or(subquery)).await?;
+        for part in parts {
+            let part = part?;
+            subquery.merge(self.run(&part).await?, &mut found)?;
+        }
+        Ok(found)
+    }
+
+    /// Runs a subquery on the ring and at the sites that it selects.
+    async fn run<Q: SiteSubquery>(&mut self, subquery: &Q) -> Result<Q::Found, QueryError> {
         let (querier, context) = (self.querier, self.ring.context());
         let mut targets = querier.targets(&context.asker.tenants, subquery.selectors())?;
         targets.retain(|target| !self.reports.absent.contains_key(&target.site));
@@ -121,6 +139,7 @@ impl<'q> SiteFanOut<'q> {
                 }
                 else => return Ok(()),
             };
+            response.iter().for_each(|response| self.reports.on_fetched(response));
             match async { call.open(subquery, response?).await }.await {
                 Ok((part, notes)) => {
                     subquery.unite(part, found)?;
@@ -151,6 +170,7 @@ impl<'q> SiteFanOut<'q> {
         let mut counted = Counted::default();
         let mut losses: Vec<(&Target, u64)> = Vec::new();
         while let Some((call, response)) = responses.next().await {
+            response.iter().for_each(|(response, _)| self.reports.on_fetched(response));
             let opened = async {
                 let (response, gaps) = response?;
                 Ok::<_, Failure>((call.open(subquery, response).await?, gaps))
@@ -207,6 +227,12 @@ fn report_progress<Q: SiteSubquery>(querier: &Querier, found: &Q::Found, pending
 }
 
 impl Reports {
+    fn on_fetched(&mut self, response: &Response) {
+        if let Some(warning) = &response.warning {
+            self.warnings.entry(warning.site.as_str().into()).or_default().insert(warning.clone());
+        }
+    }
+
     fn on_response(&mut self, Target { site, .. }: &Target, notes: QueryDiagnostics) {
         self.stats.merge(&notes.stats);
         self.explain.extend(notes.explain.iter().take(EXPLAIN_LINES_MAX).map(|line| attributed(site, line)));

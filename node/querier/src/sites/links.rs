@@ -14,6 +14,11 @@ pub trait SiteLinks: Send + Sync + std::fmt::Debug {
     /// When a site was last heard from, in Unix nanoseconds.
     fn last_seen(&self, site: &str) -> Option<i64>;
 
+    /// The version that a site has last reported, or an empty string.
+    fn version(&self, _site: &str) -> String {
+        String::new()
+    }
+
     /// How long a site may be silent before a call fails.
     fn timeout(&self) -> Duration;
 

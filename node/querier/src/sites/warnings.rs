@@ -67,6 +67,11 @@ impl SiteWarning {
         Self::new(site, Kind::Partial, detail)
     }
 
+    /// The site has responded, but may have omitted lines.
+    pub(crate) fn partial(site: &str, detail: &str) -> Self {
+        Self::new(site, Kind::Partial, detail)
+    }
+
     /// The site has sent this warning.
     pub(crate) fn relayed(site: &str, text: &str) -> Self {
         SiteWarning { warning: attributed(site, text), ..Self::new(site, Kind::Partial, &printable(text)) }

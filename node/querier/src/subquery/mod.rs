@@ -19,6 +19,7 @@ use bincode::{Decode, Encode};
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::rpc::Method;
+use grapevine_logql::ast::LogExpr;
 use grapevine_macros::compile_once;
 use grapevine_storage::index::{Day, IndexError, TimeRange};
 use tokio::time::Instant;
@@ -78,6 +79,18 @@ pub trait Subquery: Clone + Send + Sync + 'static {
 
     /// The time range that it reads.
     fn range(&self) -> TimeRange;
+
+    /// Its selector and pipeline, if it has a pipeline.
+    #[doc(hidden)]
+    fn log(&self) -> Option<LogExpr> {
+        None
+    }
+
+    /// The same subquery with another [`Self::log`]. Their results can be merged.
+    #[doc(hidden)]
+    fn with_log(&self, _log: LogExpr) -> Result<Self, QueryError> {
+        Ok(self.clone())
+    }
 
     /// Returns an empty result.
     fn nothing(&self, asker: &QueryContext) -> Self::Found;

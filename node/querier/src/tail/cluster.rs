@@ -40,6 +40,8 @@ use super::sites::SiteTail;
 use super::wire::{Batch, CALL_TIMEOUT, MISSED_MAX};
 pub use super::wire::{TailRequest, TailResponse};
 use crate::Querier;
+use crate::formats::older_releases::{is_older, needs_formats};
+use crate::formats::rewrite::without_formats;
 use crate::frontend::cluster_view::ClusterView;
 use crate::response::error::QueryError;
 use crate::response::result::LogLine;
@@ -150,8 +152,7 @@ impl Querier {
         options: Options,
         most: usize,
     ) -> Result<Result<TailSubscription, TooMany>, QueryError> {
-        let wanted = TailRequest::new(tenant, log, &options);
-        let here = match self.local_tail(tenant, log, options, most)? {
+        let here = match self.local_tail(tenant, log, options.clone(), most)? {
             Ok(here) => here,
             Err(many) => return Ok(Err(many)),
         };
@@ -175,11 +176,13 @@ impl Querier {
             confirmations.push(confirmed);
             ready
         };
+        let shared_log = Arc::new(log.clone());
         for target in sites {
             let (exec, label) = (self.env.exec.clone(), SiteLabel::after(&log.stages));
             let site = SiteTail {
                 target,
-                request: wanted.clone(),
+                log: shared_log.clone(),
+                options: options.clone(),
                 label,
                 exec,
                 sender: sender.downgrade(),
@@ -188,13 +191,12 @@ impl Querier {
             tail.tasks.spawn(site.run(confirmation()));
         }
         if let Some(neighbours) = neighbours {
-            let request = encode(&wanted)
-                .and_then(|body| self.restrict_request(std::slice::from_ref(tenant), methods::TAIL, body))
-                .map_err(|error| QueryError::Bad(error.to_string()))?;
             let peers = PeerTails {
                 views: neighbours.changes(),
                 neighbours,
-                request,
+                request: self.tail_request(tenant, log, &options)?,
+                older_request: self.tail_request(tenant, &without_formats(log), &options)?,
+                needs_formats: needs_formats(log),
                 sender,
                 by_content: tail.sent_lines.by_content(),
                 gaps: tail.gaps.clone(),
@@ -207,6 +209,18 @@ impl Querier {
         }
         let _ = timeout(READY_TIMEOUT, join_all(confirmations)).await;
         Ok(Ok(TailSubscription::Shared(tail)))
+    }
+
+    /// The method and the body of a subscription to another node.
+    fn tail_request(
+        &self,
+        tenant: &Arc<str>,
+        log: &LogExpr,
+        options: &Options,
+    ) -> Result<(Method, Bytes), QueryError> {
+        encode(&TailRequest::new(tenant, log, options))
+            .and_then(|body| self.restrict_request(std::slice::from_ref(tenant), methods::TAIL, body))
+            .map_err(|error| QueryError::Bad(error.to_string()))
     }
 
     /// Subscribes to the entries that this node receives.
@@ -300,6 +314,9 @@ struct PeerTails {
     neighbours: Arc<dyn ClusterView>,
     /// The method and the body of a subscription call.
     request: (Method, Bytes),
+    /// The same for a node without log formats.
+    older_request: (Method, Bytes),
+    needs_formats: bool,
     sender: mpsc::Sender<Batch>,
     views: watch::Receiver<Arc<View>>,
     /// Set once there is a subscription to a node that sends no entry IDs.
@@ -368,7 +385,13 @@ impl PeerTails {
                 lock(&self.gaps).on_lost(&peer.id);
                 continue;
             }
-            let request = self.request.clone();
+
+            let is_older = is_older(&view, &peer.id);
+            if is_older && self.needs_formats {
+                lock(&self.gaps).on_older_node(&peer.id);
+            }
+
+            let request = if is_older { self.older_request.clone() } else { self.request.clone() };
             let (ready, listens) = oneshot::channel();
             let (neighbours, sender) = (self.neighbours.clone(), self.sender.clone());
             let ear =

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_base::planted::{self, Bug};
 use grapevine_gossip::ring::NodeId;
 
+use crate::formats::older_releases::node_warning;
 use crate::response::recorder::Recorder;
 use crate::response::warnings::{Kind, Warning};
 use crate::sites::warnings::SiteWarning;
@@ -18,6 +19,8 @@ const LEFT_OUT: &str = "omitted older entries from a node that runs release 0.1.
 pub(crate) struct Gaps {
     unheard: BTreeSet<NodeId>,
     untold: BTreeMap<NodeId, String>,
+    /// The nodes without log formats, each with whether the client has been warned.
+    older_nodes: BTreeMap<NodeId, bool>,
     absent_sites: BTreeSet<String>,
     /// The latest warning about each site.
     site_warnings: BTreeMap<String, SiteWarning>,
@@ -52,6 +55,11 @@ impl Gaps {
         }
     }
 
+    /// Records that a node has no log formats, although the query needs them.
+    pub(crate) fn on_older_node(&mut self, node: &NodeId) {
+        self.older_nodes.entry(node.clone()).or_default();
+    }
+
     /// Records that there is no subscription to a site. The client gets the warning if that is new.
     pub(crate) fn on_site_lost(&mut self, warning: SiteWarning) {
         if self.absent_sites.insert(warning.site.clone()) {
@@ -84,8 +92,15 @@ impl Gaps {
         let of_nodes = std::mem::take(&mut self.untold)
             .into_iter()
             .map(|(node, text)| Warning::about(Kind::TailGap, node.as_str(), text));
+        let of_older_nodes = self.older_nodes.iter_mut().filter_map(|(node, is_reported)| {
+            (!std::mem::replace(is_reported, true)).then(|| node_warning(node))
+        });
 
-        let untold = of_nodes.chain(left_out).chain(of_sites).filter(|_| !planted::is(Bug::HidesGaps));
+        let untold = of_nodes
+            .chain(of_older_nodes)
+            .chain(left_out)
+            .chain(of_sites)
+            .filter(|_| !planted::is(Bug::HidesGaps));
         untold.map(|warning| self.recorder.record(warning)).collect()
     }
 }

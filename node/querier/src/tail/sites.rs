@@ -7,11 +7,14 @@ use futures_util::StreamExt;
 use grapevine_base::runtime::exec::{Exec, Lane, lock};
 use grapevine_cluster::rpc::message::{decode, plain_length};
 use grapevine_cluster::rpc::methods;
+use grapevine_logql::ast::LogExpr;
+use grapevine_logql::pipeline::Options;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::gaps::Gaps;
 use super::wire::{Batch, CALL_TIMEOUT, SiteTailMessage, TailRequest, TailResponse};
+use crate::formats::older_releases::for_site;
 use crate::sites::links::SiteError;
 use crate::sites::site_label::SiteLabel;
 use crate::sites::target::Target;
@@ -27,7 +30,8 @@ const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// Passes the new lines of a site to a tail.
 pub(super) struct SiteTail {
     pub(super) target: Target,
-    pub(super) request: TailRequest,
+    pub(super) log: Arc<LogExpr>,
+    pub(super) options: Options,
     pub(super) label: SiteLabel,
     pub(super) exec: Exec,
     /// It is weak, so that the tail ends when the node shuts down.
@@ -60,7 +64,11 @@ impl SiteTail {
     /// Runs one subscription. It returns without an error when the tail has ended.
     async fn listen(&self, ready: &mut Option<oneshot::Sender<()>>) -> Result<(), SiteError> {
         let Target { links, site, .. } = &self.target;
-        let mut messages = self.target.call(methods::TAIL, &self.request, Instant::now() + CALL_TIMEOUT);
+        let (changed, mut warning) = for_site(&self.target, &self.log);
+        let request =
+            TailRequest::new(&self.target.tenant, changed.as_ref().unwrap_or(&self.log), &self.options);
+
+        let mut messages = self.target.call(methods::TAIL, &request, Instant::now() + CALL_TIMEOUT);
         let mut next = match timeout(links.timeout(), messages.next()).await {
             Ok(first) => first,
             Err(_) => {
@@ -85,6 +93,9 @@ impl SiteTail {
                 SiteTailMessage::Subscribed => {
                     drop((room, ready.take()));
                     lock(&self.gaps).on_site_subscribed(site);
+                    if let Some(warning) = warning.take() {
+                        lock(&self.gaps).on_site_warning(warning);
+                    }
                 }
             }
             next = messages.next().await;

@@ -23,6 +23,7 @@ use tokio::sync::watch;
 
 use super::codec::respond::with_warnings;
 use crate::metadata::dashboards::Dashboards;
+use crate::metadata::formats::CustomFormats;
 use crate::metadata::rules::Rules;
 use crate::metadata::searches::Searches;
 use crate::node::Node;
@@ -189,6 +190,7 @@ macro_rules! parts {
 }
 
 parts! {
+    Arc<CustomFormats> => formats,
     Arc<Dashboards> => dashboards,
     Arc<Index> => index,
     Arc<Ingester> => ingester,

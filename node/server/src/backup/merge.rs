@@ -18,9 +18,12 @@ use grapevine_storage::durable;
 use grapevine_storage::index::Day;
 
 use super::plan::RestorePlan;
-use super::state::{self, ALERTS, DASHBOARDS, DELETES, FILE_NAMES, RULES, RULES_FROM_FILES, SEARCHES, SITES};
+use super::state::{
+    self, ALERTS, DASHBOARDS, DELETES, FILE_NAMES, FORMATS, RULES, RULES_FROM_FILES, SEARCHES, SITES,
+};
 use super::status::RESTORE_ID_FILE;
 use crate::metadata::dashboards::Revision;
+use crate::metadata::formats::SavedFormat;
 use crate::metadata::rules::alerts::KnownAlerts;
 use crate::metadata::rules::file::FROM_DIRECTORY;
 use crate::metadata::rules::kept::{self, Groups};
@@ -47,6 +50,7 @@ struct BackedUp {
     groups_from_files: BTreeSet<kept::Name>,
     searches: searches::Known,
     dashboards: Entries<Revision>,
+    formats: Entries<SavedFormat>,
     sites: Entries<Registration>,
     requests: Requests,
     facts: Facts,
@@ -76,11 +80,13 @@ pub(super) async fn merge_state(
             }
         }
     }
-    let BackedUp { groups, groups_from_files, searches, dashboards, sites, requests, facts } = backed_up;
+    let BackedUp { groups, groups_from_files, searches, dashboards, formats, sites, requests, facts } =
+        backed_up;
     merge_requests(env, requests, days, &mut report).await.context("restore the delete requests")?;
     merge_groups(env, groups, groups_from_files, &mut report).await.context("restore the rule groups")?;
     merge_saved(env, SEARCHES, searches, &mut report).await.context("restore the saved searches")?;
     merge_saved(env, DASHBOARDS, dashboards, &mut report).await.context("restore the dashboards")?;
+    merge_saved(env, FORMATS, formats, &mut report).await.context("restore the log formats")?;
     merge_sites(env, &sites, &mut report).await.context("restore the sites")?;
     merge_alerts(env, &facts, &mut report).await.context("restore the silences")?;
     Ok(report)
@@ -115,6 +121,7 @@ impl BackedUp {
             }
             SEARCHES => read_saved(env, &mut self.searches).await?,
             DASHBOARDS => read_saved(env, &mut self.dashboards).await?,
+            FORMATS => read_saved(env, &mut self.formats).await?,
             SITES => read_saved(env, &mut self.sites).await?,
             DELETES => {
                 let requests = env.exec.run(Lane::Disk, move || deletes::file::read(&path, "")).await?;

@@ -1,4 +1,5 @@
-//! The state files in a backup: rule groups, saved searches, dashboards, sites, delete requests, silences and alert state.
+//! The state files in a backup: rule groups, saved searches, dashboards, log formats, sites, delete requests, silences and
+//! alert state.
 //!
 //! Other files of a data directory describe the node itself, such as its place in a cluster, and must not be restored.
 
@@ -14,6 +15,7 @@ use super::copy::{SMALL_BYTES_MAX, read_small};
 use super::legacy::file_key;
 use super::manifest::{STATE, Snapshot, state_object};
 use crate::metadata::dashboards::Revision;
+use crate::metadata::formats::SavedFormat;
 use crate::metadata::saved::Entry;
 use crate::metadata::saved::sites::Registration;
 use crate::metadata::{rules, searches};
@@ -23,11 +25,12 @@ pub(super) const RULES: &str = rules::file::FILE.name;
 pub(super) const RULES_FROM_FILES: &str = rules::file::FROM_DIRECTORY.name;
 pub(super) const SEARCHES: &str = searches::Kept::FILE_NAME;
 pub(super) const DASHBOARDS: &str = Revision::FILE_NAME;
+pub(super) const FORMATS: &str = SavedFormat::FILE_NAME;
 pub(super) const SITES: &str = Registration::FILE_NAME;
 pub(super) const DELETES: &str = grapevine_ingest::deletes::FILE_NAME;
 pub(super) const ALERTS: &str = rules::alerts::FILE.name;
-pub(super) const FILE_NAMES: [&str; 7] =
-    [DELETES, RULES, RULES_FROM_FILES, SEARCHES, DASHBOARDS, SITES, ALERTS];
+pub(super) const FILE_NAMES: [&str; 8] =
+    [DELETES, RULES, RULES_FROM_FILES, SEARCHES, DASHBOARDS, FORMATS, SITES, ALERTS];
 
 /// Reads a state file of the node without writing anything. Returns `None` if there is none.
 pub(super) async fn read_from_node(env: &Env, name: &'static str) -> Result<Option<Bytes>> {

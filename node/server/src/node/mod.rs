@@ -62,6 +62,7 @@ use crate::compactor::clock_check::ClockHandler;
 use crate::distributor::Distributor;
 use crate::listeners::syslog::intake::{Intake, NodeParts};
 use crate::metadata::dashboards::Dashboards;
+use crate::metadata::formats::CustomFormats;
 use crate::metadata::rules::Rules;
 use crate::metadata::rules::alerts::KnownAlerts;
 use crate::metadata::searches::Searches;
@@ -125,6 +126,8 @@ pub struct Node {
     pub searches: Arc<Searches>,
     /// The dashboards.
     pub(crate) dashboards: Arc<Dashboards>,
+    /// The custom log formats.
+    pub(crate) formats: Arc<CustomFormats>,
     /// Evaluates the rules and sends notifications. The caller runs it beside the other loops.
     pub ruler: Arc<Ruler>,
     /// Executes queries.
@@ -156,7 +159,7 @@ pub struct Node {
 
 grapevine_base::thread_safe! {
     Node: env config in_effect backups clock limits metrics cluster replication index store ingester
-    distributor deletes rules searches dashboards ruler querier hub access audit uplink disk housekeeper
+    distributor deletes rules searches dashboards formats ruler querier hub access audit uplink disk housekeeper
     rebalancer mover records workers damage
 }
 
@@ -234,6 +237,7 @@ impl Node {
         let rules = Arc::new(Rules::open(env.clone(), limits.clone()).await?);
         let searches = Arc::new(Searches::open(env.clone()).await?);
         let dashboards = Arc::new(Dashboards::open(env.clone()).await?);
+        let formats = Arc::new(CustomFormats::open(env.clone()).await?);
         let alerts = Arc::new(KnownAlerts::open(env.clone()).await);
         let replication = cluster.clone().zip(placements.clone()).map(|(cluster, placements)| {
             let parts = replication::Parts {
@@ -293,6 +297,7 @@ impl Node {
             deletes.clone(),
             metrics.clone(),
         );
+        let querier = querier.with_formats(formats.clone());
         let querier = Arc::new(querier.with_result_cache(config.memory.result_cache_size.0 as usize));
         let hub = hub::Parts {
             env: env.clone(),
@@ -374,6 +379,7 @@ impl Node {
             rules,
             searches,
             dashboards,
+            formats,
             ruler,
             querier,
             hub,
@@ -439,6 +445,7 @@ impl Node {
             let oidc = self.access.as_deref().and_then(Access::oidc);
             replication.share_sessions(oidc.map(|oidc| oidc.sessions.clone()));
             replication.share(self.dashboards.clone());
+            replication.share(self.formats.store.clone());
             self.querier.join(cluster.clone(), Arc::new(ClusterReadRepair(replication.clone())));
             cluster.start();
             cluster.run_beside(self.checkup().watch_forgotten(Arc::downgrade(cluster)));

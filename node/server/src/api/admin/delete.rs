@@ -14,7 +14,7 @@ use grapevine_ingest::tenant::AUDIT_LABEL;
 use grapevine_logql::ast::{LineOp, LineOperand, LogExpr, Stage};
 use grapevine_logql::parse::parse_any_log;
 use grapevine_logql::quantity::format_go_duration;
-use grapevine_logql::{any_value, search};
+use grapevine_logql::{any_value, formats};
 use grapevine_querier::{Querier, QueryContext};
 use grapevine_storage::index::TimeRange;
 use serde_json::{Value, json};
@@ -140,9 +140,9 @@ async fn check_sites(
 /// Rejects a request with `__any__` unless all nodes support that filter. An older node would treat it as a filter on an
 /// ordinary label, and report the request as processed without deleting anything.
 async fn check_support(service: &Service, log: &LogExpr) -> Result<(), ApiError> {
-    if log.stages.iter().any(|stage| search::text_of(stage).is_some() || search::is_fields_stage(stage)) {
+    if formats::are_used_by(&log.stages) || log.stages.iter().any(formats::is_stage) {
         return Err(ApiError::bad(
-            "a delete request cannot use __search__ or __fields__, which match loosely; use line and label filters\n",
+            "a delete request cannot use __search__, __fields__ or __formats__, which match loosely; use line and label filters\n",
         ));
     }
     let has_filter = log.stages.iter().any(|stage| any_value::value_of(stage).is_some());

@@ -167,6 +167,8 @@ async fn prepare(
             "the query is too large for a tail on this node; use fewer or smaller regular expressions".into(),
         );
     }
+
+    let log = &service.querier.tail_query(tenant, log).await;
     let options = Options { levels: limits.level_sources(), now: service.env.clock.now() };
     let tailer = Tailer::new(log, options.clone(), tail_params.delay).map_err(|error| error.to_string())?;
     let most = limits.max_concurrent_tail_requests;

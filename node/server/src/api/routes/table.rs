@@ -29,12 +29,13 @@ pub(crate) static SECTIONS: [&Section; 11] = [
 /// The classes of requests that match no route: a root path, the class for GET, and that for other methods. The first
 /// match applies, and any other path needs `admin`. A client that probes for an optional part of an API thus gets 404
 /// instead of 403.
-const UNROUTED: [(&str, Class, Class); 11] = [
+const UNROUTED: [(&str, Class, Class); 12] = [
     ("/loki/api/v1/rules", Class::LISTING, Class::new(Need::Write, Audit::Rules)),
     ("/api/prom/rules", Class::LISTING, Class::new(Need::Write, Audit::Rules)),
     ("/alertmanager/api/v2", Class::LISTING, Class::new(Need::Write, Audit::Silence)),
     ("/searches", Class::LISTING, Class::new(Need::Write, Audit::Search)),
     ("/dashboards", Class::LISTING, Class::new(Need::Write, Audit::Dashboard)),
+    ("/formats", Class::LISTING, Class::new(Need::Write, Audit::Format)),
     ("/loki/api/v1", Class::UNBUDGETED_QUERY, Class::UNBUDGETED_QUERY),
     ("/api/prom", Class::UNBUDGETED_QUERY, Class::UNBUDGETED_QUERY),
     ("/prometheus/api/v1", Class::LISTING, Class::LISTING),

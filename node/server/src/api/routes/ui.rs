@@ -1,11 +1,11 @@
-//! The routes of the web UI: its files, the login, saved searches and dashboards.
+//! The routes of the web UI: its files, the login, saved searches, dashboards and log formats.
 
 use axum::routing::{any, on};
 
 use super::class::{Audit, Class, Need};
 use super::route::{Route, Section};
 use crate::api::login::{self, session};
-use crate::api::ui::{dashboards, page, searches};
+use crate::api::ui::{dashboards, formats, page, searches};
 
 pub(crate) static WEB_UI: Section = Section {
     title: "Web UI",
@@ -128,6 +128,29 @@ pub(crate) static WEB_UI: Section = Section {
             handler: |methods| on(methods, dashboards::delete),
             class: Class::new(Need::Write, Audit::Dashboard),
             description: "Deletes a dashboard, unless the optional `version` is outdated.",
+        },
+        Route {
+            methods: "GET",
+            paths: "/formats",
+            handler: |methods| on(methods, formats::list),
+            class: Class::LISTING,
+            description: "Lists the custom and the built-in [log formats](formats.md), each with its `name`, \
+                `description`, `fields`, `built_in` and `definition`.",
+        },
+        Route {
+            methods: "PUT",
+            paths: "/formats/{name}",
+            handler: |methods| on(methods, formats::save),
+            class: Class::new(Need::Write, Audit::Format),
+            description: "Adds or replaces a custom format. The body is JSON with the TOML text in \
+                `definition`. It needs access to all streams of the tenant.",
+        },
+        Route {
+            methods: "DELETE",
+            paths: "/formats/{name}",
+            handler: |methods| on(methods, formats::delete),
+            class: Class::new(Need::Write, Audit::Format),
+            description: "Deletes a custom format. It needs access to all streams of the tenant.",
         },
     ],
 };

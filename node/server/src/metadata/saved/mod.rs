@@ -1,4 +1,4 @@
-//! The store for small replicated entries: saved searches, dashboards and sites.
+//! The store for small replicated entries: saved searches, dashboards, log formats and sites.
 //!
 //! Each kind is a [last-writer-wins map](lww) in a state file of its own. All users of a tenant share the entries, and
 //! every node stores those of all tenants.

@@ -136,6 +136,10 @@ impl SiteLinks for Fleet {
         Some(self.presence(site)?.last_seen()?.saturating_mul(SECOND))
     }
 
+    fn version(&self, site: &str) -> String {
+        self.presence(site).map(|presence| presence.version().to_owned()).unwrap_or_default()
+    }
+
     fn timeout(&self) -> Duration {
         self.site_timeout
     }

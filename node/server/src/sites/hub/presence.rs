@@ -79,7 +79,7 @@ impl Presence {
         self.contacts().last().map(|(time, _)| *time)
     }
 
-    fn version(&self) -> &str {
+    pub(super) fn version(&self) -> &str {
         self.contacts()
             .into_iter()
             .map(|(_, version)| version)

@@ -26,10 +26,11 @@ const DAY: i64 = 86_400 * SECOND;
 const SELECTORS: [&str; 2] = [r#"{app="shop"}"#, r#"{env=~"test|dev", team!="pay"}"#];
 
 /// Read routes whose responses do not depend on streams.
-const WITHOUT_STREAMS: [&str; 9] = [
+const WITHOUT_STREAMS: [&str; 10] = [
     "/config/tenant/v1/limits",
     "/dashboards",
     "/dashboards/{name}",
+    "/formats",
     "/loki/api/v1/cache/generation_numbers",
     "/loki/api/v1/drilldown-limits",
     "/loki/api/v1/format_query",
