@@ -2,6 +2,7 @@
 
 mod context;
 mod metric_parts;
+mod missing_fields;
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
@@ -182,7 +183,7 @@ pub async fn run(mut args: QueryArgs) -> Result<Exit> {
     if args.context.or(args.before_context).or(args.after_context).is_some() {
         let printing = Box::pin(context::run(&client, &args, &mut pages, forward));
         let (exit, matches) = waiting(printing, PROGRESS_AFTER, &mut |line| args.tell(line)).await?;
-        args.report_no_match(matches, exit);
+        args.report_no_match(&client, (start, end), matches, exit).await;
         if !args.quiet && matches > 0 && matches == args.limit {
             eprint_row(&format!("note: stopped at the limit of {matches} matches; use --limit 0 for all"));
         }
@@ -224,7 +225,7 @@ pub async fn run(mut args: QueryArgs) -> Result<Exit> {
             args.tell(&format!("… {printed} lines so far"));
         }
     }
-    args.report_no_match(printed, exit);
+    args.report_no_match(&client, (start, end), printed, exit).await;
     if !args.quiet {
         report_limit(&client, &args, pages, forward).await;
     }
@@ -281,11 +282,15 @@ impl QueryArgs {
         parameters
     }
 
-    /// Suggests a longer time range if a complete result is empty.
-    fn report_no_match(&self, matches: usize, exit: Exit) {
+    /// Names missing fields and suggests a longer time range if a complete result is empty.
+    async fn report_no_match(&self, client: &Client, range: (i64, i64), matches: usize, exit: Exit) {
         if matches > 0 || exit != Exit::Done {
             return;
         }
+        if !self.quiet {
+            missing_fields::report(client, &self.query, range).await;
+        }
+
         let RangeArgs { since, from, to } = &self.range;
         if from.is_none() && to.is_none() {
             self.tell(&format!(
