@@ -66,6 +66,8 @@ mod exams;
 mod faults;
 /// Booted machines, from the first package to a restore.
 mod fleet;
+/// Custom log formats, and `grapevine formats`.
+mod formats;
 /// Clusters that grow, shrink and have nodes replaced under load.
 mod growth;
 /// Compaction, retention, deletion and index rebuilds, against a real S3 server.

@@ -37,6 +37,10 @@ impl Request {
         Request { method: "POST", body: body.into(), ..Self::get(target) }
     }
 
+    pub fn put(target: impl Into<String>, body: impl Into<Vec<u8>>) -> Self {
+        Request { method: "PUT", ..Self::post(target, body) }
+    }
+
     /// Adds a header, unless its value is empty.
     pub fn header(mut self, name: &str, value: &str) -> Self {
         if !value.is_empty() {

@@ -9,11 +9,13 @@ use std::ffi::OsString;
 use clap::{CommandFactory, FromArgMatches, Subcommand};
 
 use super::exit::Exit;
-use super::{Cli, Command, global_flags, search, silence, store};
+use super::{Cli, Command, formats, global_flags, search, silence, store};
 
 // A doc comment here would replace the description of the program in the help.
 #[derive(Debug, Subcommand)]
 pub(super) enum AddedCommand {
+    /// List, add, delete or test the log formats that give lines their fields.
+    Formats(formats::FormatsArgs),
     /// Add, list or expire the silences that mute alert notifications.
     Silence(silence::SilenceArgs),
     /// Take over the chunk store and the cold store after a restore or a reinstallation.
@@ -23,6 +25,7 @@ pub(super) enum AddedCommand {
 impl AddedCommand {
     pub(super) async fn run(self) -> anyhow::Result<Exit> {
         match self {
+            Self::Formats(args) => formats::run(args).await,
             Self::Silence(args) => silence::run(args).await,
             Self::Store(args) => store::run(args).await,
         }

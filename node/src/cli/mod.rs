@@ -16,6 +16,7 @@ mod departure;
 pub mod doctor;
 pub mod exit;
 mod extension;
+mod formats;
 pub mod fsck;
 pub mod generate;
 mod global_flags;

@@ -14,6 +14,7 @@ const MODULES: &[&str] = &[
     "doctor",
     "doors",
     "events",
+    "formats",
     "harness",
     "import",
     "index_damage",
