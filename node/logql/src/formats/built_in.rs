@@ -20,6 +20,7 @@ const SOURCES: &[&str] = definitions![
     "cef",
     "cisco-asa",
     "cisco-ios",
+    "console",
     "cri",
     "cron",
     "dhcpd",
