@@ -172,7 +172,7 @@ fn of_machine(root: &Path, host: &str) -> String {
         quoted(host),
         below(files),
     );
-    text += "  pipeline_stages:\n  - log_format: {service_from_path: true}\n";
+    text += "  pipeline_stages:\n  - log_format: {}\n";
     text
 }
 
