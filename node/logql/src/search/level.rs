@@ -129,6 +129,12 @@ impl LevelReader {
     }
 
     pub(crate) fn of_entry(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> EntryLevel {
+        let level = self.without_priority(line, metadata);
+
+        priority(line).map_or(level, |priority| EntryLevel::Stated(priority.max(level.in_stream(None))))
+    }
+
+    fn without_priority(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> EntryLevel {
         let of_metadata = self.of_pairs(metadata);
         let LevelReader { own_names, formats, event, scratch, plain } = self;
         let line = colors::strip(line, plain);
@@ -154,6 +160,17 @@ impl LevelReader {
             EntryLevel::Guessed(event.uncaptured_texts().find_map(guess).unwrap_or_default())
         })
     }
+}
+
+/// The level of a syslog priority such as `<134>` at the start of a line.
+fn priority(line: &[u8]) -> Option<Level> {
+    const SEVERITIES: [&str; 8] = ["emerg", "alert", "critical", "error", "warn", "notice", "info", "debug"];
+
+    let rest = line.strip_prefix(b"<")?;
+    let digits = &rest[..rest.iter().take(4).position(|byte| *byte == b'>')?];
+    let priority: usize = str::from_utf8(digits).ok()?.parse().ok().filter(|priority| *priority < 192)?;
+
+    Level::exactly(SEVERITIES[priority % 8].as_bytes())
 }
 
 /// Selects the field of a line that states its level.

@@ -293,6 +293,13 @@ fn the_level_in_a_header_outranks_the_message_and_a_lower_priority() {
 }
 
 #[test]
+fn a_syslog_priority_in_the_line_is_its_lowest_level() {
+    let errors = ["<163>Oct 10 07:25:12 web-1 app: stopped", "<134>Oct 10 07:25:12 web-1 app: ERROR stopped"];
+
+    check("level:error", &errors, &["<134>stopped", "<195>stopped", "<b>"]);
+}
+
+#[test]
 fn colors_are_ignored() {
     let line = "\x1b[31mERROR\x1b[0m disk full \x1b[2mn\x1b[0m=\x1b[1;4m5\x1b[0m";
     for search in ["level:error", r#""ERROR disk""#, "err*", "n>4", "-31m full"] {
