@@ -1,5 +1,7 @@
 //! A search term with a name, such as `level:error`, `status=502` or `took>1s`.
 
+use std::net::Ipv6Addr;
+
 use memchr::memmem::Finder;
 
 use super::address::Family;
@@ -104,6 +106,8 @@ pub(crate) struct FieldTerm {
     name: String,
     pub(super) value: String,
     test: Test,
+    /// The value, if it is an IPv6 address. The kernel writes those with all their zeros.
+    address: Option<Ipv6Addr>,
     /// The whole term, which may also occur as text.
     source: TextPattern,
     /// The first byte of the operator in `source`.
@@ -121,6 +125,9 @@ impl FieldTerm {
         let runs = value.text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|_| is_verbatim);
         let literal = runs.max_by_key(|run| run.len()).unwrap_or_default().to_ascii_lowercase();
         let literal = if may_be_generated(&name, &literal) { "" } else { &literal };
+        let address = value.text.parse().ok().filter(|_| is_verbatim && !value.text.contains('.'));
+        let literal = if address.is_some() { literal.trim_start_matches('0') } else { literal };
+
         let source = prefix.source.replace("!=", "=").replace("!~", "=~") + value.source;
         let operator = source.bytes().find(|byte| OPERATOR_BYTES.contains(byte)).unwrap_or_default();
         let source = TextPattern::of(&Value { text: source, ..*value });
@@ -128,6 +135,7 @@ impl FieldTerm {
             name,
             value: value.text.clone(),
             test,
+            address,
             source,
             operator,
             literal: Finder::new(literal).into_owned(),
@@ -165,6 +173,9 @@ impl FieldTerm {
     /// Whether a value of the field matches. `folded` is scratch space.
     pub(super) fn accepts(&self, value: &str, folded: &mut Vec<u8>) -> bool {
         match &self.test {
+            _ if self.address.is_some_and(|address| !value.contains('.') && value.parse() == Ok(address)) => {
+                true
+            }
             Test::Equals(pattern) => equals(pattern, fold(value.as_bytes(), folded)),
             Test::HasWord(pattern, is_number) => {
                 let value = fold(value.as_bytes(), folded);

@@ -263,6 +263,15 @@ fn a_network_matches_addresses_in_text_and_in_their_mapped_form() {
 }
 
 #[test]
+fn a_field_matches_an_ipv6_address_in_any_spelling() {
+    let lines = ["ip=2001:db8::7", "ip=2001:0DB8:0000:0000:0000:0000:0000:0007"];
+
+    for search in lines {
+        check(search, &lines, &["ip=2001:db8::70"]);
+    }
+}
+
+#[test]
 fn a_whole_word_is_found_in_the_text() {
     for name in ["word", "message"] {
         check(
