@@ -230,3 +230,10 @@ fn json_arrays_and_carriage_returns_separate_records() {
         assert_eq!(import.texts(text, &[]), records);
     }
 }
+
+#[test]
+fn a_syslog_header_takes_its_year_from_the_message() {
+    let text = "Feb 25 16:20:12 web-1 shop[7]: 2019-02-25 16:20:10,111 INFO paid\n";
+
+    assert_eq!(Import::new().run(text, &[])[0].0, "2019-02-25T15:20:12Z");
+}

@@ -196,6 +196,7 @@ impl LineClock {
         let Some(mut found) = self.find(line, event) else { return Timestamp::Missing };
         if !found.has_year {
             let back = self.anniversaries.saturating_sub(self.years.add(found.time));
+            let back = self.age_of_message(found.time, event).unwrap_or(back);
             found.time = self.years_before(found.time, back).unwrap_or(found.time);
         }
 
@@ -203,6 +204,14 @@ impl LineClock {
         self.is_multiline = is_multiline;
         self.is_indented = is_indented(line);
         if found.time > self.latest() { Timestamp::Future } else { Timestamp::Usable(found.time) }
+    }
+
+    /// How many years before `time` a line is, if its message repeats the date of the syslog header with a year.
+    fn age_of_message(&self, time: i64, event: &Event) -> Option<u8> {
+        let inner = self.in_text(prefix(event.inner_time()?)).filter(|inner| inner.has_year)?;
+        let years = u8::try_from((time.saturating_sub(inner.time) / DAY_NS + 180) / 365).ok()?;
+
+        (self.years_before(time, years)?.abs_diff(inner.time) < DAY_NS.unsigned_abs()).then_some(years)
     }
 
     fn years_before(&self, time: i64, years: u8) -> Option<i64> {

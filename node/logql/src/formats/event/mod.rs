@@ -66,6 +66,7 @@ pub struct Event {
     formats: Vec<Arc<Format>>,
     level: Option<Level>,
     time: Option<Place>,
+    inner_time: Option<Place>,
     scratch: CaptureScratch,
     general: GeneralScratch,
     spare: Vec<u8>,
@@ -92,6 +93,10 @@ impl Formats {
         event.formats.clear();
         event.formats.extend(event.layers.iter().map(|layer| self.format(layer.id).clone()));
         event.time = event.first(self, |message| message.time.as_deref(), |_, place| Some(place));
+
+        let outer = event.time.clone();
+        let unless_outer = |_: &[u8], place: Place| Some(place).filter(|place| outer.as_ref() != Some(place));
+        event.inner_time = event.first(self, |message| message.time.as_deref(), unless_outer);
         is_recognized
     }
 }
@@ -115,6 +120,11 @@ impl Event {
     /// The text of the timestamp.
     pub fn time(&self) -> Option<&[u8]> {
         self.time.clone().map(|place| &self.text[place])
+    }
+
+    /// The text of the message's own timestamp, if an envelope has one too.
+    pub fn inner_time(&self) -> Option<&[u8]> {
+        self.inner_time.clone().map(|place| &self.text[place])
     }
 
     /// The innermost message of a recognized line: the line without its envelopes and headers.
