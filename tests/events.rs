@@ -237,3 +237,13 @@ fn a_syslog_header_takes_its_year_from_the_message() {
 
     assert_eq!(Import::new().run(text, &[])[0].0, "2019-02-25T15:20:12Z");
 }
+
+#[test]
+fn a_json_line_takes_no_further_line_and_joined_lines_need_no_timestamp() {
+    let json = r#"{"log":"ERROR stopped\n","stream":"stderr","time":"2025-09-22T04:51:01Z"}"#;
+    let mut import = Import::new();
+    assert_eq!(import.texts(&format!("{json}\nother\n"), &["--multiline"]), [json, "other"]);
+
+    let output = import.push("2025-09-22 04:51:01 ERROR stopped\n\tat a.B(B.java:1)\n", &["--multiline"]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("0 of 1 lines"), "{output:?}");
+}

@@ -336,7 +336,8 @@ impl Reader {
                 }
                 overflows += u64::from(boundary == Boundary::Overflow);
                 has_times |= matches!(found.1, Timestamp::Usable(_));
-                time = own_times.then(|| times.add(found));
+                time = own_times
+                    .then(|| if boundary == Boundary::Continuation { found.0 } else { times.add(found) });
             }
             size += line.len();
             batch.push((time, line, boundary));

@@ -42,6 +42,8 @@ impl Boundaries {
 
         if !continues {
             event.formats().clone_into(&mut self.formats);
+            // A JSON document is complete, whatever its message is.
+            self.formats.retain(|_| !(text.starts_with(b"{") && text.ends_with(b"}")));
             self.is_plain = self.formats.is_empty()
                 && !matches!(text.first(), None | Some(b'{'))
                 && (has_time || !is_indented(text));
