@@ -256,6 +256,7 @@ fn text_with_an_occasional_pair_is_not_structured() {
 fn the_version_of_the_rules_changes_with_any_value() {
     let levels = ColumnPlan::of_levels();
     let mut digest = Xxh3::new();
+    built_in().iter().for_each(|format| digest.update(format.source().as_bytes()));
 
     let with_keys = [KEYS, ODD_KEYS, &["level", "severity"]].concat().into_iter().map(|key| (key, "WARN"));
     for (key, value) in with_keys.chain([VALUES, ODD_VALUES].concat().into_iter().map(|value| ("a", value))) {
@@ -275,5 +276,5 @@ fn the_version_of_the_rules_changes_with_any_value() {
         }
     }
 
-    assert_eq!((RULES_VERSION, digest.digest()), ("0.4.0", 7_389_841_987_213_053_831), "change both");
+    assert_eq!((RULES_VERSION, digest.digest()), ("0.4.0", 305_893_707_483_024_365), "change both");
 }
