@@ -8,7 +8,7 @@ const INTRODUCTION: &str = "\
 # Built-in formats
 
 <!-- Generated from node/logql/formats. -->
-Grapevine recognizes these [log formats](formats.md) without configuration. A line has those of the listed fields that it mentions, and
+Grapevine recognizes these [log formats](formats.md) without configuration. Each kind of message has some of the listed fields, and
 also its own JSON fields and `key=value` pairs. `grapevine formats show NAME` prints a definition with sample lines.
 
 | Format | Source | Fields | Example search |
