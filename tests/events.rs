@@ -8,6 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use tempfile::TempDir;
 
 use crate::harness::client::Client;
+use crate::harness::http::Request;
 use crate::harness::node::{GRAPEVINE, Node, Serve};
 use crate::harness::until;
 
@@ -246,4 +247,18 @@ fn a_json_line_takes_no_further_line_and_joined_lines_need_no_timestamp() {
 
     let output = import.push("2025-09-22 04:51:01 ERROR stopped\n\tat a.B(B.java:1)\n", &["--multiline"]);
     assert!(String::from_utf8_lossy(&output.stderr).contains("0 of 1 lines"), "{output:?}");
+}
+
+#[test]
+fn an_nxlog_event_has_its_host_and_its_local_time() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).set("limits.max_query_length", "0s").variable("TZ", BERLIN).start();
+    let event = r#"{"EventTime":"2025-09-22 06:51:00","Hostname":"dc-1","Message":"locked"}"#;
+
+    node.send(Request::post("/ingest/jsonl", event)).unwrap();
+
+    assert_eq!(
+        entries(&node, r#"{host="dc-1"}"#),
+        [("2025-09-22T04:51:00Z".to_owned(), "locked".to_owned())]
+    );
 }

@@ -168,9 +168,15 @@ impl Scanner<'_> {
         match role {
             Role::Message => (first == b'"').then_some((0, if text.is_empty() { LAST_RESORT } else { 0 })),
             _ if text.is_empty() || matches!(first, b'{' | b'[') => None,
-            Role::Time => timestamp::of_value(text, now, &TimeZone::UTC)
-                .filter(|time| *time <= self.context.newest_time())
-                .map(|time| (time, 0)),
+            Role::Time => {
+                // NXLog writes the local time without an offset.
+                let is_local = self.names.get(name).sent() == b"EventTime";
+                let zone = if is_local { TimeZone::system() } else { TimeZone::UTC };
+
+                timestamp::of_value(text, now, &zone)
+                    .filter(|time| *time <= self.context.newest_time())
+                    .map(|time| (time, 0))
+            }
             Role::Level => Severity::of_word(text).map(|level| (level as i64, 0)).or_else(|| {
                 Some((Severity::of_number(self.names.get(name).sent(), text)? as i64, LAST_RESORT))
             }),
