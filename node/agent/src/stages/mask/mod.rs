@@ -1,6 +1,8 @@
 //! The `mask` stage, which replaces sensitive values in the line, the structured metadata and the label values.
 
 mod escapes;
+#[cfg(test)]
+mod field_tests;
 mod fields;
 mod patterns;
 mod quotes;
@@ -17,6 +19,7 @@ use grapevine_logql::re2::{Re2, lossy};
 
 use self::fields::Fields;
 use self::patterns::Pattern;
+use self::redact::MATCHES_MAX;
 use super::stage::{Change, Now, missing};
 use crate::entry::Entry;
 use crate::labels::{Labels, TENANT};
@@ -26,8 +29,6 @@ use crate::yaml::{Problem, Section};
 const DEFAULT_REPLACEMENT: &str = "[masked]";
 /// Maximum length of `replacement`. A higher value lets lines grow more.
 const REPLACEMENT_BYTES_MAX: usize = 64;
-/// Maximum number of matches in one text, each of which takes 16 bytes. A text with more is replaced as a whole.
-const MATCHES_MAX: usize = 1 << 16;
 
 /// How often a string within a string is decoded.
 const DEPTH_MAX: usize = 4;
@@ -36,7 +37,7 @@ const RESUMES_MAX: usize = 256;
 const OVERFLOW: Loss = Loss {
     effect: Effect::Altered,
     reason: "mask_overflow",
-    message: "masked a whole line or value, because it has too many matches",
+    message: "masked a whole line or value, because it has too many matches or nested encodings",
 };
 
 /// The byte ranges of a text that must be masked.
@@ -94,7 +95,6 @@ impl Masker {
         let (rewritten, done) = self.mask_escaped_strings(sent, depth).unzip();
         let (text, mut matches) = (rewritten.as_deref().unwrap_or(sent), Matches::default());
         self.find_expressions(text.as_bytes(), &mut matches);
-        self.fields.iter().for_each(|fields| fields.find(text.as_bytes(), &mut matches));
         // Before decoding, these matches would run over the escaped quotes and line ends.
         if let Some(done) = done.filter(|_| !matches.is_full()) {
             matches.ranges.retain(|found| {
@@ -104,35 +104,35 @@ impl Masker {
         }
         patterns::find(&self.patterns, text, &mut matches);
         name.into_iter().for_each(|name| self.find_by_name(name, text, &mut matches));
-        if matches.ranges.is_empty() {
+
+        // Fields do their own decoding. They are needed in a decoded string only if another match could replace their name.
+        let fields = self.fields.as_mut().filter(|_| depth == 0 || !matches.ranges.is_empty());
+        let values = fields.map_or(Some(Vec::new()), |fields| fields.find(text));
+        if matches.ranges.is_empty() && values.as_ref().is_some_and(Vec::is_empty) {
             return rewritten;
         }
         if name.is_some() && matches.ranges.contains(&(0..text.len())) {
             return Some(self.replacement.clone());
         }
-        let masked = match matches.is_full() {
-            true => None,
-            false => redact::apply(text, &matches.into_sorted(), &self.replacement),
-        };
+
+        let masked = values.filter(|_| !matches.is_full()).and_then(|mut edits| {
+            edits.extend(redact::edits(text, &matches.into_sorted())?);
+            redact::apply(text, edits, &self.replacement)
+        });
         self.has_overflowed |= masked.is_none();
         Some(masked.unwrap_or_else(|| self.replacement.clone()))
     }
 
     /// Decodes, masks and encodes the quoted strings that have escapes. Returns the text and the strings that have changed.
     fn mask_escaped_strings(&mut self, text: &str, depth: usize) -> Option<(String, Vec<Range<usize>>)> {
-        if depth == DEPTH_MAX || self.expressions.is_empty() && self.fields.is_none() || !text.contains('\\')
-        {
+        let is_needed = !self.expressions.is_empty() || self.fields.is_some() && !self.patterns.is_empty();
+        if depth == DEPTH_MAX || !is_needed || !text.contains('\\') {
             return None;
         }
         let (mut out, mut kept, mut done) = (String::new(), 0, Vec::new());
         for string in quotes::strings(text.as_bytes()).filter(|string| text[string.clone()].contains('\\')) {
             let Ok(decoded) = serde_json::from_str::<String>(&text[string.clone()]) else { continue };
-            let is_selected_key = self.fields.as_ref().is_some_and(|fields| fields.selects(&decoded));
-            let Some(masked) =
-                self.mask_nested(None, &decoded, depth + 1).or(is_selected_key.then_some(decoded))
-            else {
-                continue;
-            };
+            let Some(masked) = self.mask_nested(None, &decoded, depth + 1) else { continue };
             out.push_str(&text[kept..string.start]);
             let start = out.len();
             out.push_str(&serde_json::Value::String(masked).to_string());

@@ -31,12 +31,12 @@ fn line(text: impl AsRef<[u8]>) -> Entry {
     Entry { line: Bytes::copy_from_slice(text.as_ref()), ..Entry::default() }
 }
 
-fn masked(stages: &str, text: &str) -> String {
+pub(super) fn masked(stages: &str, text: &str) -> String {
     String::from_utf8(process(stages, line(text), &Metrics::default()).line.to_vec()).unwrap()
 }
 
 /// Each case marks the parts that must be masked with `«` and `»`.
-fn check(stages: &str, cases: &[&str]) {
+pub(super) fn check(stages: &str, cases: &[&str]) {
     for case in cases {
         let parts = case.split(['«', '»']).enumerate();
         let expected: String = parts.map(|(at, part)| if at % 2 == 1 { "[masked]" } else { part }).collect();
