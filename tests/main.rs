@@ -68,6 +68,8 @@ mod faults;
 mod fleet;
 /// Custom log formats, and `grapevine formats`.
 mod formats;
+/// Grafana's alert rules, Alertmanager data source and volume chart.
+mod grafana;
 /// Clusters that grow, shrink and have nodes replaced under load.
 mod growth;
 /// Compaction, retention, deletion and index rebuilds, against a real S3 server.

@@ -20,6 +20,14 @@ pub struct WarningFields {
     pub site_warnings: Vec<SiteWarning>,
 }
 
+impl WarningFields {
+    /// Whether any warning says more than that a node is unreachable whose ranges other replicas have read.
+    pub fn has_gaps(&self) -> bool {
+        let is_gap = |warning: &Warning| !matches!(warning.kind, Kind::NodeUnreachable | Kind::Site);
+        self.warning_details.iter().any(is_gap) || self.site_warnings.iter().any(SiteWarning::is_gap)
+    }
+}
+
 #[derive(Debug, Default)]
 struct Recorded {
     all: BTreeMap<String, Warning>,

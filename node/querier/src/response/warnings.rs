@@ -5,6 +5,8 @@ use serde::Serialize;
 
 /// The maximum number of warnings of one query. Further ones are only counted.
 const WARNINGS_MAX: usize = 20;
+/// Hubs of other releases recognize this text, so it must not change.
+const UNREACHABLE: &str = "is unreachable; results are missing any entries that only this node has";
 
 /// What a warning means for the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -50,7 +52,13 @@ impl Warning {
 /// have accepted pushes alone during a partition, which cannot be distinguished from a failure. So any
 /// missing node causes a warning.
 pub fn unreached(member: &NodeId) -> String {
-    format!("node `{member}` is unreachable; results are missing any entries that only this node has")
+    format!("node `{member}` {UNREACHABLE}")
+}
+
+/// Whether a text is from [`unreached`]. Sites send their warnings without kinds.
+pub(crate) fn is_about_unreachable_node(text: &str) -> bool {
+    let parts = text.strip_prefix("node `").and_then(|rest| rest.split_once("` "));
+    parts.is_some_and(|(_, rest)| rest == UNREACHABLE)
 }
 
 /// Warnings about data that is missing from a result.
@@ -111,6 +119,15 @@ impl Warnings {
     pub(crate) fn mark_ranges_unavailable(&mut self) {
         for warning in self.listed.iter_mut().filter(|warning| warning.kind == Kind::NodeUnreachable) {
             warning.kind = Kind::RangesUnavailable;
+        }
+    }
+
+    /// Adds a text for unavailable ranges if only the kinds show them, because a hub gets no kinds.
+    pub(crate) fn explain_unavailable_ranges(&mut self) {
+        if self.listed.iter().any(|warning| warning.kind == Kind::RangesUnavailable)
+            && self.listed.iter().all(|warning| is_about_unreachable_node(&warning.text))
+        {
+            self.push(Warning::new(Kind::RangesUnavailable, "some streams may have no reachable replica"));
         }
     }
 

@@ -237,10 +237,13 @@ impl Reports {
         self.stats.merge(&notes.stats);
         self.explain.extend(notes.explain.iter().take(EXPLAIN_LINES_MAX).map(|line| attributed(site, line)));
         let known = self.warnings.entry(site.clone()).or_default();
-        let room = WARNINGS_MAX.saturating_sub(known.len());
-        known.extend(
-            notes.warnings.into_texts().iter().take(room).map(|text| SiteWarning::relayed(site, text)),
-        );
+        for warning in notes.warnings.into_texts().iter().map(|text| SiteWarning::relayed(site, text)) {
+            // Warnings about unreachable nodes must not hide that lines are missing.
+            let is_first_gap = warning.is_gap() && !known.iter().any(SiteWarning::is_gap);
+            if known.len() < WARNINGS_MAX || is_first_gap {
+                known.insert(warning);
+            }
+        }
     }
 
     fn on_failure(&mut self, Target { links, site, .. }: &Target, failure: Failure) {

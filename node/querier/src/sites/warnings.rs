@@ -5,6 +5,7 @@ use grapevine_ruler::cut;
 use serde::Serialize;
 
 use super::links::{SiteError, SiteLinks};
+use crate::response::warnings::is_about_unreachable_node;
 
 /// The maximum size of a text from a site.
 const TEXT_BYTES_MAX: usize = 500;
@@ -70,6 +71,11 @@ impl SiteWarning {
     /// The site has responded, but may have omitted lines.
     pub(crate) fn partial(site: &str, detail: &str) -> Self {
         Self::new(site, Kind::Partial, detail)
+    }
+
+    /// Whether the warning says more than that one of the site's nodes is unreachable.
+    pub(crate) fn is_gap(&self) -> bool {
+        !is_about_unreachable_node(&self.detail)
     }
 
     /// The site has sent this warning.

@@ -1,5 +1,6 @@
 //! The endpoints that query logs, and their limits.
 
+mod completeness;
 pub mod cursor;
 pub mod detected;
 pub mod estimate;

@@ -21,7 +21,7 @@ use serde::{Serialize, Serializer};
 use serde_json::json;
 
 use super::guard::{self, strictest};
-use super::{cursor, estimate as reach, partial, strict};
+use super::{completeness, cursor, estimate as reach, partial, strict};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::header::text;
 use crate::api::codec::params::{Bounds, Direction, Params, RangeParams};
@@ -68,7 +68,8 @@ pub async fn range(
     };
     strict::check_answer(&service, &answer)?;
     partial::cut(&mut answer, asker(&service, &tenants).limits.answer_series_max);
-    let body = encode(&service, answer, categorize(&headers), next.map(|next| next.to_string())).await?;
+    let body =
+        encode(&service, &headers, answer, categorize(&headers), next.map(|next| next.to_string())).await?;
     let mut response = json_bytes(&service.env.exec, &headers, body).await;
     if let Some(link) = next.and_then(|next| next.link("/loki/api/v1/query_range", &params)) {
         response.headers_mut().insert(header::LINK, link);
@@ -76,9 +77,11 @@ pub async fn range(
     Ok(response)
 }
 
-/// Encodes a result within the query's memory, and off the runtime if it is large.
+/// Encodes a result within the query's memory, and off the runtime if it is large. Fails if the result has gaps that
+/// the client does not accept.
 async fn encode(
     service: &QueryService,
+    headers: &HeaderMap,
     answer: QueryResult,
     categorize: bool,
     next: Option<String>,
@@ -87,6 +90,8 @@ async fn encode(
     let bytes = encoded_bytes(&answer);
     hold_text(bytes)?;
     let details = service.querier.describe_warnings(&answer.warnings);
+    completeness::check(headers, &answer.warnings, &details)?;
+
     let encode = move || query_body_with_details(&answer, categorize, next, &details);
     Ok(if bytes < BLOCKING_BYTES_MIN { encode() } else { service.env.exec.run(Lane::Scan, encode).await })
 }
@@ -169,7 +174,7 @@ pub async fn instant(
         service.querier.numbers(&asker, &expr, &Steps::instant(params.time)).await?
     };
     strict::check_answer(&service, &answer)?;
-    Ok(json_bytes(&service.env.exec, &headers, encode(&service, answer, false, None).await?).await)
+    Ok(json_bytes(&service.env.exec, &headers, encode(&service, &headers, answer, false, None).await?).await)
 }
 
 /// Parses the bare stream selector that the label endpoints accept.

@@ -1,0 +1,3 @@
+//! Imitates the requests of Grafana.
+
+mod alert_rules;
