@@ -1,3 +1,4 @@
 //! Imitates the requests of Grafana.
 
 mod alert_rules;
+mod volume_chart;

@@ -13,3 +13,4 @@ pub mod query;
 pub mod strict;
 pub mod tail;
 pub mod volume;
+mod volume_chart;

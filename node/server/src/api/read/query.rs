@@ -21,7 +21,7 @@ use serde::{Serialize, Serializer};
 use serde_json::json;
 
 use super::guard::{self, strictest};
-use super::{completeness, cursor, estimate as reach, partial, strict};
+use super::{completeness, cursor, estimate as reach, partial, strict, volume_chart};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::header::text;
 use crate::api::codec::params::{Bounds, Direction, Params, RangeParams};
@@ -68,6 +68,7 @@ pub async fn range(
     };
     strict::check_answer(&service, &answer)?;
     partial::cut(&mut answer, asker(&service, &tenants).limits.answer_series_max);
+    volume_chart::name_levels(&mut answer, tags);
     let body =
         encode(&service, &headers, answer, categorize(&headers), next.map(|next| next.to_string())).await?;
     let mut response = json_bytes(&service.env.exec, &headers, body).await;
