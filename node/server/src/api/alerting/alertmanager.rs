@@ -1,12 +1,13 @@
 //! The list endpoints of Alertmanager's API, with its filters: silences and firing alerts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::State;
 use axum::response::Response;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_ruler::evaluate::Alert;
 use grapevine_ruler::message::link;
+use grapevine_ruler::notify::EACH_ALONE;
 use grapevine_ruler::silence::{Matcher, Silence};
 use grapevine_ruler::{Labels, SECOND, rfc3339};
 use serde_json::{Value as Json, json};
@@ -22,6 +23,8 @@ use crate::metadata::rules::kept::Name;
 
 /// Clients expect a firing alert to end in the future. This is Alertmanager's default `resolve_timeout`.
 const VALID_FOR: i64 = 300 * SECOND;
+/// Stands in where Alertmanager's API requires a receiver and there is none.
+pub(super) const NO_RECEIVER: &str = "(none)";
 
 type Result<T> = std::result::Result<T, ApiError>;
 
@@ -46,36 +49,99 @@ pub(crate) async fn silences(
     service.env.exec.run(Lane::Scan, list).await
 }
 
-/// `GET /alertmanager/api/v2/alerts`. No alert is ever inhibited or unprocessed, so those parameters exclude nothing.
+/// A firing alert that passes the filters of a request.
+struct Selected {
+    labels: Labels,
+    /// Those of its receivers that pass the filter `receiver`.
+    receivers: Vec<String>,
+    json: Json,
+}
+
+/// `GET /alertmanager/api/v2/alerts`
 pub(crate) async fn alerts(
     State(service): State<RuleService>,
     tenants: Tenants,
     UrlParams(params): UrlParams,
 ) -> Result<Response> {
-    let (tenant, now) = (one(&tenants)?, service.env.clock.now());
-    let groups = rule_access::groups(&service, tenant, None);
-    let (mut alerts, silences) = (firing_alerts(&service, tenant, &groups), silences_of(&service, tenant));
+    let render = |alerts: Vec<Selected>| alerts.into_iter().map(|alert| alert.json).collect::<Json>();
+    list_alerts(&service, one(&tenants)?, params, render).await
+}
+
+/// `GET /alertmanager/api/v2/alerts/groups`. Alerts without a receiver are grouped by name.
+pub(crate) async fn groups(
+    State(service): State<RuleService>,
+    tenants: Tenants,
+    UrlParams(params): UrlParams,
+) -> Result<Response> {
+    let receivers = service.ruler.receivers();
+    let groups_by = move |receiver: &str, label: &str| match receivers.list.get(receiver) {
+        Some(found) => found.wish.rhythm.group_by.iter().any(|name| name == label || name == EACH_ALONE),
+        None => label == "alertname",
+    };
+
+    let render = move |alerts: Vec<Selected>| {
+        let mut groups: BTreeMap<(Labels, &str), Vec<&Json>> = BTreeMap::new();
+        for alert in &alerts {
+            let fallback = alert.receivers.is_empty().then_some(NO_RECEIVER);
+            for receiver in alert.receivers.iter().map(String::as_str).chain(fallback) {
+                let mut labels = alert.labels.clone();
+                labels.retain(|label, _| groups_by(receiver, label));
+                groups.entry((labels, receiver)).or_default().push(&alert.json);
+            }
+        }
+
+        groups
+            .iter()
+            .map(|((labels, name), alerts)| json!({"labels": labels, "receiver": {"name": name}, "alerts": alerts}))
+            .collect::<Json>()
+    };
+    list_alerts(&service, one(&tenants)?, params, render).await
+}
+
+/// Filters and renders alerts off the runtime. No alert is ever inhibited or unprocessed, so those parameters exclude nothing.
+async fn list_alerts(
+    service: &RuleService,
+    tenant: &str,
+    params: Params,
+    render: impl FnOnce(Vec<Selected>) -> Json + Send + 'static,
+) -> Result<Response> {
+    let now = service.env.clock.now();
+    let mut alerts = firing_alerts(service, tenant, &rule_access::groups(service, tenant, None));
+    let silences = silences_of(service, tenant);
     let external_url = service.config.rules.external_url.clone();
+
     let list = move || {
-        let (active, silenced) = (flag(&params, "active")?, flag(&params, "silenced")?);
+        let active = flag(&params, "active")?;
+        let silenced = flag(&params, "silenced")?;
         flag(&params, "inhibited")?;
         flag(&params, "unprocessed")?;
         for filter in read_filters(params.all("filter"))? {
             let fits = filter.compile();
             alerts.retain(|(alert, _)| fits(&alert.labels));
         }
+
+        alerts.sort_by_cached_key(|(alert, _)| alert.fingerprint());
+        let listed = alerts.iter().zip(silenced_by(&alerts, &silences, now));
+        let mut selected: Vec<Selected> = listed
+            .filter(|(_, ids)| if ids.is_empty() { active } else { silenced })
+            .map(|(alert, ids)| Selected {
+                labels: alert.0.labels.clone(),
+                receivers: alert.1.clone(),
+                json: alert_json(alert, &ids, &external_url, now),
+            })
+            .collect();
+
         if let Some(regex) = params.get("receiver").filter(|regex| !regex.is_empty()) {
             let text = format!("receiver=~{}", grapevine_logql::quote::quote(regex));
             for filter in read_filters([text.as_str()].into_iter())? {
                 let fits = filter.compile();
-                let is_wanted = |name: &String| fits(&Labels::from([("receiver".into(), name.clone())]));
-                alerts.retain(|(_, receivers)| receivers.iter().any(is_wanted));
+                selected.retain_mut(|alert| {
+                    alert.receivers.retain(|name| fits(&Labels::from([("receiver".into(), name.clone())])));
+                    !alert.receivers.is_empty()
+                });
             }
         }
-        alerts.sort_by_cached_key(|(alert, _)| alert.fingerprint());
-        let listed = alerts.iter().zip(silenced_by(&alerts, &silences, now));
-        let listed = listed.filter(|(_, ids)| if ids.is_empty() { active } else { silenced });
-        Ok(json_response(&listed.map(|(alert, ids)| alert_json(alert, &ids, &external_url, now)).collect()))
+        Ok(json_response(&render(selected)))
     };
     service.env.exec.run(Lane::Scan, list).await
 }

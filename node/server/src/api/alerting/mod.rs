@@ -1,6 +1,7 @@
 //! The endpoints for rules, alerts and silences.
 
 pub(crate) mod alertmanager;
+pub(crate) mod alertmanager_status;
 pub mod alerts;
 pub(crate) mod backtest;
 pub(crate) mod edit;

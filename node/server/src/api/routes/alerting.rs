@@ -4,7 +4,7 @@ use axum::routing::on;
 
 use super::class::{Audit, Class, Need};
 use super::route::{Route, Section};
-use crate::api::alerting::{alertmanager, alerts, edit, overview, receivers, rules};
+use crate::api::alerting::{alertmanager, alertmanager_status, alerts, edit, overview, receivers, rules};
 
 pub(crate) static RULES: Section = Section {
     title: "Rules and alerts",
@@ -84,6 +84,21 @@ pub(crate) static RULES: Section = Section {
             class: Class::LISTING,
             description: "Lists firing alerts. Filters: `filter` (repeatable), `receiver`, `active` and \
                 `silenced`.",
+        },
+        Route {
+            methods: "GET",
+            paths: "/alertmanager/api/v2/alerts/groups",
+            handler: |methods| on(methods, alertmanager::groups),
+            class: Class::LISTING,
+            description: "Lists firing alerts by receiver and by its `group_by` labels, with the same filters.",
+        },
+        Route {
+            methods: "GET",
+            paths: "/alertmanager/api/v2/status",
+            handler: |methods| on(methods, alertmanager_status::status),
+            class: Class::LISTING,
+            description: "Returns the version, and a configuration with only the names of the tenant's \
+                receivers. `cluster` and `uptime` are placeholders.",
         },
         Route {
             methods: "GET",

@@ -7,7 +7,7 @@ use super::{NOW, Site, stream};
 use crate::testbed::{SECOND, with_params};
 
 /// Read routes that list rules, alerts, silences or delete requests.
-pub(super) const LISTINGS: [&str; 13] = [
+pub(super) const LISTINGS: [&str; 14] = [
     "/alerts/rules",
     "/loki/api/v1/rules",
     "/loki/api/v1/rules/{namespace}",
@@ -18,6 +18,7 @@ pub(super) const LISTINGS: [&str; 13] = [
     "/prometheus/api/v1/rules",
     "/prometheus/api/v1/alerts",
     "/alertmanager/api/v2/alerts",
+    "/alertmanager/api/v2/alerts/groups",
     "/alertmanager/api/v2/silences",
     "/alertmanager/api/v2/silence/{id}",
     "/loki/api/v1/delete",

@@ -26,7 +26,8 @@ const DAY: i64 = 86_400 * SECOND;
 const SELECTORS: [&str; 2] = [r#"{app="shop"}"#, r#"{env=~"test|dev", team!="pay"}"#];
 
 /// Read routes whose responses do not depend on streams.
-const WITHOUT_STREAMS: [&str; 10] = [
+const WITHOUT_STREAMS: [&str; 11] = [
+    "/alertmanager/api/v2/status",
     "/config/tenant/v1/limits",
     "/dashboards",
     "/dashboards/{name}",
