@@ -49,7 +49,8 @@ fn a_lost_node_is_reported_across_restarts_until_it_is_dismissed() {
 
     let start = |number| forgetful(named(site.serve(number), number)).start();
     let (first, second) = (start(1), start(2));
-    assert!(doctor(&first).contains("n3: this node is missing"));
+    let said = doctor(&first);
+    assert!(said.contains("n3: this node is missing") && said.contains("MTU"), "{said}");
     for node in [&first, &second] {
         node.says("was removed from the ring");
     }

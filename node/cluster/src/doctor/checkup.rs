@@ -234,7 +234,9 @@ fn of_cluster(cluster: &Cluster) -> Vec<Finding> {
     let missing: Vec<_> = cluster.unheard().into_iter().filter(|name| view.peer(name).is_none()).collect();
     for name in &missing {
         let problem = format!("this node is missing: it has not been seen since `{me}` started");
-        add(name.as_str(), problem, "sudo systemctl start grapevine # and check its address and firewall");
+        let fix = "sudo systemctl start grapevine # and check its address and firewall; an MTU below 1280 can \
+                   also be the cause";
+        add(name.as_str(), problem, fix);
     }
     for clone in view.clones() {
         let problem =

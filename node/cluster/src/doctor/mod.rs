@@ -209,7 +209,10 @@ pub fn findings(members: &[Seen], now: i64) -> Vec<Finding> {
                 let port = member.address.rsplit(':').next().unwrap_or_default();
                 say(
                     format!("it does not respond at {} (UDP): {error}", member.address),
-                    format!("sudo systemctl start grapevine # and open UDP port {port} in its firewall"),
+                    format!(
+                        "sudo systemctl start grapevine # and open UDP port {port} in its firewall; an MTU \
+                         below 1280 can also be the cause"
+                    ),
                 );
             }
         }
