@@ -138,6 +138,43 @@ fn packs_go_to_a_directory_outside_the_units_own() {
 }
 
 #[test]
+fn the_unit_starts_without_its_cold_share_and_uses_it_once_it_is_mounted() {
+    let Some(machine) = Machine::boot(&folder().join("grapevine.service")) else { return };
+    let shell = |script: &str| machine.output_of(&["sh", "-ec", script]);
+    drop_in(&machine, "cold.conf");
+    shell("useradd --system grapevine; systemctl start grapevine");
+    shell("echo $(date -u -d '60 days ago' +%FT%TZ) old | grapevine push --own-times --label app=old");
+    shell("mkdir /srv/cold; systemctl restart grapevine");
+
+    shell("mount -t tmpfs none /srv/cold; install -d -o grapevine -g grapevine /srv/cold");
+    // The node's only evidence of the time is the old line.
+    shell("grapevine clock confirm");
+    until("the move", || {
+        machine.run(&["grapevine", "workers", "run", "move"]);
+        packs(&machine.path("/var/lib/private/grapevine/packs")).is_empty().then_some(())
+    });
+
+    shell("systemctl restart grapevine");
+    assert!(shell("ls /srv/cold").contains("fake"), "{}", machine.journal());
+    assert!(shell(r#"grapevine query --since=61d --output=raw '{app="old"}'"#).ends_with(" old\n"));
+}
+
+#[test]
+fn the_unit_receives_syslog_on_port_514() {
+    let Some(machine) = Machine::boot(&folder().join("grapevine.service")) else { return };
+    drop_in(&machine, "syslog.conf");
+    machine.output_of(&["systemctl", "start", "grapevine"]);
+
+    for protocol in ["--udp", "--tcp"] {
+        let line = format!("sent with {protocol}");
+        machine.output_of(&["logger", "--server=127.0.0.1", "--port=514", protocol, &line]);
+        until(&line, || {
+            machine.says(r#"grapevine query '{service_name=~".+"}'"#).contains(&line).then_some(())
+        });
+    }
+}
+
+#[test]
 fn systemd_takes_the_unit_and_finds_it_shut_in() {
     let folder = folder();
     let unit = std::fs::read_to_string(folder.join("grapevine.service")).unwrap();
@@ -148,7 +185,7 @@ fn systemd_takes_the_unit_and_finds_it_shut_in() {
     std::fs::write(&path, unit.replace("/usr/local/bin/grapevine", GRAPEVINE)).unwrap();
     let drop_ins = dir.path().join("grapevine.service.d");
     std::fs::create_dir(&drop_ins).unwrap();
-    for name in ["cluster.conf", "directory.conf", "https.conf", "s3.conf"] {
+    for name in ["cluster.conf", "cold.conf", "directory.conf", "https.conf", "s3.conf"] {
         std::fs::copy(folder.join("grapevine.service.d").join(name), drop_ins.join(name)).unwrap();
     }
     for arguments in [

@@ -32,7 +32,7 @@ pub struct File {
 }
 
 /// The files that are copied from the checkout: the installed path, the source relative to `scripts`, and the kind.
-const TAKEN: [(&str, &str, Kind); 13] = [
+const TAKEN: [(&str, &str, Kind); 15] = [
     ("etc/grapevine/grapevine.toml", "packages/grapevine.toml", Kind::Configuration),
     ("etc/grapevine/environment", "packages/environment", Kind::Configuration),
     ("usr/share/doc/grapevine/copyright", "../LICENSE", Kind::Document),
@@ -57,6 +57,12 @@ const TAKEN: [(&str, &str, Kind); 13] = [
         Kind::Document,
     ),
     ("usr/share/doc/grapevine/examples/s3.conf", "systemd/grapevine.service.d/s3.conf", Kind::Document),
+    ("usr/share/doc/grapevine/examples/cold.conf", "systemd/grapevine.service.d/cold.conf", Kind::Document),
+    (
+        "usr/share/doc/grapevine/examples/syslog.conf",
+        "systemd/grapevine.service.d/syslog.conf",
+        Kind::Document,
+    ),
     ("usr/share/doc/grapevine/examples/make-repository", "packages/make-repository", Kind::Document),
 ];
 
