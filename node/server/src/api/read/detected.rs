@@ -202,7 +202,10 @@ mod tests {
         let found = bed.get("/loki/api/v1/detected_fields", &params).await;
         let fields = found["fields"].as_array().unwrap();
         let names: Vec<&str> = fields.iter().map(|field| field["label"].as_str().unwrap()).collect();
-        assert_eq!(names, ["client", "detected_level", "method", "path", "size", "status", "trace"]);
+        assert_eq!(
+            names.join(" "),
+            "action client client_ip detected_level log_format method path protocol query size status trace"
+        );
     }
 
     /// Uses configured level fields and a custom field, and checks the lines before and after a restart.
