@@ -44,7 +44,11 @@ impl Machine {
         }
         // With an empty machine ID, systemd generates one for this boot.
         std::fs::write(root.join("etc/machine-id"), "").unwrap();
-        let mut nspawn = Command::new("systemd-nspawn");
+
+        // Containers in one control group would remove the groups of each other's services.
+        let enter = r#"for group in $0; do mkdir "$group" && echo $$ > "$group/cgroup.procs"; done; exec systemd-nspawn "$@""#;
+        let mut nspawn = Command::new("sh");
+        nspawn.args(["-c", enter, &machine.control_groups().join(" ")]);
         nspawn.args(["--quiet", "--boot", "--register=no", "--keep-unit", "--console=pipe"]);
         nspawn.arg(place.map_or("--private-network".into(), |place| {
             format!("--network-namespace-path={}", place.path().display())
@@ -55,10 +59,7 @@ impl Machine {
         nspawn.arg("--directory").arg(&root);
         let output = || std::fs::File::create(machine.folder.path().join("console")).unwrap();
         nspawn.stdin(Stdio::null()).stdout(output()).stderr(output());
-        let Ok(process) = nspawn.spawn() else {
-            skipped("there is no `systemd-nspawn`; run `cargo xtask tools`");
-            return None;
-        };
+        let process = nspawn.spawn().unwrap();
         let nspawn = process.id();
         machine.process = Some(process);
         match until("the machine's first process", || machine.first_process(nspawn)) {
@@ -75,6 +76,23 @@ impl Machine {
         });
         eprintln!("booted: {state}");
         Some(machine)
+    }
+
+    /// The container's directory below this process's own, in each hierarchy in which systemd tracks its services.
+    fn control_groups(&self) -> Vec<String> {
+        let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        let name = self.folder.path().file_name().unwrap().to_str().unwrap().trim_start_matches('.');
+        let below = |(mount, controller): (&str, &str)| {
+            let (_, path) = own.lines().find_map(|line| line.split_once(controller))?;
+            let parent = format!("/sys/fs/cgroup{mount}{path}");
+
+            Path::new(&parent).join("cgroup.procs").exists().then(|| format!("{parent}/{name}"))
+        };
+
+        [("", "::"), ("/unified", "::"), ("/systemd", ":name=systemd:")]
+            .into_iter()
+            .filter_map(below)
+            .collect()
     }
 
     /// Mounts a writable in-memory overlay over the host's files, or over those under `MACHINE_ROOT`.
@@ -124,7 +142,14 @@ impl Machine {
     pub fn output_of(&self, command: &[&str]) -> String {
         let output = self.run(command);
         let said = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        assert!(output.status.success(), "{command:?}: {}{}", said[0], said[1]);
+        let journal = || self.run(&["journalctl", "--no-pager", "--lines=20"]).stdout;
+
+        assert!(
+            output.status.success(),
+            "{command:?}: {}{}",
+            said.concat(),
+            String::from_utf8_lossy(&journal())
+        );
         said[0].clone()
     }
 
@@ -160,6 +185,10 @@ impl Drop for Machine {
                 let _ = process.kill();
             }
             let _ = process.wait();
+        }
+        for group in self.control_groups() {
+            let _ =
+                Command::new("find").args([&group, "-type", "d", "-delete"]).stderr(Stdio::null()).status();
         }
         for name in ["root", "layer"] {
             let path = self.folder.path().join(name);
