@@ -36,6 +36,15 @@ impl<'a> Exports<'a> {
             let is_foreign = crate_of(path) != crate_of(&definition.path);
             (!declared.contains(path.as_str()), is_foreign, *in_deprecated_module, path.matches("::").count())
         });
+
+        // A released type that had no path keeps its placeholder when it gains one.
+        let placeholders: BTreeSet<&str> =
+            declared.iter().filter_map(|path| Some(path.strip_suffix('}')?.rsplit_once('{')?.1)).collect();
+        ranked.retain(|export| {
+            declared.contains(export.path.as_str())
+                || !export.item.is_some_and(|item| placeholders.contains(item.name()))
+        });
+
         for export in ranked {
             exports.names.entry(export.definition.clone()).or_insert_with(|| export.path.clone());
         }

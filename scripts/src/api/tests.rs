@@ -172,6 +172,15 @@ fn types_without_an_importable_path_are_checked() {
 }
 
 #[test]
+fn a_type_that_gains_its_first_path_is_still_checked() {
+    let case = "«|pub» mod m { pub struct S { pub a: «u8|u8» } } pub fn f(s: m::S) {}";
+    assert_eq!(compare_cases("library", &[case]), "");
+
+    let report = compare_cases("library", &[&case.replace("|u8", "|i8")]);
+    assert!(report.contains("changed: library::{S}::a field"), "{report}");
+}
+
+#[test]
 fn only_the_facade_cannot_gain_paths() {
     let cases = [
         ("«|pub fn f() {}»", "exported but not released: f"),
