@@ -112,6 +112,11 @@ impl Event {
         self.raw_fields().map(|(name, value, _)| (name, String::from_utf8_lossy(value)))
     }
 
+    /// For each of [`Self::fields`], its place in the line without color codes, if it is captured there.
+    pub fn field_places(&self) -> impl Iterator<Item = Option<Range<usize>>> {
+        self.fields.iter().map(|field| Some(field.text.clone()).filter(|place| place.end <= self.line_bytes))
+    }
+
     /// The level that a format gives the line.
     pub fn level(&self) -> Option<&'static str> {
         self.level.map(Level::word)

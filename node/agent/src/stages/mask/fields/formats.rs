@@ -63,9 +63,14 @@ impl FormatFields {
 
         // If a name repeats, the earlier values are pairs, which the scan finds.
         let selected = self.event.formats().iter().filter_map(|format| self.selected.get(format.name()));
-        let fields = self.event.fields().filter(|(name, _)| selected.clone().any(|set| set.contains(name)));
-        for value in BTreeMap::from_iter(fields).values().filter(|value| !value.is_empty()) {
-            match captured_range(&line, self.event.message(), value.as_bytes()) {
+        let fields = self
+            .event
+            .fields()
+            .zip(self.event.field_places())
+            .map(|((name, value), place)| (name, (value, place)))
+            .filter(|(name, _)| selected.clone().any(|set| set.contains(name)));
+        for (value, place) in BTreeMap::from_iter(fields).values().filter(|(value, _)| !value.is_empty()) {
+            match place.clone().filter(|place| line.get(place.clone()) == Some(value.as_bytes())) {
                 Some(range) => {
                     // The scan takes the brackets of `user=<name>` for a part of the value.
                     values.retain(|found| {
@@ -78,15 +83,6 @@ impl FormatFields {
             }
         }
     }
-}
-
-/// The position of a captured value. An event has no positions, but its captures and its message are slices of one copy of the
-/// line. The result is checked against the line, so a value from another buffer yields `None`.
-fn captured_range(line: &[u8], message: &[u8], value: &[u8]) -> Option<Range<usize>> {
-    let message_start = memmem::rfind(line.trim_ascii_end(), message)?;
-    let start = (value.as_ptr().addr() + message_start).checked_sub(message.as_ptr().addr())?;
-
-    line.get(start..)?.starts_with(value).then(|| start..start + value.len())
 }
 
 /// A decoded value as it is, and with the escapes of JSON and of CEF.
