@@ -30,6 +30,7 @@ usage: cargo xtask COMMAND
                       leaves out what `test` runs, and with a FILTER only the matching tests run
   lint                run only the checks of `check` that run no Rust test
   sim ARGUMENTS...    build the simulator incrementally and run it, as in `cargo xtask sim run three-nodes`
+  advisories          download the RustSec database, and check the dependencies for known vulnerabilities
   api [--record]      compare the public Rust items with the released ones; --record declares them released
   bench [--search] [--old FILE] [--keep DIR] [--only TEXT] [--mb N] [--binary FILE] [-- SERVE-OPTIONS]
                       push a day of structured logs in 2,400 streams (939 MB), and print the CPU time of the search
@@ -99,6 +100,7 @@ fn main() -> ExitCode {
         ["check", options @ ..] => check::check(options),
         ["lint"] => check::lint(),
         ["sim", arguments @ ..] => check::sim(arguments),
+        ["advisories"] => check::lint::advisories(),
         ["api"] => check::lint::rust_api(false),
         ["api", "--record"] => check::lint::rust_api(true),
         ["bench" | "cluster" | "package" | "soak", ..] => with_nodes(&words),

@@ -1,6 +1,6 @@
 //! The checks that run no Rust test.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::dependencies;
 use crate::run::{command, low_priority, root, run, target_dir, tools_dir};
@@ -53,7 +53,14 @@ fn cargo(arguments: &[&str]) -> Result<()> {
     run(&mut low_priority("cargo", arguments))
 }
 
-/// Checks licences, bans and sources. Advisories are left out, because they need a database from the network.
+/// Checks the locked dependencies against the RustSec database. It is not among the steps, because it downloads
+/// the database, and its result changes without a commit.
+pub(crate) fn advisories() -> Result<()> {
+    let program = tools::cargo_deny().context("cargo-deny is not installed; run `cargo xtask tools`")?;
+    run(&mut command(&program.to_string_lossy(), &["--locked", "check", "advisories"]))
+}
+
+/// Checks licences, bans and sources.
 fn deny() -> Result<()> {
     let Some(program) = tools::cargo_deny() else {
         let problem = "cargo-deny is not installed; run `cargo xtask tools`";
