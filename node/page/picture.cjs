@@ -12,9 +12,10 @@ const tools = process.env.GRAPEVINE_TOOLS ?? join(root, "target/tools");
 process.env.NODE_PATH = join(tools, "node/node_modules");
 require("node:module").Module._initPaths();
 const { startNode, openSite, push, openBrowser } = require(join(root, "tests/browser/site.cjs"));
-const { sample } = require("./sample.cjs");
+const { siteLogs } = require("./picture-logs.cjs");
 
-const HOUR = 3_600_000;
+// The logs and the browser have a fixed time, so that every run shows the same lines.
+const NOW = Date.parse("2026-09-22T14:30:00Z");
 const [binary = join(root, "target/debug/grapevine"), file = join(__dirname, "page.png")] = process.argv.slice(2);
 
 (async () => {
@@ -22,18 +23,19 @@ const [binary = join(root, "target/debug/grapevine"), file = join(__dirname, "pa
   const site = await openSite(await startNode(binary, dir));
   const browser = await openBrowser(["--font-render-hinting=none"]);
   try {
-    await push(site, sample(6000, Date.now(), HOUR));
-    const page = await browser.newPage({ viewport: { width: 1440, height: 900 }, colorScheme: "light", timezoneId: "Europe/Berlin" });
+    await push(site, siteLogs(NOW));
+    const page = await browser.newPage({ viewport: { width: 1440, height: 640 }, colorScheme: "light", timezoneId: "UTC" });
+    await page.clock.setFixedTime(NOW);
     // Repeated visits warm the caches, so that the displayed query time is typical.
     for (let visit = 0; visit < 3; visit++) {
       await page.goto("about:blank");
-      await page.goto(`${site.url}#q=connection&t=1h`);
+      await page.goto(`${site.url}#q=client_ip:203.0.113.0/24&t=1h`);
       await page.locator("aside h2", { hasText: "Fields" }).waitFor();
     }
     await page.locator("aside h2", { hasText: "host" }).waitFor();
     await page.locator("aside h2", { hasText: "Fields" }).waitFor();
-    await page.locator(".lines p", { hasText: "payment failed" }).first().click();
-    await page.locator(".details").waitFor();
+    await page.locator(".lines p", { hasText: "Failed password" }).first().click();
+    await page.locator(".details dt", { hasText: "outcome" }).waitFor();
     await page.screenshot({ path: file });
     execFileSync("pngquant", ["--force", "--output", file, "64", file]);
     console.log(file);

@@ -1,4 +1,4 @@
-// Deterministic sample logs of a small site, for screenshots and benchmarks.
+// Deterministic sample logs of a small site, for benchmarks.
 
 /** Numbers from 0 to 1 by a seed. */
 function seeded(seed) {
@@ -49,4 +49,4 @@ function sample(count, until, span, seed = 18) {
   return [...streams.values()];
 }
 
-module.exports = { sample };
+module.exports = { sample, seeded };
