@@ -180,7 +180,7 @@ export function readMoment(written: string, now = Date.now()): Moment | undefine
   }
   // After the time of day is removed, the rest of the text is the date.
   let [hour, minute, second, ms, length] = [0, 0, 0, 0, DAY];
-  const time = /(?:^|[ t,]|at )(?:(\d{1,2}):(\d\d)(?::(\d\d)(?:[.,](\d{1,3}))?)? ?(am|pm)?|(\d{1,2}) ?(am|pm)|(noon)|(midnight))$/.exec(text);
+  const time = /(?:^|[ t,]|\bat )(?:(\d{1,2}):(\d\d)(?::(\d\d)(?:[.,](\d{1,3}))?)? ?(am|pm)?|(\d{1,2}) ?(am|pm)|(noon)|(midnight))$/.exec(text);
   if (time) {
     text = text.slice(0, time.index).replace(/[ ,]+(at)?$/, "");
     [hour, minute, second] = [Number(time[1] ?? time[6] ?? 0), Number(time[2] ?? 0), Number(time[3] ?? 0)];
@@ -249,7 +249,7 @@ function readBounds(start: string, end: string, now: number): Range | undefined 
   if (from === undefined || from < 0) return undefined;
 
   // The end can omit the date, as in "yesterday 15:10 to 15:20".
-  const day = /^[\d:apm ]+$/.test(end) ? `${local(from).slice(0, 10)} ` : "";
+  const day = /^([\d:.,apm ]+|noon)$/.test(end) ? `${local(from).slice(0, 10)} ` : "";
   const time = readMoment(day + end, now) ?? readMoment(end, now);
   const to = calendarRange(end, now)?.to ?? (time?.length === DAY ? endOfDay(time.at) : time?.at);
   return to !== undefined && from < to ? { words: "", from, to } : undefined;

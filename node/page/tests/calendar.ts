@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { DAY, last, readRange, shown } from "../src/when";
+import ranges from "./ranges.json";
 import { seeded, texts } from "./seeded";
 import { inZone } from "./zone";
 
@@ -31,6 +32,19 @@ test("a calendar range starts and ends at midnight in the selected zone", () => 
   assert.equal(bounds("2025"), "2024-12-31T23:00 2025-12-31T23:00");
   assert.equal(bounds("last month", Date.parse("2026-12-31T23:30Z")), "2026-11-30T23:00 2026-12-31T23:00");
 }));
+
+test("a range means the same as in the CLI, where a date alone is only that day", () => {
+  for (const [name, cases] of Object.entries(ranges)) {
+    inZone(name, () => {
+      for (const [expected, written] of Object.entries(cases)) {
+        for (const text of written) {
+          const day = readRange(text, NOW).findIndex(({ says }) => says.startsWith("Only that day"));
+          assert.equal(bounds(text, NOW, Math.max(day, 0)), expected, text);
+        }
+      }
+    });
+  }
+});
 
 test("last week is seven days, and the calendar week is the second offer", () => inZone("UTC", () => {
   assert.equal(bounds("last week"), "2026-12-11T14:10 2026-12-18T14:10");
