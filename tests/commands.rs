@@ -1,5 +1,6 @@
 //! Tests the client commands as a shell sees them: arguments, output and exit codes.
 
+mod exports;
 mod on_call;
 
 use std::io::{BufRead, BufReader, Lines, Write};
@@ -171,6 +172,9 @@ fn a_restore_names_a_pack_that_was_changed_in_the_backup() {
     let node = Serve::on(data.as_ref()).start();
     printed(&node, &["push", "--label=job=kept"], "one line\n");
     printed(&node, &["backup", "--data-dir", &data, &backup], "");
+    let snapshots = printed(&node, &["backup", "list", "--data-dir", &data, "-ocsv", &backup], "");
+    assert!(snapshots.ends_with(",\"complete\"\r\n"), "{snapshots}");
+
     let pack = packs(backup.as_ref()).pop().unwrap();
     let mut bytes = std::fs::read(&pack).unwrap();
     bytes[20] ^= 1;

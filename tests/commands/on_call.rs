@@ -55,6 +55,14 @@ fn a_terminal_gets_hints_local_times_and_sorted_values() {
     let rows = printed(&node, &["query", "--instant", "-ojsonl", count], "");
     let value = |row: &str| serde_json::from_str::<Value>(row).unwrap()["value"][1].clone();
     assert_eq!(Vec::from_iter(rows.lines().map(value)), ["1", "2"]);
+
+    printed(&node, &["push", "--label=host=dc1", &format!("--label=detail={}", "x".repeat(80))], "logon\n");
+    let row = on_terminal("query logon");
+    assert!(
+        row.split_once(" logon ").is_some_and(|(a, b)| a.contains("dc1") && b.contains("detail")),
+        "{row}"
+    );
+    assert!(printed(&node, &["query", "logon"], "").ends_with("} logon\n"));
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
+use jiff::tz::TimeZone;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -12,6 +13,7 @@ use super::client::Client;
 use super::exit::Exit;
 use super::output::{LabelMap, show};
 use super::silence::{print_list, time_cell};
+use super::table::TableArgs;
 use super::terminal::Destination;
 
 /// Arguments of `grapevine alert`.
@@ -29,8 +31,10 @@ enum AlertCommand {
         #[command(flatten)]
         client: ClientArgs,
         /// Print the alerts as JSON.
-        #[arg(long)]
+        #[arg(long, conflicts_with = "output")]
         json: bool,
+        #[command(flatten)]
+        table: TableArgs,
     },
     /// Send a test notification to each receiver and Alertmanager.
     Test {
@@ -54,24 +58,24 @@ struct Outcome {
 /// The node cannot be reached, or has no such receiver.
 pub async fn run(args: AlertArgs) -> Result<Exit> {
     match args.command {
-        AlertCommand::List { client, json } => {
+        AlertCommand::List { client, json, table } => {
             let mut alerts: Vec<Value> =
                 Client::new(&client)?.get("/alertmanager/api/v2/alerts", &[]).await?;
             alerts.sort_by_cached_key(|alert| {
                 (alert["labels"]["alertname"].to_string(), alert["labels"].to_string())
             });
-            print_list(&alerts, json, ["ALERT", "STATE", "SINCE", "LABELS"], row)?;
+            print_list(&alerts, json, table, ["ALERT", "STATE", "SINCE", "LABELS"], row)?;
             Ok(Exit::Done)
         }
         AlertCommand::Test { client, receiver } => send_test(client, receiver).await,
     }
 }
 
-fn row(alert: &Value) -> Result<[String; 4]> {
+fn row(alert: &Value, zone: &TimeZone) -> Result<[String; 4]> {
     let mut labels = LabelMap::deserialize(&alert["labels"])?;
     let name = labels.remove("alertname").unwrap_or_default();
     let state = if alert["status"]["state"] == "suppressed" { "silenced" } else { "firing" };
-    Ok([name, state.to_owned(), time_cell(&alert["startsAt"])?, show(&labels)])
+    Ok([name, state.to_owned(), time_cell(&alert["startsAt"], zone)?, show(&labels)])
 }
 
 async fn send_test(client: ClientArgs, receiver: Option<String>) -> Result<Exit> {
@@ -105,7 +109,7 @@ mod tests {
             let labels = json!({"alertname": "A", "host": "b"});
             let alert =
                 json!({"labels": labels, "status": {"state": state}, "startsAt": "2026-01-01T00:00:00Z"});
-            let [name, state, _, labels] = super::row(&alert).unwrap();
+            let [name, state, _, labels] = super::row(&alert, &super::TimeZone::UTC).unwrap();
             assert_eq!([name, state, labels], ["A", expected, r#"{host="b"}"#]);
         }
     }

@@ -17,6 +17,7 @@ use super::client::Client;
 use super::exit::Exit;
 use super::output::print;
 use super::ring::RingResponse;
+use super::table::{TableArgs, to_csv};
 
 /// The alternative retention periods that are forecast, in days.
 const TRIED: [u32; 3] = [90, 30, 7];
@@ -37,8 +38,10 @@ pub struct CapacityArgs {
     #[arg(long, value_name = "NUMBER", default_value_t = 10)]
     top: usize,
     /// Print the forecast as JSON.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "output")]
     json: bool,
+    #[command(flatten)]
+    table: TableArgs,
 }
 
 /// The forecast for one node.
@@ -86,6 +89,7 @@ pub async fn run(args: CapacityArgs) -> Result<Exit> {
     }
     match args.json {
         true => print(serde_json::to_string_pretty(&rows).context("write JSON")? + "\n")?,
+        false if args.table.is_csv() => print(forecast_csv(&rows))?,
         false => print(table(&rows, &shares, &args.by) + &balance)?,
     }
     for Row { name, days_measured, .. } in rows.iter().filter(|row| !row.has_forecast) {
@@ -186,6 +190,27 @@ fn balance_table(ring: &RingResponse) -> String {
         text += &format!("{:24} {stored:>10} {share:>10} {:>7.1}%\n", member.name, 100.0 * member.owned);
     }
     text + &ring.notices()
+}
+
+/// One row for each node. The cells of a node without a forecast are empty.
+fn forecast_csv(nodes: &[Row]) -> String {
+    let mut header = Vec::from(["node", "free_bytes", "bytes_per_day", "days_left"].map(str::to_owned));
+    header.extend(TRIED.map(|days| format!("days_left_if_kept_{days}d")));
+    let width = header.len();
+    let days = |left: Option<u32>| left.map_or("never".to_owned(), |days| days.to_string());
+
+    let mut rows = vec![header];
+    for node in nodes {
+        let mut row = vec![node.name.clone(), node.room.map(|bytes| bytes.to_string()).unwrap_or_default()];
+        if node.has_forecast {
+            row.extend([node.a_day.to_string(), days(node.days_left)]);
+            row.extend(TRIED.map(|kept| days(node.days_left_if_kept.get(&kept).copied().flatten())));
+        }
+
+        row.resize(width, String::new());
+        rows.push(row);
+    }
+    to_csv(&rows)
 }
 
 fn table(rows: &[Row], shares: &[(String, f64)], label: &str) -> String {

@@ -9,13 +9,15 @@ use grapevine_base::runtime::env::{SystemClock, WallClock};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::arguments::{ClientArgs, RangeArgs};
+use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::Exit;
 use super::long_range::{length_limit, parts};
-use super::output::{LabelMap, out, show};
+use super::output::{self, LabelMap, out, show};
 use super::query::warn;
-use super::terminal::Destination;
+use super::table::{TableArgs, to_csv};
+use super::terminal::{Destination, eprint_row};
+use super::time::TimeArgs;
 
 /// Arguments of `grapevine labels`.
 #[derive(Debug, Args)]
@@ -25,7 +27,9 @@ pub struct LabelsArgs {
     #[command(flatten)]
     client: ClientArgs,
     #[command(flatten)]
-    range: RangeArgs,
+    range: TimeArgs,
+    #[command(flatten)]
+    table: TableArgs,
     /// Include only streams that match this selector, such as '{app="api"}'.
     #[arg(long, value_name = "SELECTOR")]
     query: Option<String>,
@@ -40,7 +44,9 @@ pub struct SeriesArgs {
     #[command(flatten)]
     client: ClientArgs,
     #[command(flatten)]
-    range: RangeArgs,
+    range: TimeArgs,
+    #[command(flatten)]
+    table: TableArgs,
 }
 
 #[derive(Debug, Deserialize)]
@@ -60,6 +66,12 @@ pub async fn labels(args: LabelsArgs) -> Result<Exit> {
     };
     let answer: Answer<String> =
         list(&client, &path, args.query.map(|query| ("query", query)), &args.range).await?;
+
+    if args.table.is_csv() {
+        let header = args.name.unwrap_or_else(|| "label".to_owned());
+        let rows = [header].into_iter().chain(answer.data).map(|cell| vec![cell]);
+        return print_csv(&Vec::from_iter(rows), &answer.warnings);
+    }
     print(answer.data, &answer.warnings)
 }
 
@@ -68,9 +80,26 @@ pub async fn series(args: SeriesArgs) -> Result<Exit> {
     let client = Client::new(&args.client)?;
     let answer: Answer<LabelMap> =
         list(&client, "/loki/api/v1/series", Some(("match[]", args.selector)), &args.range).await?;
+
+    if args.table.is_csv() {
+        return print_csv(&series_rows(answer.data), &answer.warnings);
+    }
+
     let mut rows: Vec<String> = answer.data.iter().map(show).collect();
     rows.sort();
     print(rows, &answer.warnings)
+}
+
+/// A header with all label names, and a row for each stream.
+fn series_rows(mut streams: Vec<LabelMap>) -> Vec<Vec<String>> {
+    streams.sort();
+    let names: BTreeSet<String> = streams.iter().flat_map(LabelMap::keys).cloned().collect();
+
+    let mut rows = vec![Vec::from_iter(names.clone())];
+    for mut labels in streams {
+        rows.push(names.iter().map(|name| labels.remove(name).unwrap_or_default()).collect());
+    }
+    rows
 }
 
 /// Requests a list, in parts if the time range is too long.
@@ -78,12 +107,18 @@ async fn list<T: DeserializeOwned + Ord>(
     client: &Client,
     path: &str,
     selector: Option<(&'static str, String)>,
-    range: &RangeArgs,
+    range: &TimeArgs,
 ) -> Result<Answer<T>> {
     let parameters = |(start, end): (i64, i64)| -> Vec<(&str, String)> {
         [("start", start.to_string()), ("end", end.to_string())].into_iter().chain(selector.clone()).collect()
     };
-    let range = range.resolve(SystemClock.now())?;
+
+    let now = SystemClock.now();
+    if let Some(note) = range.note(now) {
+        eprint_row(&note);
+    }
+
+    let range = range.resolve(now)?;
     let length = match client.get(path, &parameters(range)).await {
         Ok(answer) => return Ok(answer),
         Err(error) => length_limit(&error).ok_or(error)?,
@@ -103,5 +138,10 @@ fn print(rows: Vec<String>, warnings: &[String]) -> Result<Exit> {
         writeln!(out, "{}", destination.row(&row)).context("write to standard output")?;
     }
     out.flush().context("write to standard output")?;
+    Ok(warn(warnings, Exit::Done))
+}
+
+fn print_csv(rows: &[Vec<String>], warnings: &[String]) -> Result<Exit> {
+    output::print(to_csv(rows))?;
     Ok(warn(warnings, Exit::Done))
 }

@@ -1,4 +1,4 @@
-//! Formats the result of a metric query as a table for a terminal.
+//! Formats the result of a metric query as a table for a terminal, or as CSV.
 
 use std::collections::BTreeSet;
 
@@ -7,6 +7,7 @@ use jiff::tz::TimeZone;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::csv::{self, Cell};
 use super::output::{LabelMap, show_time_in};
 use super::table::aligned;
 use super::terminal::Destination;
@@ -22,30 +23,65 @@ struct Series {
     values: Vec<Sample>,
 }
 
-/// Returns a table with a column for each label and a row for each sample.
-pub(super) fn metric_table(result_type: &str, result: &Value, zone: &TimeZone) -> Result<String> {
+impl Series {
+    /// The formatted time and the value of each sample.
+    fn samples<'a>(&'a self, zone: &'a TimeZone) -> impl Iterator<Item = (String, &'a str)> {
+        self.value.iter().chain(&self.values).map(|(seconds, value)| {
+            let time = ((seconds * 1000.0).round() as i64).saturating_mul(1_000_000);
+            (show_time_in(time, zone), value.as_str())
+        })
+    }
+}
+
+fn parse_series(result_type: &str, result: &Value) -> Result<Vec<Series>> {
     let all: serde_json::Result<Vec<Series>> = match result_type {
         "scalar" => {
             Sample::deserialize(result).map(|one| vec![Series { value: Some(one), ..Series::default() }])
         }
         _ => Vec::deserialize(result),
     };
-    let all = all.context("parse the series in the response")?;
+    all.context("parse the series in the response")
+}
+
+fn label_names(all: &[Series]) -> BTreeSet<&str> {
+    all.iter().flat_map(|series| series.metric.keys()).map(String::as_str).collect()
+}
+
+/// Returns a table with a column for each label and a row for each sample.
+pub(super) fn metric_table(result_type: &str, result: &Value, zone: &TimeZone) -> Result<String> {
+    let all = parse_series(result_type, result)?;
     if all.is_empty() {
         return Ok("The result has no series.\n".to_owned());
     }
-    let names: BTreeSet<&str> =
-        all.iter().flat_map(|series| series.metric.keys()).map(String::as_str).collect();
+
+    let names = label_names(&all);
     let cell = |text: &str| Destination::Terminal.row(text).replace('\t', "\\t");
     let mut rows: Vec<Vec<String>> = vec![names.iter().copied().chain(["TIME", "VALUE"]).map(cell).collect()];
+
     for series in &all {
-        for (seconds, value) in series.value.iter().chain(&series.values) {
-            let time = show_time_in(((seconds * 1000.0).round() as i64).saturating_mul(1_000_000), zone);
+        for (time, value) in series.samples(zone) {
             let labels = names.iter().map(|name| series.metric.get(*name).map_or("-", String::as_str));
-            rows.push(labels.chain([time.as_str(), value.as_str()]).map(cell).collect());
+            rows.push(labels.chain([time.as_str(), value]).map(cell).collect());
         }
     }
     Ok(aligned(&rows))
+}
+
+/// Returns the same table as CSV for standard output.
+pub(super) fn metric_csv(result_type: &str, result: &Value, zone: &TimeZone) -> Result<String> {
+    let all = parse_series(result_type, result)?;
+    let names = label_names(&all);
+    let destination = Destination::stdout();
+    let mut text = csv::header(names.iter().copied().chain(["time", "value"]), destination);
+
+    for series in &all {
+        for (time, value) in series.samples(zone) {
+            let labels = names.iter().map(|name| series.metric.get(*name).map_or("", String::as_str));
+            let sample = [Cell::text(time), value.parse().map_or(Cell::text(value), Cell::Number)];
+            text += &csv::row(labels.map(Cell::text).chain(sample), destination);
+        }
+    }
+    Ok(text)
 }
 
 /// Sorts the series of an instant query by value, largest first and NaN last.

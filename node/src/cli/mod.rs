@@ -10,6 +10,7 @@ pub mod clock;
 pub mod cluster;
 mod collect;
 pub mod config;
+mod csv;
 pub mod damage;
 pub mod demo;
 mod departure;

@@ -63,6 +63,12 @@ pub fn tell(text: impl std::fmt::Display) {
     let _ = writeln!(io::stdout(), "{text}");
 }
 
+/// A number with a regular noun: `1 line` or `2 lines`.
+pub(super) fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
 /// Label sets as JSON carries them.
 pub type LabelMap = BTreeMap<String, String>;
 
@@ -85,7 +91,25 @@ pub struct Printer {
     destination: Destination,
     /// The common labels, which are not repeated on each line.
     hidden: LabelMap,
+    zone: TimeZone,
 }
+
+/// The labels that can name the host, in order of preference, as in the web UI.
+pub(super) const HOST_LABELS: [&str; 10] = [
+    "host",
+    "hostname",
+    "instance",
+    "node",
+    "node_name",
+    "nodename",
+    "machine",
+    "pod",
+    "server",
+    "host_name",
+];
+
+/// The length up to which all labels precede the message on a terminal.
+const LEADING_LABELS_BYTES_MAX: usize = 80;
 
 /// Colors that are readable on light and dark backgrounds.
 const PALETTE: [u8; 6] = [31, 32, 33, 34, 35, 36];
@@ -93,14 +117,25 @@ const PALETTE: [u8; 6] = [31, 32, 33, 34, 35, 36];
 impl Printer {
     /// Colours labels if `colour` is set.
     pub fn new(format: OutputFormat, colour: bool) -> Self {
-        Printer { format, colour, destination: Destination::Other, hidden: LabelMap::new() }
+        Printer {
+            format,
+            colour,
+            destination: Destination::Other,
+            hidden: LabelMap::new(),
+            zone: TimeZone::UTC,
+        }
     }
 
     /// A printer for standard output. On a terminal it colors labels and escapes control characters.
     pub(super) fn for_stdout(format: OutputFormat) -> Self {
         let destination = Destination::stdout();
         let colour = destination == Destination::Terminal && std::env::var_os("NO_COLOR").is_none();
-        Printer { destination, ..Printer::new(format, colour) }
+        Printer { destination, zone: stdout_zone(), ..Printer::new(format, colour) }
+    }
+
+    /// Sets the time zone of the default format.
+    pub(super) fn in_zone(self, zone: TimeZone) -> Self {
+        Printer { zone, ..self }
     }
 
     /// Omits these common labels from the following lines.
@@ -134,17 +169,34 @@ impl Printer {
                 writeln!(out, "{}", self.destination.json(&json.to_string()))
             }
             OutputFormat::Default => {
-                let labels = self.show_labels(&line.labels);
+                let (leading, trailing) = self.split_labels(&line.labels);
                 let mark = is_match.map_or("", |is_match| if is_match { "> " } else { "  " });
-                let time = show_time_in(line.timestamp, &zone_of(self.destination));
-                writeln!(out, "{mark}{time} {labels} {}", self.destination.log_entry(&line.text))
+                let time = show_time_in(line.timestamp, &self.zone);
+                let text = self.destination.log_entry(&line.text);
+
+                write!(out, "{mark}{time} {} {text}", self.show_labels(&leading))?;
+                if !trailing.is_empty() {
+                    write!(out, " {}", self.show_labels(&trailing))?;
+                }
+                writeln!(out)
             }
         }
     }
 
-    fn show_labels(&self, labels: &LabelMap) -> String {
+    /// The labels before and after the message. Scripts rely on the format of logcli, which has none after it.
+    fn split_labels(&self, labels: &LabelMap) -> (LabelMap, LabelMap) {
         let shown: LabelMap = labels.iter().filter(|(n, _)| !self.hidden.contains_key(*n)).map(own).collect();
-        let text = self.destination.row(&show(&shown)).into_owned();
+        if self.destination == Destination::Other || show(&shown).len() <= LEADING_LABELS_BYTES_MAX {
+            return (shown, LabelMap::new());
+        }
+
+        let host = HOST_LABELS.into_iter().find(|name| labels.contains_key(*name));
+        let source = [Some("site"), host, Some("service_name")];
+        shown.into_iter().partition(|(name, _)| source.contains(&Some(name.as_str())))
+    }
+
+    fn show_labels(&self, labels: &LabelMap) -> String {
+        let text = self.destination.row(&show(labels)).into_owned();
         if !self.colour {
             return text;
         }
@@ -183,11 +235,7 @@ pub(super) fn show_time_in(ns: i64, zone: &TimeZone) -> String {
 
 /// The time zone of standard output: local on a terminal, and otherwise UTC.
 pub(super) fn stdout_zone() -> TimeZone {
-    zone_of(Destination::stdout())
-}
-
-fn zone_of(destination: Destination) -> TimeZone {
-    if destination == Destination::Terminal { TimeZone::system() } else { TimeZone::UTC }
+    if Destination::stdout() == Destination::Terminal { TimeZone::system() } else { TimeZone::UTC }
 }
 
 fn own((name, value): (&String, &String)) -> (String, String) {

@@ -4,6 +4,7 @@
 //! timestamp that were already seen are skipped. If one timestamp has more lines than a page holds, all of
 //! them are requested at once, which only Grapevine supports.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
 use super::output::Line;
@@ -97,6 +98,15 @@ impl Pages {
     /// # Errors
     /// One timestamp has more lines than a page, and the server does not return more than a page.
     pub fn handle_answer(&mut self, page: Page, lines: Vec<Line>) -> Result<Vec<Line>, String> {
+        self.handle_entries(page, lines)
+    }
+
+    /// Like [`Self::handle_answer`], for lines with additional data.
+    pub(super) fn handle_entries<T: Borrow<Line>>(
+        &mut self,
+        page: Page,
+        lines: Vec<T>,
+    ) -> Result<Vec<T>, String> {
         let full = lines.len() >= page.limit;
         if page.whole && lines.len() <= page.limit {
             let time = super::output::show_time(page.start);
@@ -106,12 +116,13 @@ impl Pages {
             ));
         }
         let mut skip = self.edge.clone();
-        let mut new: Vec<Line> = Vec::with_capacity(lines.len());
-        for line in lines {
-            let seen = (Some(line.timestamp) == self.edge_time).then(|| skip.get_mut(&key(&line))).flatten();
+        let mut new: Vec<T> = Vec::with_capacity(lines.len());
+        for entry in lines {
+            let line: &Line = entry.borrow();
+            let seen = (Some(line.timestamp) == self.edge_time).then(|| skip.get_mut(&key(line))).flatten();
             match seen {
                 Some(left) if *left > 0 => *left -= 1,
-                _ => new.push(line),
+                _ => new.push(entry),
             }
         }
         self.has_surplus |= new.len() > self.wanted;
@@ -125,7 +136,7 @@ impl Pages {
             self.pass_moment(if self.forward { page.end.saturating_sub(1) } else { page.start });
             return Ok(new);
         }
-        match new.last().map(|line| line.timestamp) {
+        match new.last().map(T::borrow).map(|line| line.timestamp) {
             Some(last) => self.move_edge(last, &new),
             None => self.stuck = true,
         }
@@ -154,12 +165,12 @@ impl Pages {
         self.done = self.start >= self.end;
     }
 
-    fn move_edge(&mut self, last: i64, new: &[Line]) {
+    fn move_edge<T: Borrow<Line>>(&mut self, last: i64, new: &[T]) {
         if self.edge_time != Some(last) {
             self.edge.clear();
             self.edge_time = Some(last);
         }
-        for line in new.iter().filter(|line| line.timestamp == last) {
+        for line in new.iter().map(T::borrow).filter(|line| line.timestamp == last) {
             *self.edge.entry(key(line)).or_default() += 1;
         }
         if self.forward {

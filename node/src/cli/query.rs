@@ -1,39 +1,46 @@
 //! `grapevine query`: runs log and metric queries, and paginates past the server's limit.
 
 mod context;
+mod csv_lines;
 mod metric_parts;
 mod missing_fields;
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
-use grapevine_logql::quantity::parse_duration;
+use grapevine_logql::parse::{parse, parse_log};
 use jiff::tz::TimeZone;
-use jiff::{Span, SpanRelativeTo};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
+use self::csv_lines::CsvLines;
 use super::arguments::{ClientArgs, OutputFormat, RangeArgs};
 use super::client::Client;
 use super::exit::{Exit, ExitError};
 use super::long_range::length_limit;
-use super::metric_table::{metric_table, sort_by_value};
-use super::output::{LabelMap, Line, Printer, common, out, print, show, show_time, stdout_zone};
+use super::metric_table::{metric_csv, metric_table, sort_by_value};
+use super::output::{LabelMap, Line, Printer, common, counted, out, print, show, stdout_zone};
 use super::pages::{Page, Pages};
 use super::search::to_logql;
 use super::terminal::{Destination, eprint_row};
-use super::time;
+use super::time::TimeArgs;
 
 /// The delay before the first progress message on standard error, and the interval between the following
 /// ones.
 const PROGRESS_AFTER: Duration = Duration::from_secs(2);
 /// How long the command looks for a line beyond its limit. That search may have to read the rest of the time range.
 const LIMIT_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of lines that are printed without `--limit`, except in an export.
+const DEFAULT_LIMIT: usize = 30;
+/// Grafana's notation for a window as long as the time range.
+const WHOLE_RANGE: &str = "[$__range]";
 
 /// Arguments of `grapevine query`.
 #[derive(Debug, Args)]
@@ -45,10 +52,11 @@ pub struct QueryArgs {
     #[command(flatten)]
     client: ClientArgs,
     #[command(flatten)]
-    range: RangeArgs,
-    /// Maximum number of lines to return. 0 means no limit.
-    #[arg(long, default_value_t = 30)]
-    limit: usize,
+    time: TimeArgs,
+    /// Maximum number of lines to return. 0 means no limit [default: 30, but 0 for CSV and for a --range that
+    /// is written to a file or a pipe].
+    #[arg(long)]
+    limit: Option<usize>,
     /// Number of lines to fetch per request.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     batch: u32,
@@ -81,10 +89,27 @@ pub struct QueryArgs {
     explain: bool,
     /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
-    output: OutputFormat,
+    output: QueryFormat,
+    /// Fields or labels to add as columns to the CSV of a log query, such as user,client_ip.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    columns: Vec<String>,
     /// Do not print the common labels, progress messages, or the note that the limit cut the result.
     #[arg(long, short)]
     quiet: bool,
+}
+
+/// [`OutputFormat`], which is released and cannot grow, and CSV.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum QueryFormat {
+    /// Timestamp, labels and log line, as in logcli.
+    #[default]
+    Default,
+    /// Only the log line.
+    Raw,
+    /// One JSON object per line.
+    Jsonl,
+    /// CSV for spreadsheets.
+    Csv,
 }
 
 /// The order of lines.
@@ -125,111 +150,124 @@ struct StreamResult {
 #[derive(Debug, Deserialize)]
 struct Entry(String, String, #[serde(default)] BTreeMap<String, LabelMap>);
 
-impl RangeArgs {
-    /// Start and end in ns.
-    ///
-    /// # Errors
-    /// Where a time or a duration cannot be read.
-    pub fn resolve(&self, now: i64) -> Result<(i64, i64)> {
-        let usage = |message: String| ExitError { exit: Exit::Usage, message };
-        let zone = TimeZone::system();
-        let time = |name: &str, text: &String| {
-            let wrong = || {
-                usage(format!(
-                    "{name}: invalid time `{text}`; use a value such as 2026-01-31T12:00, 18:30, now-2h \
-                     or a Unix timestamp"
-                ))
-            };
-            time::parse(text, now, &zone).ok_or_else(wrong)
-        };
-        let end = self.to.as_ref().map(|text| time("--to", text)).transpose()?.unwrap_or(now);
-        let start = match &self.from {
-            Some(text) => time("--from", text)?,
-            None => end.saturating_sub(since(&self.since)?),
-        };
-        if start > end {
-            let (start, end) = (show_time(start), show_time(end));
-            return Err(usage(format!("invalid time range: the start {start} is after the end {end}")).into());
-        }
-        Ok((start, end))
-    }
+/// A line, and those of its labels that identify its stream.
+struct StreamLine {
+    line: Line,
+    stream: Arc<LabelMap>,
 }
 
-fn since(text: &str) -> Result<i64> {
-    let in_words = || {
-        let length = text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-        i64::try_from(length.as_nanos()).ok()
-    };
-    parse_duration(text).or_else(in_words).filter(|ns| *ns >= 0).ok_or_else(|| {
-        let message = format!("--since: invalid duration `{text}`; use a value such as 90s, 15m or 1d12h");
-        ExitError { exit: Exit::Usage, message }.into()
-    })
+impl Borrow<Line> for StreamLine {
+    fn borrow(&self) -> &Line {
+        &self.line
+    }
 }
 
 /// Runs the command.
 pub async fn run(mut args: QueryArgs) -> Result<Exit> {
+    let now = SystemClock.now();
+    let (start, end) = args.time.resolve(now)?;
+    let is_whole_range = args.instant && args.time.range.is_some() && args.query.contains(WHOLE_RANGE);
+    if is_whole_range {
+        args.query = args.query.replace(WHOLE_RANGE, &format!("[{}ms]", (end - start) / 1_000_000));
+    }
+
     let logql = to_logql(&args.query, &args.terms, args.instant || args.step.is_some())?;
     if logql != args.query {
         args.tell(&format!("LogQL: {logql}"));
         args.query = logql;
     }
+    args.check_flags(is_whole_range)?;
+    args.request_fields();
+
     let client = Client::new(&args.client)?;
-    let (start, end) = args.range.resolve(SystemClock.now())?;
-    if args.instant {
-        return instant(&client, &args, end).await;
+    if let Some(note) = args.time.note(now).filter(|_| !args.quiet) {
+        eprint_row(&note);
     }
+    if args.instant {
+        // A window includes its end and not its start, while a time range does the opposite.
+        return instant(&client, &args, end - i64::from(is_whole_range)).await;
+    }
+
     let forward = args.forward || args.direction == Order::Forward;
-    let mut pages = Pages::new(start, end, forward, args.limit, args.batch as usize);
-    if args.context.or(args.before_context).or(args.after_context).is_some() {
+    let mut pages = Pages::new(start, end, forward, args.limit(), args.batch as usize);
+    let (exit, matches) = if args.has_context() {
         let printing = Box::pin(context::run(&client, &args, &mut pages, forward));
         let (exit, matches) = waiting(printing, PROGRESS_AFTER, &mut |line| args.tell(line)).await?;
-        args.report_no_match(&client, (start, end), matches, exit).await;
-        if !args.quiet && matches > 0 && matches == args.limit {
-            eprint_row(&format!("note: stopped at the limit of {matches} matches; use --limit 0 for all"));
-        }
+        (exit, Some(matches))
+    } else {
+        Box::pin(print_pages(&client, &args, &mut pages, forward)).await?
+    };
+
+    let Some(matches) = matches else { return Ok(exit) };
+    args.report_no_match(&client, (start, end), matches, exit).await;
+    if matches == 0 || matches < args.limit() {
         return Ok(exit);
     }
-    let mut printer = Printer::for_stdout(args.output);
+    Box::pin(report_limit(&client, &args, pages, forward, exit)).await
+}
+
+/// Prints the result of a range query. Returns the exit status and, for a log query, the number of lines.
+async fn print_pages(
+    client: &Client,
+    args: &QueryArgs,
+    pages: &mut Pages,
+    forward: bool,
+) -> Result<(Exit, Option<usize>)> {
+    let mut printer = args.printer();
+    let mut csv = CsvLines::new(&args.columns, args.time.zone());
     let mut exit = Exit::Done;
     let mut printed = 0;
     let began = Instant::now();
+
     while let Some(page) = pages.poll_next() {
         let parameters = args.parameters(page, forward);
-        let answer = query_range(&client, &args.query, &parameters);
+        let answer = query_range(client, &args.query, &parameters);
         let answer: Answer = match waiting(answer, PROGRESS_AFTER, &mut |line| args.tell(line)).await {
             Ok(answer) => answer,
             Err(error) if !args.query.trim_start().starts_with('{') => {
                 let length = length_limit(&error).ok_or(error)?;
-                let answer = Box::pin(metric_parts::query(&client, &args, page, length));
+                let answer = Box::pin(metric_parts::query(client, args, page, length));
                 waiting(answer, PROGRESS_AFTER, &mut |line| args.tell(line)).await?
             }
             Err(error) => {
-                split_range(&mut pages, &args.query, error)?;
+                split_range(pages, &args.query, error)?;
                 continue;
             }
         };
+
         exit = warn(&answer.warnings, exit);
         answer.data.explain.iter().for_each(|line| eprint_row(line));
         if answer.data.result_type != "streams" {
-            print_numbers(answer.data, &args)?;
-            return Ok(exit);
+            print_numbers(answer.data, args)?;
+            return Ok((exit, None));
         }
-        let lines = pages.handle_answer(page, lines_of(answer.data.result, forward, true)?);
-        let lines = lines.map_err(|message| ExitError { exit: Exit::Incomplete, message })?;
-        if printed == 0 && args.output == OutputFormat::Default {
-            hide_common(&mut printer, &lines, args.quiet || pages.poll_next().is_some());
+
+        let entries = pages.handle_entries(page, stream_lines_of(answer.data.result, forward, true)?);
+        let entries = entries.map_err(|message| ExitError { exit: Exit::Incomplete, message })?;
+        let is_first = printed == 0;
+        printed += entries.len();
+
+        if args.output == QueryFormat::Csv {
+            csv.print(&entries)?;
+        } else {
+            let lines: Vec<Line> = entries.into_iter().map(|entry| entry.line).collect();
+            if is_first && args.output == QueryFormat::Default {
+                // An export keeps the source on each line.
+                let keeps_labels = args.quiet || args.is_export() || pages.poll_next().is_some();
+                hide_common(&mut printer, &lines, keeps_labels);
+            }
+            print_lines(&printer, &lines)?;
         }
-        printed += lines.len();
-        print_lines(&printer, &lines)?;
+
         if began.elapsed() > PROGRESS_AFTER {
-            args.tell(&format!("… {printed} lines so far"));
+            args.tell(&format!("… {} so far", counted(printed, "line")));
         }
     }
-    args.report_no_match(&client, (start, end), printed, exit).await;
-    if !args.quiet {
-        report_limit(&client, &args, pages, forward).await;
+
+    if printed > 0 && !args.quiet {
+        csv.report_empty_columns();
     }
-    Ok(exit)
+    Ok((exit, Some(printed)))
 }
 
 /// Shortens the requests of a log query if `error` says that its time range is too long. Returns any other error.
@@ -239,14 +277,33 @@ fn split_range(pages: &mut Pages, query: &str, error: anyhow::Error) -> Result<(
     if is_split { Ok(()) } else { Err(error) }
 }
 
-/// Says on standard error if the limit cut the result. The requested lines are printed, so a failure is not an error.
-async fn report_limit(client: &Client, args: &QueryArgs, pages: Pages, forward: bool) {
-    let more = match timeout(LIMIT_CHECK_TIMEOUT, has_more(client, args, pages, forward)).await {
-        Ok(Ok(false)) => return,
+/// Says on standard error if the limit cut the result, which makes only an export incomplete.
+async fn report_limit(
+    client: &Client,
+    args: &QueryArgs,
+    pages: Pages,
+    forward: bool,
+    exit: Exit,
+) -> Result<Exit> {
+    let message =
+        |more: &str| format!("stopped at the limit of {}, and {more}; use --limit 0 for all", args.limit());
+    let check = has_more(client, args, pages, forward);
+
+    if args.is_export() {
+        return Ok(warn(check.await?.then(|| message("more lines match")).as_slice(), exit));
+    }
+    if args.quiet {
+        return Ok(exit);
+    }
+
+    // The requested lines are printed, so a failed check is not an error.
+    let more = match timeout(LIMIT_CHECK_TIMEOUT, check).await {
+        Ok(Ok(false)) => return Ok(exit),
         Ok(Ok(true)) => "more lines match",
         Ok(Err(_)) | Err(_) => "more lines may match",
     };
-    eprint_row(&format!("note: stopped at the limit of {}, and {more}; use --limit 0 for all", args.limit));
+    eprint_row(&format!("note: {}", message(more)));
+    Ok(exit)
 }
 
 /// Whether there is a line after those that were printed.
@@ -255,8 +312,12 @@ async fn has_more(client: &Client, args: &QueryArgs, mut pages: Pages, forward: 
     let mut is_found = pages.has_surplus();
     while let Some(page) = pages.poll_next().filter(|_| !is_found) {
         let answer: Answer = query_range(client, &args.query, &args.parameters(page, forward)).await?;
-        let lines = pages.handle_answer(page, lines_of(answer.data.result, forward, true)?);
+        let lines = pages.handle_answer(page, lines_of(answer.data.result, forward, !args.has_context())?);
         is_found = !lines.map_err(anyhow::Error::msg)?.is_empty();
+
+        if let Some(message) = answer.warnings.into_iter().next().filter(|_| !is_found) {
+            return Err(ExitError { exit: Exit::Incomplete, message }.into());
+        }
     }
     Ok(is_found)
 }
@@ -275,6 +336,60 @@ fn page_parameters(query: &str, page: Page, forward: bool) -> Vec<(&'static str,
 }
 
 impl QueryArgs {
+    /// Whether the user expects all matching lines.
+    fn is_export(&self) -> bool {
+        self.output == QueryFormat::Csv
+            || (self.time.range.is_some() && Destination::stdout() == Destination::Other)
+    }
+
+    fn limit(&self) -> usize {
+        self.limit.unwrap_or(if self.is_export() { 0 } else { DEFAULT_LIMIT })
+    }
+
+    fn has_context(&self) -> bool {
+        self.context.or(self.before_context).or(self.after_context).is_some()
+    }
+
+    /// The time zone of the default format.
+    fn display_zone(&self) -> TimeZone {
+        self.time.timezone.clone().unwrap_or_else(stdout_zone)
+    }
+
+    fn printer(&self) -> Printer {
+        let format = match self.output {
+            QueryFormat::Default | QueryFormat::Csv => OutputFormat::Default,
+            QueryFormat::Raw => OutputFormat::Raw,
+            QueryFormat::Jsonl => OutputFormat::Jsonl,
+        };
+        Printer::for_stdout(format).in_zone(self.display_zone())
+    }
+
+    /// Rejects the combinations in which a flag would be ignored.
+    fn check_flags(&self, is_whole_range: bool) -> Result<()> {
+        let is_csv = self.output == QueryFormat::Csv;
+        let is_metric = parse(&self.query).is_ok() && parse_log(&self.query).is_err();
+
+        let message = if is_csv && self.has_context() {
+            "-A, -B and -C do not work with CSV; use --output jsonl"
+        } else if !self.columns.is_empty() && (!is_csv || is_metric) {
+            "--columns needs --output csv, and a log query or a search"
+        } else if self.instant && self.time.range.is_some() && !is_whole_range {
+            "--instant with --range needs the window [$__range]; put the query in single quotes"
+        } else {
+            return Ok(());
+        };
+        Err(ExitError { exit: Exit::Usage, message: message.to_owned() }.into())
+    }
+
+    /// Makes the node return the fields for `--columns`. The node reports an invalid query.
+    fn request_fields(&mut self) {
+        if !self.columns.is_empty()
+            && let Ok(log) = parse_log(&self.query)
+        {
+            self.query = format!(r#"{log} | __fields__="*""#);
+        }
+    }
+
     fn parameters(&self, page: Page, forward: bool) -> Vec<(&'static str, String)> {
         let mut parameters = page_parameters(&self.query, page, forward);
         parameters.extend(self.explain.then(|| ("explain", "true".to_owned())));
@@ -291,8 +406,10 @@ impl QueryArgs {
             missing_fields::report(client, &self.query, range).await;
         }
 
-        let RangeArgs { since, from, to } = &self.range;
-        if from.is_none() && to.is_none() {
+        let RangeArgs { since, from, to } = &self.time.bounds;
+        if self.time.range.is_some() {
+            self.tell("note: no lines match in this time range");
+        } else if from.is_none() && to.is_none() {
             self.tell(&format!(
                 "note: no lines match in the last {since}; use --since to search further back"
             ));
@@ -355,26 +472,32 @@ async fn query_range(client: &Client, query: &str, parameters: &[(&str, String)]
     })
 }
 
-/// Merges the lines of all streams in timestamp order. With `has_fields`, their labels include metadata and parsed fields.
 fn lines_of(result: Value, forward: bool, has_fields: bool) -> Result<Vec<Line>> {
+    Ok(stream_lines_of(result, forward, has_fields)?.into_iter().map(|entry| entry.line).collect())
+}
+
+/// Merges the lines of all streams in timestamp order. With `has_fields`, their labels include metadata and parsed fields.
+fn stream_lines_of(result: Value, forward: bool, has_fields: bool) -> Result<Vec<StreamLine>> {
     let streams: Vec<StreamResult> =
         serde_json::from_value(result).context("parse the streams in the response")?;
     let mut lines = Vec::new();
-    for stream in streams {
-        for Entry(time, text, categories) in stream.values {
+    for StreamResult { stream, values } in streams {
+        let stream = Arc::new(stream);
+
+        for Entry(time, text, categories) in values {
             let timestamp =
                 time.parse().with_context(|| format!("invalid timestamp `{time}` in the response"))?;
-            let mut labels = stream.stream.clone();
+            let mut labels = LabelMap::clone(&stream);
             // `parsed` overrides `structuredMetadata`.
             labels.extend(categories.into_values().rev().flatten().filter(|_| has_fields));
-            lines.push(Line { timestamp, labels, text });
+            lines.push(StreamLine { line: Line { timestamp, labels, text }, stream: Arc::clone(&stream) });
         }
     }
     // Stable: lines of one stream with one timestamp keep the server's order.
     if forward {
-        lines.sort_by_key(|line| line.timestamp);
+        lines.sort_by_key(|entry| entry.line.timestamp);
     } else {
-        lines.sort_by_key(|line| std::cmp::Reverse(line.timestamp));
+        lines.sort_by_key(|entry| std::cmp::Reverse(entry.line.timestamp));
     }
     Ok(lines)
 }
@@ -397,9 +520,10 @@ fn print_lines(printer: &Printer, lines: &[Line]) -> Result<()> {
     out.flush().context("write to standard output")
 }
 
-/// Prints a metric result as a table on a terminal, and otherwise as JSON, like logcli.
+/// Prints a metric result. The default is a table on a terminal, and otherwise JSON, like logcli.
 fn print_numbers(mut data: Data, args: &QueryArgs) -> Result<()> {
-    if args.output == OutputFormat::Default && Destination::stdout() == Destination::Terminal {
+    let is_csv = args.output == QueryFormat::Csv;
+    if is_csv || (args.output == QueryFormat::Default && Destination::stdout() == Destination::Terminal) {
         let is_sorted = args.query.contains("sort(") || args.query.trim_start().starts_with("sort");
         if data.result_type == "vector"
             && !is_sorted
@@ -407,9 +531,13 @@ fn print_numbers(mut data: Data, args: &QueryArgs) -> Result<()> {
         {
             sort_by_value(vector);
         }
-        return print(metric_table(&data.result_type, &data.result, &stdout_zone())?);
+
+        if is_csv {
+            return print(metric_csv(&data.result_type, &data.result, &args.time.zone())?);
+        }
+        return print(metric_table(&data.result_type, &data.result, &args.display_zone())?);
     }
-    if args.output == OutputFormat::Jsonl {
+    if args.output == QueryFormat::Jsonl {
         let rows = match data.result {
             Value::Array(series) if data.result_type != "scalar" => series,
             sample => vec![json!({"metric": {}, "value": sample})],
@@ -429,19 +557,7 @@ mod tests {
     use std::task::Poll;
     use std::time::Duration;
 
-    use super::{since, waiting};
-
-    #[test]
-    fn a_distance_may_be_in_words() {
-        for (text, seconds) in
-            [("90s", 90), ("1d12h", 129_600), ("2 hours", 7200), ("1 day 5 min", 86_700), ("1w", 604_800)]
-        {
-            assert_eq!(since(text).ok(), Some(seconds * 1_000_000_000), "{text}");
-        }
-        for text in ["yesterday", "", "-1h", "1 month", "5"] {
-            assert!(since(text).is_err(), "{text}");
-        }
-    }
+    use super::waiting;
 
     #[tokio::test]
     async fn who_waits_is_told_so_again_and_again_until_there_is_an_answer() {

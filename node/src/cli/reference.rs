@@ -4,7 +4,8 @@ use clap::{Arg, Args, Command};
 
 use super::extension::definition;
 use super::sources::ConfigArgs;
-use super::{ClientArgs, RangeArgs, exit};
+use super::time::TimeArgs;
+use super::{ClientArgs, exit};
 
 const INTRODUCTION: &str = "\
 # CLI reference
@@ -129,7 +130,7 @@ fn markdown() -> String {
     root.build();
     let shared = [
         SharedOptions::of::<ClientArgs>("Connection options"),
-        SharedOptions::of::<RangeArgs>("Time range options"),
+        SharedOptions::of::<TimeArgs>("Time range options"),
         SharedOptions::of::<ConfigArgs>("Configuration options"),
     ];
     let mut text = INTRODUCTION.to_owned() + &command_table("grapevine", &root);

@@ -12,7 +12,7 @@ use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::Exit;
 use super::output::print;
-use super::table::aligned;
+use super::table::{aligned, to_csv};
 
 /// Arguments of `grapevine ring`.
 #[derive(Debug, Args)]
@@ -32,6 +32,8 @@ enum RingFormat {
     Table,
     /// All details as JSON.
     Json,
+    /// CSV for spreadsheets.
+    Csv,
 }
 
 /// The response of `GET /ring`.
@@ -64,6 +66,10 @@ pub async fn run(args: RingArgs) -> Result<Exit> {
     let text = match args.output {
         RingFormat::Json => serde_json::to_string_pretty(&response).context("write JSON")? + "\n",
         RingFormat::Table => table(report) + &response.notices(),
+        RingFormat::Csv => {
+            eprint!("{}{}", summary(report), response.notices());
+            to_csv(&rows(report, ""))
+        }
     };
     print(text)?;
     let agreed = report.disagreements.is_empty() && !report.members.iter().any(is_missing);
@@ -80,13 +86,19 @@ const HEADINGS: [&str; 10] =
 
 /// The nodes as a table, followed by those that see a different ring.
 fn table(report: &Report) -> String {
-    let rows: Vec<[String; HEADINGS.len()]> =
-        std::iter::once(HEADINGS.map(str::to_owned)).chain(report.members.iter().map(row)).collect();
-    let mut text = aligned(&rows);
-    text.push_str(&format!(
-        "ring {} of cluster {}, as seen by {}\n",
-        report.ring_hash, report.cluster, report.node
-    ));
+    aligned(&rows(report, "-")) + &summary(report)
+}
+
+/// The header, and a row for each node. `absent` stands for a missing value.
+fn rows(report: &Report, absent: &str) -> Vec<[String; HEADINGS.len()]> {
+    let fill = |cell: String| if cell.is_empty() { absent.to_owned() } else { cell };
+    let nodes = report.members.iter().map(|member| row(member).map(fill));
+    std::iter::once(HEADINGS.map(str::to_owned)).chain(nodes).collect()
+}
+
+fn summary(report: &Report) -> String {
+    let mut text =
+        format!("ring {} of cluster {}, as seen by {}\n", report.ring_hash, report.cluster, report.node);
     for other in &report.disagreements {
         text.push_str(&format!("{} sees a different ring: {}\n", other.name, other.ring_hash));
     }
@@ -94,18 +106,17 @@ fn table(report: &Report) -> String {
 }
 
 fn row(member: &MemberReport) -> [String; HEADINGS.len()] {
-    let or_dash = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
     let load = member.load.as_ref();
     [
         member.name.clone(),
         if is_missing(member) { format!("{} (unreachable)", member.state) } else { member.state.clone() },
-        or_dash(&member.zone),
+        member.zone.clone(),
         member.weight.to_string(),
         format!("{:.1}%", 100.0 * member.owned),
         format!("{:.1}%", 100.0 * member.primary),
-        or_dash(&load.map(|load| size(load.head_bytes)).unwrap_or_default()),
-        or_dash(&load.map(|load| format!("{} in {}", size(load.pack_bytes), load.packs)).unwrap_or_default()),
-        or_dash(&load.map(|load| transfer_text(&load.transfer)).unwrap_or_default()),
+        load.map(|load| size(load.head_bytes)).unwrap_or_default(),
+        load.map(|load| format!("{} in {}", size(load.pack_bytes), load.packs)).unwrap_or_default(),
+        load.map(|load| transfer_text(&load.transfer)).unwrap_or_default(),
         member.address.clone(),
     ]
 }

@@ -10,8 +10,8 @@ use grapevine_logql::quote::quote;
 use grapevine_logql::search::SEARCH_LABEL;
 use regex::Regex;
 
-use super::arguments::OutputFormat;
 use super::exit::{Exit, ExitError};
+use super::query::QueryFormat;
 
 /// Recognizes LogQL with a mistake, which must fail instead of being searched for as text: a selector at the start or after
 /// a parenthesis, a line filter or a range. It also matches a blank or percent-encoded query.
@@ -57,7 +57,7 @@ pub(super) fn with_negated_terms(arguments: &[OsString]) -> Option<Vec<OsString>
         };
         let format = word.trim_start_matches('q').strip_prefix('o').map(|rest| rest.trim_start_matches('='));
         let is_format =
-            format.is_some_and(|name| name.is_empty() || OutputFormat::from_str(name, false).is_ok());
+            format.is_some_and(|name| name.is_empty() || QueryFormat::from_str(name, false).is_ok());
         word.len() > 1 && word != "help" && !is_format && !NUMERIC_FLAG.is_match(word)
     };
     let protect = |argument: &OsString| match argument.to_str().filter(is_term) {

@@ -6,6 +6,7 @@ use grapevine_base::config::units::Period;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
 use grapevine_ruler::silence::Matcher;
 use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -14,7 +15,7 @@ use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::{Exit, ExitError};
 use super::output::{print, show_time, show_time_in, stdout_zone};
-use super::table::aligned;
+use super::table::TableArgs;
 use super::terminal::Destination;
 
 const SILENCES: &str = "/alertmanager/api/v2/silences";
@@ -45,8 +46,10 @@ enum SilenceCommand {
     /// List the active and pending silences.
     List {
         /// Print the silences as JSON.
-        #[arg(long)]
+        #[arg(long, conflicts_with = "output")]
         json: bool,
+        #[command(flatten)]
+        table: TableArgs,
     },
     /// End a silence now.
     Expire {
@@ -77,10 +80,16 @@ pub(super) async fn run(args: SilenceArgs) -> Result<Exit> {
             let created: Created = client.ask(SILENCES, body.to_string()).await?;
             print(format_args!("{}\n", Destination::stdout().row(&created.id)))?;
         }
-        SilenceCommand::List { json } => {
+        SilenceCommand::List { json, table } => {
             let mut silences: Vec<Value> = client.get(SILENCES, &[]).await?;
             silences.retain(|silence| silence["status"]["state"] != "expired");
-            print_list(&silences, json, ["ID", "STATE", "ENDS", "MATCHERS", "AUTHOR", "COMMENT"], row)?;
+            print_list(
+                &silences,
+                json,
+                table,
+                ["ID", "STATE", "ENDS", "MATCHERS", "AUTHOR", "COMMENT"],
+                row,
+            )?;
         }
         SilenceCommand::Expire { id } => {
             let id: String = url::form_urlencoded::byte_serialize(id.as_bytes()).collect();
@@ -110,12 +119,12 @@ fn show_matcher(matcher: &Matcher) -> String {
     format!("{}{operator}{:?}", matcher.name, matcher.value)
 }
 
-fn row(silence: &Value) -> Result<[String; 6]> {
+fn row(silence: &Value, zone: &TimeZone) -> Result<[String; 6]> {
     let matchers: Vec<Matcher> = Vec::deserialize(&silence["matchers"])?;
     Ok([
         String::deserialize(&silence["id"])?,
         String::deserialize(&silence["status"]["state"])?,
-        time_cell(&silence["endsAt"])?,
+        time_cell(&silence["endsAt"], zone)?,
         matchers.iter().map(show_matcher).collect::<Vec<String>>().join(" "),
         String::deserialize(&silence["createdBy"])?,
         String::deserialize(&silence["comment"])?,
@@ -123,17 +132,18 @@ fn row(silence: &Value) -> Result<[String; 6]> {
 }
 
 /// Formats a time of Alertmanager's API in whole seconds.
-pub(super) fn time_cell(time: &Value) -> Result<String> {
+pub(super) fn time_cell(time: &Value, zone: &TimeZone) -> Result<String> {
     let time: Timestamp = String::deserialize(time)?.parse()?;
-    Ok(show_time_in(time.as_second().saturating_mul(1_000_000_000), &stdout_zone()))
+    Ok(show_time_in(time.as_second().saturating_mul(1_000_000_000), zone))
 }
 
 /// Prints silences or alerts as JSON or as a table.
 pub(super) fn print_list<const N: usize>(
     items: &[Value],
     is_json: bool,
+    table: TableArgs,
     header: [&str; N],
-    row: fn(&Value) -> Result<[String; N]>,
+    row: fn(&Value, &TimeZone) -> Result<[String; N]>,
 ) -> Result<()> {
     if is_json {
         return print(format_args!(
@@ -141,11 +151,13 @@ pub(super) fn print_list<const N: usize>(
             Destination::stdout().json(&serde_json::to_string_pretty(items)?)
         ));
     }
+
+    let zone = if table.is_csv() { TimeZone::system() } else { stdout_zone() };
     let mut rows = vec![header.map(str::to_owned)];
     for item in items {
-        rows.push(row(item)?.map(|cell| Destination::Terminal.row(&cell).into_owned()));
+        rows.push(row(item, &zone)?);
     }
-    print(aligned(&rows))
+    print(table.format(&rows))
 }
 
 #[cfg(test)]

@@ -1,7 +1,55 @@
-//! Aligns rows of text in columns.
+//! Prints rows of text in aligned columns or as CSV.
+
+use clap::{Args, ValueEnum};
+
+use super::csv::{self, Cell};
+use super::terminal::Destination;
 
 /// The maximum width to which a cell is padded, so that one long value does not widen every row.
 const WIDTH_MAX: usize = 80;
+
+// The output flag of a list. A doc comment here could replace the description of the command.
+#[derive(Clone, Copy, Debug, Args)]
+pub(super) struct TableArgs {
+    /// Output format.
+    #[arg(long, short, value_enum, default_value_t)]
+    output: TableFormat,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+enum TableFormat {
+    /// Plain text.
+    #[default]
+    Table,
+    /// CSV for spreadsheets.
+    Csv,
+}
+
+impl TableArgs {
+    pub(super) fn is_csv(self) -> bool {
+        self.output == TableFormat::Csv
+    }
+
+    /// Formats a header and its rows. Aligned cells are escaped even for a pipe, so that none can forge a row.
+    pub(super) fn format<const N: usize>(self, rows: &[[String; N]]) -> String {
+        if self.is_csv() {
+            return to_csv(rows);
+        }
+
+        let escape = |cell: &String| Destination::Terminal.row(cell).into_owned();
+        aligned(&Vec::from_iter(rows.iter().map(|row| row.each_ref().map(escape))))
+    }
+}
+
+/// Returns a header and its rows as CSV for standard output.
+pub(super) fn to_csv(rows: &[impl AsRef<[String]>]) -> String {
+    let Some((header, rows)) = rows.split_first() else { return String::new() };
+    let destination = Destination::stdout();
+
+    let mut text = csv::header(header.as_ref().iter().map(String::as_str), destination);
+    text.extend(rows.iter().map(|row| csv::row(row.as_ref().iter().map(Cell::text), destination)));
+    text
+}
 
 /// Returns the rows with two spaces between their columns.
 pub(super) fn aligned(rows: &[impl AsRef<[String]>]) -> String {

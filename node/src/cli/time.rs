@@ -1,6 +1,10 @@
 //! Parses the times that users type: log timestamps, local times, relative times and Unix timestamps in any
 //! unit.
 
+mod calendar;
+mod flags;
+mod range;
+
 use grapevine_ingest::push::checks::time_units::{self, NANOSECONDS_FROM};
 use grapevine_ingest::timestamp::LineClock;
 use grapevine_logql::quantity::parse_duration;
@@ -8,6 +12,7 @@ use jiff::Timestamp;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
 
+pub(super) use self::flags::TimeArgs;
 use super::words;
 
 /// Reads a point in time, ns since 1970. One without a zone is in `zone`; `now` tells which day and which year are meant

@@ -19,6 +19,7 @@ use super::hash::read_password;
 use super::output::print;
 use super::service::Place;
 use super::sources::ConfigArgs;
+use super::table::TableArgs;
 
 /// Arguments of `grapevine user`.
 #[derive(Debug, Args)]
@@ -33,7 +34,12 @@ enum UserCommand {
     /// Add a user with a password, which is read from the terminal or from standard input.
     Add(AddArgs),
     /// List the users and groups with their tenants, permissions and selectors.
-    List(FileArgs),
+    List {
+        #[command(flatten)]
+        file: FileArgs,
+        #[command(flatten)]
+        table: TableArgs,
+    },
     /// Remove a user.
     Remove(NameArgs),
     /// Print a new token for a user, which replaces the previous one. With --permission, a missing user is created.
@@ -105,7 +111,7 @@ fn usage(message: String) -> ExitError {
 pub fn run(args: &UserArgs) -> Result<Exit> {
     match &args.command {
         UserCommand::Add(args) => add(args)?,
-        UserCommand::List(args) => list(args)?,
+        UserCommand::List { file, table } => list(file, *table)?,
         UserCommand::Remove(args) => remove(args)?,
         UserCommand::Token(args) => token(args)?,
     }
@@ -164,7 +170,7 @@ fn remove(args: &NameArgs) -> Result<()> {
     })
 }
 
-fn list(args: &FileArgs) -> Result<()> {
+fn list(args: &FileArgs, table: TableArgs) -> Result<()> {
     let target = Target::find(args)?;
     let missing = || usage(format!("the users file `{}` does not exist", target.path.display()));
     let text = file::read(&target.path)?.ok_or_else(missing)?;
@@ -172,14 +178,7 @@ fn list(args: &FileArgs) -> Result<()> {
     document.to_checked_text(target.credentials).map_err(|error| target.invalid(&error))?;
     let mut rows = vec![["NAME", "LOGIN", "TENANTS", "PERMISSIONS", "SELECTORS"].map(str::to_owned)];
     rows.extend(document.rows());
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths = [0, 1, 2, 3, 4].map(width);
-    let line = |row: &[String; 5]| {
-        let pad =
-            |(cell, width): (&String, usize)| cell.clone() + &" ".repeat(width + 2 - cell.chars().count());
-        format!("{}\n", row.iter().zip(widths).map(pad).collect::<String>().trim_end())
-    };
-    print(rows.iter().map(line).collect::<String>())
+    print(table.format(&rows))
 }
 
 /// The users file that a command applies to, and what is known about the node that reads it.

@@ -7,7 +7,7 @@ use jiff::civil::{Date, Time};
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, ToSpan, ZonedDateTime};
 
-const MONTHS: [&str; 12] = [
+pub(super) const MONTHS: [&str; 12] = [
     "january",
     "february",
     "march",
@@ -21,7 +21,8 @@ const MONTHS: [&str; 12] = [
     "november",
     "december",
 ];
-const WEEKDAYS: [&str; 7] = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
+pub(super) const WEEKDAYS: [&str; 7] =
+    ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 
 /// The fields that have been parsed so far.
 #[derive(Default)]
@@ -57,7 +58,7 @@ fn set<T>(place: &mut Option<T>, value: T) -> Option<()> {
 }
 
 /// The position of the name that a word of at least three letters abbreviates.
-fn position(names: &[&str], word: &str) -> Option<usize> {
+pub(super) fn position(names: &[&str], word: &str) -> Option<usize> {
     let word = word.trim_end_matches('.');
     (word.len() >= 3).then(|| names.iter().position(|name| name.starts_with(word))).flatten()
 }

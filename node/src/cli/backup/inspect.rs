@@ -6,13 +6,15 @@ use grapevine_base::runtime::env::Env;
 use grapevine_server::api::admin::ring::size;
 use grapevine_server::backup::source::{Settings, is_data_dir};
 use grapevine_server::backup::{self, ListedSnapshot};
+use jiff::tz::TimeZone;
 
 use super::stores::{self, IfAbsent, complain};
 use crate::cli::arguments::ClientArgs;
 use crate::cli::exit::Exit;
-use crate::cli::output::{print, show_time, tell};
+use crate::cli::output::{print, show_time, show_time_in, tell};
 use crate::cli::service::Place;
 use crate::cli::sources::ConfigArgs;
+use crate::cli::table::{TableArgs, to_csv};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum InspectCommand {
@@ -21,8 +23,10 @@ pub(super) enum InspectCommand {
         #[command(flatten)]
         args: InspectArgs,
         /// Print the snapshots as JSON.
-        #[arg(long)]
+        #[arg(long, conflicts_with = "output")]
         json: bool,
+        #[command(flatten)]
+        format: TableArgs,
     },
     /// Verify all snapshots of a backup, and replace damaged objects with the node's copies.
     Verify {
@@ -55,9 +59,11 @@ pub(super) async fn run(command: InspectCommand, outer: &ConfigArgs) -> Result<E
     }
     let place = stores::backup(&node, &env, &args.place, IfAbsent::Fail)?;
     let context = || format!("read the backup `{}`", args.place);
-    if let InspectCommand::List { json, .. } = command {
+    if let InspectCommand::List { json, format, .. } = command {
         let snapshots = backup::list(&place).await.with_context(context)?;
         ensure!(!snapshots.is_empty(), "there is no backup in `{}`", args.place);
+
+        let table = if format.is_csv() { csv_table } else { table };
         print(if json { serde_json::to_string_pretty(&snapshots)? + "\n" } else { table(&snapshots) })?;
         let is_readable = snapshots.iter().all(|snapshot| snapshot.error.is_none());
         return Ok(if is_readable { Exit::Done } else { Exit::Incomplete });
@@ -83,18 +89,40 @@ fn table(snapshots: &[ListedSnapshot]) -> String {
         "{:width$}  {:20} {:>7} {:>12} {:>9}  STATUS\n",
         "SNAPSHOT", "TIME", "PACKS", "LINES", "SIZE"
     );
-    for ListedSnapshot { id, time, packs, bytes, lines, missing, imported, held, error, .. } in snapshots {
+    for snapshot @ ListedSnapshot { id, time, packs, bytes, lines, .. } in snapshots {
         let time =
             time.map_or_else(|| "unknown".to_owned(), |time| show_time(time.saturating_mul(1_000_000_000)));
-        let status = match (error, missing.first()) {
-            (Some(error), _) => format!("unusable: {error}"),
-            (None, Some(missing)) => format!("incomplete: {missing}"),
-            (None, None) if *imported => "from an older release".to_owned(),
-            (None, None) => "complete".to_owned(),
-        };
-        let held = if *held { "; held, because later snapshots are much smaller" } else { "" };
-        text +=
-            &format!("{id:width$}  {time:20} {packs:>7} {lines:>12} {:>9}  {status}{held}\n", size(*bytes));
+        let status = status(snapshot);
+        text += &format!("{id:width$}  {time:20} {packs:>7} {lines:>12} {:>9}  {status}\n", size(*bytes));
     }
     text
+}
+
+fn csv_table(snapshots: &[ListedSnapshot]) -> String {
+    let zone = TimeZone::system();
+    let mut rows = vec![["SNAPSHOT", "TIME", "PACKS", "LINES", "BYTES", "STATUS"].map(str::to_owned)];
+
+    for snapshot @ ListedSnapshot { id, time, packs, bytes, lines, .. } in snapshots {
+        let time = time.map(|time| show_time_in(time.saturating_mul(1_000_000_000), &zone));
+        rows.push([
+            id.clone(),
+            time.unwrap_or_default(),
+            packs.to_string(),
+            lines.to_string(),
+            bytes.to_string(),
+            status(snapshot),
+        ]);
+    }
+    to_csv(&rows)
+}
+
+fn status(ListedSnapshot { missing, imported, held, error, .. }: &ListedSnapshot) -> String {
+    let status = match (error, missing.first()) {
+        (Some(error), _) => format!("unusable: {error}"),
+        (None, Some(missing)) => format!("incomplete: {missing}"),
+        (None, None) if *imported => "from an older release".to_owned(),
+        (None, None) => "complete".to_owned(),
+    };
+    let held = if *held { "; held, because later snapshots are much smaller" } else { "" };
+    status + held
 }

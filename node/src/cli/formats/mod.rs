@@ -17,7 +17,7 @@ use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::Exit;
 use super::output::print;
-use super::table::aligned;
+use super::table::TableArgs;
 use super::terminal::Destination;
 use super::text::{self, Lines};
 
@@ -31,7 +31,12 @@ pub(super) struct FormatsArgs {
 #[derive(Debug, Subcommand)]
 enum FormatsCommand {
     /// List the custom and the built-in formats.
-    List(ClientArgs),
+    List {
+        #[command(flatten)]
+        client: ClientArgs,
+        #[command(flatten)]
+        table: TableArgs,
+    },
     /// Print the definition of a format.
     Show(NameArgs),
     /// Add a custom format, or replace the one with the same name. It also applies to stored logs.
@@ -91,7 +96,7 @@ fn format_name(text: &str) -> Result<String, &'static str> {
 
 pub(super) async fn run(args: FormatsArgs) -> Result<Exit> {
     match args.command {
-        FormatsCommand::List(client) => list(&Client::new(&client)?).await?,
+        FormatsCommand::List { client, table } => list(&Client::new(&client)?, table).await?,
         FormatsCommand::Show(args) => show(&Client::new(&args.client)?, &args.name).await?,
         FormatsCommand::Add { file, client } => add(&Client::new(&client)?, &file).await?,
         FormatsCommand::Delete(args) => delete(&Client::new(&args.client)?, &args.name).await?,
@@ -100,7 +105,7 @@ pub(super) async fn run(args: FormatsArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-async fn list(client: &Client) -> Result<()> {
+async fn list(client: &Client, table: TableArgs) -> Result<()> {
     let Listing { mut formats } = client.get("/formats", &[]).await?;
     formats.sort_by_key(|format| (format.built_in, format.name.clone()));
 
@@ -108,9 +113,9 @@ async fn list(client: &Client) -> Result<()> {
     for format in &formats {
         let kind = if format.built_in { "built-in" } else { "custom" };
         let cells: [&str; 3] = [&format.name, kind, &format.description];
-        rows.push(cells.map(|cell| Destination::Terminal.row(cell).into_owned()));
+        rows.push(cells.map(str::to_owned));
     }
-    print(aligned(&rows))
+    print(table.format(&rows))
 }
 
 async fn show(client: &Client, name: &str) -> Result<()> {

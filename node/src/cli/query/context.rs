@@ -6,11 +6,10 @@ use std::io::{BufWriter, Write};
 use anyhow::Result;
 use grapevine_logql::quote::quote;
 
-use super::{QueryArgs, lines_of, page_parameters, query_range, split_range, warn};
-use crate::cli::arguments::OutputFormat;
+use super::{QueryArgs, QueryFormat, lines_of, page_parameters, query_range, split_range, warn};
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
-use crate::cli::output::{LabelMap, Line, Printer, out};
+use crate::cli::output::{LabelMap, Line, out};
 use crate::cli::pages::Pages;
 
 /// How far from a match its neighbors are searched for, in nanoseconds.
@@ -55,7 +54,7 @@ pub(super) async fn run(
         groups.extend(select(&known.into_values().flatten().collect::<Group>(), before, after));
     }
     groups.sort_by_key(|group| group.first().map(|(line, _)| line.timestamp));
-    print_groups(&groups, args.output)?;
+    print_groups(&groups, args)?;
     Ok((warn(&Vec::from_iter(reader.warnings), Exit::Done), count))
 }
 
@@ -165,10 +164,12 @@ fn select<T: Clone>(lines: &[(T, bool)], before: usize, after: usize) -> Vec<Vec
     ranges.into_iter().map(|range| lines[range].to_vec()).collect()
 }
 
-fn print_groups(groups: &[Group], format: OutputFormat) -> std::io::Result<()> {
-    let (printer, mut out) = (Printer::for_stdout(format), BufWriter::new(out()));
+fn print_groups(groups: &[Group], args: &QueryArgs) -> std::io::Result<()> {
+    let printer = args.printer();
+    let mut out = BufWriter::new(out());
+
     for (index, group) in groups.iter().enumerate() {
-        if index > 0 && format != OutputFormat::Jsonl {
+        if index > 0 && args.output != QueryFormat::Jsonl {
             writeln!(out, "--")?;
         }
         for (line, is_match) in group {

@@ -14,7 +14,7 @@ use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
 use crate::cli::exit::Exit;
 use crate::cli::output::print;
-use crate::cli::table::aligned;
+use crate::cli::table::{aligned, to_csv};
 use crate::cli::terminal::{Destination, eprint_row};
 
 const HEADINGS: [&str; 9] =
@@ -40,20 +40,25 @@ enum Format {
     Table,
     /// All details as JSON.
     Json,
+    /// CSV for spreadsheets.
+    Csv,
 }
 
 impl ShowArgs {
-    fn print<T: Serialize>(&self, value: &T, table: fn(&T) -> String) -> Result<()> {
+    fn print<T: Serialize>(&self, value: &T, table: fn(&T) -> String, csv: fn(&T) -> String) -> Result<()> {
         if self.json || self.output == Format::Json {
             return print(Destination::stdout().json(&(serde_json::to_string_pretty(value)? + "\n")));
         }
-        print(table(value))
+        print(if self.output == Format::Csv { csv(value) } else { table(value) })
     }
 }
 
 pub(super) async fn list(args: ShowArgs) -> Result<Exit> {
     let list: SiteList = Client::new(&args.client)?.get("/sites", &[]).await?;
-    args.print(&list, list_table)?;
+    args.print(&list, list_table, list_csv)?;
+    if args.output == Format::Csv {
+        eprint!("{}", problems(&list));
+    }
     if list.sites.is_empty() {
         eprintln!("This node has no sites. `grapevine site invite NAME` adds one.");
     }
@@ -62,7 +67,7 @@ pub(super) async fn list(args: ShowArgs) -> Result<Exit> {
 
 pub(super) async fn status(args: ShowArgs) -> Result<Exit> {
     let report: UplinkReport = Client::new(&args.client)?.get("/site", &[]).await?;
-    args.print(&report, status_table)?;
+    args.print(&report, status_table, status_csv)?;
     warn(&report.warnings);
     let works = matches!(report.state, UplinkState::Online | UplinkState::NotJoined)
         && report.forward_error.is_none();
@@ -78,6 +83,18 @@ pub(super) fn warn(warnings: &[String]) {
 fn list_table(list: &SiteList) -> String {
     let mut rows: Vec<[String; 9]> = vec![HEADINGS.map(str::to_owned)];
     rows.extend(list.sites.iter().map(|site| row(site).map(|text| cell(&text))));
+
+    let notes = problems(list);
+    format!("{}{}{notes}", aligned(&rows), if notes.is_empty() { "" } else { "\n" })
+}
+
+fn list_csv(list: &SiteList) -> String {
+    let mut rows = vec![HEADINGS.map(str::to_owned)];
+    rows.extend(list.sites.iter().map(row));
+    to_csv(&rows)
+}
+
+fn problems(list: &SiteList) -> String {
     let mut notes = String::new();
     for site in &list.sites {
         let name = cell(&site.name);
@@ -91,7 +108,7 @@ fn list_table(list: &SiteList) -> String {
             );
         }
     }
-    format!("{}{}{notes}", aligned(&rows), if notes.is_empty() { "" } else { "\n" })
+    notes
 }
 
 fn row(site: &SiteStatus) -> [String; 9] {
@@ -112,11 +129,24 @@ fn status_table(report: &UplinkReport) -> String {
     if report.state == UplinkState::NotJoined {
         return "This node has not joined a hub. `grapevine site join TOKEN` joins one.\n".to_owned();
     }
+
+    let fields = status_fields(report);
+    let rows = fields.into_iter().filter_map(|(name, value)| Some([name.to_owned(), cell(&value?)]));
+    aligned(&rows.collect::<Vec<[String; 2]>>())
+}
+
+fn status_csv(report: &UplinkReport) -> String {
+    let fields = status_fields(report);
+    let header = fields.each_ref().map(|(name, _)| (*name).to_owned());
+    to_csv(&[header, fields.map(|(_, value)| value.unwrap_or_default())])
+}
+
+fn status_fields(report: &UplinkReport) -> [(&'static str, Option<String>); 9] {
     let tenant = |(local, hub): (&String, &String)| {
         if local == hub { local.clone() } else { format!("{local} as {hub}") }
     };
     let traffic = format!("{} sent, {} received", size(report.sent_bytes), size(report.received_bytes));
-    let fields: [(&str, Option<String>); 9] = [
+    [
         ("site", report.name.clone()),
         ("state", Some(name_of(report.state))),
         ("since", report.since.clone()),
@@ -126,9 +156,7 @@ fn status_table(report: &UplinkReport) -> String {
         ("tenants", Some(report.tenants.iter().map(tenant).collect::<Vec<String>>().join(", "))),
         ("forwarding lag", report.lag_seconds.map(duration)),
         ("forwarding error", report.forward_error.clone()),
-    ];
-    let rows = fields.into_iter().filter_map(|(name, value)| Some([name.to_owned(), cell(&value?)]));
-    aligned(&rows.collect::<Vec<[String; 2]>>())
+    ]
 }
 
 /// Escapes control characters even for a pipe, where a line break would forge a row.

@@ -1,0 +1,77 @@
+//! Prints the result of a log query as CSV, with the time and the source of each line.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
+use super::StreamLine;
+use crate::cli::csv::{self, Cell};
+use crate::cli::output::{HOST_LABELS, LabelMap, print, show};
+use crate::cli::terminal::{Destination, eprint_row};
+
+pub(super) struct CsvLines<'a> {
+    columns: &'a [String],
+    /// The columns for which no line has had a value.
+    empty_columns: BTreeSet<&'a String>,
+    zone: TimeZone,
+    has_header: bool,
+}
+
+impl<'a> CsvLines<'a> {
+    pub(super) fn new(columns: &'a [String], zone: TimeZone) -> Self {
+        CsvLines { columns, empty_columns: columns.iter().collect(), zone, has_header: false }
+    }
+
+    /// Prints one page of lines. The first call also prints the header.
+    pub(super) fn print(&mut self, lines: &[StreamLine]) -> Result<()> {
+        let destination = Destination::stdout();
+        let mut text = String::new();
+
+        if !std::mem::replace(&mut self.has_header, true) {
+            let columns = self.columns.iter().map(String::as_str);
+            let names = ["time", "level", "host", "service"].into_iter().chain(columns);
+            text += &csv::header(names.chain(["line", "stream"]), destination);
+        }
+
+        for entry in lines {
+            self.empty_columns.retain(|name| field(&entry.line.labels, name).is_none());
+            text += &self.row(entry, destination)?;
+        }
+        print(text)
+    }
+
+    pub(super) fn report_empty_columns(&self) {
+        for name in &self.empty_columns {
+            eprint_row(&format!("note: no exported line has the field `{name}`; check its name"));
+        }
+    }
+
+    fn row(&self, StreamLine { line, stream }: &StreamLine, destination: Destination) -> Result<String> {
+        // With a fixed number of digits, times sort as text.
+        let time = Timestamp::from_nanosecond(line.timestamp.into())?;
+        let time = format!("{:.9}", time.display_with_offset(self.zone.to_offset(time)));
+
+        // A field named `host` or `server` is not the source. OpenTelemetry's `host_name` is metadata.
+        let host = HOST_LABELS.iter().find_map(|name| stream.get(*name));
+        let host = host.or_else(|| line.labels.get("host_name"));
+        let level = line.labels.get("detected_level").or_else(|| stream.get("level"));
+        let service = stream.get("service_name").filter(|name| *name != "unknown_service");
+
+        let fields = self.columns.iter().map(|name| field(&line.labels, name));
+        let stream = show(stream);
+        let values = [Some(&time), level, host, service].into_iter().chain(fields);
+        let values = values.chain([Some(&line.text), Some(&stream)]);
+
+        Ok(csv::row(values.map(|value| Cell::text(value.map_or("", String::as_str))), destination))
+    }
+}
+
+/// As in a search, a name also finds a field in another case, and a dot stands for an underscore.
+fn field<'a>(labels: &'a LabelMap, name: &str) -> Option<&'a String> {
+    labels.get(name).or_else(|| {
+        let name = name.replace('.', "_");
+        labels.iter().find(|(other, _)| other.eq_ignore_ascii_case(&name)).map(|(_, value)| value)
+    })
+}
