@@ -150,7 +150,7 @@ fn binary_files_and_symbolic_links_are_skipped() {
     demo.write("wtmp.1.gz", 20, gzip(&binary));
     demo.write("btmp", 21, "");
     std::os::unix::fs::symlink("a.log", demo.path("link.log")).unwrap();
-    assert!(demo.start().contains("Ingested 1 lines"));
+    assert!(demo.start().contains("Ingested 1 line ("));
     demo.append("btmp", &binary);
     // After two more polls, the other file has been examined.
     for (hour, word) in [(3, "later"), (4, "last")] {

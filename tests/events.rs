@@ -246,7 +246,7 @@ fn a_json_line_takes_no_further_line_and_joined_lines_need_no_timestamp() {
     assert_eq!(import.texts(&format!("{json}\nother\n"), &["--multiline"]), [json, "other"]);
 
     let output = import.push("2025-09-22 04:51:01 ERROR stopped\n\tat a.B(B.java:1)\n", &["--multiline"]);
-    assert!(String::from_utf8_lossy(&output.stderr).contains("0 of 1 lines"), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("`: the time range is"), "{output:?}");
 }
 
 #[test]

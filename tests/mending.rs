@@ -99,7 +99,7 @@ fn packs_that_were_replaced_and_are_back_are_told_from_those_that_are_needed() {
     assert_eq!(said.matches("it is safe to delete").count(), 2, "{said}");
     assert!(said.contains("2 compacted or deleted packs have reappeared"), "{said}");
     std::fs::remove_file(merged).unwrap();
-    let said = check(&["fsck", "--data-dir", data], 5, "1 problems found");
+    let said = check(&["fsck", "--data-dir", data], 5, "1 problem found");
     assert_eq!(said.matches("keep it: ").count(), 2, "{said}");
 }
 
@@ -110,7 +110,7 @@ fn an_index_is_rebuilt_by_command_and_holds_what_it_held() {
     packed(dir.path());
     std::fs::remove_dir_all(dir.path().join("index")).unwrap();
     check(&["fsck", "--data-dir", data], 5, "index");
-    check(&["index", "rebuild", "--data-dir", data], 0, "1 packs");
+    check(&["index", "rebuild", "--data-dir", data], 0, "1 pack\n");
     check(&["fsck", "--deep", "--data-dir", data], 0, "0 problems found");
 }
 

@@ -251,7 +251,7 @@ fn offline_commands_use_the_chunk_store_with_which_the_node_last_ran() {
     let data = data.to_str().unwrap();
     assert_eq!(grapevine(&["fsck", "--deep", "--data-dir", data]).status.code(), Some(0));
     let rebuilt = grapevine(&["index", "rebuild", "--data-dir", data]);
-    assert!(String::from_utf8_lossy(&rebuilt.stdout).contains(": 1 packs"), "{rebuilt:?}");
+    assert!(String::from_utf8_lossy(&rebuilt.stdout).contains(": 1 pack\n"), "{rebuilt:?}");
 }
 
 #[test]

@@ -87,10 +87,12 @@ pub fn read(words: Vec<String>) -> Result<Command> {
         return Ok(Command::Ended(End::Done));
     }
     if flags.check_syntax {
+        let counted =
+            |count: usize, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
         println!(
-            "the configuration is valid: {} jobs, {} destinations",
-            config.jobs.len(),
-            config.clients.len()
+            "the configuration is valid: {}, {}",
+            counted(config.jobs.len(), "job"),
+            counted(config.clients.len(), "destination")
         );
         return Ok(Command::Ended(End::Done));
     }

@@ -14,7 +14,7 @@ use grapevine_storage::wal;
 
 use super::exit::Exit;
 use super::offline::{Stopped, open};
-use super::output::tell;
+use super::output::{counted, tell};
 use super::sources::ConfigArgs;
 
 /// Arguments of `grapevine fsck`.
@@ -93,7 +93,7 @@ pub async fn run(args: FsckArgs) -> Result<Exit> {
     if of_others > 0 {
         tell(format_args!("{of_others} packs in the chunk store belong to other nodes"));
     }
-    tell(format_args!("{packs} packs checked, {wrong} problems found"));
+    tell(format_args!("{} checked, {} found", counted(packs, "pack"), counted(wrong, "problem")));
     Ok(if wrong == 0 { Exit::Done } else { Exit::Incomplete })
 }
 
@@ -186,7 +186,7 @@ async fn check_day(stopped: &Stopped, day: Day, deep: bool) -> Result<Checked> {
         if let Some(file) = local.filter(|_| deep).and_then(|path| File::open(path).ok())
             && let Some(faults) = faults(*id, file).await?
         {
-            find(format!("pack `{key}` is damaged in {faults} places"), DAMAGED);
+            find(format!("pack `{key}` is damaged in {}", counted(faults, "place")), DAMAGED);
         }
     }
     let gone = Gone::new(gone, &missing);

@@ -6,7 +6,7 @@ use grapevine_storage::index::{Day, NotADay};
 
 use super::exit::Exit;
 use super::offline::open;
-use super::output::tell;
+use super::output::{counted, tell};
 use super::serve::wait_for_stop;
 use super::sources::ConfigArgs;
 
@@ -60,7 +60,7 @@ async fn rebuild(args: RebuildArgs) -> Result<Exit> {
         // The tombstones stay, so that packs that were deleted or replaced are not indexed again.
         stopped.index.clear_day(day)?;
         let found = stopped.keeper.reconcile_day(day).await?;
-        tell(format_args!("{day}: {} packs", found.added.len()));
+        tell(format_args!("{day}: {}", counted(found.added.len(), "pack")));
         for (key, why) in found.unreadable {
             tell(format_args!("  skipped `{key}`: {why}"));
             exit = Exit::Incomplete;

@@ -23,7 +23,7 @@ use tokio::sync::mpsc;
 use super::arguments::{ClientArgs, Source};
 use super::client::Client;
 use super::exit::{Exit, ExitError};
-use super::output::LabelMap;
+use super::output::{LabelMap, counted};
 use super::text::{self, Lines, NoText};
 
 /// The maximum number of lines and bytes in a batch.
@@ -114,17 +114,22 @@ pub async fn run(args: PushArgs) -> Result<Exit> {
         }
         let pushed = push_file(&mut sender, file, &labels, options.clone()).await;
         for (reason, count) in std::mem::take(&mut sender.rejected) {
-            eprintln!("warning: the node rejected {count} lines of `{}`: {reason}", file.display());
+            eprintln!(
+                "warning: the node rejected {} of `{}`: {reason}",
+                counted(count, "line"),
+                file.display()
+            );
             is_incomplete = true;
         }
         if pushed.is_err() && sender.sent > 0 {
-            eprintln!("{} lines were sent before the error", sender.sent);
+            let verb = if sender.sent == 1 { "was" } else { "were" };
+            eprintln!("{} {verb} sent before the error", counted(sender.sent, "line"));
         }
         let report = pushed?;
         report.notes.iter().for_each(|note| eprintln!("{note}"));
         is_incomplete |= report.is_incomplete;
     }
-    eprintln!("{} {} sent", sender.sent, if sender.sent == 1 { "line" } else { "lines" });
+    eprintln!("{} sent", counted(sender.sent, "line"));
     Ok(if is_incomplete { Exit::Incomplete } else { Exit::Done })
 }
 
@@ -138,8 +143,9 @@ struct Report {
 
 impl Report {
     fn of_decoding(lines: &Lines, name: &str) -> Report {
-        let foreign = "are not UTF-8 and were read as windows-1252; use --encoding to set another encoding";
-        let replaced = "have bytes that are invalid in their encoding and were replaced with U+FFFD";
+        let foreign =
+            "had bytes that are not UTF-8 and were read as windows-1252; set --encoding if that is wrong";
+        let replaced = "had bytes that are invalid in their encoding and were replaced with U+FFFD";
 
         let mut report = Report::default();
         report.warn(lines.foreign, false, name, foreign);
@@ -150,7 +156,7 @@ impl Report {
 
     fn warn(&mut self, count: u64, is_loss: bool, name: &str, what: &str) {
         if count > 0 {
-            self.notes.push(format!("warning: {count} lines of `{name}` {what}"));
+            self.notes.push(format!("warning: {} of `{name}` {what}", counted(count, "line")));
             self.is_incomplete |= is_loss;
         }
     }
@@ -181,21 +187,22 @@ impl Times {
     fn report(&self, name: &str, report: &mut Report) {
         let Some((first, last)) = self.range else { return };
         let future =
-            "have a timestamp in the future and follow the line before them; check the time zone (TZ)";
+            "had a timestamp in the future and got that of the line before; check the time zone (TZ)";
         report.warn(self.future, true, name, future);
         if self.usable == 0 {
-            let what = "have no recognized timestamp and got the file's modification time, or the current time \
+            let what = "had no recognized timestamp and got the file's modification time, or the current time \
                         for a pipe; describe the format with --time-format";
             report.warn(self.missing, true, name, what);
         }
         let shown = |time: i64| jiff::Timestamp::from_nanosecond(time.into()).unwrap_or_default();
-        report.notes.push(format!(
-            "`{name}`: {} of {} lines had no usable timestamp; the time range is {:.0} to {:.0}",
-            self.missing + self.future,
-            self.missing + self.future + self.usable,
-            shown(first),
-            shown(last)
-        ));
+        let mut note = format!("`{name}`: ");
+
+        let undated = self.missing + self.future;
+        if undated > 0 {
+            note +=
+                &format!("{undated} of {} had no usable timestamp; ", counted(undated + self.usable, "line"));
+        }
+        report.notes.push(format!("{note}the time range is {:.0} to {:.0}", shown(first), shown(last)));
     }
 }
 
@@ -524,7 +531,7 @@ mod tests {
         let (batches, report) = read("2025-09-22T04:51:01Z a\n2200-01-01T00:00:00Z b\n", true);
         assert!(
             report.is_incomplete
-                && report.notes[0].contains("1 lines of `a.log` have a timestamp in the future")
+                && report.notes[0].contains("1 line of `a.log` had a timestamp in the future")
         );
         assert_eq!(batches.concat()[1].0, Some(1_758_516_661_000_000_001));
     }

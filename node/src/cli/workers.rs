@@ -95,7 +95,8 @@ fn show(row: &Row, destination: Destination) -> String {
         Destination::Other => (row.name.as_str(), 10),
     };
     let state = if row.paused && row.state != "working" { "paused" } else { &row.state };
-    let mut line = format!("{name:<width$} {state:<8} {:>6} rounds", row.rounds);
+    let unit = if row.rounds == 1 { "round" } else { "rounds" };
+    let mut line = format!("{name:<width$} {state:<8} {:>6} {unit}", row.rounds);
     if row.state == "working" && row.total > 0 {
         line += &format!(", {} of {} steps", row.done, row.total);
     }

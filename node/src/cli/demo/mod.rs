@@ -30,7 +30,7 @@ use self::show::{Questions, megabytes};
 use super::arguments::ClientArgs;
 use super::client::Client;
 use super::exit::{Exit, ExitError};
-use super::output::print;
+use super::output::{counted, print};
 use super::serve::{serve, wait_for_stop};
 #[doc(hidden)]
 pub use crate::compat::cli::demo::*;
@@ -168,10 +168,10 @@ async fn feed_all(client: &Client, logs: Option<PathBuf>) -> Result<(Fed, Source
     client.post("/flush", "text/plain", Vec::new()).await?;
     let (oldest, newest) = fed.span.unwrap_or_default();
     print(format_args!(
-        "Ingested {} lines ({}) in {} streams, from {} to {}. This took {:.1} s, including the flush to disk.\n",
-        fed.lines,
+        "Ingested {} ({}) in {}, from {} to {}. This took {:.1} s, including the flush to disk.\n",
+        counted(fed.lines, "line"),
         megabytes(fed.bytes as u64),
-        fed.streams.len(),
+        counted(fed.streams.len(), "stream"),
         day(oldest),
         day(newest),
         began.elapsed().as_secs_f64(),

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::files::{for_each_file, show_time};
 use crate::cli::exit::Exit;
-use crate::cli::output::out;
+use crate::cli::output::{counted, out};
 
 /// Arguments of `grapevine pack ls`.
 #[derive(Debug, Args)]
@@ -63,7 +63,7 @@ fn open(file: File) -> Result<(u64, Directory), PackError> {
 fn table(out: &mut impl Write, path: &Path, bytes: u64, pack: &Directory, chunks: bool) -> Result<()> {
     let all = Sum::of(pack.chunks());
     writeln!(out, "{}", path.display())?;
-    writeln!(out, "  {bytes} bytes, {} streams, {}", pack.streams.len(), all.show())?;
+    writeln!(out, "  {bytes} bytes, {}, {}", counted(pack.streams.len(), "stream"), all.show())?;
     for stream in &pack.streams {
         writeln!(out, "  {} {}", stream.labels, Sum::of(&stream.chunks).show())?;
         for chunk in stream.chunks.iter().filter(|_| chunks) {
@@ -105,8 +105,9 @@ impl Sum {
             .span
             .map_or(String::new(), |(first, last)| format!(", {} to {}", show_time(first), show_time(last)));
         format!(
-            "{chunks} chunks, {entries} lines, {text_bytes} bytes of text, {compressed_bytes} \
-             compressed{span}"
+            "{}, {}, {text_bytes} bytes of text, {compressed_bytes} compressed{span}",
+            counted(chunks, "chunk"),
+            counted(entries, "line")
         )
     }
 
