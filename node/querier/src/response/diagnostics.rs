@@ -4,6 +4,7 @@ use bincode::{Decode, Encode};
 
 use super::result::Stats;
 pub use super::warnings::unreached;
+use super::warnings::{Kind, Warning};
 use crate::scan::executor::Warnings;
 
 /// The maximum number of warnings, or of `explain` lines, that a node may send. Normal use stays far below it.
@@ -41,14 +42,59 @@ impl QueryDiagnostics {
         explain.truncate(TEXTS_MAX);
         WireDiagnostics { stats, warnings: warnings.into_texts(), explain }
     }
+
+    /// The messages that a site sends to its hub. If there are warnings, an extra first message has their kinds in place of
+    /// their texts. A hub of release 0.3.0 rejects new types of message, but keeps only the last diagnostics.
+    pub(crate) fn into_sent_with_kinds(self) -> impl Iterator<Item = WireDiagnostics> {
+        let name = |warning: Warning| serde_json::to_string(&warning.kind).unwrap_or_default();
+        let warnings: Vec<String> = self.warnings.clone().into_details().map(name).collect();
+        let kinds = (!warnings.is_empty()).then(|| WireDiagnostics {
+            stats: Stats::default(),
+            warnings,
+            explain: Vec::new(),
+        });
+
+        kinds.into_iter().chain([self.into_sent()])
+    }
+
+    /// The inverse of [`Self::into_sent_with_kinds`]. A missing or unknown kind means that the result is incomplete.
+    pub(crate) fn received(kinds: Option<WireDiagnostics>, sent: WireDiagnostics) -> Self {
+        let mut kinds = kinds.into_iter().flat_map(|kinds| kinds.warnings);
+        let mut warnings = Warnings::default();
+        for text in sent.warnings {
+            let kind = kinds.next().and_then(|name| serde_json::from_str(&name).ok());
+            warnings.push(Warning::new(kind.unwrap_or(Kind::Incomplete), text));
+        }
+
+        let mut explain = sent.explain;
+        explain.truncate(TEXTS_MAX);
+        QueryDiagnostics { stats: sent.stats, warnings, explain }
+    }
 }
 
 impl From<WireDiagnostics> for QueryDiagnostics {
     fn from(sent: WireDiagnostics) -> Self {
-        let mut warnings = Warnings::default();
-        sent.warnings.into_iter().for_each(|text| warnings.add(text));
-        let mut explain = sent.explain;
-        explain.truncate(TEXTS_MAX);
-        QueryDiagnostics { stats: sent.stats, warnings, explain }
+        Self::received(None, sent)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Kind, QueryDiagnostics, Warning};
+
+    #[test]
+    fn kinds_reach_the_hub_and_the_last_message_alone_has_the_texts() {
+        let mut notes = QueryDiagnostics::default();
+        notes.warnings.push(Warning::new(Kind::NodeUnreachable, "reworded"));
+        let [mut kinds, sent] = <[_; 2]>::try_from(Vec::from_iter(notes.into_sent_with_kinds())).unwrap();
+        let receive =
+            |kinds| Vec::from_iter(QueryDiagnostics::received(kinds, sent.clone()).warnings.into_details());
+
+        assert_eq!(receive(Some(kinds.clone())), [Warning::new(Kind::NodeUnreachable, "reworded")]);
+
+        kinds.warnings = vec![r#""of_a_later_release""#.to_owned()];
+        for kinds in [None, Some(kinds)] {
+            assert_eq!(receive(kinds), [Warning::new(Kind::Incomplete, "reworded")]);
+        }
     }
 }

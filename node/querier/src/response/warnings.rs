@@ -1,15 +1,13 @@
 //! The warnings of a query result. Code acts on their kinds and subjects; only people read their texts.
 
 use grapevine_gossip::ring::NodeId;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The maximum number of warnings of one query. Further ones are only counted.
 const WARNINGS_MAX: usize = 20;
-/// Hubs of other releases recognize this text, so it must not change.
-const UNREACHABLE: &str = "is unreachable; results are missing any entries that only this node has";
 
-/// What a warning means for the result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+/// What a warning means for the result. Sites send these names to their hub.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Kind {
     /// A node is unreachable, but other replicas read its token ranges.
@@ -43,6 +41,11 @@ impl Warning {
         Warning { kind, subject: None, text: text.into() }
     }
 
+    /// Whether it says no more than that a node is unreachable whose ranges other replicas have read.
+    pub(crate) fn is_covered(&self) -> bool {
+        self.kind == Kind::NodeUnreachable
+    }
+
     pub(crate) fn about(kind: Kind, subject: &str, text: String) -> Self {
         Warning { kind, subject: Some(subject.to_owned()), text }
     }
@@ -52,13 +55,7 @@ impl Warning {
 /// have accepted pushes alone during a partition, which cannot be distinguished from a failure. So any
 /// missing node causes a warning.
 pub fn unreached(member: &NodeId) -> String {
-    format!("node `{member}` {UNREACHABLE}")
-}
-
-/// Whether a text is from [`unreached`]. Sites send their warnings without kinds.
-pub(crate) fn is_about_unreachable_node(text: &str) -> bool {
-    let parts = text.strip_prefix("node `").and_then(|rest| rest.split_once("` "));
-    parts.is_some_and(|(_, rest)| rest == UNREACHABLE)
+    format!("node `{member}` is unreachable; results are missing any entries that only this node has")
 }
 
 /// Warnings about data that is missing from a result.
@@ -119,15 +116,6 @@ impl Warnings {
     pub(crate) fn mark_ranges_unavailable(&mut self) {
         for warning in self.listed.iter_mut().filter(|warning| warning.kind == Kind::NodeUnreachable) {
             warning.kind = Kind::RangesUnavailable;
-        }
-    }
-
-    /// Adds a text for unavailable ranges if only the kinds show them, because a hub gets no kinds.
-    pub(crate) fn explain_unavailable_ranges(&mut self) {
-        if self.listed.iter().any(|warning| warning.kind == Kind::RangesUnavailable)
-            && self.listed.iter().all(|warning| is_about_unreachable_node(&warning.text))
-        {
-            self.push(Warning::new(Kind::RangesUnavailable, "some streams may have no reachable replica"));
         }
     }
 

@@ -111,7 +111,7 @@ impl Runner for Responder<'_> {
         let read = || querier.gather(&asker, subquery.range(), &subquery);
         let read = querier.env.exec.budget().run(admission(&querier.env, asker.timeout), read).await;
         // The account covers the result until it is sent.
-        let ((found, mut notes), _account) =
+        let ((found, notes), _account) =
             match read.map_err(QueryError::from).and_then(|(read, account)| Ok((read?, account))) {
                 Ok(read) => read,
                 Err(error) => {
@@ -121,8 +121,9 @@ impl Runner for Responder<'_> {
                     return self.send(FailureKind::of(&error)).await;
                 }
             };
-        notes.warnings.explain_unavailable_ranges();
-        self.send(Frame::<Q::Item>::Notes(notes.into_sent())).await?;
+        for sent in notes.into_sent_with_kinds() {
+            self.send(Frame::<Q::Item>::Notes(sent)).await?;
+        }
         for item in Q::items(found) {
             self.send(Frame::Item(item)).await?;
         }

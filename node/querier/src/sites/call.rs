@@ -146,11 +146,14 @@ impl Response {
         asker: &QueryContext,
         site: &str,
     ) -> Result<(Q::Found, QueryDiagnostics), Failure> {
-        let (mut found, mut notes) = (subquery.nothing(asker), None);
+        let mut found = subquery.nothing(asker);
+        let mut notes = None;
+        let mut kinds = None;
+
         let mut messages = self.messages.iter().map(|message| &**message);
         while let Some(message) = messages.next() {
             match decode::<Frame<Q::Item>>(message).map_err(invalid)? {
-                Frame::Notes(sent) => notes = Some(QueryDiagnostics::from(sent)),
+                Frame::Notes(sent) => kinds = notes.replace(sent),
                 Frame::Failed { status, text } => {
                     return Err(failure::received(status, text, messages.next()).into());
                 }
@@ -164,7 +167,9 @@ impl Response {
         if !subquery.is_from(site, &found) {
             return Err(Failure::Site(SiteError::forged()));
         }
-        let notes = notes.filter(|notes| notes.stats.is_plausible());
+        let notes = notes
+            .map(|sent| QueryDiagnostics::received(kinds, sent))
+            .filter(|notes| notes.stats.is_plausible());
         Ok((found, notes.ok_or_else(|| invalid("its statistics are missing or out of range"))?))
     }
 }

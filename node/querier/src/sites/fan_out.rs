@@ -237,7 +237,13 @@ impl Reports {
         self.stats.merge(&notes.stats);
         self.explain.extend(notes.explain.iter().take(EXPLAIN_LINES_MAX).map(|line| attributed(site, line)));
         let known = self.warnings.entry(site.clone()).or_default();
-        for warning in notes.warnings.into_texts().iter().map(|text| SiteWarning::relayed(site, text)) {
+        for sent in notes.warnings.into_details() {
+            // Subqueries can report one node differently. The result lists it once, with the worse kind.
+            let gap = SiteWarning::relayed(site, &sent.text);
+            let covered = gap.covered();
+            known.remove(&covered);
+            let warning = if sent.is_covered() && !known.contains(&gap) { covered } else { gap };
+
             // Warnings about unreachable nodes must not hide that lines are missing.
             let is_first_gap = warning.is_gap() && !known.iter().any(SiteWarning::is_gap);
             if known.len() < WARNINGS_MAX || is_first_gap {

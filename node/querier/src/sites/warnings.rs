@@ -5,7 +5,6 @@ use grapevine_ruler::cut;
 use serde::Serialize;
 
 use super::links::{SiteError, SiteLinks};
-use crate::response::warnings::is_about_unreachable_node;
 
 /// The maximum size of a text from a site.
 const TEXT_BYTES_MAX: usize = 500;
@@ -33,12 +32,21 @@ pub struct SiteWarning {
     detail: String,
     /// The whole text.
     pub(crate) warning: String,
+    #[serde(skip)]
+    is_gap: bool,
 }
 
 impl SiteWarning {
     fn new(site: &str, kind: Kind, detail: &str) -> Self {
         let warning = format!("site `{site}` {detail}");
-        SiteWarning { site: site.to_owned(), kind, last_seen: None, detail: detail.to_owned(), warning }
+        SiteWarning {
+            site: site.to_owned(),
+            kind,
+            last_seen: None,
+            detail: detail.to_owned(),
+            warning,
+            is_gap: true,
+        }
     }
 
     /// The site did not respond. `effect` says what is missing.
@@ -75,7 +83,12 @@ impl SiteWarning {
 
     /// Whether the warning says more than that one of the site's nodes is unreachable.
     pub(crate) fn is_gap(&self) -> bool {
-        !is_about_unreachable_node(&self.detail)
+        self.is_gap
+    }
+
+    /// The same warning, about a node whose ranges other replicas have read.
+    pub(crate) fn covered(&self) -> Self {
+        SiteWarning { is_gap: false, ..self.clone() }
     }
 
     /// The site has sent this warning.
