@@ -12,6 +12,8 @@ mod harness;
 mod accidents;
 /// The agent beside a node.
 mod agent;
+/// The agent's `tls_config`.
+mod agent_tls;
 /// `amtool`, `config check`, and commands on a terminal.
 mod alert_tools;
 /// Alert delivery through third-party servers.

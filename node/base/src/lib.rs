@@ -12,5 +12,6 @@ pub mod runtime;
 pub mod state_file;
 pub mod state_store;
 pub mod telemetry;
-pub mod tls;
 pub mod workers;
+
+pub use grapevine_tls as tls;

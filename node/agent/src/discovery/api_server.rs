@@ -11,7 +11,7 @@ use reqwest::{Client, Proxy, Response, StatusCode};
 
 use crate::config::{Kubernetes, Login, Secret, Tls};
 use crate::response;
-use crate::send::push::{USER_AGENT, client_builder, with_tls};
+use crate::send::push::{USER_AGENT, with_tls};
 use crate::yaml::{self, Content, Node};
 
 /// Where a pod finds its token, the cluster's certificate authority and its namespace.
@@ -44,7 +44,7 @@ impl ApiServer {
             Some(path) => kubeconfig(path).with_context(|| format!("failed to read `{}`", path.display()))?,
             None => from_settings(config)?,
         };
-        let mut builder = with_tls(client_builder().user_agent(USER_AGENT), &tls)?;
+        let mut builder = with_tls(Client::builder().user_agent(USER_AGENT), &tls)?;
         if let Some(proxy) = proxy {
             builder = builder.proxy(Proxy::all(proxy).context("invalid proxy URL")?);
         }

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::config::Docker;
 use crate::response::{self, JsonLines};
-use crate::send::push::{client_builder, with_tls};
+use crate::send::push::with_tls;
 
 /// Timeout of a request that is not a stream, and of the headers of one that is.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
@@ -28,7 +28,7 @@ pub(super) struct Api {
 
 impl Api {
     pub(super) fn new(config: &Docker) -> Result<Api> {
-        let builder = with_tls(client_builder().connect_timeout(TIMEOUT), &config.tls)?;
+        let builder = with_tls(Client::builder().connect_timeout(TIMEOUT), &config.tls)?;
         let host = config.host.as_str();
         if let Some(path) = host.strip_prefix("unix://") {
             return Ok(Api { client: builder.unix_socket(path).build()?, base: "http://docker".into() });

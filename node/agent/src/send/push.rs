@@ -6,19 +6,20 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use grapevine_tls::{advice, pem, trust};
 use reqwest::header::{
     ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
     LOCATION,
 };
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, ClientBuilder, Identity, Proxy, StatusCode};
+use reqwest::{ClientBuilder, Proxy, StatusCode};
 use url::Url;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::encoding::{Encoding, unpack};
 use super::verdict::Reply;
 use super::{Answer, Store, Stores};
-use crate::config::{Client, Login, Tls};
+use crate::config::{Client, Login, Secret, Tls};
 use crate::exec::Exec;
 use crate::metrics::{Metrics, REQUEST_DURATION};
 use crate::response::excerpt;
@@ -31,8 +32,7 @@ pub const USER_AGENT: &str = concat!("grapevine-agent/", env!("CARGO_PKG_VERSION
 
 /// Installs `ring` as the TLS crypto provider. Only the first call has an effect.
 pub fn install_crypto() {
-    // An error means that a provider is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    grapevine_tls::install_crypto();
 }
 
 /// Returns an HTTP client builder. On a host without `ca-certificates`, it trusts only the configured CAs.
@@ -45,37 +45,36 @@ pub fn client_builder() -> ClientBuilder {
     }
 }
 
-/// Removes byte order marks from PEM text, because the parser would skip the section that follows one.
-pub(crate) fn without_bom(pem: &str) -> Vec<u8> {
-    pem.replace('\u{feff}', "\n").into_bytes()
-}
-
-/// Applies the TLS settings for server verification and the client certificate.
+/// Applies the TLS settings for server verification and the client certificate. They replace those of `builder`.
 ///
 /// # Errors
 /// A certificate or a key that cannot be read.
-pub fn with_tls(mut builder: ClientBuilder, tls: &Tls) -> Result<ClientBuilder> {
-    install_crypto();
-    if let Some(authorities) = &tls.authorities {
-        let pem = authorities.read().context("failed to read the CA certificates in `tls_config`")?;
-        let bundle = Certificate::from_pem_bundle(&without_bom(&pem))
-            .context("failed to parse the CA certificates in `tls_config`")?;
-        builder = builder.tls_certs_only(bundle);
-    }
+pub fn with_tls(builder: ClientBuilder, tls: &Tls) -> Result<ClientBuilder> {
+    let mut config = match tls.authorities.as_ref().map(trust_only).transpose()? {
+        _ if tls.trusts_anyone => trust::any_server(),
+        config => config.unwrap_or_else(trust::system),
+    };
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+
     if let (Some(certificate), Some(key)) = (&tls.certificate, &tls.key) {
-        let read = |secret: &crate::config::Secret| {
+        let read = |secret: &Secret| {
             secret.read().context("failed to read the client certificate or key in `tls_config`")
         };
-        let pem = format!("{}\n{}\n", read(certificate)?, read(key)?);
-        builder = builder.identity(
-            Identity::from_pem(&without_bom(&pem))
-                .context("failed to parse the client certificate or key in `tls_config`")?,
-        );
+        trust::set_identity(&mut config, &read(certificate)?, &read(key)?)
+            .context("failed to parse the client certificate or key in `tls_config`")?;
     }
-    if tls.trusts_anyone {
-        builder = builder.tls_danger_accept_invalid_certs(true);
-    }
-    Ok(builder)
+    Ok(builder.tls_backend_preconfigured(config))
+}
+
+fn trust_only(authorities: &Secret) -> Result<rustls::ClientConfig> {
+    let text = authorities.read().context("failed to read the CA certificates in `tls_config`")?;
+    let certificates =
+        pem::parse_certificates(&text).context("failed to parse the CA certificates in `tls_config`")?;
+
+    Ok(match authorities {
+        Secret::File(path) => trust::only(certificates, Some(path)),
+        Secret::Text(_) => trust::only(certificates, None),
+    })
 }
 
 /// A log server that is reached over HTTP.
@@ -113,7 +112,7 @@ impl Http {
                 attempt.stop()
             }
         });
-        let builder = client_builder().user_agent(USER_AGENT).timeout(client.timeout).redirect(redirects);
+        let builder = ClientBuilder::new().user_agent(USER_AGENT).timeout(client.timeout).redirect(redirects);
         let mut builder = with_tls(builder.default_headers(headers), &client.tls)?;
         if let Some(proxy) = &client.proxy {
             builder = builder.proxy(Proxy::all(proxy.clone()).context("invalid `proxy_url`")?);
@@ -194,8 +193,15 @@ fn unreachable(url: &Url, error: &reqwest::Error) -> String {
         cause = deeper;
     }
     let is_plain = url.scheme() == "https" && cause.to_string().contains("corrupt message");
-    let hint = if is_plain { "; the server does not seem to use TLS, try http://" } else { "" };
-    format!("failed to reach `{url}`: {cause}{hint}")
+    let error = format!("failed to reach `{url}`: {cause}");
+
+    if is_plain {
+        format!("{error}; the server does not seem to use TLS, try http://")
+    } else if error.contains("invalid peer certificate") {
+        advice::append(&error, "`ca_file` in `tls_config`")
+    } else {
+        error
+    }
 }
 
 /// Creates HTTP connections to log servers.

@@ -1,10 +1,13 @@
 //! Selects the cryptography provider for the whole process, and verifies servers against a CA file.
+//!
+//! This crate is internal and has no stable API. The node, the commands and the agent share it.
 
 pub mod advice;
 pub mod pem;
 #[cfg(test)]
 mod tests;
 pub mod trust;
+mod unverified;
 mod verifier;
 
 /// Makes ring the provider of every TLS connection. The first call wins; more do no harm.

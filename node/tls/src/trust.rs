@@ -1,14 +1,17 @@
-//! The TLS configuration of the node's and the commands' clients. All treat the certificates of a CA file alike.
+//! The TLS configuration of all clients. They treat the certificates of a CA file alike.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use rustls::client::Resumption;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::CertificateDer;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
 
 use super::pem;
+use super::unverified::AnyCertificate;
 use super::verifier::Verifier;
 
 /// A TLS configuration that trusts the certificates in a PEM file, both as CAs and as server certificates. The file
@@ -80,6 +83,29 @@ pub fn bundled_and(certificates: Vec<CertificateDer<'static>>) -> Result<ClientC
     with_roots(roots, certificates)
 }
 
+/// Like [`config`], for certificates that the caller has read, possibly from `file`. Without any, no server is trusted.
+pub fn only(certificates: Vec<CertificateDer<'static>>, file: Option<&Path>) -> ClientConfig {
+    without_resumption(Verifier::new(RootCertStore::empty(), certificates, file.map(Path::to_owned)))
+}
+
+/// A TLS configuration that does not verify servers.
+pub fn any_server() -> ClientConfig {
+    with_verifier(AnyCertificate)
+}
+
+/// Makes a client present a certificate. Both texts are PEM.
+///
+/// # Errors
+/// The certificate or the key is invalid, or they do not match.
+pub fn set_identity(config: &mut ClientConfig, certificate: &str, key: &str) -> Result<()> {
+    let both = format!("{certificate}\n{key}");
+    let key = pem::parse_private_key(key).or_else(|_| pem::parse_private_key(certificate))?;
+    let identity = CertifiedKey::from_der(pem::parse_certificates(&both)?, key, config.crypto_provider())?;
+
+    config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
+    Ok(())
+}
+
 fn system_roots() -> RootCertStore {
     let mut roots = RootCertStore::empty();
     let mut certificates = rustls_native_certs::load_native_certs().certs;
@@ -102,13 +128,17 @@ fn with_roots(roots: RootCertStore, certificates: Vec<CertificateDer<'static>>) 
 fn with_file(roots: RootCertStore, path: &Path) -> Result<ClientConfig> {
     let verifier = Verifier::new(roots, read(path)?, Some(path.to_owned()));
     ensure!(!verifier.is_empty(), "read the CA file `{}`: it contains no valid certificate", path.display());
-    let mut config = with_verifier(verifier);
-    // A resumed session is not verified, so it would outlive the removal of a certificate from the file.
-    config.resumption = Resumption::disabled();
-    Ok(config)
+    Ok(without_resumption(verifier))
 }
 
-fn with_verifier(verifier: Verifier) -> ClientConfig {
+/// A resumed session is not verified, so it would outlive the removal of a certificate from the file.
+fn without_resumption(verifier: Verifier) -> ClientConfig {
+    let mut config = with_verifier(verifier);
+    config.resumption = Resumption::disabled();
+    config
+}
+
+fn with_verifier(verifier: impl ServerCertVerifier + 'static) -> ClientConfig {
     super::install_crypto();
     ClientConfig::builder()
         .dangerous()

@@ -7,18 +7,32 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// The certificates in a file.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    CertificateDer::pem_slice_iter(&read(path)?).collect()
+    parse_certificates(&read(path)?)
 }
 
 /// The first private key in a file.
 pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
-    PrivateKeyDer::from_pem_slice(&read(path)?)
+    parse_private_key(&read(path)?)
+}
+
+/// The certificates in a text.
+pub fn parse_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
+    CertificateDer::pem_slice_iter(&without_bom(text)).collect()
+}
+
+/// The first private key in a text.
+pub fn parse_private_key(text: &str) -> Result<PrivateKeyDer<'static>, Error> {
+    PrivateKeyDer::from_pem_slice(&without_bom(text))
 }
 
 /// The parser would skip a section that follows a byte order mark. Concatenated files have such marks in the middle.
-fn read(path: &Path) -> Result<Vec<u8>, Error> {
+fn without_bom(text: &str) -> Vec<u8> {
+    text.replace('\u{feff}', "\n").into_bytes()
+}
+
+fn read(path: &Path) -> Result<String, Error> {
     let bytes = std::fs::read(path).map_err(Error::Io)?;
-    Ok(String::from_utf8_lossy(&bytes).replace('\u{feff}', "\n").into_bytes())
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 #[cfg(test)]
