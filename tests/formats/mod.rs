@@ -1,6 +1,7 @@
 //! Custom log formats: their storage, the queries that apply them, and their commands.
 
 mod commands;
+mod masking;
 mod queries;
 mod storage;
 

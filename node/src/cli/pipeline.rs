@@ -3,10 +3,12 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use grapevine_agent::clock::{Clock, SystemClock};
+use grapevine_agent::events::definitions;
 use grapevine_agent::limits::LINE_BYTES_MAX;
 use grapevine_base::config::limits::Limits;
 use grapevine_base::config::sections::server::Tenancy;
@@ -58,6 +60,9 @@ struct TestArgs {
     /// Tenant that sends the sample lines.
     #[arg(long, value_name = "NAME", default_value = SINGLE_TENANT)]
     tenant: String,
+    /// Definition of one of the tenant's custom log formats, for `mask`; can be repeated.
+    #[arg(long = "format-file", value_name = "FILE")]
+    format_files: Vec<PathBuf>,
 }
 
 /// Runs the command. It needs no node.
@@ -73,6 +78,9 @@ pub(super) fn run(args: &PipelineArgs) -> Result<Exit> {
         .into());
     }
     let pipeline = Pipeline::load(&args.file, Tenancy::Header).map_err(usage)?;
+    let formats = definitions::load(&args.format_files).map_err(anyhow::Error::msg).map_err(usage)?;
+    pipeline.set_formats(Arc::new(vec![formats]));
+
     let mut input = open(&args.lines).map_err(usage)?;
     let (limits, cache, mut out) = (Limits::default(), StreamCache::default(), output::out());
     let destination = Destination::stdout();

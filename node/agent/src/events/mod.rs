@@ -3,24 +3,20 @@
 //! The `log_format` stage, `grapevine push` and the demo share this code. It only classifies lines, and they hold the text.
 
 mod boundaries;
+pub mod definitions;
 mod service;
 
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
-use grapevine_logql::formats::{Event, Format, Formats};
+use grapevine_logql::formats::{Event, Formats};
 
 pub use self::boundaries::{Boundaries, Boundary};
 pub use self::service::service_of_path;
 
-/// Maximum size of a definition file, far above what a node accepts.
-const DEFINITION_BYTES_MAX: u64 = 1 << 20;
-
 /// Recognizes the formats of lines. It keeps nothing of a line, so streams can share it.
 #[derive(Debug, Default)]
 pub struct Recognizer {
-    formats: Formats,
+    pub(crate) formats: Formats,
     event: Event,
 }
 
@@ -36,15 +32,7 @@ impl Recognizer {
     /// # Errors
     /// A file cannot be read or is invalid.
     pub fn load(paths: &[impl AsRef<Path>]) -> Result<Self, String> {
-        let read = |path: &Path| {
-            read_definition(path)
-                .map_err(|error| format!("cannot load the format file `{}`: {error}", path.display()))
-        };
-        let sources: Vec<String> = paths.iter().map(|path| read(path.as_ref())).collect::<Result<_, _>>()?;
-
-        let sources: Vec<&str> = sources.iter().map(String::as_str).collect();
-        let formats = Formats::with_custom(&sources).map_err(|error| error.to_string())?;
-        Ok(Recognizer { formats, event: Event::default() })
+        Ok(Recognizer { formats: definitions::load(paths)?, event: Event::default() })
     }
 
     /// The formats of a line, and the text of its time.
@@ -52,13 +40,4 @@ impl Recognizer {
         self.formats.read_time(line, &mut self.event);
         &self.event
     }
-}
-
-fn read_definition(path: &Path) -> anyhow::Result<String> {
-    let mut source = String::new();
-    File::open(path)?.take(DEFINITION_BYTES_MAX + 1).read_to_string(&mut source)?;
-    anyhow::ensure!(source.len() as u64 <= DEFINITION_BYTES_MAX, "it is larger than 1 MiB");
-
-    Format::parse(&source)?.check_samples()?;
-    Ok(source)
 }

@@ -1,8 +1,9 @@
 //! Stages that filter lines: `match`, `drop`, `limit` and `sampling`.
 
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use grapevine_logql::formats::Formats;
 use grapevine_logql::lines::LineFilters;
 use grapevine_logql::parse::parse_any_log;
 use grapevine_logql::re2::Re2;
@@ -13,6 +14,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::Pipeline;
 use super::buckets::{Bucket, Buckets};
+use super::format_source::TenantFormats;
 use super::stage::{Next, Now, Stage, missing};
 use crate::entry::Entry;
 use crate::limits::STREAMS_KEPT_MAX;
@@ -104,6 +106,14 @@ impl Stage for Match {
 
     fn visit_limits(&mut self, visit: &mut dyn FnMut(&mut Buckets)) {
         self.stages.iter_mut().for_each(|stages| stages.visit_limits(visit));
+    }
+
+    fn formats(&self) -> Vec<Formats> {
+        self.stages.iter().flat_map(Pipeline::formats).collect()
+    }
+
+    fn set_formats(&mut self, source: &Arc<dyn TenantFormats>, default_tenant: &str) {
+        self.stages.iter_mut().for_each(|stages| stages.set_formats(source, default_tenant));
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_logql::formats::Formats;
 use jiff::tz::TimeZone;
 
 use super::join::{Block, SPLIT};
@@ -170,6 +171,10 @@ impl Stage for LogFormat {
                 stream.flush(next);
             }
         }
+    }
+
+    fn formats(&self) -> Vec<Formats> {
+        vec![self.recognizer.formats.clone()]
     }
 
     fn due(&self) -> Option<i64> {

@@ -8,6 +8,7 @@ mod buckets;
 mod container;
 mod extract;
 mod filter;
+mod format_source;
 mod join;
 mod json;
 mod label;
@@ -22,6 +23,12 @@ mod tests;
 mod text;
 mod time;
 
+use std::sync::Arc;
+
+use grapevine_logql::formats::Formats;
+
+#[doc(hidden)]
+pub use self::format_source::TenantFormats;
 pub use self::json::push_text;
 pub use self::shared::{Dropped, Run, SharedPipeline};
 pub use self::stage::Now;
@@ -98,7 +105,20 @@ impl Pipeline {
             }
         };
         let stages = items.iter().map(|item| read_stage(item, remarks)).collect::<Result<_, _>>()?;
-        Ok(Pipeline { stages, repeats: None })
+        let mut pipeline = Pipeline { stages, repeats: None };
+
+        // The outermost pipeline does this last, so every `mask` stage gets the formats of the whole job.
+        let formats: Arc<dyn TenantFormats> = Arc::new(pipeline.formats());
+        pipeline.set_formats(&formats, "");
+        Ok(pipeline)
+    }
+
+    fn formats(&self) -> Vec<Formats> {
+        self.stages.iter().flat_map(|(_, stage)| stage.formats()).collect()
+    }
+
+    fn set_formats(&mut self, source: &Arc<dyn TenantFormats>, default_tenant: &str) {
+        self.stages.iter_mut().for_each(|(_, stage)| stage.set_formats(source, default_tenant));
     }
 
     /// Adds a rate limit before all stages, with `rate` in lines per second.

@@ -4,10 +4,11 @@
 //! each line yields at most one line. Nothing is logged here, because a line may not be masked yet.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Pipeline;
 use super::buckets::Buckets;
+use super::format_source::TenantFormats;
 use super::stage::Now;
 use crate::entry::Entry;
 use crate::loss::Loss;
@@ -149,6 +150,12 @@ pub struct Run<'p> {
 }
 
 impl Run<'_> {
+    /// Makes `mask` stages find the fields of custom formats in a request of `tenant`.
+    #[doc(hidden)]
+    pub fn set_formats(&mut self, source: &Arc<dyn TenantFormats>, tenant: &str) {
+        self.pipeline.set_formats(source, tenant);
+    }
+
     /// Passes a line through the stages.
     ///
     /// # Errors

@@ -3,9 +3,13 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
+use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_logql::formats::Formats;
+
 use super::buckets::Buckets;
+use super::format_source::TenantFormats;
 use crate::entry::Entry;
 use crate::labels::{FILENAME, to_selector};
 use crate::loss::Loss;
@@ -124,6 +128,14 @@ pub(super) trait Stage: Debug + Send {
 
     /// Passes the state of each `limit` stage to `visit`, which may replace it.
     fn visit_limits(&mut self, _visit: &mut dyn FnMut(&mut Buckets)) {}
+
+    /// The formats of each `log_format` stage.
+    fn formats(&self) -> Vec<Formats> {
+        Vec::new()
+    }
+
+    /// Gives custom formats to each `mask` stage. `default_tenant` applies to lines that name none.
+    fn set_formats(&mut self, _source: &Arc<dyn TenantFormats>, _default_tenant: &str) {}
 }
 
 /// Stages that change a line and let every one pass.

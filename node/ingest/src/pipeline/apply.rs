@@ -7,7 +7,7 @@ use bytes::Bytes;
 use grapevine_agent::entry::{Entry, Extracted};
 use grapevine_agent::labels::{Labels, TENANT};
 use grapevine_agent::loss::Loss;
-use grapevine_agent::stages::Dropped;
+use grapevine_agent::stages::{Dropped, Run};
 use grapevine_storage::entry::EntryRef;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -75,7 +75,7 @@ impl Pipeline {
         origin: &mut Origin,
         context: &Context<'_>,
     ) -> Result<(Vec<(String, PushBatch)>, Report), PushError> {
-        let mut run = self.stages.start(context.now);
+        let mut run = self.start(context);
         let (mut rewriter, mut report) = (Rewriter::default(), Report::default());
         let (reads_values, reads_documents) =
             (self.stages.has_stage(|name| name != "mask"), self.stages.has_stage(|name| name == "json"));
@@ -158,6 +158,14 @@ impl Pipeline {
         }
         report.losses = run.take_losses();
         Ok((rewriter.finish(), report))
+    }
+
+    fn start(&self, context: &Context<'_>) -> Run<'_> {
+        let mut run = self.stages.start(context.now);
+        if let Some(formats) = self.formats.get() {
+            run.set_formats(formats, context.tenant);
+        }
+        run
     }
 
     /// The tenant and the stream of a line of `input` that has left the stages with `labels`.

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::{Context, Result, ensure};
-use grapevine_agent::stages::SharedPipeline;
+use grapevine_agent::stages::{SharedPipeline, TenantFormats};
 use grapevine_agent::yaml::{self, Content, Remarks, Section, Unknown};
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::config::{Config, FILE_BYTES_MAX};
@@ -32,6 +32,7 @@ pub struct Pipeline {
     stages: SharedPipeline,
     /// The tenants to which stages may move lines.
     allowed_tenants: BTreeSet<String>,
+    formats: OnceLock<Arc<dyn TenantFormats>>,
 }
 
 impl Pipeline {
@@ -79,7 +80,12 @@ impl Pipeline {
             _ => Ok(()),
         };
         let stages = SharedPipeline::read(&list, &check_stage)?;
-        Ok(Pipeline { stages, allowed_tenants })
+        Ok(Pipeline { stages, allowed_tenants, formats: OnceLock::new() })
+    }
+
+    /// Makes `mask` stages find the fields of custom formats, also after a reload. Only the first call has an effect.
+    pub fn set_formats(&self, formats: Arc<dyn TenantFormats>) {
+        self.formats.get_or_init(|| formats);
     }
 }
 
@@ -126,7 +132,9 @@ impl PipelineFile {
             let fix = format!("grapevine pipeline test {} /dev/null", self.path.display());
             metrics.problems.report(INVALID_FILE, "", Problem { description, fix });
         })?;
-        *lock(&self.current) = Arc::new(pipeline);
+
+        let formats = self.current().formats.clone();
+        *lock(&self.current) = Arc::new(Pipeline { formats, ..pipeline });
         metrics.problems.clear(INVALID_FILE, "");
         Ok(())
     }

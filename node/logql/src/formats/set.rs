@@ -142,6 +142,11 @@ impl Formats {
         }))))
     }
 
+    /// The custom formats.
+    pub fn custom(&self) -> &[Arc<Format>] {
+        self.0.as_ref().map(|custom| custom.formats.as_slice()).unwrap_or_default()
+    }
+
     /// The stage that makes a pipeline apply the custom formats, if there are any.
     pub fn stage(&self) -> Option<Stage> {
         let value = self.0.as_ref()?.encoded.clone();

@@ -238,6 +238,7 @@ impl Node {
         let searches = Arc::new(Searches::open(env.clone()).await?);
         let dashboards = Arc::new(Dashboards::open(env.clone()).await?);
         let formats = Arc::new(CustomFormats::open(env.clone()).await?);
+        pipeline.iter().for_each(|file| file.current().set_formats(formats.clone()));
         let alerts = Arc::new(KnownAlerts::open(env.clone()).await);
         let replication = cluster.clone().zip(placements.clone()).map(|(cluster, placements)| {
             let parts = replication::Parts {

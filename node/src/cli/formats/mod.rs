@@ -1,13 +1,13 @@
 //! `grapevine formats`: manages and tests log formats.
 
-mod definition;
 mod report;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
 use clap::{Args, Subcommand};
-use grapevine_logql::formats::{Format, Formats};
+use grapevine_agent::events::definitions;
+use grapevine_logql::formats::Format;
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::json;
@@ -15,7 +15,7 @@ use serde_json::json;
 use self::report::Report;
 use super::arguments::ClientArgs;
 use super::client::Client;
-use super::exit::Exit;
+use super::exit::{Exit, ExitError};
 use super::output::print;
 use super::table::TableArgs;
 use super::terminal::Destination;
@@ -128,7 +128,7 @@ async fn show(client: &Client, name: &str) -> Result<()> {
 }
 
 async fn add(client: &Client, file: &Path) -> Result<()> {
-    let format = definition::load(file)?;
+    let format = load(file)?;
     let request = client
         .request(Method::PUT, &format!("/formats/{}", format.name()))
         .header("content-type", "application/json")
@@ -145,15 +145,11 @@ async fn delete(client: &Client, name: &str) -> Result<()> {
 
 fn test(args: &TestArgs) -> Result<()> {
     let is_definition = args.file.extension().is_some_and(|extension| extension == "toml");
-    let tested = is_definition.then(|| definition::load(&args.file)).transpose()?;
-    let others: Vec<Format> =
-        args.formats.iter().map(|path| definition::load(path)).collect::<Result<_>>()?;
+    let tested = is_definition.then(|| load(&args.file)).transpose()?;
+    let others: Vec<Format> = args.formats.iter().map(|path| load(path)).collect::<Result<_>>()?;
 
-    // A node tries custom formats in the order of their names.
-    let mut custom: Vec<&Format> = others.iter().chain(&tested).collect();
-    custom.sort_by_key(|format| format.name());
-    let sources: Vec<&str> = custom.into_iter().map(Format::source).collect();
-    let formats = Formats::with_custom(&sources).map_err(|error| anyhow!(error.message))?;
+    let formats =
+        definitions::combine(others.iter().chain(&tested).collect()).map_err(|error| anyhow!(error))?;
     let mut report = Report::new(formats, args.limit.into());
 
     if let Some(format) = &tested {
@@ -170,6 +166,11 @@ fn test(args: &TestArgs) -> Result<()> {
 
     // The report is for people even in a pipe, so it is always escaped.
     report.rows().iter().try_for_each(|row| print(format!("{}\n", Destination::Terminal.row(row))))
+}
+
+fn load(path: &Path) -> Result<Format> {
+    definitions::read(path, text::open(path))
+        .map_err(|message| ExitError { exit: Exit::Usage, message }.into())
 }
 
 fn read_log(path: &Path, report: &mut Report) -> Result<()> {

@@ -1,5 +1,6 @@
 //! The `mask` stage, which replaces sensitive values in the line, the structured metadata and the label values.
 
+mod custom;
 mod escapes;
 #[cfg(test)]
 mod field_tests;
@@ -17,10 +18,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use grapevine_logql::re2::{Re2, lossy};
 
-use self::fields::Fields;
+use self::custom::CustomLookup;
+use self::fields::{CustomFields, Fields};
 use self::patterns::Pattern;
 use self::redact::MATCHES_MAX;
-use super::stage::{Change, Now, missing};
+use super::format_source::TenantFormats;
+use super::stage::{Next, Now, Stage, missing};
 use crate::entry::Entry;
 use crate::labels::{Labels, TENANT};
 use crate::loss::{Effect, Loss};
@@ -210,6 +213,12 @@ impl Masker {
         }
     }
 
+    fn use_custom(&mut self, custom: Option<CustomFields>) {
+        if let Some(fields) = &mut self.fields {
+            fields.custom = custom;
+        }
+    }
+
     fn mask_in_place(&mut self, name: Option<&str>, text: &mut String) {
         if let Some(masked) = self.mask(name, text) {
             *text = masked;
@@ -227,6 +236,7 @@ fn masked_groups(captures: &regex::bytes::Captures<'_>) -> impl Iterator<Item = 
 #[derive(Debug)]
 pub(super) struct Mask {
     masker: Masker,
+    custom: Option<CustomLookup>,
     covers_line: bool,
     covers_metadata: bool,
     covers_labels: bool,
@@ -278,6 +288,7 @@ impl Mask {
         let covers = |part: &str| scope.is_empty() || scope.iter().any(|listed| listed == part);
         Ok(Mask {
             masker: Masker { patterns, expressions, fields, replacement, has_overflowed: false },
+            custom: None,
             covers_line: covers("line"),
             covers_metadata: covers("metadata"),
             covers_labels: covers("labels"),
@@ -297,15 +308,20 @@ impl Mask {
         }
         *labels = output.clone();
     }
-}
 
-impl Change for Mask {
-    fn change(&mut self, entry: &mut Entry, now: &Now<'_>) {
+    fn mask_entry(&mut self, entry: &mut Entry, now: &Now<'_>) {
+        // Custom formats describe lines, which extracted values can become. A loose one could match any label.
+        let lookup = self.custom.as_mut().zip(self.masker.fields.as_ref());
+        let custom = lookup.map(|(lookup, fields)| lookup.get(&entry.labels, fields));
+
+        self.masker.use_custom(custom.clone());
         if self.covers_line
             && let Some(masked) = self.masker.mask(None, &lossy(&entry.line))
         {
             entry.line = Bytes::from(masked);
         }
+        self.masker.use_custom(None);
+
         // An extracted copy of a field can have another name than the one that selects it.
         let mut replaced: BTreeMap<String, String> = BTreeMap::new();
         if self.covers_metadata {
@@ -326,6 +342,7 @@ impl Change for Mask {
             }
         }
         // A later stage could otherwise copy a value that an earlier one extracted back into the entry.
+        self.masker.use_custom(custom);
         entry.extracted.document.iter_mut().for_each(|document| self.masker.mask_in_place(None, document));
         for (name, value) in entry.extracted.texts_mut() {
             if let Some(masked) = replaced.get(value) {
@@ -336,5 +353,16 @@ impl Change for Mask {
         if std::mem::take(&mut self.masker.has_overflowed) {
             now.report(&OVERFLOW, entry, &"");
         }
+    }
+}
+
+impl Stage for Mask {
+    fn process(&mut self, mut entry: Entry, now: &Now<'_>, next: Next<'_>) {
+        self.mask_entry(&mut entry, now);
+        next(entry);
+    }
+
+    fn set_formats(&mut self, source: &Arc<dyn TenantFormats>, default_tenant: &str) {
+        self.custom = Some(CustomLookup::new(source.clone(), default_tenant));
     }
 }

@@ -1,6 +1,6 @@
 //! The fields of a line in any format, as the search and `| __fields__="*"` see them.
 
-mod access_log;
+pub(crate) mod access_log;
 pub(crate) mod colors;
 pub(crate) mod escapes;
 pub(crate) mod general;

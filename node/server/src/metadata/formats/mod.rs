@@ -10,8 +10,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
+use grapevine_agent::stages::TenantFormats;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Exec, Lane, lock};
+use grapevine_logql::formats::Formats;
 use grapevine_querier::formats::{FormatSource, FormatStage};
 
 use self::check::{check_definition, compile};
@@ -28,6 +30,8 @@ pub(crate) struct CustomFormats {
     exec: Exec,
     /// The definitions that were last compiled for each tenant, and the result.
     stages: Mutex<BTreeMap<String, (Definitions, FormatStage)>>,
+    /// The same for masking in the ingest pipeline.
+    sets: Mutex<BTreeMap<String, (Definitions, Vec<Formats>)>>,
     /// Held from the check of a set until it is stored.
     saving: tokio::sync::Mutex<()>,
 }
@@ -39,6 +43,7 @@ impl CustomFormats {
             exec: env.exec.clone(),
             store: Arc::new(Store::open(env).await?),
             stages: Mutex::default(),
+            sets: Mutex::default(),
             saving: tokio::sync::Mutex::default(),
         })
     }
@@ -96,5 +101,27 @@ impl FormatSource for CustomFormats {
             lock(&self.stages).insert(tenant.to_owned(), (current, stage.clone()));
             stage
         })
+    }
+}
+
+impl TenantFormats for CustomFormats {
+    fn sets(&self, tenant: &str) -> Vec<Formats> {
+        let current = self.definitions(tenant);
+        if current.is_empty() {
+            lock(&self.sets).remove(tenant);
+            return Vec::new();
+        }
+        if let Some((_, sets)) = lock(&self.sets).get(tenant).filter(|(cached, _)| *cached == current) {
+            return sets.clone();
+        }
+
+        let sources: Vec<&str> = current.values().map(String::as_str).collect();
+        let sets = match Formats::with_custom(&sources) {
+            Ok(set) => vec![set],
+            // Masking must continue if the formats are too large together.
+            Err(_) => sources.chunks(1).flat_map(Formats::with_custom).collect(),
+        };
+        lock(&self.sets).insert(tenant.to_owned(), (current, sets.clone()));
+        sets
     }
 }

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use grapevine_logql::lines::{is_word_byte, nested_color_length};
+
 use super::value::Value;
 
 /// Replaces a color code between two words. A name can start after it, but a value does not end at it.
@@ -23,15 +25,15 @@ pub(super) struct Decoded<'t> {
 impl<'t> Decoded<'t> {
     /// Removes the color codes that a search ignores.
     pub(super) fn without_colors(source: &'t [u8]) -> Self {
-        let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || !byte.is_ascii() || b"._-".contains(byte);
+        let is_word = |byte: &u8| is_word_byte(*byte);
 
         Self::new(source, *b"\x1b\\#", |at, out| {
             if at > 0 && source[at - 1..].starts_with(br"\\") {
                 return None;
             }
 
-            let mut end = at + color_length(&source[at..])?;
-            while let Some(length) = color_length(&source[end..]) {
+            let mut end = at + nested_color_length(&source[at..])?;
+            while let Some(length) = nested_color_length(&source[end..]) {
                 end += length;
             }
             if out.last().is_some_and(is_word) && source.get(end).is_some_and(is_word) {
@@ -127,17 +129,4 @@ fn hex(text: &[u8], at: usize, digits: usize) -> Option<u32> {
     text.get(at..at + digits)?
         .iter()
         .try_fold(0, |sum, byte| Some(sum * 16 + char::from(*byte).to_digit(16)?))
-}
-
-/// The length of the color code at the start of a text. Each enclosing string doubles its backslashes.
-fn color_length(text: &[u8]) -> Option<usize> {
-    let backslashes = text.iter().take_while(|byte| **byte == b'\\').count();
-    let introducers: &[&str] = match backslashes {
-        0 => &["\x1b[", "#033["],
-        _ => &["u001b[", "u001B[", "x1b[", "x1B[", "033[", "e["],
-    };
-
-    let rest = introducers.iter().find_map(|start| text[backslashes..].strip_prefix(start.as_bytes()))?;
-    let parameters = rest.iter().position(|byte| !byte.is_ascii_digit() && !b";:?".contains(byte))?;
-    rest[parameters].is_ascii_alphabetic().then_some(text.len() - rest.len() + parameters + 1)
 }

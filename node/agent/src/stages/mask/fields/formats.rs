@@ -1,88 +1,126 @@
-//! Finds the fields whose names come from a built-in log format, such as the `user` of an sshd line.
+//! Finds the fields whose names come from a log format, such as the `user` of an sshd line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 
-use grapevine_logql::formats::{Event, Formats, built_in};
+use grapevine_logql::formats::{Event, Format, Formats, built_in};
+use grapevine_logql::lines::{ACCESS_LOG_FIELDS, access_log_places};
 use memchr::memmem;
-use regex::bytes::Regex;
 
 use super::decoded::COLOR_BOUNDARY;
 use super::names::Names;
 use super::value::Value;
 use crate::stages::mask::redact::MATCHES_MAX;
 
-/// A search finds these fields of an access log anywhere in a line.
-const ACCESS_LOG: &str = concat!(
-    r#"(?-u)(?:(?<client>[^\s"]+) +[^\s"]+ +[^\s"]+ +)?\[[^\["]*\] "#,
-    r#""(?:(?<method>[A-Z]+) +(?<path>(?:[^\s?"\\]|\\.)+))?(?:[^"\\]|\\.)*" +(?<status>\d{3})\b(?: +(?<size>\d+)\b)?"#,
-);
+/// The selected fields of each format that has any.
+type Selected = BTreeMap<String, BTreeSet<String>>;
+
+fn select(names: &Names, formats: &[Arc<Format>]) -> Selected {
+    let mut selected = Selected::new();
+    for format in formats {
+        for field in format.fields().into_iter().filter(|field| names.selects(field)) {
+            selected.entry(format.name().to_owned()).or_default().insert(field.to_owned());
+        }
+    }
+    selected
+}
+
+/// Sets of custom formats with their selected fields.
+#[derive(Clone, Debug, Default)]
+pub(in crate::stages::mask) struct CustomFields(Arc<[(Formats, Selected)]>);
+
+impl CustomFields {
+    pub(super) fn new(names: &Names, sets: &[Formats]) -> Self {
+        let sets = sets.iter().filter(|set| !set.custom().is_empty());
+
+        CustomFields(sets.map(|set| (set.clone(), select(names, set.custom()))).collect())
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct FormatFields {
-    /// The selected fields of each format that has any.
-    selected: BTreeMap<&'static str, BTreeSet<&'static str>>,
-    /// Set if one of its fields is selected.
-    access_log: Option<Regex>,
+    built_in: Selected,
+    /// The selected fields of access logs, which a search finds anywhere in a line.
+    access_log: Vec<&'static str>,
     event: Box<Event>,
 }
 
 impl FormatFields {
-    pub(super) fn new(names: &Names) -> Result<Self, regex::Error> {
-        let mut selected: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-        for format in built_in() {
-            for field in format.fields().into_iter().filter(|field| names.selects(field)) {
-                selected.entry(format.name()).or_default().insert(field);
-            }
+    pub(super) fn new(names: &Names) -> Self {
+        FormatFields {
+            built_in: select(names, built_in()),
+            access_log: ACCESS_LOG_FIELDS.into_iter().filter(|name| names.selects(name)).collect(),
+            event: Box::default(),
         }
-
-        let access_log = Some(Regex::new(ACCESS_LOG)?)
-            .filter(|regex| regex.capture_names().flatten().any(|name| names.selects(name)));
-        Ok(FormatFields { selected, access_log, event: Box::default() })
     }
 
     /// Adds the selected values of a line without color codes.
-    pub(super) fn find(&mut self, names: &Names, line: &[u8], values: &mut Vec<Value>) {
-        let value_at = |range| Value { range, quote: None };
-
-        if let Some(regex) = &self.access_log
-            && let Some(captures) = regex.captures(line)
-        {
-            let selected = regex.capture_names().flatten().filter(|name| names.selects(name));
-            values
-                .extend(selected.filter_map(|name| captures.name(name)).map(|found| value_at(found.range())));
-        }
-        if self.selected.is_empty() {
+    pub(super) fn find(&mut self, custom: Option<&CustomFields>, line: &[u8], values: &mut Vec<Value>) {
+        // A custom format can also be the envelope of a built-in one.
+        let has_built_in = !self.built_in.is_empty();
+        let sets = custom.iter().flat_map(|custom| custom.0.iter());
+        let mut sets = sets.filter(|(_, selected)| has_built_in || !selected.is_empty()).peekable();
+        if !has_built_in && self.access_log.is_empty() && sets.peek().is_none() {
             return;
         }
 
         let line = Vec::from_iter(line.iter().map(|&byte| if byte == COLOR_BOUNDARY { b' ' } else { byte }));
-        if !Formats::default().read(&line, &mut self.event) {
-            return;
+        for (name, mut place) in access_log_places(&line).filter(|(name, _)| self.access_log.contains(name)) {
+            // The word with the client can begin before an enclosing string.
+            if let ("client", Some(quote)) = (name, memchr::memrchr(b'"', &line[place.clone()])) {
+                place.start += quote + 1;
+            }
+            values.extend((!place.is_empty()).then(|| value_at(place)));
         }
 
-        // If a name repeats, the earlier values are pairs, which the scan finds.
-        let selected = self.event.formats().iter().filter_map(|format| self.selected.get(format.name()));
-        let fields = self
-            .event
-            .fields()
-            .zip(self.event.field_places())
-            .map(|((name, value), place)| (name, (value, place)))
-            .filter(|(name, _)| selected.clone().any(|set| set.contains(name)));
-        for (value, place) in BTreeMap::from_iter(fields).values().filter(|(value, _)| !value.is_empty()) {
-            match place.clone().filter(|place| line.get(place.clone()) == Some(value.as_bytes())) {
-                Some(range) => {
-                    // The scan takes the brackets of `user=<name>` for a part of the value.
-                    values.retain(|found| {
-                        found.range.start + 1 != range.start || line[found.range.start] != b'<'
-                    });
-                    values.push(value_at(range));
-                }
-                None => values
-                    .extend(spellings(value).iter().flat_map(|word| occurrences(&line, word)).map(value_at)),
+        // The built-in formats apply on their own too, so that a custom one cannot turn their masking off.
+        if has_built_in && Formats::default().read(&line, &mut self.event) {
+            self.add_fields(&Selected::new(), &line, values);
+        }
+        for (set, selected) in sets {
+            if set.read(&line, &mut self.event) {
+                self.add_fields(selected, &line, values);
             }
         }
     }
+
+    /// Adds the selected values of the event that was just read.
+    fn add_fields(&self, custom: &Selected, line: &[u8], values: &mut Vec<Value>) {
+        let is_in = |selected: &Selected, name: &str| {
+            let mut sets = self.event.formats().iter().filter_map(|format| selected.get(format.name()));
+            sets.any(|set| set.contains(name))
+        };
+
+        // If a name repeats, the earlier values are pairs, which the scan finds, or the captures of a custom format.
+        let mut last = BTreeMap::new();
+        for ((name, value), place) in self.event.fields().zip(self.event.field_places()) {
+            let is_custom = is_in(custom, name);
+            if !is_custom && !is_in(&self.built_in, name) {
+                continue;
+            }
+
+            let place = place.filter(|place| line.get(place.clone()) == Some(value.as_bytes()));
+            values.extend(place.clone().filter(|place| is_custom && !place.is_empty()).map(value_at));
+            last.insert(name, (value, place));
+        }
+
+        for (value, place) in last.into_values().filter(|(value, _)| !value.is_empty()) {
+            let Some(range) = place else {
+                values
+                    .extend(spellings(&value).iter().flat_map(|word| occurrences(line, word)).map(value_at));
+                continue;
+            };
+
+            // The scan takes the brackets of `user=<name>` for a part of the value.
+            values.retain(|found| found.range.start + 1 != range.start || line[found.range.start] != b'<');
+            values.push(value_at(range));
+        }
+    }
+}
+
+fn value_at(range: Range<usize>) -> Value {
+    Value { range, quote: None }
 }
 
 /// A decoded value as it is, and with the escapes of JSON and of CEF.

@@ -17,7 +17,10 @@ mod scan;
 mod syntax;
 mod value;
 
+use grapevine_logql::formats::Formats;
+
 use self::decoded::Decoded;
+pub(super) use self::formats::CustomFields;
 use self::formats::FormatFields;
 use self::names::Names;
 use self::value::Value;
@@ -28,13 +31,19 @@ use super::redact::{Edit, MATCHES_MAX};
 pub(super) struct Fields {
     names: Names,
     formats: FormatFields,
+    /// The custom formats for the next texts.
+    pub(super) custom: Option<CustomFields>,
 }
 
 impl Fields {
     pub(super) fn new(names: &[String]) -> Result<Self, regex::Error> {
         let names = Names::new(names)?;
 
-        Ok(Fields { formats: FormatFields::new(&names)?, names })
+        Ok(Fields { formats: FormatFields::new(&names), names, custom: None })
+    }
+
+    pub(super) fn select_custom(&self, sets: &[Formats]) -> CustomFields {
+        CustomFields::new(&self.names, sets)
     }
 
     /// Whether the whole value of a label or of metadata with this name is selected.
@@ -46,7 +55,7 @@ impl Fields {
     pub(super) fn find<'t>(&mut self, text: &'t str) -> Option<Vec<Edit<'t>>> {
         let plain = Decoded::without_colors(text.as_bytes());
         let mut values = scan::find(&self.names, &plain.text)?;
-        self.formats.find(&self.names, &plain.text, &mut values);
+        self.formats.find(self.custom.as_ref(), &plain.text, &mut values);
         if values.len() > MATCHES_MAX {
             return None;
         }
