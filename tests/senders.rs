@@ -1,8 +1,11 @@
 //! Real clients of Elasticsearch and Splunk HEC, on their default settings apart from the address and the credentials.
 
-use std::io::Write;
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
 
 use grapevine::access::hash::{of_token, token_text};
 use tempfile::TempDir;
@@ -91,11 +94,11 @@ fn rsyslog(debian: &Path, dir: &Path, node: &Client, settings: &str, messages: &
         .arg("-M")
         .arg(libraries.join("rsyslog"));
     let daemon = Daemon::start(command.env("LD_LIBRARY_PATH", libraries), port);
-    for message in messages {
-        let to =
-            ["--rfc5424", "--tcp", "--server=127.0.0.1", &format!("--port={port}"), "--priority=local0.err"];
-        assert!(Command::new("logger").args(to).arg(message).status().unwrap().success());
-    }
+    // Like many devices, this sender has only whole seconds.
+    let time = jiff::Timestamp::from_second(jiff::Timestamp::now().as_second()).unwrap();
+    let frames =
+        Vec::from_iter(messages.iter().map(|text| format!("<131>1 {time} gate sshd - - - {text}\n")));
+    TcpStream::connect(("127.0.0.1", port)).unwrap().write_all(frames.concat().as_bytes()).unwrap();
     daemon
 }
 
@@ -130,4 +133,61 @@ fn rsyslog_neither_loses_nor_repeats_messages_under_a_rate_limit() {
     let messages = ["message 1", "message 2"];
     let _rsyslog = rsyslog(&debian, dir.path(), &node, settings, &messages);
     assert_eq!(from_rsyslog(&node, messages[1]), messages);
+}
+
+/// Starts a proxy that closes the connection in place of the second bulk response, and reports when it does.
+fn proxy_that_loses_a_response(node: String) -> (Client, mpsc::Receiver<()>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let proxy = Client::new(&listener.local_addr().unwrap().to_string());
+    let (report, lost) = mpsc::sync_channel(0);
+    let responses = Arc::new(AtomicUsize::new(0));
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().map_while(Result::ok) {
+            let Ok(mut server) = TcpStream::connect(&node) else { continue };
+            let [mut from, mut to] = [&client, &server].map(|socket| socket.try_clone().unwrap());
+            std::thread::spawn(move || std::io::copy(&mut from, &mut to));
+
+            let report = report.clone();
+            let responses = responses.clone();
+            std::thread::spawn(move || {
+                let mut buffer = vec![0; 1 << 16];
+                while let Ok(length @ 1..) = server.read(&mut buffer) {
+                    let is_bulk = String::from_utf8_lossy(&buffer[..length]).contains("\"items\"");
+                    if is_bulk && responses.fetch_add(1, Ordering::Relaxed) == 1 {
+                        // The second report waits until the test lets the sender go on.
+                        (0..2).for_each(|_| report.send(()).unwrap());
+                        break;
+                    }
+                    let _ = client.write_all(&buffer[..length]);
+                }
+                let _ = client.shutdown(Shutdown::Both);
+            });
+        }
+    });
+    (proxy, lost)
+}
+
+#[test]
+fn rsyslog_stores_each_message_once_if_the_node_crashes_before_a_response() {
+    let Some(debian) = tool("debian") else { return };
+    let dir = TempDir::new().unwrap();
+    let serve = Serve::on(&dir.path().join("data")).at(&format!("127.0.0.1:{}", free_port()));
+    let node = serve.start();
+    let (proxy, lost) = proxy_that_loses_a_response(node.address().to_owned());
+
+    let settings = r#"bulkmode="on" queue.type="linkedlist" queue.dequeueBatchSize="20"
+        queue.minDequeueBatchSize="20" action.resumeRetryCount="-1" action.resumeInterval="1""#;
+    let text = |n| if n < 10 { "login failed".to_owned() } else { format!("session {n} opened") };
+    let messages = Vec::from_iter((0..80).map(text));
+    let texts = Vec::from_iter(messages.iter().map(String::as_str));
+    let _rsyslog = rsyslog(&debian, dir.path(), &proxy, settings, &texts);
+
+    until("the lost response", || lost.try_recv().ok());
+    node.kill();
+    let node = serve.start();
+    lost.recv().unwrap();
+
+    let mut stored = from_rsyslog(&node, texts[79]);
+    stored.sort();
+    assert_eq!(stored, messages);
 }

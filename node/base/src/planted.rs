@@ -223,6 +223,8 @@ mutations! {
     NeedsIntactFooters,
     /// A node claims timestamps from its own ledger instead of the stream's.
     ClaimsLocally,
+    /// Only one node records a request, so its retry is not recognized while that node is down.
+    KeepsOneHistory,
     /// A pack is deleted from its store before its copy in another store is verified.
     DeletesBeforeVerifying,
     /// Retention and eviction delete every file in the folders of a day.

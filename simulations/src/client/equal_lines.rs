@@ -1,4 +1,4 @@
-//! A client that sends equal JSON lines with equal timestamps through random nodes, and retries every request.
+//! A sender of JSON lines with coarse timestamps, which uses random nodes, loses responses and regroups its queue.
 
 use std::time::Duration;
 
@@ -6,48 +6,78 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::{Clients, Phase};
-use crate::det;
 use crate::invariant::Invariant::{Completeness, Coverage, NoDuplicates};
 use crate::random::Random;
 use crate::wire::Client;
 
 const SECOND: i64 = 1_000_000_000;
-/// The number of different requests with the same timestamp.
-const REQUESTS: usize = 3;
-/// The number of equal lines in a request. A smaller request would not be recognized as a retry.
-const LINES: usize = 8;
-/// For this long after a fault, the stream's ledger may be unreachable, so that a retry is stored again.
-const SETTLING_TIME: Duration = Duration::from_secs(15);
-const QUERY: &str = "sum(count_over_time(%7Bjob%3D%22jsonl%22%7D%7C%3D%22denied%22%5B1s%5D))";
+/// Each second has this many lines of each kind.
+const LINES: u64 = 12;
+/// The number of tries to get a count without a warning, one second apart.
+const TRIES_MAX: usize = 60;
 
 impl Clients {
-    /// Sends and counts the lines of one timestamp after another, for as long as there are faults.
+    /// Sends the lines of one second after another for as long as there are faults, and then counts them.
     pub(super) async fn push_equal_lines(&self, client: &Client) {
         if !self.scenario.expect.equal_lines {
             return;
         }
+
         let mut random = Random::of_part(self.lines.seed, "equal lines");
-        let (sent, mut has_checked_retries) = ((REQUESTS * LINES) as u64, false);
+        let mut sent = 0;
         while self.phase() == Phase::Faults {
-            sleep(Duration::from_secs(2)).await;
-            let (began, time) = (det::elapsed(), self.true_time() / SECOND);
+            let time = self.true_time() / SECOND * 1000 + random.pick(&[0, 7]);
             let line = |message: &str| format!("{}\n", json!({"time": time, "message": message}));
-            for request in (0..REQUESTS).chain(0..REQUESTS) {
-                let body = format!("{}{}", line("denied").repeat(LINES), line(&format!("request {request}")));
-                self.must(client, &mut random, "/ingest/jsonl", body.as_bytes(), 204).await;
+            for _ in 0..LINES / 3 {
+                self.must(client, &mut random, "/ingest/jsonl", line("flood").repeat(3).as_bytes(), 204)
+                    .await;
             }
-            let target = format!("/loki/api/v1/query?query={QUERY}&time={}", time * SECOND + SECOND / 2);
-            let Some(node) = self.any_member(&mut random) else { continue };
-            let Some(count) = self.complete_count(client, node, &target).await else { continue };
-            let is_settled = self.last_trouble(&self.members()).is_none_or(|at| at + SETTLING_TIME < began);
-            has_checked_retries |= is_settled;
-            if count < sent || is_settled && count > sent {
-                let invariant = if count < sent { Completeness } else { NoDuplicates };
-                self.tell(&format!("{invariant} node {node} counts {count} of {sent} equal lines at {time}"));
+
+            let queue =
+                Vec::from_iter((sent..sent + LINES).map(|n| line("denied") + &line(&format!("session {n}"))));
+            self.send_queue(client, &mut random, &queue).await;
+            sent += LINES;
+        }
+
+        // A retry of a request with only equal lines is stored again.
+        for (text, most) in [("flood", u64::MAX), ("denied", sent), ("session", sent)] {
+            match self.count_json_lines(client, &mut random, text).await {
+                Some(count) if (sent..=most).contains(&count) => {}
+                Some(count) => {
+                    let invariant = if count < sent { Completeness } else { NoDuplicates };
+                    self.tell(&format!("{invariant} {count} lines have `{text}`, but {sent} were sent"));
+                }
+                None => self.tell(&format!("{Coverage} the lines with `{text}` were never counted")),
             }
         }
-        if !has_checked_retries {
-            self.tell(&format!("{Coverage} equal lines were never counted at a time without faults"));
+    }
+
+    /// Sends a queue in batches of random sizes. The first response and half of the others are lost.
+    async fn send_queue(&self, client: &Client, random: &mut Random, mut queue: &[String]) {
+        let mut is_lost = true;
+        while !queue.is_empty() {
+            let (batch, rest) = queue.split_at(queue.len().min(random.within(2..=6) as usize));
+            self.must(client, random, "/ingest/jsonl", batch.concat().as_bytes(), 204).await;
+            if is_lost {
+                sleep(Duration::from_secs(1)).await;
+            } else {
+                queue = rest;
+            }
+            is_lost = random.permille(500);
         }
+    }
+
+    async fn count_json_lines(&self, client: &Client, random: &mut Random, text: &str) -> Option<u64> {
+        let query = format!("sum(count_over_time(%7Bjob%3D%22jsonl%22%7D%7C%3D%22{text}%22%5B1h%5D))");
+        let target = format!("/loki/api/v1/query?query={query}&time={}", self.true_time() + SECOND);
+        for _ in 0..TRIES_MAX {
+            if let Some(node) = self.any_member(random)
+                && let Some(count) = self.complete_count(client, node, &target).await
+            {
+                return Some(count);
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+        None
     }
 }

@@ -145,6 +145,8 @@ pub const RING_MEMBERS: Method = first(104);
 pub const HOT_PACK: Method = first(105);
 /// Syncs custom log formats.
 pub const FORMATS: Method = first(106);
+/// Compares the lines of a request with recent requests, so that retried lines get their earlier timestamps.
+pub const MATCH_RETRIES: Method = first(107);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -165,6 +167,7 @@ const ADDED: &[Method] = &[
     RING_MEMBERS,
     HOT_PACK,
     FORMATS,
+    MATCH_RETRIES,
 ];
 
 fn known() -> impl Iterator<Item = Method> {

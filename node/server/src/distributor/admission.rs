@@ -9,7 +9,7 @@ use grapevine_base::runtime::exec::lock;
 use grapevine_ingest::pipeline::Pipeline;
 use grapevine_ingest::pipeline::apply::Report;
 use grapevine_ingest::push::batch::PushBatch;
-use grapevine_ingest::push::batch::origin::{Fitting, Identity, Origin};
+use grapevine_ingest::push::batch::origin::{Fitting, Origin};
 use grapevine_ingest::push::checks::admit::{
     admit, admit_streams, drop_excess, drop_expired, drop_forbidden, drop_labeled, drop_late, refund, size,
 };
@@ -18,7 +18,8 @@ use grapevine_ingest::push::checks::rejection::{Ignored, Reason};
 use grapevine_ingest::push::checks::validate::{Outcome, validate};
 use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::receipt::{Tracker, Verdict};
-use grapevine_ingest::push::repeats::{Claims, may_recur};
+use grapevine_ingest::push::repeats::Claims;
+use grapevine_ingest::push::repeats::request::SentLines;
 use grapevine_ingest::push::request::Context;
 use grapevine_ingest::tenant::AUDIT_LABEL;
 
@@ -41,6 +42,7 @@ pub(super) struct Part {
 /// A push after the pipeline and the limits of its tenants.
 pub(super) struct Admitted {
     pub(super) parts: Vec<(String, Part)>,
+    pub(super) sent: SentLines,
     pub(super) error: Option<PushError>,
     pub(super) report: Report,
     pub(super) verdicts: Vec<Verdict>,
@@ -60,9 +62,7 @@ impl Distributor {
         mut tracker: Tracker,
     ) -> Result<Admitted, PushError> {
         let mut origin = std::mem::take(&mut *batch.origin);
-        if matches!(origin.identity, Identity::Request(_)) && may_recur(&batch, &origin) {
-            origin.identity = Identity::Unique(rand::random());
-        }
+        let mut sent = SentLines::new(&batch, &mut origin, pipeline.is_some(), rand::random);
         tracker.start(&batch);
         let (batches, mut report) = match (pipeline, batch) {
             (Some(pipeline), batch) => pipeline.apply(&batch, &mut origin, context)?,
@@ -86,6 +86,8 @@ impl Distributor {
                 Ok(mut part) => {
                     rejected += entries.saturating_sub(part.batch.entry_count());
                     errors.append(&mut part.errors);
+                    sent.record_admitted(&part.batch);
+                    part.claims = Claims::separate(&mut part.batch, &origin);
                     parts.push((tenant, part));
                 }
                 Err(error) if is_whole_push => return Err(error),
@@ -125,7 +127,7 @@ impl Distributor {
         if origin.fitting != Fitting::MetadataAndLines {
             report.losses.append(&mut origin.losses);
         }
-        Ok(Admitted { parts, error, report, verdicts: tracker.finish(), losses: origin.losses })
+        Ok(Admitted { parts, sent, error, report, verdicts: tracker.finish(), losses: origin.losses })
     }
 
     /// Applies one tenant's limits, and counts what they reject.
@@ -198,7 +200,7 @@ impl Distributor {
         }
 
         let late = self.late.get().map(|late| late.find(tenant, &batch, now)).unwrap_or_default();
-        Ok(Part { claims: Claims::separate(&mut batch, origin), batch, outcome, errors, late })
+        Ok(Part { claims: Claims::default(), batch, outcome, errors, late })
     }
 
     /// Returns what a part was charged. Otherwise two limits could take turns rejecting its retries forever.

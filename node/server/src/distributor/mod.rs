@@ -5,6 +5,7 @@
 mod admission;
 mod claims;
 pub(crate) mod forwarded;
+mod retries;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -34,6 +35,7 @@ use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::formats::lines::{self, StreamLines};
 use grapevine_ingest::push::labeling::stream_cache::{Naming, StreamCache};
 use grapevine_ingest::push::receipt::{Receipt, Tracker};
+use grapevine_ingest::push::repeats::request::SentLines;
 use grapevine_ingest::push::request::{Context, Endpoint, Headers, decode};
 use grapevine_ingest::tenant::{AUDIT_TENANT, check_name};
 use grapevine_macros::compile_once;
@@ -42,6 +44,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::admission::{Admitted, Part};
 use self::claims::LocalLedger;
+use self::retries::LocalHistory;
 use crate::metadata::rules::late::LateLines;
 use crate::replication::Replication;
 
@@ -66,6 +69,7 @@ pub struct Distributor {
     late: OnceLock<Arc<LateLines>>,
     stored: Stored,
     ledger: Arc<LocalLedger>,
+    history: Arc<LocalHistory>,
     /// `cluster.write_acks`, if a strict quorum requires more than the one copy that a node without a cluster can store.
     unreachable_quorum: OnceLock<usize>,
     /// Whether streams with the label of the audit trail are rejected.
@@ -133,6 +137,7 @@ impl Distributor {
         let late = OnceLock::new();
         Distributor {
             ledger: Arc::new(LocalLedger { exec: env.exec.clone(), ledger: Arc::default() }),
+            history: Arc::new(LocalHistory::new(&env)),
             decoding: Semaphore::new(2 * env.exec.parallelism()),
             env,
             limits,
@@ -158,6 +163,7 @@ impl Distributor {
         lock(&self.ledger.ledger).forgotten_until = if started_empty { 0 } else { self.env.clock.now() };
         if let Some(replication) = &self.replication {
             replication.cluster().methods().register(&[methods::CLAIM_TIMES], self.ledger.clone());
+            replication.cluster().methods().register(&[methods::MATCH_RETRIES], self.history.clone());
         }
     }
 
@@ -211,13 +217,28 @@ impl Distributor {
         headers: PushHeaders,
         body: Bytes,
     ) -> Result<(), PushError> {
+        self.push_with_key(None, endpoint, tenant, headers, body).await
+    }
+
+    /// Like `push`. The lines of a retry with the same idempotency key get the same timestamps.
+    pub(crate) async fn push_with_key(
+        self: &Arc<Self>,
+        key: Option<String>,
+        endpoint: Endpoint,
+        tenant: String,
+        headers: PushHeaders,
+        body: Bytes,
+    ) -> Result<(), PushError> {
         let decode = move |context: &Context<'_>| {
             let headers = Headers {
                 content_type: headers.content_type.as_deref(),
                 content_encoding: headers.content_encoding.as_deref(),
                 backfill_shard: headers.backfill_shard.as_deref(),
             };
-            Ok((decode(endpoint, headers, &body, context)?, ()))
+            let mut batch = decode(endpoint, headers, &body, context)?;
+            // In Loki's protocol, equal entries are one event anyway.
+            batch.origin.set_key(key.as_deref().filter(|_| endpoint == Endpoint::Otlp), &body);
+            Ok((batch, ()))
         };
         self.enter(tenant, self.pipeline(), Tracker::off(), decode).await?.into_result()
     }
@@ -236,9 +257,9 @@ impl Distributor {
         body: Bytes,
     ) -> Result<(), PushError> {
         let (whose, all) = (tenant.clone(), body.clone());
-        let name = self.env.exec.run(Lane::Decode, move || Name::new(&whose, &key, &all)).await;
+        let (name, key) = self.env.exec.run(Lane::Decode, move || (Name::new(&whose, &key, &all), key)).await;
         if !self.stored.has(name) {
-            self.push(endpoint, tenant, headers, body).await?;
+            self.push_with_key(Some(key), endpoint, tenant, headers, body).await?;
             self.stored.note(name);
         }
         Ok(())
@@ -358,22 +379,42 @@ impl Distributor {
             })
         };
         let turn = self.decoding.acquire().await;
-        let (Admitted { parts, error, report, verdicts, losses }, decoded) =
+        let (Admitted { mut parts, sent, error, report, verdicts, losses }, decoded) =
             self.env.exec.run(Lane::Decode, decode).await?;
-        let memory = parts.iter().map(|(_, part)| part.batch.memory()).sum();
+        let memory = parts.iter().map(|(_, part)| part.batch.memory()).sum::<usize>() + sent.memory();
         let _room = self.in_flight.enter(&self.in_flight.decoded, memory).await;
         drop(turn);
+        Box::pin(self.assign_timestamps(&tenant, sent, &mut parts)).await;
         let stored = join_all(parts.into_iter().map(|(tenant, part)| self.store_part(tenant, part))).await;
         stored.into_iter().collect::<Result<(), PushError>>()?;
         self.count_report(&tenant, &report);
         Ok(Receipt { decoded, verdicts, losses, error })
     }
 
-    async fn store_part(&self, tenant: String, mut part: Part) -> Result<(), PushError> {
-        if !part.claims.list.is_empty() {
-            let offsets = Box::pin(self.ledger.offsets(self.replication.as_deref(), &part.claims.list)).await;
-            part.claims.apply(&mut part.batch, &offsets);
+    /// Moves equal events apart, and retried lines to the timestamps of their first attempt.
+    async fn assign_timestamps(&self, tenant: &str, mut sent: SentLines, parts: &mut [(String, Part)]) {
+        let replication = self.replication.as_deref();
+        let mut claims = Vec::new();
+        for (_, part) in parts.iter_mut() {
+            if !part.claims.list.is_empty() {
+                claims.push(async move {
+                    let offsets = self.ledger.offsets(replication, &part.claims.list).await;
+                    part.claims.apply(&mut part.batch, &offsets);
+                });
+            }
         }
+        join_all(claims).await;
+
+        let mut requests = sent.requests(parts.iter().map(|(_, part)| &part.batch));
+        for request in &mut requests {
+            self.history.resolve(replication, tenant, request).await;
+        }
+        if !requests.is_empty() {
+            sent.apply(&requests, parts.iter_mut().map(|(_, part)| &mut part.batch));
+        }
+    }
+
+    async fn store_part(&self, tenant: String, part: Part) -> Result<(), PushError> {
         if !part.batch.is_empty() {
             self.forward(&tenant, part.batch).await?;
             if let Some(known) = self.late.get() {

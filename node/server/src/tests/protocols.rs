@@ -71,6 +71,10 @@ fn record(protocol: &str, line: &str, fields: &Value) -> String {
 
 /// Sends records in one request, and returns whether it succeeded.
 async fn send(bed: &Testbed, protocol: &str, records: &[String]) -> bool {
+    send_with_key(bed, protocol, records, None).await
+}
+
+async fn send_with_key(bed: &Testbed, protocol: &str, records: &[String], key: Option<&str>) -> bool {
     let path = match protocol {
         "syslog" => {
             let receiver = Receiver::new(
@@ -91,7 +95,9 @@ async fn send(bed: &Testbed, protocol: &str, records: &[String]) -> bool {
     };
     let action = if protocol == "bulk" { "{\"index\":{},\"attempts\":0}\n" } else { "" };
     let body: String = records.iter().flat_map(|record| [action, record, "\n"]).collect();
-    bed.call_text("POST", path, &[("Content-Type", "application/json")], &body).await.0.is_success()
+    let mut headers = vec![("Content-Type", "application/json")];
+    headers.extend(key.map(|key| ("Idempotency-Key", key)));
+    bed.call_text("POST", path, &headers, &body).await.0.is_success()
 }
 
 async fn stored(bed: &Testbed, protocol: &str, stages: &str) -> Vec<String> {
@@ -142,6 +148,40 @@ async fn equal_lines_are_kept_in_order_and_a_retry_adds_none_on_one_node_and_acr
                 "{protocol}"
             );
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idempotency_key_tells_a_retry_from_equal_events_on_any_node() {
+    let trio = Trio::new(false).await;
+    for protocol in WITH_FIELDS {
+        let records =
+            |lines: &[&str]| Vec::from_iter(lines.iter().map(|line| record(protocol, line, &json!({}))));
+        let without_time =
+            record(protocol, "now", &json!({"timestamp": null})).replace(&THEN.to_string(), "0");
+        for records in [records(&["paid"]), records(&["in", "out"]), vec![without_time]] {
+            for (n, key) in ["a", "a", "b", "a", "b"].into_iter().enumerate() {
+                trio.bed(n % 3).set_clock(NOW + 100 * n as i64 + 1);
+                assert!(send_with_key(trio.bed(n % 3), protocol, &records, Some(key)).await);
+            }
+        }
+
+        let mut lines = stored(trio.bed(0), protocol, "").await;
+        lines.sort();
+        assert_eq!(lines, ["in", "in", "now", "now", "out", "out", "paid", "paid"], "{protocol}");
+    }
+}
+
+#[tokio::test]
+async fn a_regrouped_retry_of_lines_that_masking_makes_equal_is_stored_once() {
+    let bed = with_pipeline("pipeline_stages: [mask: {patterns: [email]}]").await;
+    for protocol in ["jsonl", "bulk", "hec", "otlp"] {
+        let records =
+            Vec::from_iter((0..9).map(|n| record(protocol, &format!("to{n}@example.com"), &json!({}))));
+        for part in [0..3, 3..6, 3..8, 3..5, 5..9] {
+            assert!(send(&bed, protocol, &records[part]).await);
+        }
+        assert_eq!(stored(&bed, protocol, "").await.len(), 9, "{protocol}");
     }
 }
 

@@ -1,8 +1,10 @@
 //! What a decoder knows about the sender of a batch. It decides which rules of the shared ingest path apply.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use grapevine_agent::loss::Loss;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::Span;
 
@@ -12,9 +14,9 @@ pub enum Identity {
     /// Entries that are equal as sent are one event, as in Loki.
     #[default]
     Entries,
-    /// A request with the same hash is a retry.
+    /// The history decides which lines are retries. The number is a hash of the request.
     Request(u64),
-    /// No other request has the same events. The number is random.
+    /// An equal request has other events. The number is random.
     Unique(u64),
 }
 
@@ -44,10 +46,14 @@ pub struct Origin {
     pub has_fields: bool,
     /// The number of entries that were altered, by cause.
     pub losses: BTreeMap<Loss, u64>,
-    /// Whether some entries have their arrival time, which a retry would change.
-    pub(crate) has_arrival_times: bool,
-    /// Whether the protocol permits timestamps that have only seconds.
-    pub(crate) may_have_seconds: bool,
+    /// The timestamps of the entries that have their arrival time, which a retry would change.
+    pub(crate) arrivals: Range<i64>,
+    /// Whether the protocol has precise timestamps, and prescribes that a retry has the same body.
+    pub(crate) resends_unchanged: bool,
+    /// A hash of the idempotency key and the body.
+    pub(crate) key: Option<u64>,
+    /// The position of each entry in the request by ordinal, if the decoder has reordered them.
+    pub(crate) positions: Vec<u32>,
     /// The JSON document of each entry by ordinal, or an empty span for a line of text.
     pub(crate) documents: Vec<Span>,
     /// For the metadata names that normalization has changed, the path that the sender wrote.
@@ -68,9 +74,15 @@ impl Origin {
         }
     }
 
+    /// Sets the idempotency key. The body counts too, so a sender that reuses a key for another request loses neither.
+    pub fn set_key(&mut self, key: Option<&str>, body: &[u8]) {
+        self.key =
+            key.filter(|key| !key.is_empty()).map(|key| xxh3_64_with_seed(body, xxh3_64(key.as_bytes())));
+    }
+
     /// Whether the entries that were stored would be stored again when the sender retries the others.
     pub fn duplicates_on_retry(&self) -> bool {
-        !self.retries_entries && (self.has_arrival_times || matches!(self.identity, Identity::Unique(_)))
+        !self.retries_entries && (!self.arrivals.is_empty() || matches!(self.identity, Identity::Unique(_)))
     }
 
     pub(crate) fn count(&mut self, loss: Loss, entries: usize) {

@@ -1,9 +1,19 @@
-//! Keeps equal events apart. The store merges entries with the same stream, timestamp, line and metadata.
+//! Keeps equal events apart, and retried lines together. The store merges entries with the same stream, timestamp, line
+//! and metadata, so both are a matter of timestamps, and no line is ever dropped here.
 //!
-//! Within a request, a repeated entry moves to the next nanosecond. Requests that share a coarse timestamp claim their
-//! nanoseconds from one [`Ledger`], which gives a retry the same ones again.
+//! 1. Within a request, a repeated entry moves to the next nanosecond. Requests that share a coarse timestamp claim their
+//!    nanoseconds from one [`Ledger`]. After this step, every line has a place of its own.
+//! 2. The tenant's [`history`] moves each retried line to the place of its first attempt. It also moves lines back to the
+//!    timestamp that was sent, if that changes no order, so that the store merges their retries even without a history.
 
+mod forgotten;
+pub mod history;
+pub mod history_file;
 pub mod ledger;
+mod matching;
+pub mod request;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,25 +25,9 @@ use super::batch::origin::{Fitting, Identity, Origin};
 use super::batch::{PushBatch, PushEntry};
 
 const MILLISECOND: i64 = 1_000_000;
-/// A sender can produce the same request with fewer records than this twice within a second.
-const DISTINCTIVE_RECORDS_MIN: usize = 8;
 
-/// Whether a sender may produce this very request again for other events, so that it must not count as a retry.
-pub fn may_recur(batch: &PushBatch, origin: &Origin) -> bool {
-    let [first, others @ ..] = &batch.entries[..] else { return false };
-    if others.is_empty() {
-        return first.timestamp % MILLISECOND == 0;
-    }
-    if !origin.may_have_seconds || others.iter().any(|other| other.timestamp != first.timestamp) {
-        return false;
-    }
-    let mut contents: Vec<u64> = batch.entries.iter().map(|entry| content(batch, entry)).collect();
-    contents.sort_unstable();
-    let is_whole_second = first.timestamp % (1000 * MILLISECOND) == 0;
-    if contents.len() < DISTINCTIVE_RECORDS_MIN {
-        return is_whole_second;
-    }
-    contents.chunk_by(u64::eq).all(|equal| equal.len() > 1)
+fn mix(one: u64, other: u64) -> u64 {
+    xxh3_64_with_seed(&one.to_le_bytes(), other)
 }
 
 fn content(batch: &PushBatch, entry: &PushEntry) -> u64 {

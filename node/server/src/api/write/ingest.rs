@@ -102,7 +102,7 @@ async fn try_push(
     request: Request,
 ) -> Result<(), PushError> {
     let headers = headers_of(request.headers());
-    let key = text(request.headers(), "Idempotency-Key").map(str::to_owned);
+    let key = idempotency_key(request.headers());
     let (body, _room) = admit_body(service, request).await?;
     match key {
         Some(key) => {
@@ -131,6 +131,10 @@ pub(crate) async fn admit_body(
         PushError::new(code, error.message)
     })?;
     Ok((body, room))
+}
+
+pub(crate) fn idempotency_key(headers: &HeaderMap) -> Option<String> {
+    text(headers, "Idempotency-Key").map(str::to_owned)
 }
 
 fn headers_of(headers: &HeaderMap) -> PushHeaders {

@@ -58,7 +58,12 @@ impl<'a> Mapping<'a> {
             resource: Pairs::new(),
             scope: Pairs::new(),
             pending: Vec::new(),
-            origin: Origin { fitting: Fitting::Metadata, has_fields: true, ..Origin::default() },
+            origin: Origin {
+                fitting: Fitting::Metadata,
+                has_fields: true,
+                resends_unchanged: true,
+                ..Origin::default()
+            },
             streams: BTreeMap::new(),
         }
     }
@@ -162,7 +167,7 @@ impl<'a> Mapping<'a> {
         };
         let timestamp = match (record.time_unix_nano, record.observed_time_unix_nano) {
             (0, 0) => {
-                self.origin.has_arrival_times = true;
+                self.origin.arrivals = self.now..self.now.saturating_add(1);
                 self.now
             }
             (0, observed) => observed as i64,

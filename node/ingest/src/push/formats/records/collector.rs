@@ -117,7 +117,6 @@ impl<'a> Collector<'a> {
             identity: Identity::Request(xxh3_64_with_seed(body, options.hash)),
             fitting: Fitting::Metadata,
             chosen_labels: CHOSEN_LABELS.into_iter().filter(is_chosen).collect(),
-            may_have_seconds: true,
             ..Origin::default()
         };
         Ok(Collector {
@@ -344,6 +343,7 @@ impl<'a> Collector<'a> {
         }
         builder.times_are_exact();
         origin.documents = pending.iter().map(|entry| entry.document).collect();
+        origin.positions = pending.iter().map(|entry| entry.record).collect();
         origin.paths = names.paths(&builder);
         Ok((
             PushBatch { origin: Box::new(origin), ..builder.finish_any() },
@@ -360,9 +360,9 @@ impl<'a> Collector<'a> {
         if count == 0 {
             return;
         }
-        self.origin.has_arrival_times = true;
         let (now, first) = (self.context.now, self.options.arrivals.take(self.context.now, count));
         let first = if first.saturating_sub(now) > ARRIVAL_LEAD_MAX { now } else { first };
+        self.origin.arrivals = first..first.saturating_add(count as i64);
         for (entry, later) in self.pending.iter_mut().filter(|entry| entry.timestamp.is_none()).zip(0..) {
             entry.timestamp = Some(first.saturating_add(later));
         }

@@ -18,7 +18,7 @@ use grapevine_ingest::tenant::tenant;
 use crate::api::codec::header::{org_id, text};
 use crate::api::state::ApiState;
 use crate::api::transport::listen::Peer;
-use crate::api::write::ingest::{Service, admit_body, rejection_response};
+use crate::api::write::ingest::{Service, admit_body, idempotency_key, rejection_response};
 use crate::listeners::gelf::frames::{Messages, UNPACKED_BYTES_MAX, unpack};
 use crate::listeners::gelf::mapping::Mapping;
 use crate::listeners::gelf::message::Message;
@@ -65,10 +65,14 @@ async fn store(
     request: Request,
 ) -> Result<(), PushError> {
     let encoding = text(request.headers(), header::CONTENT_ENCODING.as_str()).map(str::to_owned);
+    let key = idempotency_key(request.headers());
     let (body, _room) = admit_body(&Service::from_ref(node), request).await?;
     let intake = node.intake(tenant.clone());
     let decode = move |context: &Context<'_>| {
         let body = unpack(&body, encoding.as_deref())?;
+        let mut origin = Origin::of_messages(rand::random(), true);
+        origin.set_key(key.as_deref(), &body);
+
         let mut frames = Messages::new(body.into(), UNPACKED_BYTES_MAX);
         let (mut messages, mut invalid, mut first_error) = (Vec::new(), 0_usize, None);
         while let Some(frame) = frames.next_frame(true) {
@@ -92,14 +96,7 @@ async fn store(
         if messages.is_empty() {
             return Err(error.unwrap_or_else(|| PushError::invalid("the request contains no GELF message")));
         }
-        Ok((
-            batch_of(
-                &mapping.streams(messages, &intake),
-                Origin::of_messages(rand::random(), true),
-                context,
-            )?,
-            error,
-        ))
+        Ok((batch_of(&mapping.streams(messages, &intake), origin, context)?, error))
     };
     let receipt = policy::enforced(node.distributor.ingest_records(tenant, decode)).await?;
     receipt

@@ -21,7 +21,7 @@ use hyper::body::Frame;
 use prost::Message;
 use tonic::{Code, Status};
 
-use super::ingest::{Service, admit_body, rejection_response};
+use super::ingest::{Service, admit_body, idempotency_key, rejection_response};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::header::{org_id, text};
 use crate::distributor::PushHeaders;
@@ -66,13 +66,15 @@ async fn call(service: &Service, endpoint: Endpoint, request: Request) -> Respon
 async fn store(service: &Service, endpoint: Endpoint, request: Request) -> Result<(), PushError> {
     let tenant = tenant(service.tenancy, org_id(request.headers()))?;
     let encoding = text(request.headers(), "grpc-encoding").map(str::to_owned);
+    let key = idempotency_key(request.headers());
     let (body, _room) = admit_body(service, request).await?;
     let (is_compressed, message) = only_message(&body)?;
     let content_encoding = encoding.filter(|_| is_compressed);
     if endpoint == Endpoint::Otlp {
         let content_type = Some("application/x-protobuf".to_owned());
         let headers = PushHeaders { content_type, content_encoding, backfill_shard: None };
-        return policy::enforced(service.distributor.push(endpoint, tenant, headers, message)).await;
+        return policy::enforced(service.distributor.push_with_key(key, endpoint, tenant, headers, message))
+            .await;
     }
     // Unlike over HTTP, this message is not in Snappy's format by default.
     let decode = move |context: &Context<'_>| {

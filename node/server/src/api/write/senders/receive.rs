@@ -18,7 +18,7 @@ use grapevine_ingest::tenant::tenant;
 
 use crate::api::codec::header::{org_id, text};
 use crate::api::transport::long_query::query_string;
-use crate::api::write::ingest::{Service, admit_body};
+use crate::api::write::ingest::{Service, admit_body, idempotency_key};
 
 /// The counters that all requests to these routes share.
 #[derive(Clone, Debug, Default)]
@@ -43,9 +43,13 @@ pub(super) async fn receive<T: Send + 'static>(
     let options = Options::new(protocol, &parameters, counters.arrivals.clone())?;
     let [encoding, content_type] = [header::CONTENT_ENCODING, header::CONTENT_TYPE]
         .map(|name| text(request.headers(), name.as_str()).map(str::to_owned));
+    let key = idempotency_key(request.headers());
     let (body, _room) = admit_body(service, request).await?;
     let decode = move |context: &Context<'_>| {
-        decode(&records::body::text(&body, encoding.as_deref(), content_type.as_deref())?, &options, context)
+        let text = records::body::text(&body, encoding.as_deref(), content_type.as_deref())?;
+        let (mut batch, decoded) = decode(&text, &options, context)?;
+        batch.origin.set_key(key.as_deref(), &text);
+        Ok((batch, decoded))
     };
     policy::enforced(service.distributor.ingest_records(owner, decode)).await
 }

@@ -80,7 +80,7 @@ async fn rate_limited() -> Testbed {
 }
 
 #[tokio::test]
-async fn winlogbeat_completes_its_setup_and_a_retry_stores_no_duplicates() {
+async fn winlogbeat_completes_its_setup_and_only_a_retry_of_equal_events_is_stored_again() {
     let bed = Testbed::new(NOW, &[]).await;
     let agent = [("User-Agent", "Elastic-winlogbeat/9.1.2 (windows; amd64)")];
     for root in ["GET /elasticsearch", "GET /elasticsearch/"] {
@@ -110,13 +110,18 @@ async fn winlogbeat_completes_its_setup_and_a_retry_stores_no_duplicates() {
         assert_eq!(call(&bed, &request, &agent, "{}").await.0, 200, "{request}");
     }
     let event = json!({
-        "@timestamp": "2023-11-14T22:13:19.123Z", "message": "An account failed to log on.", "host": {"name": "wec"},
+        "@timestamp": "2023-11-14T22:13:19.000Z", "message": "An account failed to log on.", "host": {"name": "wec"},
         "log": {"level": "information"},
         "winlog": {"channel": "Security", "computer_name": "dc1", "event_id": "4625", "event_data": {"TargetUserName": "ada"}},
     });
-    for _ in 0..2 {
-        let (status, response) =
-            call(&bed, &format!("POST {BULK}"), &agent, &bulk(&[event.clone(), event.clone()])).await;
+    let equal = [event.clone(), event.clone()];
+    let numbered = [7, 8].map(|number| {
+        let mut event = event.clone();
+        event["winlog"]["record_id"] = number.into();
+        event
+    });
+    for events in [&equal, &equal, &numbered, &numbered] {
+        let (status, response) = call(&bed, &format!("POST {BULK}"), &agent, &bulk(events)).await;
         assert_eq!(
             (status, &response["errors"], statuses(&response)),
             (200, &json!(false), vec![json!(201); 2])
@@ -125,7 +130,12 @@ async fn winlogbeat_completes_its_setup_and_a_retry_stores_no_duplicates() {
     let bed = bed.restart().await;
     let query = r#"{job="elasticsearch", index="winlogbeat", host="dc1", channel="Security"}
         | event_id="4625" | winlog_event_data_TargetUserName="ada" | detected_level="info""#;
-    assert_eq!(lines(&bed, query).await, ["An account failed to log on."; 2]);
+    for (filter, count) in [(r#"winlog_record_id="""#, 4), (r#"winlog_record_id!="""#, 2)] {
+        assert_eq!(
+            lines(&bed, &format!("{query} | {filter}")).await,
+            vec!["An account failed to log on."; count]
+        );
+    }
 }
 
 #[tokio::test]
