@@ -77,5 +77,19 @@ pub enum OutputFormat {
     Jsonl,
 }
 
+/// [`OutputFormat`], which is released and cannot grow, and CSV.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum QueryFormat {
+    /// Timestamp, labels and log line, as in logcli.
+    #[default]
+    Default,
+    /// Only the log line.
+    Raw,
+    /// One JSON object per line.
+    Jsonl,
+    /// CSV for spreadsheets.
+    Csv,
+}
+
 /// A file, or `-` for standard input.
 pub type Source = PathBuf;

@@ -1,7 +1,9 @@
 //! Prints log lines and metric results to a terminal or a pipe. The reader of a pipe may exit at any time.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::sync::Arc;
 
 use anyhow::Context;
 use jiff::Timestamp;
@@ -81,6 +83,18 @@ pub struct Line {
     pub labels: LabelMap,
     /// The text.
     pub text: String,
+}
+
+/// A line, and those of its labels that identify its stream.
+pub(super) struct StreamLine {
+    pub(super) line: Line,
+    pub(super) stream: Arc<LabelMap>,
+}
+
+impl Borrow<Line> for StreamLine {
+    fn borrow(&self) -> &Line {
+        &self.line
+    }
 }
 
 /// Writes lines in one format.

@@ -5,7 +5,6 @@ mod csv_lines;
 mod metric_parts;
 mod missing_fields;
 
-use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
@@ -21,12 +20,12 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use self::csv_lines::CsvLines;
-use super::arguments::{ClientArgs, OutputFormat, RangeArgs};
+use super::arguments::{ClientArgs, OutputFormat, QueryFormat, RangeArgs};
 use super::client::Client;
 use super::exit::{Exit, ExitError};
 use super::long_range::length_limit;
 use super::metric_table::{metric_csv, metric_table, sort_by_value};
-use super::output::{LabelMap, Line, Printer, common, counted, out, print, show, stdout_zone};
+use super::output::{LabelMap, Line, Printer, StreamLine, common, counted, out, print, show, stdout_zone};
 use super::pages::{Page, Pages};
 use super::search::to_logql;
 use super::terminal::{Destination, eprint_row};
@@ -98,20 +97,6 @@ pub struct QueryArgs {
     quiet: bool,
 }
 
-/// [`OutputFormat`], which is released and cannot grow, and CSV.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum QueryFormat {
-    /// Timestamp, labels and log line, as in logcli.
-    #[default]
-    Default,
-    /// Only the log line.
-    Raw,
-    /// One JSON object per line.
-    Jsonl,
-    /// CSV for spreadsheets.
-    Csv,
-}
-
 /// The order of lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Order {
@@ -149,18 +134,6 @@ struct StreamResult {
 /// A timestamp, a line and, if labels are categorized, those that are not stream labels.
 #[derive(Debug, Deserialize)]
 struct Entry(String, String, #[serde(default)] BTreeMap<String, LabelMap>);
-
-/// A line, and those of its labels that identify its stream.
-struct StreamLine {
-    line: Line,
-    stream: Arc<LabelMap>,
-}
-
-impl Borrow<Line> for StreamLine {
-    fn borrow(&self) -> &Line {
-        &self.line
-    }
-}
 
 /// Runs the command.
 pub async fn run(mut args: QueryArgs) -> Result<Exit> {

@@ -10,8 +10,8 @@ use grapevine_logql::quote::quote;
 use grapevine_logql::search::SEARCH_LABEL;
 use regex::Regex;
 
+use super::arguments::QueryFormat;
 use super::exit::{Exit, ExitError};
-use super::query::QueryFormat;
 
 /// Recognizes LogQL with a mistake, which must fail instead of being searched for as text: a selector at the start or after
 /// a parenthesis, a line filter or a range. It also matches a blank or percent-encoded query.

@@ -6,7 +6,8 @@ use std::io::{BufWriter, Write};
 use anyhow::Result;
 use grapevine_logql::quote::quote;
 
-use super::{QueryArgs, QueryFormat, lines_of, page_parameters, query_range, split_range, warn};
+use super::{QueryArgs, lines_of, page_parameters, query_range, split_range, warn};
+use crate::cli::arguments::QueryFormat;
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::{LabelMap, Line, out};

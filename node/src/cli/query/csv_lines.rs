@@ -6,9 +6,8 @@ use anyhow::Result;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::StreamLine;
 use crate::cli::csv::{self, Cell};
-use crate::cli::output::{HOST_LABELS, LabelMap, print, show};
+use crate::cli::output::{HOST_LABELS, LabelMap, StreamLine, print, show};
 use crate::cli::terminal::{Destination, eprint_row};
 
 pub(super) struct CsvLines<'a> {
