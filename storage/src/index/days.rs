@@ -233,11 +233,14 @@ impl Index {
     }
 
     /// Advances the index's clock; to be called every ten seconds. Closes the files of days that have been idle for twelve
-    /// calls, and retries failed writes of tombstone copies.
+    /// calls, saves memos, and retries failed writes of tombstone copies.
     pub fn tick(&self) {
         self.pool.tick();
         let days: Vec<_> = self.lock().values().cloned().collect();
-        days.iter().for_each(|day| day.env.retry_copy());
+        for day in days {
+            day.env.retry_copy();
+            day.env.save_memos();
+        }
     }
 
     /// The number of times that a day's files were opened.

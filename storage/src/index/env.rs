@@ -16,6 +16,7 @@ use heed::{EnvOpenOptions, RoTxn, WithoutTls};
 use super::catalog::tombstone_file;
 use super::checksum::Checksum;
 use super::file_system::refuse_network_file_system;
+use super::memos::Memos;
 use super::overview::DayOverview;
 use super::overview_file::{SavedOverview, Stamp};
 use super::pool::{Mapped, Pool};
@@ -69,6 +70,9 @@ struct State {
     copy_is_stale: bool,
     /// The state that the file `overview` describes.
     saved_overview: Option<(Stamp, Checksum)>,
+    /// The memos of the current revision.
+    memos: Memos,
+    has_unsaved_memos: bool,
     last_use: (u64, u64),
 }
 
@@ -106,13 +110,14 @@ impl Env {
         path: &Path,
         map_bytes: usize,
     ) -> Option<(Arc<Self>, DayOverview)> {
-        let SavedOverview { stamp, checksum, overview } = SavedOverview::load(&path.join(DATA_FILE))?;
+        let SavedOverview { stamp, checksum, overview, memos } = SavedOverview::load(&path.join(DATA_FILE))?;
         let env = Env::unmapped(pool, path, map_bytes);
 
         *env.state() = State {
             checksum,
             stamp: Some(stamp),
             saved_overview: Some((stamp, checksum)),
+            memos,
             ..State::default()
         };
         Some((env, overview))
@@ -175,6 +180,36 @@ impl Env {
     /// A number that changes with every commit.
     pub(super) fn revision(&self) -> u64 {
         self.revision.load(Ordering::SeqCst)
+    }
+
+    fn next_revision(&self, state: &mut State) {
+        state.memos = Memos::default();
+        self.revision.store(self.pool.next_number(), Ordering::SeqCst);
+    }
+
+    pub(super) fn memo(&self, key: (u8, u64)) -> Option<Arc<[u8]>> {
+        let state = self.state();
+        state.ensure_usable().ok()?;
+        state.memos.get(key)
+    }
+
+    pub(super) fn put_memo(&self, revision: u64, key: (u8, u64), value: Arc<[u8]>) {
+        let mut state = self.state();
+        if revision == self.revision() {
+            state.memos.put(key, value);
+            state.has_unsaved_memos = true;
+        }
+    }
+
+    /// Saves the memos that were added after the day was unmapped.
+    pub(super) fn save_memos(&self) {
+        if self.state().has_unsaved_memos
+            && let Ok(gate) = self.gate.try_write()
+            && gate.is_none()
+            && let Err(error) = self.save_overview(None)
+        {
+            tracing::debug!(path = %self.path.display(), %error, "failed to save the memos of a day");
+        }
     }
 
     /// Fails if the environment is closed or known to be damaged.
@@ -281,7 +316,7 @@ impl Env {
             consistency::check(&open.tables, &txn)?;
         }
         if verified.checksum != known {
-            self.revision.store(self.pool.next_number(), Ordering::SeqCst);
+            self.next_revision(&mut self.state());
         }
         {
             let mut state = self.state();
@@ -327,8 +362,8 @@ impl Env {
         let (done, commit) = committed?;
         if let Some(commit) = commit {
             (state.checksum, state.commit_failed) = (commit.checksum, false);
+            self.next_revision(&mut state);
             drop(state);
-            self.revision.store(self.pool.next_number(), Ordering::SeqCst);
             if commit.changes_tombstones {
                 self.copy_tombstones(open);
             }
@@ -348,20 +383,30 @@ impl Env {
     }
 
     /// Saves nothing while a start would have something to repair. The caller holds the gate exclusively.
-    fn save_overview(&self, open: &Open) -> Result<(), IndexError> {
+    fn save_overview(&self, open: Option<&Open>) -> Result<(), IndexError> {
         let unsaved = {
-            let state = self.state();
+            let mut state = self.state();
             let current = state.stamp.map(|stamp| (stamp, state.checksum));
-            current
-                .filter(|_| current != state.saved_overview && !state.commit_failed && !state.copy_is_stale)
+            let is_new = std::mem::take(&mut state.has_unsaved_memos) || current != state.saved_overview;
+            current.filter(|_| is_new && !state.commit_failed && !state.copy_is_stale)
         };
         let Some((stamp, checksum)) = unsaved else { return Ok(()) };
         if !self.is_unchanged()? {
             return Ok(());
         }
 
-        let txn = open.env.read_txn()?;
-        let saved = SavedOverview { stamp, checksum, overview: DayOverview::read(&open.tables, &txn)? };
+        let overview = match open {
+            Some(open) => {
+                let txn = open.env.read_txn()?;
+                DayOverview::read(&open.tables, &txn)?
+            }
+            None => match SavedOverview::load(&self.data_path) {
+                Some(saved) if saved.checksum == checksum => saved.overview,
+                _ => return Ok(()),
+            },
+        };
+
+        let saved = SavedOverview { stamp, checksum, overview, memos: self.state().memos.clone() };
         saved.save(&self.data_path).map_err(|error| IndexError::io("write to", &self.path, error))?;
         self.state().saved_overview = unsaved;
         Ok(())
@@ -409,7 +454,7 @@ impl Mapped for Env {
         let Ok(mut gate) = self.gate.try_write() else { return false };
 
         if let Some(open) = gate.take()
-            && let Err(error) = self.save_overview(&open)
+            && let Err(error) = self.save_overview(Some(&open))
         {
             tracing::debug!(path = %self.path.display(), %error, "failed to save the overview of a day");
         }

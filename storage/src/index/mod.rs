@@ -47,6 +47,7 @@ mod inherited_columns;
 mod keys;
 mod lock_file;
 mod matcher;
+mod memos;
 mod overview;
 mod overview_file;
 mod packs;

@@ -38,6 +38,12 @@ pub struct DayOverview {
 }
 
 impl DayOverview {
+    /// Whether any object waits for its deletion.
+    #[doc(hidden)]
+    pub fn has_marked_objects(&self) -> bool {
+        self.has_given_up
+    }
+
     /// An upper bound of the number of a tenant's streams.
     #[doc(hidden)]
     pub fn streams_of(&self, tenant: &str) -> u64 {

@@ -3,7 +3,7 @@
 //! It is a cache, and is not synced. It counts only while the day's data file has the recorded attributes and transaction.
 //!
 //! ```text
-//! file := magic "GVIO" | version u8 = 1 | bincode of `SavedOverview` | crc32c u32 of all before
+//! file := magic "GVIO" | version u8 = 2 | bincode of `SavedOverview` | crc32c u32 of all before
 //! ```
 
 use std::io;
@@ -14,14 +14,15 @@ use bincode::config::standard;
 use bincode::{Decode, Encode};
 
 use super::checksum::Checksum;
+use super::memos::Memos;
 use super::overview::DayOverview;
 use super::verify;
 use crate::durable;
 
 const FILE: &str = "overview";
 /// The version must change with [`DayOverview`] and with the schema of the index.
-const HEADER: &[u8] = b"GVIO\x01";
-/// Enough for tens of thousands of tenants. A day with more is read at each start.
+const HEADER: &[u8] = b"GVIO\x02";
+/// Enough for tens of thousands of tenants or packs. A day with more is read at each start.
 const BYTES_MAX: usize = 4 << 20;
 
 /// The attributes of a file that every write changes.
@@ -46,6 +47,7 @@ pub(super) struct SavedOverview {
     pub(super) stamp: Stamp,
     pub(super) checksum: Checksum,
     pub(super) overview: DayOverview,
+    pub(super) memos: Memos,
 }
 
 impl SavedOverview {
@@ -122,6 +124,39 @@ mod tests {
 
         SavedOverview { stamp: Stamp::of(&data_file).unwrap(), ..saved }.save(&data_file).unwrap();
         assert_eq!(start(&dir), (2, 1), "a commit counts even if the times of the file are unchanged");
+    }
+
+    #[test]
+    fn a_memo_survives_a_restart_but_no_change_of_its_day() {
+        let (dir, data_file) = idle_day();
+        let open = || Index::open(dir.path(), OPTIONS).unwrap();
+        let has_memo = |index: &Index| index.day(DAY).unwrap().unwrap().memo((1, 2)).is_some();
+        let earlier = fs::read(&data_file).unwrap();
+        let changes: [&dyn Fn(&Index); 4] = [
+            &|index| add_pack(index, 2),
+            &|_| fs::write(&data_file, &earlier).unwrap(),
+            &|index| index.clear_day(DAY).unwrap(),
+            &|_| fs::write(&data_file, "damage").unwrap(),
+        ];
+
+        for change in changes {
+            let index = open();
+            let day = index.day(DAY).unwrap().unwrap();
+            day.put_memo(day.revision(), (1, 2), b"value");
+            (0..IDLE_TICKS).for_each(|_| index.tick());
+            drop(index);
+
+            let index = open();
+            assert!(has_memo(&index) && index.opens() == 0);
+
+            let revision = index.day(DAY).unwrap().unwrap().revision();
+            change(&index);
+            index.day(DAY).unwrap().unwrap().put_memo(revision, (1, 2), b"outdated");
+            assert!(!has_memo(&index));
+
+            drop(index);
+            assert!(!has_memo(&open()));
+        }
     }
 
     #[test]

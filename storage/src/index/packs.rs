@@ -12,7 +12,7 @@ use super::{IndexError, chunks, codec, streams};
 use crate::stream::StreamId;
 
 /// Identifies a pack: the hash of its bytes.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct PackId(pub u128);
 
 impl fmt::Debug for PackId {
