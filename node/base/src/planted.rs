@@ -267,6 +267,8 @@ mutations! {
     CompactsInheritedPacks,
     /// Pack sync skips an old day that both nodes have, whatever their digests are.
     TrustsAnyDigest,
+    /// What a worker remembers about a day stays valid when the ring, the time or a setting changes.
+    IgnoresMemoInputs,
     /// A batch of packs is indexed before the directory of the spool is synced.
     IndexesUnsyncedBatch,
     /// After a start, the nodes that have not booted yet lose their token ranges at once.

@@ -22,7 +22,7 @@ use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
 use grapevine_ingest::ingester::damage::recorded_wal_losses;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
-use grapevine_storage::index::{Day, Index, IndexError, PackId, TokenRanges};
+use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId, TokenRanges};
 use grapevine_storage::wal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -30,6 +30,7 @@ use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::packs::catalog::replaced::successors;
+use crate::packs::storage::{Memo, fingerprint};
 use crate::replication::pack_sync::pending::Pending;
 
 /// The file in which a node records its [`Settings`].
@@ -80,22 +81,33 @@ impl Inventory {
     /// Reads the index. A node does not hear of changes to packs outside its `share`, so those are left out.
     pub(crate) fn of(index: &Index, share: &TokenRangeSet) -> Result<Self, IndexError> {
         let mut inventory = Inventory { replaced: successors(index)?, ..Inventory::default() };
+        let ranges = fingerprint(share.arcs());
+
         for day in index.days()? {
             let Some(day) = index.day(day)? else { continue };
-            inventory.moved.extend(day.moved_packs()?.keys().map(PackId::to_string));
+            let read = || Ok((Vec::from_iter(day.moved_packs()?.into_keys()), keys_within(&day, share)?));
+            // A missing pack that returns in between must be in one of the lists.
             inventory.lost.extend(day.lost()?.into_iter().map(|(_, key)| key));
-            inventory.packs.extend(day.read(|snapshot| {
-                let mut keys = Vec::new();
-                for (id, record) in snapshot.packs()? {
-                    if snapshot.places(id)?.into_iter().any(|(stream, _)| share.holds(stream)) {
-                        keys.push(record.object_key);
-                    }
-                }
-                Ok(keys)
-            })?);
+            let (moved, keys) = Memo::Inventory.get_or_compute(&day, ranges, read)?;
+
+            inventory.moved.extend(moved.iter().map(PackId::to_string));
+            inventory.packs.extend(keys);
         }
         Ok(inventory)
     }
+}
+
+/// The keys of the packs that have streams in these token ranges.
+fn keys_within(day: &DayIndex, share: &TokenRangeSet) -> Result<Vec<String>, IndexError> {
+    day.read(|snapshot| {
+        let mut keys = Vec::new();
+        for (id, record) in snapshot.packs()? {
+            if snapshot.places(id)?.into_iter().any(|(stream, _)| share.holds(stream)) {
+                keys.push(record.object_key);
+            }
+        }
+        Ok(keys)
+    })
 }
 
 /// A node's cluster, from which a restore determines whether the snapshots cover all streams.

@@ -15,7 +15,7 @@ use grapevine_querier::scan::read_cache::{PAGES, ReadCache};
 use grapevine_storage::columns::StoredColumn;
 use grapevine_storage::index::{DayIndex, IndexError, PackId};
 
-use crate::packs::storage::{DayCache, Storage};
+use crate::packs::storage::{Memo, Storage};
 
 /// Eviction leaves this percentage of the allowance free, so that queries can always add new columns.
 const FREE_PERCENT: u64 = 20;
@@ -27,8 +27,6 @@ pub(crate) struct ColumnEviction {
     cache: Arc<ColumnCache>,
     pages: Option<Arc<ReadCache>>,
     pages_percent: AtomicU8,
-    /// The packs of the days that have columns.
-    packs: DayCache<Arc<BTreeSet<PackId>>>,
 }
 
 impl ColumnEviction {
@@ -45,7 +43,7 @@ impl ColumnEviction {
         pages
             .iter()
             .for_each(|pages| pages.set_room(cache_allowance(disk, usage, 0, percent) / 100 * FREE_PERCENT));
-        ColumnEviction { storage, cache, pages, pages_percent: percent.into(), packs: DayCache::default() }
+        ColumnEviction { storage, cache, pages, pages_percent: percent.into() }
     }
 
     pub(crate) fn reload(&self, config: &Config) {
@@ -60,11 +58,9 @@ impl ColumnEviction {
 
     fn evict_now(&self, disk: &Disk) -> anyhow::Result<()> {
         let (index, mut kept) = (&self.storage.index, Vec::new());
-        let days = index.days()?;
-        self.packs.retain(&days);
-        for day in days {
+        for day in index.days()? {
             let Some(day) = index.day(day)? else { continue };
-            match self.remove_orphans(&day) {
+            match Self::remove_orphans(&day) {
                 // The day is being deleted or rebuilt.
                 Err(error)
                     if matches!(
@@ -102,19 +98,15 @@ impl ColumnEviction {
     }
 
     /// Deletes the columns of packs that are not in a day's index, and returns the others.
-    fn remove_orphans(&self, day: &DayIndex) -> anyhow::Result<Vec<StoredColumn>> {
+    fn remove_orphans(day: &DayIndex) -> anyhow::Result<Vec<StoredColumn>> {
         // The files are listed first, so that the pack of each is already in the index when that is read.
         let mut files = day.columns().list();
         files.sort_by_key(|file| file.modified);
         if files.is_empty() {
             return Ok(files);
         }
-        let version = self.packs.version(day);
-        let packs = match self.packs.get(version) {
-            Some(packs) => packs,
-            None => Arc::new(day.read(|snapshot| snapshot.packs())?.into_iter().map(|(id, _)| id).collect()),
-        };
-        self.packs.put(version, packs.clone());
+        let read = || Ok(day.read(|snapshot| snapshot.packs())?.into_iter().map(|(id, _)| id).collect());
+        let packs: BTreeSet<PackId> = Memo::PackIds.get_or_compute(day, (), read)?;
         let (kept, orphans): (Vec<_>, Vec<_>) =
             files.into_iter().partition(|file| file.pack.is_some_and(|pack| packs.contains(&pack)));
         orphans.iter().try_for_each(remove)?;

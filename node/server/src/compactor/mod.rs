@@ -192,7 +192,6 @@ impl Compactor {
             disk: disk.clone(),
             judged,
             unmergeable: unmergeable.clone(),
-            single: Default::default(),
             metrics: metrics.clone(),
             worker: background.merge.clone(),
         });

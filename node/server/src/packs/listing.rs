@@ -86,7 +86,7 @@ fn is_token_range(name: &str) -> bool {
 }
 
 /// The folders in the root whose names a tenant can have.
-async fn candidates(store: &ChunkStore) -> Result<Vec<String>, StoreError> {
+pub(crate) async fn candidates(store: &ChunkStore) -> Result<Vec<String>, StoreError> {
     let mut folders = store.folders("").await?;
     folders.retain(|folder| is_built_in(folder) || check_stored_name(folder).is_ok());
     Ok(folders)

@@ -62,6 +62,18 @@ pub trait Ownership: Send + Sync + fmt::Debug {
         None
     }
 
+    /// Identifies the packs that one node compacts together while all nodes are up.
+    #[doc(hidden)]
+    fn steady_group(&self, _object_key: &str, _: &[StreamId]) -> Option<u64> {
+        Some(0)
+    }
+
+    /// A number that changes whenever [`Self::steady_group`] may change.
+    #[doc(hidden)]
+    fn steady_version(&self) -> Option<u64> {
+        self.version()
+    }
+
     /// Whether another node has seen a marker in the store with this name, or `None` while that is unknown.
     #[doc(hidden)]
     fn is_marked_for_others(&self, _store: &str) -> Option<bool> {

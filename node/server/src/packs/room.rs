@@ -16,7 +16,7 @@ use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId, PackRecord};
 
 use super::storage::Temporary;
-use crate::packs::storage::{Storage, fingerprint};
+use crate::packs::storage::{Memo, Storage, fingerprint};
 
 /// Copies leave this part of each limit free, so that the next push evicts nothing.
 const HEADROOM_PERCENT: u64 = 5;
@@ -98,22 +98,14 @@ pub(crate) fn retain_revived(index: &Index, packs: &mut BTreeSet<(i32, u128)>) -
 }
 
 /// The temporary data of each day, oldest first. `own` has the node's lasting token ranges. It blocks.
-pub(crate) fn temporary(
-    storage: &Storage,
-    own: &TokenRangeSet,
-) -> Result<Vec<(Arc<DayIndex>, Arc<Temporary>)>> {
-    let cache = &storage.caches.temporary;
+pub(crate) fn temporary(storage: &Storage, own: &TokenRangeSet) -> Result<Vec<(Arc<DayIndex>, Temporary)>> {
     let ranges = fingerprint(own.arcs());
 
     let mut days = Vec::new();
     for day in storage.index.days()? {
         let Some(index) = storage.index.day(day)? else { continue };
-        let version = cache.version(&index);
-        let found = match cache.get(version) {
-            Some((cached, found)) if cached == ranges => found,
-            _ => Arc::new(index.read(|snapshot| survey(snapshot, own))?),
-        };
-        cache.put(version, (ranges, found.clone()));
+        let found = Memo::Temporary
+            .get_or_compute(&index, ranges, || index.read(|snapshot| survey(snapshot, own)))?;
         days.push((index, found));
     }
     Ok(days)

@@ -85,12 +85,7 @@ impl Replication {
             locator: locator.clone(),
         });
         let pack_sync = Arc::new(PackSync {
-            digests: DayDigests {
-                env: env.clone(),
-                owners: owners.clone(),
-                index: index.clone(),
-                cache: Arc::default(),
-            },
+            digests: DayDigests { env: env.clone(), owners: owners.clone(), index: index.clone() },
             admission: admission.clone(),
             env: env.clone(),
             owners: owners.clone(),

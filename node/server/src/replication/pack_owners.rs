@@ -145,9 +145,32 @@ impl Ownership for PackOwners {
         Some(fingerprint((
             self.is_settled(),
             self.placement.divides_packs(&placement),
-            placement.hash().0,
+            placement.identity(),
+            self.shared_store,
             self.placement.awaits_nodes(),
             states.collect::<Vec<_>>(),
+        )))
+    }
+
+    fn steady_group(&self, object_key: &str, streams: &[StreamId]) -> Option<u64> {
+        let placement = self.placement.now();
+        if self.placement.divides_packs(&placement) {
+            return streams
+                .first()
+                .filter(|_| !placement.is_mixed(streams))
+                .map(|stream| placement.replica_set(*stream));
+        }
+
+        let first = placement.owners(first_stream(object_key)?).next()?;
+        Some(if planted::is(Mutation::CompactsInheritedPacks) { 0 } else { fingerprint(first.as_str()) })
+    }
+
+    fn steady_version(&self) -> Option<u64> {
+        let placement = self.placement.now();
+        Some(fingerprint((
+            placement.ring().hash().0,
+            placement.replication_factor(),
+            self.placement.divides_packs(&placement),
         )))
     }
 

@@ -97,6 +97,11 @@ impl Placement {
         RingHash(self.ring.hash().0 ^ self.reading.hash().0.rotate_left(1))
     }
 
+    /// Identifies the placement across restarts and changes of settings.
+    pub(crate) fn identity(&self) -> (u64, usize, &str) {
+        (self.hash().0, self.replication_factor, self.me.as_str())
+    }
+
     /// The nodes whose index and heads must have the stream: its replicas, and its replicas on the ring of
     /// nodes that serve reads.
     pub fn keepers(&self, stream: StreamId) -> impl Iterator<Item = &NodeId> {
@@ -112,10 +117,13 @@ impl Placement {
 
     /// The token ranges of the streams that this node keeps.
     pub fn kept(&self) -> &TokenRangeSet {
-        self.kept.get_or_init(|| {
-            let of = |ring: &Ring| ring.ranges_of(&self.me, self.replication_factor);
-            TokenRangeSet::of(of(&self.ring).into_iter().chain(of(&self.reading)))
-        })
+        self.kept.get_or_init(|| self.kept_by(&self.me))
+    }
+
+    /// The token ranges of the streams that a node keeps.
+    pub(crate) fn kept_by(&self, node: &NodeId) -> TokenRangeSet {
+        let of = |ring: &Ring| ring.ranges_of(node, self.replication_factor);
+        TokenRangeSet::of(of(&self.ring).into_iter().chain(of(&self.reading)))
     }
 
     /// The nodes that may store the stream, in order: its replicas, then fallback replicas. It lists only

@@ -3,7 +3,7 @@
 //! A day is cold for the whole cluster as soon as it is for one node. Its packs are then neither split nor released, so
 //! all replicas agree on them, and the cold store has one copy. No node moves a day before all live nodes know that.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Mutex;
 
@@ -19,7 +19,7 @@ use super::transfer::Transfers;
 use crate::compactor::disk_eviction::sizes;
 use crate::metadata::nodes::StoreUse;
 use crate::packs::handoff::IndexedPack;
-use crate::packs::storage::{DayCache, Place};
+use crate::packs::storage::Place;
 use crate::packs::{listing, marker};
 
 /// The object with a random ID. It shows that a directory is mounted, and that all nodes reach the same store.
@@ -35,8 +35,8 @@ pub(super) fn lacks_marker(directory: &Path) -> Option<String> {
 #[derive(Debug, Default)]
 pub(super) struct ColdDays {
     id: Mutex<Option<String>>,
-    /// The days of which the chunk store has no pack.
-    moved: DayCache<()>,
+    /// The days of which the chunk store has no pack, with their revisions. A restore can add packs, so a start lists the store.
+    moved: Mutex<BTreeMap<Day, u64>>,
     /// The last day up to which all days have been moved. Late lines may have added a few packs since.
     pub(super) moved_until: Mutex<Option<Day>>,
 }
@@ -121,7 +121,8 @@ impl ColdDays {
         let (index, today, local) =
             (storage.index.clone(), Day::of(storage.env.clock.now()), storage.store.primary());
         let days = storage.env.exec.run(Lane::Disk, move || sizes(&index)).await?;
-        self.moved.retain(&days.iter().map(|(day, _)| *day).collect::<Vec<Day>>());
+        lock(&self.moved).retain(|day, _| days.binary_search_by_key(day, |(day, _)| *day).is_ok());
+        let mut listed = None;
         let (Some(last), mut damaged) = (tier.last_day(), 0_usize) else { return Ok(()) };
         for (done, &(day, _)) in days.iter().enumerate().take_while(|(_, (day, _))| *day < today) {
             let local_bytes: u64 = days[done..].iter().map(|(_, bytes)| bytes).sum();
@@ -131,11 +132,23 @@ impl ColdDays {
             }
             tier.extend_to(day);
             let Some(index) = storage.open(day).await? else { continue };
-            let (version, before) = (self.moved.version(&index), damaged);
-            if self.moved.get(version).is_some() {
+            let revision = index.revision();
+            if lock(&self.moved).get(&day) == Some(&revision) {
                 continue;
             }
-            let packs = stored_in(&local, transfers.packs_of(index).await?).await?;
+
+            let (listed_at, local_days) = match &listed {
+                Some(listed) => listed,
+                None => &*listed.insert((storage.index.moment(), Box::pin(stored_days(&local)).await)),
+            };
+            let is_absent =
+                revision < *listed_at && local_days.as_ref().is_some_and(|days| !days.contains(&day));
+            let packs = match is_absent {
+                true => Vec::new(),
+                false => stored_in(&local, transfers.packs_of(index).await?).await?,
+            };
+
+            let before = damaged;
             if !packs.is_empty() {
                 storage.check_owner().await?;
                 let cold = Box::pin(self.target(tier, transfers, day)).await?;
@@ -147,7 +160,7 @@ impl ColdDays {
                 }
                 tracing::info!(%day, packs = packs.len() - (damaged - before), is_early = day > last, "moved packs to the cold store");
             } else {
-                self.moved.put(version, ());
+                lock(&self.moved).insert(day, revision);
             }
             let until = lock(&self.moved_until).max(Some(day));
             *lock(&self.moved_until) = until;
@@ -160,6 +173,16 @@ impl ColdDays {
         );
         Ok(())
     }
+}
+
+/// The days for which a store has a folder, or `None` if that is unknown.
+async fn stored_days(store: &ChunkStore) -> Option<BTreeSet<Day>> {
+    let mut days = BTreeSet::new();
+    for tenant in listing::candidates(store).await.ok()? {
+        let folders = store.folders(&tenant).await.ok()?;
+        days.extend(folders.iter().filter_map(|key| key.rsplit('/').next()?.parse::<Day>().ok()));
+    }
+    Some(days)
 }
 
 /// Those packs of one day that a store has.

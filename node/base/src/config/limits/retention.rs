@@ -4,6 +4,7 @@
 //! therefore kept for at least its period, and at most one day longer. This module does no IO.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use grapevine_logql::parse::parse_matchers;
@@ -82,6 +83,8 @@ struct Rules {
     period: Option<i64>,
     /// The highest priority first; of equal ones, the first written.
     streams: Vec<StreamRule>,
+    /// A hash of the settings.
+    fingerprint: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -160,6 +163,22 @@ impl Retention {
         periods.filter(|period| is_over(day, *period, now)).count()
     }
 
+    /// A hash that changes whenever other streams of a tenant's day may have expired, or `None` if none has.
+    #[doc(hidden)]
+    pub fn expiry_version(&self, tenant: &str, day: Day, now: i64) -> Option<u64> {
+        let passed = self.periods_passed(tenant, day, now);
+        if passed == 0 || !self.is_limited(tenant) {
+            return None;
+        }
+
+        let mut hasher = DefaultHasher::new();
+        passed.hash(&mut hasher);
+        for node in self.others().iter().chain([&*self.by_tenant]) {
+            node.of(tenant).fingerprint.hash(&mut hasher);
+        }
+        Some(hasher.finish())
+    }
+
     fn confirmed(&self, now: i64) -> i64 {
         self.clock.as_ref().map_or(now, |clock| clock.confirmed().min(now))
     }
@@ -192,7 +211,10 @@ impl Rules {
         let mut streams = settings.streams.iter().map(rule).collect::<Result<Vec<_>, _>>()?;
         streams.sort_by_key(|rule| std::cmp::Reverse(rule.priority));
         let period = settings.period.map(Period::nanos);
-        Ok(Rules { period, streams })
+
+        let mut hasher = DefaultHasher::new();
+        format!("{settings:?}").hash(&mut hasher);
+        Ok(Rules { period, streams, fingerprint: hasher.finish() })
     }
 
     fn is_limited(&self) -> bool {

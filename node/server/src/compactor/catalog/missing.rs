@@ -144,6 +144,20 @@ impl Reconciler {
         self.metrics.problems.report(UNINDEXED_PACK, &day.to_string(), problem);
     }
 
+    /// Records that these days have no orphans.
+    pub(super) async fn forget_orphans(&self, days: BTreeSet<Day>) -> Result<(), IndexError> {
+        days.iter().for_each(|day| self.report_unindexed(*day, &[]));
+
+        let index = self.storage.index.clone();
+        let forget = move || {
+            for day in days {
+                index.day(day)?.map(|day| day.note_orphans(&[], 0)).transpose()?;
+            }
+            Ok(())
+        };
+        self.storage.env.exec.run(Lane::Disk, forget).await
+    }
+
     /// Deletes the orphans of a day that have been seen for long enough, and remembers the others. Returns how many there
     /// are.
     pub(crate) async fn handle_orphans(

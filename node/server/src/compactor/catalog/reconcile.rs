@@ -12,7 +12,7 @@ use grapevine_base::workers::worker::Worker;
 use super::recover::Restorer;
 use super::rescan_schedule::RescanSchedule;
 use crate::compactor::compaction::Unmergeable;
-use crate::packs::catalog::rebuild::{Rebuilder, ReconcileReport, unless_archived};
+use crate::packs::catalog::rebuild::{Rebuilder, unless_archived};
 use crate::packs::storage::Storage;
 
 /// How often to check whether this node has joined the ring or finished pack sync.
@@ -60,19 +60,22 @@ impl Reconciler {
         }
         let (searches, days) = (self.storage.index.searches_wanted(), self.rebuilder.stored_days().await?);
         let matching = Box::pin(self.rebuilder.matching_days()).await?;
+        self.forget_orphans(matching.clone()).await?;
         let (total, mut orphans, mut rescan_days) = (days.len() as u64, 0, Vec::new());
         for (done, day) in (0..).zip(days) {
             self.reconciling.progress(done, total);
             if self.reconciling.is_paused() {
                 return Ok(());
             }
-            let found = match matching.contains(&day) {
-                true => Some(ReconcileReport::default()),
-                false => unless_archived(self.rebuilder.index_stored_packs(day).await)?,
-            };
-            let Some(found) = found else { continue };
-            orphans += self.handle_orphans(day, found.unreadable).await?;
-            if !found.missing.is_empty() || lock(&self.rescan_days).has_missing_packs(day) {
+            let mut missing = Vec::new();
+            if !matching.contains(&day) {
+                let Some(found) = unless_archived(self.rebuilder.index_stored_packs(day).await)? else {
+                    continue;
+                };
+                orphans += self.handle_orphans(day, found.unreadable).await?;
+                missing = found.missing;
+            }
+            if !missing.is_empty() || lock(&self.rescan_days).has_missing_packs(day) {
                 rescan_days.push(day);
             }
         }

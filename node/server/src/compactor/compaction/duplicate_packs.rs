@@ -8,11 +8,9 @@
 //! and are compacted in turn.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use grapevine_base::planted;
 use grapevine_base::planted::Mutation;
-use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_storage::index::{Cover, Day, DayIndex, IndexError, KnownCover, PackId, PackState};
 use grapevine_storage::push_id::PushSet;
 use grapevine_storage::stream::StreamId;
@@ -21,33 +19,21 @@ use super::{Batch, Candidate, MERGED_BYTES_MAX, PackCompaction, runs};
 use crate::packs::ownership::PackRole;
 
 /// Pairs of packs that contain the same pushes, each with the first stream in which they do.
-type Pairs = BTreeMap<[PackId; 2], StreamId>;
+pub(super) type Pairs = BTreeMap<[PackId; 2], StreamId>;
 /// The replacements of packs that no longer exist.
 type Replacements = BTreeMap<PackId, Vec<PackId>>;
 
 impl PackCompaction {
     /// Finds the duplicate packs of a day that this node must compact.
-    pub(crate) async fn duplicates(
+    pub(super) fn duplicates(
         &self,
-        index: &Arc<DayIndex>,
+        pairs: Pairs,
         day: Day,
         packs: &[Candidate],
         roles: &BTreeMap<PackId, PackRole>,
-    ) -> anyhow::Result<Vec<Batch>> {
-        let live: BTreeSet<PackId> = packs.iter().map(|pack| pack.id).collect();
-        if lock(&self.single).get(&day) == Some(&live) {
-            return Ok(Vec::new());
-        }
-        let is_cold = self.storage.store.cold().is_some_and(|cold| cold.last_day() >= Some(day))
-            && !planted::is(Mutation::KeepsColdCopies);
+    ) -> Vec<Batch> {
+        let is_cold = self.is_cold(day) && !planted::is(Mutation::KeepsColdCopies);
 
-        let of_day = index.clone();
-        let wanted = live.clone();
-        let pairs = self.storage.env.exec.run(Lane::Disk, move || duplicate_pairs(&of_day, &wanted)).await?;
-        if pairs.is_empty() {
-            // Rescan only when the set of packs changes, because a scan reads all covers.
-            lock(&self.single).insert(day, live);
-        }
         // A cold pack is never split, so duplicates of different replica sets would stay.
         let group = |id: &PackId| roles.get(id).and_then(|role| if is_cold { Some(0) } else { role.group });
         let ours = pairs.into_iter().filter(|([one, other], stream)| {
@@ -58,7 +44,7 @@ impl PackCompaction {
                 Some(_) => roles[one].is_primary,
             }
         });
-        Ok(batches(packs, ours.map(|(pair, _)| pair)))
+        batches(packs, ours.map(|(pair, _)| pair))
     }
 }
 
@@ -79,7 +65,7 @@ pub(crate) fn covers_of(index: &DayIndex, packs: &[PackId]) -> Result<(i64, Vec<
 
 /// A restore also produces duplicates, and so do nodes that split a pack under different rings. They may have no covers, so
 /// the chunks are compared too.
-fn duplicate_pairs(index: &DayIndex, live: &BTreeSet<PackId>) -> Result<Pairs, IndexError> {
+pub(super) fn duplicate_pairs(index: &DayIndex, live: &BTreeSet<PackId>) -> Result<Pairs, IndexError> {
     let mut gone = Replacements::new();
     for (id, by) in index.gone()? {
         gone.entry(id).or_default().extend(by);

@@ -34,7 +34,7 @@ use super::retention::expiry_check::ExpiryCache;
 use crate::packs::catalog::rebuild::is_caused_by_pack;
 use crate::packs::ownership::PackRole;
 use crate::packs::rewrite::with_unused_id;
-use crate::packs::storage::{DamagedInput, Storage, fingerprint};
+use crate::packs::storage::{DamagedInput, Memo, Storage, fingerprint};
 
 /// Packs below this size count as small: the requests to read one cost more than its bytes.
 const SMALL_BYTES: u64 = 64 << 20;
@@ -214,8 +214,6 @@ pub(crate) struct PackCompaction {
     /// The expiry results for packs that also contain other nodes' streams.
     pub(crate) judged: Arc<ExpiryCache>,
     pub(crate) unmergeable: Arc<Unmergeable>,
-    /// Each day's packs at the last check that found no duplicates.
-    pub(crate) single: Mutex<BTreeMap<Day, BTreeSet<PackId>>>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) worker: Arc<Worker>,
 }
@@ -230,8 +228,12 @@ impl PackCompaction {
     pub(crate) async fn compact(&self) -> anyhow::Result<()> {
         let (worker, mut outcome) = (&self.worker, Ok(()));
         let mut done = 0;
-        let days = self.storage.days().await?;
-        lock(&self.single).retain(|day, _| days.contains(day));
+        // Until then, the node is the primary of no pack.
+        if !self.storage.ownership.is_settled() {
+            return Ok(());
+        }
+
+        let days = self.storage.days_except(|index, _| self.is_compacted(index)).await?;
         for day in days {
             loop {
                 // A compaction writes as much as it reads, and frees space only when the old packs are deleted.
@@ -271,40 +273,92 @@ impl PackCompaction {
 
     async fn batches(&self, day: Day) -> anyhow::Result<Vec<Batch>> {
         let Some(index) = self.storage.open(day).await? else { return Ok(Vec::new()) };
-        let (cache, is_over) = (&self.storage.caches.compacted, is_over(day, self.storage.env.clock.now()));
-        let inputs =
-            |owners| fingerprint((owners, is_over, self.judged.fingerprint(day), &*lock(&self.unmergeable)));
-        let (version, inputs) = (cache.version(&index), self.storage.ownership.version().map(inputs));
-        if inputs.is_some() && cache.get(version) == inputs {
+        if self.is_compacted(&index) {
             return Ok(Vec::new());
         }
-        let batches = self.plan_day(index, day).await?;
-        if let Some(inputs) = inputs.filter(|_| batches.is_empty()) {
-            cache.put(version, inputs);
+
+        let revision = index.revision();
+        let steady_inputs = self.steady_inputs(day);
+        let own_inputs = self.own_inputs(day);
+        let Some(batches) = self.plan_day(index.clone(), day).await? else {
+            if steady_inputs == self.steady_inputs(day) {
+                Memo::Compacted.record(&index, revision, steady_inputs);
+            }
+            return Ok(Vec::new());
+        };
+
+        if batches.is_empty() && own_inputs == self.own_inputs(day) {
+            Memo::CompactedHere.record(&index, revision, own_inputs);
         }
         Ok(batches)
     }
 
-    async fn plan_day(&self, index: Arc<DayIndex>, day: Day) -> anyhow::Result<Vec<Batch>> {
-        let sees_all = self.storage.ownership.sees_all();
-        let of_day = index.clone();
-        let mut packs = self.storage.env.exec.run(Lane::Disk, move || candidates(&of_day, sees_all)).await?;
-        let known = lock(&self.unmergeable).clone();
-        packs.retain(|pack| !known.contains(&pack.id));
+    fn is_compacted(&self, index: &DayIndex) -> bool {
+        let holds = |memo: Memo, inputs: Option<u64>| inputs.is_some() && memo.holds(index, inputs);
+        holds(Memo::Compacted, self.steady_inputs(index.day()))
+            || holds(Memo::CompactedHere, self.own_inputs(index.day()))
+    }
+
+    /// What decides, besides its index, whether a day has anything to compact while all nodes are up.
+    fn steady_inputs(&self, day: Day) -> Option<u64> {
+        let Storage { env, ownership, .. } = &*self.storage;
+        Some(fingerprint((
+            ownership.steady_version()?,
+            ownership.sees_all(),
+            is_over(day, env.clock.now()),
+            self.is_cold(day),
+            self.judged.pending(day),
+        )))
+    }
+
+    /// The same for this node at the moment.
+    fn own_inputs(&self, day: Day) -> Option<u64> {
+        Some(fingerprint((
+            self.steady_inputs(day)?,
+            self.storage.ownership.version()?,
+            self.storage.env.exec.budget().background_bytes(),
+            self.judged.fingerprint(day),
+            &*lock(&self.unmergeable),
+        )))
+    }
+
+    fn is_cold(&self, day: Day) -> bool {
+        self.storage.store.cold().is_some_and(|cold| cold.last_day() >= Some(day))
+    }
+
+    /// Returns the batches of this node, or `None` if no node has any.
+    async fn plan_day(&self, index: Arc<DayIndex>, day: Day) -> anyhow::Result<Option<Vec<Batch>>> {
+        let ownership = &self.storage.ownership;
+        let sees_all = ownership.sees_all();
+        let unmergeable = lock(&self.unmergeable).clone();
+        let read = move || {
+            let mut packs = candidates(&index, sees_all)?;
+            let excluded = packs.extract_if(.., |pack| unmergeable.contains(&pack.id)).count();
+            let pairs =
+                duplicate_packs::duplicate_pairs(&index, &packs.iter().map(|pack| pack.id).collect())?;
+            Ok::<_, IndexError>((packs, pairs, excluded))
+        };
+        let (mut packs, pairs, excluded) = self.storage.env.exec.run(Lane::Disk, read).await?;
         if !sees_all && !planted::is(Mutation::AllowsReplacementCycles) {
             // Each node learned of the packs in its own order, but the same packs must produce the same result on
             // every node. Otherwise two packs with the same entries would each replace the other.
             packs.iter_mut().for_each(|pack| pack.record.arrival = 0);
         }
-        let role = |pack: &Candidate| {
-            self.storage
-                .ownership
-                .role(&pack.record.object_key, &Vec::from_iter(pack.streams.iter().copied()))
-        };
+
+        let streams = |pack: &Candidate| Vec::from_iter(pack.streams.iter().copied());
+        let steady_group = |pack: &Candidate| ownership.steady_group(&pack.record.object_key, &streams(pack));
+        let is_clean = excluded == 0 && pairs.is_empty() && self.judged.pending(day).is_none();
+        // A pack without indexed streams takes part only after its expiry check, and can change the plan for the others.
+        let is_known = packs.iter().all(|pack| !pack.streams.is_empty());
+        if is_clean && is_known && self.plan_groups(day, packs.clone(), steady_group).is_empty() {
+            return Ok(None);
+        }
+
+        let role = |pack: &Candidate| ownership.role(&pack.record.object_key, &streams(pack));
         let roles: BTreeMap<PackId, PackRole> = packs.iter().map(|pack| (pack.id, role(pack))).collect();
-        let duplicates = self.duplicates(&index, day, &packs, &roles).await?;
+        let duplicates = self.duplicates(pairs, day, &packs, &roles);
         if !duplicates.is_empty() {
-            return Ok(duplicates);
+            return Ok(Some(duplicates));
         }
         packs.retain(|pack| roles[&pack.id].is_primary);
         if !sees_all {
@@ -312,11 +366,23 @@ impl PackCompaction {
             // The contents of packs with only other nodes' streams are unknown until their expiry has been checked.
             packs.retain(|pack| !pack.streams.is_empty() || (1..u64::MAX).contains(&pack.live_bytes));
         }
-        let is_cold = self.storage.store.cold().is_some_and(|cold| cold.last_day() >= Some(day));
+
+        let batches = self.plan_groups(day, packs, |pack| roles[&pack.id].group);
+        Ok(Some(within_memory(batches, self.storage.env.exec.budget().background_bytes())))
+    }
+
+    fn plan_groups(
+        &self,
+        day: Day,
+        packs: Vec<Candidate>,
+        group_of: impl Fn(&Candidate) -> Option<u64>,
+    ) -> Vec<Batch> {
+        let sees_all = self.storage.ownership.sees_all();
+        let is_cold = self.is_cold(day);
         let mut groups: BTreeMap<u64, Vec<Candidate>> = BTreeMap::new();
         for pack in packs {
             // A cold pack is never split, so one of several replica sets is rewritten alone.
-            if let Some(group) = roles[&pack.id].group.or(is_cold.then_some(pack.id.0 as u64)) {
+            if let Some(group) = group_of(&pack).or(is_cold.then_some(pack.id.0 as u64)) {
                 groups.entry(group).or_default().push(pack);
             }
         }
@@ -324,8 +390,7 @@ impl PackCompaction {
         let groups = groups
             .into_values()
             .map(|packs| if is_cold && !sees_all { without_unrelated(packs) } else { packs });
-        let batches = groups.flat_map(|packs| plan(without_finished(packs, is_cold), is_over)).collect();
-        Ok(within_memory(batches, self.storage.env.exec.budget().background_bytes()))
+        groups.flat_map(|packs| plan(without_finished(packs, is_cold), is_over)).collect()
     }
 
     async fn merge(&self, day: Day, batch: Batch) -> anyhow::Result<()> {

@@ -18,16 +18,18 @@ use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
 use grapevine_ingest::tenant::AUDIT_TENANT;
-use grapevine_storage::index::{Among, Day, DayIndex, IndexError, PackId, StreamRecord, TimeRange};
+use grapevine_storage::index::{
+    Among, Day, DayIndex, DayOverview, IndexError, PackId, StreamRecord, TimeRange,
+};
 use grapevine_storage::stream::StreamId;
 use tokio::time::Instant;
 
-use self::expiry_check::ExpiryCache;
+use self::expiry_check::{ExpiryCache, Outcome};
 use crate::packs::catalog::rebuild::Rebuilder;
 use crate::packs::removal;
 use crate::packs::removal::Remover;
 use crate::packs::removal::decision::Reason;
-use crate::packs::storage::{Storage, fingerprint};
+use crate::packs::storage::{Memo, Storage, fingerprint};
 
 /// Removes expired data, and deletes the objects that are marked for deletion.
 #[derive(Debug)]
@@ -57,7 +59,6 @@ impl Expiry {
     pub(crate) fn reload(&self, retention: &Retention, delete_after: Period) -> Result<(), TooOften> {
         self.retention.replace(retention)?;
         self.judged.forget();
-        self.storage.caches.expired.clear();
         self.delete_after.replace(delete_after)
     }
 
@@ -65,14 +66,22 @@ impl Expiry {
     pub(crate) fn set_others(&self, others: &[RetentionSettings]) {
         self.retention.set_others(others);
         self.judged.forget();
-        self.storage.caches.expired.clear();
         self.worker.wake();
     }
 
     /// Runs one round of retention over all days.
     pub(crate) async fn expire(&self) -> anyhow::Result<()> {
         let remover = Remover::lock(&self.storage).await;
-        let days = self.storage.days().await?;
+        let now = self.storage.env.clock.now();
+        let owners = self.storage.ownership.version();
+        let is_done = |index: &DayIndex, overview: &DayOverview| {
+            let tenants = || overview.tenants.iter().map(|tenant| &**tenant);
+            !overview.has_marked_objects()
+                && !tenants().any(|tenant| self.retention.is_day_expired(tenant, index.day(), now))
+                && self.is_applied(index, self.rules_version(tenants(), index.day(), now), owners)
+        };
+
+        let days = self.storage.days_except(is_done).await?;
         let total = days.len() as u64;
         for (done, day) in (0..).zip(days) {
             self.worker.progress(done, total);
@@ -89,7 +98,7 @@ impl Expiry {
     async fn expire_day(&self, remover: &Remover<'_>, day: Day) -> anyhow::Result<()> {
         let now = self.storage.env.clock.now();
         let Some(index) = self.storage.open(day).await? else { return Ok(()) };
-        let version = self.storage.caches.expired.version(&index);
+        let revision = index.revision();
         let tenants = {
             let index = index.clone();
             self.storage.env.exec.run(Lane::Disk, move || tenants(&index)).await?
@@ -107,16 +116,41 @@ impl Expiry {
             }
             return Ok(());
         }
-        let passed: Vec<_> =
-            tenants.iter().map(|tenant| self.retention.periods_passed(tenant, day, now)).collect();
-        let inputs = |owners| fingerprint((owners, passed, self.judged.fingerprint(day)));
-        let inputs = self.storage.ownership.version().map(inputs);
-        if inputs.is_some() && self.storage.caches.expired.get(version) == inputs {
+
+        let current_inputs = || {
+            (
+                self.rules_version(tenants.iter().map(String::as_str), day, now),
+                self.storage.ownership.version(),
+            )
+        };
+        let resets = self.judged.resets();
+        let (rules, owners) = current_inputs();
+        if self.is_applied(&index, rules, owners) {
             return Ok(());
         }
-        self.expire_streams(index, tenants, now).await?;
-        inputs.into_iter().for_each(|inputs| self.storage.caches.expired.put(version, inputs));
+
+        let outcome = self.expire_streams(index.clone(), tenants.clone(), now).await?;
+        match outcome {
+            _ if current_inputs() != (rules, owners) || self.judged.resets() != resets => {}
+            Outcome::Unfinished => {}
+            Outcome::DoneHere { pending } => Memo::Expired.record(&index, revision, (rules, owners, pending)),
+            Outcome::Done => Memo::Expired.record(&index, revision, rules),
+        }
         Ok(())
+    }
+
+    /// A hash of all that decides which streams of a day have expired.
+    fn rules_version<'a>(&self, tenants: impl Iterator<Item = &'a str>, day: Day, now: i64) -> u64 {
+        let versions: Vec<_> =
+            tenants.map(|tenant| self.retention.expiry_version(tenant, day, now)).collect();
+        fingerprint((versions, self.storage.ownership.sees_all()))
+    }
+
+    /// A restart loses the pending results of the expiry check, so their packs are checked again.
+    fn is_applied(&self, index: &DayIndex, rules: u64, owners: Option<u64>) -> bool {
+        owners.is_some()
+            && (Memo::Expired.holds(index, rules)
+                || Memo::Expired.holds(index, (rules, owners, self.judged.pending(index.day()))))
     }
 
     /// Hides the expired streams of a day, and marks the packs that have no other streams for deletion.
@@ -125,9 +159,11 @@ impl Expiry {
         index: Arc<DayIndex>,
         tenants: BTreeSet<String>,
         now: i64,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Outcome> {
         let day = index.day();
-        for tenant in tenants.into_iter().filter(|tenant| self.retention.is_limited(tenant)) {
+        for tenant in
+            tenants.into_iter().filter(|tenant| self.retention.expiry_version(tenant, day, now).is_some())
+        {
             let expired = self.expired_streams(index.clone(), tenant.clone(), now).await?;
             if !expired.is_empty() {
                 tracing::info!(%day, tenant, streams = expired.len(), "removing streams that are past their retention period");
@@ -139,7 +175,7 @@ impl Expiry {
             return self.check_pack_expiry(&index, day, now).await;
         }
         self.storage.env.exec.run(Lane::Disk, move || remove_empty(&index, now)).await?;
-        Ok(())
+        Ok(Outcome::Done)
     }
 
     async fn expired_streams(

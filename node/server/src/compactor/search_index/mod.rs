@@ -23,7 +23,7 @@ use self::sidecar::{PlannedSidecar, SidecarWriteError};
 use super::compaction::is_transient;
 use crate::compactor::search_index::columns::{NewPackColumns, is_worth_columns};
 use crate::packs::handoff::IndexedPack;
-use crate::packs::storage::Storage;
+use crate::packs::storage::{Memo, Storage};
 
 /// The total bytes of Bloom filters below which no bit-sliced filters are built, because queries cache them all. That
 /// is about 1.2 GB of text. It does not apply to a bucket, where a query cannot otherwise tell which chunks have
@@ -173,21 +173,19 @@ impl SearchIndexer {
 /// exist.
 fn candidates(storage: &Storage) -> anyhow::Result<(Vec<Candidate>, Vec<IndexedPack>)> {
     let mut with_columns = Vec::new();
-    let (index, cache, mut all) = (&storage.index, &storage.caches.large_packs, Vec::new());
+    let mut all = Vec::new();
+    let index = &storage.index;
     for day in index.days()? {
         let Some(day) = index.day(day)? else { continue };
-        let version = cache.version(&day);
         let read = || {
             let packs = day.read(|snapshot| snapshot.packs())?;
             let large = packs.iter().filter(|(_, record)| {
                 is_worth_columns(record)
                     || SidecarKind::ALL.iter().any(|kind| is_worth_building(*kind, record))
             });
-            let large = Arc::new(large.cloned().collect::<Vec<_>>());
-            cache.put(version, large.clone());
-            Ok::<_, IndexError>(large)
+            Ok(large.cloned().collect::<Vec<_>>())
         };
-        let packs = match cache.get(version).map_or_else(read, Ok) {
+        let packs = match Memo::LargePacks.get_or_compute(&day, (), read) {
             // The day is being deleted or rebuilt.
             Err(IndexError::Closed | IndexError::Corrupt { .. }) => continue,
             packs => packs?,
@@ -203,7 +201,7 @@ fn candidates(storage: &Storage) -> anyhow::Result<(Vec<Candidate>, Vec<IndexedP
         for &kind in SidecarKind::ALL {
             let directory = day.sidecars().of_kind(kind);
             let mut kept = directory.list();
-            for (pack, record) in packs.iter() {
+            for (pack, record) in &packs {
                 if record.state == PackState::Shipped && is_worth_building(kind, record) {
                     let wanted =
                         PlannedSidecar { kind, pack: *pack, record: record.clone(), day: day.clone() };

@@ -1,6 +1,7 @@
 //! Rebuilding a damaged index, and leaving old days closed.
 
-use super::{Bed, DAY, Day, pairs};
+use super::{Bed, DAY, Day, Testbed, TokenRangeSet, at, pairs};
+use crate::backup::source::Inventory;
 
 /// A day whose two packs were compacted into one. All three are still stored.
 async fn compacted() -> (Bed, Vec<std::path::PathBuf>) {
@@ -89,4 +90,42 @@ async fn idle_workers_open_no_day_and_still_notice_time_and_missing_packs() {
     }
     std::fs::remove_file(bed.objects().pop().unwrap()).unwrap();
     assert_eq!(bed.keeper().reconcile_day(Day(DAY.0 + 2)).await.unwrap().missing.len(), 1);
+}
+
+/// Runs the workers and the inventory of a backup, and lets the index close its days.
+async fn work(bed: &Bed) {
+    let keeper = bed.keeper();
+    keeper.expire().await.unwrap();
+    keeper.compact().await.unwrap();
+    bed.node.ingester.flush_all().await.unwrap();
+    keeper.slice(0).await.unwrap();
+    keeper.reconcile().await.unwrap();
+    keeper.rescan_missing().await.unwrap();
+    assert!(!Inventory::of(&bed.node.index, &TokenRangeSet::all()).unwrap().packs.is_empty());
+
+    (0..20).for_each(|_| bed.node.index.tick());
+}
+
+#[tokio::test]
+async fn a_restart_opens_no_finished_day_and_still_notices_new_rules_and_missing_packs() {
+    let rules = r#"[{ selector = '{app="other"}', priority = 1, period = "2d" }]"#;
+    let bed = Bed::new(&[("limits.retention_stream", rules)]).await;
+    for day in 0..3 {
+        bed.set_time(Day(DAY.0 + day), 12);
+        bed.push(&["long", "short"], "line").await;
+    }
+    bed.set_time(Day(DAY.0 + 3), 12);
+    work(&bed).await;
+
+    let bed = bed.restart().await;
+    work(&bed).await;
+    assert_eq!(bed.node.index.opens(), 0);
+
+    std::fs::remove_file(bed.objects().pop().unwrap()).unwrap();
+    let (dir, mut flags) = bed.0.stop().await;
+    flags.iter_mut().for_each(|(_, value)| *value = value.replace("other", "short"));
+    let bed = Bed(Testbed::open(dir, at(Day(DAY.0 + 3), 12), flags).await);
+    work(&bed).await;
+    assert_eq!(bed.found(), pairs(&[("long", 3), ("short", 2)]));
+    assert_eq!(bed.node.metrics.missing_packs.get(), 1);
 }

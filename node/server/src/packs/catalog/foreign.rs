@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use grapevine_storage::index::TokenRanges;
+use grapevine_storage::index::{Day, TokenRanges};
 
 /// Maximum number of packs to remember, at 16 bytes each. At the limit the set is cleared, and the packs are read
 /// again.
@@ -14,6 +14,8 @@ const PACKS_MAX: usize = 1 << 18;
 pub(crate) struct ForeignPacks {
     ranges: Option<TokenRanges>,
     packs: HashSet<u128>,
+    /// The days on which some of the packs may only be foreign because their other streams have expired.
+    pub(crate) days_with_expired: HashSet<Day>,
 }
 
 impl ForeignPacks {
@@ -25,7 +27,7 @@ impl ForeignPacks {
     /// Records that a pack has no streams in these token ranges.
     pub(crate) fn note(&mut self, ranges: Option<TokenRanges>, pack: u128) {
         if self.ranges != ranges || self.packs.len() >= PACKS_MAX {
-            *self = ForeignPacks { ranges, packs: HashSet::new() };
+            *self = ForeignPacks { ranges, ..ForeignPacks::default() };
         }
         self.packs.insert(pack);
     }

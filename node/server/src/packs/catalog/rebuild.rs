@@ -28,7 +28,7 @@ use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_macros::compile_once;
 use grapevine_storage::chunk_store::StoreError;
 use grapevine_storage::index::{
-    Day, DayCatalog, DayIndex, Index, IndexError, NewPack, PackId, PackState, PackStatus, holds,
+    Day, DayCatalog, DayIndex, DayOverview, Index, IndexError, NewPack, PackId, PackState, PackStatus, holds,
 };
 use grapevine_storage::pack::{PackError, PackSummary};
 use grapevine_storage::stream::StreamId;
@@ -38,7 +38,7 @@ use crate::packs::catalog::decision::{Action, Observation, decide};
 use crate::packs::catalog::foreign::ForeignPacks;
 use crate::packs::catalog::pack_footer::tail_bytes;
 use crate::packs::catalog::tombstones::Tombstones;
-use crate::packs::storage::{DamagedInput, Storage, fingerprint};
+use crate::packs::storage::{DamagedInput, Memo, Storage, fingerprint};
 use crate::packs::{listing, removal};
 
 /// Maximum number of pack footers that are read concurrently.
@@ -80,6 +80,8 @@ struct DayDiff {
     replaced: Vec<(String, u64)>,
     /// The keys of those, and of the deleted packs that are still there.
     obsolete: Vec<String>,
+    /// Whether a pack was left out that this node may index after a restart.
+    is_provisional: bool,
 }
 
 /// Rebuilds the index from the stored packs.
@@ -118,7 +120,6 @@ impl Rebuilder {
             Ok::<_, IndexError>((days, states))
         };
         let (days, states) = self.storage.env.exec.run(Lane::Disk, look).await?;
-        self.storage.caches.retain(&days);
         self.report_damage(&days);
         // Until the node knows its token ranges it indexes nothing, and its queries warn.
         if !self.storage.ownership.is_settled() {
@@ -286,8 +287,17 @@ impl Rebuilder {
         }
 
         let mut matching = BTreeSet::new();
-        for (day, stored) in days {
-            matching.extend(self.matches(day, stored).await?.then_some(day));
+        let has_matched = |index: &DayIndex, _: &DayOverview| {
+            let day = index.day();
+            let inputs = days.get(&day).map(|stored| self.comparison_inputs(day, stored));
+            inputs.is_some_and(|inputs| Memo::Reconciled.holds(index, inputs)) && matching.insert(day)
+        };
+
+        let changed = self.storage.days_except(has_matched).await?;
+        for day in changed {
+            if let Some(stored) = days.remove(&day) {
+                matching.extend(self.matches(day, stored).await?.then_some(day));
+            }
         }
         Ok(matching)
     }
@@ -313,7 +323,7 @@ impl Rebuilder {
     #[compile_once]
     pub(crate) async fn reconcile_day(&self, day: Day) -> anyhow::Result<ReconcileReport> {
         let index = self.storage.open(day).await?;
-        let DayDiff { unknown, missing, replaced, obsolete } = self.compared(day, None).await?;
+        let DayDiff { unknown, missing, replaced, obsolete, .. } = self.compared(day, None).await?;
         if let Some(index) = index.clone().filter(|_| missing.is_empty() && !obsolete.is_empty()) {
             let now = self.storage.env.clock.now();
             self.storage
@@ -450,23 +460,29 @@ impl Rebuilder {
         }
     }
 
-    /// Whether a complete day has exactly these packs. It is not opened if it matched them last time, and has not changed.
+    /// What decides, besides its index, whether a day matches the stored packs.
+    fn comparison_inputs(&self, day: Day, stored: &[StoredPack]) -> u64 {
+        let tenants: BTreeSet<&str> =
+            stored.iter().filter_map(|pack| Some(PackName::parse(&pack.key)?.tenant)).collect();
+        let indexes_foreign: Vec<_> =
+            tenants.iter().map(|tenant| self.indexes_foreign(tenant, day)).collect();
+        fingerprint((stored, self.storage.ownership.reach(), indexes_foreign))
+    }
+
+    /// Whether a complete day has exactly these packs.
     async fn matches(&self, day: Day, stored: Vec<StoredPack>) -> anyhow::Result<bool> {
         let Some(index) = self.storage.open(day).await? else { return Ok(false) };
-        let cache = &self.storage.caches.reconciled;
-        let version = cache.version(&index);
-        let inputs = fingerprint((&stored, self.storage.ownership.reach()));
-        if cache.get(version) == Some(inputs) {
-            return Ok(true);
-        }
-        if self.is_incomplete(Some(index)).await? {
+        let revision = index.revision();
+        let inputs = self.comparison_inputs(day, &stored);
+        if self.is_incomplete(Some(index.clone())).await? {
             return Ok(false);
         }
 
-        let DayDiff { unknown, missing, obsolete, .. } = self.compared(day, Some(stored)).await?;
+        let DayDiff { unknown, missing, obsolete, is_provisional, .. } =
+            self.compared(day, Some(stored.clone())).await?;
         let matches = unknown.is_empty() && missing.is_empty() && obsolete.is_empty();
-        if matches {
-            cache.put(version, inputs);
+        if matches && !is_provisional && inputs == self.comparison_inputs(day, &stored) {
+            Memo::Reconciled.record(&index, revision, inputs);
         }
         Ok(matches)
     }
@@ -522,6 +538,11 @@ impl Rebuilder {
             }
             match decide(status, observation) {
                 Action::Index if !foreign.is_known(&reach, id.0) => compared.unknown.push(stored),
+                Action::Index => {
+                    compared.is_provisional |= foreign.days_with_expired.contains(&day)
+                        || PackName::parse(&stored.key)
+                            .is_some_and(|name| self.indexes_foreign(name.tenant, day));
+                }
                 Action::OfferAsSource => {
                     compared.replaced.extend(stored.bytes.map(|bytes| (stored.key, bytes)))
                 }
@@ -602,17 +623,17 @@ impl Rebuilder {
         let mut pack = NewPack::of_summary(name.tenant, &stored.key, state, &summary, Vec::new());
         let now = self.storage.env.clock.now();
         pack.streams.retain(|stream| !self.retention.is_expired(name.tenant, &stream.labels, day, now));
+        let has_expired = pack.streams.len() < summary.directory.streams.len();
         if self.storage.ownership.is_settled() {
             let reach = self.storage.ownership.reach();
             reach.clone().into_iter().for_each(|arcs| pack.keep_within(arcs));
-            // A pack that contains only other nodes' streams is not indexed, unless this node must hand its file off.
-            // In a tier, it is indexed only so that retention deletes what expired while the tier was unavailable.
-            let is_needed = match self.storage.store.may_be_in_tier(day) {
-                true => self.retention.is_day_expired(name.tenant, day, now),
-                false => self.storage.ownership.has_own_store(),
-            };
-            if pack.streams.is_empty() && !self.storage.ownership.sees_all() && !is_needed {
-                lock(&self.foreign).note(reach, name.content_hash);
+            if pack.streams.is_empty()
+                && !self.storage.ownership.sees_all()
+                && !self.indexes_foreign(name.tenant, day)
+            {
+                let mut foreign = lock(&self.foreign);
+                foreign.note(reach, name.content_hash);
+                foreign.days_with_expired.extend(has_expired.then_some(day));
                 return Ok(false);
             }
         }
@@ -622,6 +643,15 @@ impl Rebuilder {
         let index = self.storage.index.clone();
         self.storage.env.exec.run(Lane::Disk, move || index.day_or_create(day)?.add_pack(&pack)).await?;
         Ok(true)
+    }
+
+    /// A pack that contains only other nodes' streams is not indexed, unless this node must hand its file off.
+    /// In a tier, it is indexed only so that retention deletes what expired while the tier was unavailable.
+    fn indexes_foreign(&self, tenant: &str, day: Day) -> bool {
+        match self.storage.store.may_be_in_tier(day) {
+            true => self.retention.is_day_expired(tenant, day, self.storage.env.clock.now()),
+            false => self.storage.ownership.has_own_store(),
+        }
     }
 
     /// The keys of the packs in the spool.

@@ -24,7 +24,7 @@ use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId, PackRec
 use grapevine_storage::stream::StreamId;
 
 pub(crate) use self::places::Place;
-pub(crate) use self::unchanged::{DayCache, fingerprint};
+pub(crate) use self::unchanged::{Memo, fingerprint};
 use super::catalog::pack_footer::FooterReader;
 use super::ownership::Ownership;
 use crate::packs::claims::Claims;
@@ -59,36 +59,11 @@ pub struct Storage {
     pub(crate) replicas: Option<Arc<dyn Replicas>>,
     /// Held by the worker that is modifying a day.
     pub(crate) turn: tokio::sync::Mutex<()>,
-    pub(crate) caches: DayCaches,
     /// The name of the chunk store, unless it is in the data directory.
     shared_name: Option<String>,
     /// `None` without such a store, and in commands that work on a stopped node.
     claims: Option<Claims>,
     pub(crate) metrics: Arc<Metrics>,
-}
-
-/// What the workers remember about days that have not changed.
-#[derive(Debug, Default)]
-pub(crate) struct DayCaches {
-    /// The fingerprint of the inputs with which retention was last applied.
-    pub(crate) expired: DayCache<u64>,
-    /// The fingerprint of the inputs with which there was nothing to compact.
-    pub(crate) compacted: DayCache<u64>,
-    /// The fingerprint of the stored packs when the index last matched them.
-    pub(crate) reconciled: DayCache<u64>,
-    /// The temporary data, with the fingerprint of the node's own token ranges.
-    pub(crate) temporary: DayCache<(u64, Arc<Temporary>)>,
-    /// The packs that are large enough for a sidecar.
-    pub(crate) large_packs: DayCache<Arc<Vec<(PackId, PackRecord)>>>,
-}
-
-impl DayCaches {
-    /// Frees what is remembered of all days but these, which are sorted.
-    pub(crate) fn retain(&self, days: &[Day]) {
-        [&self.expired, &self.compacted, &self.reconciled].iter().for_each(|cache| cache.retain(days));
-        self.large_packs.retain(days);
-        self.temporary.retain(days);
-    }
 }
 
 impl Storage {
@@ -108,7 +83,6 @@ impl Storage {
             spool,
             ownership,
             turn: tokio::sync::Mutex::default(),
-            caches: DayCaches::default(),
             damage: Arc::default(),
             replicas: None,
             shared_name: None,
@@ -249,7 +223,7 @@ fn remove(path: &Path) -> std::io::Result<()> {
 }
 
 /// The indexed data of a day that a node holds only until other nodes return or take it over.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, bincode::Encode, bincode::Decode)]
 pub(crate) struct Temporary {
     pub(crate) bytes: u64,
     /// The packs that have nothing else.

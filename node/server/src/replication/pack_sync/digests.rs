@@ -22,7 +22,7 @@ use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_storage::index::{Day, DayIndex, Index, IndexError, TokenRanges};
 use tokio::time::Instant;
 
-use crate::packs::storage::{DayCache, fingerprint};
+use crate::packs::storage::{Memo, fingerprint};
 use crate::replication::pack_owners::first_stream;
 use crate::replication::replicas::ReplicaState;
 
@@ -30,10 +30,12 @@ use crate::replication::replicas::ReplicaState;
 const DIGESTS: Rpc<(TokenRanges, i32, i32), (TokenRanges, Digests)> = Rpc::new(DAY_DIGESTS);
 type Digests = Vec<(i32, u128)>;
 
-/// The first call after a start reads the index of every day.
+/// The first call after a change of the ring reads the index of every day.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// For how many sets of token ranges the digest of a day is cached.
-const CACHED_MAX: usize = 64;
+/// For how many nodes digests are computed ahead. A day must have room for all their memos.
+const PRECOMPUTED_MAX: usize = 48;
+/// How many of the most recent days the periodic sync covers. Their lists are always exchanged.
+pub(super) const RECENT_DAYS: usize = 2;
 
 /// Computes and compares the digests of days.
 #[derive(Clone, Debug)]
@@ -41,8 +43,6 @@ pub(crate) struct DayDigests {
     pub(crate) env: Env,
     pub(crate) owners: Arc<ReplicaState>,
     pub(crate) index: Arc<Index>,
-    /// The digests of each day with the fingerprints of their token ranges, the latest first.
-    pub(crate) cache: Arc<DayCache<Vec<(u64, u128)>>>,
 }
 
 impl DayDigests {
@@ -70,16 +70,17 @@ impl DayDigests {
         let has_primaries = !self.owners.placements.divides_packs(&self.owners.placement());
         let compute = move || {
             let days = this.index.days()?;
-            this.cache.retain(&days);
-
             let key = fingerprint((&ranges, has_primaries));
             let ranges = TokenRangeSet::of_arcs(&ranges);
             let mut digests = Digests::new();
             for day in days.into_iter().filter(|day| wanted.contains(day)) {
                 let Some(index) = this.index.day(day)? else { continue };
                 if !index.is_incomplete()? && index.lost()?.is_empty() {
-                    digests
-                        .push((day.0, this.cached(&index, key, || digest(&index, &ranges, has_primaries))?));
+                    digests.push((
+                        day.0,
+                        Memo::Digest
+                            .get_or_compute(&index, key, || digest(&index, &ranges, has_primaries))?,
+                    ));
                 }
             }
             Ok(digests)
@@ -87,23 +88,25 @@ impl DayDigests {
         self.env.exec.run(Lane::Disk, compute).await
     }
 
-    fn cached(
-        &self,
-        index: &DayIndex,
-        key: u64,
-        compute: impl FnOnce() -> Result<u128, IndexError>,
-    ) -> Result<u128, IndexError> {
-        let version = self.cache.version(index);
-        let mut known = self.cache.get(version).unwrap_or_default();
-        if let Some((_, digest)) = known.iter().find(|(other, _)| *other == key) {
-            return Ok(*digest);
-        }
+    /// Computes the digests of the old days that have changed, so that no restart has to open the days since the last one.
+    pub(crate) async fn precompute(&self) -> Result<(), IndexError> {
+        let index = self.index.clone();
+        let placement = self.owners.placement();
+        let has_primaries = !self.owners.placements.divides_packs(&placement);
+        let compute = move || {
+            let peers = placement.live_peers().take(PRECOMPUTED_MAX).map(|peer| placement.kept_by(&peer.id));
+            let peers: Vec<_> =
+                peers.map(|ranges| (fingerprint((ranges.arcs(), has_primaries)), ranges)).collect();
 
-        let digest = compute()?;
-        known.insert(0, (key, digest));
-        known.truncate(CACHED_MAX);
-        self.cache.put(version, known);
-        Ok(digest)
+            for day in index.days()?.into_iter().rev().skip(RECENT_DAYS) {
+                let Some(day) = index.day(day)? else { continue };
+                for (key, ranges) in &peers {
+                    Memo::Digest.get_or_compute(&day, key, || digest(&day, ranges, has_primaries))?;
+                }
+            }
+            Ok(())
+        };
+        self.env.exec.run(Lane::Disk, compute).await
     }
 }
 

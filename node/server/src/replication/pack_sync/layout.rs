@@ -1,17 +1,18 @@
 //! Finds the packs of a day that do not fit the ring: those that must be split, and those that belong to other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
 use grapevine_base::runtime::exec::lock;
-use grapevine_gossip::ring::{NodeId, RingHash};
+use grapevine_gossip::ring::NodeId;
 use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::{Day, DayIndex, IndexError, PackId, PackRecord};
+use grapevine_storage::stream::StreamId;
 use tokio::sync::Notify;
 
 use super::origins::Origins;
-use crate::packs::storage::{DayCache, streams_of};
+use crate::packs::storage::{Memo, streams_of};
 use crate::replication::placement::Placement;
 
 /// A pack of a replica set to which this node does not belong.
@@ -44,7 +45,6 @@ impl DayLayout {
 /// What pack sync and the rebalancer both need to know about this node's packs.
 #[derive(Debug, Default)]
 pub(crate) struct Layout {
-    pub(crate) days: DayCache<(RingHash, Arc<DayLayout>)>,
     /// Whether the rebalancer cannot split packs at the moment.
     pub(crate) is_blocked: AtomicBool,
     /// The packs that the rebalancer has found damaged or missing.
@@ -59,17 +59,19 @@ pub(crate) struct Layout {
 
 impl Layout {
     /// Reads the day, unless neither it nor the placement has changed.
-    pub(crate) fn of(&self, day: &DayIndex, placement: &Placement) -> Result<Arc<DayLayout>, IndexError> {
+    pub(crate) fn of(&self, day: &DayIndex, placement: &Placement) -> Result<DayLayout, IndexError> {
         if self.is_fixed(day.day()) {
-            return Ok(Arc::default());
+            return Ok(DayLayout::default());
         }
-        let version = self.days.version(day);
-        if let Some((_, layout)) = self.days.get(version).filter(|(hash, _)| *hash == placement.hash()) {
-            return Ok(layout);
-        }
-        let layout = Arc::new(survey(day, placement)?);
-        self.days.put(version, (placement.hash(), layout.clone()));
-        Ok(layout)
+
+        let (mixed, foreign, partly_indexed) =
+            Memo::Layout.get_or_compute(day, placement.identity(), || survey(day, placement))?;
+        let foreign = foreign.into_iter().map(|(id, record, stream)| ForeignPack {
+            id,
+            record,
+            owners: placement.owners(StreamId(stream)).cloned().collect(),
+        });
+        Ok(DayLayout { mixed, foreign: foreign.collect(), partly_indexed })
     }
 
     /// Whether the packs of a day must be neither split nor released.
@@ -83,28 +85,28 @@ impl Layout {
     }
 }
 
-fn survey(day: &DayIndex, placement: &Placement) -> Result<DayLayout, IndexError> {
+/// A [`DayLayout`] as it is stored, with the first stream of each foreign pack instead of its replicas.
+type StoredLayout =
+    (BTreeMap<PackId, PackRecord>, Vec<(PackId, PackRecord, u128)>, Vec<(PackId, PackRecord)>);
+
+fn survey(day: &DayIndex, placement: &Placement) -> Result<StoredLayout, IndexError> {
     day.read(|snapshot| {
-        let mut layout = DayLayout::default();
+        let (mut mixed, mut foreign, mut partly_indexed) = StoredLayout::default();
         for (id, record) in snapshot.packs()? {
             let streams = streams_of(snapshot, id)?;
             if placement.is_mixed(&streams) {
-                layout.mixed.insert(id, record);
+                mixed.insert(id, record);
                 continue;
             }
             if snapshot.places(id)?.len() < record.chunks as usize {
-                layout.partly_indexed.push((id, record.clone()));
+                partly_indexed.push((id, record.clone()));
             }
             if let Some(first) = streams.first()
                 && !streams.iter().any(|stream| placement.kept().holds(*stream))
             {
-                layout.foreign.push(ForeignPack {
-                    id,
-                    record,
-                    owners: placement.owners(*first).cloned().collect(),
-                });
+                foreign.push((id, record, first.0));
             }
         }
-        Ok(layout)
+        Ok((mixed, foreign, partly_indexed))
     })
 }

@@ -44,7 +44,7 @@ use tokio::time::Instant;
 use self::admission::Admission;
 use self::announce::{covers_of, digest_of};
 use self::apply_announcement::{AnnouncementApplier, Unapplied};
-use self::digests::DayDigests;
+use self::digests::{DayDigests, RECENT_DAYS};
 use self::last_holders::LastHolders;
 use self::layout::Layout;
 use self::locate::PackLocator;
@@ -69,8 +69,6 @@ const DAYS_MAX: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval of the periodic sync of recent days.
 const SYNC_INTERVAL: Duration = Duration::from_secs(60);
-/// How many of the most recent days the periodic sync covers.
-const RECENT_DAYS: usize = 2;
 /// A day that never has packs. Requesting it checks that the other node agrees on stream placement.
 pub(crate) const NO_DAY: Day = Day(0);
 const ALL_DAYS: RangeInclusive<Day> = Day(i32::MIN)..=Day(i32::MAX);
@@ -191,6 +189,9 @@ impl PackSync {
         }
         if is_complete {
             self.record_ranges(&placement).await?;
+        }
+        if !is_new && let Err(error) = self.digests.precompute().await {
+            tracing::debug!(%error, "failed to compute the digests of old days; retrying");
         }
         self.locator.forget_parts().await
     }

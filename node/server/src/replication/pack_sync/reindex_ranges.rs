@@ -35,7 +35,18 @@ impl RangeReindexer {
     /// A pack cannot be read, or the index fails. Progress so far is kept.
     pub(crate) async fn reindex_all(&self, placement: &Placement) -> Result<()> {
         let index = self.index.clone();
-        let days = self.env.exec.run(Lane::Disk, move || index.days()).await?;
+        let kept = placement.kept().clone();
+        let list = move || {
+            let is_complete = |day| {
+                let reach = index.day(day).ok()??.reach().ok()?;
+                Some(reach.is_none_or(|arcs| TokenRangeSet::of_arcs(&arcs).covers(&kept)))
+            };
+            index
+                .days()
+                .map(|days| Vec::from_iter(days.into_iter().filter(|day| is_complete(*day) != Some(true))))
+        };
+
+        let days = self.env.exec.run(Lane::Disk, list).await?;
         for day in days {
             let widened = self.widen(day, placement.kept()).await;
             widened.with_context(|| {

@@ -52,8 +52,8 @@ const RELEASE_AFTER: Duration = Duration::from_secs(60);
 /// The kind of problem for a pack that cannot be split.
 const BLOCKED: &str = "rebalancing_blocked";
 
-/// The days of the index, each with its packs that do not fit the ring.
-type Survey = Vec<(Arc<DayIndex>, Arc<DayLayout>)>;
+/// The days that have work, each with its packs that do not fit the ring.
+type Survey = Vec<(Arc<DayIndex>, DayLayout)>;
 
 /// Splits and releases the packs of a node.
 #[derive(Debug)]
@@ -175,9 +175,15 @@ impl Rebalancer {
         let (sync, placement) = (self.sync.clone(), placement.clone());
         let look = move || -> Result<Survey, IndexError> {
             let days = if placement.has_several_replica_sets() { sync.index.days()? } else { Vec::new() };
-            sync.layout.days.retain(&days);
-            let days = days.into_iter().rev().filter_map(|day| sync.index.day(day).transpose());
-            days.map(|day| day.and_then(|day| Ok((day.clone(), sync.layout.of(&day, &placement)?)))).collect()
+            let mut survey = Survey::new();
+            for day in days.into_iter().rev() {
+                let Some(day) = sync.index.day(day)? else { continue };
+                let layout = sync.layout.of(&day, &placement)?;
+                if layout.packs().next().is_some() || day.overview()?.has_marked_objects() {
+                    survey.push((day, layout));
+                }
+            }
+            Ok(survey)
         };
         let survey = self.sync.env.exec.run(Lane::Disk, look).await?;
         let layouts = || survey.iter().map(|(_, layout)| layout);

@@ -75,3 +75,65 @@ async fn a_query_syncs_only_its_own_days_with_a_node_that_has_returned() {
     sync.sync_for_query(&[], day(5)..=day(3)).await.unwrap();
     assert_eq!(differing(&trio).await, [].into());
 }
+
+/// Runs the workers of all nodes that are up.
+async fn work(trio: &Trio) {
+    for bed in trio.nodes.iter().flatten() {
+        bed.node.housekeeper.expire().await.unwrap();
+        bed.node.housekeeper.compact().await.unwrap();
+        bed.node.housekeeper.slice(0).await.unwrap();
+        bed.node.housekeeper.reconcile().await.unwrap();
+        bed.node.replication.as_ref().unwrap().pack_sync.digests.precompute().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_opens_only_the_latest_days_on_any_node() {
+    let mut trio = Trio::new(false).await;
+    for age in 0..DAYS {
+        trio.push(0, -i64::from(age) * 86_400 * SECOND).await;
+    }
+    trio.bed(0).node.replication.as_ref().unwrap().flush_everywhere().await.unwrap();
+    trio.until("the announcements", |node| {
+        node.replication.as_ref().unwrap().pack_sync.announcing.is_empty() && super::in_heads(node) == 0
+    })
+    .await;
+    trio.sync_all(usize::MAX).await;
+    for n in 0..3 {
+        trio.bed(n).flush().await;
+    }
+    // The second restart has no pushes to replay.
+    let mut opens = [0; 3];
+    for _ in 0..2 {
+        work(&trio).await;
+        (0..60).for_each(|tick| trio.bed(tick % 3).node.index.tick());
+        let before = [trio.bed(0).node.index.opens(), trio.bed(1).node.index.opens(), 0];
+
+        let stopped = trio.stop(2).await;
+        trio.start(2, stopped).await;
+        trio.until_active(3).await;
+        trio.until("pack sync", |node| node.housekeeper.expiry().storage.ownership.is_informed()).await;
+        work(&trio).await;
+        opens = [0, 1, 2].map(|n| trio.bed(n).node.index.opens() - before[n]);
+        trio.bed(2).flush().await;
+    }
+
+    assert!(opens.iter().all(|opens| *opens <= 3), "{opens:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_between_retention_and_compaction_still_removes_expired_streams() {
+    let trio = super::mostly_expired().await;
+    let later = NOW + 3 * 86_400 * SECOND;
+    trio.nodes.iter().flatten().for_each(|bed| bed.set_clock(later));
+
+    for n in 0..3 {
+        // The first round changes the day, so only the second leaves a memo.
+        trio.bed(n).node.housekeeper.expire().await.unwrap();
+        trio.bed(n).node.housekeeper.expire().await.unwrap();
+        // A restart loses these results, and keeps the memos.
+        trio.bed(n).node.housekeeper.expiry().judged.forget();
+    }
+
+    super::run_compactor(&trio, 0..3).await;
+}
