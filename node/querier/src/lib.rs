@@ -2,6 +2,7 @@
 //!
 //! This crate is internal and has no stable API. Programs use the crate `grapevine`.
 
+pub mod changes;
 pub mod columns;
 pub mod export;
 pub mod formats;

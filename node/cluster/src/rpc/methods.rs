@@ -145,6 +145,8 @@ pub const RING_MEMBERS: Method = first(104);
 pub const HOT_PACK: Method = first(105);
 /// Syncs custom log formats.
 pub const FORMATS: Method = first(106);
+/// Counts the messages, labels and fields of one period of a comparison.
+pub const COUNT_CHANGES: Method = first(115);
 /// Compares the lines of a request with recent requests, so that retried lines get their earlier timestamps.
 pub const MATCH_RETRIES: Method = first(107);
 
@@ -167,6 +169,7 @@ const ADDED: &[Method] = &[
     RING_MEMBERS,
     HOT_PACK,
     FORMATS,
+    COUNT_CHANGES,
     MATCH_RETRIES,
 ];
 

@@ -134,6 +134,12 @@ struct ActiveDeletion {
 const POISON: &str = "no one panics with the delete requests locked";
 
 impl Deletes {
+    /// The retention rules in effect.
+    #[doc(hidden)]
+    pub fn retention(&self) -> &Retention {
+        &self.retention
+    }
+
     /// Loads the stored requests, for the cluster node `me` or for a standalone node.
     ///
     /// # Errors

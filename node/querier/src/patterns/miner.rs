@@ -6,10 +6,11 @@
 //! masked in advance but ignored when lines are compared, so a constant such as `HTTP/1.1` stays in the
 //! template.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::template::render;
+use super::timestamp;
 use super::words::{has_digit, split};
 
 /// The maximum number of clusters. The rarest is evicted first, and among equals the least recently seen.
@@ -34,6 +35,8 @@ pub struct Cluster {
     /// The total number of lines.
     pub lines: u64,
     last_seen: u64,
+    /// The words after which the number of spaces varies.
+    pub(super) padded: BTreeSet<usize>,
 }
 
 /// A word of a cluster's example.
@@ -162,10 +165,17 @@ impl Cluster {
         let word = |range: &Range<usize>| Word {
             range: range.clone(),
             has_digit: has_digit(&line[range.clone()]),
-            differs: false,
+            differs: timestamp::length(&line[range.clone()]).is_some(),
         };
         let words = words.iter().map(word).collect();
-        Cluster { example: line.to_vec(), words, counts: BTreeMap::new(), lines: 0, last_seen: 0 }
+        Cluster {
+            example: line.to_vec(),
+            words,
+            counts: BTreeMap::new(),
+            lines: 0,
+            last_seen: 0,
+            padded: BTreeSet::new(),
+        }
     }
 
     /// The number of words without digits that a line shares with the template, or `None` if it does not belong to
@@ -187,6 +197,12 @@ impl Cluster {
     fn learn(&mut self, line: &[u8], words: &[Range<usize>]) {
         for (own, other) in self.words.iter_mut().zip(words).filter(|(own, _)| !own.differs) {
             own.differs = self.example[own.range.clone()] != line[other.clone()];
+        }
+
+        for (word, (own, other)) in self.words.windows(2).zip(words.windows(2)).enumerate() {
+            if self.example[own[0].range.end..own[1].range.start] != line[other[0].end..other[1].start] {
+                self.padded.insert(word);
+            }
         }
     }
 }
@@ -221,6 +237,25 @@ mod tests {
     }
 
     #[test]
+    fn a_message_has_one_template_on_any_date_and_with_any_padding() {
+        for (lines, expected) in [
+            (["Dec  9 23:59:01 gate up", "Jan 10 00:00:02 gate up"], "<_> gate up"),
+            (["Dec  9 23:59:01 h1 p1 q1 is up", "Jan 10 00:00:02 h2 p2 q2 is up"], "<_> <_> is up"),
+            (["[Sun Dec 04 04:47:44 2005] up"; 2], "[<_>] up"),
+            (["2026-12-09T10:00:00.5+01:00 up"; 2], "<_> up"),
+            (["a [09/Dec/2026:14:00:00] up"; 2], "a [<_>] up"),
+            (["took   5  1 ms", "took 100 20 ms"], "took <_> ms"),
+            (["disk sda   [is full]", "disk data [is full]"], "disk <_> [is full]"),
+            (["disk:   full", "disk: full"], "disk:<_>full"),
+        ] {
+            assert_eq!(mine(&lines.repeat(10)), [(expected.to_owned(), 20)]);
+
+            let filter = Filter::filter(expected).unwrap();
+            assert!(lines.iter().all(|line| filter.is_match(line.as_bytes())), "{expected}");
+        }
+    }
+
+    #[test]
     fn a_list_of_values_is_one_wildcard_whatever_its_length() {
         let line = |items| format!("delete{}", String::from_iter((0..items).map(|n| format!(" blk_{n}"))));
         assert_eq!(mine(&[&line(100), &line(40)]), [("delete <_>".to_owned(), 2)]);
@@ -252,15 +287,15 @@ mod tests {
     /// The fragments that every line of each kind of test data contains, in order.
     const TEMPLATES: [&[&str]; KINDS] = [
         &["D WindowManager: <_> token=<_>, visible=<_>"],
-        &["[Sun Dec 04 <_> 2005] [", "] mod_jk child <_> <_> in state <_>"],
+        &["[<_>] [", "] mod_jk child <_> <_> in state <_>"],
         &["RAS KERNEL ", " <_> parity error corrected"],
         &[" dfs.DataNode$PacketResponder: <_> <_> for block <_> terminating"],
         &["unix.hw state_change.unavailable <_> 1 Component State Change: <_> <_>"],
         &["[AsyncDispatcher] org.apache.hadoop.mapreduce.<_>: <_> <_>"],
         &["|Step_LSC|<_>|<_> <_>"],
-        &["Jun 14 <_> combo sshd(pam_unix)[<_>]: <_> failure; logname= uid=0 euid=0 rhost=<_> user=<_>"],
-        &["Jul  1 <_> <_> kernel[0]: ARPT: <_>: <_>::<_>(): <_>"],
-        &["Dec 10 <_> LabSZ sshd[<_>]: Failed password for invalid user <_> from <_> port <_> ssh2"],
+        &["<_> combo sshd(pam_unix)[<_>]: <_> failure; logname= uid=0 euid=0 rhost=<_> user=<_>"],
+        &["<_> <_> kernel[0]: ARPT: <_>: <_>::<_>(): <_>"],
+        &["<_> LabSZ sshd[<_>]: Failed password for invalid user <_> from <_> port <_> ssh2"],
         &[
             "nova-api.log ",
             "nova.osapi_compute.wsgi [<_>] <_> \"GET /v2/servers/<_> HTTP/1.1\" status: <_> len: <_> time: <_>",

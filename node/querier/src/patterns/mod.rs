@@ -7,6 +7,7 @@
 pub mod miner;
 mod sampler;
 pub mod template;
+pub(crate) mod timestamp;
 pub mod words;
 
 use std::cmp::Reverse;

@@ -14,19 +14,65 @@ pub fn render(cluster: &Cluster) -> String {
     let mut out = Vec::with_capacity(cluster.example.len());
     let mut at = 0;
     let mut word = 0;
+    // The filter does not backtrack, so after text with repeated spaces, a wildcard between two spaces could be empty and fail.
+    // This is how many more wildcards in a row are safe.
+    let mut wildcards_left = usize::MAX;
+
     while word < variable.len() {
         let last = if variable[word] { end_of_run(cluster, &variable, word) } else { word };
         let range = cluster.words[word].range.start..cluster.words[last].range.end;
-        out.extend_from_slice(&cluster.example[at..range.start]);
-        match variable[word] {
-            true => out.extend_from_slice(WILDCARD.as_bytes()),
-            false => out.extend_from_slice(&cluster.example[range.clone()]),
+        let separator = &cluster.example[at..range.start];
+        let is_in_row =
+            variable[word] && ends_with_wildcard(&out) && separator.iter().all(|byte| *byte == b' ');
+
+        if !is_in_row || wildcards_left > 0 {
+            wildcards_left = if is_in_row { wildcards_left - 1 } else { usize::MAX };
+            if word > 0 && cluster.padded.contains(&(word - 1)) {
+                push_padded(&mut out, separator, variable[word]);
+                wildcards_left = 0;
+            } else {
+                out.extend_from_slice(separator);
+            }
         }
+
+        let text = &cluster.example[range.clone()];
+        match variable[word] {
+            true => push_wildcard(&mut out),
+            false => out.extend_from_slice(text),
+        }
+        if text.contains(&b' ') {
+            wildcards_left = wildcards_left.min(1);
+        }
+
         at = range.end;
         word = last + 1;
     }
     out.extend_from_slice(&cluster.example[at..]);
     String::from_utf8_lossy(&out).into_owned()
+}
+
+fn ends_with_wildcard(out: &[u8]) -> bool {
+    out.ends_with(WILDCARD.as_bytes())
+}
+
+fn push_wildcard(out: &mut Vec<u8>) {
+    if !ends_with_wildcard(out) {
+        out.extend_from_slice(WILDCARD.as_bytes());
+    }
+}
+
+/// Appends a separator whose spaces vary. A neighboring wildcard takes them, or else a new one.
+fn push_padded(out: &mut Vec<u8>, separator: &[u8], is_before_wildcard: bool) {
+    let mut parts = separator.split(|byte| *byte == b' ');
+    let head = parts.next().unwrap_or_default();
+    let tail = parts.next_back().unwrap_or_default();
+
+    out.extend_from_slice(head);
+    match is_before_wildcard && tail.is_empty() || ends_with_wildcard(out) {
+        true => out.push(b' '),
+        false => push_wildcard(out),
+    }
+    out.extend_from_slice(tail);
 }
 
 fn variable_words(cluster: &Cluster) -> Vec<bool> {

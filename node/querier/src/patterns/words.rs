@@ -1,11 +1,13 @@
 //! Splits a line into words and separators.
 //!
 //! Lines of one template almost always have the same separators, which form their *shape*. Only lines of the
-//! same shape are compared word by word.
+//! same shape are compared word by word. A timestamp is one word, and repeated spaces between words count as one.
 
 use std::ops::Range;
 
 use xxhash_rust::xxh3::Xxh3;
+
+use super::timestamp;
 
 /// The maximum number of words in a line. The rest of the line counts as one word.
 pub const WORDS_MAX: usize = 160;
@@ -22,6 +24,7 @@ pub fn split(line: &[u8], words: &mut Vec<Range<usize>>) -> u64 {
     let mut at = 0;
     while at < line.len() {
         let start = at;
+        at += timestamp::length(&line[at..]).unwrap_or(0);
         while at < line.len() && !is_separator(line, at) {
             at += 1;
         }
@@ -37,7 +40,10 @@ pub fn split(line: &[u8], words: &mut Vec<Range<usize>>) -> u64 {
         while at < line.len() && is_separator(line, at) {
             at += 1;
         }
-        shape.update(&line[start..at]);
+        let is_between_words = start > 0 && at < line.len();
+        for run in line[start..at].chunk_by(|one, next| is_between_words && [*one, *next] == *b"  ") {
+            shape.update(&run[..1]);
+        }
     }
     shape.digest()
 }
@@ -84,8 +90,8 @@ mod tests {
     #[test]
     fn the_shape_of_a_line_depends_on_its_punctuation_and_not_its_words() {
         let shape = |line: &str| split(line.as_bytes(), &mut Vec::new());
-        assert_eq!(shape("took 5 ms"), shape("came 17 m"));
-        for other in ["took 5 ms ", "took  5 ms", "took 5", "took=5 ms", "took 5 ms x"] {
+        assert_eq!(shape("took 5 ms"), shape("came   17 m"));
+        for other in ["took 5 ms ", "took 5", "took=5 ms", "took 5 ms x"] {
             assert_ne!(shape("took 5 ms"), shape(other), "{other}");
         }
     }

@@ -10,6 +10,7 @@ use grapevine_gossip::rpc::{Method, Refusal, RefusalCode};
 use super::SubqueryContext;
 use super::selectors::{LabelRequest, selector_of};
 use super::wire::Message;
+use crate::changes::subquery::ChangeSubquery;
 use crate::label_queries::count::CountSubquery;
 use crate::label_queries::series::{NamesSubquery, SeriesSubquery};
 use crate::merge::log_query::LogRequest;
@@ -55,6 +56,10 @@ pub(crate) async fn dispatch(
         methods::STREAM_RANGES => {
             let (request, context) = open(body, timeout)?;
             runner.run(StreamRanges::of_wire(request)?, context).await
+        }
+        methods::COUNT_CHANGES => {
+            let (request, context) = open(body, timeout)?;
+            runner.run(ChangeSubquery::of_wire(request)?, context).await
         }
         _ => {
             Err(Refusal::new(RefusalCode::UnknownMethod, format!("method `{method}` is not a query method")))

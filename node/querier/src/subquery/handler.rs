@@ -58,7 +58,7 @@ impl SubqueryHandler {
 
     /// The further methods that it handles, which are not part of the public interface.
     #[doc(hidden)]
-    pub const INTERNAL_METHODS: [Method; 7] = [
+    pub const INTERNAL_METHODS: [Method; 8] = [
         methods::WITH_CLIENT,
         methods::RESTRICTED,
         methods::VIEWED,
@@ -66,6 +66,7 @@ impl SubqueryHandler {
         methods::STREAM_RANGES,
         methods::EXPORT,
         methods::SCAN_CHUNKS,
+        methods::COUNT_CHANGES,
     ];
 
     /// Creates a handler that uses this querier.
