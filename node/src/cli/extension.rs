@@ -9,11 +9,13 @@ use std::ffi::OsString;
 use clap::{CommandFactory, FromArgMatches, Subcommand};
 
 use super::exit::Exit;
-use super::{Cli, Command, formats, global_flags, search, silence, store};
+use super::{Cli, Command, changes, formats, global_flags, search, silence, store};
 
 // A doc comment here would replace the description of the program in the help.
 #[derive(Debug, Subcommand)]
 pub(super) enum AddedCommand {
+    /// Show the messages, sources and values that changed in a time range, compared with an earlier one.
+    Changes(changes::ChangesArgs),
     /// List, add, delete or test the log formats that give lines their fields.
     Formats(formats::FormatsArgs),
     /// Add, list or expire the silences that mute alert notifications.
@@ -25,6 +27,7 @@ pub(super) enum AddedCommand {
 impl AddedCommand {
     pub(super) async fn run(self) -> anyhow::Result<Exit> {
         match self {
+            Self::Changes(args) => changes::run(args).await,
             Self::Formats(args) => formats::run(args).await,
             Self::Silence(args) => silence::run(args).await,
             Self::Store(args) => store::run(args).await,

@@ -5,6 +5,7 @@ pub mod alert;
 pub mod arguments;
 pub mod backup;
 pub mod capacity;
+mod changes;
 pub mod client;
 pub mod clock;
 pub mod cluster;

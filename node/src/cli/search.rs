@@ -56,8 +56,9 @@ pub(super) fn with_negated_terms(arguments: &[OsString]) -> Option<Vec<OsString>
             return false;
         };
         let format = word.trim_start_matches('q').strip_prefix('o').map(|rest| rest.trim_start_matches('='));
-        let is_format =
-            format.is_some_and(|name| name.is_empty() || QueryFormat::from_str(name, false).is_ok());
+        let is_format = format.is_some_and(|name| {
+            ["", "json", "table"].contains(&name) || QueryFormat::from_str(name, false).is_ok()
+        });
         word.len() > 1 && word != "help" && !is_format && !NUMERIC_FLAG.is_match(word)
     };
     let protect = |argument: &OsString| match argument.to_str().filter(is_term) {
@@ -65,7 +66,8 @@ pub(super) fn with_negated_terms(arguments: &[OsString]) -> Option<Vec<OsString>
         None => argument.clone(),
     };
     let command = arguments.get(1)?;
-    (command == "query" || command == "tail").then(|| arguments.iter().map(protect).collect())
+    (command == "query" || command == "tail" || command == "changes")
+        .then(|| arguments.iter().map(protect).collect())
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The endpoints that query logs, and their limits.
 
+pub(super) mod changes;
 mod completeness;
 pub mod cursor;
 pub mod detected;

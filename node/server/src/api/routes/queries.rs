@@ -5,7 +5,7 @@ use axum::routing::on;
 use super::class::Class;
 use super::route::{Route, Section};
 use crate::api::admin::{delete, ops};
-use crate::api::read::{detected, legacy, patterns, published, query, tail, volume};
+use crate::api::read::{changes, detected, legacy, patterns, published, query, tail, volume};
 use crate::api::write::ingest;
 
 pub(crate) static QUERIES: Section = Section {
@@ -103,6 +103,14 @@ pub(crate) static QUERIES: Section = Section {
             description: "Returns frequent line patterns and their counts. Parameters: `query`, the time \
                 range, `step`, and `min_lines` (30), below which a pattern is omitted. With `min_lines`, \
                 the query may have a pipeline.",
+        },
+        Route {
+            methods: "GET POST",
+            paths: "/changes",
+            handler: |methods| on(methods, changes::changes),
+            class: Class::QUERY,
+            description: "Returns [what changed](changes.md#api) in the lines of a log query. Parameters: \
+                `query`, the time range, and `baseline`, which is `previous` (the default), `day` or `week`.",
         },
         Route {
             methods: "GET POST",

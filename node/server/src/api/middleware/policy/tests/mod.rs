@@ -142,6 +142,7 @@ fn requests(route: &str) -> Option<Vec<String>> {
             ("query", [&logs[..], &metrics].concat(), &[("explain", "true"), ("limit", "7"), ("cursor", "")])
         }
         "/query" => ("query", metrics.to_vec(), &[("explain", "true")]),
+        "/changes" => ("query", logs, &[("baseline", "week")]),
         "/api/prom/query" | "/patterns" | "/detected_fields" | "/detected_field/{name}/values" => {
             ("query", logs, &[])
         }
