@@ -52,6 +52,11 @@ fn an_incident_is_read_and_turned_into_alerts_in_a_browser() {
     run_script("incident.cjs");
 }
 
+#[test]
+fn a_spike_is_compared_with_its_baselines_in_a_browser() {
+    run_script("changes.cjs");
+}
+
 fn run_script(name: &str) {
     let Some(modules) = tool("node/node_modules/axe-core") else { return };
     if !Path::new(CHROMIUM).exists() {

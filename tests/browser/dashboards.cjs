@@ -79,7 +79,7 @@ async function searchViews(page, site) {
   step("patterns cover the lines of the search, and narrow it");
   await page.goto(`${site.url}#view=patterns&q=lock&is=host:web1`);
   await shows(page, "lock released");
-  await becomes(async () => (await page.locator("main td.n").allInnerTexts()).sort(), ["0", "0", "1", "3"]);
+  await becomes(async () => (await page.locator("main td.n").allInnerTexts()).sort(), ["1", "3"]);
   await page.getByRole("button", { name: "a:b OR *" }).click();
   await shows(page, /^3 lines$/);
 

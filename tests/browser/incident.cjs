@@ -1,4 +1,4 @@
-// Tests reading the logs of an incident, comparing and exporting them, and making alerts from its views.
+// Tests reading the logs of an incident, exporting them, and making alerts from its views.
 const assert = require("node:assert/strict");
 const { push } = require("./site.cjs");
 const { run, step, text, shows, becomes, downloadedLines, screenshot, accessible, DESKTOP, PHONE } = require("./steps.cjs");
@@ -83,10 +83,10 @@ async function reading(page, site) {
 }
 
 async function views(page, site) {
-  step("a new pattern has the time of its first line");
-  await open(page, site, "view=patterns&zone=UTC");
-  await page.getByRole("row", { name: new RegExp(`^3 0 new, [^≈]*${new Date(ONSET).toISOString().slice(11, 19)} error checkout failed`) }).waitFor();
-  await page.getByRole("row", { name: /^1 0 new.*pool is closed.*\+\d+ lines/ }).waitFor();
+  step("patterns show the message first");
+  await open(page, site, "view=patterns");
+  await page.getByRole("row", { name: /^3 error checkout failed/ }).waitFor();
+  await page.getByRole("row", { name: /^1 .*pool is closed.*\+\d+ lines/ }).waitFor();
   await screenshot(page, "patterns");
   await fitsPhone(page, "patterns");
 
@@ -154,39 +154,20 @@ async function alerts(page, site) {
   assert.deepEqual(await firing(page, site, "view=values&by=host", "host", { Name: "Quiet", Lines: "2" }, "fewer"), ["batch-1 0", "java-1 1"]);
 }
 
-async function comparison(page, site) {
-  step("patterns are compared with the preceding period");
-  const start = NOW - 100 * MINUTE;
-  const before = ["Dec  9 23:59:01 db backup: done", "Dec  9 23:59:02 db health check passed"];
-  const after = ["Dec 10 00:00:00 db ERROR (disk) is full", "Dec 10 00:00:01 db health check passed", "Dec 10 00:00:02 db health check passed"];
-  await push(site, [[{ app: "db" }, [...before.map((line) => [start - 10 * MINUTE, line]), ...after.map((line) => [start, line])]]]);
+async function dates(page, site) {
+  step("a message is one pattern on any date");
+  const lines = ["Dec  9 23:59:02 db health check passed", "Dec 10 00:00:01 db health check passed"];
+  await push(site, [[{ app: "db" }, lines.map((line) => [NOW - 100 * MINUTE, line])]]);
 
-  const hash = `view=patterns&is=app:db&from=${new Date(start).toISOString()}&to=${new Date(start + 10 * MINUTE).toISOString()}`;
-  const changes = () => page.locator(".patterns tbody tr").evaluateAll((all) => all.map((row) => [...row.cells].slice(0, 3).map((cell) => cell.textContent.split(",")[0]).join(" ")));
-  await open(page, site, `${hash}&q=level:error`);
-  await becomes(changes, ["1 0 new"]);
-  await open(page, site, hash);
-  await becomes(changes, ["1 0 new", "0 1 stopped", "2 1 +100%"]);
-  assert.equal((await download(page, "This table as CSV"))[2], `"<_> db backup: done","",0,"exact",1,"exact","stopped",`);
-  await button(page, "<_> db backup: done").click();
-  await becomes(() => rows(page).allTextContents(), [before[0]]);
+  await open(page, site, "view=patterns&is=app:db&t=3h");
+  await page.getByRole("row", { name: /^2 <_> db health check passed/ }).waitFor();
+  assert.deepEqual((await download(page, "This table as CSV")).slice(1), [`"<_> db health check passed","",2,"exact"`]);
 
-  step("a pattern is not new because a sample or a partial result lacks it");
-  const isBaseline = ({ pathname, searchParams }) => pathname.endsWith("/patterns") && searchParams.get("end") === `${start}000000`;
-  await page.route(isBaseline, (route) => route.fulfill({ json: { data: [], stats: { sampledOneIn: 1000, bytesProcessed: 1e9 } } }));
-  await open(page, site, hash);
-  await becomes(changes, ["≈ 1 0 new", "≈ 2 1 ≈ +100%"]);
+  step("a partial result does not make a count exact");
   await page.route(/\/query\?/, (route) => route.fulfill({ json: { data: { result: [] }, warnings: ["a node is down"] } }));
-  await open(page, site, hash);
+  await page.reload();
   await shows(page, "remain estimates: a node is down");
-  assert.deepEqual(await changes(), ["≈ 2 ≈ 0 possibly new", "≈ 1 ≈ 0 possibly new"]);
-
-  step("patterns are shown even if the preceding period cannot be read");
-  await page.unrouteAll();
-  await page.route(isBaseline, (route) => route.fulfill({ status: 504, body: "timeout" }));
-  await open(page, site, hash);
-  await shows(page, "failed to read the preceding period: timeout");
-  await page.getByRole("row", { name: "2 <_> db health check passed" }).waitFor();
+  await button(page, "≈ 2").waitFor();
   await page.unrouteAll();
 }
 
@@ -279,5 +260,5 @@ async function appearance(page, site) {
 
 void run({}, async ({ page, site }) => {
   await fill(site);
-  for (const part of [reading, views, alerts, comparison, grouping, calendar, typing, appearance]) await part(page, site);
+  for (const part of [reading, views, alerts, dates, grouping, calendar, typing, appearance]) await part(page, site);
 });

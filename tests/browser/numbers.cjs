@@ -113,29 +113,26 @@ async function topValues(page, lines) {
   await leadsTo(page, rows.filter({ hasText }).locator(".count"), expected);
 }
 
-async function patterns(page, all, { from, to, matching }) {
+async function patterns(page, all, { from, to }) {
   // Patterns cover the 30 days up to the newest line.
   const end = to - from > 30 * DAY ? Number(all.at(-1).t / ns(1)) + 1 : to;
   const start = Math.max(from, end - 30 * DAY);
-  const lines = matching.filter(({ t }) => ns(2 * start - end) <= t && t < ns(end));
-  const periodsOf = (group) => [group.filter(({ t }) => t >= ns(start)), group.filter(({ t }) => t < ns(start))];
+  const lines = all.filter(({ t }) => t >= ns(start));
 
   // Structured lines, which have a route, share a row whatever their level.
   const levelsOf = (format) => [...new Set(lines.filter((line) => line.format === format).map(({ level }) => level))].sort().join(", ");
   const groups = [...groupBy(lines, ({ level, format, route }) => `${format} ${route ? levelsOf(format) : level}`)];
-  const describe = ([key, group]) => `${key} ${periodsOf(group).map(({ length }) => length).join(" ")}`;
+  const describe = ([key, group]) => `${key} ${group.length}`;
 
   await button(page, "Patterns").click();
   const rows = page.locator(".patterns tbody tr");
   const formatOf = (pattern) => [/^order/, /^served/, /^job <_>$/, /^job <_> timeout$/, /^timeout in/].findIndex((start) => start.test(pattern));
-  const read = async () => (await cells(rows, ".n", ".n + .n", "td:nth-child(4)", ".fill"))
-    .map((row) => row.replace(/^(\d+ \d+) (\w+(?:, \w+)*) (.*)/, (_, counts, level, pattern) => `${formatOf(pattern)} ${level} ${counts}`));
+  const read = async () => (await cells(rows, ".n", "td:nth-child(2)", ".fill"))
+    .map((row) => row.replace(/^(\d+) (\w+(?:, \w+)*) (.*)/, (_, counts, level, pattern) => `${formatOf(pattern)} ${level} ${counts}`));
 
-  for (const [period, target] of [".code", ".n + .n .count"].entries()) {
-    await becomes(async () => (await read()).sort(), groups.map(describe).sort());
-    const chosen = pick(groups.filter(([, group]) => periodsOf(group)[period].length));
-    if (chosen) await leadsTo(page, rows.nth((await read()).indexOf(describe(chosen))).locator(target), periodsOf(chosen[1])[period]);
-  }
+  await becomes(async () => (await read()).sort(), groups.map(describe).sort());
+  const chosen = pick(groups);
+  await leadsTo(page, rows.nth((await read()).indexOf(describe(chosen))).locator(".code"), chosen[1]);
 }
 
 async function messagePatterns(page, site) {
@@ -171,6 +168,6 @@ void run({}, async ({ site, newPage }) => {
     await lists(page, lines.toReversed());
     await button(page, "Newest first").click();
     await lists(page, lines);
-    for (const check of [histogram, sidebar, download, topValues, patterns]) await check(page, lines, { from, to, width, matching: stored.filter(matches) });
+    for (const check of [histogram, sidebar, download, topValues, patterns]) await check(page, lines, { from, to, width });
   }
 });

@@ -7,13 +7,13 @@ import type { Kept, Source } from "./query";
 import type { Sort } from "./sorting";
 import { DAY, last, readRange, zone, type Range } from "./when";
 
-const SEARCH_VIEWS = ["lines", "patterns", "values", "chart"] as const;
+const SEARCH_VIEWS = ["lines", "changes", "patterns", "values", "chart"] as const;
 export const VIEWS = [...SEARCH_VIEWS, "dashboards", "alerts", "sites", "cluster", "manual"] as const;
 export type View = (typeof VIEWS)[number];
 
 /** Whether a view shows the results of the search. */
 export const isSearchView = (view: View): boolean => SEARCH_VIEWS.some((one) => one === view);
-const hasParams = (view: string): boolean => ["dashboards", "alerts", "sites", "chart", "values"].includes(view);
+const hasParams = (view: string): boolean => ["dashboards", "alerts", "sites", "changes", "chart", "values"].includes(view);
 
 /** A field that is shown as a column. The width is in characters. */
 export interface Column {

@@ -11,7 +11,7 @@ import { withoutSites } from "./sites/warnings";
 import { withCode } from "./warning";
 import { clock, brief, lasted, SECOND } from "./when";
 
-const WAYS: readonly (readonly [View, string])[] = [["lines", "Lines"], ["patterns", "Patterns"], ["values", "Top values"], ["chart", "Chart"]];
+const WAYS: readonly (readonly [View, string])[] = [["lines", "Lines"], ["changes", "What changed"], ["patterns", "Patterns"], ["values", "Top values"], ["chart", "Chart"]];
 
 function Count({ search }: { search: Search }): JSX.Element {
   const { feed, counts, warnings } = page;

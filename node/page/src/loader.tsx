@@ -7,12 +7,12 @@ import { condensed } from "./sites/warnings";
 import { withCode } from "./warning";
 import { distinct, warningsOf, type Warning } from "./warnings";
 
-/** Requests a path below `loki/api/v1/`, and records the warnings of the response. */
+/** Requests a path below `loki/api/v1/`, or below the root if it starts with a slash, and records the warnings of the response. */
 export type Fetcher = <R>(path: string, params: Params) => Promise<R>;
 
 export function fetcherOf(signal: AbortSignal | undefined, warn: (warning: Warning) => void): Fetcher {
   return async <R,>(path: string, params: Params): Promise<R> => {
-    const response = await ask<R & WarningFields>(`loki/api/v1/${path}`, params, signal);
+    const response = await ask<R & WarningFields>(path.startsWith("/") ? path.slice(1) : `loki/api/v1/${path}`, params, signal);
     warningsOf(response).forEach((warning) => warn(warning));
     return response;
   };

@@ -6,6 +6,7 @@ import { AlertsView } from "./alerts/view";
 import { needsLogin } from "./api";
 import { Bars } from "./bars";
 import { Box } from "./box";
+import { Changes } from "./changes/view";
 import { MeasureView } from "./charts/view";
 import { copy, CopyButton } from "./clipboard";
 import { Cluster } from "./cluster";
@@ -193,6 +194,7 @@ function Main(): JSX.Element {
         : page.isMetric ? <MeasureView range={range} />
         : isNothing && search.view === "lines" ? (feed.isComplete && isEmpty !== undefined ? <Nothing key={turn} search={search} /> : null)
         : search.view !== "lines" && !span ? null
+        : search.view === "changes" ? <Changes range={range} />
         : search.view === "patterns" ? <Patterns range={range} />
         : search.view !== "lines" ? <MeasureView range={range} />
         : <Lines />}
@@ -279,6 +281,7 @@ const searchKeys: Record<string, () => void> = {
   " ": () => (page.search.live ? (page.isPaused ? page.resume() : page.pause()) : list?.move(20)),
   c: () => page.selected && copy(page.selected.text),
   l: () => page.go({ view: "lines" }, true),
+  x: () => page.go({ view: "changes" }, true),
   p: () => page.go({ view: "patterns" }, true),
   d: () => {
     if (!page.selected) list?.move(1);

@@ -1,14 +1,12 @@
-// Tests how mined patterns become rows, and how rows are compared with the preceding period.
+// Tests how mined patterns become rows.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Fetcher } from "../src/loader";
-import { describeChange, precedingPeriod, verify, type Row } from "../src/patterns/comparison";
 import { groupsOf } from "../src/patterns/groups";
 import { maskTimestamps } from "../src/patterns/timestamps";
 import { escaped } from "../src/query";
 import { texts } from "./seeded";
 
-const rows = (...patterns: string[]): string[] => groupsOf(patterns.map((pattern, at) => ({ pattern, level: "info", count: 10 ** at, before: 0 }))).map(({ count, filter }) => `${count}${filter}`);
+const rows = (...patterns: string[]): string[] => groupsOf(patterns.map((pattern, at) => ({ pattern, level: "info", count: 10 ** at }))).map(({ count, filter }) => `${count}${filter}`);
 
 test("the patterns that several nodes found for one message are one row", () => {
   assert.deepEqual(rows("paid at <_> version=2.3.9", "paid at 04:25:16 version=<_>", "paid at <_> version=2.4.0"), [`111 |> "paid at <_> version=<_>"`]);
@@ -18,7 +16,7 @@ test("the patterns that several nodes found for one message are one row", () => 
 test("a row excludes the lines of more specific rows and of other levels", () => {
   assert.deepEqual(rows("job <_>", "job <_> failed"), [`10 |> "job <_> failed"`, `1 |> "job <_>" !> "job <_> failed"`]);
   assert.deepEqual(rows("<_> started", "job <_>"), [`1 |> "<_> started"`, `10 |> "job <_>" !> "<_> started"`]);
-  const levels = groupsOf(["info", "error"].map((level) => ({ pattern: "done", level, count: 1, before: 0 })));
+  const levels = groupsOf(["info", "error"].map((level) => ({ pattern: "done", level, count: 1 })));
   assert.deepEqual(levels.map(({ filter }) => filter), [` |> "done" | detected_level="info"`, ` |> "done" | detected_level="error"`]);
 });
 
@@ -35,23 +33,6 @@ test("a pattern without its timestamps is valid, and covers the original", () =>
     const masked = maskTimestamps(pattern);
     assert.ok(!masked.includes("<_><_>") && new RegExp(`^${masked.split("<_>").map(escaped).join(".+")}$`).test(pattern), pattern);
   }
-});
-
-test("a pattern that a sample lacks is new or stopped only if the whole period lacks it", async () => {
-  const range = { words: "", from: 600_000, to: 900_000 };
-  const changes = async (count: number, before: number, actual: number): Promise<string[]> => {
-    const row: Row = { pattern: "a", levels: [], filter: "", text: "", query: "", count, before, exact: {} };
-    const fetcher = (async (path) => ({ data: { result: path === "query" ? [{ value: [0, String(actual)] }] : [{ values: [["1", "a"]] }] } })) as Fetcher;
-    const estimated = describeChange(row);
-
-    await verify(fetcher, row, { range, baseline: precedingPeriod(range) }, false);
-    return [estimated, describeChange(row)];
-  };
-
-  assert.deepEqual(await changes(50, 0, 0), ["possibly new", "new"]);
-  assert.deepEqual(await changes(50, 0, 1), ["possibly new", "≈ +4,900%"]);
-  assert.deepEqual(await changes(0, 900, 0), ["possibly stopped", "stopped"]);
-  assert.deepEqual(await changes(0, 900, 1), ["possibly stopped", "≈ −99%"]);
 });
 
 test("a filter does not expect a word between the two spaces before a day", () => {

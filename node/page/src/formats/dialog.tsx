@@ -9,7 +9,7 @@ import { FormDialog } from "../form-dialog";
 import { hostOf, oneLine, SHOWN_MAX, type Line } from "../line";
 import { fetcherOf, Loader, messageOf, type Fetcher } from "../loader";
 import { page } from "../page";
-import type { Row } from "../patterns/comparison";
+import type { Row } from "../patterns/groups";
 import { FIELDS_STAGE } from "../query";
 import type { Range } from "../when";
 import { createFormat, customFormats } from "./client";

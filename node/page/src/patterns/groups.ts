@@ -7,8 +7,6 @@ export interface Mined {
   readonly pattern: string;
   readonly level: string;
   readonly count: number;
-  /** The number of lines in the preceding period. */
-  readonly before: number;
 }
 
 export interface Group extends Omit<Mined, "level"> {
@@ -19,6 +17,15 @@ export interface Group extends Omit<Mined, "level"> {
   readonly field?: string;
 }
 
+export interface Row extends Group {
+  /** The search for the row's lines. Search terms cannot express a pattern, so it is LogQL. */
+  readonly text: string;
+  /** The same with the clicked filters. */
+  readonly query: string;
+  /** The number of lines that `query` finds, once it is known. `count` is the node's estimate. */
+  exact?: number;
+}
+
 const ANY = "<_>";
 /** A placeholder or a word. Numbers that are joined as in a time or an address are one word. */
 const WORD = /(<_>|[\w.+-]+(?:(?<=\d)[:,/]\d[\w.+-]*)*)/;
@@ -27,6 +34,7 @@ interface Template extends Mined {
   readonly levels: readonly string[];
   /** Separators and words, in turn. */
   readonly parts: readonly string[];
+  /** Whether a placeholder may stand for a timestamp. */
   readonly hasTimestamp: boolean;
 }
 
@@ -58,10 +66,10 @@ function allowPadding(template: Template): Template {
 
 function templateOf(mined: Mined): Template {
   const pattern = maskTimestamps(mined.pattern);
-  return { ...mined, pattern, levels: [mined.level], parts: pattern.split(WORD), hasTimestamp: pattern !== mined.pattern };
+  return { ...mined, pattern, levels: [mined.level], parts: pattern.split(WORD), hasTimestamp: pattern !== mined.pattern || pattern.startsWith(ANY) };
 }
 
-/** Each node and period is mined separately, so a value can be constant in one pattern and a placeholder in another. */
+/** Each node is mined separately, so a value can be constant in one pattern and a placeholder in another. */
 function unifyAll(inputs: readonly Template[], acrossLevels: boolean): Template[] {
   let templates: Template[] = [];
   for (let next of inputs) {
@@ -70,7 +78,7 @@ function unifyAll(inputs: readonly Template[], acrossLevels: boolean): Template[
       if (!parts || constants(parts) < 0.6 * Math.max(constants(other.parts), constants(next.parts))) return true;
       const levels = [...new Set([...other.levels, ...next.levels])].sort();
       const hasTimestamp = other.hasTimestamp || next.hasTimestamp;
-      next = { pattern: parts.join("").replace(/(<_>)+/g, ANY), parts, hasTimestamp, level: next.level, levels, count: other.count + next.count, before: other.before + next.before };
+      next = { pattern: parts.join("").replace(/(<_>)+/g, ANY), parts, hasTimestamp, level: next.level, levels, count: other.count + next.count };
       return false;
     });
     templates.push(next);

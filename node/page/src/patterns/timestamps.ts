@@ -1,4 +1,4 @@
-// Replaces the dates and times in a mined pattern. They are often constant within one period, and would match no line of another.
+// Replaces the dates and times that nodes and sites before release 0.4.0 leave in a mined pattern.
 
 const MONTH = "(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)";
 const WEEKDAY = "(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)";

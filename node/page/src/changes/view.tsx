@@ -1,0 +1,50 @@
+// The What changed view: asks the node how the search's lines differ from those of a baseline.
+
+import type { JSX } from "preact";
+import { bounds } from "../api";
+import { Select } from "../charts/controls";
+import { Loader, type Fetcher } from "../loader";
+import { many } from "../number";
+import { page } from "../page";
+import { offerTable } from "../save";
+import { OfferTable, TableDownload } from "../table-download";
+import { brief, zone, type Range } from "../when";
+import { BASELINES, csvRows, toMs, type Baseline, type Comparison, type Period } from "./model";
+import { ChangeTable } from "./table";
+
+async function loadChanges(fetcher: Fetcher, range: Range, baseline: Baseline): Promise<JSX.Element> {
+  const { data } = await fetcher<{ data: Comparison }>("/changes", { query: page.query, ...bounds(range.from, range.to), baseline });
+  const describe = (lines: number, { start, end }: Period): string =>
+    `${data.exact ? "" : "at least "}${many(lines, "line")} from ${brief(toMs(start))} to ${brief(toMs(end))}`;
+
+  return (
+    <>
+      <p>Compared {describe(data.count, data.selected)} with {describe(data.baselineCount, data.baseline)}.</p>
+      {data.truncated && <p>There are too many messages or changes to consider all. Narrow the search to see more.</p>}
+      {data.changes.length > 0
+        ? <ChangeTable rows={data.changes} comparison={data} />
+        : <p role="status"><b>Nothing stands out{!data.exact && " in the available lines"}.</b> If the problem began earlier, try another baseline.</p>}
+      {data.ordinary.length > 0 && (
+        <details>
+          <summary>{many(data.ordinary.length, "recurring or rare difference")}</summary>
+          <ChangeTable rows={data.ordinary} comparison={data} />
+        </details>
+      )}
+      <OfferTable.Provider value={offerTable}><TableDownload name="changes" time={range.from} rows={() => csvRows(data)} /></OfferTable.Provider>
+    </>
+  );
+}
+
+export function Changes({ range }: { readonly range: Range }): JSX.Element {
+  const { params } = page.search;
+  const baseline = params.baseline === "day" || params.baseline === "week" ? params.baseline : "previous";
+
+  return (
+    <div class="page changes-view">
+      <div class="controls">
+        <Select<Baseline> label="Compare with" value={baseline} options={BASELINES} change={(next) => page.go({ params: { ...params, baseline: next } }, true)} />
+      </div>
+      <Loader inputs={[page.turn, zone.name, baseline]} load={(fetcher) => loadChanges(fetcher, range, baseline)} />
+    </div>
+  );
+}

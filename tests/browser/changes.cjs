@@ -1,0 +1,80 @@
+// Tests the What changed view, from a spike in the histogram to the lines of a row.
+const assert = require("node:assert/strict");
+const { push } = require("./site.cjs");
+const { run, step, text, shows, becomes, downloadedLines, accessible, DESKTOP, PHONE } = require("./steps.cjs");
+
+const MINUTE = 60_000;
+const LENGTH = 10 * MINUTE;
+const START = (Math.floor(Date.now() / LENGTH) - 2) * LENGTH;
+const ERROR = "<_> postgres[<_>]: ERROR: could not extend file \"<_>\": No space left on device";
+
+const button = (page, name) => page.getByRole("button", { name, exact: true });
+const between = (from, to) => `zone=UTC&from=${new Date(from).toISOString()}&to=${new Date(to).toISOString()}`;
+const rows = (page) => page.locator(".result > .changes tbody tr:first-child")
+  .evaluateAll((all) => all.map((row) => [...row.querySelectorAll("b, button")].map((cell) => cell.textContent).join(" ")));
+
+async function fill(site) {
+  const stream = (host, start, count, line) => [{ host }, Array.from({ length: count }, (_, at) => [start + Math.floor((at * LENGTH) / count), line(at)])];
+  const usual = (start, failsOneIn) => [
+    stream("web1", start, 300, (at) => JSON.stringify({ msg: "request served", status: at % failsOneIn ? 200 : 503 })),
+    stream("db2", start, 10, (at) => `checkpoint ${at} complete`),
+  ];
+
+  await push(site, [
+    ...[1, 2, 3, 144].flatMap((age) => [...usual(START - age * LENGTH, 100), stream("ups", START - age * LENGTH, age === 144 ? 30 : 20, () => "battery ok")]),
+    ...[0, 6].map((age) => stream("batch", START - age * LENGTH, 40, (at) => `archived file ${at}`)),
+    ...usual(START, 3),
+    stream("db2", START, 900, (at) => `Dec 10 14:00:00 db2 postgres[${at}]: ERROR: could not extend file "base/${at}": No space left on device`),
+  ]);
+}
+
+void run({}, async ({ page, site }) => {
+  await fill(site);
+
+  step("one click explains a selected spike");
+  await page.goto(`${site.url}#${between(START - 3 * LENGTH, START + LENGTH)}`);
+  await becomes(() => text(page, ".head h1"), "2,240 lines");
+  const { x, y, width } = await page.locator(".times svg").boundingBox();
+  await page.mouse.move(x + width * 0.75 + 2, y + 10);
+  await page.mouse.down();
+  await page.mouse.move(x + width - 2, y + 10, { steps: 3 });
+  await page.mouse.up();
+  await button(page, "What changed").click();
+  await becomes(() => rows(page), [`new 900 0 ${ERROR}`, "more 100 3 status=503", "silent 0 20 host=ups"]);
+  await page.getByRole("row", { name: "910 10 host=db2 73% of lines, before 3%" }).waitFor();
+  await shows(page, new RegExp(`^first at .*${new Date(START).toISOString().slice(11, 16)}$`));
+
+  step("an hourly job is set aside");
+  await page.getByText("1 recurring or rare difference").click();
+  await page.getByRole("row", { name: "new (recurring) 40 0 archived file" }).waitFor();
+  await accessible(page, "changes");
+  await page.setViewportSize(PHONE.viewport);
+  await accessible(page, "changes on a phone");
+  await page.setViewportSize(DESKTOP.viewport);
+
+  step("the table downloads, and each count leads to its lines");
+  await button(page, "Download").click();
+  assert.match((await downloadedLines(button(page, "This table as CSV"))).join("\n"), /^2,"more","significant","field","status","503",100,3,"exact","\{/m);
+  for (const [name, count] of [[ERROR, 900], ["3", 3], ["host=ups", 20]]) {
+    await button(page.locator(".changes"), name).click();
+    await page.locator(".lines li").first().waitFor();
+    await becomes(() => text(page, ".head h1"), `${count} lines`);
+    await page.goBack();
+  }
+
+  step("the baseline is in the URL, and one without stored lines proves nothing");
+  await page.getByLabel("Compare with").selectOption("day");
+  await page.reload();
+  await page.getByRole("row", { name: "silent 0 30 host=ups" }).waitFor();
+  await page.getByLabel("Compare with").selectOption("week");
+  await shows(page, "begin after the start of the baseline");
+  assert.equal((await rows(page))[0], `possibly new 900+ 0+ ${ERROR}`);
+
+  step("an error is new if the search finds nothing in the baseline");
+  await page.goto(`${site.url}#view=changes&q=level:error&${between(START, START + LENGTH)}`);
+  await becomes(() => rows(page), [`new 900 0 ${ERROR}`]);
+
+  step("nothing stands out in a quiet period");
+  await page.goto(`${site.url}#view=changes&${between(START - LENGTH, START)}`);
+  await shows(page, "Nothing stands out.");
+});
