@@ -390,3 +390,29 @@ fn a_bucket_with_a_private_ca_is_read_with_the_tls_settings_of_either_client() {
         loki.import(&node, &[], code, &[text]);
     }
 }
+
+#[test]
+fn the_encryption_and_the_storage_class_of_the_bucket_are_translated() {
+    let dir = TempDir::new().unwrap();
+    let file = dir.path().join("loki.yaml");
+
+    for (storage, expected) in [
+        ("aws: {sse: {type: SSE-KMS, kms_key_id: k}}", "sse = \"SSE-KMS\"\nsse_kms_key_id = \"k\""),
+        ("aws: {sse_encryption: true}", "sse = \"SSE-S3\""),
+        ("object_store: {s3: {storage_class: STANDARD_IA}}", "storage_class = \"STANDARD_IA\""),
+        ("aws: {storage_class: GLACIER}", "cannot be read"),
+    ] {
+        let schema =
+            "schema_config: {configs: [{from: 2020-01-01, store: tsdb, object_store: s3, schema: v13}]}";
+        let bucket = "s3: {bucketnames: l, bucket_name: l, endpoint: 'http://127.0.0.1:1', \
+                      access_key_id: a, secret_access_key: b}";
+        let common = format!("common: {{storage: {{{bucket}, object_store: {{{bucket}}}}}}}");
+        write(&file, format!("{schema}\n{common}\nstorage_config: {{{storage}}}"));
+        let text = printed(
+            &Command::new(GRAPEVINE).args(["import", "loki", "--settings"]).arg(&file).output().unwrap(),
+        );
+
+        assert!(text.contains(expected), "{text}");
+        grapevine::config::Config::load(&text, [], []).unwrap();
+    }
+}

@@ -30,6 +30,8 @@ mod basics;
 mod browser;
 /// Sources of S3 credentials.
 mod bucket_keys;
+/// Buckets at different providers.
+mod buckets;
 /// "What changed" on a node, in a cluster and on a hub.
 mod changes;
 /// Real clients from PyPI, npm and crates.io.

@@ -14,7 +14,7 @@ use crate::harness::until;
 use crate::harness::workload::START;
 
 /// Runs the worker, and returns its error.
-fn run_move(node: &Node) -> Result<(), String> {
+pub fn run_move(node: &Node) -> Result<(), String> {
     let output = node.run(&["workers", "run", "move"]);
     if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
 }

@@ -23,6 +23,7 @@ pub struct S3 {
     root: TempDir,
     host: String,
     port: u16,
+    secret: &'static str,
     process: Option<Child>,
 }
 
@@ -39,15 +40,23 @@ impl S3 {
         std::fs::create_dir(root.path().join(BUCKET)).unwrap();
         // The port is free now, and is unlikely to be taken before the server binds it.
         let port = TcpListener::bind((host, 0)).unwrap().local_addr().unwrap().port();
-        let mut server = S3 { program, root, host: host.to_owned(), port, process: None };
+        let mut server = S3 { program, root, host: host.to_owned(), port, secret: SECRET, process: None };
         server.bring_back();
         Some(server)
+    }
+
+    /// Restarts the server with another secret access key.
+    pub fn change_secret(&mut self, secret: &'static str) {
+        self.take_away();
+        self.secret = secret;
+        self.bring_back();
     }
 
     /// Ends an outage.
     pub fn bring_back(&mut self) {
         let port = self.port.to_string();
-        let arguments = ["--host", &self.host, "--port", &port, "--access-key", KEY, "--secret-key", SECRET];
+        let arguments =
+            ["--host", &self.host, "--port", &port, "--access-key", KEY, "--secret-key", self.secret];
         let mut command = Command::new(&self.program);
         command.args(arguments).arg(self.root.path()).stdout(Stdio::null()).stderr(Stdio::null());
         self.process = Some(command.spawn().unwrap());

@@ -61,3 +61,28 @@ async fn a_node_that_a_program_puts_together_by_hand_takes_lines_in_and_answers(
     working.abort();
     keeping.abort();
 }
+
+#[test]
+fn assigning_a_setting_or_a_section_keeps_the_settings_without_a_field() {
+    let loaded = Config::load("cold.store = '/cold'", [], []).unwrap();
+    let assignments: [fn(&mut Config, Config); 6] = [
+        |config, other| config.cluster.peers = other.cluster.peers,
+        |config, other| config.cluster = other.cluster,
+        |config, other| config.ldap = other.ldap,
+        |config, other| config.oidc = other.oidc,
+        |config, other| config.site = other.site,
+        |config, other| *config = Config { cluster: other.cluster, s3: other.s3, ..config.clone() },
+    ];
+
+    for other in
+        [Config::default(), Config::load("cluster.peers = 'a'\ncold.store = '/other'", [], []).unwrap()]
+    {
+        for assign in assignments {
+            let mut config = loaded.clone();
+            assign(&mut config, other.clone());
+            assert!(config.to_toml().contains(r#"store = "/cold""#));
+        }
+    }
+    assert_ne!(loaded, Config::unsaid());
+    assert_eq!(loaded.cluster, Config::unsaid().cluster);
+}

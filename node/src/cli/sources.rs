@@ -101,7 +101,7 @@ pub(super) struct Sources {
 
 /// Settings whose value can be a systemd credential of the same name, as in
 /// `LoadCredential=s3.secret_access_key:…`.
-pub(super) const CREDENTIALS: [&str; 9] = [
+pub(super) const CREDENTIALS: [&str; 18] = [
     "cluster.join",
     "cluster.key",
     "ldap.bind_password",
@@ -109,6 +109,15 @@ pub(super) const CREDENTIALS: [&str; 9] = [
     "s3.access_key_id",
     "s3.secret_access_key",
     "s3.session_token",
+    "cold_s3.access_key_id",
+    "cold_s3.secret_access_key",
+    "cold_s3.session_token",
+    "previous_s3.access_key_id",
+    "previous_s3.secret_access_key",
+    "previous_s3.session_token",
+    "backup_s3.access_key_id",
+    "backup_s3.secret_access_key",
+    "backup_s3.session_token",
     "site.join",
     "site.proxy",
 ];

@@ -1,5 +1,6 @@
-//! How the client of a bucket verifies the server, and where it gets a new access key.
+//! How the client of a bucket verifies the server, where it gets a new access key, and what it requests for uploads.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +16,8 @@ use super::S3Options;
 /// How long an access key is used before its source is read again.
 const KEY_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// A key that replaces the one from the source.
-pub(super) type AssignedKey = Arc<std::sync::Mutex<Option<S3Options>>>;
+/// The keys that replace those from the sources, by name.
+pub(super) type AssignedKey = Arc<std::sync::Mutex<BTreeMap<&'static str, S3Options>>>;
 type KeySource = Arc<dyn Fn() -> Option<S3Options> + Send + Sync>;
 
 /// Options of the client for a bucket.
@@ -26,6 +27,18 @@ pub struct S3Client {
     pub(super) tls: Option<rustls::ClientConfig>,
     keys: Option<KeySource>,
     pub(super) assigned: AssignedKey,
+    key_name: &'static str,
+    pub(super) uploads: UploadOptions,
+}
+
+/// The headers of new objects. `None` leaves the choice to the bucket.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct UploadOptions {
+    /// `AES256` or `aws:kms`.
+    pub encryption: Option<String>,
+    pub kms_key_id: Option<String>,
+    pub storage_class: Option<String>,
 }
 
 impl fmt::Debug for S3Client {
@@ -45,7 +58,20 @@ impl S3Client {
     #[must_use]
     pub fn with_key_source(self, current: impl Fn() -> Option<S3Options> + Send + Sync + 'static) -> Self {
         let assigned = self.assigned.clone();
-        S3Client { keys: Some(Arc::new(move || assigned.lock().ok()?.clone().or_else(&current))), ..self }
+        let name = self.key_name;
+        let source = move || {
+            let key = assigned.lock().ok()?.get(name).cloned();
+            key.or_else(&current)
+        };
+
+        S3Client { keys: Some(Arc::new(source)), ..self }
+    }
+
+    /// A client for one of a node's buckets. The store of any sibling can replace its key by `key_name`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sibling(&self, key_name: &'static str, uploads: UploadOptions) -> Self {
+        S3Client { assigned: self.assigned.clone(), key_name, uploads, ..S3Client::default() }
     }
 
     /// The provider that starts with the access key of `options`, if there is one.
@@ -60,7 +86,13 @@ impl S3Client {
 impl super::ChunkStore {
     /// Replaces the access key of all buckets that were opened with the same client, if that has a key source.
     pub fn set_access_key(&self, key: S3Options) {
-        *self.assigned_key.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(key);
+        self.set_named_access_key("", key);
+    }
+
+    /// Replaces the access key of the buckets whose client is a sibling with this name.
+    #[doc(hidden)]
+    pub fn set_named_access_key(&self, name: &'static str, key: S3Options) {
+        self.assigned_key.lock().unwrap_or_else(std::sync::PoisonError::into_inner).insert(name, key);
     }
 }
 

@@ -32,7 +32,7 @@ impl ErrorKind {
             ErrorKind::NotFound => "the object does not exist",
             ErrorKind::Denied => {
                 "access is denied; check the credentials (`AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`, or \
-                 `[s3]` in the configuration) and their permissions"
+                 `[s3]` or the bucket's own section in the configuration) and their permissions"
             }
             ErrorKind::Invalid => "the request is invalid",
             ErrorKind::DiskFull => "its disk is full; free up space there",
@@ -103,8 +103,8 @@ fn mentions(error: &(dyn std::error::Error + 'static), text: &str) -> bool {
 
 /// Describes the problem and the remedy, using the store's response if it is more specific than the kind.
 fn hint(kind: ErrorKind, source: &(dyn std::error::Error + 'static)) -> &'static str {
-    const REGION: &str =
-        "the bucket is in another region; set the correct region in `s3.region` (`AWS_REGION`)";
+    const REGION: &str = "the bucket is in another region; set the correct region in `s3.region` (`AWS_REGION`) \
+         or in the bucket's own section";
     let answer = Answer::of(source);
     match answer.as_ref().and_then(Answer::code).unwrap_or_default() {
         "NoSuchBucket" => {
@@ -116,11 +116,22 @@ fn hint(kind: ErrorKind, source: &(dyn std::error::Error + 'static)) -> &'static
         "ExpiredToken" | "InvalidToken" => {
             "the temporary credentials have expired or are invalid; renew them"
         }
+        "AccessDenied" if mentions(source, "performing PUT") || mentions(source, "performing POST") => {
+            "access is denied; check the credentials and their permissions, and if the bucket policy requires \
+             server-side encryption, set `sse` and `sse_kms_key_id` in `[s3]` or in the bucket's own section"
+        }
+        "InvalidStorageClass" => "the store does not offer this storage class; change `storage_class`",
+        code if code.to_ascii_lowercase().starts_with("kms")
+            || (code == "NotImplemented" && mentions(source, "ncryption")) =>
+        {
+            "server-side encryption failed; check `sse`, `sse_kms_key_id` and the store's key service"
+        }
         "InvalidObjectState" => {
             "the object is archived; restore it, and remove the lifecycle rule that archives packs"
         }
         _ if mentions(source, "invalid peer certificate") => {
-            "its TLS certificate was rejected; check its name and dates, and set `s3.ca_cert` for a private CA"
+            "its TLS certificate was rejected; check its name and dates, and set `s3.ca_cert` for a private CA, \
+             or `ca_cert` in the bucket's own section"
         }
         _ if mentions(source, "received corrupt message") => {
             "the TLS handshake failed; if the server has no TLS, start `s3.endpoint` with `http://`"
@@ -156,7 +167,7 @@ impl Answer {
     }
 
     /// The S3 error code.
-    fn code(&self) -> Option<&str> {
+    pub(super) fn code(&self) -> Option<&str> {
         let (_, rest) = self.body.split_once("<Code>")?;
         rest.split_once("</Code>").map(|(code, _)| code.trim())
     }

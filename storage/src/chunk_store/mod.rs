@@ -35,7 +35,6 @@ use bytes::Bytes;
 use futures_util::TryStreamExt;
 use grapevine_macros::compile_once;
 use object_store::local::LocalFileSystem;
-use object_store::multipart::MultipartStore;
 use object_store::path::Path as Key;
 use object_store::{
     GetOptions, GetRange, OBJECT_STORE_COALESCE_DEFAULT, ObjectStore, ObjectStoreExt, coalesce_ranges,
@@ -43,7 +42,7 @@ use object_store::{
 use tokio::time::{Instant, timeout};
 
 pub use self::backoff::{Backoff, BackoffPolicy};
-pub use self::client::S3Client;
+pub use self::client::{S3Client, UploadOptions};
 use self::error::{Answer, Failure, invalid, of_file, of_store};
 pub use self::error::{ErrorKind, StoreError, TierUnavailable};
 pub use self::location::{BadLocation, S3Options, StoreLocation};
@@ -51,7 +50,7 @@ use self::mount_point::EmptyStore;
 pub use self::profile::BadProfile;
 use self::threads::{Limited, Threads};
 pub use self::tier::{Tier, TierRole};
-use self::upload::Unfinished;
+use self::upload::{Bucket, Unfinished};
 use crate::durable;
 
 /// The minimum average upload rate, in bytes per second. It detects a store that accepts data but never responds. A
@@ -101,8 +100,7 @@ pub struct ChunkStore {
 
 struct Inner {
     store: Arc<dyn ObjectStore>,
-    /// The same store, if it supports resumable multipart uploads.
-    parts: Option<Arc<dyn MultipartStore>>,
+    bucket: Option<Bucket>,
     unfinished: Mutex<Option<Unfinished>>,
     /// The prefix of every key.
     prefix: String,
@@ -159,9 +157,14 @@ impl ChunkStore {
     ) -> Result<Self, StoreError> {
         let opened = match location {
             StoreLocation::Directory(root) => Self::open_directory(root, options),
-            StoreLocation::S3(s3) => s3::open(s3, client).map(|store| {
-                let parts: Arc<dyn MultipartStore> = store.clone();
-                Self::new(store, Some(parts), &s3.prefix, None, options)
+            StoreLocation::S3(s3) => s3::open(s3, client).and_then(|store| {
+                let bucket = Bucket {
+                    parts: store.clone(),
+                    repeating_encryption: s3::open_repeating_encryption(s3, client)?,
+                    needs_repeating: false.into(),
+                    storage_class: client.uploads.storage_class.clone(),
+                };
+                Ok(Self::new(store, Some(bucket), &s3.prefix, None, options))
             }),
         };
         let key = || match location {
@@ -201,7 +204,7 @@ impl ChunkStore {
 
     fn new(
         store: Arc<dyn ObjectStore>,
-        parts: Option<Arc<dyn MultipartStore>>,
+        bucket: Option<Bucket>,
         prefix: &str,
         directory: Option<Directory>,
         options: StoreOptions,
@@ -211,7 +214,7 @@ impl ChunkStore {
         let unfinished = Mutex::default();
         let inner = Inner {
             store,
-            parts,
+            bucket,
             unfinished,
             prefix,
             directory,

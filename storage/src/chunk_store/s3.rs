@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
-use object_store::{ClientOptions, RetryConfig};
+use object_store::multipart::MultipartStore;
+use object_store::{ClientOptions, HeaderMap, HeaderValue, RetryConfig};
 
 use super::S3Client;
-use super::error::{ErrorKind, Failure, invalid};
+use super::error::{ErrorKind, Failure, invalid, of_store};
 use super::location::S3Options;
 use super::versions::Versions;
 
@@ -15,11 +16,44 @@ pub(super) fn open(options: &S3Options, client: &S3Client) -> Result<Arc<AmazonS
     open_with(options, client, Versions::with_tls(client.tls.clone()))
 }
 
+/// Creates a client that sends the encryption headers with every request, if there are any.
+pub(super) fn open_repeating_encryption(
+    options: &S3Options,
+    client: &S3Client,
+) -> Result<Option<Arc<dyn MultipartStore>>, Failure> {
+    let mut headers = HeaderMap::new();
+    for (name, value) in [
+        ("x-amz-server-side-encryption", &client.uploads.encryption),
+        ("x-amz-server-side-encryption-aws-kms-key-id", &client.uploads.kms_key_id),
+    ] {
+        if let Some(value) = value {
+            headers.insert(name, HeaderValue::from_str(value).map_err(|error| invalid(error.to_string()))?);
+        }
+    }
+    if headers.is_empty() {
+        return Ok(None);
+    }
+
+    let http = ClientOptions::new().with_default_headers(headers);
+    let store: Arc<dyn MultipartStore> =
+        build(options, client, Versions::with_tls(client.tls.clone()), http)?;
+    Ok(Some(store))
+}
+
 /// Creates the client with an observer that detects bucket versioning.
 pub(super) fn open_with(
     options: &S3Options,
     settings: &S3Client,
     versions: Versions,
+) -> Result<Arc<AmazonS3>, Failure> {
+    build(options, settings, versions, ClientOptions::new())
+}
+
+fn build(
+    options: &S3Options,
+    settings: &S3Client,
+    versions: Versions,
+    http: ClientOptions,
 ) -> Result<Arc<AmazonS3>, Failure> {
     // This fails only if a provider is already installed, which is fine.
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -27,7 +61,7 @@ pub(super) fn open_with(
     // An `http://` endpoint explicitly opts out of TLS.
     let is_plain = endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http://"));
     let retries = RetryConfig { max_retries: 0, ..RetryConfig::default() };
-    let client = ClientOptions::new().with_timeout_disabled().with_allow_http(options.allow_http || is_plain);
+    let client = http.with_timeout_disabled().with_allow_http(options.allow_http || is_plain);
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(&options.bucket)
         .with_virtual_hosted_style_request(!options.path_style)
@@ -42,7 +76,11 @@ pub(super) fn open_with(
     if options.checksums {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
+    // The type of the keys for encryption is private.
+    let named = |name: &str| name.parse::<AmazonS3ConfigKey>().map_err(of_store);
     let set = [
+        (named("server_side_encryption")?, &settings.uploads.encryption),
+        (named("sse_kms_key_id")?, &settings.uploads.kms_key_id),
         (AmazonS3ConfigKey::Endpoint, &endpoint),
         (AmazonS3ConfigKey::Region, &options.region),
         (AmazonS3ConfigKey::AccessKeyId, &options.access_key_id),

@@ -69,8 +69,10 @@ async fn serve(mut client: TcpStream, answers: Answers, asked: &Mutex<Vec<String
     let mut body = vec![0; head.lines().find_map(length).unwrap_or(0)];
     client.read_exact(&mut body).await.unwrap();
     let line = head.split(" HTTP/").next().unwrap().to_owned();
+    // A policy requires encryption in each request for these objects.
+    let is_denied = line.contains("/encrypted/") && !head.contains("x-amz-server-side-encryption: ");
     asked.lock().unwrap().push(head);
-    let (status, text) = answers(&line);
+    let (status, text) = if is_denied { (403, error("AccessDenied")) } else { answers(&line) };
     let text = if line.starts_with("HEAD") { String::new() } else { text };
     // The bucket keeps versions of these objects.
     let is_hidden = line.starts_with("DELETE") && line.contains("/versioned/");
@@ -208,4 +210,46 @@ async fn an_assigned_key_replaces_the_one_from_the_source() {
         }
     };
     tokio::time::timeout(Duration::from_secs(60), rotation).await.unwrap();
+}
+
+#[tokio::test]
+async fn encryption_and_the_storage_class_are_requested_once_unless_a_part_is_denied() {
+    let server = StandIn::start(|_| (200, "<R><UploadId>u</UploadId><ETag>e</ETag></R>".to_owned())).await;
+    let [encryption, kms_key_id, storage_class] =
+        ["aws:kms", "k", "GLACIER_IR"].map(|text| Some(text.to_owned()));
+    let client = super::S3Client::default()
+        .sibling("", super::UploadOptions { encryption, kms_key_id, storage_class });
+    let location = StoreLocation::S3(server.bucket(with_keys()));
+    let store = ChunkStore::open_with(&location, StoreOptions::default(), &client).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+
+    for (bytes, requests) in [(1, 1), (super::upload::PART_BYTES + 1, 4)] {
+        file.as_file().set_len(bytes).unwrap();
+        store.put_file("t/a.gz", file.path()).await.unwrap();
+
+        let heads = server.heads();
+        assert_eq!(heads.len(), requests);
+        for header in ["-encryption: aws:kms\r", "-kms-key-id: k\r", "-storage-class: GLACIER_IR\r"] {
+            assert!(heads[0].contains(header) && !heads[1..].concat().contains(header), "{heads:?}");
+        }
+    }
+
+    for requests in [5, 4] {
+        store.put_file("encrypted/a.gz", file.path()).await.unwrap();
+        assert_eq!(server.heads().len(), requests);
+    }
+}
+
+#[tokio::test]
+async fn only_a_denied_upload_mentions_the_encryption_policy() {
+    let server = StandIn::start(|_| (403, error("AccessDenied"))).await;
+    let store = server.store(with_keys());
+    let file = tempfile::NamedTempFile::new().unwrap();
+
+    for bytes in [1, super::upload::PART_BYTES + 1] {
+        file.as_file().set_len(bytes).unwrap();
+        let error = store.put_file("t/a.gz", file.path()).await.unwrap_err().to_string();
+        assert!(error.contains("policy requires server-side encryption"), "{error}");
+    }
+    assert!(!store.get_range("t/a.gz", 0..1).await.unwrap_err().to_string().contains("encryption"));
 }

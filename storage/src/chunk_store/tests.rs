@@ -218,7 +218,13 @@ async fn directory_whose_share_is_not_mounted_any_more_has_lost_nothing() {
 async fn thin_line_carries_a_large_object_and_no_part_of_it_twice() {
     let thin = Arc::new(ThinLine { breaks_at: Some(2).into(), ..ThinLine::default() });
     let once = StoreOptions { backoff: ONCE, ..StoreOptions::default() };
-    let store = ChunkStore::new(thin.store.clone(), Some(thin.clone()), "", None, once);
+    let bucket = super::Bucket {
+        parts: thin.clone(),
+        repeating_encryption: None,
+        needs_repeating: false.into(),
+        storage_class: None,
+    };
+    let store = ChunkStore::new(thin.store.clone(), Some(bucket), "", None, once);
     let spool = tempfile::tempdir().unwrap();
     let large = pattern(3 * PART_BYTES + 7);
     let file = file(&spool, &large);

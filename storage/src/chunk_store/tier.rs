@@ -83,6 +83,16 @@ impl Tier {
         }
     }
 
+    /// A previous bucket to which no request is sent, because all configured credentials belong to other endpoints.
+    #[doc(hidden)]
+    pub fn without_credentials(name: String) -> Self {
+        const REASON: &str = "no credentials are configured for its endpoint; add them in `[previous_s3]`, or give \
+                              a command the node's configuration";
+
+        Self::in_directory(name, TierRole::PreviousShared, PathBuf::new(), StoreOptions::default())
+            .with_check(|_| Some(REASON.to_owned()))
+    }
+
     /// Keeps a directory unavailable for as long as `check` returns a reason, for example that it is not mounted.
     #[must_use]
     pub fn with_check(self, check: DirectoryCheck) -> Self {

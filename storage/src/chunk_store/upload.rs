@@ -5,14 +5,15 @@ use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::PoisonError;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError};
 
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path as Key;
-use object_store::{MultipartId, ObjectStoreExt};
+use object_store::{Attribute, Attributes, MultipartId, ObjectStoreExt};
 
 use super::ChunkStore;
-use super::error::{Answer, Failure, of_file};
+use super::error::{Answer, ErrorKind, Failure, of_file};
 
 /// Larger files are uploaded in parts of this size, which is also an upload's memory use. S3 allows 10,000 parts.
 pub(super) const PART_BYTES: u64 = 8 << 20;
@@ -27,6 +28,18 @@ pub(super) struct Unfinished {
     parts: Vec<PartId>,
 }
 
+/// What only an S3 bucket has.
+pub(super) struct Bucket {
+    /// The same store, for resumable multipart uploads.
+    pub(super) parts: Arc<dyn MultipartStore>,
+    /// Like `parts`, with the encryption headers on each part. Amazon S3 rejects those, but MinIO needs them if a policy
+    /// requires encryption.
+    pub(super) repeating_encryption: Option<Arc<dyn MultipartStore>>,
+    /// Whether the last upload succeeded that way.
+    pub(super) needs_repeating: AtomicBool,
+    pub(super) storage_class: Option<String>,
+}
+
 impl ChunkStore {
     /// Uploads a file, in parts if it is large, with at most one part in memory. Reading a part blocks the task, but
     /// only briefly, because the file was just written and is in the page cache.
@@ -35,21 +48,23 @@ impl ChunkStore {
         let bytes = file.metadata().map_err(of_file)?.len();
         if bytes <= PART_BYTES {
             let payload = read_part(&file, 0..bytes)?;
-            return self.bounded_for(bytes, self.inner.store.put(location, payload.into())).await.map(drop);
+            let put = self.inner.store.put_opts(location, payload.into(), self.attributes().into());
+            return self.bounded_for(bytes, put).await.map(drop);
         }
-        match &self.inner.parts {
-            Some(store) => self.upload_parts(store.as_ref(), location, &file, bytes).await,
+        match &self.inner.bucket {
+            Some(bucket) => self.upload_parts(bucket, location, &file, bytes).await,
             None => self.upload_at_once(location, &file, bytes).await,
         }
     }
 
     async fn upload_parts(
         &self,
-        store: &dyn MultipartStore,
+        bucket: &Bucket,
         location: &Key,
         file: &File,
         bytes: u64,
     ) -> Result<(), Failure> {
+        let store = bucket.parts.as_ref();
         let mut upload = match self.take_unfinished() {
             Some(upload) if upload.location == *location && upload.bytes == bytes => upload,
             other => {
@@ -57,11 +72,12 @@ impl ChunkStore {
                     // Free its parts. If this fails, the bucket's lifecycle rule for incomplete uploads does it.
                     let _ = self.bounded(store.abort_multipart(&other.location, &other.id)).await;
                 }
-                let id = self.bounded(store.create_multipart(location)).await?;
+                let id =
+                    self.bounded(store.create_multipart_opts(location, self.attributes().into())).await?;
                 Unfinished { location: location.clone(), bytes, id, parts: Vec::new() }
             }
         };
-        let sent = self.send_parts(store, &mut upload, file).await;
+        let sent = self.send_with_required_headers(bucket, &mut upload, file).await;
         if let Err((_, error)) = &sent {
             match Answer::of(error.as_ref()).is_some_and(|answer| answer.ends_upload()) {
                 true => drop(self.bounded(store.abort_multipart(location, &upload.id)).await),
@@ -69,6 +85,35 @@ impl ChunkStore {
             }
         }
         sent
+    }
+
+    async fn send_with_required_headers(
+        &self,
+        bucket: &Bucket,
+        upload: &mut Unfinished,
+        file: &File,
+    ) -> Result<(), Failure> {
+        let Some(repeating) = &bucket.repeating_encryption else {
+            return self.send_parts(bucket.parts.as_ref(), upload, file).await;
+        };
+
+        let mut denial = None;
+        if !bucket.needs_repeating.load(Ordering::Relaxed) {
+            match self.send_parts(bucket.parts.as_ref(), upload, file).await {
+                Err(failure) if failure.0 == ErrorKind::Denied => denial = Some(failure),
+                sent => return sent,
+            }
+        }
+
+        let sent = self.send_parts(repeating.as_ref(), upload, file).await;
+        bucket.needs_repeating.store(sent.is_ok(), Ordering::Relaxed);
+
+        // If the store rejects the headers, the denial had another cause.
+        sent.map_err(|failure| {
+            let is_rejected =
+                Answer::of(failure.1.as_ref()).is_some_and(|answer| answer.code() == Some("InvalidArgument"));
+            denial.filter(|_| is_rejected).unwrap_or(failure)
+        })
     }
 
     async fn send_parts(
@@ -114,6 +159,13 @@ impl ChunkStore {
             let _ = self.bounded(upload.abort()).await;
         }
         sent
+    }
+
+    /// The attributes of a new object.
+    fn attributes(&self) -> Attributes {
+        let class = self.inner.bucket.as_ref().and_then(|bucket| bucket.storage_class.clone());
+
+        Attributes::from_iter(class.map(|class| (Attribute::StorageClass, class)))
     }
 
     fn take_unfinished(&self) -> Option<Unfinished> {

@@ -4,9 +4,7 @@
 //! Declare a new setting here, under the name of a new or an existing section, and read it with [`Extension::of`]. These types
 //! are not exported by the `grapevine` crate. Top-level and per-tenant settings are not supported.
 //!
-//! The values are stored in a private field of `Config::cluster.peers`, whose type is opaque. They are therefore cloned and
-//! compared with their `Config`, and pass through every released function that takes one. Code that replaces that field
-//! replaces these settings too.
+//! The module `carriers` stores the values in their `Config`.
 
 use std::path::PathBuf;
 
@@ -14,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
 use super::keys::{self, table};
+use super::sections::bucket::{Bucket, RawBucket, validate_uploads};
 use super::units::{ByteSize, Period};
 
 table! {
@@ -75,7 +74,14 @@ table! {
         /// PEM file with the server's CA certificates or its own certificate, trusted in addition to the system's CAs.
         ca_cert: PathBuf = PathBuf::new(),
         /// The profile in the AWS credentials file for a bucket that packs are moving out of, if it needs another key.
+        /// Unlike `previous_s3.profile`, it applies to any endpoint.
         previous_profile: String = String::new(),
+        /// Server-side encryption of new objects: `SSE-S3` or `SSE-KMS`. If empty or `none`, the bucket's default applies.
+        sse: String = String::new(),
+        /// ID or ARN of the key for `SSE-KMS`. If empty, the provider's default key is used.
+        sse_kms_key_id: String = String::new(),
+        /// Storage class of new objects, such as `STANDARD_IA`. Archive classes are rejected, because they cannot be read.
+        storage_class: String = String::new(),
     }
 }
 
@@ -103,7 +109,7 @@ macro_rules! sections {
 
         impl Extension {
             fn tables() -> Vec<keys::Table> {
-                vec![$($section::table()),+]
+                vec![$(keys::Table { path: stringify!($name), ..$section::table() }),+]
             }
 
             fn parse(table: Table) -> Result<Self, toml::de::Error> {
@@ -123,20 +129,34 @@ sections! {
     cluster: RawCluster => Cluster,
     cold: RawCold => Cold,
     s3: RawS3 => S3,
+    cold_s3: RawBucket => Bucket,
+    previous_s3: RawBucket => Bucket,
+    backup_s3: RawBucket => Bucket,
     disk: RawDisk => Disk,
     http: RawHttp => Http,
     oidc: RawOidc => Oidc,
     rules: RawRules => Rules,
 }
 
-impl Eq for Extension {}
-
 impl Extension {
+    /// The sections of single buckets, with their names.
+    pub fn buckets(&self) -> [(&'static str, &Bucket); 3] {
+        [("cold_s3", &self.cold_s3), ("previous_s3", &self.previous_s3), ("backup_s3", &self.backup_s3)]
+    }
+
+    pub(super) fn validate_buckets(&self) -> Result<(), String> {
+        validate_uploads("s3", &self.s3.sse, &self.s3.sse_kms_key_id, &self.s3.storage_class)?;
+        self.buckets().into_iter().try_for_each(|(name, bucket)| bucket.validate(name))
+    }
+
     /// Copies the settings that can change without a restart.
     pub(super) fn reload(&mut self, new: &Self) {
         self.cluster.rebalance_rate_max = new.cluster.rebalance_rate_max;
         self.cold.after = new.cold.after;
         self.disk = new.disk.clone();
+        self.cold_s3.reload(&new.cold_s3);
+        self.previous_s3.reload(&new.previous_s3);
+        self.backup_s3 = new.backup_s3.clone();
     }
 
     /// Removes these settings from the merged sources and parses them.

@@ -3,6 +3,7 @@
 //! The sources are merged before validation, so all three accept the same values. An unknown setting is an error that suggests
 //! the closest name. The rest of the node receives a [`Config`], in which every setting has a value.
 
+mod carriers;
 pub mod check;
 pub mod extension;
 pub(crate) mod keys;
@@ -54,7 +55,7 @@ pub const FILE_BYTES_MAX: u64 = 4 << 20;
 const TENANTS_MAX: usize = 10_000;
 
 /// The configuration that is meant.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default)]
 pub struct Config {
     /// The node itself.
     pub server: Server,
@@ -104,17 +105,6 @@ pub struct Config {
     pub limits: Limits,
     /// Tenants with limits of their own.
     pub tenants: BTreeMap<String, Tenant>,
-}
-
-impl Extension {
-    /// The settings that were loaded with `config`.
-    pub fn of(config: &Config) -> &Self {
-        &config.cluster.peers.extension
-    }
-
-    fn of_mut(config: &mut Config) -> &mut Self {
-        &mut config.cluster.peers.extension
-    }
 }
 
 /// What is configured for one tenant.
@@ -307,7 +297,7 @@ impl Config {
                 .collect(),
             limits,
         };
-        *Extension::of_mut(&mut config) = extension;
+        extension.store_in(&mut config);
         config.validate()?;
         Ok(config)
     }
@@ -316,6 +306,7 @@ impl Config {
     fn validate(&self) -> Result<(), ConfigError> {
         let value = |text: String| Err(ConfigError::Value(text));
         self.chunk_store()?;
+        Extension::of(self).validate_buckets().map_err(ConfigError::Value)?;
         self.cluster.meant()?;
         let listen = &self.server.http_listen;
         if server::listen_address(listen).is_none() {

@@ -41,7 +41,11 @@ impl Config {
             config.s3.session_token = new.s3.session_token.clone();
         }
         config.housekeeping = new.housekeeping.clone();
-        Extension::of_mut(&mut config).reload(Extension::of(new));
+
+        let mut extension = Extension::of(self).clone();
+        extension.reload(Extension::of(new));
+        extension.store_in(&mut config);
+
         let rules = new.rules.clone();
         config.rules = Rules {
             evaluation_interval: rules.evaluation_interval,
@@ -76,6 +80,17 @@ fn differing(one: &Config, other: &Config) -> Vec<String> {
     ] {
         names.extend(differs.then(|| name.to_owned()));
     }
+    for ((section, one), (_, other)) in
+        Extension::of(one).buckets().into_iter().zip(Extension::of(other).buckets())
+    {
+        if one.secret_access_key != other.secret_access_key {
+            names.push(format!("{section}.secret_access_key"));
+        }
+        if one.session_token != other.session_token {
+            names.push(format!("{section}.session_token"));
+        }
+    }
+
     names.sort();
     names.dedup();
     names

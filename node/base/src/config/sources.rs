@@ -133,7 +133,8 @@ fn in_another_table(written: &str) -> Option<String> {
 /// `["a"]`), any other is a string; so is a secret, even one of digits alone.
 fn put(table: &mut Table, path: &str, text: &str) {
     let path = ALIASES.iter().find(|(alias, _)| *alias == path).map_or(path, |(_, declared)| *declared);
-    if SECRETS.contains(&path) {
+    // `cold_s3.access_key_id` ends with `s3.access_key_id`.
+    if SECRETS.iter().any(|secret| path.ends_with(secret)) {
         let quoted = Value::String(text.to_owned());
         return put_value(table, path, quoted);
     }

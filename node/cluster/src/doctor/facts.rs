@@ -4,6 +4,7 @@ use std::path::Path;
 
 use bincode::{Decode, Encode};
 use grapevine_base::config::Config;
+use grapevine_base::config::extension::Extension;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::tls::pem;
@@ -82,7 +83,10 @@ fn certificate_expiry(chain: &Path) -> Option<i64> {
 
 /// The host names in the configuration that do not resolve.
 async fn unknown_names(env: &Env, config: &Config) -> Vec<(String, String)> {
-    let mut urls = vec![("s3.endpoint", config.s3.endpoint.clone())];
+    let mut urls = vec![
+        ("s3.endpoint", config.s3.endpoint.clone()),
+        ("cold_s3.endpoint", Extension::of(config).cold_s3.endpoint.clone()),
+    ];
     urls.extend(
         config.rules.alertmanager_url.split(',').map(|url| ("rules.alertmanager_url", url.trim().to_owned())),
     );

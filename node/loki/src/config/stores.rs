@@ -48,7 +48,34 @@ struct Client<'a> {
     is_thanos: bool,
 }
 
+impl<'a> Client<'a> {
+    /// The type of a store, and the sections with its settings in falling precedence.
+    fn sections(&self, name: &'a str) -> (&'a str, [Yaml<'a>; 2]) {
+        let Client { own, common, .. } = *self;
+        let named = own.key("named_stores").pairs().find(|(_, stores)| stores.key(name).0.is_some());
+
+        match (named, name) {
+            (Some((kind, stores)), _) => (kind, [stores.key(name), Yaml(None)]),
+            (None, "aws" | "s3") => (name, [own.key("aws").or(own.key("s3")), common.key("s3")]),
+            (None, _) => (name, [own.key(name), common.key(name)]),
+        }
+    }
+}
+
 impl Config {
+    /// A setting of the S3 client that writes the latest period.
+    pub(super) fn latest_s3_setting(&self, path: &str) -> Yaml<'_> {
+        let name = self.periods().last().and_then(|period| period.key("object_store").text());
+        let clients = self.clients("storage_config", "storage_config.object_store");
+
+        clients
+            .map(|client| client.sections(name.unwrap_or_default()))
+            .filter(|(kind, _)| ["aws", "s3"].contains(kind))
+            .flat_map(|(_, sections)| sections.map(|section| section.at(path)))
+            .find(|value| value.text().is_some())
+            .unwrap_or(Yaml(None))
+    }
+
     /// The candidates for each object store that has chunks, index files or delete requests.
     pub(crate) fn stores(&self) -> Result<Vec<Vec<Candidate>>> {
         let of_periods = self.periods().map(|period| period.key("object_store").or(period.key("store")));
@@ -109,12 +136,7 @@ impl Config {
 
     fn candidates(&self, client: &Client<'_>, name: &str) -> Result<Vec<Candidate>> {
         let Client { own, common, is_thanos } = *client;
-        let named = own.key("named_stores").pairs().find(|(_, stores)| stores.key(name).0.is_some());
-        let (kind, sections) = match (named, name) {
-            (Some((kind, stores)), _) => (kind, [stores.key(name), Yaml(None)]),
-            (None, "aws" | "s3") => (name, [own.key("aws").or(own.key("s3")), common.key("s3")]),
-            (None, _) => (name, [own.key(name), common.key(name)]),
-        };
+        let (kind, sections) = client.sections(name);
         for (key, value) in sections.iter().flat_map(|section| section.pairs()) {
             let has_variable = value.text().is_some_and(|text| text.contains("${"));
             ensure!(

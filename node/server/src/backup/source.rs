@@ -10,6 +10,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use grapevine_base::config::Config;
+use grapevine_base::config::extension::Extension;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::state_file;
@@ -184,6 +185,12 @@ pub struct Settings {
     allow_http: bool,
     virtual_hosted_style: bool,
     checksums: bool,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    sse: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    sse_kms_key_id: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    storage_class: String,
 }
 
 impl Settings {
@@ -197,6 +204,9 @@ impl Settings {
             allow_http: config.s3.allow_http,
             virtual_hosted_style: config.s3.virtual_hosted_style,
             checksums: config.s3.checksums,
+            sse: Extension::of(config).s3.sse.clone(),
+            sse_kms_key_id: Extension::of(config).s3.sse_kms_key_id.clone(),
+            storage_class: Extension::of(config).s3.storage_class.clone(),
         }
     }
 
@@ -244,6 +254,19 @@ impl Settings {
                 s3.region.clone_from(&self.region);
             }
         }
+        if s3.endpoint != self.endpoint {
+            return;
+        }
+
+        let mut extension = Extension::of(config).clone();
+        if extension.s3.sse.is_empty() {
+            extension.s3.sse.clone_from(&self.sse);
+            extension.s3.sse_kms_key_id.clone_from(&self.sse_kms_key_id);
+        }
+        if extension.s3.storage_class.is_empty() {
+            extension.s3.storage_class.clone_from(&self.storage_class);
+        }
+        extension.store_in(config);
     }
 }
 

@@ -10,7 +10,7 @@ use grapevine_base::workers::Workers;
 
 use super::Node;
 use crate::sites::settings::Settings;
-use crate::stores::open::s3_settings;
+use crate::stores::buckets::rotate_keys;
 
 impl Node {
     /// The current configuration.
@@ -36,9 +36,7 @@ impl Node {
         self.replication.iter().for_each(|replication| replication.set_disk_limits(&change.config.disk));
         self.ruler.take_over(change.config.rules.clone())?;
         self.uplink.reload(site);
-        if change.config.s3 != in_effect.s3 {
-            self.store.set_access_key(s3_settings(&change.config));
-        }
+        rotate_keys(&self.store, &in_effect, &change.config);
         // A rate that was set with `grapevine workers` stays until the setting itself changes.
         if change.taken.iter().any(|name| name == "cluster.rebalance_rate_max") {
             set_rebalance_rate(&self.workers, &change.config);

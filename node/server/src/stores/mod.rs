@@ -1,5 +1,6 @@
 //! The stores of a node: opens them, remembers those that it has used, and moves packs between them.
 
+pub(crate) mod buckets;
 mod cold;
 mod destination;
 mod known;

@@ -222,7 +222,7 @@ impl Mover {
             }
             _ => (
                 format!("packs are still in the previous store `{name}`: {error}"),
-                "if that store is unreachable, mount it, set `s3.previous_profile`, or copy its files to the chunk store; \
+                "if that store is unreachable, mount it, configure `[previous_s3]`, or copy its files to the chunk store; \
                  if it is permanently lost, delete `stores.json` in the data directory and restart",
             ),
         };

@@ -1,6 +1,6 @@
 //! Opens the chunk store, with the cold store and the previous stores behind it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use anyhow::{Context, Result, ensure};
 use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::server::ChunkStore as StoreConfig;
 use grapevine_base::config::{Config, ConfigError};
-use grapevine_base::tls::{install_crypto, trust};
 use grapevine_storage::chunk_store::{
     BackoffPolicy, ChunkStore, S3Client, S3Options, StoreLocation, StoreOptions, Tier, TierRole,
 };
 use grapevine_storage::index::Day;
 
+use super::buckets::{Access, Variables};
 use super::cold::lacks_marker;
 use super::known::{Address, KNOWN, KnownStores};
 use super::origin;
@@ -24,12 +24,6 @@ const STORE_ATTEMPT: Duration = Duration::from_secs(30);
 /// How long a failed request is retried. It is well below `query_timeout`, so that a query can return a partial
 /// result with a warning. The uploader has its own retries.
 const STORE_GIVE_UP_AFTER: Duration = Duration::from_secs(5);
-/// The environment variables that select the file and the profile with an access key.
-const PROFILE_VARIABLES: [&str; 5] =
-    ["AWS_PROFILE", "AWS_DEFAULT_PROFILE", "AWS_SHARED_CREDENTIALS_FILE", "AWS_CONFIG_FILE", "HOME"];
-
-/// Reads an environment variable.
-type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Opens the configured chunk store. Its reads include the cold store, and the stores that the data directory used
 /// before. `variable` reads environment variables.
@@ -42,8 +36,7 @@ pub fn open_store(
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<ChunkStore> {
     let (known, dir) = (known_stores(config, &variable)?, &config.server.data_dir);
-    let (client, profile) =
-        (client(config, s3_settings(config), &variable)?, &Extension::of(config).s3.previous_profile);
+    let root = S3Client::default();
     let mut tiers: Vec<Tier> = Vec::new();
     for (address, role) in known.tiers() {
         let recorded = match address.location(dir) {
@@ -60,29 +53,25 @@ pub fn open_store(
             }
             StoreLocation::S3(recorded) => recorded,
         };
-        let of_profile = |name: &str| match name {
-            "AWS_PROFILE" => Some(profile.clone()),
-            name => variable(name).filter(|_| PROFILE_VARIABLES.contains(&name)),
+
+        let name = address.name(dir);
+        let access = match role {
+            TierRole::Cold => Some(Access::cold(config)),
+            _ => Access::previous(config, recorded.endpoint.as_deref(), known.marked == name, &variable)?,
         };
-        let (access, client) = match role == TierRole::Cold || profile.is_empty() {
-            true => (resolved(s3_settings(config), &variable)?, client.clone()),
-            false => (
-                resolved(S3Options::default(), &of_profile)?,
-                self::client(config, S3Options::default(), &of_profile)?,
-            ),
+        let Some(access) = access else {
+            tiers.push(Tier::without_credentials(name));
+            continue;
         };
+
         let S3Options { bucket, prefix, endpoint, region, path_style, .. } = recorded;
-        let location =
-            StoreLocation::S3(S3Options { bucket, prefix, endpoint, region, path_style, ..access });
-        tiers.push(Tier::new(
-            address.name(dir),
-            role,
-            ChunkStore::open_with(&location, options(seed), &client)?,
-        ));
+        let bucket = S3Options { bucket, prefix, endpoint, region, path_style, ..access.options(&variable)? };
+        let client = access.client(&root, &variable)?;
+        let store = ChunkStore::open_with(&StoreLocation::S3(bucket), options(seed), &client)?;
+        tiers.push(Tier::new(name, role, store));
     }
 
-    let store =
-        ChunkStore::open_with(&location(config, &variable)?, options(seed), &client)?.with_tiers(tiers);
+    let store = open_one(config, &Access::main(config), root, seed, &variable)?.with_tiers(tiers);
     Ok(if config.server.chunk_store.is_empty() { store } else { store.external() })
 }
 
@@ -126,16 +115,29 @@ pub(crate) fn shared_store_name(config: &Config) -> Option<String> {
     Some(known.current.first().map_or_else(|| setting.clone(), |address| address.name(dir)))
 }
 
-/// Opens only the store that `chunk_store` names.
+/// Opens the location of a backup, which `chunk_store` names.
 ///
 /// # Errors
 /// As [`open_store`].
-pub fn open_single_store(config: &Config, seed: u64, variable: Variables<'_>) -> Result<ChunkStore> {
-    Ok(ChunkStore::open_with(
-        &location(config, variable)?,
-        options(seed),
-        &client(config, s3_settings(config), variable)?,
-    )?)
+pub fn open_backup(config: &Config, seed: u64, variable: Variables<'_>) -> Result<ChunkStore> {
+    open_one(config, &Access::backup(config), S3Client::default(), seed, variable)
+}
+
+/// Opens only the store that `chunk_store` names.
+fn open_one(
+    config: &Config,
+    access: &Access,
+    root: S3Client,
+    seed: u64,
+    variable: Variables<'_>,
+) -> Result<ChunkStore> {
+    let location = location(config, access, variable)?;
+    let client = match location {
+        StoreLocation::Directory(_) => root,
+        StoreLocation::S3(_) => access.client(&root, variable)?,
+    };
+
+    Ok(ChunkStore::open_with(&location, options(seed), &client)?)
 }
 
 /// Records the stores of a node that starts, so that it finds its packs after the settings change.
@@ -167,12 +169,13 @@ fn known_stores(config: &Config, variable: Variables<'_>) -> Result<KnownStores>
     let (dir, cold) = (&config.server.data_dir, &Extension::of(config).cold.store);
     let address = |config: &Config| match config.server.chunk_store.is_empty() {
         true => Ok(Address::Own),
-        false => location(config, variable).map(Address::of),
+        false => location(config, &Access::main(config), variable).map(Address::of),
     };
     let (mut current, mut other) = (vec![address(config)?], config.clone());
     if !cold.is_empty() {
         other.server.chunk_store.clone_from(cold);
-        current.push(address(&other).context("invalid `cold.store`")?);
+        let cold = location(&other, &Access::cold(config), variable).context("invalid `cold.store`")?;
+        current.push(Address::of(cold));
         ensure!(
             current[0].name(dir) != current[1].name(dir),
             "`cold.store` must differ from the chunk store"
@@ -217,46 +220,11 @@ fn options(seed: u64) -> StoreOptions {
     StoreOptions { attempt_timeout: STORE_ATTEMPT, backoff, seed }
 }
 
-fn client(config: &Config, given: S3Options, variable: Variables<'_>) -> Result<S3Client> {
-    let (given, ca_cert) = (given.or_from_env(variable), &Extension::of(config).s3.ca_cert);
-    let profile = BTreeMap::from(PROFILE_VARIABLES.map(|name| (name, variable(name))));
-    let client = S3Client::default()
-        .with_key_source(move || resolved(given.clone(), &|name| profile.get(name)?.clone()).ok());
-    if ca_cert.as_os_str().is_empty() {
-        return Ok(client);
-    }
-    install_crypto();
-    Ok(client.with_tls(trust::system_and_file(ca_cert).context("invalid `s3.ca_cert`")?))
-}
-
-fn location(config: &Config, variable: Variables<'_>) -> Result<StoreLocation, ConfigError> {
+fn location(config: &Config, access: &Access, variable: Variables<'_>) -> Result<StoreLocation, ConfigError> {
     Ok(match config.chunk_store()? {
         StoreConfig::Directory(path) => StoreLocation::Directory(path),
         StoreConfig::S3 { bucket, prefix } => {
-            StoreLocation::S3(S3Options { bucket, prefix, ..resolved(s3_settings(config), variable)? })
+            StoreLocation::S3(S3Options { bucket, prefix, ..access.options(variable)? })
         }
     })
-}
-
-/// The settings of `[s3]`.
-pub(crate) fn s3_settings(Config { s3, .. }: &Config) -> S3Options {
-    let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-    S3Options {
-        endpoint: given(&s3.endpoint),
-        region: given(&s3.region),
-        access_key_id: given(&s3.access_key_id),
-        secret_access_key: given(s3.secret_access_key.reveal()),
-        session_token: given(s3.session_token.reveal()),
-        path_style: !s3.virtual_hosted_style,
-        allow_http: s3.allow_http,
-        checksums: s3.checksums,
-        ..S3Options::default()
-    }
-}
-
-/// Completes options from the environment and from the profile.
-fn resolved(given: S3Options, variable: Variables<'_>) -> Result<S3Options, ConfigError> {
-    let options =
-        given.or_from_env(variable).or_from_profile(variable, |path| std::fs::read_to_string(path).ok());
-    options.map_err(|error| ConfigError::Value(error.to_string()))
 }

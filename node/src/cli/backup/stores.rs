@@ -7,7 +7,7 @@ use grapevine_base::config::Config;
 use grapevine_base::config::sections::server::ChunkStore as Location;
 use grapevine_base::runtime::env::Env;
 use grapevine_server::node::open_store;
-use grapevine_server::stores::open::{all_locations, open_single_store};
+use grapevine_server::stores::open::{all_locations, open_backup};
 use grapevine_storage::chunk_store::{ChunkStore, StoreLocation};
 
 use crate::cli::exit::{Exit, ExitError};
@@ -33,7 +33,7 @@ pub(crate) fn chunk_store(node: &Place, env: &Env, if_absent: IfAbsent) -> Resul
     prepare(&node.config, if_absent).and_then(open).context("open the node's chunk store")
 }
 
-/// The place of a backup. A bucket is reached with the node's S3 settings.
+/// The place of a backup. A bucket is reached with `[backup_s3]`, or else with `[s3]`.
 pub(crate) fn backup(node: &Place, env: &Env, place: &str, if_absent: IfAbsent) -> Result<ChunkStore> {
     let mut config = node.config.clone();
     config.server.chunk_store = absolute(place)?;
@@ -43,6 +43,7 @@ pub(crate) fn backup(node: &Place, env: &Env, place: &str, if_absent: IfAbsent) 
         (Location::Directory(backup), StoreLocation::Directory(own)) => own
             .canonicalize()
             .is_ok_and(|own| backup.join("packs").canonicalize().is_ok_and(|packs| packs == own)),
+        // The endpoints are not compared, because one server can have several names.
         (Location::S3 { bucket, prefix }, StoreLocation::S3(own)) => {
             own.bucket == *bucket && own.prefix == format!("{prefix}/packs").trim_start_matches('/')
         }
@@ -60,7 +61,7 @@ pub(crate) fn backup(node: &Place, env: &Env, place: &str, if_absent: IfAbsent) 
             "`{place}/packs` is the node's own chunk store or cold store; choose another backup location"
         )));
     }
-    let open = |()| open_single_store(&config, env.seed, &|name| node.variable(name));
+    let open = |()| open_backup(&config, env.seed, &|name| node.variable(name));
     prepare(&config, if_absent).and_then(open).context("open the backup")
 }
 

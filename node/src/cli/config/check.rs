@@ -96,6 +96,10 @@ fn unusable(config: &Config, file: &str) -> Vec<Fault> {
     check("hub.urls", parse_urls(&config.hub.urls).map(drop));
     check("ingest.pipeline_file", PipelineFile::configured(config).map(drop));
     check("rules.ca_cert", trust::read_if_set(&Extension::of(config).rules.ca_cert).map(drop));
+    check("s3.ca_cert", trust::read_if_set(&Extension::of(config).s3.ca_cert).map(drop));
+    for (section, bucket) in Extension::of(config).buckets() {
+        check(&format!("{section}.ca_cert"), trust::read_if_set(&bucket.ca_cert).map(drop));
+    }
     check("rules.receivers", Receivers::read(&config.rules.receivers).map(drop));
     let rule_files = directory::check(config);
     rule_files.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));

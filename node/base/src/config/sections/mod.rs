@@ -1,6 +1,7 @@
 //! The sections of the configuration file, with their settings and validation.
 
 pub mod audit;
+pub mod bucket;
 pub mod cluster;
 pub mod collecting;
 pub mod http;

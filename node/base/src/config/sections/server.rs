@@ -7,6 +7,7 @@ use std::sync::Arc;
 use axum::extract::FromRef;
 use serde::{Deserialize, Serialize};
 
+use crate::config::extension::Extension;
 use crate::config::keys::table;
 use crate::config::units::{ByteSize, Period};
 
@@ -33,7 +34,7 @@ table! {
 }
 
 table! {
-    /// Access to S3 or an S3-compatible service. These settings apply to an `s3://` chunk store or backup destination.
+    /// Access to S3 or an S3-compatible service. These settings apply to the chunk store, and are the default for other buckets.
     "s3": S3Written => S3 {
         /// URL of the service, such as `http://minio:9000`. If empty, `AWS_ENDPOINT_URL` is used, or else the Amazon S3
         /// endpoint of the region.
@@ -203,18 +204,31 @@ pub enum LogFormat {
 }
 
 /// A text that is never printed.
-#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(transparent)]
-pub struct Secret(String);
+pub struct Secret {
+    text: String,
+    /// Unrelated to the text; the module `carriers` explains why it is stored here.
+    #[serde(skip)]
+    pub(in crate::config) extension: Option<Arc<Extension>>,
+}
+
+impl PartialEq for Secret {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Eq for Secret {}
 
 impl Secret {
     /// The text itself.
     pub fn reveal(&self) -> &str {
-        &self.0
+        &self.text
     }
 
     fn redacted(&self) -> &'static str {
-        if self.0.is_empty() { "" } else { "<secret>" }
+        if self.text.is_empty() { "" } else { "<secret>" }
     }
 }
 
@@ -337,7 +351,7 @@ mod tests {
 
     #[test]
     fn a_secret_is_never_printed() {
-        let secret = Secret("hush".to_owned());
+        let secret = Secret { text: "hush".to_owned(), extension: None };
         assert_eq!((format!("{secret:?}"), secret.reveal()), ("\"<secret>\"".to_owned(), "hush"));
         assert_eq!(serde_json::to_string(&secret).unwrap(), "\"<secret>\"");
     }

@@ -76,6 +76,7 @@ pub fn translate_with_warnings(config: &Config, check: Check<'_>) -> (String, Ve
     };
     translation.server();
     translation.ruler();
+    translation.uploads();
     for (path, table, key) in RENAMED {
         translation.adopt(path, config.at(path), table, key);
     }
@@ -127,6 +128,31 @@ impl Translation<'_> {
                 Ok(value) => self.set(table, key, value),
                 Err(reason) => self.not_adopted.push(format!("{path}: {reason}")),
             },
+        }
+    }
+
+    /// Adopts the encryption and the storage class of new objects.
+    fn uploads(&mut self) {
+        let config = self.config;
+        for (path, key) in [("sse.type", "sse"), ("storage_class", "storage_class")] {
+            self.adopt(&format!("s3.{path}"), config.latest_s3_setting(path), "s3", key);
+        }
+
+        match (config.latest_s3_setting("sse.type").text(), config.latest_s3_setting("sse.kms_key_id").text())
+        {
+            (None, _) if config.latest_s3_setting("sse_encryption").flag() == Some(true) => {
+                self.set("s3", "sse", "SSE-S3".into());
+            }
+            (_, Some(key)) if key.contains("${") => self
+                .not_adopted
+                .push("s3.sse.kms_key_id: it refers to an environment variable; add --expand-env".to_owned()),
+            // The check of a single setting would reject a key without its type.
+            (Some("SSE-KMS"), Some(key)) => self.set("s3", "sse_kms_key_id", key.into()),
+            _ => {}
+        }
+        if config.latest_s3_setting("sse.kms_encryption_context").text().is_some() {
+            self.not_adopted
+                .push("s3.sse.kms_encryption_context: the key's policy must not require one".to_owned());
         }
     }
 

@@ -5,8 +5,6 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::config::extension::Extension;
-
 /// The maximum number of entries. Each name can occupy a thread while it is resolved.
 const ENTRIES_MAX: usize = 256;
 /// The longest DNS name, with its final dot.
@@ -17,8 +15,6 @@ const HOST_BYTES_MAX: usize = 254;
 #[serde(from = "TextOrList")]
 pub struct PeerList {
     text: String,
-    /// Unrelated to the peers; the `extension` module explains why it is stored here.
-    pub(in crate::config) extension: Extension,
 }
 
 impl Serialize for PeerList {
@@ -40,7 +36,7 @@ impl From<TextOrList> for PeerList {
             TextOrList::Text(text) => text,
             TextOrList::List(list) => list.join(","),
         };
-        PeerList { text, extension: Extension::default() }
+        PeerList { text }
     }
 }
 
