@@ -197,6 +197,7 @@ sites! {
     lost_and_found,
     missed_late_lines,
     missed_leave,
+    outdated_memos,
     queries_wait_for_copies,
     reinstalled_without_share,
     restart_rewrites,
