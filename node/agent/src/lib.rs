@@ -19,6 +19,7 @@ pub mod exec;
 pub mod expand;
 pub mod files;
 pub mod flags;
+mod identity;
 pub mod journal;
 pub mod labels;
 pub mod limits;

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::CertificateDer;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore};
 
 use super::pem;
@@ -93,17 +93,20 @@ pub fn any_server() -> ClientConfig {
     with_verifier(AnyCertificate)
 }
 
-/// Makes a client present a certificate. Both texts are PEM.
+/// Parses the certificate chain and the key that a client or a server presents. Both texts are PEM, and may be the same.
 ///
 /// # Errors
 /// The certificate or the key is invalid, or they do not match.
-pub fn set_identity(config: &mut ClientConfig, certificate: &str, key: &str) -> Result<()> {
-    let both = format!("{certificate}\n{key}");
-    let key = pem::parse_private_key(key).or_else(|_| pem::parse_private_key(certificate))?;
-    let identity = CertifiedKey::from_der(pem::parse_certificates(&both)?, key, config.crypto_provider())?;
+pub fn identity(certificate: &str, key: &str) -> Result<CertifiedKey> {
+    let mut chain = pem::parse_certificates(certificate).context("invalid certificate")?;
+    let mut beside_key = pem::parse_certificates(key).context("invalid private key")?;
+    beside_key.retain(|certificate| !chain.contains(certificate));
+    chain.extend(beside_key);
 
-    config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
-    Ok(())
+    let key = pem::parse_private_key(key)
+        .or_else(|_| pem::parse_private_key(certificate))
+        .context("invalid private key")?;
+    Ok(CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider())?)
 }
 
 fn system_roots() -> RootCertStore {

@@ -21,6 +21,7 @@ use super::verdict::Reply;
 use super::{Answer, Store, Stores};
 use crate::config::{Client, Login, Secret, Tls};
 use crate::exec::Exec;
+use crate::identity::Identity;
 use crate::metrics::{Metrics, REQUEST_DURATION};
 use crate::response::excerpt;
 
@@ -57,11 +58,10 @@ pub fn with_tls(builder: ClientBuilder, tls: &Tls) -> Result<ClientBuilder> {
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
 
     if let (Some(certificate), Some(key)) = (&tls.certificate, &tls.key) {
-        let read = |secret: &Secret| {
-            secret.read().context("failed to read the client certificate or key in `tls_config`")
-        };
-        trust::set_identity(&mut config, &read(certificate)?, &read(key)?)
-            .context("failed to parse the client certificate or key in `tls_config`")?;
+        config.client_auth_cert_resolver = Identity::load(certificate, key)
+            .context("failed to load the client certificate or key in `tls_config`")?;
+        // A resumed session would keep the previous certificate after a renewal.
+        config.resumption = rustls::client::Resumption::disabled();
     }
     Ok(builder.tls_backend_preconfigured(config))
 }

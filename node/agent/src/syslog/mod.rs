@@ -219,7 +219,7 @@ fn acceptor(tls: &Tls) -> Result<Option<TlsAcceptor>> {
         return Ok(None);
     };
     let authorities = tls.authorities.as_ref().map(|authorities| authorities.read()).transpose()?;
-    tls::acceptor(&certificate.read()?, &key.read()?, authorities.as_deref()).map(Some)
+    tls::reloading_acceptor(certificate, key, authorities.as_deref()).map(Some)
 }
 
 #[cfg(test)]

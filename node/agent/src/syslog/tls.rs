@@ -8,14 +8,28 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 
+use crate::config::Secret;
+use crate::identity::Identity;
+
 /// Builds an acceptor from PEM texts. With `authorities`, senders must present a certificate that one of them signed.
 ///
 /// # Errors
 /// A certificate or the key is invalid, or they do not match.
 pub fn acceptor(certificate: &str, key: &str, authorities: Option<&str>) -> Result<TlsAcceptor> {
+    reloading_acceptor(&Secret::Text(certificate.to_owned()), &Secret::Text(key.to_owned()), authorities)
+}
+
+/// Like [`acceptor`], but the files of the certificate and the key are read again for each connection.
+///
+/// # Errors
+/// A certificate or the key is unreadable or invalid, or they do not match.
+#[doc(hidden)]
+pub fn reloading_acceptor(
+    certificate: &Secret,
+    key: &Secret,
+    authorities: Option<&str>,
+) -> Result<TlsAcceptor> {
     install_crypto();
-    let chain = pem::parse_certificates(certificate).context("invalid certificate")?;
-    let key = pem::parse_private_key(key).context("invalid private key")?;
     let builder = ServerConfig::builder();
     let builder = match authorities {
         None => builder.with_no_client_auth(),
@@ -27,7 +41,7 @@ pub fn acceptor(certificate: &str, key: &str, authorities: Option<&str>) -> Resu
             builder.with_client_cert_verifier(WebPkiClientVerifier::builder(Arc::new(roots)).build()?)
         }
     };
-    let mut config = builder.with_single_cert(chain, key)?;
+    let mut config = builder.with_cert_resolver(Identity::load(certificate, key)?);
     // Senders never read. If one closes its socket with an unread session ticket in it, its kernel resets the
     // connection and discards the messages that it has not sent yet.
     config.send_tls13_tickets = 0;

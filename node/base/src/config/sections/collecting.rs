@@ -32,7 +32,7 @@ table! {
         max_hosts_per_sender: usize = 1000,
         /// Maximum number of `app` label values for one host. Further names are stored as metadata.
         max_apps_per_host: usize = 250,
-        /// A PEM file with the certificate chain. If it is set, TCP connections must use TLS. It is read at startup.
+        /// A PEM file with the certificate chain. If it is set, TCP connections must use TLS. It is read for each connection.
         tls_cert: PathBuf = PathBuf::new(),
         /// A PEM file with the private key for `tls_cert`.
         tls_key: PathBuf = PathBuf::new(),

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use grapevine_agent::config::Secret;
 use grapevine_agent::syslog::listen::{Bounds, Listener};
 use grapevine_agent::syslog::tls;
 use grapevine_base::config::sections::collecting::Syslog;
@@ -79,10 +80,13 @@ fn acceptor(config: &Syslog) -> Result<Option<TlsAcceptor>> {
         let text = (!path.as_os_str().is_empty()).then(|| std::fs::read_to_string(path));
         text.transpose().with_context(|| format!("failed to read `{}`", path.display()))
     };
-    let (Some(certificate), Some(key)) = (read(&config.tls_cert)?, read(&config.tls_key)?) else {
+    if config.tls_cert.as_os_str().is_empty() || config.tls_key.as_os_str().is_empty() {
         return Ok(None);
-    };
-    tls::acceptor(&certificate, &key, read(&config.tls_client_ca)?.as_deref()).map(Some)
+    }
+
+    let certificate = Secret::File(config.tls_cert.clone());
+    let key = Secret::File(config.tls_key.clone());
+    tls::reloading_acceptor(&certificate, &key, read(&config.tls_client_ca)?.as_deref()).map(Some)
 }
 
 #[cfg(test)]
