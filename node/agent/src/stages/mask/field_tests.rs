@@ -27,6 +27,12 @@ const FORMS: &[&str] = &[
     "#033[36mpassword#033[0m=\"¶\" user=kim",
     "GET /?user%5Bpassword%5D=§%20%26§&user[password][]=§&page=2 HTTP/1.1",
     "password=§&page=2",
+    "PUT /in?user=kim;password=§ HTTP/1.1 (type: \"text/plain;charset=utf8\")",
+    "fetching https://example.com/in;password=§;page=2 failed",
+    "Data Source = /a.db;Password=¶;Version=3",
+    "java -Dpassword=§ -jar a.jar",
+    "headers['Authorization'] = '¶'; n = 1",
+    "array(2) {\n  [\"password\"]=>\n  string(9) \"¶\"\n  [\"n\"]=>\n  int(1)\n}",
     r#"{"card":[{"n":{},"pin":"¶"}],"pin":"1","pass\u0077ord" : ["¶"],"u":"\/\u00e9"}"#,
     r#"{"user":"kim","password":"¶"#,
     "{authorization=Basic §==, host=a} {a=1, password=¶} status=401",
@@ -123,6 +129,21 @@ fn arbitrary_text_never_affects_the_json_around_it() {
 
         assert_eq!((&out["p"], &out["z"]), (&json!("MASKED"), &json!("kept")));
     });
+}
+
+#[test]
+fn a_go_literal_is_masked_with_its_type() {
+    let mask = masker(&["authorization"]);
+    let line = |value: &str| format!(r#"http.Header{{"Authorization":{value}, "Host":[]string{{"a"}}}}"#);
+
+    for value in [
+        r#"[]string{"Basic a", "}"}"#,
+        "[2]uint8{0x1, 0x2}",
+        r#"[]interface {}{"a b"}"#,
+        r#"map[string]interface {}{"a":"b"}"#,
+    ] {
+        assert_eq!(mask(&line(value)), line(r#""MASKED""#));
+    }
 }
 
 #[test]

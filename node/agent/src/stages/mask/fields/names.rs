@@ -24,7 +24,7 @@ impl Names {
             regex::escape(name.split(is_punctuation).max_by_key(|word| word.len()).unwrap_or_default())
         });
 
-        let start = r"(?:^-?|--|\\[nrt]|#01[125]|(?-u:[^a-z0-9_-])-?)";
+        let start = r"(?:^-?|--|(?:^|(?-u:[^a-z0-9_-]))(?-i:-D)|\\[nrt]|#01[125]|(?-u:[^a-z0-9_-])-?)";
         let members = r"(?:\.[a-z0-9_.-]+)?\]?(?:\[[a-z0-9_-]*\])*";
         Ok(Names {
             hint: Regex::new(&format!(r"(?i){words}|\\[ux]|%[0-9a-f]{{2}}"))?,

@@ -171,11 +171,13 @@ impl Scanner<'_> {
     fn pair(&mut self, separator: usize) -> Option<usize> {
         let text = self.text;
         let key = text[..separator].trim_ascii_end();
+        let key = key.strip_suffix(b"]").filter(|subscript| is_quoted(subscript)).unwrap_or(key);
         if !self.is_selected(key) {
             return Some(separator + 1);
         }
 
         let start = self.value_start(key, separator);
+        let start = start + syntax::php_string_type(&text[start..]).unwrap_or(0);
         let open = start + usize::from(matches!(text[start..], [b'b' | b'u', b'"' | b'\'', ..]));
         if matches!(text.get(open), Some(b'"' | b'\'')) {
             let end = syntax::quoted_value_end(text, open);
@@ -187,7 +189,7 @@ impl Scanner<'_> {
             return Some(start);
         }
 
-        let is_nested = matches!(text[start], b'[' | b'{');
+        let is_nested = matches!(text[start], b'[' | b'{') && !syntax::starts_go_array_type(&text[start..]);
         let has_strings = is_nested && matches!(text[start + 1..].trim_ascii_start(), [b'"' | b'\'', ..]);
         let is_json = key.ends_with(b"\"") && text[separator] == b':' && !self.state.brackets.is_empty();
         let quote = is_json.then(|| key.len() - 1..key.len());
@@ -255,6 +257,7 @@ impl Scanner<'_> {
             _ if text[separator] == b':' => Style::Map,
             [.., b'?' | b'&'] => Style::Url,
             _ if self.is_cef => Style::Cef,
+            [before @ .., b';'] if syntax::ends_with_url(before) => Style::Logfmt,
             [.., b';'] => Style::ConnectionString,
             _ if bare::precedes_semicolon_pair(&text[start..]) => Style::ConnectionString,
             _ if close.is_some() || is_bracketed && bracket_end.is_none() => Style::Map,
@@ -302,6 +305,7 @@ fn literal_end(text: &[u8], mut at: usize) -> usize {
     while let Some(byte) = text.get(at).filter(|byte| !b",}] \t\r\n".contains(byte)) {
         at = match byte {
             b'(' | b'[' | b'{' => syntax::bracket_end(text, at).unwrap_or(text.len()),
+            _ if text[at..].starts_with(b"interface {}") => at + "interface {}".len(),
             _ => at + 1,
         };
     }

@@ -4,6 +4,8 @@ use crate::stages::mask::quotes;
 
 /// How far to look for the separator of the next pair.
 const NEXT_KEY_BYTES_MAX: usize = 128;
+/// How far to look back for the start of a URL.
+const URL_BYTES_MAX: usize = 1024;
 
 pub(super) fn is_key_byte(byte: &u8) -> bool {
     byte.is_ascii_alphanumeric() || b"_.-@/%".contains(byte)
@@ -94,4 +96,31 @@ pub(super) fn pair<'t>(text: &'t [u8], separator: u8, extra: &[u8]) -> Option<(&
 
     (length > 0 && text[length] == separator && text.get(length + 1) != Some(&separator))
         .then(|| (&text[..length], &text[length + 1..]))
+}
+
+/// Whether the last word of a text is a request path or an HTTP URL, and not a value in a connection string. The first word
+/// does not count, because the text may be a decoded URL, in which a space is part of a value.
+pub(super) fn ends_with_url(text: &[u8]) -> bool {
+    let length = text.iter().rev().take(URL_BYTES_MAX).take_while(|byte| !byte.is_ascii_whitespace()).count();
+    let (before, word) = text.split_at(text.len() - length);
+
+    length < URL_BYTES_MAX
+        && ["/", "http://", "https://"].iter().any(|start| word.starts_with(start.as_bytes()))
+        && before.trim_ascii_end().last().is_some_and(|byte| *byte != b'=')
+}
+
+/// Whether a text starts with a Go type such as `[]string` or `[4]uint8`.
+pub(super) fn starts_go_array_type(text: &[u8]) -> bool {
+    matches!(text.strip_prefix(b"[").map(skip_digits), Some([b']', next, ..]) if next.is_ascii_alphabetic() || b"*[".contains(next))
+}
+
+/// The length of the type that PHP's `var_dump` prints before a string, as in `string(1) "a"`.
+pub(super) fn php_string_type(text: &[u8]) -> Option<usize> {
+    let value = skip_digits(text.strip_prefix(b"string(")?).strip_prefix(b") ")?;
+
+    Some(text.len() - value.len())
+}
+
+fn skip_digits(text: &[u8]) -> &[u8] {
+    &text[text.iter().take_while(|byte| byte.is_ascii_digit()).count()..]
 }
