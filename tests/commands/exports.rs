@@ -79,3 +79,30 @@ fn an_export_never_omits_lines_silently() {
     assert_eq!(String::from_utf8_lossy(&output.stderr), note);
     assert!(output.status.success() && output.stdout.is_empty());
 }
+
+#[test]
+fn a_column_has_all_values_of_a_nested_field() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).start();
+    let line = concat!(
+        r#"INFO {"items":[{"sku":"a"},{"sku":"b"}],"cart":{"total":1.10},"ids":[1,123456789012345678901],"#,
+        r#""User-Agent":"curl","@v":"two","app":["x","y"]}"#
+    );
+    node.push(Form::Json, &[Push::new([("app", "shop")], vec![(START, line.to_owned())])]);
+
+    for (column, expected) in [
+        ("items", r#"[{"sku":"a"},{"sku":"b"}]"#),
+        ("items.sku", r#"["a","b"]"#),
+        ("cart", r#"{"total":1.10}"#),
+        ("cart_total", "1.10"),
+        ("IDs", "[1,123456789012345678901]"),
+        ("User-Agent", "curl"),
+        ("@v", "two"),
+        ("app", "shop"),
+        ("carts", ""),
+    ] {
+        let flags = ["-qocsv", "--columns", column, r#"{app="shop"}"#];
+        let csv = printed(&node, &[&OCTOBER[..], &flags].concat(), "");
+        assert!(csv.contains(&format!(r#","{}","INFO "#, expected.replace('"', r#""""#))), "{column}: {csv}");
+    }
+}

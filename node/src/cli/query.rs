@@ -1,6 +1,7 @@
 //! `grapevine query`: runs log and metric queries, and paginates past the server's limit.
 
 mod context;
+mod csv_column;
 mod csv_lines;
 mod metric_parts;
 mod missing_fields;

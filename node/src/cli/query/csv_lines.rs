@@ -6,8 +6,9 @@ use anyhow::Result;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+use super::csv_column;
 use crate::cli::csv::{self, Cell};
-use crate::cli::output::{HOST_LABELS, LabelMap, StreamLine, print, show};
+use crate::cli::output::{HOST_LABELS, StreamLine, print, show};
 use crate::cli::terminal::{Destination, eprint_row};
 
 pub(super) struct CsvLines<'a> {
@@ -35,7 +36,6 @@ impl<'a> CsvLines<'a> {
         }
 
         for entry in lines {
-            self.empty_columns.retain(|name| field(&entry.line.labels, name).is_none());
             text += &self.row(entry, destination)?;
         }
         print(text)
@@ -47,7 +47,7 @@ impl<'a> CsvLines<'a> {
         }
     }
 
-    fn row(&self, StreamLine { line, stream }: &StreamLine, destination: Destination) -> Result<String> {
+    fn row(&mut self, StreamLine { line, stream }: &StreamLine, destination: Destination) -> Result<String> {
         // With a fixed number of digits, times sort as text.
         let time = Timestamp::from_nanosecond(line.timestamp.into())?;
         let time = format!("{:.9}", time.display_with_offset(self.zone.to_offset(time)));
@@ -58,19 +58,19 @@ impl<'a> CsvLines<'a> {
         let level = line.labels.get("detected_level").or_else(|| stream.get("level"));
         let service = stream.get("service_name").filter(|name| *name != "unknown_service");
 
-        let fields = self.columns.iter().map(|name| field(&line.labels, name));
+        let mut fields = Vec::new();
+        for name in self.columns {
+            let value = csv_column::value(&line.labels, &line.text, name);
+            if value.is_some() {
+                self.empty_columns.remove(name);
+            }
+            fields.push(value);
+        }
+
         let stream = show(stream);
-        let values = [Some(&time), level, host, service].into_iter().chain(fields);
+        let values = [Some(&time), level, host, service].into_iter().chain(fields.iter().map(Option::as_ref));
         let values = values.chain([Some(&line.text), Some(&stream)]);
 
         Ok(csv::row(values.map(|value| Cell::text(value.map_or("", String::as_str))), destination))
     }
-}
-
-/// As in a search, a name also finds a field in another case, and a dot stands for an underscore.
-fn field<'a>(labels: &'a LabelMap, name: &str) -> Option<&'a String> {
-    labels.get(name).or_else(|| {
-        let name = name.replace('.', "_");
-        labels.iter().find(|(other, _)| other.eq_ignore_ascii_case(&name)).map(|(_, value)| value)
-    })
 }
