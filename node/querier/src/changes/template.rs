@@ -13,12 +13,21 @@ fn is_word_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.' | b'/' | b'@' | b'%' | b'+')
 }
 
-/// The length of the word or the separator at the start of a text that is not empty.
+/// The length of the word, the color code or the separator at the start of a text that is not empty.
 fn token_length(text: &[u8]) -> usize {
     match text[0] {
+        0x1b => color_code_length(text).unwrap_or(1),
         0x80.. => text.iter().take_while(|byte| !byte.is_ascii()).count(),
         _ => text.iter().take_while(|byte| is_word_byte(**byte)).count().max(1),
     }
+}
+
+/// The end of a code such as `ESC[31m` must not join the next word, which would then look like an ID.
+fn color_code_length(text: &[u8]) -> Option<usize> {
+    let rest = text.strip_prefix(b"\x1b[")?;
+    let end = rest.iter().position(|byte| !matches!(byte, b'0'..=b'9' | b';' | b':'))?;
+
+    rest[end].is_ascii_alphabetic().then_some(end + 3)
 }
 
 fn is_variable(token: &[u8]) -> bool {
@@ -130,9 +139,14 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_colored_word_stays_in_the_template() {
+        assert_eq!(display(&template(b"backup \x1b[1;31m\x1b[KFAILED\x1b[m")), "backup <_>FAILED<_>");
+    }
+
     proptest! {
         #[test]
-        fn a_message_matches_the_expression_of_its_template(text in r"([\x00-\x7f]|é|\[ |  |x{99}|Dec){0,20}") {
+        fn a_message_matches_the_expression_of_its_template(text in r"([\x00-\x7f]|é|\[ |  |x{99}|Dec|\x1b\[3?m?){0,20}") {
             let message: Vec<u8> = text.bytes().map(|byte| if byte == b'~' { 0xff } else { byte }).collect();
 
             assert!(Re2::new(&regex(&template(&message))).unwrap().is_match(&message));
