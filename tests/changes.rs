@@ -97,6 +97,8 @@ fn the_command_prints_an_incident_and_sets_an_hourly_job_aside() {
     let run = |flags: &[&str]| node.run(&[&["changes", &range[0], &range[1]], flags].concat());
     for (flags, expected) in [
         (&[][..], "host=db2 (39% of lines, before 3%)"),
+        (&[""], "host=db2 (39% of lines, before 3%)"),
+        (&[" ", "misspelled"], "No lines match in either period."),
         (&["--all"], "new (recurring)"),
         (&["host:db2", "-disk"], "Nothing stands out."),
         (
@@ -109,6 +111,9 @@ fn the_command_prints_an_incident_and_sets_an_hourly_job_aside() {
         assert!(text.contains(expected), "{flags:?}: {text}");
     }
     assert_fails(&run(&["--baseline=week"]), 5, "begin after the start of the baseline");
+
+    let text = printed(&node.run(&["changes", "--range=2025-10-26", "--timezone=Europe/Berlin"]));
+    assert!(text.starts_with("selected  2025-10-26T00:00:00+02:00 to 2025-10-27T00:00:00+01:00"), "{text}");
 }
 
 #[test]

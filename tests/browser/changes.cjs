@@ -77,4 +77,8 @@ void run({}, async ({ page, site }) => {
   step("nothing stands out in a quiet period");
   await page.goto(`${site.url}#view=changes&${between(START - LENGTH, START)}`);
   await shows(page, "Nothing stands out.");
+
+  step("a search without lines is not a quiet period");
+  await page.goto(`${site.url}#view=changes&q=misspelled&${between(START, START + LENGTH)}`);
+  await shows(page, "No lines match in either period.");
 });

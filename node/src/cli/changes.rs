@@ -3,10 +3,11 @@
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use grapevine_base::runtime::env::{SystemClock, WallClock};
+use jiff::tz::TimeZone;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::arguments::{ClientArgs, RangeArgs};
+use super::arguments::ClientArgs;
 use super::client::Client;
 use super::csv::{self, Cell};
 use super::exit::Exit;
@@ -15,6 +16,7 @@ use super::query::warn;
 use super::search::to_logql;
 use super::table::aligned;
 use super::terminal::{Destination, eprint_row};
+use super::time::TimeArgs;
 
 const ALL_LINES: &str = r#"{service_name=~".+"} | __search__="""#;
 
@@ -26,7 +28,7 @@ pub(super) struct ChangesArgs {
     #[command(flatten)]
     client: ClientArgs,
     #[command(flatten)]
-    range: RangeArgs,
+    time: TimeArgs,
     /// Compare with the preceding period, or with the same time a day or a week before.
     #[arg(long, default_value = "previous", value_parser = ["previous", "day", "week"])]
     baseline: String,
@@ -86,12 +88,13 @@ struct Change {
     related: Vec<Change>,
 }
 
-pub(super) async fn run(args: ChangesArgs) -> Result<Exit> {
+pub(super) async fn run(mut args: ChangesArgs) -> Result<Exit> {
+    args.query.retain(|term| !term.trim().is_empty());
     let query = match args.query.split_first() {
         Some((first, terms)) => to_logql(first, terms, false)?,
         None => ALL_LINES.to_owned(),
     };
-    let (start, end) = args.range.resolve(SystemClock.now())?;
+    let (start, end) = args.time.resolve(SystemClock.now())?;
     let parameters = [
         ("query", query),
         ("start", start.to_string()),
@@ -106,8 +109,9 @@ pub(super) async fn run(args: ChangesArgs) -> Result<Exit> {
     }
 
     let destination = Destination::stdout();
+    let zone = args.time.timezone.unwrap_or_else(stdout_zone);
     print(match args.output {
-        Format::Table => comparison.summary() + &comparison.table(),
+        Format::Table => comparison.summary(&zone) + &comparison.table(),
         Format::Json => format!("{}\n", destination.json(&response.data.to_string())),
         Format::Csv => comparison.csv(destination),
     })?;
@@ -125,11 +129,10 @@ impl Comparison {
         format!("{count}{}", if self.exact { "" } else { "+" })
     }
 
-    fn summary(&self) -> String {
-        let zone = stdout_zone();
+    fn summary(&self, zone: &TimeZone) -> String {
         let time = |text: &str| {
             let nanoseconds: i64 = text.parse().unwrap_or(0);
-            show_time_in(nanoseconds - nanoseconds % 1_000_000_000, &zone)
+            show_time_in(nanoseconds - nanoseconds % 1_000_000_000, zone)
         };
         let row = |name: &str, Period { start, end }: &Period, count: u64| {
             let unit = if count == 1 { "line" } else { "lines" };
@@ -159,6 +162,9 @@ impl Comparison {
         }
 
         let table = match (self.changes.is_empty(), self.exact) {
+            (true, true) if self.count == 0 && self.baseline_count == 0 => {
+                "No lines match in either period. Check the search and the time range.\n".to_owned()
+            }
             (true, true) => "Nothing stands out.\n".to_owned(),
             (true, false) => "Nothing stands out in the available lines.\n".to_owned(),
             (false, _) => aligned(&rows),

@@ -12,6 +12,12 @@ import { brief, zone, type Range } from "../when";
 import { BASELINES, csvRows, toMs, type Baseline, type Comparison, type Period } from "./model";
 import { ChangeTable } from "./table";
 
+function NoChanges({ comparison: { exact, count, baselineCount } }: { readonly comparison: Comparison }): JSX.Element {
+  return exact && count === 0 && baselineCount === 0
+    ? <p role="status"><b>No lines match in either period.</b> Check the search and the time range.</p>
+    : <p role="status"><b>Nothing stands out{!exact && " in the available lines"}.</b> If the problem began earlier, try another baseline.</p>;
+}
+
 async function loadChanges(fetcher: Fetcher, range: Range, baseline: Baseline): Promise<JSX.Element> {
   const { data } = await fetcher<{ data: Comparison }>("/changes", { query: page.query, ...bounds(range.from, range.to), baseline });
   const describe = (lines: number, { start, end }: Period): string =>
@@ -23,7 +29,7 @@ async function loadChanges(fetcher: Fetcher, range: Range, baseline: Baseline): 
       {data.truncated && <p>There are too many messages or changes to consider all. Narrow the search to see more.</p>}
       {data.changes.length > 0
         ? <ChangeTable rows={data.changes} comparison={data} />
-        : <p role="status"><b>Nothing stands out{!data.exact && " in the available lines"}.</b> If the problem began earlier, try another baseline.</p>}
+        : <NoChanges comparison={data} />}
       {data.ordinary.length > 0 && (
         <details>
           <summary>{many(data.ordinary.length, "recurring or rare difference")}</summary>
