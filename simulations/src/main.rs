@@ -18,9 +18,11 @@ use grapevine_simulations::logs::Listener;
 use grapevine_simulations::report::Outcome;
 use grapevine_simulations::scenario::format::Kind;
 use grapevine_simulations::scenario::{Options, Scenario, built_in, text_of};
-use grapevine_simulations::{page, run, scale};
+use grapevine_simulations::{det, host, page, run, scale};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::layer::{Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -280,8 +282,8 @@ fn run_one(one: &One) -> Result<(Outcome, ExitCode)> {
 
     println!("{}", headline(&one.what, one.seed, &one.skip));
     let shown = one.log.as_ref().map(EnvFilter::try_new).transpose().context("invalid --log")?;
-    let shown =
-        shown.map(|filter| tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_filter(filter));
+    let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_timer(TimeAndHost);
+    let shown = shown.map(|filter| layer.with_filter(filter));
     tracing_subscriber::registry().with(shown).with(Listener.with_filter(LevelFilter::WARN)).init();
     watch_panics();
     if let Some(Injection::Mutation(mutation)) = one.what.canary {
@@ -290,6 +292,16 @@ fn run_one(one: &One) -> Result<(Outcome, ExitCode)> {
     let outcome = simulate()?;
     let held = outcome.violations.is_empty();
     Ok((outcome, if held { ExitCode::SUCCESS } else { ExitCode::from(EXIT_BROKEN) }))
+}
+
+/// Starts each line of `--log` with the time of the timeline, and the host that has logged it.
+struct TimeAndHost;
+
+impl FormatTime for TimeAndHost {
+    fn format_time(&self, out: &mut Writer<'_>) -> std::fmt::Result {
+        write!(out, "{:11.3} s", det::elapsed().as_secs_f64())?;
+        host::current().map_or(Ok(()), |host| write!(out, " host={host}"))
+    }
 }
 
 fn explain(one: &One, html: Option<PathBuf>) -> Result<ExitCode> {
