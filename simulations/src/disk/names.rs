@@ -98,8 +98,12 @@ impl Names {
                 }
             })
             .collect();
-        for ((_, change), undone) in log.iter().zip(undone).rev() {
-            if undone {
+        for ((folder, change), undone) in log.iter().zip(undone).rev() {
+            // A file cannot return into another directory that has taken the name of its own.
+            let has_no_folder =
+                matches!(change, Change::Removed { path, .. } if folder_of(path).ok() != Some(*folder));
+
+            if undone && !has_no_folder {
                 change.undo()?;
             } else {
                 change.forget()?;
@@ -186,6 +190,20 @@ mod tests {
             left.join(" ")
         };
         (0..40).map(outcome).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    #[test]
+    fn a_removed_file_does_not_return_into_a_new_directory_of_the_same_name() {
+        let left = outcomes(|data, names| {
+            fs::write(data.join("a"), "old").unwrap();
+            names.will_remove(&data.join("a")).unwrap();
+
+            let _keeps_inode = fs::File::open(data).unwrap();
+            fs::remove_dir_all(data).unwrap();
+            fs::create_dir(data).unwrap();
+        });
+
+        assert_eq!(left, [""]);
     }
 
     fn create(names: &mut Names, path: &Path, text: &str) {
