@@ -275,6 +275,8 @@ mutations! {
     DropsAbsentNodes,
     /// A node that has missed a decommission reports that node as forgotten.
     ReportsDepartedNodes,
+    /// Anti-entropy fetches packs right after a start, while the ring lacks the absent nodes.
+    SyncsInPartialRing,
     /// A query reads only one replica of a token range, even if that one is known to lack lines.
     ReadsOnlyReplicas,
     /// The columns that are built in the background lack the first line of each block.
