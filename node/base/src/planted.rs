@@ -277,6 +277,8 @@ mutations! {
     ReportsDepartedNodes,
     /// Anti-entropy fetches packs right after a start, while the ring lacks the absent nodes.
     SyncsInPartialRing,
+    /// A cold pack is left out of the list for a node that has split it.
+    WithholdsColdPacks,
     /// A query reads only one replica of a token range, even if that one is known to lack lines.
     ReadsOnlyReplicas,
     /// The columns that are built in the background lack the first line of each block.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_cluster::rpc::methods::PACK_LIST;
@@ -100,12 +101,17 @@ impl PackSync {
         let sources: BTreeMap<PackId, PackId> =
             parts.iter().flat_map(|(source, parts)| parts.iter().map(|part| (*part, *source))).collect();
         let (own_parts, mut listed, mut missing) = (caller.own_parts(&parts), Vec::new(), None);
+        let is_cold = self.locator.store.cold().is_some_and(|cold| cold.last_day() >= Some(day))
+            && !planted::is(Mutation::WithholdsColdPacks);
+
         for item in items {
             let name =
                 if let PackListItem::Pack(pack) = &item { PackName::parse(&pack.object_key) } else { None };
             let unknown = name.map(|name| PackId(name.content_hash)).filter(|id| !known.contains_key(id));
             let withheld = match unknown {
                 None => None,
+                // The cold store gets both a pack and its parts, unless their primary knows them all.
+                Some(_) if is_cold && caller.splitting.is_empty() => None,
                 Some(id) if own_parts.contains(&id) => Some(Missing::Nothing),
                 Some(id) => match index.read(|snapshot| streams_of(snapshot, id))? {
                     streams if !placement.is_mixed(&streams) => None,
