@@ -279,6 +279,8 @@ mutations! {
     SyncsInPartialRing,
     /// A cold pack is left out of the list for a node that has split it.
     WithholdsColdPacks,
+    /// The copies on a node that is leaving do not count.
+    IgnoresLeavingCopies,
     /// A query reads only one replica of a token range, even if that one is known to lack lines.
     ReadsOnlyReplicas,
     /// The columns that are built in the background lack the first line of each block.

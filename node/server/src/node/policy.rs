@@ -121,7 +121,9 @@ impl Node {
                 }
                 if is_synced && has_own_packs && has_all_ranges && !placement.kept().is_empty() {
                     record.set_ranges(placement.kept());
-                    if record.lost_days.is_empty() {
+                    // A leaving node keeps its copies until the others have room for them.
+                    let is_known = record.copies.is_some() && !planted::is(Mutation::IgnoresLeavingCopies);
+                    if record.lost_days.is_empty() && !(is_known && placement.is_any_leaving()) {
                         record.copies = Some(members.copies_within(placement.kept()));
                     }
                 }

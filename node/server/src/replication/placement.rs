@@ -200,6 +200,11 @@ impl Placement {
         self.others().any(|peer| !peer.live)
     }
 
+    /// Whether another node is handing off its data.
+    pub(crate) fn is_any_leaving(&self) -> bool {
+        self.others().any(|peer| peer.live && peer.profile.state > State::Active)
+    }
+
     fn others(&self) -> impl Iterator<Item = &Peer> {
         self.view.peers().values().filter(|peer| peer.id != self.me && peer.profile.state != State::Left)
     }
