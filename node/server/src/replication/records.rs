@@ -320,7 +320,11 @@ impl ClusterEviction for NodeRecords {
         let own =
             self.replication.owners.cluster.has_own_store().then(|| lock(&self.placements().share).own())?;
         // A node has no ranges of its own before its first sync is complete.
-        Some(if own.is_empty() { TokenRangeSet::all() } else { own })
+        let own = if own.is_empty() { TokenRangeSet::all() } else { own };
+
+        // Nodes may have joined since its last sync.
+        let remaining = own.and(self.placements().now().kept());
+        Some(if remaining.is_empty() { own } else { remaining })
     }
 
     async fn announce(&self, day: Day, bytes: u64) -> Result<()> {
