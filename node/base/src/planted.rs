@@ -281,6 +281,8 @@ mutations! {
     WithholdsColdPacks,
     /// The copies on a node that is leaving do not count.
     IgnoresLeavingCopies,
+    /// The deletion of a whole pack is not announced.
+    HidesDeletedPacks,
     /// A query reads only one replica of a token range, even if that one is known to lack lines.
     ReadsOnlyReplicas,
     /// The columns that are built in the background lack the first line of each block.

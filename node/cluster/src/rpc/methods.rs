@@ -149,6 +149,8 @@ pub const FORMATS: Method = first(106);
 pub const COUNT_CHANGES: Method = first(115);
 /// Compares the lines of a request with recent requests, so that retried lines get their earlier timestamps.
 pub const MATCH_RETRIES: Method = first(107);
+/// Announces packs that were deleted without a replacement.
+pub const DELETED_PACKS: Method = first(108);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -171,6 +173,7 @@ const ADDED: &[Method] = &[
     FORMATS,
     COUNT_CHANGES,
     MATCH_RETRIES,
+    DELETED_PACKS,
 ];
 
 fn known() -> impl Iterator<Item = Method> {

@@ -83,6 +83,10 @@ pub trait Ownership: Send + Sync + fmt::Debug {
     /// Called when a pack has replaced other packs.
     fn on_replaced(&self, day: Day, by: PackId);
 
+    /// Called when a delete request has left nothing of a pack.
+    #[doc(hidden)]
+    fn on_deleted(&self, _: Day, _: PackId) {}
+
     /// Called when this node is waiting for another to announce or change packs of this day, for example to replace
     /// one.
     fn on_awaited(&self, day: Day);

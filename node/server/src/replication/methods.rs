@@ -4,9 +4,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use grapevine_cluster::rpc::methods::{
-    ANNOUNCE, ANNOUNCE_BATCH, CATCH_UP, COMPARE, DAY_DIGESTS, FLUSH, HOT_PACK, LEAVE_ACK, PACK, PACK_LIST,
-    PACK_RANGES, PACK_SETS, PACK_SIZE, PACK_SYNC_STATUS, PACK_TOMBSTONE, REPLICATE, SETTLE, SMALL_PACKS,
-    STAND_BY, STOP_PROMISE, UNCONFIRMED, UNCONFIRMED_TIMED,
+    ANNOUNCE, ANNOUNCE_BATCH, CATCH_UP, COMPARE, DAY_DIGESTS, DELETED_PACKS, FLUSH, HOT_PACK, LEAVE_ACK,
+    PACK, PACK_LIST, PACK_RANGES, PACK_SETS, PACK_SIZE, PACK_SYNC_STATUS, PACK_TOMBSTONE, REPLICATE, SETTLE,
+    SMALL_PACKS, STAND_BY, STOP_PROMISE, UNCONFIRMED, UNCONFIRMED_TIMED,
 };
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
 use grapevine_querier::frontend::standby::Standby;
@@ -23,6 +23,7 @@ use super::metadata::{MetadataSync, SyncMode};
 use super::pack_sync::admission::Admission;
 use super::pack_sync::announce::Announcer;
 use super::pack_sync::apply_announcement::{self, AnnouncementApplier};
+use super::pack_sync::deleted_packs::DeletedPacksHandler;
 use super::pack_sync::digests::DayDigests;
 use super::pack_sync::last_holders::LastHolders;
 use super::pack_sync::locate::{self, PackLocator};
@@ -145,6 +146,10 @@ impl Replication {
         methods.register(&[REPLICATE], Arc::new(ReplicateHandler(replica_writer.clone(), promises.clone())));
         methods.register(&[COMPARE], Arc::new(CompareHandler(anti_entropy.clone())));
         methods.register(&[ANNOUNCE, ANNOUNCE_BATCH], Arc::new(apply_announcement::AnnounceHandler(applier)));
+        methods.register(
+            &[DELETED_PACKS],
+            Arc::new(DeletedPacksHandler { env: env.clone(), index: index.clone() }),
+        );
         methods.register(&[DAY_DIGESTS], Arc::new(pack_sync.digests.clone()));
         methods.register(&[PACK_SYNC_STATUS], Arc::new(decommission::SyncStatusHandler(owners.clone())));
         methods.register(&[LEAVE_ACK], Arc::new(decommission::LeaveAckHandler(owners.clone())));

@@ -184,6 +184,12 @@ impl Ownership for PackOwners {
         self.announcing.on_packed(day, by);
     }
 
+    fn on_deleted(&self, day: Day, pack: PackId) {
+        if !planted::is(Mutation::HidesDeletedPacks) {
+            self.announcing.on_deleted(day, pack);
+        }
+    }
+
     fn on_awaited(&self, day: Day) {
         self.announcing.ask_about(day);
     }

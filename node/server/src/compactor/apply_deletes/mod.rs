@@ -453,8 +453,10 @@ impl Deleter {
         if left.is_none_or(|(_, is_new)| is_new) {
             self.metrics.packs_erased.inc();
         }
-        if let Some((by, true)) = left {
-            self.storage.ownership.on_replaced(day, by);
+        match left {
+            Some((by, true)) => self.storage.ownership.on_replaced(day, by),
+            Some((_, false)) => {}
+            None => self.storage.ownership.on_deleted(day, id),
         }
         Ok(left.map(|(id, _)| id))
     }

@@ -31,6 +31,7 @@ use grapevine_storage::stream::StreamId;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3Default;
 
+use super::deleted_packs;
 use super::pending::Pending;
 use super::small_packs::BATCH_PACKS_MAX;
 use crate::packs::catalog::replacements::replaced_by;
@@ -104,6 +105,7 @@ impl Announcer {
             }
         }
 
+        deleted_packs::announce(&self.owners, &self.announcing).await;
         self.worker.progress(total, total);
         outcome
     }

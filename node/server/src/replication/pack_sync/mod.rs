@@ -4,6 +4,7 @@
 pub(super) mod admission;
 pub mod announce;
 pub(super) mod apply_announcement;
+pub(super) mod deleted_packs;
 pub(super) mod digests;
 mod indexer;
 pub(super) mod last_holders;

@@ -22,6 +22,8 @@ const PENDING_MAX: usize = 4096;
 #[derive(Debug, Default)]
 pub struct Pending {
     packs: Mutex<BTreeMap<(Day, PackId), Waiting>>,
+    /// The packs that were deleted without a replacement.
+    deleted: Mutex<Vec<(Day, PackId)>>,
     /// Days whose pack lists must be requested from the other nodes.
     queued_days: Mutex<BTreeSet<Day>>,
     /// Packs that are missing from this node's chunk store, and that other nodes may have.
@@ -56,6 +58,20 @@ impl Pending {
             waiting.not_before = None;
             self.wake.notify_one();
         }
+    }
+
+    /// Queues the announcement of a pack that was deleted without a replacement.
+    pub(crate) fn on_deleted(&self, day: Day, pack: PackId) {
+        let mut deleted = lock(&self.deleted);
+        if deleted.len() < PENDING_MAX {
+            deleted.push((day, pack));
+        }
+        self.wake.notify_one();
+    }
+
+    /// Removes and returns the deleted packs that are queued.
+    pub(super) fn take_deleted(&self) -> Vec<(Day, PackId)> {
+        std::mem::take(&mut *lock(&self.deleted))
     }
 
     /// Queues a pack sync of a day for which this node may have missed announcements.
