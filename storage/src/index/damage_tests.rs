@@ -188,6 +188,25 @@ fn a_damaged_copy_of_the_tombstones_is_rewritten_and_the_loss_of_both_is_reporte
 }
 
 #[test]
+fn tombstones_that_become_readable_again_are_recovered_unless_the_rebuild_has_used_their_packs() {
+    for (rebuilt_from, is_recovered) in [(3, true), (1, false)] {
+        let dir = sample();
+        flip(&data_file(&dir).with_file_name("tombstones"), 100);
+        flip_text(&data_file(&dir), b"erased/t");
+
+        let index = Index::open(dir.path(), OPTIONS).unwrap();
+        index.rebuild(DAY, [Ok::<_, IndexError>(pack_of(rebuilt_from, 0..9))]).unwrap();
+        index.tick();
+        assert_eq!(index.days_without_tombstones(), [DAY].into());
+
+        flip(&dir.path().join(format!("{DAY}.corrupt-1/tombstones")), 100);
+        index.tick();
+        assert_eq!(index.days_without_tombstones().is_empty(), is_recovered);
+        assert_eq!(index.day(DAY).unwrap().unwrap().is_gone(PackId(1)).unwrap(), is_recovered);
+    }
+}
+
+#[test]
 fn a_replacement_that_a_crash_interrupted_is_finished_with_its_tombstones() {
     let dir = sample();
     let folder = dir.path().join(DAY.to_string());

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
 use super::calendar::Day;
-use super::catalog::tombstone_file;
+use super::catalog::{late_tombstones, tombstone_file};
 use super::day::{DayIndex, NewPack};
 use super::env::Env;
 use super::pool::Pool;
@@ -78,7 +78,8 @@ pub struct Index {
     open: Mutex<BTreeMap<Day, Arc<DayIndex>>>,
     set_aside: Mutex<Vec<SetAside>>,
     damaged: AtomicU64,
-    without_tombstones: Mutex<BTreeSet<Day>>,
+    /// Each day with the folder of its former index, while another attempt to read the tombstones there can help.
+    without_tombstones: Mutex<BTreeMap<Day, Option<PathBuf>>>,
     pool: Arc<Pool>,
     is_unsure: AtomicBool,
     /// Whether the directory has been synced since the start and since the last rename.
@@ -233,7 +234,7 @@ impl Index {
     }
 
     /// Advances the index's clock; to be called every ten seconds. Closes the files of days that have been idle for twelve
-    /// calls, saves memos, and retries failed writes of tombstone copies.
+    /// calls, saves memos, and retries failed reads and writes of tombstone copies.
     pub fn tick(&self) {
         self.pool.tick();
         let days: Vec<_> = self.lock().values().cloned().collect();
@@ -241,6 +242,27 @@ impl Index {
             day.env.retry_copy();
             day.env.save_memos();
         }
+
+        let unread = self.without_tombstones().clone();
+        for (day, former) in unread {
+            if let Some(Err(error)) = former.map(|former| self.recover_tombstones(day, &former)) {
+                tracing::debug!(%day, %error, "failed to recover the tombstones of a day; retrying");
+            }
+        }
+    }
+
+    fn recover_tombstones(&self, day: Day, former: &Path) -> Result<(), IndexError> {
+        // A running rebuild may be about to index a pack that has a tombstone.
+        if let Some(index) = self.day(day)?
+            && !index.is_incomplete()?
+            && let Some(entries) = tombstone_file::load(former)?
+        {
+            match late_tombstones::recover(&index, entries)? {
+                true => self.without_tombstones().remove(&day),
+                false => self.without_tombstones().insert(day, None),
+            };
+        }
+        Ok(())
     }
 
     /// The number of times that a day's files were opened.
@@ -256,7 +278,7 @@ impl Index {
     /// The days that were replaced since the index was opened and whose copy of the tombstones was unreadable too.
     /// Their rebuild may index packs that had been replaced or deleted.
     pub fn days_without_tombstones(&self) -> BTreeSet<Day> {
-        self.without_tombstones().clone()
+        self.without_tombstones().keys().copied().collect()
     }
 
     /// Returns a logical timestamp for [`Self::completed_since`].
@@ -425,12 +447,13 @@ impl Index {
         let has_tombstones = tombstones.is_some();
         self.rename(&self.make(day, Some(&tombstones.unwrap_or_default()))?, &replacement)?;
         self.sync(&self.root)?;
-        match damage {
+        let former = match damage {
             Some(reason) => self.move_aside(day, reason)?,
-            None => self.discard(day)?,
-        }
+            None => self.discard(day).map(|()| None)?,
+        };
         if !has_tombstones {
-            self.without_tombstones().insert(day);
+            // After a second loss, neither copy has all tombstones.
+            self.without_tombstones().entry(day).and_modify(|first| *first = None).or_insert(former);
         }
         self.rename(&replacement, &path)
     }
@@ -464,7 +487,7 @@ impl Index {
         Ok(())
     }
 
-    fn move_aside(&self, day: Day, reason: String) -> Result<(), IndexError> {
+    fn move_aside(&self, day: Day, reason: String) -> Result<Option<PathBuf>, IndexError> {
         let path = self.path(day);
         let places = (1..=MAX_SET_ASIDE).map(|n| self.root.join(format!("{day}.corrupt-{n}")));
         let moved_to = places.into_iter().find(|place| !place.exists()).filter(|_| path.exists());
@@ -476,8 +499,8 @@ impl Index {
         self.damaged.fetch_add(1, Ordering::Relaxed);
         tracing::error!(%day, %reason, ?moved_to, "found a corrupt day in the index; moved it aside for a rebuild");
         let mut list = self.set_aside.lock().unwrap_or_else(PoisonError::into_inner);
-        list.push(SetAside { day, moved_to, reason });
-        Ok(())
+        list.push(SetAside { day, moved_to: moved_to.clone(), reason });
+        Ok(moved_to)
     }
 
     fn names(&self) -> Result<Vec<String>, IndexError> {
@@ -507,7 +530,7 @@ impl Index {
         self.root.join(format!("{day}{REPLACEMENT_SUFFIX}"))
     }
 
-    fn without_tombstones(&self) -> MutexGuard<'_, BTreeSet<Day>> {
+    fn without_tombstones(&self) -> MutexGuard<'_, BTreeMap<Day, Option<PathBuf>>> {
         self.without_tombstones.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

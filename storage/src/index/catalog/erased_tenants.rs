@@ -7,7 +7,7 @@ use crate::index::IndexError;
 use crate::index::day::DayIndex;
 
 /// The key prefix before the name of a tenant.
-const ERASED_PREFIX: &[u8] = b"erased/";
+pub(super) const ERASED_PREFIX: &[u8] = b"erased/";
 
 impl DayIndex {
     /// Records that a delete request was applied to a tenant's packs of this day.

@@ -16,6 +16,7 @@
 //! `status` derives one status for each pack from the records.
 
 mod erased_tenants;
+pub(super) mod late_tombstones;
 pub(super) mod missing_packs;
 pub(super) mod moved_packs;
 pub(super) mod orphans;

@@ -10,7 +10,7 @@ use crate::index::packs::PackId;
 use crate::index::table::{Tables, WriteTxn};
 
 /// The key prefix before the pack ID of a tombstone. The value is the IDs of its replacements, or zeros.
-const GONE_PREFIX: &[u8] = b"gone/";
+pub(super) const GONE_PREFIX: &[u8] = b"gone/";
 /// The maximum number of replacements in a tombstone. The oldest are dropped first.
 const HEIRS_MAX: usize = 8;
 const ID_BYTES: usize = 16;

@@ -47,6 +47,8 @@ const READS_MAX: usize = 8;
 const PREPARE_MAX: Duration = Duration::from_secs(60);
 /// The kind of problem for what a rebuild could not recover.
 const INDEX_STATE_LOST: &str = "index_state_lost";
+const NO_TOMBSTONES: &str =
+    "its tombstones were unreadable too, so deleted lines reappear if their old packs are still stored";
 
 /// What reconciling a day found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -98,8 +100,8 @@ pub(crate) struct Rebuilder {
     pub(crate) worker: Arc<Worker>,
     /// The worker whose rate limit applies to reading packs.
     pub(crate) reconciling: Arc<Worker>,
-    /// Days with an open problem of the kind [`INDEX_STATE_LOST`].
-    pub(crate) reported: Mutex<BTreeSet<Day>>,
+    /// Days with an open problem of the kind [`INDEX_STATE_LOST`], each with its latest cause.
+    pub(crate) reported: Mutex<BTreeMap<Day, String>>,
     pub(crate) metrics: Arc<Metrics>,
 }
 
@@ -152,22 +154,23 @@ impl Rebuilder {
             self.metrics.index_days_damaged.inc();
             lock(&self.partial).remove(&aside.day);
         }
-        for day in self.storage.index.days_without_tombstones() {
-            let what = "its tombstones were unreadable too, so deleted lines reappear if their old packs are still stored";
-            self.report(day, what);
-        }
+
+        let without_tombstones = self.storage.index.days_without_tombstones();
+        without_tombstones.iter().for_each(|day| self.report(*day, NO_TOMBSTONES));
+
         lock(&self.partial).retain(|day, _| days.binary_search(day).is_ok());
-        lock(&self.reported).retain(|day| {
-            let exists = days.binary_search(day).is_ok();
-            if !exists {
+        lock(&self.reported).retain(|day, what| {
+            let is_recovered = what == NO_TOMBSTONES && !without_tombstones.contains(day);
+            let remains = days.binary_search(day).is_ok() && !is_recovered;
+            if !remains {
                 self.metrics.problems.clear(INDEX_STATE_LOST, &day.to_string());
             }
-            exists
+            remains
         });
     }
 
     fn report(&self, day: Day, what: &str) {
-        if lock(&self.reported).insert(day) {
+        if lock(&self.reported).insert(day, what.to_owned()).is_none() {
             tracing::warn!(%day, "failed to fully rebuild the index of a day: {what}");
             let description = format!(
                 "the index of {day} was rebuilt, but {what}; check that day, then restart the node to clear this problem"
