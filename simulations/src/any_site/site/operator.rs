@@ -96,9 +96,6 @@ impl Site {
     }
 
     pub(super) fn replace_disks(&mut self, hosts: &[usize], downtime: Duration) -> Result<()> {
-        // The others cannot know that a node was restored before it has run.
-        self.model.may_warn |= self.restored_at.is_some_and(|at| self.now() < at + RESTORE_PUBLISHED);
-
         // A new node trusts its clock.
         self.correct_clocks();
         hosts.iter().try_for_each(|host| self.cut_power(*host, Some(downtime)))?;
@@ -116,6 +113,9 @@ impl Site {
             self.hosts[host].has_lost_state = true;
             self.hosts[host].has_joined = false;
         }
+
+        // The others cannot know that a node was restored before it has run.
+        self.model.may_warn |= self.restored_at.is_some_and(|at| self.now() < at + RESTORE_PUBLISHED);
 
         // The nodes cannot know whether a lost token range had a stream.
         let members = || self.hosts.iter().filter(|host| host.is_member);
