@@ -160,6 +160,17 @@ fn the_warning_of_a_restarted_survivor_ends_when_its_only_peer_is_forgotten() {
 }
 
 #[test]
+fn the_warning_of_the_last_of_three_replicas_ends_when_the_others_are_forgotten() {
+    let site = file(
+        "steps = [{ action = 'power-cut', nodes = [1, 2], length = '2m', wait = '2m' }]
+         layout.nodes = 3
+         config.'cluster.forget_after' = '30s'",
+    );
+
+    assert_holds(&search(site.path(), ""), 1..2);
+}
+
+#[test]
 fn results_warn_about_copies_that_wait_for_room() {
     let site = file(include_str!("fixed_faults/waiting-copies.toml"));
     assert_detects(&search(site.path(), ""), 1..2, "hides-waiting-copies", "Completeness");

@@ -61,8 +61,16 @@ impl ClusterView for Cluster {
     }
 
     fn is_cut_off(&self) -> bool {
-        // Of two nodes, the survivor takes over as it would without a restart. One that misses more is probably isolated.
-        Cluster::is_cut_off(self) && !(Cluster::unheard(self).is_empty() && self.forgotten().len() == 1)
+        // A survivor that is a replica of every range takes over as it would without a restart.
+        let has_taken_over = || {
+            let forgotten = self.forgotten().len();
+            let has_all = forgotten < Cluster::replication_factor(self).max(2)
+                || self.stored_ranges_at_start().is_all();
+
+            Cluster::unheard(self).is_empty() && forgotten > 0 && has_all
+        };
+
+        Cluster::is_cut_off(self) && !has_taken_over()
     }
 
     fn unheard(&self) -> Vec<NodeId> {
