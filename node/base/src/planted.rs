@@ -283,6 +283,8 @@ mutations! {
     IgnoresLeavingCopies,
     /// The deletion of a whole pack is not announced.
     HidesDeletedPacks,
+    /// The copies of other nodes are taken for those of an operator, so the previous store is not emptied.
+    LeavesPreviousStore,
     /// A query reads only one replica of a token range, even if that one is known to lack lines.
     ReadsOnlyReplicas,
     /// The columns that are built in the background lack the first line of each block.

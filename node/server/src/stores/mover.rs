@@ -85,7 +85,10 @@ impl Mover {
             tier.role() == TierRole::PreviousShared && !lock(&self.progress[tier.name()]).is_copied
         };
         let previous = store.tiers().into_iter().filter(is_needed).map(|tier| tier.name().to_owned());
+        let draining = self.progress.iter().filter(|(_, progress)| lock(progress).has_begun);
+
         StoreUse {
+            draining: draining.map(|(name, _)| name.clone()).collect(),
             marked: self.expiry.storage.marked_stores(),
             needed: previous.chain(self.current.clone()).collect(),
             cold: store.cold().and_then(|tier| self.cold.describe(tier)),

@@ -33,6 +33,8 @@ const PASSES_MAX: usize = 3;
 pub(super) struct Progress {
     /// Whether all stored packs have been indexed.
     is_scanned: bool,
+    /// Whether this node has begun to copy packs out of a store that other nodes may use.
+    pub(super) has_begun: bool,
     /// Whether this node has its copies.
     pub(super) is_copied: bool,
 }
@@ -81,6 +83,7 @@ impl Drain<'_> {
         let (lacking, absent): (Vec<_>, Vec<_>) = lacking.into_iter().partition(is_stored);
         let absent: BTreeSet<String> = absent.into_iter().map(|pack| pack.record.object_key).collect();
         if !self.is_own() {
+            lock(self.progress).has_begun = true;
             if !lacking.is_empty() {
                 self.ensure_below_size_limit(&source, &packs).await?;
             }
@@ -126,8 +129,16 @@ impl Drain<'_> {
 
         let knows_all = is_scanned || is_index_complete || known.unused.contains(name);
         let has_all = lacking.iter().all(|pack| !is_scanned && self.is_loss_accepted(pack));
-        let is_untouched = !self.is_own() && !known.copied_from.contains(name);
+        let is_untouched =
+            !self.is_own() && !known.copied_from.contains(name) && !self.is_drained_by_others();
         Ok(knows_all && has_all && (is_untouched || self.tier.open().await.is_err()))
+    }
+
+    fn is_drained_by_others(&self) -> bool {
+        let Some(placements) = &self.transfers.placements else { return false };
+
+        placements.members().records.values().any(|record| record.stores.draining.contains(self.tier.name()))
+            && !planted::is(Mutation::LeavesPreviousStore)
     }
 
     /// Fails if days to which `disk.size_max` did not apply, in a bucket or in the cold store, would be evicted after the move.

@@ -143,6 +143,9 @@ pub(crate) struct StoreUse {
     pub(crate) cold: Option<(String, i32)>,
     /// The names of the stores in which it has seen the marker of an owner.
     pub(crate) marked: BTreeSet<String>,
+    /// The names of the previous stores that it has begun to empty.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) draining: BTreeSet<String>,
 }
 
 impl StoreUse {
