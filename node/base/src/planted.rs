@@ -285,6 +285,8 @@ mutations! {
     HidesDeletedPacks,
     /// The copies of other nodes are taken for those of an operator, so the previous store is not emptied.
     LeavesPreviousStore,
+    /// A fallback replica fetches the rewritten packs of the node that it stands in for.
+    CopiesRewritesToFallbacks,
     /// A query reads only one replica of a token range, even if that one is known to lack lines.
     ReadsOnlyReplicas,
     /// The columns that are built in the background lack the first line of each block.

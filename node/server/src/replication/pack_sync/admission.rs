@@ -166,6 +166,20 @@ None
         Ok(true)
     }
 
+    /// Whether a pack was announced to this node only because one of its replicas is down.
+    pub(super) async fn is_for_absent_node(&self, day: Day, pack: PackId, from: SocketAddr) -> bool {
+        let placement = self.owners.placement();
+        let may_be = placement.is_any_away() && self.owners.placements.divides_packs(&placement);
+        if !may_be || planted::is(Mutation::CopiesRewritesToFallbacks) {
+            return false;
+        }
+
+        let request = (day.0, pack.0, placement.kept().arcs());
+        let response =
+            SIZE.call(self.owners.cluster.peers(), from, &request, Instant::now() + CALL_TIMEOUT).await;
+        matches!(response, Ok(Some((_, false))))
+    }
+
     fn reserve(&self, bytes: u64, measured: u64) -> bool {
         let mut room = lock(&self.room);
         let left = room.map_or(measured, |(room, _)| room).checked_sub(bytes);

@@ -115,8 +115,17 @@ impl AnnouncementApplier {
 
         let is_left_out = action == Action::Index
             && (skipped.contains(&pack.id.0)
-                || self.is_copy(&pack).await? && !self.admission.admits(pack.day, pack.id, from).await?);
+                || (self.is_copy(&pack).await? && !self.wants_copy(&pack, from).await?));
         Ok((!is_left_out).then_some((pack, action)))
+    }
+
+    async fn wants_copy(&self, pack: &AnnouncedPack, from: SocketAddr) -> Result<bool> {
+        // A fallback replica stands in for new lines. The absent node still has those of a rewritten pack.
+        if !pack.replaces.is_empty() && self.admission.is_for_absent_node(pack.day, pack.id, from).await {
+            return Ok(false);
+        }
+
+        self.admission.admits(pack.day, pack.id, from).await
     }
 
     /// Fetches the small packs together and indexes them. Returns the others.
