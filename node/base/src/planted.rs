@@ -287,6 +287,8 @@ mutations! {
     LeavesPreviousStore,
     /// A fallback replica fetches the rewritten packs of the node that it stands in for.
     CopiesRewritesToFallbacks,
+    /// The packs in a shared or cold store are not read while all their replicas are down.
+    IgnoresUnservedRanges,
     /// A query reads only one replica of a token range, even if that one is known to lack lines.
     ReadsOnlyReplicas,
     /// The columns that are built in the background lack the first line of each block.

@@ -33,6 +33,7 @@ use super::pack_sync::small_packs::SmallPacksHandler;
 use super::pack_sync::{self, PackSync, transfer};
 use super::read_repair::catch_up::{CatchUp, CatchUpHandler};
 use super::read_repair::single_flight::SingleFlight;
+use super::read_repair::unserved_ranges::UnservedRanges;
 use super::read_repair::verify_unconfirmed::RecentChecks;
 use super::read_repair::{UnconfirmedCollector, UnconfirmedHandler};
 use super::recovery::ranges::RangesHandler;
@@ -206,6 +207,7 @@ impl Replication {
                 replica_writer,
                 fetching: SingleFlight::default(),
                 write_failed_at: Mutex::default(),
+                unserved: UnservedRanges::new(pack_sync.locator.clone()),
             },
             flusher: Flusher {
                 owners: owners.clone(),

@@ -85,6 +85,7 @@ impl Ownership for PackOwners {
         let day = PackName::parse(object_key).map(|name| name.day.0);
         let mut replicas = streams.iter().take(1).flat_map(|stream| placement.owners(*stream));
         let must_wait = self.placement.awaits_nodes()
+            || streams.iter().any(|stream| placement.unserved().holds(*stream))
             || (!self.shared_store && replicas.any(|node| members.needs_room(node, day)));
         PackRole { group: role.group.filter(|_| !must_wait), ..role }
     }
@@ -99,7 +100,10 @@ impl Ownership for PackOwners {
     }
 
     fn packs(&self, stream: StreamId) -> bool {
-        self.is_settled() && self.placement.now().is_primary(stream)
+        let placement = self.placement.now();
+
+        // Only the replicas know which packs have been replaced.
+        self.is_settled() && placement.is_primary(stream) && !placement.unserved().holds(stream)
     }
 
     fn deletes(&self, object_key: &str) -> bool {

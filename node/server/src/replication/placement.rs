@@ -31,6 +31,7 @@ pub struct Placement {
     /// Those that serve reads. Until a joining node does, the previous replicas keep its streams.
     reading: Ring,
     kept: OnceLock<TokenRangeSet>,
+    unserved: OnceLock<TokenRangeSet>,
 }
 
 impl Placement {
@@ -38,7 +39,15 @@ impl Placement {
     pub fn new(me: NodeId, replication_factor: usize, view: Arc<View>) -> Self {
         let ring = view.ring_where(|peer| peer.profile.state <= State::Active);
         let reading = view.ring_where(serves_reads);
-        Placement { me, replication_factor, view, ring, reading, kept: OnceLock::new() }
+        Placement {
+            me,
+            replication_factor,
+            view,
+            ring,
+            reading,
+            kept: OnceLock::new(),
+            unserved: OnceLock::new(),
+        }
     }
 
     /// The underlying membership view.
@@ -124,6 +133,16 @@ impl Placement {
     pub(crate) fn kept_by(&self, node: &NodeId) -> TokenRangeSet {
         let of = |ring: &Ring| ring.ranges_of(node, self.replication_factor);
         TokenRangeSet::of(of(&self.ring).into_iter().chain(of(&self.reading)))
+    }
+
+    /// The token ranges whose replicas are all down.
+    pub(crate) fn unserved(&self) -> &TokenRangeSet {
+        self.unserved.get_or_init(|| {
+            let ranges = self.reading.owned_ranges(self.replication_factor);
+            let unserved = ranges.filter(|(_, owners)| !owners.iter().any(|owner| self.is_live(&owner.id)));
+
+            TokenRangeSet::of(unserved.map(|(range, _)| range))
+        })
     }
 
     /// The nodes that may store the stream, in order: its replicas, then fallback replicas. It lists only

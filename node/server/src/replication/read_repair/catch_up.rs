@@ -31,6 +31,7 @@ use grapevine_storage::push_id::PushId;
 use tokio::time::{Instant, timeout_at};
 
 use super::single_flight::SingleFlight;
+use super::unserved_ranges::UnservedRanges;
 use crate::replication::anti_entropy::confirmed::run_of;
 use crate::replication::anti_entropy::{WalPushes, read_from_wal};
 use crate::replication::message::{CatchUpRequest, CatchUpSummary};
@@ -56,6 +57,7 @@ pub(crate) struct CatchUp {
     pub(crate) replica_writer: Arc<ReplicaWriter>,
     /// Deduplicates concurrent fetches.
     pub(crate) fetching: SingleFlight,
+    pub(crate) unserved: UnservedRanges,
     /// When a fetch last failed because this node could not write.
     pub(crate) write_failed_at: Mutex<Option<Instant>>,
 }

@@ -8,6 +8,7 @@
 pub(super) mod catch_up;
 pub(super) mod handoff;
 pub(super) mod single_flight;
+pub(super) mod unserved_ranges;
 pub(super) mod verify_unconfirmed;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,6 +141,8 @@ impl ReadRepair for ClusterReadRepair {
         deadline: Instant,
     ) -> Vec<String> {
         let mut warnings = self.0.catch_up.catch_up(unconfirmed, range, deadline).await;
+        self.0.catch_up.unserved.index(share, range, deadline).await;
+
         warnings.extend(self.0.unconfirmed_collector.foreign_shard_warning(share));
         warnings.extend(self.0.owners.lost_replicas_warning());
         warnings
