@@ -289,6 +289,8 @@ mutations! {
     CopiesRewritesToFallbacks,
     /// The packs in a shared or cold store are not read while all their replicas are down.
     IgnoresUnservedRanges,
+    /// The record of a missing pack does not expire.
+    KeepsExpiredLosses,
     /// A query reads only one replica of a token range, even if that one is known to lack lines.
     ReadsOnlyReplicas,
     /// The columns that are built in the background lack the first line of each block.

@@ -14,9 +14,11 @@ use grapevine_base::config::Config;
 use grapevine_base::config::latest::{Latest, TooOften};
 use grapevine_base::config::limits::retention::{Retention, RetentionSettings};
 use grapevine_base::config::units::Period;
+use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
+use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::tenant::AUDIT_TENANT;
 use grapevine_storage::index::{
     Among, Day, DayIndex, DayOverview, IndexError, PackId, StreamRecord, TimeRange,
@@ -257,7 +259,15 @@ impl Expiry {
 }
 
 fn tenants(day: &DayIndex) -> Result<BTreeSet<String>, IndexError> {
-    Ok(day.overview()?.tenants.iter().map(|tenant| tenant.to_string()).collect())
+    let mut tenants: BTreeSet<String> =
+        day.overview()?.tenants.iter().map(|tenant| tenant.to_string()).collect();
+
+    // A node can learn of a pack that another node has just deleted with its day.
+    if !planted::is(Mutation::KeepsExpiredLosses) {
+        tenants
+            .extend(day.lost()?.iter().filter_map(|(_, key)| Some(PackName::parse(key)?.tenant.to_owned())));
+    }
+    Ok(tenants)
 }
 
 /// Removes the packs all of whose streams are hidden.
