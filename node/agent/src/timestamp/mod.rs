@@ -260,7 +260,10 @@ impl LineClock {
     fn in_capture(&self, line: &[u8], text: &[u8]) -> Option<Candidate> {
         let place = memchr::memmem::find(line, text);
         let context = prefix(place.map_or(text, |start| &line[start..]));
-        let is_whole = |found: &Candidate| found.start == 0 && found.end >= text.len();
+        // A weekday may come first.
+        let is_whole = |found: &Candidate| {
+            found.end >= text.len() && !context[..found.start].iter().any(u8::is_ascii_digit)
+        };
         let found = self.in_text(context).filter(is_whole).or_else(|| self.in_value(text))?;
 
         Some(Candidate { start: place.unwrap_or(0), ..found })
@@ -419,6 +422,12 @@ mod tests {
     fn check(line: &str, time: &str) {
         let told = clock().time_of(line);
         assert_eq!(jiff::Timestamp::from_nanosecond(told.into()).unwrap().to_string(), time, "{line}");
+    }
+
+    #[test]
+    fn a_zone_counts_after_a_date_that_starts_with_a_weekday() {
+        check("Mon Sep 22 2025 04:51:01 -0500 (Eastern Standard Time) started", "2025-09-22T09:51:01Z");
+        check("Mon Sep 22 2025 04:51:01 GMT-0500 (Eastern Standard Time) started", "2025-09-22T09:51:01Z");
     }
 
     #[test]
