@@ -145,12 +145,12 @@ pub const RING_MEMBERS: Method = first(104);
 pub const HOT_PACK: Method = first(105);
 /// Syncs custom log formats.
 pub const FORMATS: Method = first(106);
-/// Counts the messages, labels and fields of one period of a comparison.
-pub const COUNT_CHANGES: Method = first(115);
 /// Compares the lines of a request with recent requests, so that retried lines get their earlier timestamps.
 pub const MATCH_RETRIES: Method = first(107);
 /// Announces packs that were deleted without a replacement.
 pub const DELETED_PACKS: Method = first(108);
+/// Counts the messages, labels and fields of one period of a comparison.
+pub const COUNT_CHANGES: Method = first(109);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
