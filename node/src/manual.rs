@@ -1,6 +1,6 @@
 //! The user manual, embedded in the binary so that `grapevine help` and the web UI show the same text.
 
-/// The name and Markdown source of each page. `tests/readme.rs` checks their code blocks.
+/// The name and Markdown source of each page. `tests/docs/examples.rs` checks their code blocks.
 pub const PAGES: &[(&str, &str)] = &[
     ("contents", include_str!("../manual/contents.md")),
     ("quickstart", include_str!("../manual/quickstart.md")),

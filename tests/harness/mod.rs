@@ -16,6 +16,7 @@ pub mod kubernetes;
 pub mod load;
 pub mod log;
 pub mod machine;
+pub mod multi_tenant;
 pub mod net;
 pub mod node;
 pub mod package;

@@ -4,8 +4,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::setup::{invited, node, start_site};
-use crate::exams::{LANGUAGE_LIMITS, sit};
 use crate::harness::node::Serve;
+use crate::query::conformance::{LANGUAGE_LIMITS, sit};
 
 /// Runs the comparison with this `site.forward` at the sites `a`, `b` and `c`, and returns its totals.
 fn compare(forward: [&str; 3], flags: &[&str]) -> Value {

@@ -9,12 +9,12 @@ use tokio::time::Instant;
 
 use super::lines::{ALL, COPIES, complete, push, wait_for_lines};
 use super::setup::{LINK_DOWN, assert_fails, invite, node, start_site, wait_for_state, with_admin};
+use crate::docs::examples::commands;
 use crate::harness::cluster::printed;
 use crate::harness::net::{HUB, Net, address};
 use crate::harness::node::Node;
 use crate::harness::proxies::{nginx, tinyproxy};
 use crate::harness::{DEADLINE, until};
-use crate::readme::commands;
 
 const FORWARD_ERRORS: &str = r#"['{app="pos"} |= "error"']"#;
 

@@ -143,7 +143,10 @@ fn run_simulator(arguments: &[&str]) -> Result<()> {
 
 /// Runs the fleet test with this many machines, a minimal Debian, and optionally an older release to downgrade to.
 pub(crate) fn fleet(machines: &str, old: Option<&str>) -> Result<()> {
-    let mut test = command("cargo", &["test", "--locked", "--test", "tests", "fleet::", "--", "--nocapture"]);
+    let mut test = command(
+        "cargo",
+        &["test", "--locked", "--test", "tests", "deployment::fleet::", "--", "--nocapture"],
+    );
     test.env("GRAPEVINE_TOOLS", tools_dir()).env("MACHINE_ROOT", tools::bare_debian()?);
     let old = old.map(std::path::absolute).transpose()?;
     run(test.env("FLEET_MACHINES", machines).envs(old.map(|old| ("FLEET_OLD", old))))

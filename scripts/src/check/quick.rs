@@ -2,41 +2,41 @@
 
 /// The modules of `tests/` with quick tests. All unit tests are quick too.
 const MODULES: &[&str] = &[
-    "audit",
-    "basics",
-    "cluster",
-    "commands",
-    "crash",
-    "damage",
-    "demo",
-    "demo_files",
-    "departure",
-    "doctor",
-    "doors",
-    "events",
-    "formats",
+    "access::audit",
+    "access::authentication",
+    "access::tenants",
+    "cli::commands",
+    "cli::demo",
+    "cli::demo_files",
+    "cli::imperfect_input",
+    "cli::offline_repair",
+    "cli::workers",
+    "cluster::decommission",
+    "cluster::doctor",
+    "cluster::key_rotation",
+    "cluster::membership",
+    "cluster::peer_port",
+    "cluster::scale_out",
+    "deployment::memory",
+    "deployment::process",
     "harness",
-    "import",
-    "index_damage",
+    "ingest::file_import",
+    "ingest::loki_import",
+    "ingest::pipeline",
+    "ingest::rejections",
     "library",
-    "memory",
-    "mending",
-    "ordinary",
-    "pipeline",
-    "process",
-    "progress",
-    "refusals",
-    "revocation",
-    "scale_out",
+    "query::consistency",
+    "query::formats",
+    "query::live_tail",
     "sites::access",
     "sites::forwarding",
     "sites::joining",
     "sites::mistakes",
     "sites::queries",
     "sites::scale",
-    "strangers",
-    "tails",
-    "tenants",
+    "storage::crash",
+    "storage::damage",
+    "storage::index_damage",
 ];
 
 /// Parts of the names of those tests among them that need another program.
@@ -70,8 +70,9 @@ mod tests {
 
     #[test]
     fn only_whole_module_names_make_a_test_quick() {
-        let listing = "demo::a: test\ndemo_more::b: test\nsites::scale::c: test\nsites::d: test\n\n4 tests\n";
+        let listing =
+            "cli::demo::a: test\ncli::demo_more::b: test\nsites::scale::c: test\nsites::d: test\n\n4 tests\n";
 
-        assert_eq!(skipped(listing), [&["demo_more::b", "sites::d"][..], &EXCEPTIONS].concat());
+        assert_eq!(skipped(listing), [&["cli::demo_more::b", "sites::d"][..], &EXCEPTIONS].concat());
     }
 }

@@ -1,4 +1,4 @@
-//! Runs recorded pushes through the decoder: invalid requests (`tests/bad_requests.rs`), and cases with Loki's recorded
+//! Runs recorded pushes through the decoder: invalid requests (`tests/ingest/bad_requests.rs`), and cases with Loki's recorded
 //! responses (`tests/exam/http_cases.json`).
 
 use std::path::Path;

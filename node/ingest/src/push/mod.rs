@@ -17,7 +17,7 @@ pub(crate) mod rewrite;
 pub mod wal;
 
 #[cfg(test)]
-#[path = "../../../../tests/bad_requests.rs"]
+#[path = "../../../../tests/ingest/bad_requests.rs"]
 pub mod bad_requests;
 #[cfg(test)]
 mod exam;

@@ -19,7 +19,7 @@ use crate::harness::s3::S3;
 use crate::harness::tools::tool;
 use crate::harness::until;
 
-const ALERTS: &str = include_str!("../scripts/packages/alerts.yml");
+const ALERTS: &str = include_str!("../../scripts/packages/alerts.yml");
 const RULE: &str = "name: g\ninterval: 1s\nrules:\n- {alert: A, expr: 'count_over_time({app=\"a\"} |= \"line\" [1h]) > 0'}\n";
 const HOUR: i64 = 3_600_000_000_000;
 

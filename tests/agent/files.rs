@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::events::entries;
 use crate::harness::Random;
 use crate::harness::client::{Client, forward};
 use crate::harness::cluster::printed;
@@ -18,6 +17,7 @@ use crate::harness::daemon::{Daemon, free_port};
 use crate::harness::node::{GRAPEVINE, Serve};
 use crate::harness::tools::tool;
 use crate::harness::until;
+use crate::ingest::file_import::entries;
 
 const LINES: &str = r#"sum(count_over_time({job="app"}[1h]))"#;
 

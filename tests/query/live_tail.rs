@@ -10,7 +10,7 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::{self, Message};
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async};
 
-use crate::served::Node;
+use crate::harness::multi_tenant::Node;
 
 /// Only a broken node takes longer to send a frame.
 const DEADLINE: Duration = Duration::from_secs(30);

@@ -8,6 +8,8 @@ use std::sync::{Arc, Mutex};
 use grapevine_loki::testdata::{Chunk, DAY, Entry, START, Writer, wal, write};
 use tempfile::TempDir;
 
+use crate::access::users::grapevine;
+use crate::docs::examples::commands;
 use crate::harness::client::{Client, forward};
 use crate::harness::cluster::{Site, agreed, printed};
 use crate::harness::node::{GRAPEVINE, Serve};
@@ -15,8 +17,6 @@ use crate::harness::proxies::nginx;
 use crate::harness::push::{Form, Push};
 use crate::harness::s3::{KEY, S3, SECRET};
 use crate::harness::until;
-use crate::readme::commands;
-use crate::users::grapevine;
 
 /// The warning about imported rules on a node without receivers.
 const NEVER_FIRES: &str = "may never fire";

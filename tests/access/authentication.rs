@@ -8,9 +8,9 @@ use tempfile::TempDir;
 
 use crate::harness::cluster::Site;
 use crate::harness::http::Request;
+use crate::harness::multi_tenant::Node;
 use crate::harness::node::{GRAPEVINE, Serve};
 use crate::harness::until;
-use crate::served::Node;
 
 const ADDRESS: &str = "127.0.0.1";
 

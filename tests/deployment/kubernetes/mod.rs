@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use self::host::{HOST, Host, text};
+use crate::agent::sources::assert_arrive;
+use crate::docs::examples::commands;
 use crate::harness::client::Client;
 use crate::harness::cluster::printed;
 use crate::harness::containers::Podman;
@@ -18,8 +20,6 @@ use crate::harness::kubernetes::{ApiServer, programs};
 use crate::harness::net::Net;
 use crate::harness::package::scripts;
 use crate::harness::until;
-use crate::readme::commands;
-use crate::sources::assert_arrive;
 
 const NODE: (&str, &str) = ("statefulset/grapevine", "grapevine-0");
 const AGENT: (&str, &str) = ("daemonset/grapevine-agent", "agent");

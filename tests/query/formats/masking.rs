@@ -4,11 +4,11 @@ use grapevine_agent::events::Recognizer;
 use tempfile::TempDir;
 
 use super::{SWAPPED, TILL, put};
+use crate::access::users::grapevine;
 use crate::harness::client::Client;
 use crate::harness::node::Serve;
 use crate::harness::until;
 use crate::sites::lines::{push, read};
-use crate::users::grapevine;
 
 const LINE: &str = "till ann sold tea";
 

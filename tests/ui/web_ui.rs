@@ -1,4 +1,4 @@
-//! Tests the web UI in a real browser against a real node. The scripts in `browser/` type, click and scroll like a user.
+//! Tests the web UI in a real browser against a real node. The scripts in `tests/browser/` type, click and scroll like a user.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Tests OpenID Connect in a real browser against the provider `oidc-provider`. The steps are in `browser/oidc.cjs`.
+//! Tests OpenID Connect in a real browser against the provider `oidc-provider`. The steps are in `tests/browser/oidc.cjs`.
 
 use std::path::Path;
 use std::process::Command;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 
-use crate::served::Node;
+use crate::harness::multi_tenant::Node;
 
 /// Cases of the HTTP suite, as `scenario / name`, that deliberately differ from Loki, with the reason.
 const DELIBERATE: [(&str, &str); 16] = [

@@ -5,12 +5,12 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
+use crate::docs::examples::commands;
 use crate::harness::cluster::{Site, agreed, grapevine, printed};
 use crate::harness::files::{files, packs};
 use crate::harness::node::{Node, Serve};
 use crate::harness::push::{Form, Push};
 use crate::harness::until;
-use crate::readme::commands;
 
 /// No four bytes of these texts occur twice, so that compression leaves them recognizable.
 const SECRET: &str = "QWZJXKVP@HGFDMB.org";

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use tempfile::TempDir;
 
-use crate::bad_requests::{BAD_REQUESTS, BadRequest};
+use super::bad_requests::{BAD_REQUESTS, BadRequest};
 use crate::harness::answers::Lines;
 use crate::harness::client::{Client, forward};
 use crate::harness::http::{Answer, Request};

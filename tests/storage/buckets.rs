@@ -3,6 +3,7 @@
 use grapevine::config::Config;
 use tempfile::TempDir;
 
+use super::store_moves::run_move;
 use crate::harness::client::forward;
 use crate::harness::cluster::{grapevine, printed};
 use crate::harness::files::packs;
@@ -11,7 +12,6 @@ use crate::harness::push::{Form, Push};
 use crate::harness::s3::{KEY, S3, SECRET};
 use crate::harness::until;
 use crate::harness::workload::START;
-use crate::stores::run_move;
 
 const STORE: &str = "s3://logs/packs";
 const OTHER_SECRET: &str = "hunter2";

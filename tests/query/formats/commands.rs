@@ -3,11 +3,11 @@
 use tempfile::TempDir;
 
 use super::TILL;
+use crate::access::users::grapevine;
 use crate::harness::cluster::printed;
 use crate::harness::node::Serve;
 use crate::sites::lines::push;
 use crate::sites::setup::assert_fails;
-use crate::users::grapevine;
 
 fn write(dir: &TempDir, definition: &str) -> String {
     let path = dir.path().join("till.toml");

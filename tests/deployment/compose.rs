@@ -4,6 +4,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
+use crate::agent::sources::assert_arrive;
 use crate::harness::client::Client;
 use crate::harness::cluster::printed;
 use crate::harness::containers::Podman;
@@ -12,7 +13,6 @@ use crate::harness::kubernetes::programs;
 use crate::harness::net::Net;
 use crate::harness::package::scripts;
 use crate::harness::until;
-use crate::sources::assert_arrive;
 
 #[test]
 fn the_node_collects_other_containers_and_resumes_after_it_is_recreated() {

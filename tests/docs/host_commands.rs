@@ -2,11 +2,11 @@
 
 use std::process::Command;
 
+use super::examples::commands;
 use crate::harness::machine::Machine;
 use crate::harness::package::scripts;
 use crate::harness::tools::tool;
 use crate::harness::until;
-use crate::readme::commands;
 
 const PROMTAIL: &str = "server: {disable: true}\nclients: [{url: 'http://127.0.0.1:3100/loki/api/v1/push'}]\n\
     scrape_configs: [{job_name: nginx, static_configs: [{labels: {app: shop, __path__: /var/log/nginx/*.log}}]}]\n";

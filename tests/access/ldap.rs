@@ -7,13 +7,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use tempfile::TempDir;
 
+use super::users::{LABELS, grapevine};
+use crate::docs::examples::commands;
 use crate::harness::http::{Answer, Request};
 use crate::harness::node::{NO_AUTHORITIES, Node, Serve};
 use crate::harness::slapd::{SERVICE, Slapd};
 use crate::harness::tls::certificates;
 use crate::harness::until;
-use crate::readme::commands;
-use crate::users::{LABELS, grapevine};
 
 const SERVER_FAILED: &str = "failed to use an LDAP server";
 const GROUPS: &str = "[groups.READERS]\ntenants = ['*']\npermissions = ['read']\n\

@@ -7,11 +7,11 @@ use tempfile::TempDir;
 use xtask_package::contents::{File, Kind};
 use xtask_package::{About, deb, image, rpm, tarball};
 
+use crate::docs::examples::commands;
 use crate::harness::cluster::printed;
 use crate::harness::machine::Machine;
 use crate::harness::package::{about, files, make_repository, stripped};
 use crate::harness::until;
-use crate::readme::commands;
 
 /// Waits until the active configuration contains `text`.
 fn holds(machine: &Machine, text: &str) {
@@ -250,7 +250,7 @@ fn podman_runs_the_image_as_the_manual_says() {
     std::fs::write(dir.path().join("users.toml"), users).unwrap();
     let mut run = Command::new("timeout");
     run.args(["--signal=KILL", "300", "unshare", "--net", "--pid", "--kill-child", "--mount-proc"]);
-    run.args(["sh", "-c", include_str!("harness/podman.sh"), "podman.sh"]);
+    run.args(["sh", "-c", include_str!("../harness/podman.sh"), "podman.sh"]);
     run.args([&commands("install", "podman run"), "token", env!("CARGO_BIN_EXE_grapevine")]);
     let said = printed(&run.current_dir(&dir).output().unwrap());
     assert_eq!(said.lines().last(), Some("one line"), "{said}");

@@ -1,0 +1,14 @@
+//! Logins, permissions, tenants and the audit trail.
+
+/// The audit trail in a cluster, at shutdown and in backups.
+mod audit;
+/// TLS, passwords and tokens.
+mod authentication;
+/// Logins against OpenLDAP.
+mod ldap;
+/// Logins with OpenID Connect.
+mod oidc;
+/// Tenant isolation.
+mod tenants;
+/// `grapevine user`, and logins through a trusted proxy.
+pub mod users;

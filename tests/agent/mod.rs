@@ -1,0 +1,8 @@
+//! The agent with real files and other log sources.
+
+/// The agent beside a node.
+mod files;
+/// The agent against journald, Podman and a Kubernetes API server.
+pub mod sources;
+/// The agent's `tls_config`.
+mod tls;

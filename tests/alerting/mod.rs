@@ -1,0 +1,8 @@
+//! Rules, notifications and the alerts about Grapevine itself.
+
+/// The bundled Prometheus alerts.
+mod bundled_alerts;
+/// Alert delivery through third-party servers.
+mod delivery;
+/// `amtool`, `config check`, and commands on a terminal.
+mod tools;

@@ -1,0 +1,14 @@
+//! The command line as a shell sees it.
+
+/// The client commands.
+mod commands;
+/// The README's first command.
+pub mod demo;
+/// Which files the demo reads, its limits, and tailing.
+mod demo_files;
+/// Imperfect input from users and clients.
+mod imperfect_input;
+/// Inspecting and repairing a stopped node.
+mod offline_repair;
+/// The status and control of background workers.
+pub mod workers;

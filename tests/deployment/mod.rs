@@ -1,0 +1,16 @@
+//! The process and its limits, packages, systemd and containers.
+
+/// The Compose file, with Docker Compose and Podman.
+mod compose;
+/// Booted machines, from the first package to a restore.
+mod fleet;
+/// The Kubernetes manifest and the Helm chart.
+mod kubernetes;
+/// A node under a memory limit.
+mod memory;
+/// Packages for Debian and rpm, installed on a booted machine.
+mod packages;
+/// Startup, shutdown, and the lock on the data directory.
+mod process;
+/// The unit under a booted systemd.
+mod systemd;

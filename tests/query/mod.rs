@@ -1,0 +1,14 @@
+//! Queries, live tail, and compatibility with Loki and Grafana.
+
+/// "What changed" on a node, in a cluster and on a hub.
+mod changes;
+/// Conformance with responses recorded from Loki.
+pub mod conformance;
+/// Equal results before and after a flush, and packs that `zcat` can read.
+mod consistency;
+/// Custom log formats, and `grapevine formats`.
+mod formats;
+/// Grafana's alert rules, Alertmanager data source and volume chart.
+mod grafana;
+/// Live tail over a WebSocket.
+mod live_tail;
