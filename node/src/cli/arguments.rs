@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 
 /// The URL of a node with the default settings on this host.
-pub(super) const DEFAULT_ADDR: &str = "http://127.0.0.1:3100";
+pub(crate) const DEFAULT_ADDR: &str = "http://127.0.0.1:3100";
 
 /// The connection options of client commands.
 #[derive(Clone, Default, Args)]
@@ -79,7 +79,7 @@ pub enum OutputFormat {
 
 /// [`OutputFormat`], which is released and cannot grow, and CSV.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum QueryFormat {
+pub(crate) enum QueryFormat {
     /// Timestamp, labels and log line, as in logcli.
     #[default]
     Default,

@@ -6,9 +6,9 @@ use anyhow::Result;
 use clap::{Args, Command};
 use clap_complete::Shell;
 
-use super::exit::Exit;
-use super::extension::definition;
-use super::output::out;
+use crate::cli::exit::Exit;
+use crate::cli::output::out;
+use crate::cli::program::extension::definition;
 
 /// Arguments of `grapevine completions`.
 #[derive(Debug, Args)]

@@ -1,80 +1,39 @@
-//! The command line interface, with one module for each command.
+//! The command line interface, with one folder for each subject and one module for each command.
+//!
+//! The released modules are re-exported here, so their public paths do not name the subject.
 
-pub mod agent;
-pub mod alert;
+mod access;
+mod alerting;
 pub mod arguments;
-pub mod backup;
-pub mod capacity;
-mod changes;
 pub mod client;
-pub mod clock;
-pub mod cluster;
-mod collect;
-pub mod config;
-mod csv;
-pub mod damage;
-pub mod demo;
-mod departure;
-pub mod doctor;
 pub mod exit;
-mod extension;
-mod formats;
-pub mod fsck;
 pub mod generate;
-mod global_flags;
-pub mod hash;
 pub mod help;
-mod hints;
-pub mod import;
-pub mod index;
-pub mod labels;
-pub mod leave;
-mod lock;
-mod long_range;
-mod metric_table;
-pub mod notify;
-mod offline;
+mod ingest;
+mod membership;
 pub mod output;
-mod owner;
-pub mod pack;
-pub mod pages;
-pub mod pipeline;
 pub mod program;
-pub mod push;
-pub mod query;
-#[cfg(test)]
-mod reference;
-mod reload;
-pub mod replace;
-pub mod restore;
-mod resume;
-pub mod ring;
-pub mod rules;
-mod search;
-pub mod serve;
-mod service;
-mod silence;
-pub mod site;
-mod sources;
-mod store;
-mod table;
-pub mod tail;
-mod terminal;
-mod text;
+mod querying;
+mod server;
+mod status;
+mod storage;
 pub mod time;
-mod topics;
-pub mod upgrade;
-pub mod user;
-mod words;
-pub mod workers;
 
 use clap::{Parser, Subcommand};
 
+pub use self::access::{hash, user};
+pub use self::alerting::{alert, rules};
 pub use self::arguments::{ClientArgs, OutputFormat, RangeArgs, Source};
+pub use self::ingest::{agent, import, pipeline, push};
+pub use self::membership::{cluster, leave, replace, ring, site, upgrade};
+pub use self::querying::{labels, pages, query, tail};
+pub use self::server::{config, demo, notify, serve};
+pub use self::status::{capacity, clock, doctor, workers};
+pub use self::storage::{backup, damage, fsck, index, pack, restore};
 
 /// A Loki-compatible log store in a single binary, for one host or a cluster.
 #[derive(Debug, Parser)]
-#[command(name = "grapevine", version, about, after_help = topics::after_help(), max_term_width = 100)]
+#[command(name = "grapevine", version, about, after_help = help::topics::after_help(), max_term_width = 100)]
 pub struct Cli {
     /// What to do.
     #[command(subcommand)]

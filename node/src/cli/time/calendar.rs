@@ -5,7 +5,7 @@ use std::ops::Range;
 use jiff::ToSpan;
 use jiff::civil::Date;
 
-use crate::cli::words::{MONTHS, position};
+use super::natural_language::{MONTHS, position};
 
 /// Timestamps cannot be negative.
 const YEAR_MIN: i16 = 1970;

@@ -13,25 +13,25 @@ use crate::cli::output::{show_time, show_time_in};
 
 /// [`RangeArgs`], which is released and cannot grow, with the flags that were added to it.
 #[derive(Clone, Debug, Args)]
-pub(in crate::cli) struct TimeArgs {
+pub(crate) struct TimeArgs {
     #[command(flatten)]
-    pub(in crate::cli) bounds: RangeArgs,
+    pub(crate) bounds: RangeArgs,
     /// Time range as in the web UI, such as "last month", 2026-11, yesterday or "2026-11-01 to 2026-11-30".
     /// It includes its last day.
     #[arg(long, conflicts_with_all = ["since", "from", "to"])]
-    pub(in crate::cli) range: Option<String>,
+    pub(crate) range: Option<String>,
     /// Time zone of the time range and of printed times, such as Europe/Berlin or UTC [default: local].
     #[arg(long, value_name = "ZONE", value_parser = parse_zone)]
-    pub(in crate::cli) timezone: Option<TimeZone>,
+    pub(crate) timezone: Option<TimeZone>,
 }
 
 impl TimeArgs {
-    pub(in crate::cli) fn zone(&self) -> TimeZone {
+    pub(crate) fn zone(&self) -> TimeZone {
         self.timezone.clone().unwrap_or_else(TimeZone::system)
     }
 
     /// The start and the exclusive end, in nanoseconds.
-    pub(in crate::cli) fn resolve(&self, now: i64) -> Result<(i64, i64)> {
+    pub(crate) fn resolve(&self, now: i64) -> Result<(i64, i64)> {
         let zone = &self.zone();
         let Some(text) = &self.range else { return self.bounds.resolve_in(now, zone) };
 
@@ -44,7 +44,7 @@ impl TimeArgs {
     }
 
     /// Says how the flags were understood, if the user may have expected another range.
-    pub(in crate::cli) fn note(&self, now: i64) -> Option<String> {
+    pub(crate) fn note(&self, now: i64) -> Option<String> {
         let zone = &self.zone();
         let (start, end) = self.resolve(now).ok()?;
         let show = |time: i64| show_time_in(time - time % 1_000_000_000, zone);

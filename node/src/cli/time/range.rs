@@ -7,8 +7,8 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan};
 use regex::Regex;
 
+use super::natural_language::{self, WEEKDAYS};
 use super::{calendar, nanoseconds};
-use crate::cli::words::{self, WEEKDAYS};
 
 static LENGTH: LazyLock<Regex> = LazyLock::new(|| {
     let units = "s|sec|second|m|min|minute|h|hr|hour|d|day|w|week|y|year";
@@ -129,7 +129,7 @@ impl RangeParser<'_> {
     fn day(&self, text: &str) -> Option<Date> {
         let today = self.date_of(self.now)?;
 
-        if let Some(weekday) = words::position(&WEEKDAYS, text.trim_start_matches("last ")) {
+        if let Some(weekday) = natural_language::position(&WEEKDAYS, text.trim_start_matches("last ")) {
             let back = (i64::from(today.weekday().to_monday_zero_offset()) + 6 - weekday as i64) % 7 + 1;
             return today.checked_sub(back.days()).ok();
         }
@@ -141,7 +141,8 @@ impl RangeParser<'_> {
         }
 
         let now = Timestamp::from_nanosecond(self.now.into()).ok()?;
-        let start = nanoseconds(words::parse(&DAY_AND_MONTH.replace(text, "$1 $2"), now, self.zone)?)?;
+        let start =
+            nanoseconds(natural_language::parse(&DAY_AND_MONTH.replace(text, "$1 $2"), now, self.zone)?)?;
         self.date_of(start).filter(|date| self.at(*date, Time::default()) == Some(start))
     }
 

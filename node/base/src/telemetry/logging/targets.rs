@@ -38,20 +38,40 @@ const MODULES: &[(&str, &str)] = &[
     ("workers", "base::workers"),
 ];
 
+/// The same for the command line, whose paths stay below `grapevine::`.
+const CLI_MODULES: &[(&str, &str)] = &[
+    ("cli::collect", "cli::server::log_sources"),
+    ("cli::demo", "cli::server::demo"),
+    ("cli::departure", "cli::server::shutdown"),
+    ("cli::notify", "cli::server::notify"),
+    ("cli::reload", "cli::server::reload"),
+    ("cli::serve", "cli::server::serve"),
+];
+
 /// Returns a filter directive with the path under which its module logs. Other directives are returned unchanged.
 pub(super) fn translate(directive: &str) -> String {
-    let matches = MODULES.iter().filter_map(|(name, path)| {
+    let internal = MODULES.iter().map(|(name, path)| (name, format!("grapevine_{path}")));
+    let cli = CLI_MODULES.iter().map(|(name, path)| (name, format!("grapevine::{path}")));
+
+    let matches = internal.chain(cli).filter_map(|(name, path)| {
         let rest = directive.strip_prefix("grapevine::")?.strip_prefix(name)?;
         (rest.is_empty() || rest.starts_with([':', '=', '['])).then_some((path, rest))
     });
     matches
         .min_by_key(|(_, rest)| rest.len())
-        .map_or_else(|| directive.to_owned(), |(path, rest)| format!("grapevine_{path}{rest}"))
+        .map_or_else(|| directive.to_owned(), |(path, rest)| path + rest)
 }
 
 #[cfg(test)]
 mod tests {
     use std::path::Path;
+
+    #[test]
+    fn a_module_of_the_command_line_keeps_its_released_name() {
+        for name in ["grapevine::cli::serve=debug", "grapevine::cli::server::serve=debug"] {
+            assert_eq!(super::translate(name), "grapevine::cli::server::serve=debug");
+        }
+    }
 
     #[test]
     fn every_name_leads_to_a_module_that_exists() {

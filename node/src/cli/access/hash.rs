@@ -1,0 +1,69 @@
+//! `grapevine hash`: hashes a password or generates a token for the users file.
+
+use std::io::{self, BufRead, IsTerminal, Read, Write};
+
+use anyhow::{Context, Result, ensure};
+use clap::{Args, ValueEnum};
+use grapevine_access::hash::{PasswordHash, new_token, of_token, token_text};
+
+use crate::cli::exit::{Exit, ExitError};
+use crate::cli::output::out;
+
+/// Maximum size of a password. A node does not accept much longer credentials.
+const PASSWORD_BYTES_MAX: usize = 2800;
+/// Maximum size of the line that holds a password.
+const LINE_BYTES_MAX: u64 = 4096;
+
+/// Arguments of `grapevine hash`.
+#[derive(Debug, Args)]
+pub struct HashArgs {
+    /// Kind of secret.
+    #[arg(value_enum)]
+    pub kind: Kind,
+}
+
+/// The kind of secret to hash.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum Kind {
+    /// Read a password from the terminal or from standard input, and print its hash.
+    Password,
+    /// Generate a token. Prints the token for the client on the first line and its hash on the second.
+    Token,
+}
+
+/// Runs the command.
+pub fn run(args: &HashArgs) -> Result<Exit> {
+    let mut out = out();
+    match args.kind {
+        Kind::Password => writeln!(out, "{}", PasswordHash::new(&read_password()?)?.to_text()),
+        Kind::Token => {
+            let token = new_token()?;
+            writeln!(out, "{token}\n{}", token_text(&of_token(&token)))
+        }
+    }
+    .context("write to standard output")?;
+    Ok(Exit::Done)
+}
+
+/// Reads a password: twice and without echo from a terminal, or else as the first line of standard input.
+pub(crate) fn read_password() -> Result<String> {
+    let usage = |message: &str| ExitError { exit: Exit::Usage, message: message.to_owned() };
+    let mut password = String::new();
+    if io::stdin().is_terminal() {
+        let prompt = |text: &str| rpassword::prompt_password(text).context("read the password");
+        password = prompt("Password: ")?;
+        ensure!(
+            password.is_empty() || prompt("Repeat the password: ")? == password,
+            usage("the passwords differ")
+        );
+    } else {
+        io::stdin().lock().take(LINE_BYTES_MAX).read_line(&mut password).context("read the password")?;
+    }
+    let password = password.trim_end_matches(['\r', '\n']);
+    ensure!(!password.is_empty(), usage("the password is empty"));
+    ensure!(
+        password.len() <= PASSWORD_BYTES_MAX,
+        usage(&format!("the password is longer than {PASSWORD_BYTES_MAX} bytes"))
+    );
+    Ok(password.to_owned())
+}

@@ -1,0 +1,170 @@
+//! `grapevine rules`: checks a rule file and backtests it against stored logs.
+
+use std::io::{self, Read, Write};
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use clap::{Args, Subcommand};
+use serde::Deserialize;
+
+use crate::cli::arguments::ClientArgs;
+use crate::cli::client::Client;
+use crate::cli::exit::Exit;
+use crate::cli::output::terminal::Destination;
+
+/// The number of most recent firings that are shown for each rule.
+const SHOWN_MAX: usize = 5;
+
+/// Arguments of `grapevine rules`.
+#[derive(Debug, Args)]
+pub struct RulesArgs {
+    #[command(subcommand)]
+    command: RulesCommand,
+}
+
+/// The subcommands of `grapevine rules`.
+#[derive(Debug, Subcommand)]
+enum RulesCommand {
+    /// Backtest a rule file: show when each rule would have fired and on which lines, and warn about rules
+    /// that may never fire.
+    Test {
+        #[command(flatten)]
+        client: ClientArgs,
+        /// Length of the time range to test, counted back from now.
+        #[arg(long, value_name = "DURATION", default_value = "7d")]
+        since: String,
+        /// Rule file, or `-` for standard input.
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+    },
+}
+
+#[derive(Deserialize)]
+struct Answer {
+    rules: Vec<Tried>,
+    /// Warnings about the file as a whole.
+    #[serde(default)]
+    complaints: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Tried {
+    group: String,
+    alert: String,
+    record: String,
+    error: String,
+    doubts: Vec<String>,
+    times: usize,
+    incomplete: bool,
+    fired: Vec<Fired>,
+}
+
+#[derive(Deserialize)]
+struct Fired {
+    at: String,
+    until: Option<String>,
+    labels: std::collections::BTreeMap<String, String>,
+    lines: Vec<Line>,
+}
+
+#[derive(Deserialize)]
+struct Line {
+    at: String,
+    line: String,
+}
+
+/// Runs `grapevine rules`.
+///
+/// # Errors
+/// The file is unreadable or invalid, or the node is unreachable.
+pub async fn run(args: RulesArgs) -> Result<Exit> {
+    let RulesCommand::Test { client, since, file } = args.command;
+    let mut text = String::new();
+    match file.to_str() {
+        Some("-") => io::stdin().lock().read_to_string(&mut text).context("read standard input")?,
+        _ => {
+            let mut opened =
+                std::fs::File::open(&file).with_context(|| format!("open `{}`", file.display()))?;
+            opened.read_to_string(&mut text).with_context(|| format!("read `{}`", file.display()))?
+        }
+    };
+    let shown = url::form_urlencoded::byte_serialize(since.as_bytes()).collect::<String>();
+    let path = format!("/prometheus/api/v1/rules/test?since={shown}");
+    let answer: Answer = Client::new(&client)?.ask(&path, text).await?;
+    let report = report(&answer, &since, Destination::stdout());
+    io::stdout().write_all(report.as_bytes()).context("write to standard output")?;
+    let is_well = |rule: &Tried| rule.error.is_empty() && rule.doubts.is_empty();
+    Ok(if answer.complaints.is_empty() && answer.rules.iter().all(is_well) {
+        Exit::Done
+    } else {
+        Exit::Failed
+    })
+}
+
+/// The text that is printed.
+fn report(answer: &Answer, since: &str, destination: Destination) -> String {
+    let mut rows = Vec::new();
+    for complaint in &answer.complaints {
+        rows.push(complaint.clone());
+    }
+    // A warning that applies to all alerts is printed once.
+    let mut alerts = answer.rules.iter().filter(|rule| !rule.alert.is_empty());
+    let first = alerts.next().filter(|_| answer.rules.len() > 1).map_or(&[][..], |rule| &rule.doubts[..]);
+    let others: Vec<&Tried> = alerts.collect();
+    let of_all = |doubt: &String| !others.is_empty() && others.iter().all(|rule| rule.doubts.contains(doubt));
+    let common: Vec<&String> = first.iter().filter(|doubt| of_all(doubt)).collect();
+    for doubt in &common {
+        rows.push(format!("all alerts: {doubt}"));
+    }
+    for rule in &answer.rules {
+        let name = if rule.alert.is_empty() { &rule.record } else { &rule.alert };
+        let times = match rule.times {
+            _ if !rule.error.is_empty() => "cannot be evaluated".to_owned(),
+            _ if rule.alert.is_empty() => "records a series".to_owned(),
+            0 => format!("would not have fired in the last {since}"),
+            1 => format!("would have fired once in the last {since}"),
+            times => format!("would have fired {times} times in the last {since}"),
+        };
+        rows.push(format!("{name} ({}): {times}", rule.group));
+        if !rule.error.is_empty() {
+            rows.push(format!("  error: {}", rule.error));
+        }
+        for doubt in rule.doubts.iter().filter(|doubt| !common.contains(doubt)) {
+            rows.push(format!("  warning: {doubt}"));
+        }
+        if rule.incomplete {
+            rows.push("  some queries returned partial results".to_owned());
+        }
+        for fired in &rule.fired[rule.fired.len().saturating_sub(SHOWN_MAX)..] {
+            let labels: Vec<String> =
+                fired.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            let until = fired.until.as_deref().unwrap_or("now");
+            rows.push(format!("  {} until {until}  {}", fired.at, labels.join(" ")));
+            for line in &fired.lines {
+                rows.push(format!("    {} {}", line.at, line.line));
+            }
+        }
+    }
+    rows.iter().map(|row| destination.row(row).into_owned() + "\n").collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Answer, Destination, report};
+
+    #[test]
+    fn a_report_says_when_with_which_lines_and_what_to_mend() {
+        let answer: Answer = serde_json::from_str(
+            r#"{"rules":[
+                {"group":"g","alert":"A","record":"","error":"","doubts":[],"times":1,"incomplete":false,"fired":
+                    [{"at":"T1","until":null,"labels":{"app":"x"},"annotations":{},"lines":[{"at":"T0","line":"lost"}]}]},
+                {"group":"g","alert":"B","record":"","error":"","doubts":["it never fires"],"times":0,"incomplete":false,"fired":[]}
+            ], "complaints":["rule `A`: unknown field `x`; remove it"]}"#,
+        )
+        .unwrap();
+        let expected = "rule `A`: unknown field `x`; remove it\n\
+                        A (g): would have fired once in the last 7d\n  T1 until now  app=x\n    T0 lost\n\
+                        B (g): would not have fired in the last 7d\n  warning: it never fires\n";
+        assert_eq!(report(&answer, "7d", Destination::Other), expected);
+    }
+}

@@ -1,0 +1,173 @@
+//! `grapevine silence`: adds, lists and expires silences.
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use grapevine_base::config::units::Period;
+use grapevine_base::runtime::env::{SystemClock, WallClock};
+use grapevine_ruler::silence::Matcher;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use reqwest::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::cli::arguments::ClientArgs;
+use crate::cli::client::Client;
+use crate::cli::exit::{Exit, ExitError};
+use crate::cli::output::table::TableArgs;
+use crate::cli::output::terminal::Destination;
+use crate::cli::output::{print, show_time, show_time_in, stdout_zone};
+
+const SILENCES: &str = "/alertmanager/api/v2/silences";
+
+/// Arguments of `grapevine silence`.
+#[derive(Debug, Args)]
+pub(crate) struct SilenceArgs {
+    #[command(subcommand)]
+    command: SilenceCommand,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum SilenceCommand {
+    /// Silence the alerts that match all matchers, and print the ID of the silence.
+    Add {
+        /// Name of an alert, or a label matcher such as host=db-1 or 'host=~db-.*'.
+        #[arg(required = true, value_name = "MATCHER")]
+        matchers: Vec<String>,
+        /// How long the silence lasts.
+        #[arg(long, default_value = "2h")]
+        duration: Period,
+        /// Reason for the silence.
+        #[arg(long, value_name = "TEXT")]
+        comment: Option<String>,
+    },
+    /// List the active and pending silences.
+    List {
+        /// Print the silences as JSON.
+        #[arg(long, conflicts_with = "output")]
+        json: bool,
+        #[command(flatten)]
+        table: TableArgs,
+    },
+    /// End a silence now.
+    Expire {
+        /// ID of the silence.
+        id: String,
+    },
+}
+
+#[derive(Deserialize)]
+struct Created {
+    #[serde(rename = "silenceID")]
+    id: String,
+}
+
+pub(crate) async fn run(args: SilenceArgs) -> Result<Exit> {
+    let client = Client::new(&args.client)?;
+    match args.command {
+        SilenceCommand::Add { matchers, duration, comment } => {
+            let now = SystemClock.now();
+            let author = args.client.username.or_else(|| std::env::var("USER").ok());
+            let body = json!({
+                "matchers": parse_matchers(&matchers)?,
+                "startsAt": show_time(now),
+                "endsAt": show_time(now.saturating_add(duration.nanos())),
+                "createdBy": author.unwrap_or_default(),
+                "comment": comment.unwrap_or_default(),
+            });
+            let created: Created = client.ask(SILENCES, body.to_string()).await?;
+            print(format_args!("{}\n", Destination::stdout().row(&created.id)))?;
+        }
+        SilenceCommand::List { json, table } => {
+            let mut silences: Vec<Value> = client.get(SILENCES, &[]).await?;
+            silences.retain(|silence| silence["status"]["state"] != "expired");
+            print_list(
+                &silences,
+                json,
+                table,
+                ["ID", "STATE", "ENDS", "MATCHERS", "AUTHOR", "COMMENT"],
+                row,
+            )?;
+        }
+        SilenceCommand::Expire { id } => {
+            let id: String = url::form_urlencoded::byte_serialize(id.as_bytes()).collect();
+            let path = format!("/alertmanager/api/v2/silence/{id}");
+            client.send(client.request(Method::DELETE, &path), None).await?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+fn parse_matchers(arguments: &[String]) -> Result<Vec<Matcher>> {
+    let complete = |text: &String| {
+        if text.contains(['=', '~']) { text.clone() } else { format!("alertname={}", json!(text)) }
+    };
+    let filters: Vec<String> = arguments.iter().map(complete).collect();
+    Matcher::read_filters(filters.iter().map(String::as_str))
+        .map_err(|error| ExitError { exit: Exit::Usage, message: error.to_string() }.into())
+}
+
+fn show_matcher(matcher: &Matcher) -> String {
+    let operator = match (matcher.is_equal, matcher.is_regex) {
+        (true, false) => "=",
+        (true, true) => "=~",
+        (false, false) => "!=",
+        (false, true) => "!~",
+    };
+    format!("{}{operator}{:?}", matcher.name, matcher.value)
+}
+
+fn row(silence: &Value, zone: &TimeZone) -> Result<[String; 6]> {
+    let matchers: Vec<Matcher> = Vec::deserialize(&silence["matchers"])?;
+    Ok([
+        String::deserialize(&silence["id"])?,
+        String::deserialize(&silence["status"]["state"])?,
+        time_cell(&silence["endsAt"], zone)?,
+        matchers.iter().map(show_matcher).collect::<Vec<String>>().join(" "),
+        String::deserialize(&silence["createdBy"])?,
+        String::deserialize(&silence["comment"])?,
+    ])
+}
+
+/// Formats a time of Alertmanager's API in whole seconds.
+pub(crate) fn time_cell(time: &Value, zone: &TimeZone) -> Result<String> {
+    let time: Timestamp = String::deserialize(time)?.parse()?;
+    Ok(show_time_in(time.as_second().saturating_mul(1_000_000_000), zone))
+}
+
+/// Prints silences or alerts as JSON or as a table.
+pub(crate) fn print_list<const N: usize>(
+    items: &[Value],
+    is_json: bool,
+    table: TableArgs,
+    header: [&str; N],
+    row: fn(&Value, &TimeZone) -> Result<[String; N]>,
+) -> Result<()> {
+    if is_json {
+        return print(format_args!(
+            "{}\n",
+            Destination::stdout().json(&serde_json::to_string_pretty(items)?)
+        ));
+    }
+
+    let zone = if table.is_csv() { TimeZone::system() } else { stdout_zone() };
+    let mut rows = vec![header.map(str::to_owned)];
+    for item in items {
+        rows.push(row(item, &zone)?);
+    }
+    print(table.format(&rows))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{parse_matchers, show_matcher};
+
+    #[test]
+    fn an_argument_without_an_operator_is_an_alert_name() {
+        let matchers = parse_matchers(&["Disk full", "host!~db-.*"].map(str::to_owned)).unwrap();
+        let shown: Vec<String> = matchers.iter().map(show_matcher).collect();
+        assert_eq!(shown, [r#"alertname="Disk full""#, r#"host!~"db-.*""#]);
+    }
+}

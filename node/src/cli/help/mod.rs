@@ -1,0 +1,44 @@
+//! `grapevine help TOPIC`: a page of the manual.
+
+#[cfg(test)]
+mod reference;
+pub(super) mod topics;
+
+use std::io::{Write, stdout};
+
+use clap::Command;
+
+use crate::cli::exit::Exit;
+use crate::cli::program::extension::definition;
+use crate::manual::text;
+
+/// Handles `grapevine help TOPIC`: prints the help of the command with that name, if any, and then the manual
+/// page. Returns `None` for any other arguments.
+pub fn page(arguments: &[String]) -> Option<Exit> {
+    let [_, help, topic] = arguments else { return None };
+    let page = text(topic).filter(|_| help == "help")?;
+    // Anchors keep old links working in a browser, but a terminal would show them as text.
+    let page: String = page.split_inclusive('\n').filter(|line| !line.starts_with("<a id=")).collect();
+    let mut command = definition();
+    command.build();
+    let own = command.find_subcommand_mut(topic).map(Command::render_long_help);
+    let own = own.map(|help| format!("{help}\n")).unwrap_or_default();
+    // A reader that closes the pipe early, such as `head`, is not an error.
+    let _ = stdout().write_all(format!("{own}{page}").as_bytes());
+    Some(Exit::Done)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::page;
+
+    #[test]
+    fn all_other_help_is_claps() {
+        for arguments in
+            [&["grapevine", "help"][..], &["grapevine", "help", "serve"], &["grapevine", "query", "install"]]
+        {
+            let arguments: Vec<String> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
+            assert!(page(&arguments).is_none(), "{arguments:?}");
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! `grapevine agent`: collects logs on this host and sends them, like Promtail. It is implemented in
+//! `grapevine-agent`.
+
+use anyhow::Result;
+use clap::Args;
+use grapevine_agent::command::{self, Command, End};
+use grapevine_base::config::sections::server::{Log, LogFormat};
+
+use crate::cli::exit::Exit;
+
+/// Arguments of `grapevine agent`: those of Promtail, whose flags have one dash.
+#[derive(Debug, Args)]
+#[command(disable_help_flag = true)]
+pub struct AgentArgs {
+    /// Promtail-style flags, such as `-config.file=FILE`. Use `-help` to list them.
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "FLAGS")]
+    pub words: Vec<String>,
+}
+
+/// Runs the command.
+pub async fn run(args: AgentArgs) -> Result<Exit> {
+    match command::read(args.words)? {
+        Command::Ended(End::Done) => Ok(Exit::Done),
+        Command::Ended(End::Usage) => Ok(Exit::Usage),
+        Command::Run(config, flags) => {
+            let level = config.log_level.clone().unwrap_or_else(|| "info".into());
+            grapevine_base::telemetry::logging::start(&Log { level, format: LogFormat::Text })?;
+            command::run(*config, &flags).await?;
+            Ok(Exit::Done)
+        }
+    }
+}

@@ -1,0 +1,320 @@
+//! Prints log lines and metric results to a terminal or a pipe. The reader of a pipe may exit at any time.
+
+pub(super) mod csv;
+pub(super) mod metric_table;
+pub(super) mod table;
+pub(super) mod terminal;
+
+use std::borrow::Borrow;
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use anyhow::Context;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use serde_json::json;
+
+use self::terminal::Destination;
+use crate::cli::arguments::OutputFormat;
+
+/// Standard output. Its reader may exit at any time, as `head` does; see [`reader_is_gone`].
+#[derive(Debug)]
+pub struct Out(io::StdoutLock<'static>);
+
+/// The error for a closed output pipe.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("the output pipe was closed")]
+struct ReaderGone;
+
+/// Locks standard output.
+pub fn out() -> Out {
+    Out(io::stdout().lock())
+}
+
+impl Write for Out {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes).map_err(gone)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush().map_err(gone)
+    }
+}
+
+fn gone(error: io::Error) -> io::Error {
+    match error.kind() {
+        io::ErrorKind::BrokenPipe => io::Error::new(io::ErrorKind::BrokenPipe, ReaderGone),
+        _ => error,
+    }
+}
+
+/// Whether an error only means that the output pipe was closed, which is not a failure.
+pub fn reader_is_gone(error: &anyhow::Error) -> bool {
+    let is_ours = |error: &io::Error| error.get_ref().is_some_and(|inner| inner.is::<ReaderGone>());
+    error.chain().filter_map(|cause| cause.downcast_ref()).any(is_ours)
+}
+
+/// Writes a text to standard output.
+///
+/// # Errors
+/// It cannot be written to.
+pub fn print(text: impl std::fmt::Display) -> anyhow::Result<()> {
+    let mut out = out();
+    write!(out, "{text}").and_then(|()| out.flush()).context("write to standard output")
+}
+
+/// Prints a progress line and ignores write errors, so that the work continues.
+pub fn tell(text: impl std::fmt::Display) {
+    // There is nowhere left to report an error.
+    let _ = writeln!(io::stdout(), "{text}");
+}
+
+/// A number with a regular noun: `1 line` or `2 lines`.
+pub(crate) fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+/// Label sets as JSON carries them.
+pub type LabelMap = BTreeMap<String, String>;
+
+/// One line, ready to be printed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Line {
+    /// ns since 1970.
+    pub timestamp: i64,
+    /// Its stream's labels, and those that the query made.
+    pub labels: LabelMap,
+    /// The text.
+    pub text: String,
+}
+
+/// A line, and those of its labels that identify its stream.
+pub(crate) struct StreamLine {
+    pub(crate) line: Line,
+    pub(crate) stream: Arc<LabelMap>,
+}
+
+impl Borrow<Line> for StreamLine {
+    fn borrow(&self) -> &Line {
+        &self.line
+    }
+}
+
+/// Writes lines in one format.
+#[derive(Debug)]
+pub struct Printer {
+    format: OutputFormat,
+    colour: bool,
+    destination: Destination,
+    /// The common labels, which are not repeated on each line.
+    hidden: LabelMap,
+    zone: TimeZone,
+}
+
+/// The labels that can name the host, in order of preference, as in the web UI.
+pub(crate) const HOST_LABELS: [&str; 10] = [
+    "host",
+    "hostname",
+    "instance",
+    "node",
+    "node_name",
+    "nodename",
+    "machine",
+    "pod",
+    "server",
+    "host_name",
+];
+
+/// The length up to which all labels precede the message on a terminal.
+const LEADING_LABELS_BYTES_MAX: usize = 80;
+
+/// Colors that are readable on light and dark backgrounds.
+const PALETTE: [u8; 6] = [31, 32, 33, 34, 35, 36];
+
+impl Printer {
+    /// Colours labels if `colour` is set.
+    pub fn new(format: OutputFormat, colour: bool) -> Self {
+        Printer {
+            format,
+            colour,
+            destination: Destination::Other,
+            hidden: LabelMap::new(),
+            zone: TimeZone::UTC,
+        }
+    }
+
+    /// A printer for standard output. On a terminal it colors labels and escapes control characters.
+    pub(crate) fn for_stdout(format: OutputFormat) -> Self {
+        let destination = Destination::stdout();
+        let colour = destination == Destination::Terminal && std::env::var_os("NO_COLOR").is_none();
+        Printer { destination, zone: stdout_zone(), ..Printer::new(format, colour) }
+    }
+
+    /// Sets the time zone of the default format.
+    pub(crate) fn in_zone(self, zone: TimeZone) -> Self {
+        Printer { zone, ..self }
+    }
+
+    /// Omits these common labels from the following lines.
+    pub fn hide(&mut self, common: LabelMap) {
+        self.hidden = common;
+    }
+
+    /// Writes one line.
+    ///
+    /// # Errors
+    /// Those of `out`.
+    pub fn line(&self, out: &mut impl Write, line: &Line) -> io::Result<()> {
+        self.marked_line(out, line, None)
+    }
+
+    /// Writes one line. Among context lines, `is_match` says whether it matches the query.
+    pub(crate) fn marked_line(
+        &self,
+        out: &mut impl Write,
+        line: &Line,
+        is_match: Option<bool>,
+    ) -> io::Result<()> {
+        match self.format {
+            OutputFormat::Raw => writeln!(out, "{}", self.destination.log_line(&line.text)),
+            OutputFormat::Jsonl => {
+                let time = show_time(line.timestamp);
+                let mut json = json!({"labels": line.labels, "line": line.text, "timestamp": time});
+                if let Some(is_match) = is_match {
+                    json["match"] = is_match.into();
+                }
+                writeln!(out, "{}", self.destination.json(&json.to_string()))
+            }
+            OutputFormat::Default => {
+                let (leading, trailing) = self.split_labels(&line.labels);
+                let mark = is_match.map_or("", |is_match| if is_match { "> " } else { "  " });
+                let time = show_time_in(line.timestamp, &self.zone);
+                let text = self.destination.log_entry(&line.text);
+
+                write!(out, "{mark}{time} {} {text}", self.show_labels(&leading))?;
+                if !trailing.is_empty() {
+                    write!(out, " {}", self.show_labels(&trailing))?;
+                }
+                writeln!(out)
+            }
+        }
+    }
+
+    /// The labels before and after the message. Scripts rely on the format of logcli, which has none after it.
+    fn split_labels(&self, labels: &LabelMap) -> (LabelMap, LabelMap) {
+        let shown: LabelMap = labels.iter().filter(|(n, _)| !self.hidden.contains_key(*n)).map(own).collect();
+        if self.destination == Destination::Other || show(&shown).len() <= LEADING_LABELS_BYTES_MAX {
+            return (shown, LabelMap::new());
+        }
+
+        let host = HOST_LABELS.into_iter().find(|name| labels.contains_key(*name));
+        let source = [Some("site"), host, Some("service_name")];
+        shown.into_iter().partition(|(name, _)| source.contains(&Some(name.as_str())))
+    }
+
+    fn show_labels(&self, labels: &LabelMap) -> String {
+        let text = self.destination.row(&show(labels)).into_owned();
+        if !self.colour {
+            return text;
+        }
+        let colour = PALETTE[text.bytes().map(usize::from).sum::<usize>() % PALETTE.len()];
+        format!("\u{1b}[{colour}m{text}\u{1b}[0m")
+    }
+}
+
+/// `{a="b", c="d"}`
+pub fn show(labels: &LabelMap) -> String {
+    let pairs: Vec<String> = labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
+    format!("{{{}}}", pairs.join(", "))
+}
+
+/// The labels that all of the sets share.
+pub fn common<'a>(mut sets: impl Iterator<Item = &'a LabelMap>) -> LabelMap {
+    let Some(first) = sets.next() else { return LabelMap::new() };
+    sets.fold(first.clone(), |mut common, set| {
+        common.retain(|name, value| set.get(name) == Some(value));
+        common
+    })
+}
+
+/// RFC 3339 in UTC, as many digits as needed.
+pub fn show_time(ns: i64) -> String {
+    Timestamp::from_nanosecond(i128::from(ns)).map_or_else(|_| ns.to_string(), |time| time.to_string())
+}
+
+/// RFC 3339 with the offset of a time zone.
+pub(crate) fn show_time_in(ns: i64, zone: &TimeZone) -> String {
+    match Timestamp::from_nanosecond(i128::from(ns)).map(|time| (time, zone.to_offset(time))) {
+        Ok((time, offset)) if offset.seconds() != 0 => time.display_with_offset(offset).to_string(),
+        _ => show_time(ns),
+    }
+}
+
+/// The time zone of standard output: local on a terminal, and otherwise UTC.
+pub(crate) fn stdout_zone() -> TimeZone {
+    if Destination::stdout() == Destination::Terminal { TimeZone::system() } else { TimeZone::UTC }
+}
+
+fn own((name, value): (&String, &String)) -> (String, String) {
+    (name.clone(), value.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LabelMap, Line, Printer, common, gone, reader_is_gone};
+    use crate::cli::OutputFormat;
+
+    fn labels(pairs: &[(&str, &str)]) -> LabelMap {
+        pairs.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect()
+    }
+
+    fn check(printer: &Printer, want: &str) {
+        let line = Line {
+            timestamp: 1_700_000_000_500_000_000,
+            labels: labels(&[("app", "api"), ("pod", "a\"1")]),
+            text: "hello \"you\"".into(),
+        };
+        let mut out = Vec::new();
+        printer.line(&mut out, &line).unwrap();
+        assert_eq!(String::from_utf8(out).unwrap(), want);
+    }
+
+    #[test]
+    fn each_format_prints_the_line_its_own_way() {
+        check(&Printer::new(OutputFormat::Raw, true), "hello \"you\"\n");
+        check(
+            &Printer::new(OutputFormat::Default, false),
+            "2023-11-14T22:13:20.5Z {app=\"api\", pod=\"a\\\"1\"} hello \"you\"\n",
+        );
+        check(
+            &Printer::new(OutputFormat::Jsonl, true),
+            "{\"labels\":{\"app\":\"api\",\"pod\":\"a\\\"1\"},\"line\":\"hello \\\"you\\\"\",\"timestamp\":\"2023-11-14T22:13:20.5Z\"}\n",
+        );
+    }
+
+    #[test]
+    fn only_a_reader_that_has_ended_is_no_failure() {
+        use std::io::{Error, ErrorKind};
+        let error = |kind: ErrorKind| anyhow::Error::from(gone(Error::from(kind))).context("write");
+        assert!(reader_is_gone(&error(ErrorKind::BrokenPipe)));
+        assert!(!reader_is_gone(&error(ErrorKind::StorageFull)));
+        // A broken network connection does not count.
+        assert!(!reader_is_gone(&Error::from(ErrorKind::BrokenPipe).into()));
+    }
+
+    #[test]
+    fn common_labels_are_not_repeated() {
+        let mut printer = Printer::new(OutputFormat::Default, false);
+        printer.hide(labels(&[("app", "api")]));
+        check(&printer, "2023-11-14T22:13:20.5Z {pod=\"a\\\"1\"} hello \"you\"\n");
+    }
+
+    #[test]
+    fn common_labels_are_those_of_every_set() {
+        let sets = [labels(&[("a", "1"), ("b", "2")]), labels(&[("a", "1"), ("b", "3")])];
+        assert_eq!(common(sets.iter()), labels(&[("a", "1")]));
+        assert_eq!(common([].iter()), LabelMap::new());
+    }
+}

@@ -1,0 +1,107 @@
+//! The complete command line, and the home of new commands and flags.
+//!
+//! [`Cli`], [`Command`] and the argument structs with only public fields are released and cannot grow. A new command is a
+//! variant of [`AddedCommand`]. A new flag is a private field of the command's arguments if those already have one. Otherwise,
+//! attach it in [`definition`] with `mut_subcommand`, and read it in [`try_parse`].
+
+use std::ffi::OsString;
+
+use clap::{CommandFactory, FromArgMatches, Subcommand};
+
+use super::global_flags;
+use crate::cli::alerting::silence;
+use crate::cli::exit::Exit;
+use crate::cli::querying::{changes, formats, search};
+use crate::cli::storage::store;
+use crate::cli::{Cli, Command};
+
+// A doc comment here would replace the description of the program in the help.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AddedCommand {
+    /// Show the messages, sources and values that changed in a time range, compared with an earlier one.
+    Changes(changes::ChangesArgs),
+    /// List, add, delete or test the log formats that give lines their fields.
+    Formats(formats::FormatsArgs),
+    /// Add, list or expire the silences that mute alert notifications.
+    Silence(silence::SilenceArgs),
+    /// Take over the chunk store and the cold store after a restore or a reinstallation.
+    Store(store::StoreArgs),
+}
+
+impl AddedCommand {
+    pub(crate) async fn run(self) -> anyhow::Result<Exit> {
+        match self {
+            Self::Changes(args) => changes::run(args).await,
+            Self::Formats(args) => formats::run(args).await,
+            Self::Silence(args) => silence::run(args).await,
+            Self::Store(args) => store::run(args).await,
+        }
+    }
+}
+
+/// A parsed command line.
+#[derive(Debug)]
+pub(crate) enum Invocation {
+    Released(Box<Command>),
+    Added(Box<AddedCommand>),
+}
+
+/// All commands and flags, for parsing, help, completions and the reference.
+pub(crate) fn definition() -> clap::Command {
+    AddedCommand::augment_subcommands(Cli::command())
+}
+
+/// Parses a command line. Arguments are rewritten only if they are invalid as given.
+pub(crate) fn parse(arguments: &[OsString]) -> Result<Invocation, clap::Error> {
+    try_parse(arguments).or_else(|_| {
+        let moved = global_flags::relocate(&definition(), arguments);
+        let arguments = moved.as_deref().unwrap_or(arguments);
+        try_parse(arguments).or_else(|error| try_parse(&search::with_negated_terms(arguments).ok_or(error)?))
+    })
+}
+
+fn try_parse(arguments: &[OsString]) -> Result<Invocation, clap::Error> {
+    let matches = definition().try_get_matches_from(arguments)?;
+    Ok(if matches.subcommand_name().is_some_and(AddedCommand::has_subcommand) {
+        Invocation::Added(Box::new(AddedCommand::from_arg_matches(&matches)?))
+    } else {
+        Invocation::Released(Box::new(Command::from_arg_matches(&matches)?))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsString;
+
+    fn parse(line: &str) -> Option<String> {
+        let arguments: Vec<OsString> = format!("grapevine {line}").split(' ').map(OsString::from).collect();
+        super::parse(&arguments).ok().map(|invocation| format!("{invocation:?}"))
+    }
+
+    #[test]
+    fn global_flags_work_before_and_after_a_subcommand() {
+        for (line, same) in [
+            ("--addr A workers run merge", "workers --addr A run merge"),
+            ("workers run merge --addr=A", "workers --addr A run merge"),
+            ("--org-id list alert --addr A test", "alert test --addr A --org-id list"),
+            ("silence list --addr A", "silence --addr A list"),
+            ("--addr A query -healthz x", "query -healthz x --addr A"),
+            ("--addr A query -- --org-id x", "query --addr A -- --org-id x"),
+            ("--set a=1 serve --set a=2", "serve --set a=1 --set a=2"),
+        ] {
+            assert_eq!(parse(line).expect(line), parse(same).expect(same));
+        }
+        for line in ["--addr A man", "workers list --addr", "--addr A query x --addr B"] {
+            assert_eq!(parse(line), None, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_letter_with_a_number_is_a_flag_or_an_error() {
+        for flags in ["-q -C3", "-qC3", "-qC 3", "-q -C=3", "-q -C1 -C3"] {
+            let parsed = parse(&format!("query {flags} x -Cache")).expect(flags);
+            assert_eq!(Some(parsed), parse("query --quiet --context 3 x -Cache"));
+        }
+        assert_eq!((parse("query -n3 x"), parse("tail -C3 x")), (None, None));
+    }
+}

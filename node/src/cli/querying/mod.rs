@@ -1,0 +1,11 @@
+//! The commands that read logs, and the pagination that they share.
+
+pub(super) mod changes;
+pub(super) mod formats;
+pub mod labels;
+mod long_range;
+pub mod pages;
+pub mod query;
+pub(super) mod search;
+pub mod tail;
+mod tail_position;

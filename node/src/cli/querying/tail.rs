@@ -1,0 +1,221 @@
+//! `grapevine tail`: a live tail over Loki's WebSocket API.
+//!
+//! A node closes each tail after an hour and when it restarts. The command then reconnects and resumes with
+//! some overlap for late lines, without printing a line twice.
+
+use std::io::Write;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use clap::Args;
+use futures_util::StreamExt;
+use grapevine_base::runtime::env::{SystemClock, WallClock};
+use grapevine_base::tls::trust;
+use reqwest::StatusCode;
+use serde::Deserialize;
+use tokio_tungstenite::tungstenite::client::IntoClientRequest;
+use tokio_tungstenite::tungstenite::{self, Message};
+use tokio_tungstenite::{Connector, connect_async_tls_with_config};
+
+use super::search::to_logql;
+use super::tail_position::Resume;
+use crate::cli::arguments::{ClientArgs, OutputFormat};
+use crate::cli::client::{self, Client};
+use crate::cli::exit::{Exit, ExitError};
+use crate::cli::output::terminal::eprint_row;
+use crate::cli::output::{LabelMap, Line, Printer, out};
+
+/// The initial and the maximum delay before reconnecting.
+const RETRY_FIRST: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(3);
+/// The maximum number of missed lines that are requested after reconnecting.
+const LINES_AGAIN_MAX: u32 = 5000;
+/// Close reasons after which the tail reconnects: the node is stopping, the maximum duration is reached, or
+/// the node still counts the previous connection.
+const PASSING: [&str; 4] = ["shutting down", "max duration", "closed the connection", "concurrent tail"];
+
+/// Arguments of `grapevine tail`.
+#[derive(Debug, Args)]
+pub struct TailArgs {
+    /// LogQL log query, or a search such as 'level:error -healthz'. Metric queries are not supported.
+    query: String,
+    /// More search terms.
+    terms: Vec<String>,
+    #[command(flatten)]
+    client: ClientArgs,
+    /// Maximum number of lines from the past hour to print first.
+    #[arg(long, default_value_t = 10)]
+    limit: u32,
+    /// Seconds to wait for late lines so that they are printed in order, at most 5.
+    #[arg(long, default_value_t = 0)]
+    delay_for: u32,
+    /// Output format.
+    #[arg(long, short, value_enum, default_value_t)]
+    output: OutputFormat,
+}
+
+#[derive(Debug, Deserialize)]
+struct Frame {
+    #[serde(default)]
+    streams: Vec<Stream>,
+    #[serde(default)]
+    dropped_entries: Option<Vec<serde_json::Value>>,
+    #[serde(default)]
+    warnings: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Stream {
+    stream: LabelMap,
+    values: Vec<(String, String)>,
+}
+
+/// Runs `grapevine tail` until it is interrupted.
+///
+/// # Errors
+/// The first connection fails, or the node rejects the tail.
+pub async fn run(mut args: TailArgs) -> Result<Exit> {
+    args.query = to_logql(&args.query, &args.terms, false)?;
+    let client = Client::new(&args.client)?;
+    let mut tail = Tail { printer: Printer::for_stdout(args.output), resume: Resume::new(SystemClock.now()) };
+    let mut start = None;
+    let mut wait = RETRY_FIRST;
+    loop {
+        match tail.follow(&client, &args, start).await {
+            Ok(()) => {}
+            Err(Ended::Fatal(error)) => return Err(error),
+            Err(Ended::Broken(error)) if start.is_none() && !tail.resume.has_begun() => return Err(error),
+            Err(Ended::Broken(error)) => {
+                if wait == RETRY_FIRST {
+                    eprint_row(&format!("{error:#}; reconnecting"));
+                }
+                tokio::time::sleep(wait).await;
+                wait = (wait * 2).min(RETRY_MAX);
+            }
+        }
+        if tail.resume.take_progress() {
+            wait = RETRY_FIRST;
+        }
+        start = Some(tail.resume.begin_again());
+    }
+}
+
+/// Why a connection ended.
+enum Ended {
+    /// A retry would fail in the same way.
+    Fatal(anyhow::Error),
+    /// A retry may succeed.
+    Broken(anyhow::Error),
+}
+
+impl From<anyhow::Error> for Ended {
+    fn from(error: anyhow::Error) -> Self {
+        Ended::Fatal(error)
+    }
+}
+
+struct Tail {
+    printer: Printer,
+    resume: Resume,
+}
+
+impl Tail {
+    /// Prints the lines of one connection, from `start` if it is a reconnection.
+    async fn follow(&mut self, client: &Client, args: &TailArgs, start: Option<i64>) -> Result<(), Ended> {
+        let request = request(client, args, start)?;
+        let connector = connector(client)?;
+        let connected = connect_async_tls_with_config(request, None, false, Some(connector)).await;
+        let (mut socket, _) = connected.map_err(|error| refused(client.base(), error, &args.query))?;
+        self.resume.note_connection();
+        while let Some(message) = socket.next().await {
+            match message.context("lost the connection to the node").map_err(Ended::Broken)? {
+                Message::Text(text) => self.print(text.as_str())?,
+                Message::Close(Some(close)) if !close.reason.is_empty() => {
+                    let message = format!("the node ended the tail: {}", close.reason);
+                    let may_go_on = PASSING.iter().any(|reason| close.reason.contains(reason));
+                    let is_first = close.reason.contains("concurrent tail") && start.is_none();
+                    let error = ExitError { exit: Exit::Refused, message }.into();
+                    return Err(if may_go_on && !is_first {
+                        Ended::Broken(error)
+                    } else {
+                        Ended::Fatal(error)
+                    });
+                }
+                Message::Close(_) => break,
+                _ => {}
+            }
+        }
+        Err(Ended::Broken(anyhow::anyhow!("the node closed the connection")))
+    }
+
+    fn print(&mut self, text: &str) -> Result<()> {
+        let frame: Frame = serde_json::from_str(text).context("unexpected tail message from the node")?;
+        let mut out = out();
+        for stream in frame.streams {
+            for (time, text) in stream.values {
+                let timestamp =
+                    time.parse().with_context(|| format!("invalid timestamp `{time}` in the response"))?;
+                let line = Line { timestamp, labels: stream.stream.clone(), text };
+                if self.resume.is_new(&line) {
+                    self.printer.line(&mut out, &line).context("write to standard output")?;
+                }
+            }
+        }
+        out.flush().context("write to standard output")?;
+        frame.warnings.iter().for_each(|warning| eprint_row(&format!("warning: {warning}")));
+        let dropped = frame.dropped_entries.map_or(0, |entries| entries.len());
+        if dropped > 0 {
+            eprintln!("warning: the node dropped {dropped} lines because this client reads too slowly");
+        }
+        Ok(())
+    }
+}
+
+fn request(
+    client: &Client,
+    args: &TailArgs,
+    start: Option<i64>,
+) -> Result<tungstenite::handshake::client::Request> {
+    let base = client.base().replacen("http", "ws", 1);
+    let mut url = reqwest::Url::parse(&format!("{base}/loki/api/v1/tail")).context("invalid --addr")?;
+    let limit = if start.is_some() { LINES_AGAIN_MAX } else { args.limit };
+    url.query_pairs_mut()
+        .append_pair("query", &args.query)
+        .append_pair("limit", &limit.to_string())
+        .append_pair("delay_for", &args.delay_for.to_string());
+    if let Some(start) = start {
+        url.query_pairs_mut().append_pair("start", &start.to_string());
+    }
+    let mut request = url.as_str().into_client_request().context("build the request")?;
+    if let Some(tenant) = client.org_id() {
+        let value = tenant.parse().context("--org-id is not a valid HTTP header value")?;
+        request.headers_mut().insert("X-Scope-OrgID", value);
+    }
+    if let Some(login) = client.login() {
+        let value = login.parse().context("the credentials are not a valid HTTP header value")?;
+        request.headers_mut().insert("Authorization", value);
+    }
+    Ok(request)
+}
+
+/// The TLS connector that trusts `--ca-cert`, or else the system's and the public CAs.
+fn connector(client: &Client) -> Result<Connector> {
+    let config = client.authorities().map_or_else(|| trust::bundled_and(Vec::new()), trust::config)?;
+    Ok(Connector::Rustls(Arc::new(config)))
+}
+
+fn refused(base: &str, error: tungstenite::Error, query: &str) -> Ended {
+    match error {
+        tungstenite::Error::Http(answer) => {
+            let text = answer.body().as_deref().map(String::from_utf8_lossy).unwrap_or_default();
+            let status = StatusCode::from_u16(answer.status().as_u16()).unwrap_or(StatusCode::BAD_REQUEST);
+            let message = client::refusal(base, status, &text, Some(query));
+            match status.is_server_error() {
+                true => Ended::Broken(ExitError { exit: Exit::Unreachable, message }.into()),
+                false => Ended::Fatal(ExitError { exit: Exit::Refused, message }.into()),
+            }
+        }
+        error => Ended::Broken(client::unreachable(base, error).into()),
+    }
+}

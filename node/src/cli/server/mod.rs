@@ -1,0 +1,11 @@
+//! The commands that configure and run a node, and their integration with systemd.
+
+pub mod config;
+pub(super) mod config_sources;
+pub mod demo;
+mod log_sources;
+pub mod notify;
+mod reload;
+pub mod serve;
+pub(super) mod service;
+mod shutdown;

@@ -1,0 +1,277 @@
+//! `grapevine capacity`: forecasts when the disks will be full, with the current and with shorter retention
+//! periods.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result};
+use clap::Args;
+use grapevine_base::runtime::env::{SystemClock, WallClock};
+use grapevine_cluster::capacity::forecast::{Part, a_day, days_left};
+use grapevine_cluster::capacity::{ColdStore, Growth, Member, NodeCapacity};
+use grapevine_server::api::admin::ring::size;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::cli::arguments::ClientArgs;
+use crate::cli::client::Client;
+use crate::cli::exit::Exit;
+use crate::cli::membership::ring::RingResponse;
+use crate::cli::output::print;
+use crate::cli::output::table::{TableArgs, to_csv};
+
+/// The alternative retention periods that are forecast, in days.
+const TRIED: [u32; 3] = [90, 30, 7];
+/// The number of days over which the volume of each label value is measured.
+const MEASURED_DAYS: i64 = 7;
+/// Past days with data that a forecast needs. A node's first day is only part of a day.
+const FORECAST_DAYS_MIN: usize = 3;
+
+/// Arguments of `grapevine capacity`.
+#[derive(Debug, Args)]
+pub struct CapacityArgs {
+    #[command(flatten)]
+    client: ClientArgs,
+    /// Label by which to break down the ingested volume.
+    #[arg(long, value_name = "LABEL", default_value = "service_name")]
+    by: String,
+    /// Number of label values to show, largest volume first.
+    #[arg(long, value_name = "NUMBER", default_value_t = 10)]
+    top: usize,
+    /// Print the forecast as JSON.
+    #[arg(long, conflicts_with = "output")]
+    json: bool,
+    #[command(flatten)]
+    table: TableArgs,
+}
+
+/// The forecast for one node.
+#[derive(Debug, Serialize)]
+struct Row {
+    name: String,
+    /// The bytes that fit until pushes are rejected.
+    room: Option<u64>,
+    /// Past days on which the node stored data.
+    days_measured: usize,
+    /// Whether those are enough. If not, the fields below mean nothing.
+    has_forecast: bool,
+    a_day: u64,
+    /// The days until the disk is full, or `None` if that takes more than ten years.
+    days_left: Option<u32>,
+    /// The same for each alternative retention period, in days.
+    days_left_if_kept: BTreeMap<u32, Option<u32>>,
+    /// The same if only the lines with this label value had a retention period of at most a week.
+    days_left_if_kept_a_week: BTreeMap<String, Option<u32>>,
+    /// The stored bytes, the share and the rebalancing of a cluster node with its own chunk store.
+    #[serde(skip_serializing_if = "Value::is_null")]
+    storage: Value,
+    /// The same for all nodes. The other fields leave its days out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cold_store: Option<ColdStore>,
+}
+
+/// Runs `grapevine capacity`. Exits with code 5 if a node does not respond.
+///
+/// # Errors
+/// The node cannot be reached.
+pub async fn run(args: CapacityArgs) -> Result<Exit> {
+    let client = Client::new(&args.client)?;
+    let nodes: Vec<NodeCapacity> = client.get("/capacity", &[]).await?;
+    let cold_store = nodes.first().and_then(|node| node.cold_store.clone());
+    let members: Vec<Member> = nodes.into_iter().map(|node| node.member).collect();
+    let shares = shares(&client, &args).await?;
+    let rows = members.iter().filter_map(|member| Some(row(&member.name, member.growth.as_ref()?, &shares)));
+    let mut rows: Vec<Row> = rows.map(|row| Row { cold_store: cold_store.clone(), ..row }).collect();
+    let mut balance = String::new();
+    if members.len() > 1 {
+        let ring: RingResponse = client.get("/ring", &[("format", "json".to_owned())]).await?;
+        rows.iter_mut().for_each(|row| row.storage = ring.storage["nodes"][&row.name].clone());
+        balance = balance_table(&ring);
+    }
+    match args.json {
+        true => print(serde_json::to_string_pretty(&rows).context("write JSON")? + "\n")?,
+        false if args.table.is_csv() => print(forecast_csv(&rows))?,
+        false => print(table(&rows, &shares, &args.by) + &balance)?,
+    }
+    for Row { name, days_measured, .. } in rows.iter().filter(|row| !row.has_forecast) {
+        eprintln!(
+            "grapevine: {name} has too little data to forecast: {days_measured} past days with data, of \
+             {FORECAST_DAYS_MIN} needed"
+        );
+    }
+    let silent = members.iter().filter_map(|member| Some((&member.name, member.error.as_ref()?)));
+    let mut exit = Exit::Done;
+    for (name, error) in silent {
+        eprintln!("grapevine: {name} did not respond and is missing from the forecast: {error}");
+        exit = Exit::Incomplete;
+    }
+    Ok(exit)
+}
+
+fn row(name: &str, growth: &Growth, shares: &[(String, f64)]) -> Row {
+    let whole = |kept| days_left(growth, &[Part { share: 1.0, kept }]);
+    let shorter = |days: u32| Some(growth.kept.map_or(days, |kept| kept.min(days)));
+    let without = |share: f64| {
+        let rest = Part { share: 1.0 - share, kept: growth.kept };
+        days_left(growth, &[rest, Part { share, kept: shorter(7) }])
+    };
+    let days_measured = growth.days.iter().filter(|bytes| **bytes > 0).count();
+    // With a short retention the node never has more days.
+    let needed = growth
+        .kept
+        .map_or(FORECAST_DAYS_MIN, |kept| FORECAST_DAYS_MIN.min((kept as usize).saturating_sub(1)).max(1));
+    Row {
+        name: name.to_owned(),
+        room: growth.room,
+        storage: Value::Null,
+        cold_store: None,
+        days_measured,
+        has_forecast: days_measured >= needed,
+        a_day: a_day(growth) as u64,
+        days_left: whole(growth.kept),
+        days_left_if_kept: TRIED.into_iter().map(|days| (days, whole(shorter(days)))).collect(),
+        days_left_if_kept_a_week: shares
+            .iter()
+            .map(|(value, share)| (value.clone(), without(*share)))
+            .collect(),
+    }
+}
+
+#[derive(Deserialize)]
+struct Volumes {
+    data: Data,
+}
+
+#[derive(Deserialize)]
+struct Data {
+    result: Vec<Volume>,
+}
+
+#[derive(Deserialize)]
+struct Volume {
+    metric: BTreeMap<String, String>,
+    value: (f64, String),
+}
+
+/// The label values with the largest volume, each with its share of the total.
+async fn shares(client: &Client, args: &CapacityArgs) -> Result<Vec<(String, f64)>> {
+    let now = SystemClock.now();
+    let range = [
+        ("query", "{}".to_owned()),
+        ("start", (now - MEASURED_DAYS * 86_400_000_000_000).to_string()),
+        ("end", now.to_string()),
+        ("limit", "1000".to_owned()),
+    ];
+    let by = [range.as_slice(), &[("targetLabels", args.by.clone())]].concat();
+    // Some label is on all streams: `service_name`, unless its discovery is turned off.
+    let names = [range.as_slice(), &[("aggregateBy", "labels".to_owned())]].concat();
+    let names: Volumes = client.get("/loki/api/v1/index/volume", &names).await?;
+    let all = names.data.result.iter().filter_map(|volume| volume.value.1.parse().ok()).fold(1.0, f64::max);
+    let found: Volumes = client.get("/loki/api/v1/index/volume", &by).await?;
+    let share = |volume: Volume| {
+        let value = volume.metric.get(&args.by)?.clone();
+        Some((value, (volume.value.1.parse::<f64>().ok()? / all).min(1.0)))
+    };
+    let mut shares: Vec<(String, f64)> = found.data.result.into_iter().filter_map(share).collect();
+    shares.sort_by(|a, b| b.1.total_cmp(&a.1));
+    shares.truncate(args.top);
+    Ok(shares)
+}
+
+/// Each node's stored bytes beside its share. It is empty with a shared chunk store.
+fn balance_table(ring: &RingResponse) -> String {
+    if ring.storage.is_null() {
+        return String::new();
+    }
+    let mut text = format!("\n{:24} {:>10} {:>10} {:>8}\n", "NODE", "STORED", "SHARE", "OWNS");
+    for member in &ring.report.members {
+        let node = &ring.storage["nodes"][&member.name];
+        let [stored, share] =
+            ["stored_bytes", "share_bytes"].map(|key| node[key].as_u64().map_or("-".to_owned(), size));
+        text += &format!("{:24} {stored:>10} {share:>10} {:>7.1}%\n", member.name, 100.0 * member.owned);
+    }
+    text + &ring.notices()
+}
+
+/// One row for each node. The cells of a node without a forecast are empty.
+fn forecast_csv(nodes: &[Row]) -> String {
+    let mut header = Vec::from(["node", "free_bytes", "bytes_per_day", "days_left"].map(str::to_owned));
+    header.extend(TRIED.map(|days| format!("days_left_if_kept_{days}d")));
+    let width = header.len();
+    let days = |left: Option<u32>| left.map_or("never".to_owned(), |days| days.to_string());
+
+    let mut rows = vec![header];
+    for node in nodes {
+        let mut row = vec![node.name.clone(), node.room.map(|bytes| bytes.to_string()).unwrap_or_default()];
+        if node.has_forecast {
+            row.extend([node.a_day.to_string(), days(node.days_left)]);
+            row.extend(TRIED.map(|kept| days(node.days_left_if_kept.get(&kept).copied().flatten())));
+        }
+
+        row.resize(width, String::new());
+        rows.push(row);
+    }
+    to_csv(&rows)
+}
+
+fn table(rows: &[Row], shares: &[(String, f64)], label: &str) -> String {
+    let days = |left: Option<u32>| left.map_or("never".to_owned(), |days| format!("{days} d"));
+    let mut text = format!("{:24} {:>10} {:>10} {:>8}", "NODE", "FREE", "PER DAY", "FULL IN");
+    TRIED.iter().for_each(|kept| text += &format!(" {:>9}", ["KEEP ", &kept.to_string(), "d"].concat()));
+    for row in rows {
+        let room = row.room.map_or("bucket".to_owned(), size);
+        if !row.has_forecast {
+            text += &format!("\n{:24} {room:>10}   too little data to forecast", row.name);
+            continue;
+        }
+        text += &format!("\n{:24} {room:>10} {:>10} {:>8}", row.name, size(row.a_day), days(row.days_left));
+        let tried = TRIED.iter().map(|kept| row.days_left_if_kept.get(kept).copied().flatten());
+        tried.for_each(|left| text += &format!(" {:>9}", days(left)));
+    }
+    if let Some(ColdStore { name, bytes }) = rows.first().and_then(|row| row.cold_store.as_ref()) {
+        let state = bytes.map_or("could not be listed".to_owned(), |bytes| format!("holds {}", size(bytes)));
+        text += &format!("\n\nThe cold store {name} {state}.");
+    }
+    if !shares.is_empty() {
+        text += &format!("\n\n{:24} {:>10} FULL IN (KEEP 7d)", label.to_uppercase(), "SHARE");
+    }
+    for (value, share) in shares {
+        // The node that fills up first determines the result.
+        let left =
+            rows.iter().filter_map(|row| row.days_left_if_kept_a_week.get(value).copied().flatten()).min();
+        let left = if rows.iter().all(|row| row.has_forecast) { days(left) } else { "unknown".to_owned() };
+        text += &format!("\n{value:24} {:>8.0} % {left}", share * 100.0);
+    }
+    text + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Growth, row, table};
+
+    #[test]
+    fn a_node_with_too_few_days_of_data_gets_no_forecast() {
+        let shares = [("shop".to_owned(), 0.5)];
+        let text = |days: &[u64], kept| {
+            let growth = Growth { room: Some(1000), days: days.to_vec(), kept };
+            table(&[row("web-1", &growth, &shares)], &shares, "app")
+        };
+        for days in [&[][..], &[10], &[1, 0, 0, 0, 0, 10]] {
+            let text = text(days, None);
+            assert!(text.contains("too little data") && !text.contains("never"), "{text}");
+        }
+        assert!(text(&[10, 10, 10], None).contains(" 100 d"));
+        assert!(!text(&[10], Some(2)).contains("too little data"));
+    }
+
+    #[test]
+    fn a_shorter_retention_and_a_loud_source_are_shown_with_what_they_give() {
+        let growth = Growth { room: Some(100_000_000_000), days: vec![1_000_000_000; 60], kept: None };
+        let shares = [("shop".to_owned(), 0.5)];
+        let text = table(&[row("web-1", &growth, &shares)], &shares, "app");
+        let cells: Vec<Vec<&str>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
+        assert_eq!(cells[1].last(), Some(&"never"), "{text}");
+        assert!(text.contains(" 100 d") && text.contains("never"), "{text}");
+        // For half of the volume, 53 of the 60 days are freed immediately, and daily growth is halved.
+        assert_eq!(cells[4], ["shop", "50", "%", "253", "d"], "{text}");
+    }
+}

@@ -1,0 +1,70 @@
+//! `grapevine index rebuild`: rebuilds the index of a stopped node from its packs.
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use grapevine_storage::index::{Day, NotADay};
+
+use super::offline::open;
+use crate::cli::exit::Exit;
+use crate::cli::output::{counted, tell};
+use crate::cli::server::config_sources::ConfigArgs;
+use crate::cli::server::serve::wait_for_stop;
+
+/// Arguments of `grapevine index`.
+#[derive(Debug, Args)]
+pub struct IndexArgs {
+    #[command(subcommand)]
+    command: IndexCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum IndexCommand {
+    /// Rebuild the index from the packs in the spool and the chunk store. The node must be stopped.
+    Rebuild(RebuildArgs),
+}
+
+#[derive(Debug, Args)]
+struct RebuildArgs {
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// Rebuild only this day, such as 2026-11-23 [default: all days].
+    #[arg(long, value_name = "DAY", value_parser = day)]
+    day: Option<Day>,
+}
+
+fn day(text: &str) -> Result<Day, NotADay> {
+    text.parse()
+}
+
+/// Runs `grapevine index`.
+///
+/// # Errors
+/// A node is running, or the packs or the index are unavailable.
+pub async fn run(args: IndexArgs) -> Result<Exit> {
+    let IndexCommand::Rebuild(args) = args.command;
+    tokio::select! {
+        done = rebuild(args) => done,
+        // The partial index is closed and its ownership is set to the node's user, as after a complete run.
+        () = wait_for_stop() => anyhow::bail!("the rebuild was interrupted; the node completes it when it starts"),
+    }
+}
+
+async fn rebuild(args: RebuildArgs) -> Result<Exit> {
+    let stopped = open(&args.config).await?;
+    let days = match args.day {
+        Some(day) => [day].into(),
+        None => stopped.keeper.stored_days().await?,
+    };
+    let mut exit = Exit::Done;
+    for day in days {
+        // The tombstones stay, so that packs that were deleted or replaced are not indexed again.
+        stopped.index.clear_day(day)?;
+        let found = stopped.keeper.reconcile_day(day).await?;
+        tell(format_args!("{day}: {}", counted(found.added.len(), "pack")));
+        for (key, why) in found.unreadable {
+            tell(format_args!("  skipped `{key}`: {why}"));
+            exit = Exit::Incomplete;
+        }
+    }
+    Ok(exit)
+}

@@ -1,0 +1,12 @@
+//! The commands that inspect, repair, back up and restore stored data.
+
+pub mod backup;
+pub mod damage;
+pub mod fsck;
+pub mod index;
+pub(super) mod lock;
+mod offline;
+pub(super) mod owner;
+pub mod pack;
+pub mod restore;
+pub(super) mod store;

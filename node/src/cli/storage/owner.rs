@@ -1,0 +1,128 @@
+//! Gives the files that root creates in a data directory to the directory's owner. The service runs as its
+//! own user, and systemd changes ownership only if the directory itself belongs to another user.
+
+use std::ffi::CStr;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use rustix::fs::{
+    AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid, chownat, fchown, mkdirat, open, openat, statat,
+};
+use rustix::io::Result;
+
+/// The maximum directory depth that is visited. A data directory is shallower.
+const DEPTH_MAX: usize = 16;
+
+/// The flags for opening a directory.
+const FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC);
+
+/// When dropped, gives the files that root created to the owner of the directory.
+#[derive(Debug)]
+pub(crate) struct Owner {
+    folder: OwnedFd,
+    user: Uid,
+    group: Gid,
+}
+
+impl Owner {
+    /// The owner of a directory. Returns `None` if this process is not root, or if root owns the directory.
+    pub(crate) fn of(dir: &Path) -> Option<Self> {
+        let (user, group) = other_than_root(dir)?;
+        Some(Owner { folder: open(dir, FOLDER, Mode::empty()).ok()?, user, group })
+    }
+
+    /// Creates the directory if it does not exist, with the owner of its parent.
+    pub(crate) fn making(dir: &Path) -> std::io::Result<Option<Self>> {
+        let path = std::path::absolute(dir)?;
+        let there = path.ancestors().find(|folder| folder.is_dir()).unwrap_or(&path);
+        let Some((user, group)) = other_than_root(there) else {
+            std::fs::create_dir_all(&path)?;
+            return Ok(Self::of(&path));
+        };
+        let mut folder = open(there, FOLDER, Mode::empty())?;
+        for name in path.strip_prefix(there).into_iter().flatten() {
+            mkdirat(&folder, name, Mode::from_raw_mode(0o777))?;
+            folder = openat(&folder, name, FOLDER | OFlags::NOFOLLOW, Mode::empty())?;
+            fchown(&folder, Some(user), Some(group))?;
+        }
+        Ok(Some(Owner { folder, user, group }))
+    }
+
+    /// Never follows a symbolic link, which the owner could use to gain ownership of its target.
+    fn give(&self, folder: &OwnedFd, depth: usize) -> Result<()> {
+        for entry in Dir::read_from(folder)? {
+            let entry = entry?;
+            let name = entry.file_name();
+            if [c".", c".."].contains(&name) {
+                continue;
+            }
+            self.give_one(folder, name, depth)?;
+        }
+        Ok(())
+    }
+
+    fn give_one(&self, folder: &OwnedFd, name: &CStr, depth: usize) -> Result<()> {
+        let found = statat(folder, name, AtFlags::SYMLINK_NOFOLLOW)?;
+        let is_folder = FileType::from_raw_mode(found.st_mode) == FileType::Directory;
+        if is_folder && depth < DEPTH_MAX {
+            let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+            self.give(&openat(folder, name, flags, Mode::empty())?, depth + 1)?;
+        }
+        // Skip hard links, which may refer to a file that does not belong to the node.
+        if found.st_uid == 0 && (is_folder || found.st_nlink == 1) {
+            chownat(folder, name, Some(self.user), Some(self.group), AtFlags::SYMLINK_NOFOLLOW)?;
+        }
+        Ok(())
+    }
+}
+
+/// The owner of a directory, if this process is root and the owner is not.
+fn other_than_root(dir: &Path) -> Option<(Uid, Gid)> {
+    let owner = std::fs::metadata(dir).ok().filter(|owner| owner.uid() != 0)?;
+    rustix::process::geteuid().is_root().then(|| (Uid::from_raw(owner.uid()), Gid::from_raw(owner.gid())))
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        if let Err(error) = self.give(&self.folder, 0) {
+            eprintln!(
+                "warning: failed to change the owner of the new files: {error}; `chown` them to the \
+                 node's user, or the node may be unable to read them"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{MetadataExt, chown, symlink};
+
+    use super::Owner;
+
+    /// Only root can give files away; elsewhere there is nothing to be seen but that nothing is done.
+    #[test]
+    fn what_root_makes_goes_to_the_owner_of_the_directory_and_nothing_outside_does() {
+        let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        if !rustix::process::geteuid().is_root() {
+            assert!(Owner::of(dir.path()).is_none());
+            return;
+        }
+        assert!(Owner::of(dir.path()).is_none(), "root's own directory");
+        chown(dir.path(), Some(4711), Some(4712)).unwrap();
+        let owner = Owner::of(dir.path()).unwrap();
+        std::fs::create_dir_all(dir.path().join("index/day")).unwrap();
+        std::fs::write(dir.path().join("index/day/data.mdb"), "").unwrap();
+        symlink(outside.path(), dir.path().join("link")).unwrap();
+        std::fs::hard_link(outside.path(), dir.path().join("second name")).unwrap();
+        drop(owner);
+        let owner = |path: &std::path::Path| (path.metadata().unwrap().uid(), path.metadata().unwrap().gid());
+        for made in ["index", "index/day", "index/day/data.mdb"] {
+            assert_eq!(owner(&dir.path().join(made)), (4711, 4712), "{made}");
+        }
+        assert_eq!(owner(outside.path()), (0, 0));
+        let new = dir.path().join("data/of a node");
+        drop(Owner::making(&new).unwrap());
+        assert_eq!((owner(&new), owner(&dir.path().join("data"))), ((4711, 4712), (4711, 4712)));
+    }
+}

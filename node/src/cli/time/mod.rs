@@ -1,0 +1,190 @@
+//! Parses the times that users type: log timestamps, local times, relative times and Unix timestamps in any
+//! unit.
+
+mod calendar;
+mod flags;
+mod natural_language;
+mod range;
+
+use grapevine_ingest::push::checks::time_units::{self, NANOSECONDS_FROM};
+use grapevine_ingest::timestamp::LineClock;
+use grapevine_logql::quantity::parse_duration;
+use jiff::Timestamp;
+use jiff::civil::{Date, DateTime, Time};
+use jiff::tz::TimeZone;
+
+pub(crate) use self::flags::TimeArgs;
+
+/// Reads a point in time, ns since 1970. One without a zone is in `zone`; `now` tells which day and which year are meant
+/// where none is given.
+pub fn parse(text: &str, now: i64, zone: &TimeZone) -> Option<i64> {
+    let text = text.trim();
+    number(text)
+        .or_else(|| relative(text, now))
+        .or_else(|| nanoseconds(text.parse::<Timestamp>().ok()?))
+        .or_else(|| civil(text, zone))
+        .or_else(|| clock(text, now, zone))
+        .or_else(|| {
+            nanoseconds(natural_language::parse(text, Timestamp::from_nanosecond(now.into()).ok()?, zone)?)
+        })
+        .or_else(|| LineClock::new(now, zone.clone()).told(Some(text).filter(|text| !names_a_zone(text))?))
+}
+
+/// Whether there is a name such as `PST`, which [`LineClock`] would pass over.
+fn names_a_zone(text: &str) -> bool {
+    text.split(' ').any(|word| word.len() >= 3 && word.bytes().all(|byte| byte.is_ascii_uppercase()))
+}
+
+fn nanoseconds(time: Timestamp) -> Option<i64> {
+    i64::try_from(time.as_nanosecond()).ok()
+}
+
+/// Seconds, milliseconds, microseconds or nanoseconds since 1970: the size tells which. Seconds may have a fraction.
+fn number(text: &str) -> Option<i64> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    // `20261218` is a date as `date +%Y%m%d` prints it, not a Unix time in 1970.
+    if text.len() == 8 && text.parse::<Date>().is_ok() {
+        return None;
+    }
+    if !fraction.bytes().all(|digit| digit.is_ascii_digit()) || fraction.len() > 9 {
+        return None;
+    }
+    let number: i64 = whole.parse().ok()?;
+    if fraction.is_empty() && number >= 100_000_000 {
+        return Some(if number < NANOSECONDS_FROM { time_units::meant(number) } else { number });
+    }
+    let fraction: i64 = format!("{fraction:0<9}").parse().ok()?;
+    number.checked_mul(1_000_000_000)?.checked_add(fraction)
+}
+
+/// `now`, `now-1h`, `now - 1h` and `-1h`, as Grafana has them.
+fn relative(text: &str, now: i64) -> Option<i64> {
+    let text = text.replace(' ', "");
+    match text.strip_prefix("now").unwrap_or(&text) {
+        "" if text == "now" => Some(now),
+        offset if offset.starts_with('-') => now.checked_add(parse_duration(offset)?),
+        _ => None,
+    }
+}
+
+/// A date with or without a time of day; with a zone behind a blank if there is one.
+fn civil(text: &str, zone: &TimeZone) -> Option<i64> {
+    let text = text.replace(',', ".");
+    if let Some((time, name)) = text.rsplit_once(' ')
+        && (name.starts_with(['+', '-']) || ["Z", "UTC", "GMT"].contains(&name))
+    {
+        let zone = if name.starts_with(['+', '-']) { name } else { "Z" };
+        return nanoseconds(format!("{time}{zone}").parse().ok()?);
+    }
+    nanoseconds(zone.to_timestamp(text.parse::<DateTime>().ok()?).ok()?)
+}
+
+/// A time of day: that of today.
+fn clock(text: &str, now: i64, zone: &TimeZone) -> Option<i64> {
+    let text = Some(text).filter(|text| text.contains(':'))?;
+    let today = zone.to_datetime(Timestamp::from_nanosecond(now.into()).ok()?).date();
+    nanoseconds(zone.to_timestamp(today.to_datetime(text.parse::<Time>().ok()?)).ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+    use jiff::tz::{Offset, TimeZone};
+    use proptest::prelude::*;
+
+    use super::parse;
+
+    const NOW: i64 = 1_797_710_854_000_000_000; // 2026-12-19T20:07:34Z
+
+    fn zone() -> TimeZone {
+        TimeZone::fixed(Offset::from_seconds(5 * 3600 + 1800).unwrap())
+    }
+
+    #[track_caller]
+    fn check(text: &str, time: &str) {
+        let found = parse(text, NOW, &zone())
+            .map(|time| Timestamp::from_nanosecond(time.into()).unwrap().to_string());
+        assert_eq!(found.as_deref().unwrap_or("no time"), time, "{text}");
+    }
+
+    #[test]
+    fn a_time_without_a_zone_is_the_users_own() {
+        for text in ["2026-12-18T23:50", "2026-12-18 23:50", "2026-12-18 23:50:00", "2026-12-18 23:50:00.000"]
+        {
+            check(text, "2026-12-18T18:20:00Z");
+        }
+        check("2026-12-18 23:50:00,5", "2026-12-18T18:20:00.5Z");
+        check("2026-12-18", "2026-12-17T18:30:00Z");
+        check("20261218", "2026-12-17T18:30:00Z");
+        check("2026/12/18 23:50:00", "2026-12-18T18:20:00Z");
+        check("18:00", "2026-12-20T12:30:00Z");
+        check("Dec 18 23:50:00", "2026-12-18T18:20:00Z");
+    }
+
+    #[test]
+    fn a_time_with_a_zone_is_that_moment() {
+        for text in [
+            "2026-12-18T23:50:00Z",
+            "2026-12-18 23:50:00Z",
+            "2026-12-18 23:50:00 Z",
+            "2026-12-18 23:50:00 UTC",
+            "2026-12-18 23:50:00 +0000",
+            "2026-12-19T01:50:00+02:00",
+            "2026-12-19 01:50:00+0200",
+            "[19/Dec/2026:01:50:00 +0200]",
+            " 1797637800 ",
+            "1797637800000",
+            "1797637800000000",
+            "1797637800000000000",
+            "1797637800.0",
+        ] {
+            check(text, "2026-12-18T23:50:00Z");
+        }
+    }
+
+    #[test]
+    fn times_may_be_counted_from_now() {
+        check("now", "2026-12-19T20:07:34Z");
+        check("now-1h", "2026-12-19T19:07:34Z");
+        check("now - 1h", "2026-12-19T19:07:34Z");
+        check("1 hour ago", "2026-12-19T19:07:34Z");
+        check("yesterday", "2026-12-18T18:30:00Z");
+        check("-1d", "2026-12-18T20:07:34Z");
+    }
+
+    #[test]
+    fn what_is_no_time_is_none() {
+        for text in [
+            "",
+            "some day",
+            "2026-13-01",
+            "25:00",
+            "now+",
+            "nowhere",
+            "1h",
+            "x",
+            "1.x",
+            "2026-12-18 23:50:00 PST",
+        ] {
+            check(text, "no time");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn what_is_printed_is_read_back(ns in 200_000_000_000_000_000i64..4_000_000_000_000_000_000) {
+            let time = Timestamp::from_nanosecond(ns.into()).unwrap();
+            let local = zone().to_datetime(time).to_string();
+            for text in [time.to_string(), local.clone(), local.replace('T', " "), ns.to_string()] {
+                prop_assert_eq!(parse(&text, NOW, &zone()), Some(ns), "{}", text);
+            }
+        }
+
+        #[test]
+        fn any_text_is_a_time_or_none(text in "[-0-9:. TZ/+now,h]{0,30}", other in "\\PC{0,30}") {
+            let _ = (parse(&text, NOW, &zone()), parse(&other, NOW, &zone()));
+        }
+    }
+}
